@@ -27,7 +27,7 @@ type app struct {
 	location       *time.Location
 	// systemNodeDir is the configuration directory of the node that this machine runs as a service.
 	// If it is empty, commands do not look for a local node.
-	system string
+	systemNodeDir string
 
 	servers []string
 	tlsDir  string
@@ -45,7 +45,7 @@ type app struct {
 
 	// commandStarted is set when a command's own code starts. An error before that point is a usage
 	// error.
-	running bool
+	commandStarted bool
 	// requestID is the ID of the write request that was sent. The user needs it to retry a write
 	// whose outcome is unknown.
 	requestID string
@@ -53,11 +53,11 @@ type app struct {
 
 // retryPeriod is how long a call is retried while every server is unavailable. It outlasts a leader
 // election, which takes one or two seconds.
-const patience = 5 * time.Second
+const retryPeriod = 5 * time.Second
 
 // run executes one command line and returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
-	root := a.root()
+	root := a.rootCommand()
 	root.SetArgs(args)
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout)
@@ -67,47 +67,47 @@ func (a *app) run(ctx context.Context, args []string) int {
 		return client.ExitDone
 	}
 	code := client.ExitOf(err)
-	if _, told := errors.AsType[*toldError](err); told {
+	if _, printed := errors.AsType[*printedError](err); printed {
 		return code
 	}
-	if !a.running {
+	if !a.commandStarted {
 		code = client.ExitUsage
 	}
-	a.complain(err)
-	a.tellRepeat(code)
+	a.printError(err)
+	a.printRetryHint(code)
 	return code
 }
 
 // printRetryHint prints the --request-id flag with which the user can safely retry a write. It
 // prints nothing unless a write was sent and the exit code leaves its outcome unknown.
-func (a *app) tellRepeat(code int) {
+func (a *app) printRetryHint(code int) {
 	if a.requestID != "" && (code == client.ExitUnavailable || code == client.ExitFailed) {
 		fmt.Fprintf(a.stderr, "To repeat this write without doing it twice, add --request-id %s\n", a.requestID)
 	}
 }
 
 // printNotice prints a warning or an informational message to standard error.
-func (a *app) notice(text string) {
-	_, width := a.terminal(a.stderr)
+func (a *app) printNotice(text string) {
+	_, width := a.terminalInfo(a.stderr)
 	output.Paragraph(a.stderr, "tidegate: ", text, width)
 }
 
 // printedError wraps an error that the command's output has already explained. It determines the
 // exit code, but is not printed again.
-type toldError struct{ err error }
+type printedError struct{ err error }
 
-func (e *toldError) Error() string { return e.err.Error() }
-func (e *toldError) Unwrap() error { return e.err }
+func (e *printedError) Error() string { return e.err.Error() }
+func (e *printedError) Unwrap() error { return e.err }
 
 // printError prints the message of err to standard error, followed by a list of its field
 // violations.
-func (a *app) complain(err error) {
+func (a *app) printError(err error) {
 	e := client.Explain(err)
 	if a.requestID == "" {
 		// No write was sent, so the message must not warn of an unknown outcome.
 		e = client.ExplainRead(err)
 	}
-	_, width := a.terminal(a.stderr)
+	_, width := a.terminalInfo(a.stderr)
 	for i, line := range strings.Split(e.Text, "\n") {
 		prefix := "tidegate: "
 		if i > 0 {
@@ -122,7 +122,7 @@ func (a *app) complain(err error) {
 
 // terminalInfo returns whether w supports colour, and its width in columns. A writer that is not a
 // terminal counts as 100 columns wide.
-func (a *app) terminal(w io.Writer) (colour bool, width int) {
+func (a *app) terminalInfo(w io.Writer) (colour bool, width int) {
 	if f, ok := w.(*os.File); ok {
 		if colour, width = output.Terminal(f, a.env); width > 0 {
 			return colour, width
@@ -132,39 +132,39 @@ func (a *app) terminal(w io.Writer) (colour bool, width int) {
 }
 
 // newPrinter returns a printer that writes to standard output in the format selected by -o.
-func (a *app) printer() (*output.Printer, error) {
+func (a *app) newPrinter() (*output.Printer, error) {
 	f, wide, err := output.ParseFormat(a.format)
 	if err != nil {
 		return nil, &client.UsageError{Text: err.Error()}
 	}
-	colour, width := a.terminal(a.stdout)
+	colour, width := a.terminalInfo(a.stdout)
 	return &output.Printer{W: a.stdout, Format: f, Wide: wide, Colour: colour, Width: width, Now: a.now(), Location: a.location}, nil
 }
 
 // clientRunFunc implements a command that calls the cluster's API through c and prints its result
 // with p.
-type body func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error
+type clientRunFunc func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error
 
 // newClientCommand returns a command that runs f with a cluster client. The --timeout flag limits
 // the total run time of f.
-func (a *app) command(use, short, long string, args cobra.PositionalArgs, f body) *cobra.Command {
-	return a.local(use, short, long, args, func(ctx context.Context, p *output.Printer, args []string) error {
-		return a.ask(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c, p, args) })
+func (a *app) newClientCommand(use, short, long string, args cobra.PositionalArgs, f clientRunFunc) *cobra.Command {
+	return a.newCommand(use, short, long, args, func(ctx context.Context, p *output.Printer, args []string) error {
+		return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c, p, args) })
 	})
 }
 
 // newLongRunningCommand is like newClientCommand, but sets no overall deadline. The --timeout flag
 // limits the wait for each response to begin, so that a large response can still arrive over a slow
 // connection.
-func (a *app) readCommand(use, short, long string, args cobra.PositionalArgs, f body) *cobra.Command {
-	return a.local(use, short, long, args, func(ctx context.Context, p *output.Printer, args []string) error {
-		return a.connect(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c, p, args) })
+func (a *app) newLongRunningCommand(use, short, long string, args cobra.PositionalArgs, f clientRunFunc) *cobra.Command {
+	return a.newCommand(use, short, long, args, func(ctx context.Context, p *output.Printer, args []string) error {
+		return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c, p, args) })
 	})
 }
 
 // withClientAndTimeout calls f with a cluster client and a context that expires after --timeout.
-func (a *app) ask(ctx context.Context, f func(context.Context, *client.Client) error) error {
-	return a.connect(ctx, func(ctx context.Context, c *client.Client) error {
+func (a *app) withClientAndTimeout(ctx context.Context, f func(context.Context, *client.Client) error) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 		return f(ctx, c)
@@ -172,12 +172,12 @@ func (a *app) ask(ctx context.Context, f func(context.Context, *client.Client) e
 }
 
 // withClient creates a cluster client, calls f with it and closes it.
-func (a *app) connect(ctx context.Context, f func(context.Context, *client.Client) error) error {
+func (a *app) withClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	if a.timeout <= 0 {
 		return &client.UsageError{Text: fmt.Sprintf("--timeout %s leaves no time for an answer; write a duration such as 15s", a.timeout)}
 	}
-	a.warnOfConfig()
-	c, err := client.New(client.Config{Servers: a.servers, TLSDir: a.tlsDir, Patience: patience, Timeout: a.timeout, Notice: a.notice, Waiting: a.waiting, Consistent: a.consistent})
+	a.warnOfConfigError()
+	c, err := client.New(client.Config{Servers: a.servers, TLSDir: a.tlsDir, Patience: retryPeriod, Timeout: a.timeout, Notice: a.printNotice, Waiting: a.showWaitingFor, Consistent: a.consistent})
 	if err != nil {
 		return err
 	}
@@ -188,18 +188,20 @@ func (a *app) connect(ctx context.Context, f func(context.Context, *client.Clien
 }
 
 // showWaitingFor shows a progress message while a server is slow to respond, until done is called.
-func (a *app) waiting(server string) (done func()) { return a.progress("waiting for " + server) }
+func (a *app) showWaitingFor(server string) (done func()) {
+	return a.startProgress("waiting for " + server)
+}
 
 // newCommand returns a command that runs f with a printer for the selected output format. It
 // creates no cluster client.
-func (a *app) local(use, short, long string, args cobra.PositionalArgs,
+func (a *app) newCommand(use, short, long string, args cobra.PositionalArgs,
 	f func(ctx context.Context, p *output.Printer, args []string) error,
 ) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long, Args: args,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a.running = true
-			p, err := a.printer()
+			a.commandStarted = true
+			p, err := a.newPrinter()
 			if err != nil {
 				return err
 			}
@@ -210,14 +212,14 @@ func (a *app) local(use, short, long string, args cobra.PositionalArgs,
 
 // newCommandGroup returns a command that only contains subcommands. Run without arguments, it
 // prints its help.
-func (a *app) group(use, short, long string, subs ...*cobra.Command) *cobra.Command {
+func (a *app) newCommandGroup(use, short, long string, subs ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: use, Short: short, Long: long,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return cmd.Help()
 			}
-			return unknownCommand(cmd, args[0])
+			return unknownCommandError(cmd, args[0])
 		},
 	}
 	c.AddCommand(subs...)
@@ -226,26 +228,26 @@ func (a *app) group(use, short, long string, subs ...*cobra.Command) *cobra.Comm
 
 // unknownCommandError returns the usage error for an unknown subcommand of cmd. The error explains
 // that the feature is unsupported, or suggests similar commands if there are any.
-func unknownCommand(cmd *cobra.Command, word string) error {
+func unknownCommandError(cmd *cobra.Command, word string) error {
 	text := fmt.Sprintf("%q is not a command of %s", word, cmd.CommandPath())
-	if why := unsupported(word); why != "" {
-		return &client.UsageError{Text: text + ": " + why}
+	if explanation := explainUnsupported(word); explanation != "" {
+		return &client.UsageError{Text: text + ": " + explanation}
 	}
 	cmd.SuggestionsMinimumDistance = 2
-	near := nestedCommands(cmd, word)
-	if len(near) == 0 {
-		near = cmd.SuggestionsFor(word)
+	suggestions := findGrandchildCommands(cmd, word)
+	if len(suggestions) == 0 {
+		suggestions = cmd.SuggestionsFor(word)
 	}
-	if len(near) > 0 {
-		slices.Sort(near)
+	if len(suggestions) > 0 {
+		slices.Sort(suggestions)
 		// Using %q would escape the quotes between the suggestions.
-		text += fmt.Sprintf(`; did you mean "%s"?`, strings.Join(near, `" or "`))
+		text += fmt.Sprintf(`; did you mean "%s"?`, strings.Join(suggestions, `" or "`))
 	}
 	return &client.UsageError{Text: text}
 }
 
 // exactArgs returns a validator that requires exactly the named positional arguments.
-func exactly(names ...string) cobra.PositionalArgs {
+func exactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
 		case len(args) < len(names):
@@ -261,13 +263,13 @@ func exactly(names ...string) cobra.PositionalArgs {
 // writeFlags holds the --reason and --request-id flags of commands that change state.
 type writeFlags struct{ reason, requestID string }
 
-func (w *writeFlags) add(c *cobra.Command) {
+func (w *writeFlags) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is recorded with the change"+mandatorySuffix)
 	c.Flags().StringVar(&w.requestID, "request-id", "", "id of this write: to repeat one whose outcome is unknown, give its id (default: random)")
 }
 
 // requireReason returns the value of --reason as valid UTF-8, or a usage error if it is blank.
-func (w *writeFlags) why() (string, error) {
+func (w *writeFlags) requireReason() (string, error) {
 	if strings.TrimSpace(w.reason) == "" {
 		return "", &client.UsageError{Text: `--reason is missing; say why, e.g. --reason "DNS flood, ticket 4711"; it is recorded with the change`}
 	}
@@ -276,7 +278,7 @@ func (w *writeFlags) why() (string, error) {
 
 // ensureRequestID returns the value of --request-id, and generates a random ID if the flag is not
 // set. It also records the ID in a for the retry hint.
-func (w *writeFlags) id(a *app) string {
+func (w *writeFlags) ensureRequestID(a *app) string {
 	if w.requestID == "" {
 		w.requestID = rand.Text()
 	}
@@ -286,9 +288,9 @@ func (w *writeFlags) id(a *app) string {
 
 // alreadyPrinted marks err as explained by the command's output, so that it only sets the exit
 // code. It returns nil if err is nil.
-func told(err error) error {
+func alreadyPrinted(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &toldError{err: err}
+	return &printedError{err: err}
 }

@@ -44,62 +44,62 @@ would be refused.
 // documentFlags holds the flags that apply and plan share, and the documents loaded from their
 // files. Other commands also use it to load documents.
 type documentFlags struct {
-	files []string
-	prune bool
-	allow uint32
+	files         []string
+	prune         bool
+	allowRemovals uint32
 	// acceptUntested accepts router profiles without a recorded test run, as if their Router
 	// documents set accept_untested.
-	untested bool
-	deletes  []string // KIND/NAME
+	acceptUntested bool
+	deletes        []string // KIND/NAME
 	// size checks the files against the size limits of an apply request. It is nil, meaning no
 	// limit, for commands other than apply and plan.
 	size   *api.ApplySize
 	loaded []*manifest.Document
 }
 
-func (f *documentFlags) add(c *cobra.Command) {
+func (f *documentFlags) addFlags(c *cobra.Command) {
 	c.Flags().StringArrayVarP(&f.files, "file", "f", nil, "file, directory, or - for standard input (mandatory); repeat it for several")
 	c.Flags().BoolVar(&f.prune, "prune", false, "remove documents that are not in the files")
 	c.Flags().StringSliceVar(&f.deletes, "delete", nil, "KIND/NAME of a document to delete in the same step, such as Customer/uni-a")
-	c.Flags().Uint32Var(&f.allow, "allow-removals", 0, "number of links and protected blocks that this apply removes on purpose")
-	c.Flags().BoolVar(&f.untested, "accept-untested", false, "accept router profiles without a recorded run, as accept_untested: true in their Router documents does")
+	c.Flags().Uint32Var(&f.allowRemovals, "allow-removals", 0, "number of links and protected blocks that this apply removes on purpose")
+	c.Flags().BoolVar(&f.acceptUntested, "accept-untested", false, "accept router profiles without a recorded run, as accept_untested: true in their Router documents does")
 	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
 }
 
 // readFiles returns the files below each -f argument, one list per argument. It prints the names of
 // skipped files, and fails if the files exceed the size limits of an apply request.
-func (f *documentFlags) read(a *app) ([][]strict.File, error) {
+func (f *documentFlags) readFiles(a *app) ([][]strict.File, error) {
 	var all [][]strict.File
 	for _, path := range f.files {
-		done := a.progress("reading " + path)
-		files, passed, err := strict.Read(path, a.stdin)
+		done := a.startProgress("reading " + path)
+		files, skipped, err := strict.Read(path, a.stdin)
 		done()
-		if tooLarge := f.measure(files, err); tooLarge != nil {
+		if tooLarge := f.checkFileSizes(files, err); tooLarge != nil {
 			return nil, fmt.Errorf("%s: %w", path, tooLarge)
 		}
 		if err != nil {
 			return nil, err
 		}
-		for _, name := range passed {
+		for _, name := range skipped {
 			if f.prune && strings.HasPrefix(filepath.Base(name), ".") {
 				return nil, fmt.Errorf("%s is hidden and not read, so --prune would remove the documents in it; rename it, or move it out of %s", name, path)
 			}
 		}
-		if len(passed) > 0 {
-			text := strings.Join(passed[:min(len(passed), 5)], ", ")
-			if more := len(passed) - 5; more > 0 {
+		if len(skipped) > 0 {
+			text := strings.Join(skipped[:min(len(skipped), 5)], ", ")
+			if more := len(skipped) - 5; more > 0 {
 				text += fmt.Sprintf(" and %d more", more)
 			}
-			a.notice("not read, since they are hidden or do not end in .yaml, .yml or .json: " + text)
+			a.printNotice("not read, since they are hidden or do not end in .yaml, .yml or .json: " + text)
 		}
 		all = append(all, files)
 	}
-	return all, f.estimate(slices.Concat(all...))
+	return all, f.checkEstimatedSize(slices.Concat(all...))
 }
 
 // checkEstimatedSize parses a sample of large input files, and returns an error if all of their
 // documents would exceed the limits of an apply request.
-func (f *documentFlags) estimate(files []strict.File) error {
+func (f *documentFlags) checkEstimatedSize(files []strict.File) error {
 	// The sizes are in bytes. Smaller input is parsed completely in about a second.
 	const long, sample = 8 << 20, 1 << 20
 	size := 0
@@ -115,7 +115,7 @@ func (f *documentFlags) estimate(files []strict.File) error {
 // checkFileSizes adds files to the running total, and returns an error if the total exceeds the
 // limits of an apply request. This avoids spending seconds on parsing them. The argument err is the
 // error from strict.Read.
-func (f *documentFlags) measure(files []strict.File, err error) error {
+func (f *documentFlags) checkFileSizes(files []strict.File, err error) error {
 	if f.size == nil {
 		return nil
 	}
@@ -132,13 +132,13 @@ func (f *documentFlags) measure(files []strict.File, err error) error {
 
 // loadDocuments reads and parses the files and returns their documents. It reports any failure as a
 // usage error. For a very large inventory, it also raises the default timeout.
-func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
-	all, err := f.read(a)
+func (f *documentFlags) loadDocuments(a *app) ([]*pb.Document, error) {
+	all, err := f.readFiles(a)
 	if err != nil {
 		return nil, &client.UsageError{Text: err.Error()}
 	}
 	for i, files := range all {
-		done := a.progress("reading " + f.files[i])
+		done := a.startProgress("reading " + f.files[i])
 		docs, err := manifest.ParseFiles(files...)
 		done()
 		if err != nil {
@@ -146,10 +146,10 @@ func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
 		}
 		f.loaded = append(f.loaded, docs...)
 	}
-	a.warnOfRates(f.loaded)
+	a.warnOfAmbiguousRates(f.loaded)
 	out := manifest.Protos(f.loaded)
 	for _, d := range out {
-		if r := d.GetRouter(); r != nil && f.untested && asksForAcceptance(r) {
+		if r := d.GetRouter(); r != nil && f.acceptUntested && needsAcceptUntested(r) {
 			r.AcceptUntested = true
 		}
 	}
@@ -162,26 +162,26 @@ func (f *documentFlags) load(a *app) ([]*pb.Document, error) {
 
 // warnOfAmbiguousRates prints how ambiguous rates in docs are interpreted. Such rates are not
 // rejected, because earlier versions accepted them.
-func (a *app) warnOfRates(docs []*manifest.Document) {
+func (a *app) warnOfAmbiguousRates(docs []*manifest.Document) {
 	// The list is limited because a generated file repeats the same mistake in every document.
-	const named = 10
+	const maxWarnings = 10
 	var warnings []string
 	for _, d := range docs {
 		warnings = append(warnings, d.AmbiguousRates()...)
 	}
-	for _, warning := range warnings[:min(len(warnings), named)] {
-		a.notice("warning: " + warning)
+	for _, warning := range warnings[:min(len(warnings), maxWarnings)] {
+		a.printNotice("warning: " + warning)
 	}
-	if len(warnings) > named {
-		a.notice(fmt.Sprintf("warning: %d rates in all are ambiguous", len(warnings)))
+	if len(warnings) > maxWarnings {
+		a.printNotice(fmt.Sprintf("warning: %d rates in all are ambiguous", len(warnings)))
 	}
 }
 
 // deleteRefs parses the values of --delete into document references.
-func (f *documentFlags) refs() ([]*pb.DocumentRef, error) {
+func (f *documentFlags) deleteRefs() ([]*pb.DocumentRef, error) {
 	var out []*pb.DocumentRef
 	for _, text := range f.deletes {
-		ref, err := documentRef(text)
+		ref, err := parseDocumentRef(text)
 		if err != nil {
 			return nil, err
 		}
@@ -193,7 +193,7 @@ func (f *documentFlags) refs() ([]*pb.DocumentRef, error) {
 // needsAcceptUntested reports whether the router's profile may lack a recorded test run. The flag
 // --accept-untested changes only such routers, so that no document gets accept_untested before it
 // needs it.
-func asksForAcceptance(r *pb.Router) bool {
+func needsAcceptUntested(r *pb.Router) bool {
 	p, known := profile.Lookup(r.GetProfile())
 	if !known {
 		// The name refers to a Profile document, whose base profile may be known only to the
@@ -208,15 +208,15 @@ func (a *app) applyCommand() *cobra.Command {
 	var f documentFlags
 	var w writeFlags
 	var breakGlass bool
-	cmd := a.local("apply -f FILE|DIR", "change the inventory to what the files say", applyLong, exactly(),
+	cmd := a.newCommand("apply -f FILE|DIR", "change the inventory to what the files say", applyLong, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			f.size = api.NewApplySize()
-			docs, err := f.load(a)
+			docs, err := f.loadDocuments(a)
 			if err != nil {
 				return err
 			}
 			if breakGlass {
-				if _, err := w.why(); err != nil {
+				if _, err := w.requireReason(); err != nil {
 					return err
 				}
 			}
@@ -227,17 +227,17 @@ func (a *app) applyCommand() *cobra.Command {
 			if w.reason == "" {
 				w.reason = "apply " + strings.Join(f.files, " ")
 			}
-			deletes, err := f.refs()
+			deletes, err := f.deleteRefs()
 			if err != nil {
 				return err
 			}
 			return a.applyDocuments(ctx, p, &pb.ApplyRequest{
-				RequestId: w.id(a), Reason: w.reason, Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allow, BreakGlass: breakGlass,
+				RequestId: w.ensureRequestID(a), Reason: w.reason, Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allowRemovals, BreakGlass: breakGlass,
 			}, f.loaded)
 		})
-	f.add(cmd)
-	addBreakGlass(cmd, &breakGlass)
-	w.add(cmd)
+	f.addFlags(cmd)
+	addBreakGlassFlag(cmd, &breakGlass)
+	w.addFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = `why, in your words (default "apply FILE")`
 	return cmd
 }
@@ -248,7 +248,7 @@ func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.App
 	if !a.timeoutGiven && api.GoesInParts(pb.InventoryService_Apply_FullMethodName, req) {
 		a.timeout = max(a.timeout, api.PartsTimeout)
 	}
-	return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 		if err := a.dropImportedCapacity(ctx, c, req.GetDocuments()); err != nil {
 			return err
 		}
@@ -259,7 +259,7 @@ func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.App
 		if err := p.Applied(r); err != nil {
 			return err
 		}
-		return told(client.Await(r.GetVerdict()))
+		return alreadyPrinted(client.Await(r.GetVerdict()))
 	})
 }
 
@@ -267,14 +267,14 @@ func (a *app) planCommand() *cobra.Command {
 	var f documentFlags
 	var vrps string
 	var configurations []string
-	cmd := a.local("plan -f FILE|DIR", "show what apply would do, and change nothing", planLong, exactly(),
+	cmd := a.newCommand("plan -f FILE|DIR", "show what apply would do, and change nothing", planLong, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			f.size = api.NewApplySize()
-			docs, err := f.load(a)
+			docs, err := f.loadDocuments(a)
 			if err != nil {
 				return err
 			}
-			deletes, err := f.refs()
+			deletes, err := f.deleteRefs()
 			if err != nil {
 				return err
 			}
@@ -282,21 +282,21 @@ func (a *app) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.warnOfVRPs(ctx, vrps, docs); err != nil {
+			if err := a.printRPKIFindingsWithCluster(ctx, vrps, docs); err != nil {
 				return err
 			}
-			var saved backups
+			var saved routerBackups
 			if len(configurations) > 0 {
-				if saved, err = a.readRouters(configurations, nil); err != nil {
+				if saved, err = a.readRouterBackups(configurations, nil); err != nil {
 					return err
 				}
 			}
-			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 				if err := a.dropImportedCapacity(ctx, c, docs); err != nil {
 					return err
 				}
-				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allow}
-				if err := a.warnOfSubnets(ctx, c, saved, plan); err != nil {
+				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allowRemovals}
+				if err := a.warnOfUnprotectedSubnets(ctx, c, saved, plan); err != nil {
 					return err
 				}
 				r, err := c.Plan(ctx, plan)
@@ -307,13 +307,13 @@ func (a *app) planCommand() *cobra.Command {
 					if v := r.GetVerdict().GetViolations(); len(v) > 0 {
 						return client.LocateAll(v, f.loaded)
 					}
-					return errors.Join(p.Planned(r), told(err))
+					return errors.Join(p.Planned(r), alreadyPrinted(err))
 				}
-				return cmp.Or(p.Planned(r), saved.damaged)
+				return cmp.Or(p.Planned(r), saved.damageErr)
 			})
 		})
-	f.add(cmd)
-	addVRPs(cmd, &vrps)
-	a.addRouters(cmd, &configurations)
+	f.addFlags(cmd)
+	addVRPsFlag(cmd, &vrps)
+	a.addRoutersFlag(cmd, &configurations)
 	return cmd
 }

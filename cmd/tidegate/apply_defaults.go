@@ -25,7 +25,7 @@ func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []
 		// If the policy is the only document, the user applies it on purpose.
 		return docs, nil
 	}
-	err := a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+	err := a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 		status, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
 		if err != nil || policy.Level(status.GetLevel()) != policy.LevelDefence {
 			return err
@@ -33,7 +33,7 @@ func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []
 		// Keep both lists aligned, because errors refer to documents by index.
 		f.loaded = slices.Delete(f.loaded, i, i+1)
 		docs = slices.Delete(docs, i, i+1)
-		a.notice("policy " + defaultProposal + " is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again")
+		a.printNotice("policy " + defaultProposal + " is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again")
 		return nil
 	})
 	return docs, err

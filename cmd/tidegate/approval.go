@@ -21,13 +21,13 @@ another request (A3).
   tidegate approval reject A3 --reason "wrong customer"`
 
 func (a *app) approvalCommand() *cobra.Command {
-	return a.group("approval", "list, show, approve and reject pending requests", approvalLong,
-		a.approvalList(), a.approvalShow(), a.approvalApprove(), a.approvalReject())
+	return a.newCommandGroup("approval", "list, show, approve and reject pending requests", approvalLong,
+		a.approvalListCommand(), a.approvalShowCommand(), a.approvalApproveCommand(), a.approvalRejectCommand())
 }
 
-func (a *app) approvalList() *cobra.Command {
+func (a *app) approvalListCommand() *cobra.Command {
 	var req pb.ListApprovalsRequest
-	c := a.readCommand("list", "list pending requests", "", exactly(),
+	c := a.newLongRunningCommand("list", "list pending requests", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Approvals.ListApprovals(ctx, &req)
 			if err != nil {
@@ -39,9 +39,9 @@ func (a *app) approvalList() *cobra.Command {
 	return c
 }
 
-func (a *app) approvalShow() *cobra.Command {
+func (a *app) approvalShowCommand() *cobra.Command {
 	var pcap string
-	cmd := a.readCommand("show ID", "show what approving it would do now, and change nothing", "", exactly("ID"),
+	cmd := a.newLongRunningCommand("show ID", "show what approving it would do now, and change nothing", "", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: args[0], WithImpact: pcap == ""})
 			if err != nil {
@@ -51,64 +51,64 @@ func (a *app) approvalShow() *cobra.Command {
 				return &client.UsageError{Text: "--pcap works only for a request about one mitigation; leave it out"}
 			}
 			if pcap != "" && len(r.GetAfter()) == 1 {
-				if r.Impact, err = impactOn(ctx, c, pcap, r.GetAfter()[0]); err != nil {
+				if r.Impact, err = impactOnCapture(ctx, c, pcap, r.GetAfter()[0]); err != nil {
 					return err
 				}
 			}
 			return p.Approval(r)
 		})
-	addPcap(cmd, &pcap)
+	addPcapFlag(cmd, &pcap)
 	return cmd
 }
 
-func (a *app) approvalApprove() *cobra.Command {
+func (a *app) approvalApproveCommand() *cobra.Command {
 	var w writeFlags
 	var breakGlass bool
-	cmd := a.command("approve ID... --reason TEXT", "approve pending requests of somebody else", "", atLeast("ID"),
+	cmd := a.newClientCommand("approve ID... --reason TEXT", "approve pending requests of somebody else", "", oneOrMoreArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			return a.each(p, args, func(id string) error {
+			return a.forEachID(p, args, func(id string) error {
 				if breakGlass {
-					r, err := c.Approvals.BreakGlass(ctx, &pb.BreakGlassRequest{RequestId: w.ofOne(a, args, id), Reason: reason, Id: id})
+					r, err := c.Approvals.BreakGlass(ctx, &pb.BreakGlassRequest{RequestId: w.requestIDFor(a, args, id), Reason: reason, Id: id})
 					if err != nil {
 						return err
 					}
-					return a.withReach(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
+					return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
 				}
-				r, err := c.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: w.ofOne(a, args, id), Reason: reason, Id: id})
+				r, err := c.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: w.requestIDFor(a, args, id), Reason: reason, Id: id})
 				if err != nil {
 					return err
 				}
-				return a.withReach(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
+				return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
 			})
 		})
-	addBreakGlass(cmd, &breakGlass)
-	w.add(cmd)
+	addBreakGlassFlag(cmd, &breakGlass)
+	w.addFlags(cmd)
 	return cmd
 }
 
 // addBreakGlassFlag adds the --break-glass flag, which bypasses a required approval.
-func addBreakGlass(c *cobra.Command, set *bool) {
+func addBreakGlassFlag(c *cobra.Command, set *bool) {
 	c.Flags().BoolVar(set, "break-glass", false, "act without approval; every node logs it, and a mitigation ends after break_glass_lifetime")
 }
 
-func (a *app) approvalReject() *cobra.Command {
+func (a *app) approvalRejectCommand() *cobra.Command {
 	var w writeFlags
-	cmd := a.command("reject ID --reason TEXT", "reject a pending request", "", exactly("ID"),
+	cmd := a.newClientCommand("reject ID --reason TEXT", "reject a pending request", "", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: w.id(a), Reason: reason, Id: args[0]})
+			r, err := c.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: w.ensureRequestID(a), Reason: reason, Id: args[0]})
 			if err != nil {
 				return err
 			}
 			return p.Rejected(r)
 		})
-	w.add(cmd)
+	w.addFlags(cmd)
 	return cmd
 }

@@ -12,21 +12,21 @@ import (
 )
 
 func (a *app) attackCommand() *cobra.Command {
-	return a.group("attack", "list and show the attacks that detectors report", "", a.attackList(), a.attackShow(), a.attackMark(), a.attackEvidence())
+	return a.newCommandGroup("attack", "list and show the attacks that detectors report", "", a.attackListCommand(), a.attackShowCommand(), a.attackMarkCommand(), a.attackEvidenceCommand())
 }
 
-func (a *app) attackList() *cobra.Command {
+func (a *app) attackListCommand() *cobra.Command {
 	var req pb.ListAttacksRequest
 	var since string
 	var all bool
-	c := a.readCommand("list", "list attacks, unmitigated ones first",
+	c := a.newLongRunningCommand("list", "list attacks, unmitigated ones first",
 		`PASSED is the share of the attack that reaches the customer. LOSS is the share
 of the worst-hit legitimate service that the rules drop. A figure with ~ is an
 estimate from flow samples, which does not prove that routers enforce the rules;
-- is unknown. -o wide adds details and reasons.`, exactly(),
+- is unknown. -o wide adds details and reasons.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if since != "" {
-				from, err := a.since(since)
+				from, err := a.parseSince(since)
 				if err != nil {
 					return err
 				}

@@ -22,9 +22,9 @@ Name an incident, a mitigation, or an address for the latest incident there.
   tidegate attack evidence I20261231-031500-4f2a9c07 -f sources.csv
   tidegate attack evidence 203.0.113.9 --format json`
 
-func (a *app) attackEvidence() *cobra.Command {
+func (a *app) attackEvidenceCommand() *cobra.Command {
 	var formatName, file string
-	cmd := a.readCommand("evidence ID|TARGET", "export the sources of an incident as CSV or JSON", attackEvidenceLong, exactly("ID|TARGET"),
+	cmd := a.newLongRunningCommand("evidence ID|TARGET", "export the sources of an incident as CSV or JSON", attackEvidenceLong, exactArgs("ID|TARGET"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			form := report.Format(cmp.Or(formatName, strings.ToLower(strings.TrimPrefix(filepath.Ext(file), "."))))
 			if form == "" && p.Format != output.Table {
@@ -34,7 +34,7 @@ func (a *app) attackEvidence() *cobra.Command {
 			if form != report.CSV && form != report.JSON {
 				return &client.UsageError{Text: fmt.Sprintf("evidence cannot be written as %q; use --format csv or --format json", form)}
 			}
-			id, err := incidentID(ctx, c, args[0])
+			id, err := resolveIncidentID(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -43,9 +43,9 @@ func (a *app) attackEvidence() *cobra.Command {
 				return err
 			}
 			for _, warning := range evidence.Warnings {
-				a.notice(warning)
+				a.printNotice(warning)
 			}
-			return a.writeDocument(file, form, evidence.Write)
+			return a.writeReport(file, form, evidence.Write)
 		})
 	cmd.Flags().StringVar(&formatName, "format", "", "csv or json (default: as the file's name ends, else csv)")
 	cmd.Flags().StringVarP(&file, "file", "f", "", "write to this file (default: standard output)")
@@ -54,11 +54,11 @@ func (a *app) attackEvidence() *cobra.Command {
 
 // resolveIncidentID returns arg if it is an incident ID. Otherwise arg names a mitigation or a
 // target, and the ID of its latest incident is returned.
-func incidentID(ctx context.Context, c *client.Client, arg string) (string, error) {
+func resolveIncidentID(ctx context.Context, c *client.Client, arg string) (string, error) {
 	if strings.HasPrefix(arg, "I") {
 		return arg, nil
 	}
-	req, err := attackRequest(ctx, c, []string{arg}, time.Time{})
+	req, err := buildAttackRequest(ctx, c, []string{arg}, time.Time{})
 	if err != nil {
 		return "", err
 	}

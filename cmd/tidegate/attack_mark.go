@@ -14,10 +14,10 @@ const attackMarkLong = `Reports then count the incident as a false alarm. Any in
 mitigated, observed, doubtful, or on a link. The mark changes no rule and adds no
 exception. tidegate attack list --since 24h lists the incidents.`
 
-func (a *app) attackMark() *cobra.Command {
+func (a *app) attackMarkCommand() *cobra.Command {
 	var undo bool
 	var reason string
-	c := a.readCommand("mark INCIDENT --reason TEXT", "mark an incident as not an attack", attackMarkLong, exactly("INCIDENT"),
+	c := a.newLongRunningCommand("mark INCIDENT --reason TEXT", "mark an incident as not an attack", attackMarkLong, exactArgs("INCIDENT"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Incidents.MarkIncident(ctx, &pb.MarkIncidentRequest{Id: args[0], NotAnAttack: !undo, Reason: client.UTF8(reason)})
 			if err != nil {

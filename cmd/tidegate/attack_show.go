@@ -24,21 +24,21 @@ one, and what each service gets with and without the rules. For a link under att
 it adds an access list. With the ID of an incident, it shows all attacks of that
 incident on a timeline; -o wide adds the reasons.`
 
-func (a *app) attackShow() *cobra.Command {
+func (a *app) attackShowCommand() *cobra.Command {
 	var at, format string
-	c := a.readCommand("show [TARGET|ID]", "show an attack's traffic, sources and effect", attackShowLong, optional("TARGET|ID"),
+	c := a.newLongRunningCommand("show [TARGET|ID]", "show an attack's traffic, sources and effect", attackShowLong, optionalArg("TARGET|ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			if err := checkListFormat(format); err != nil {
+			if err := validateAccessListFormat(format); err != nil {
 				return err
 			}
 			if len(args) > 0 && strings.HasPrefix(args[0], "I") {
 				return showIncident(ctx, c, p, args[0])
 			}
-			by, err := a.timeFlag("--at", at, a.clock().Time)
+			by, err := a.parseTimeFlag("--at", at, a.clock().Time)
 			if err != nil {
 				return err
 			}
-			req, err := attackRequest(ctx, c, args, by)
+			req, err := buildAttackRequest(ctx, c, args, by)
 			if err != nil {
 				return err
 			}
@@ -58,7 +58,7 @@ func (a *app) attackShow() *cobra.Command {
 			return nil
 		})
 	c.Flags().StringVar(&at, "at", "", "the latest attack that had begun by this time, e.g. 22:00")
-	c.Flags().StringVar(&format, "format", "", listFormatUsage)
+	c.Flags().StringVar(&format, "format", "", accessListFormatUsage)
 	return c
 }
 
@@ -72,7 +72,7 @@ func showIncident(ctx context.Context, c *client.Client, p *output.Printer, id s
 
 // buildAttackRequest returns a request for the attack on the target or mitigation in args. If args
 // is empty, it selects the first attack in the attack list, which is the most urgent one.
-func attackRequest(ctx context.Context, c *client.Client, args []string, at time.Time) (*pb.GetAttackRequest, error) {
+func buildAttackRequest(ctx context.Context, c *client.Client, args []string, at time.Time) (*pb.GetAttackRequest, error) {
 	req := &pb.GetAttackRequest{}
 	if !at.IsZero() {
 		req.At = timestamppb.New(at)
@@ -115,7 +115,7 @@ func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, at
 	case r.GetUnknown() != "":
 		p.Caution("cannot derive an access list: " + r.GetUnknown())
 	default:
-		keepListFormat(r, format)
+		keepAccessListsInFormat(r, format)
 		p.AttackedLink(r)
 	}
 }

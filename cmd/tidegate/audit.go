@@ -22,20 +22,20 @@ import (
 )
 
 func (a *app) auditCommand() *cobra.Command {
-	return a.group("audit", "show who changed what, and verify the records",
+	return a.newCommandGroup("audit", "show who changed what, and verify the records",
 		`Every change of the replicated state has a record, which contains the hash of the record before. A node keeps the last
 10,000 in its state, and all of them in files in its data directory, audit/audit-*.jsonl.`,
-		a.auditList(), a.auditVerify(), a.auditExport())
+		a.auditListCommand(), a.auditVerifyCommand(), a.auditExportCommand())
 }
 
-func (a *app) auditList() *cobra.Command {
+func (a *app) auditListCommand() *cobra.Command {
 	var req pb.AuditServiceListRequest
 	var since string
 	var leases bool
-	c := a.readCommand("list", "show records, the newest first", "", exactly(),
+	c := a.newLongRunningCommand("list", "show records, the newest first", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if since != "" {
-				from, err := a.since(since)
+				from, err := a.parseSince(since)
 				if err != nil {
 					return err
 				}
@@ -62,8 +62,8 @@ func (a *app) auditList() *cobra.Command {
 
 // forEachAuditRecord calls f with each audit record in the replicated state, oldest first. It stops
 // at the first error.
-func pages(ctx context.Context, c *client.Client, f func(*pb.AuditRecord) error) error {
-	req := &pb.AuditServiceListRequest{Limit: listedPage}
+func forEachAuditRecord(ctx context.Context, c *client.Client, f func(*pb.AuditRecord) error) error {
+	req := &pb.AuditServiceListRequest{Limit: listPageSize}
 	for {
 		r, err := c.Audit.List(ctx, req)
 		if err != nil {
@@ -81,11 +81,11 @@ func pages(ctx context.Context, c *client.Client, f func(*pb.AuditRecord) error)
 	}
 }
 
-func (a *app) auditExport() *cobra.Command {
+func (a *app) auditExportCommand() *cobra.Command {
 	var file string
-	c := a.readCommand("export", "write the records that the cluster holds as JSON lines",
+	c := a.newLongRunningCommand("export", "write the records that the cluster holds as JSON lines",
 		`The format is that of the nodes' own files, so "tidegate audit verify" can check it. It has at least the last 10,000
-records; older ones are in the nodes' files.`, exactly(),
+records; older ones are in the nodes' files.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, _ *output.Printer, _ []string) (err error) {
 			out := io.Writer(a.stdout)
 			if file != "" {
@@ -98,7 +98,7 @@ records; older ones are in the nodes' files.`, exactly(),
 			}
 			buf := bufio.NewWriter(out)
 			var enc *audit.Encoder
-			err = pages(ctx, c, func(rec *pb.AuditRecord) error {
+			err = forEachAuditRecord(ctx, c, func(rec *pb.AuditRecord) error {
 				r, err := api.AuditRecordFrom(rec)
 				if err != nil {
 					return err
@@ -123,7 +123,7 @@ records; older ones are in the nodes' files.`, exactly(),
 	return c
 }
 
-func (a *app) auditVerify() *cobra.Command {
+func (a *app) auditVerifyCommand() *cobra.Command {
 	var offline, gaps bool
 	c := &cobra.Command{
 		Use: "verify [FILE|DIRECTORY]...", Short: "check that no record was changed, removed, added or moved",
@@ -132,34 +132,34 @@ With files, or with a node's audit directory, each line is checked against the l
 cluster, which finds files that were rewritten or cut off. --offline does not ask the cluster. Files may be compressed with gzip;
 other line ends or a byte-order mark do not matter. The exit code is 3 when something was changed or is missing.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a.running = true
-			p, err := a.printer()
+			a.commandStarted = true
+			p, err := a.newPrinter()
 			if err != nil {
 				return err
 			}
 			req := &pb.VerifyRequest{}
 			if len(args) > 0 {
-				done := a.progress("reading the audit files")
-				report, err := verifyFiles(args)
+				done := a.startProgress("reading the audit files")
+				report, err := verifyAuditFiles(args)
 				done()
 				if err != nil {
 					return err
 				}
 				ok, err := p.AuditFiles(report, gaps)
-				if err := notInOrder(ok, err); err != nil || offline {
+				if err := verificationError(ok, err); err != nil || offline {
 					return err
 				}
 				if report.Last != nil {
 					req.Seq, req.Hash = report.Last.Seq, audit.Digest(report.Last.Hash).String()
 				}
 			}
-			return a.ask(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return a.withClientAndTimeout(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.Audit.Verify(ctx, req)
 				if err != nil {
 					return err
 				}
 				ok, err := p.AuditVerified(r, req.GetSeq())
-				return notInOrder(ok, err)
+				return verificationError(ok, err)
 			})
 		},
 	}
@@ -170,16 +170,16 @@ other line ends or a byte-order mark do not matter. The exit code is 3 when some
 
 // verificationError returns the command's error after the findings of an audit verification have
 // been printed. It returns err if that is not nil, and otherwise a refusal if ok is false.
-func notInOrder(ok bool, err error) error {
+func verificationError(ok bool, err error) error {
 	if err != nil || ok {
 		return err
 	}
-	return told(&client.RefusedError{Verdict: &pb.Verdict{Text: "the audit records failed verification"}})
+	return alreadyPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: "the audit records failed verification"}})
 }
 
 // verifyAuditFiles verifies the hash chain of the audit files in args, in the given order. A
 // directory is expanded to all of its audit files, and gzip files are decompressed.
-func verifyFiles(args []string) (*audit.Report, error) {
+func verifyAuditFiles(args []string) (*audit.Report, error) {
 	var names []string
 	for _, arg := range args {
 		info, err := os.Stat(arg)

@@ -20,23 +20,23 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (a *app) clusterBackup() *cobra.Command {
-	return a.readCommand("backup FILE", "write the state of a node to a new file",
+func (a *app) clusterBackupCommand() *cobra.Command {
+	return a.newLongRunningCommand("backup FILE", "write the state of a node to a new file",
 		`Any node answers with its own state; the output says how recent it is. The file has documents, mitigations, incidents, the last audit
-records and hashes of tokens, but no secrets. It is read back and checked before the command ends.`, exactly("FILE"),
+records and hashes of tokens, but no secrets. It is read back and checked before the command ends.`, exactArgs("FILE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			done := a.progress("receiving the backup")
+			done := a.startProgress("receiving the backup")
 			b, err := receiveBackup(ctx, c, f)
 			done()
 			if err = errors.Join(err, f.Close()); err != nil {
 				return errors.Join(err, os.Remove(args[0]))
 			}
 			p.Sentence("%s holds the state of %s at %s.", args[0], b.Node, b.At.UTC().Format(time.RFC3339))
-			describe(p, b, true)
+			printBackupSummary(p, b, true)
 			return nil
 		})
 }
@@ -70,21 +70,21 @@ func receiveBackup(ctx context.Context, c *client.Client, f *os.File) (*controll
 }
 
 // printBackupSummary prints a backup's cluster name, log position, record counts and digest.
-func describe(p *output.Printer, b *controller.Backup, withHistory bool) {
+func printBackupSummary(p *output.Printer, b *controller.Backup, withHistory bool) {
 	customers := 0
 	for range b.State.Customers() {
 		customers++
 	}
 	p.Sentence("cluster %s, level %d, entry %d: %d customers, %d active mitigations", b.Cluster, b.Level, b.Index, customers, b.State.ActiveCount())
 	if withHistory {
-		describeHistory(p, b)
+		printHistorySummary(p, b)
 	}
 	p.Sentence("SHA-256 %x", b.Digest)
 }
 
 // printHistorySummary prints the number of incidents in a backup, and warns if its incident history
 // is incomplete.
-func describeHistory(p *output.Printer, b *controller.Backup) {
+func printHistorySummary(p *output.Printer, b *controller.Backup) {
 	incidents, missing, err := history.Count(strings.NewReader(b.History))
 	if incidents > 0 {
 		p.Sentence("history: %s", format.Plural(incidents, "incident"))
@@ -92,31 +92,31 @@ func describeHistory(p *output.Printer, b *controller.Backup) {
 	if err != nil {
 		missing = append(missing, err.Error())
 	}
-	for _, why := range missing {
-		p.Caution("the incident history in this backup is incomplete: " + why + ".")
+	for _, problem := range missing {
+		p.Caution("the incident history in this backup is incomplete: " + problem + ".")
 	}
 }
 
 // requireConfirmation returns a usage error unless typed, the value of --confirm, equals the node's
 // name.
-func confirmed(name, typed string) error {
+func requireConfirmation(name, typed string) error {
 	if typed == name {
 		return nil
 	}
 	return &client.UsageError{Text: fmt.Sprintf("nothing was changed; to go on, add --confirm %s", name)}
 }
 
-func (a *app) clusterRestore() *cobra.Command {
+func (a *app) clusterRestoreCommand() *cobra.Command {
 	var file, confirm string
 	var replace bool
-	c := a.local("restore FILE --config FILE", "restore a backup into a stopped node's data directory",
+	c := a.newCommand("restore FILE --config FILE", "restore a backup into a stopped node's data directory",
 		`Stop all nodes. Restore the same backup on every node of the cluster, each with its own file and the same list of members, and then start
 them. A node without the backup could form an empty cluster with the others.
 
 Running speakers go on announcing until the nodes are back. Then the mitigations of the backup are announced, unless they have expired,
-and all that started later are withdrawn.`, exactly("FILE"),
+and all that started later are withdrawn.`, exactArgs("FILE"),
 		func(_ context.Context, p *output.Printer, args []string) error {
-			cfg, err := readConfig(file)
+			cfg, err := readNodeConfig(file)
 			if err != nil {
 				return err
 			}
@@ -124,7 +124,7 @@ and all that started later are withdrawn.`, exactly("FILE"),
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			done := a.progress("reading the backup")
+			done := a.startProgress("reading the backup")
 			b, err := controller.ReadBackup(f)
 			done()
 			if err = errors.Join(err, f.Close()); err != nil {
@@ -133,11 +133,11 @@ and all that started later are withdrawn.`, exactly("FILE"),
 			// The limit is in bytes. A larger history is not counted, because that would delay the
 			// restore, and with it mitigation.
 			const quickToCount = 4 << 20
-			describe(p, b, len(b.History) <= quickToCount)
-			if err := confirmed(cfg.Node, confirm); err != nil {
+			printBackupSummary(p, b, len(b.History) <= quickToCount)
+			if err := requireConfirmation(cfg.Node, confirm); err != nil {
 				return err
 			}
-			aside, err := node.Restore(cfg, version(), b, replace, a.now(), a.logger(cfg.Log))
+			aside, err := node.Restore(cfg, version(), b, replace, a.now(), a.newLogger(cfg.Log))
 			if aside != "" {
 				p.Sentence("The earlier data is in %s.", aside)
 			}
@@ -150,30 +150,30 @@ and all that started later are withdrawn.`, exactly("FILE"),
 			p.Sentence("%s is restored. Do the same on every other node before you start one.", cfg.Node)
 			return nil
 		})
-	configFlag(c, &file)
+	addConfigFlag(c, &file)
 	c.Flags().BoolVar(&replace, "replace", false, "move the present data of the node aside")
 	c.Flags().StringVar(&confirm, "confirm", "", "the name of the node, to do it")
 	return c
 }
 
-func (a *app) clusterRecover() *cobra.Command {
+func (a *app) clusterRecoverCommand() *cobra.Command {
 	var file, confirm, reason string
-	c := a.local("recover --config FILE --reason TEXT", "make a stopped node the only member, when all others are lost for good",
+	c := a.newCommand("recover --config FILE --reason TEXT", "make a stopped node the only member, when all others are lost for good",
 		`For a cluster that has lost its majority for good. What only the lost nodes had is lost. Log entries of this node that were never committed take effect.
 Never do this while another node may come back: two clusters would then announce different rules. Destroy or empty the others first. If several nodes
-survive, take the one with the highest APPLIED in tidegate cluster status, and let the others join it with empty data directories.`, exactly(),
+survive, take the one with the highest APPLIED in tidegate cluster status, and let the others join it with empty data directories.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
-			cfg, err := readConfig(file)
+			cfg, err := readNodeConfig(file)
 			if err != nil {
 				return err
 			}
 			if strings.TrimSpace(reason) == "" {
 				return &client.UsageError{Text: "--reason is missing; it is recorded with the change"}
 			}
-			if err := confirmed(cfg.Node, confirm); err != nil {
+			if err := requireConfirmation(cfg.Node, confirm); err != nil {
 				return err
 			}
-			done, err := node.Recover(cfg, version(), client.UTF8(reason), a.logger(cfg.Log))
+			done, err := node.Recover(cfg, version(), client.UTF8(reason), a.newLogger(cfg.Log))
 			if err != nil {
 				return err
 			}
@@ -184,7 +184,7 @@ survive, take the one with the highest APPLIED in tidegate cluster status, and l
 			p.Sentence("Start it, and let new nodes join it.")
 			return nil
 		})
-	configFlag(c, &file)
+	addConfigFlag(c, &file)
 	c.Flags().StringVar(&reason, "reason", "", "why, in your words"+mandatorySuffix)
 	c.Flags().StringVar(&confirm, "confirm", "", "the name of the node, to do it")
 	return c

@@ -14,10 +14,10 @@ import (
 
 func (a *app) checkCommand() *cobra.Command {
 	var file string
-	c := a.local("check --config FILE", "check a config file, certificates, directory and addresses",
-		"Checks a config file and everything that it names on this machine, and queries the flow store. It starts nothing.", exactly(),
+	c := a.newCommand("check --config FILE", "check a config file, certificates, directory and addresses",
+		"Checks a config file and everything that it names on this machine, and queries the flow store. It starts nothing.", exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
-			cfg, err := readConfig(file)
+			cfg, err := readNodeConfig(file)
 			if err != nil {
 				return err
 			}
@@ -30,10 +30,10 @@ func (a *app) checkCommand() *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(found, func(f node.Finding) bool { return f.Grade == node.Bad }) {
-				return told(&client.UsageError{Text: fmt.Sprintf("%s cannot be used as it is", file)})
+				return alreadyPrinted(&client.UsageError{Text: fmt.Sprintf("%s cannot be used as it is", file)})
 			}
 			return nil
 		})
-	configFlag(c, &file)
+	addConfigFlag(c, &file)
 	return c
 }

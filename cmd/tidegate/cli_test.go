@@ -482,7 +482,7 @@ func TestObey(t *testing.T) {
 	}
 	close(signals)
 	start := time.Now()
-	times := []time.Time{start, start.Add(oneSignal / 2), start.Add(oneSignal)}
+	times := []time.Time{start, start.Add(duplicateSignalWindow / 2), start.Add(duplicateSignalWindow)}
 	clock := func() time.Time {
 		now := times[0]
 		times = times[1:]
@@ -490,7 +490,7 @@ func TestObey(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
 	var codes []int
-	obey(signals, cancel, clock, func(code int) { codes = append(codes, code) })
+	handleSignals(signals, cancel, clock, func(code int) { codes = append(codes, code) })
 	if context.Cause(ctx) == nil {
 		t.Error("the first signal did not end the context")
 	}

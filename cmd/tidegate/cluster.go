@@ -14,13 +14,13 @@ import (
 )
 
 func (a *app) clusterCommand() *cobra.Command {
-	return a.group("cluster", "show, freeze, back up and restore the cluster, and change its members", "", a.clusterStatus(), a.clusterFreeze(), a.clusterUnfreeze(),
-		a.clusterJoin(), a.clusterRemove(), a.clusterTransfer(), a.clusterFinalize(),
-		a.clusterBackup(), a.clusterRestore(), a.clusterRecover(), a.clusterTestAlert())
+	return a.newCommandGroup("cluster", "show, freeze, back up and restore the cluster, and change its members", "", a.clusterStatusCommand(), a.clusterFreezeCommand(), a.clusterUnfreezeCommand(),
+		a.clusterJoinCommand(), a.clusterRemoveCommand(), a.clusterTransferCommand(), a.clusterFinalizeCommand(),
+		a.clusterBackupCommand(), a.clusterRestoreCommand(), a.clusterRecoverCommand(), a.clusterTestAlertCommand())
 }
 
-func (a *app) clusterStatus() *cobra.Command {
-	return a.command("status", "show the nodes: the leader, who answers, and how far each one is", "The exit code is 5 if no server knows a leader.", exactly(),
+func (a *app) clusterStatusCommand() *cobra.Command {
+	return a.newClientCommand("status", "show the nodes: the leader, who answers, and how far each one is", "The exit code is 5 if no server knows a leader.", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.ClusterStatus(ctx)
 			if err != nil {
@@ -35,49 +35,49 @@ func (a *app) clusterStatus() *cobra.Command {
 				p.Unpolled(peers.GetCounterSources())
 			}
 			if r.GetLeader() == "" {
-				return told(status.Error(codes.Unavailable, "there is no leader"))
+				return alreadyPrinted(status.Error(codes.Unavailable, "there is no leader"))
 			}
 			return nil
 		})
 }
 
-func (a *app) clusterFreeze() *cobra.Command {
+func (a *app) clusterFreezeCommand() *cobra.Command {
 	var w writeFlags
 	var limit time.Duration
-	cmd := a.command("freeze --reason TEXT", "stop policies from starting mitigations",
+	cmd := a.newClientCommand("freeze --reason TEXT", "stop policies from starting mitigations",
 		"While the cluster is frozen, policies start, escalate and revive no mitigation: signals are only observed. Active\n"+
 			"mitigations are renewed, narrowed and ended as usual, and operators can still start and withdraw them. To withdraw\n"+
-			"everything in the same step, use tidegate mitigation withdraw-all --freeze.", exactly(),
+			"everything in the same step, use tidegate mitigation withdraw-all --freeze.", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: w.id(a), Reason: reason, Duration: within(limit)})
+			r, err := c.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: w.ensureRequestID(a), Reason: reason, Duration: optionalDuration(limit)})
 			if err != nil {
 				return err
 			}
 			return p.Frozen(r)
 		})
 	durationVar(cmd.Flags(), &limit, "for", 0, "how long, e.g. 2h (default: until it is unfrozen)")
-	w.add(cmd)
+	w.addFlags(cmd)
 	return cmd
 }
 
-func (a *app) clusterUnfreeze() *cobra.Command {
+func (a *app) clusterUnfreezeCommand() *cobra.Command {
 	var w writeFlags
-	cmd := a.command("unfreeze --reason TEXT", "let policies start mitigations again", "", exactly(),
+	cmd := a.newClientCommand("unfreeze --reason TEXT", "let policies start mitigations again", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: w.id(a), Reason: reason})
+			r, err := c.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: w.ensureRequestID(a), Reason: reason})
 			if err != nil {
 				return err
 			}
 			return p.Unfrozen(r)
 		})
-	w.add(cmd)
+	w.addFlags(cmd)
 	return cmd
 }

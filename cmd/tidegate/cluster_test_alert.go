@@ -17,9 +17,9 @@ const testAlertLong = `The leader sends the alert TidegateTest to every Alertman
 address in its config file. The alert ends after two minutes. The exit code is 1
 unless all of them accept it. With --severity page it wakes the person on call.`
 
-func (a *app) clusterTestAlert() *cobra.Command {
+func (a *app) clusterTestAlertCommand() *cobra.Command {
 	var severity string
-	cmd := a.command("test-alert", "send a test alert to the staff", testAlertLong, exactly(),
+	cmd := a.newClientCommand("test-alert", "send a test alert to the staff", testAlertLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Alerts.TestAlert(ctx, &pb.TestAlertRequest{Severity: severity})
 			if err != nil {
@@ -32,7 +32,7 @@ func (a *app) clusterTestAlert() *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(r.GetDeliveries(), func(d *pb.AlertDelivery) bool { return d.GetError() != "" }) {
-				return told(errors.New("a receiver did not accept the test alert"))
+				return alreadyPrinted(errors.New("a receiver did not accept the test alert"))
 			}
 			return nil
 		})

@@ -20,33 +20,33 @@ own files or spreadsheet too, or the next apply or import restores their value.
 
   tidegate customer adopt-capacity uni-a`
 
-func (a *app) customerAdoptCapacity() *cobra.Command {
+func (a *app) customerAdoptCapacityCommand() *cobra.Command {
 	var w writeFlags
-	cmd := a.local("adopt-capacity ID", "store a customer's measured capacity in the inventory", adoptCapacityLong, exactly("ID"),
+	cmd := a.newCommand("adopt-capacity ID", "store a customer's measured capacity in the inventory", adoptCapacityLong, exactArgs("ID"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			// Read from the leader: applying a stale document from a follower would undo a later
 			// change.
 			a.consistent = true
 			var document *pb.Document
-			err := a.ask(ctx, func(ctx context.Context, c *client.Client) (err error) {
-				document, err = withMeasuredCapacity(ctx, c, args[0])
+			err := a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) (err error) {
+				document, err = documentWithMeasuredCapacity(ctx, c, args[0])
 				return err
 			})
 			if err != nil {
 				return err
 			}
 			change := fmt.Sprintf("the measured capacity of %s is %s", args[0], document.GetCustomer().GetCapacity())
-			a.notice(change)
-			return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.id(a), Reason: cmp.Or(w.reason, change), Documents: []*pb.Document{document}}, nil)
+			a.printNotice(change)
+			return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.ensureRequestID(a), Reason: cmp.Or(w.reason, change), Documents: []*pb.Document{document}}, nil)
 		})
-	w.add(cmd)
+	w.addFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = "why, in your words (default: the measured capacity)"
 	return cmd
 }
 
 // documentWithMeasuredCapacity fetches a customer's document and sets its capacity to the measured
 // value, rounded up to whole Mbit/s. It fails if no usable measurement exists.
-func withMeasuredCapacity(ctx context.Context, c *client.Client, id string) (*pb.Document, error) {
+func documentWithMeasuredCapacity(ctx context.Context, c *client.Client, id string) (*pb.Document, error) {
 	status, err := c.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Customer: id})
 	if err != nil {
 		return nil, err

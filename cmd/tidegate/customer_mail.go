@@ -14,16 +14,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (a *app) customerPreviewMail() *cobra.Command {
+func (a *app) customerPreviewMailCommand() *cobra.Command {
 	var file string
-	cmd := a.command("preview-mail ID", "show the mail that a customer would get of an attack",
+	cmd := a.newClientCommand("preview-mail ID", "show the mail that a customer would get of an attack",
 		`Shows who would get mail, and what it would say when an attack begins and when it is over. Nothing is sent.
 
-  tidegate customer preview-mail uni-a --config /etc/tidegate/node.yaml`, exactly("ID"),
+  tidegate customer preview-mail uni-a --config /etc/tidegate/node.yaml`, exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			var section node.Mail
 			if file != "" {
-				cfg, err := readConfig(file)
+				cfg, err := readNodeConfig(file)
 				if err != nil {
 					return err
 				}

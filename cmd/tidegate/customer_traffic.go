@@ -23,15 +23,15 @@ services and sources. Without an argument it lists the fullest lines.
   tidegate customer traffic uni-a
   tidegate customer traffic 203.0.113.9 --last 6h`
 
-func (a *app) customerTraffic() *cobra.Command {
+func (a *app) customerTrafficCommand() *cobra.Command {
 	var last time.Duration
 	var limit uint32
-	cmd := a.readCommand("traffic [ID|ADDRESS]", "show what fills a customer's line, or the fullest lines", customerTrafficLong, optional("ID|ADDRESS"),
+	cmd := a.newLongRunningCommand("traffic [ID|ADDRESS]", "show what fills a customer's line, or the fullest lines", customerTrafficLong, optionalArg("ID|ADDRESS"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if len(args) == 0 {
 				return showFullestLines(ctx, c, p, limit)
 			}
-			req := &pb.GetLoadRequest{Last: within(last)}
+			req := &pb.GetLoadRequest{Last: optionalDuration(last)}
 			if _, err := spelling.Prefix(args[0]); err == nil || strings.ContainsAny(args[0], ":/") {
 				req.Target = args[0]
 			} else {
@@ -42,7 +42,7 @@ func (a *app) customerTraffic() *cobra.Command {
 				return err
 			}
 			if r.GetUnknown() != "" {
-				return unknownTraffic(r)
+				return unknownTrafficError(r)
 			}
 			return p.CustomerLoad(r)
 		})
@@ -53,14 +53,14 @@ func (a *app) customerTraffic() *cobra.Command {
 
 // unknownTrafficError returns the error for a load response without flow samples. The message
 // includes the line's state and probe results, if they are known.
-func unknownTraffic(r *pb.GetLoadResponse) error {
+func unknownTrafficError(r *pb.GetLoadResponse) error {
 	clauses := append([]string{r.GetUnknown()}, r.GetMissing()...)
-	words := collectorhealth.DescribeLine(r.GetLine())
-	if words.State != "" {
-		clauses = append(clauses, "the line is "+words.State)
+	description := collectorhealth.DescribeLine(r.GetLine())
+	if description.State != "" {
+		clauses = append(clauses, "the line is "+description.State)
 	}
-	if words.Probes != "" {
-		clauses = append(clauses, "probes: "+words.Probes)
+	if description.Probes != "" {
+		clauses = append(clauses, "probes: "+description.Probes)
 	}
 	return fmt.Errorf("cannot show the traffic: %s", strings.Join(clauses, "; "))
 }
@@ -77,11 +77,11 @@ func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, 
 }
 
 // optionalArg returns a validator that accepts zero or one positional argument.
-func optional(name string) cobra.PositionalArgs {
+func optionalArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return nil
 		}
-		return exactly(name)(cmd, args)
+		return exactArgs(name)(cmd, args)
 	}
 }

@@ -17,11 +17,11 @@ import (
 func (a *app) demoCommand() *cobra.Command {
 	var keep bool
 	var dir string
-	c := a.local("demo", "detect and mitigate a simulated attack on three nodes, in about 30 seconds",
+	c := a.newCommand("demo", "detect and mitigate a simulated attack on three nodes, in about 30 seconds",
 		`Starts three nodes, a flow collector and an edge router that speaks BGP and exports sFlow of simulated traffic. It detects
 a DNS amplification attack, prints its composition and signature, and measures what the router's rules stop and keep. Then it
 corrects a false alarm, reports more attacks and kills the leader. It needs no root and no configuration, listens on loopback only,
-and removes everything when it ends. The exit code is 0 only if every check passed.`, exactly(),
+and removes everything when it ends. The exit code is 0 only if every check passed.`, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			if p.Format != output.Table {
 				return &client.UsageError{Text: "the demo prints text only; leave out -o"}

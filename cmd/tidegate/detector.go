@@ -13,13 +13,13 @@ import (
 )
 
 func (a *app) detectorCommand() *cobra.Command {
-	return a.group("detector", "show the state of detection; go live; quarantine detectors", "",
-		a.detectorStatus(), a.detectorTrial(), a.detectorLive(), a.detectorObserve(),
-		a.detectorForget(), a.detectorList(), a.detectorQuarantine(), a.detectorRelease())
+	return a.newCommandGroup("detector", "show the state of detection; go live; quarantine detectors", "",
+		a.detectorStatusCommand(), a.detectorTrialCommand(), a.detectorLiveCommand(), a.detectorObserveCommand(),
+		a.detectorForgetCommand(), a.detectorListCommand(), a.detectorQuarantineCommand(), a.detectorReleaseCommand())
 }
 
-func (a *app) detectorList() *cobra.Command {
-	return a.command("list", "list detectors with active mitigations, and those in quarantine", "", exactly(),
+func (a *app) detectorListCommand() *cobra.Command {
+	return a.newClientCommand("list", "list detectors with active mitigations, and those in quarantine", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Cluster.ListDetectors(ctx, &pb.ListDetectorsRequest{})
 			if err != nil {
@@ -29,48 +29,48 @@ func (a *app) detectorList() *cobra.Command {
 		})
 }
 
-func (a *app) detectorQuarantine() *cobra.Command {
+func (a *app) detectorQuarantineCommand() *cobra.Command {
 	var w writeFlags
 	var limit time.Duration
-	cmd := a.command("quarantine NAME --reason TEXT", "stop the signals of a detector from starting mitigations",
+	cmd := a.newClientCommand("quarantine NAME --reason TEXT", "stop the signals of a detector from starting mitigations",
 		"From now on signals of the detector start and escalate no mitigation. Earlier mitigations stay active while the attack is\n"+
-			"reported, and for their lifetime after that: withdraw what is wrong.", exactly("NAME"),
+			"reported, and for their lifetime after that: withdraw what is wrong.", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Cluster.QuarantineDetector(ctx, &pb.QuarantineDetectorRequest{RequestId: w.id(a), Reason: reason, Detector: args[0], Duration: within(limit)})
+			r, err := c.Cluster.QuarantineDetector(ctx, &pb.QuarantineDetectorRequest{RequestId: w.ensureRequestID(a), Reason: reason, Detector: args[0], Duration: optionalDuration(limit)})
 			if err != nil {
 				return err
 			}
 			return p.Quarantined(r)
 		})
 	durationVar(cmd.Flags(), &limit, "for", 0, "how long, e.g. 24h (default: until it is released)")
-	w.add(cmd)
+	w.addFlags(cmd)
 	return cmd
 }
 
-func (a *app) detectorRelease() *cobra.Command {
+func (a *app) detectorReleaseCommand() *cobra.Command {
 	var w writeFlags
-	cmd := a.command("release NAME --reason TEXT", "end the quarantine of a detector", "", exactly("NAME"),
+	cmd := a.newClientCommand("release NAME --reason TEXT", "end the quarantine of a detector", "", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Cluster.ReleaseDetector(ctx, &pb.ReleaseDetectorRequest{RequestId: w.id(a), Reason: reason, Detector: args[0]})
+			r, err := c.Cluster.ReleaseDetector(ctx, &pb.ReleaseDetectorRequest{RequestId: w.ensureRequestID(a), Reason: reason, Detector: args[0]})
 			if err != nil {
 				return err
 			}
 			return p.Released(r)
 		})
-	w.add(cmd)
+	w.addFlags(cmd)
 	return cmd
 }
 
 // optionalDuration converts d to a protobuf duration, and returns nil if d is zero.
-func within(d time.Duration) *durationpb.Duration {
+func optionalDuration(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
 	}

@@ -31,14 +31,14 @@ mitigations and other detectors are not affected.
   tidegate detector observe uni-a --reason "false alarm during backups"`
 )
 
-func (a *app) detectorTrial() *cobra.Command {
+func (a *app) detectorTrialCommand() *cobra.Command {
 	var since string
 	var req pb.GetTrialRequest
-	cmd := a.command("trial [CUSTOMER...]", "show what observe mode found, and what is missing to go live", detectorTrialLong, cobra.ArbitraryArgs,
+	cmd := a.newClientCommand("trial [CUSTOMER...]", "show what observe mode found, and what is missing to go live", detectorTrialLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			req.Customers = args
 			if since != "" {
-				from, err := a.since(since)
+				from, err := a.parseSince(since)
 				if err != nil {
 					return err
 				}
@@ -56,7 +56,7 @@ func (a *app) detectorTrial() *cobra.Command {
 	return cmd
 }
 
-func (a *app) detectorLive() *cobra.Command {
+func (a *app) detectorLiveCommand() *cobra.Command {
 	var yes bool
 	confirm := func(ctx context.Context, c *client.Client, p *output.Printer, customers []string) error {
 		if p.Format != output.Table {
@@ -72,7 +72,7 @@ func (a *app) detectorLive() *cobra.Command {
 		if yes || !isFile || !term.IsTerminal(int(in.Fd())) {
 			return nil
 		}
-		if !saysYes(ctx, a.stdin, a.stderr) {
+		if !promptYesNo(ctx, a.stdin, a.stderr) {
 			return &client.RefusedError{Verdict: &pb.Verdict{Code: "not_confirmed", Text: "no mode was changed"}}
 		}
 		return nil
@@ -82,7 +82,7 @@ func (a *app) detectorLive() *cobra.Command {
 	return cmd
 }
 
-func (a *app) detectorObserve() *cobra.Command {
+func (a *app) detectorObserveCommand() *cobra.Command {
 	return a.modeCommand("observe", "take some customers, or all, back to observe mode", detectorObserveLong, "observe", nil)
 }
 
@@ -95,9 +95,9 @@ func (a *app) modeCommand(name, short, long, mode string,
 	var w writeFlags
 	// With newLongRunningCommand, the time that the user takes to confirm does not count toward
 	// --timeout.
-	cmd := a.readCommand(name+" [CUSTOMER...] --reason TEXT", short, long, cobra.ArbitraryArgs,
+	cmd := a.newLongRunningCommand(name+" [CUSTOMER...] --reason TEXT", short, long, cobra.ArbitraryArgs,
 		func(ctx context.Context, c *client.Client, p *output.Printer, customers []string) error {
-			why, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
@@ -111,13 +111,13 @@ func (a *app) modeCommand(name, short, long, mode string,
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			r, err := c.Rollout.SetMode(ctx, &pb.SetModeRequest{RequestId: w.id(a), Reason: why, Mode: mode, Customers: customers, All: all})
+			r, err := c.Rollout.SetMode(ctx, &pb.SetModeRequest{RequestId: w.ensureRequestID(a), Reason: reason, Mode: mode, Customers: customers, All: all})
 			if err != nil {
 				return err
 			}
 			return p.ModeSet(r)
 		})
-	w.add(cmd)
+	w.addFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "all customers, including those that are added later")
 	return cmd
 }

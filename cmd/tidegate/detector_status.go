@@ -12,17 +12,17 @@ import (
 
 // defaultCustomersShown is the number of customers that "detector status" lists in a table by
 // default. That many fit on a screen below the collectors and exporters.
-const customersShown = 20
+const defaultCustomersShown = 20
 
-func (a *app) detectorStatus() *cobra.Command {
+func (a *app) detectorStatusCommand() *cobra.Command {
 	var req pb.GetDetectionRequest
-	c := a.command("status", "show whether the collectors would detect an attack",
+	c := a.newClientCommand("status", "show whether the collectors would detect an attack",
 		`Shows each collector, each exporter and each customer. CUSTOMERS is the share of
 an exporter's samples that reach a customer. -o wide adds the columns that do not
-fit. Customers are listed unseen first, then learning, then the fullest.`, exactly(),
+fit. Customers are listed unseen first, then learning, then the fullest.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if req.GetLimit() == 0 && p.Format == output.Table {
-				req.Limit = customersShown
+				req.Limit = defaultCustomersShown
 			}
 			r, err := c.Detection.GetDetection(ctx, &req)
 			if err != nil {
@@ -36,10 +36,10 @@ fit. Customers are listed unseen first, then learning, then the fullest.`, exact
 	return c
 }
 
-func (a *app) detectorForget() *cobra.Command {
-	return a.command("forget NAME", "end the alerts about a retired collector or exporter",
+func (a *app) detectorForgetCommand() *cobra.Command {
+	return a.newClientCommand("forget NAME", "end the alerts about a retired collector or exporter",
 		"NAME is a collector's name or an exporter's address, as in tidegate detector\nstatus. Stop it first: one that sends again is watched again.",
-		exactly("NAME"),
+		exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Detection.ForgetCollector(ctx, &pb.ForgetCollectorRequest{Name: args[0]})
 			if err != nil {

@@ -13,12 +13,12 @@ import (
 )
 
 func (a *app) documentCommand() *cobra.Command {
-	return a.group("document", "list and delete documents, and print one as YAML", "", a.documentList(), a.documentGet(), a.documentDelete())
+	return a.newCommandGroup("document", "list and delete documents, and print one as YAML", "", a.documentListCommand(), a.documentGetCommand(), a.documentDeleteCommand())
 }
 
-func (a *app) documentList() *cobra.Command {
+func (a *app) documentListCommand() *cobra.Command {
 	var kind string
-	c := a.readCommand("list", "list documents; with -o yaml, print the inventory as apply reads it", "", exactly(),
+	c := a.newLongRunningCommand("list", "list documents; with -o yaml, print the inventory as apply reads it", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			return p.DocumentPages(a.documentPages(ctx, c, kind))
 		})
@@ -26,10 +26,10 @@ func (a *app) documentList() *cobra.Command {
 	return c
 }
 
-func (a *app) documentGet() *cobra.Command {
-	return a.command("get KIND/NAME", "print one document as apply reads it", "", exactly("KIND/NAME"),
+func (a *app) documentGetCommand() *cobra.Command {
+	return a.newClientCommand("get KIND/NAME", "print one document as apply reads it", "", exactArgs("KIND/NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			ref, err := documentRef(args[0])
+			ref, err := parseDocumentRef(args[0])
 			if err != nil {
 				return err
 			}
@@ -42,7 +42,7 @@ func (a *app) documentGet() *cobra.Command {
 }
 
 // parseDocumentRef parses a document reference of the form KIND/NAME.
-func documentRef(text string) (*pb.DocumentRef, error) {
+func parseDocumentRef(text string) (*pb.DocumentRef, error) {
 	kind, name, ok := strings.Cut(text, "/")
 	if !ok {
 		return nil, &client.UsageError{Text: fmt.Sprintf("%q is not KIND/NAME, e.g. Customer/uni-a", text)}
@@ -55,25 +55,25 @@ space, must give their number, as an apply must.
 
   tidegate document delete Customer/uni-a Policy/floods --reason "contract ended"`
 
-func (a *app) documentDelete() *cobra.Command {
+func (a *app) documentDeleteCommand() *cobra.Command {
 	var w writeFlags
 	var allow uint32
 	var breakGlass bool
-	cmd := a.command("delete KIND/NAME... --reason TEXT", "delete documents", deleteLong, atLeast("KIND/NAME"),
+	cmd := a.newClientCommand("delete KIND/NAME... --reason TEXT", "delete documents", deleteLong, oneOrMoreArgs("KIND/NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
 			req := &pb.ApplyRequest{Reason: reason, AllowRemovals: allow, BreakGlass: breakGlass}
 			for _, arg := range args {
-				ref, err := documentRef(arg)
+				ref, err := parseDocumentRef(arg)
 				if err != nil {
 					return err
 				}
 				req.Deletes = append(req.Deletes, ref)
 			}
-			req.RequestId = w.id(a)
+			req.RequestId = w.ensureRequestID(a)
 			r, err := c.Apply(ctx, req)
 			if err != nil {
 				return err
@@ -81,10 +81,10 @@ func (a *app) documentDelete() *cobra.Command {
 			if err := p.Applied(r); err != nil {
 				return err
 			}
-			return told(client.Await(r.GetVerdict()))
+			return alreadyPrinted(client.Await(r.GetVerdict()))
 		})
 	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that this removes on purpose")
-	addBreakGlass(cmd, &breakGlass)
-	w.add(cmd)
+	addBreakGlassFlag(cmd, &breakGlass)
+	w.addFlags(cmd)
 	return cmd
 }

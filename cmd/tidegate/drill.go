@@ -14,7 +14,7 @@ import (
 )
 
 func (a *app) drillCommand() *cobra.Command {
-	return a.group("drill", "rehearse an attack with real packets, and measure the response",
+	return a.newCommandGroup("drill", "rehearse an attack with real packets, and measure the response",
 		`Plays an attack in a lab on this machine: a cluster, edge routers, customers, a detector, real packets, faults. Then it
 reports how long each step took, which legitimate packets were lost, and which objectives were missed. It needs Linux and root,
 and leaves nothing behind.
@@ -23,20 +23,20 @@ and leaves nothing behind.
   sudo tidegate drill run dns-amplification
   sudo tidegate drill run all
   tidegate drill run dns-amplification --against --target 203.0.113.10=192.0.2.7     # ask your own cluster; nothing is announced`,
-		a.drillRun(), a.drillList(), a.drillCheck(), a.drillReport())
+		a.drillRunCommand(), a.drillListCommand(), a.drillCheckCommand(), a.drillReportCommand())
 }
 
 // errObjectiveMissed is returned for a drill that missed an objective. The details have already
 // been printed.
-var errMissed = errors.New("an objective was missed")
+var errObjectiveMissed = errors.New("an objective was missed")
 
-func (a *app) drillRun() *cobra.Command {
+func (a *app) drillRunCommand() *cobra.Command {
 	var dir, topology, logs, detector, deployed string
 	var people, against bool
 	var targets []string
 	var repeat int
 	var c *cobra.Command
-	c = a.local("run SCENARIO|all|FILE…", "play scenarios, and write a report",
+	c = a.newCommand("run SCENARIO|all|FILE…", "play scenarios, and write a report",
 		`Plays scenarios by name, all of them, or files of your own (tidegate drill list; the format is in
 https://github.com/tidegate/tidegate/blob/main/docs/contributing/lab.md). The exit
 code is 0 when every objective was met, and 1 when one was missed.
@@ -69,7 +69,7 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 			if err != nil {
 				return err
 			}
-			_, width := a.terminal(a.stdout)
+			_, width := a.terminalInfo(a.stdout)
 			s := &drill.Session{
 				Config: drill.Config{Version: version(), Dir: logs, People: people}, Store: drill.Store{Dir: dir}, Scenarios: found, Repeat: repeat,
 				Screen: &drill.Screen{W: a.stdout, Width: width, Terminal: p.Colour},
@@ -84,7 +84,7 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 					return err
 				}
 				run = func() (r *drill.Report, page string, err error) {
-					err = a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+					err = a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 						r, page, err = s.Ask(ctx, c, strings.Join(a.servers, ","), detector, given)
 						return err
 					})
@@ -95,7 +95,7 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 			if err != nil {
 				return err
 			}
-			return drilled(p, r, page)
+			return printDrillResult(p, r, page)
 		})
 	f := c.Flags()
 	f.StringVar(&dir, "dir", "drills", "where records and reports are kept; earlier ones there become the trend")
@@ -112,20 +112,20 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 
 // printDrillResult prints a drill's headline and the path of its report, or the whole report as
 // JSON or YAML. It returns an error if the drill did not pass.
-func drilled(p *output.Printer, r *drill.Report, page string) error {
+func printDrillResult(p *output.Printer, r *drill.Report, page string) error {
 	if done, err := p.Value(r); err != nil {
 		return err
 	} else if !done {
 		p.Sentence("\n%s.\nReport: %s", r.Headline(), page)
 	}
 	if !r.Passed() {
-		return told(errMissed)
+		return alreadyPrinted(errObjectiveMissed)
 	}
 	return nil
 }
 
-func (a *app) drillList() *cobra.Command {
-	return a.local("list", "list the built-in scenarios", "", exactly(),
+func (a *app) drillListCommand() *cobra.Command {
+	return a.newCommand("list", "list the built-in scenarios", "", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) (err error) {
 			t, remove, err := drill.Topology("")
 			if err != nil {
@@ -140,9 +140,9 @@ func (a *app) drillList() *cobra.Command {
 		})
 }
 
-func (a *app) drillCheck() *cobra.Command {
+func (a *app) drillCheckCommand() *cobra.Command {
 	var topology string
-	c := a.local("check FILE…", "check your own scenarios", "", cobra.ArbitraryArgs,
+	c := a.newCommand("check FILE…", "check your own scenarios", "", cobra.ArbitraryArgs,
 		func(_ context.Context, p *output.Printer, args []string) (err error) {
 			if len(args) == 0 {
 				args = []string{"all"}
@@ -165,9 +165,9 @@ func (a *app) drillCheck() *cobra.Command {
 	return c
 }
 
-func (a *app) drillReport() *cobra.Command {
+func (a *app) drillReportCommand() *cobra.Command {
 	var dir string
-	c := a.local("report [DRILL]", "evaluate the records of a drill again, and rewrite its report",
+	c := a.newCommand("report [DRILL]", "evaluate the records of a drill again, and rewrite its report",
 		"DRILL is a directory below --dir (default: the latest). With -o json everything is printed.", cobra.MaximumNArgs(1),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			store := drill.Store{Dir: dir}

@@ -16,24 +16,24 @@ import (
 
 // parsedValue is a pflag.Value with a custom parser, so that flags accept the same syntax as
 // configuration files.
-type spelled[T comparable] struct {
+type parsedValue[T comparable] struct {
 	value *T
 	kind  string
-	read  func(string) (T, error)
+	parse func(string) (T, error)
 }
 
 // Set implements pflag.Value.
-func (f spelled[T]) Set(text string) (err error) {
-	*f.value, err = f.read(text)
+func (f parsedValue[T]) Set(text string) (err error) {
+	*f.value, err = f.parse(text)
 	return err
 }
 
 // Type implements pflag.Value.
-func (f spelled[T]) Type() string { return f.kind }
+func (f parsedValue[T]) Type() string { return f.kind }
 
 // String implements pflag.Value. It returns "" for the zero value, so that the help does not show
 // it as a default.
-func (f spelled[T]) String() string {
+func (f parsedValue[T]) String() string {
 	var zero T
 	if f.value == nil || *f.value == zero {
 		return ""
@@ -44,75 +44,75 @@ func (f spelled[T]) String() string {
 // durationVar defines a duration flag that also accepts days, as in --lifetime 2d.
 func durationVar(f *pflag.FlagSet, value *time.Duration, name string, byDefault time.Duration, usage string) {
 	*value = byDefault
-	f.Var(spelled[time.Duration]{value, "duration", spelling.Duration}, name, usage)
+	f.Var(parsedValue[time.Duration]{value, "duration", spelling.Duration}, name, usage)
 }
 
 // measuredRateVar defines a flag for a measured traffic rate, such as --bps 4.2G. If the value is
 // ambiguous, parsing stores a warning in the flag's annotations.
-func measuredVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Unit, usage string) {
+func measuredRateVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Unit, usage string) {
 	read := func(text string) (float64, error) {
 		_, hasSuffix := spelling.Number(text)
 		if unitInName := strings.HasSuffix(name, "ps"); !unitInName || hasSuffix != nil {
-			f.Lookup(name).Annotations = map[string][]string{doubtKey: {userinput.RateDoubt(text, unit)}}
+			f.Lookup(name).Annotations = map[string][]string{warningAnnotation: {userinput.RateDoubt(text, unit)}}
 		}
 		return spelling.Measured(text, unit)
 	}
-	f.Var(spelled[float64]{value, "rate", read}, name, usage)
+	f.Var(parsedValue[float64]{value, "rate", read}, name, usage)
 }
 
 // warningAnnotation is the key of the flag annotation that holds the warning about an ambiguous
 // value.
-const doubtKey = "doubt"
+const warningAnnotation = "doubt"
 
 // warnOfAmbiguousRate prints how the value of f is interpreted if it is an ambiguous rate.
-func (a *app) warnOfRate(f *pflag.Flag) {
-	doubt := strings.Join(f.Annotations[doubtKey], "")
+func (a *app) warnOfAmbiguousRate(f *pflag.Flag) {
+	warning := strings.Join(f.Annotations[warningAnnotation], "")
 	if f.Name == "rate" {
 		// The --rate flag is a plain string that the node parses, so it has no annotation.
-		doubt = userinput.RateDoubt(f.Value.String(), spelling.Anything)
+		warning = userinput.RateDoubt(f.Value.String(), spelling.Anything)
 	}
-	a.warn("--"+f.Name, doubt)
+	a.printFlagWarning("--"+f.Name, warning)
 }
 
 // printFlagWarning prints a warning about a flag, unless warning is empty.
-func (a *app) warn(flag, doubt string) {
-	if doubt != "" {
-		a.notice("warning: " + flag + " " + doubt)
+func (a *app) printFlagWarning(flag, warning string) {
+	if warning != "" {
+		a.printNotice("warning: " + flag + " " + warning)
 	}
 }
 
 // describeFlagError returns the message for a flag parsing error. It explains flags of unsupported
 // features, and replaces strconv's errors with a description of the expected value.
-func flagProblem(err error) string {
-	if flag, ok := errors.AsType[*pflag.NotExistError](err); ok && unsupported(flag.GetSpecifiedName()) != "" {
-		return err.Error() + ": " + unsupported(flag.GetSpecifiedName())
+func describeFlagError(err error) string {
+	if flag, ok := errors.AsType[*pflag.NotExistError](err); ok && explainUnsupported(flag.GetSpecifiedName()) != "" {
+		return err.Error() + ": " + explainUnsupported(flag.GetSpecifiedName())
 	}
 	bad, known := errors.AsType[*pflag.InvalidValueError](err)
 	num, number := errors.AsType[*strconv.NumError](err)
 	if !known || !number {
 		return err.Error()
 	}
-	write := "a number"
+	expected := "a number"
 	switch kind := bad.GetFlag().Value.Type(); {
 	case kind == "bool":
-		write = "true or false"
+		expected = "true or false"
 	case errors.Is(num, strconv.ErrRange):
-		write = "a smaller number"
+		expected = "a smaller number"
 	case strings.HasPrefix(kind, "uint"):
-		write = "a whole number, 0 or more"
+		expected = "a whole number, 0 or more"
 	case strings.HasPrefix(kind, "int"):
-		write = "a whole number"
+		expected = "a whole number"
 	}
-	return fmt.Sprintf("--%s %q cannot be read; write %s", bad.GetFlag().Name, bad.GetValue(), write)
+	return fmt.Sprintf("--%s %q cannot be read; write %s", bad.GetFlag().Name, bad.GetValue(), expected)
 }
 
 // markSelectorFlags makes the named flags, which select the objects that a command acts on, reject
 // two mistakes. An empty value, such as an unset shell variable, would select everything. A
 // repeated string flag would silently keep only its last value.
-func selects(c *cobra.Command, names ...string) {
+func markSelectorFlags(c *cobra.Command, names ...string) {
 	for _, name := range names {
 		f := c.Flags().Lookup(name)
-		f.Value = &selecting{Value: f.Value}
+		f.Value = &selectorValue{Value: f.Value}
 		if f.DefValue == "[]" {
 			// Hide the empty default from the help. pflag does that only for its own value types.
 			f.DefValue = ""
@@ -122,13 +122,13 @@ func selects(c *cobra.Command, names ...string) {
 
 // selectorValue wraps a flag's value to reject an empty value, and a second value for a string
 // flag.
-type selecting struct {
+type selectorValue struct {
 	pflag.Value
 	set bool
 }
 
 // Set implements pflag.Value.
-func (f *selecting) Set(text string) error {
+func (f *selectorValue) Set(text string) error {
 	switch {
 	case strings.TrimSpace(text) == "":
 		return errors.New("it is empty, and would mean everything; is a variable not set? leave the flag out if everything is meant")

@@ -34,105 +34,105 @@ in --tls-dir. Flows are not authenticated: list the routers with --from. Metrics
 
 // flowsFlags holds the flags of `tidegate flows`.
 type flowsFlags struct {
-	cfg            collector.Config
-	answer, tls    string
-	from, sampling []string
-	memory         int64 // MiB
-	detection      detectFlags
-	kafka          kafkaFlags
-	flags          *pflag.FlagSet
+	cfg                       collector.Config
+	queryAddress, queryTLSDir string
+	from, sampling            []string
+	memory                    int64 // MiB
+	detection                 detectFlags
+	kafka                     kafkaFlags
+	flags                     *pflag.FlagSet
 }
 
 func (a *app) flowsCommand() *cobra.Command {
 	var o flowsFlags
-	c := a.local("flows", "collect flows from routers (sFlow, NetFlow, IPFIX) and detect attacks", flowsLong, exactly(), func(ctx context.Context, _ *output.Printer, _ []string) error {
-		if err := o.read(); err != nil {
+	c := a.newCommand("flows", "collect flows from routers (sFlow, NetFlow, IPFIX) and detect attacks", flowsLong, exactArgs(), func(ctx context.Context, _ *output.Printer, _ []string) error {
+		if err := o.parse(); err != nil {
 			return err
 		}
-		return a.collect(ctx, &o)
+		return a.runCollector(ctx, &o)
 	})
-	o.define(c.Flags())
+	o.addFlags(c.Flags())
 	c.AddCommand(a.flowsReplayCommand())
 	return c
 }
 
 // addFlags defines the flags of `tidegate flows` in f.
-func (o *flowsFlags) define(f *pflag.FlagSet) {
+func (o *flowsFlags) addFlags(f *pflag.FlagSet) {
 	o.flags = f
-	o.kafka.define(f)
+	o.kafka.addFlags(f)
 	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port; with --kafka, none by default")
 	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes that may send; default all")
 	f.StringSliceVar(&o.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export; 1 for those that do not sample")
-	f.StringVar(&o.answer, "answer", "127.0.0.1:7490", "query API address for nodes, host:port")
-	f.StringVar(&o.tls, "answer-tls", "", "directory with ca.pem, and cert.pem and key.pem of member/NAME, for nodes on other machines")
-	f.StringVar(&o.cfg.Dir, "data", filepath.Join(usualDataDir, "flows"), "directory for hourly sums and baselines")
+	f.StringVar(&o.queryAddress, "answer", "127.0.0.1:7490", "query API address for nodes, host:port")
+	f.StringVar(&o.queryTLSDir, "answer-tls", "", "directory with ca.pem, and cert.pem and key.pem of member/NAME, for nodes on other machines")
+	f.StringVar(&o.cfg.Dir, "data", filepath.Join(defaultDataDir, "flows"), "directory for hourly sums and baselines")
 	durationVar(f, &o.cfg.Keep, "keep", 400*24*time.Hour, "retention of hourly sums")
 	f.IntVar(&o.cfg.Minutes, "minutes", collector.DefaultMinutes, "the flows of this many minutes get most of the memory")
 	f.Int64Var(&o.memory, "memory", 1024, "memory limit in MiB; when it is full, older flows are sampled down")
-	f.BoolVar(&o.detection.on, "detect", false, "detect attacks and report them to the cluster")
+	f.BoolVar(&o.detection.enabled, "detect", false, "detect attacks and report them to the cluster")
 	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: generated, and kept in --data)")
 	f.StringVar(&o.detection.shardText, "shard", "", "with --detect: I/N, such as 2/4: watch only that part of the customers")
-	f.StringArrayVar(&o.detection.merge, "merge-baselines", nil, "with --detect: take over customers from the baselines file of a retired shard; repeatable")
+	f.StringArrayVar(&o.detection.mergeFiles, "merge-baselines", nil, "with --detect: take over customers from the baselines file of a retired shard; repeatable")
 	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: list what would be mitigated, and announce nothing")
 	f.BoolVar(&o.detection.untilLive, "until-live", false, "with --observe: let tidegate detector live, or a document, end observe mode")
-	f.StringVar(&o.detection.file, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
+	f.StringVar(&o.detection.configFile, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
 }
 
 // parse validates the flags and completes the collector and detector configuration from them.
-func (o *flowsFlags) read() error {
-	wrong := func(format string, args ...any) error { return &client.UsageError{Text: fmt.Sprintf(format, args...)} }
+func (o *flowsFlags) parse() error {
+	usageError := func(format string, args ...any) error { return &client.UsageError{Text: fmt.Sprintf(format, args...)} }
 	var err error
-	if o.cfg.From, err = exporterPrefixes("--from", o.from); err != nil {
+	if o.cfg.From, err = parseExporterPrefixes("--from", o.from); err != nil {
 		return err
 	}
 	o.cfg.Sampling = map[netip.Prefix]uint64{}
 	for _, text := range o.sampling {
-		whose, rate, _ := strings.Cut(text, "=")
-		p, err := spelling.Prefix(whose)
+		exporter, rate, _ := strings.Cut(text, "=")
+		p, err := spelling.Prefix(exporter)
 		if err != nil {
-			return wrong("--sampling %v", err)
+			return usageError("--sampling %v", err)
 		}
 		if o.cfg.Sampling[p], err = spelling.Whole[uint64](rate, 1, 1<<24); err != nil {
-			return wrong("--sampling %q has no sampling rate (%v); write ADDRESS=1000", text, err)
+			return usageError("--sampling %q has no sampling rate (%v); write ADDRESS=1000", text, err)
 		}
 	}
-	if err := o.kafka.check(); err != nil {
+	if err := o.kafka.validate(); err != nil {
 		return err
 	}
-	if o.kafka.on() && !o.flags.Changed("listen") {
+	if o.kafka.isEnabled() && !o.flags.Changed("listen") {
 		o.cfg.Listen = nil
 	}
 	switch {
-	case len(o.cfg.Listen) == 0 && !o.kafka.on():
-		return wrong("--listen is empty; write an address such as 127.0.0.1:2055")
+	case len(o.cfg.Listen) == 0 && !o.kafka.isEnabled():
+		return usageError("--listen is empty; write an address such as 127.0.0.1:2055")
 	case o.cfg.Minutes < 1 || o.cfg.Minutes > 24*60:
-		return wrong("--minutes %d is not between 1 and 1440", o.cfg.Minutes)
+		return usageError("--minutes %d is not between 1 and 1440", o.cfg.Minutes)
 	case o.memory < 64 || o.memory > 1<<20:
-		return wrong("--memory %d is not between 64 and 1048576 (MiB)", o.memory)
+		return usageError("--memory %d is not between 64 and 1048576 (MiB)", o.memory)
 	case o.cfg.Keep < 24*time.Hour:
-		return wrong("--keep %s is less than a day", o.cfg.Keep)
+		return usageError("--keep %s is less than a day", o.cfg.Keep)
 	}
-	host, _, err := net.SplitHostPort(o.answer)
+	host, _, err := net.SplitHostPort(o.queryAddress)
 	if err != nil {
-		return wrong("--answer %q is not host:port, e.g. 127.0.0.1:7490", o.answer)
+		return usageError("--answer %q is not host:port, e.g. 127.0.0.1:7490", o.queryAddress)
 	}
-	if o.tls == "" && !loopbackHost(host) {
-		return wrong("--answer %q can be reached from other machines: --answer-tls is missing, a directory with a certificate of member/NAME (tidegate pki issue)", o.answer)
+	if o.queryTLSDir == "" && !isLoopbackHost(host) {
+		return usageError("--answer %q can be reached from other machines: --answer-tls is missing, a directory with a certificate of member/NAME (tidegate pki issue)", o.queryAddress)
 	}
 	// Recent flows get five eighths of the memory. Half of the rest is headroom for the garbage
 	// collector, and the other half holds the hourly sums.
 	o.cfg.Memory = o.memory << 20 * 5 / 8
-	return o.detection.read(&o.cfg, o.kafka.on())
+	return o.detection.parse(&o.cfg, o.kafka.isEnabled())
 }
 
-func loopbackHost(host string) bool {
+func isLoopbackHost(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
 // parseExporterPrefixes parses the exporter addresses or prefixes of a flag. The flag's name is
 // used in the usage error.
-func exporterPrefixes(flag string, texts []string) (out []netip.Prefix, err error) {
+func parseExporterPrefixes(flag string, texts []string) (out []netip.Prefix, err error) {
 	for _, text := range texts {
 		p, err := spelling.Prefix(text)
 		if err != nil {
@@ -145,27 +145,27 @@ func exporterPrefixes(flag string, texts []string) (out []netip.Prefix, err erro
 
 // runCollector runs the flow collector and its query API, plus the detector and the Kafka reader if
 // they are enabled. It returns when ctx is done or one of them fails.
-func (a *app) collect(ctx context.Context, o *flowsFlags) error {
-	log := a.logger(node.Log{})
+func (a *app) runCollector(ctx context.Context, o *flowsFlags) error {
+	log := a.newLogger(node.Log{})
 	var keys *auth.Keys
 	var cluster string
-	if o.tls != "" {
-		files := auth.FilesIn(o.tls)
-		id, of, err := files.Identity()
+	if o.queryTLSDir != "" {
+		files := auth.FilesIn(o.queryTLSDir)
+		id, certCluster, err := files.Identity()
 		if err == nil {
-			keys, err = auth.LoadKeys(files, of, id.Name, log)
+			keys, err = auth.LoadKeys(files, certCluster, id.Name, log)
 		}
-		if cluster = of; err != nil {
+		if cluster = certCluster; err != nil {
 			return &client.UsageError{Text: "--answer-tls: " + err.Error()}
 		}
 	}
 	collector.UseHugePages(o.cfg.Memory)
 	var topic *kafka.Reader
-	if o.kafka.on() {
+	if o.kafka.isEnabled() {
 		topic = kafka.NewReader(o.kafka.Config, log)
 		o.cfg.Metrics = topic.Metrics()
 	}
-	detect, err := a.detection(&o.detection, &o.cfg, topic, log)
+	detect, err := a.setUpDetection(&o.detection, &o.cfg, topic, log)
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 	// using twice the memory.
 	const garbagePercent = 20
 	defer debug.SetGCPercent(debug.SetGCPercent(garbagePercent))
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", o.answer)
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", o.queryAddress)
 	if err != nil {
 		return fmt.Errorf("cannot listen for queries: %w", err)
 	}
@@ -196,7 +196,7 @@ func (a *app) collect(ctx context.Context, o *flowsFlags) error {
 		fmt.Fprintf(a.stdout, "Reads the Kafka topic %s from %s.\n", o.kafka.Topic, strings.Join(o.kafka.Brokers, ", "))
 	}
 	fmt.Fprintf(a.stdout, "Answers nodes at %s://%s.\nKeeps what it counts in %s.\n", scheme, l.Addr(), o.cfg.Dir)
-	if err := a.tellServiceManager("READY=1"); err != nil {
+	if err := a.notifyServiceManager("READY=1"); err != nil {
 		log.Warn("cannot tell the service manager that the collector runs", "err", err)
 	}
 	g, ctx := errgroup.WithContext(ctx)

@@ -35,23 +35,23 @@ import (
 
 // detectFlags holds the flags of `tidegate flows --detect`.
 type detectFlags struct {
-	on, observe bool
+	enabled, observe bool
 	// untilLive lets "detector live" or a document end observe mode. It has no effect without
 	// observe, so that removing --observe still ends observe mode.
-	untilLive bool
-	file      string
-	name      string
-	merge     []string
-	shardText string
-	shard     shard.Shard
-	settings  detect.Settings
+	untilLive  bool
+	configFile string
+	name       string
+	mergeFiles []string
+	shardText  string
+	shard      shard.Shard
+	settings   detect.Settings
 }
 
 // parse validates the detection flags and reads the file named by --detect-config. It requires
 // --from if flows can arrive from other machines, because forged flows could start mitigations.
-func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
-	if !o.on {
-		usesDetectFlags := o.observe || o.file != "" || o.shardText != "" || len(o.merge) > 0
+func (o *detectFlags) parse(cfg *collector.Config, fromKafka bool) error {
+	if !o.enabled {
+		usesDetectFlags := o.observe || o.configFile != "" || o.shardText != "" || len(o.mergeFiles) > 0
 		if usesDetectFlags {
 			return &client.UsageError{Text: "--observe, --shard, --merge-baselines and --detect-config need --detect"}
 		}
@@ -71,26 +71,26 @@ func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 		return &client.UsageError{Text: "--detect with --kafka needs --from: akvorado passes on forged flows too; list the routers' addresses"}
 	}
 	if fromKafka {
-		if err := checkRestricted("--from", cfg.From); err != nil {
+		if err := rejectWildcardExporters("--from", cfg.From); err != nil {
 			return err
 		}
 	}
 	for _, address := range cfg.Listen {
-		if host, _, err := net.SplitHostPort(address); err != nil || loopbackHost(host) {
+		if host, _, err := net.SplitHostPort(address); err != nil || isLoopbackHost(host) {
 			// A loopback address needs no --from, and the collector rejects a malformed address.
 			continue
 		}
 		if len(cfg.From) == 0 {
 			return &client.UsageError{Text: fmt.Sprintf("--detect on %s needs --from: forged flows could start mitigations; list the routers' addresses", address)}
 		}
-		if err := checkRestricted("--from", cfg.From); err != nil {
+		if err := rejectWildcardExporters("--from", cfg.From); err != nil {
 			return err
 		}
 	}
-	if o.file != "" {
-		data, err := readDetectConfig(o.file)
+	if o.configFile != "" {
+		data, err := readDetectConfig(o.configFile)
 		if err == nil {
-			o.settings, err = detect.ParseSettings(o.file, data)
+			o.settings, err = detect.ParseSettings(o.configFile, data)
 		}
 		if err != nil {
 			return &client.UsageError{Text: "--detect-config: " + err.Error()}
@@ -107,7 +107,7 @@ func (o *detectFlags) read(cfg *collector.Config, fromKafka bool) error {
 
 // maxDetectConfigBytes is the maximum size of the --detect-config file. It is enough for the
 // settings of 20,000 customers.
-const maxDetectConfig = 2 << 20
+const maxDetectConfigBytes = 2 << 20
 
 func readDetectConfig(name string) ([]byte, error) {
 	f, err := os.Open(name)
@@ -115,25 +115,25 @@ func readDetectConfig(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // only read
-	data, err := io.ReadAll(io.LimitReader(f, maxDetectConfig+1))
-	if len(data) > maxDetectConfig {
+	data, err := io.ReadAll(io.LimitReader(f, maxDetectConfigBytes+1))
+	if len(data) > maxDetectConfigBytes {
 		return nil, fmt.Errorf("%q is longer than 2 MiB; is it a config file?", name)
 	}
 	return data, err
 }
 
 // maxCollectorNameLength is the length in bytes of the longest collector name that nodes accept.
-const maxCollectorName = 320
+const maxCollectorNameLength = 320
 
 func isCollectorName(name string) bool {
 	notInName := func(r rune) bool { return r <= ' ' || r > '~' }
-	return name != "" && len(name) <= maxCollectorName && !strings.ContainsFunc(name, notInName)
+	return name != "" && len(name) <= maxCollectorNameLength && !strings.ContainsFunc(name, notInName)
 }
 
 // loadOrCreateCollectorName returns the collector name stored in dir, and generates and stores one
 // if there is none. The host name is not used as it is, because it changes with containers and may
 // not be unique.
-func storedCollectorName(dir string) (string, error) {
+func loadOrCreateCollectorName(dir string) (string, error) {
 	file := filepath.Join(dir, "name")
 	data, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -142,7 +142,7 @@ func storedCollectorName(dir string) (string, error) {
 	if name := strings.TrimSpace(string(data)); isCollectorName(name) {
 		return name, nil
 	}
-	name := collectorName(rand.Uint32())
+	name := formatCollectorName(rand.Uint32())
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
@@ -152,11 +152,11 @@ func storedCollectorName(dir string) (string, error) {
 // derivedCollectorName returns a collector name that is stable across restarts without being
 // stored. It is derived from the host name, the data directory and the listen addresses.
 func derivedCollectorName(cfg *collector.Config) string {
-	return collectorName(crc32.ChecksumIEEE(fmt.Append(nil, cfg.Dir, cfg.Listen)))
+	return formatCollectorName(crc32.ChecksumIEEE(fmt.Append(nil, cfg.Dir, cfg.Listen)))
 }
 
 // formatCollectorName returns the host name followed by six hexadecimal digits of number.
-func collectorName(number uint32) string {
+func formatCollectorName(number uint32) string {
 	// The error is ignored, because the host name only helps operators to locate the collector.
 	host, _ := os.Hostname()
 	if !isCollectorName(host) {
@@ -167,7 +167,7 @@ func collectorName(number uint32) string {
 
 // rejectWildcardExporters returns a usage error if exporters contains a /0 prefix, which would
 // admit flows from any address.
-func checkRestricted(flag string, exporters []netip.Prefix) error {
+func rejectWildcardExporters(flag string, exporters []netip.Prefix) error {
 	for _, p := range exporters {
 		if p.Bits() == 0 {
 			return &client.UsageError{Text: fmt.Sprintf("%s %s admits forged flows from anywhere; list the routers' addresses", flag, p)}
@@ -179,10 +179,10 @@ func checkRestricted(flag string, exporters []netip.Prefix) error {
 // setUpDetection attaches a detector to the collector's config and returns the function that runs
 // the detector. Without --detect, the returned function does nothing. The Kafka reader topic may be
 // nil.
-func (a *app) detection(
+func (a *app) setUpDetection(
 	o *detectFlags, cfg *collector.Config, topic *kafka.Reader, log *slog.Logger,
 ) (func(context.Context, *collector.Collector) error, error) {
-	if !o.on {
+	if !o.enabled {
 		return func(context.Context, *collector.Collector) error { return nil }, nil
 	}
 	const advice = "a detector's certificate (tidegate pki issue detector/flows)"
@@ -193,7 +193,7 @@ func (a *app) detection(
 		return nil, &client.UsageError{Text: fmt.Sprintf("--tls-dir %q has role %s, which cannot report attacks; use %s", a.tlsDir, id.Role, advice)}
 	}
 	if o.name == "" {
-		name, err := storedCollectorName(cfg.Dir)
+		name, err := loadOrCreateCollectorName(cfg.Dir)
 		if collector.IsDiskFull(err) {
 			name = derivedCollectorName(cfg)
 			log.Error("cannot keep the collector's name in --data; keep it with --name", "name", name, "error", err)
@@ -215,7 +215,7 @@ func (a *app) detection(
 	if err := d.Load(file); err != nil {
 		log.Warn("cannot load the baselines; learning starts again", "error", err)
 	}
-	for _, retired := range o.merge {
+	for _, retired := range o.mergeFiles {
 		customers, err := d.Merge(retired)
 		if err != nil {
 			text := fmt.Sprintf("--merge-baselines: %v; name a copy of the file baselines in the retired shard's --data", err)

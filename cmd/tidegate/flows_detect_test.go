@@ -53,7 +53,7 @@ func TestDetectionSetup(t *testing.T) {
 
 func TestCollectorNameFollowsItsData(t *testing.T) {
 	name := func(dir string) string {
-		got, err := storedCollectorName(dir)
+		got, err := loadOrCreateCollectorName(dir)
 		if err != nil || !isCollectorName(got) {
 			t.Fatalf("%q, %v", got, err)
 		}

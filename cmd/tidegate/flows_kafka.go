@@ -11,9 +11,9 @@ import (
 // akvorado's Kafka topic.
 type kafkaFlags struct{ kafka.Config }
 
-const defaultMechanism = "scram-sha-512"
+const defaultSASLMechanism = "scram-sha-512"
 
-func (o *kafkaFlags) define(f *pflag.FlagSet) {
+func (o *kafkaFlags) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.Brokers, "kafka", nil, "read akvorado's topic of raw flows from these Kafka brokers, host:port")
 	f.StringVar(&o.Topic, "kafka-topic", kafka.DefaultTopic, "that topic, with its version")
 	f.BoolVar(&o.TLS, "kafka-tls", false, "connect with TLS; implied by --kafka-ca and --kafka-cert")
@@ -22,17 +22,17 @@ func (o *kafkaFlags) define(f *pflag.FlagSet) {
 	f.StringVar(&o.KeyFile, "kafka-key", "", "PEM file with its key")
 	f.StringVar(&o.User, "kafka-user", "", "SASL user")
 	f.StringVar(&o.PasswordFile, "kafka-password-file", "", "file with that user's password")
-	f.StringVar(&o.Mechanism, "kafka-sasl", defaultMechanism, "SASL mechanism: plain, scram-sha-256 or scram-sha-512")
+	f.StringVar(&o.Mechanism, "kafka-sasl", defaultSASLMechanism, "SASL mechanism: plain, scram-sha-256 or scram-sha-512")
 }
 
-func (o *kafkaFlags) on() bool { return len(o.Brokers) > 0 }
+func (o *kafkaFlags) isEnabled() bool { return len(o.Brokers) > 0 }
 
 // validate checks the Kafka flags and reads the files that they name. It does not connect to a
 // broker.
-func (o *kafkaFlags) check() error {
-	if !o.on() {
+func (o *kafkaFlags) validate() error {
+	if !o.isEnabled() {
 		texts := o.CAFile + o.CertFile + o.KeyFile + o.User + o.PasswordFile
-		changedDefault := o.Topic != kafka.DefaultTopic || o.Mechanism != defaultMechanism
+		changedDefault := o.Topic != kafka.DefaultTopic || o.Mechanism != defaultSASLMechanism
 		if o.TLS || texts != "" || changedDefault {
 			return &client.UsageError{Text: "the --kafka-* flags need --kafka, such as --kafka 127.0.0.1:9092"}
 		}

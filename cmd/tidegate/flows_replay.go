@@ -67,14 +67,14 @@ type replayFlags struct {
 func (a *app) flowsReplayCommand() *cobra.Command {
 	var o replayFlags
 	// Defining the collector's flags in an unused flag set fills in their default values.
-	o.collector.define(pflag.NewFlagSet("", pflag.ContinueOnError))
-	o.collector.detection.on = true
-	c := a.local("replay [FILE|DIR]...", "try detection on past flows, without announcing anything", flowsReplayLong, cobra.ArbitraryArgs,
+	o.collector.addFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
+	o.collector.detection.enabled = true
+	c := a.newCommand("replay [FILE|DIR]...", "try detection on past flows, without announcing anything", flowsReplayLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, p *output.Printer, paths []string) error {
 			return a.replayFlows(ctx, p, &o, paths)
 		})
 	f := c.Flags()
-	o.kafka.define(f)
+	o.kafka.addFlags(f)
 	f.StringArrayVar(&o.inventory.files, "inventory", nil, "documents: a file, a directory, or -; repeat it for several (default: the cluster's)")
 	f.StringVar(&o.since, "since", "", "skip flows before this time, or this long ago, such as 24h")
 	f.StringVar(&o.until, "until", "", "stop at this time, or this long ago")
@@ -84,28 +84,28 @@ func (a *app) flowsReplayCommand() *cobra.Command {
 	f.StringVar(&o.store.Database, "clickhouse-database", "default", "its database")
 	f.StringVar(&o.store.Table, "clickhouse-table", "flows", "its table")
 	f.StringSliceVar(&o.collector.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export")
-	f.StringVar(&o.collector.detection.file, "detect-config", "", "YAML file with trusted sources and per-customer thresholds")
+	f.StringVar(&o.collector.detection.configFile, "detect-config", "", "YAML file with trusted sources and per-customer thresholds")
 	f.Int64Var(&o.collector.memory, "memory", o.collector.memory, "memory limit in MiB")
 	f.StringVar(&o.baselines, "save-baselines", "", "write the baselines to this new file; a collector loads the file baselines in its --data")
 	return c
 }
 
 // buildOptions validates the flags and converts them to replay options.
-func (o *replayFlags) options(a *app, paths []string) (options replay.Options, err error) {
-	inputs := slices.DeleteFunc([]bool{len(paths) > 0, o.store.URL != "", o.kafka.on()}, func(named bool) bool { return !named })
+func (o *replayFlags) buildOptions(a *app, paths []string) (options replay.Options, err error) {
+	inputs := slices.DeleteFunc([]bool{len(paths) > 0, o.store.URL != "", o.kafka.isEnabled()}, func(named bool) bool { return !named })
 	switch {
 	case len(inputs) != 1:
 		return options, errors.New("name either files and directories, or --clickhouse, or --kafka")
-	case o.kafka.on() && o.since == "":
+	case o.kafka.isEnabled() && o.since == "":
 		return options, errors.New("--kafka needs --since, such as --since 1h")
 	case o.store.URL != "" && o.since == "":
 		return options, errors.New("--clickhouse needs --since, such as --since 24h")
 	}
-	if err := o.kafka.check(); err != nil {
+	if err := o.kafka.validate(); err != nil {
 		return options, err
 	}
 	c := &o.collector
-	if err := c.read(); err != nil {
+	if err := c.parse(); err != nil {
 		return options, err
 	}
 	// A replay never announces rules, and observe mode would hide them from the result.
@@ -114,23 +114,23 @@ func (o *replayFlags) options(a *app, paths []string) (options replay.Options, e
 	options.Detect.Memory = c.cfg.Memory / 2
 	options.Decode.Sampling = c.cfg.Sampling
 	options.Decode.Exporters = maxReplayedExporters
-	options.Since, err = a.timeFlag("--since", o.since, a.clock().TimeOrDuration)
+	options.Since, err = a.parseTimeFlag("--since", o.since, a.clock().TimeOrDuration)
 	if err != nil {
 		return options, err
 	}
-	options.Until, err = a.timeFlag("--until", o.until, a.clock().TimeOrDuration)
+	options.Until, err = a.parseTimeFlag("--until", o.until, a.clock().TimeOrDuration)
 	if err != nil {
 		return options, err
 	}
 	if !options.Until.IsZero() && !options.Since.Before(options.Until) {
 		return options, errors.New("--since is not before --until")
 	}
-	return options, checkNewFile(o.baselines)
+	return options, checkNewBaselinesFile(o.baselines)
 }
 
 // checkNewBaselinesFile returns an error if path exists or cannot be created. It lets the command
 // fail before a long replay instead of after it. An empty path is accepted.
-func checkNewFile(path string) error {
+func checkNewBaselinesFile(path string) error {
 	if path == "" {
 		return nil
 	}
@@ -147,15 +147,15 @@ func checkNewFile(path string) error {
 // loadReplayDocuments loads and validates the documents for a replay, from --inventory or else from
 // the cluster. It adds the default policies if there are no policies, and assumedRouter if there
 // are no routers.
-func (a *app) replayDocuments(ctx context.Context, o *replayFlags, note replay.Note) (documents []*pb.Document, err error) {
+func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note replay.Note) (documents []*pb.Document, err error) {
 	switch {
 	case len(o.inventory.files) > 0:
-		documents, err = o.inventory.load(a)
+		documents, err = o.inventory.loadDocuments(a)
 	case len(a.servers) == 0:
 		err = &client.UsageError{Text: "the customers are missing; name their files with --inventory, or a cluster with --server"}
 	default:
-		err = a.connect(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			documents, err = a.documents(ctx, c)
+		err = a.withClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
+			documents, err = a.fetchAllDocuments(ctx, c)
 			return err
 		})
 	}
@@ -193,16 +193,16 @@ func (a *app) replayDocuments(ctx context.Context, o *replayFlags, note replay.N
 
 // openReplaySources returns the flow sources for a replay: the files in paths, the Kafka topic or
 // the ClickHouse table.
-func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
+func (a *app) openReplaySources(ctx context.Context, o *replayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
 	if len(paths) > 0 {
-		defer a.progress("surveying the files")()
+		defer a.startProgress("surveying the files")()
 		sources, err := replay.Files(ctx, paths, options.Since, options.Until, note)
 		if err != nil && ctx.Err() == nil {
 			return nil, &client.UsageError{Text: err.Error()}
 		}
 		return sources, err
 	}
-	if o.kafka.on() {
+	if o.kafka.isEnabled() {
 		return replay.Kafka(ctx, &o.kafka.Config, options.Since)
 	}
 	address, err := url.Parse(o.store.URL)
@@ -224,21 +224,21 @@ func (a *app) replaySources(ctx context.Context, o *replayFlags, paths []string,
 // replayFlows runs `tidegate flows replay`. If the replay fails after some flows were read, it
 // still prints the partial result.
 func (a *app) replayFlows(ctx context.Context, p *output.Printer, o *replayFlags, paths []string) error {
-	options, err := o.options(a, paths)
+	options, err := o.buildOptions(a, paths)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}
 	result := &replay.Result{Notes: []string{}}
 	defer func() {
 		for _, note := range result.Notes {
-			a.notice(note)
+			a.printNotice(note)
 		}
 	}()
-	options.Documents, err = a.replayDocuments(ctx, o, result.Note)
+	options.Documents, err = a.loadReplayDocuments(ctx, o, result.Note)
 	if err != nil {
 		return err
 	}
-	sources, err := a.replaySources(ctx, o, paths, options, result.Note)
+	sources, err := a.openReplaySources(ctx, o, paths, options, result.Note)
 	if err != nil {
 		return err
 	}
@@ -259,16 +259,16 @@ func (a *app) replayFlows(ctx context.Context, p *output.Printer, o *replayFlags
 // replayProgress prints the progress of a replay to standard error. On a terminal it overwrites one
 // line, and otherwise it prints a new line every ten seconds.
 type replayProgress struct {
-	app      *app
-	terminal bool
-	next     time.Time
+	app        *app
+	isTerminal bool
+	nextUpdate time.Time
 }
 
 func (a *app) newReplayProgress() *replayProgress {
 	p := &replayProgress{app: a}
 	if file, ok := a.stderr.(*os.File); ok {
 		_, width := output.Terminal(file, a.env)
-		p.terminal = width > 0
+		p.isTerminal = width > 0
 	}
 	return p
 }
@@ -279,22 +279,22 @@ func (p *replayProgress) show(result *replay.Result, done float64) {
 		inLog      = 10 * time.Second       // Every line stays in the log, so updates are rare.
 	)
 	now := time.Now()
-	if now.Before(p.next) {
+	if now.Before(p.nextUpdate) {
 		return
 	}
 	text := fmt.Sprintf("replaying: %s, at %s, %s, %s", format.Percent(done), result.To.Format(time.RFC3339),
 		format.Plural(int(result.Flows), "flow"), format.Plural(len(result.Attacks), "attack"))
-	if p.terminal {
-		p.next = now.Add(onTerminal)
+	if p.isTerminal {
+		p.nextUpdate = now.Add(onTerminal)
 		fmt.Fprint(p.app.stderr, clearLine, text)
 	} else {
-		p.next = now.Add(inLog)
+		p.nextUpdate = now.Add(inLog)
 		fmt.Fprintln(p.app.stderr, text)
 	}
 }
 
 func (p *replayProgress) clear() {
-	if p.terminal {
+	if p.isTerminal {
 		fmt.Fprint(p.app.stderr, clearLine)
 	}
 }

@@ -54,7 +54,7 @@ Other topics of tidegate help: match, exit-codes, reason-codes.
 
 // setUpHelp installs the root command's short help and the help topic "all", and groups the flags
 // in the help of commands that have many.
-func arrangeHelp(root *cobra.Command) {
+func setUpHelp(root *cobra.Command) {
 	all := &cobra.Command{Use: "all", Short: "every command", Long: "Run tidegate help all."}
 	root.AddCommand(all)
 	standard := root.HelpFunc()
@@ -67,7 +67,7 @@ func arrangeHelp(root *cobra.Command) {
 		default:
 			if groups := flagGroupsOf(c); groups != nil {
 				plain := "Flags:\n" + c.LocalFlags().FlagUsages()
-				fmt.Fprintf(c.OutOrStdout(), "%s\n\n%s", cmp.Or(c.Long, c.Short), strings.Replace(c.UsageString(), plain, groupedFlags(c, groups), 1))
+				fmt.Fprintf(c.OutOrStdout(), "%s\n\n%s", cmp.Or(c.Long, c.Short), strings.Replace(c.UsageString(), plain, groupedFlagUsages(c, groups), 1))
 			} else {
 				standard(c, args)
 			}
@@ -97,7 +97,7 @@ func printAllCommands(w io.Writer, root *cobra.Command) {
 				continue
 			}
 			for _, c := range commandTree(top) {
-				output.Paragraph(w, fmt.Sprintf("  %-28s ", pathBelow(root, c)), c.Short, helpWidth)
+				output.Paragraph(w, fmt.Sprintf("  %-28s ", relativeCommandPath(root, c)), c.Short, helpWidth)
 			}
 		}
 		fmt.Fprintln(w)
@@ -118,16 +118,16 @@ func commandTree(c *cobra.Command) []*cobra.Command {
 
 // relativeCommandPath returns the command path of c without that of parent, such as "cluster
 // status".
-func pathBelow(parent, c *cobra.Command) string {
+func relativeCommandPath(parent, c *cobra.Command) string {
 	return strings.TrimPrefix(c.CommandPath(), parent.CommandPath()+" ")
 }
 
 // findGrandchildCommands returns the paths of the commands with the given name two levels below
 // parent. For the root command and "status", these include "cluster status".
-func nestedCommands(parent *cobra.Command, name string) (paths []string) {
+func findGrandchildCommands(parent *cobra.Command, name string) (paths []string) {
 	for _, c := range commandTree(parent)[1:] {
 		if c.Name() == name && c.Parent().Parent() == parent {
-			paths = append(paths, pathBelow(parent, c))
+			paths = append(paths, relativeCommandPath(parent, c))
 		}
 	}
 	return paths

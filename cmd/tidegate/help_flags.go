@@ -16,7 +16,7 @@ type flagGroup struct{ title, names string }
 func flagGroupsOf(c *cobra.Command) []flagGroup {
 	const common = "Common flags"
 	kafka := flagGroup{"Kafka", "kafka kafka-topic kafka-tls kafka-ca kafka-cert kafka-key kafka-user kafka-password-file kafka-sasl"}
-	switch pathBelow(c.Root(), c) {
+	switch relativeCommandPath(c.Root(), c) {
 	case "mitigation start", "mitigation preview", "mitigation change":
 		return []flagGroup{
 			{common, "target vector match discard rate reason lifetime prepared preview"},
@@ -47,7 +47,7 @@ func flagGroupsOf(c *cobra.Command) []flagGroup {
 
 // groupedFlagUsages returns the usage text of the local flags of c, section by section. Flags that
 // are in no section are listed last, under "Other flags".
-func groupedFlags(c *cobra.Command, groups []flagGroup) string {
+func groupedFlagUsages(c *cobra.Command, groups []flagGroup) string {
 	var all []string
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) { all = append(all, f.Name) })
 	var sections []string

@@ -11,7 +11,7 @@ import (
 
 func commandsForHelp() *cobra.Command {
 	a := &app{env: func(string) string { return "" }}
-	return a.root()
+	return a.rootCommand()
 }
 
 func helpText(t *testing.T, topic string) string {
@@ -43,7 +43,7 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 	const long = 15 // more fill a screen
 	root := commandsForHelp()
 	for _, c := range commandTree(root)[1:] {
-		text := helpText(t, pathBelow(root, c))
+		text := helpText(t, relativeCommandPath(root, c))
 		flags := 0
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			flags++
@@ -58,7 +58,7 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 }
 
 func TestNestedCommandIsSuggested(t *testing.T) {
-	if err := unknownCommand(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
+	if err := unknownCommandError(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
 		t.Error(err)
 	}
 }

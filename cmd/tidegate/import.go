@@ -37,7 +37,7 @@ const importLong = `Prints documents for the customers and links in a table, Net
 customers from the same --source, and keeps fields that the source lacks, such as services. Customers that left the source are reported and kept.`
 
 func (a *app) importCommand() *cobra.Command {
-	return a.group("import", "turn a table, a NetBox or router configurations into documents", importLong, a.importTable(), a.importNetBox(), a.importRouters())
+	return a.newCommandGroup("import", "turn a table, a NetBox or router configurations into documents", importLong, a.importTableCommand(), a.importNetBoxCommand(), a.importRoutersCommand())
 }
 
 // importFlags holds the flags that the import commands share.
@@ -45,24 +45,24 @@ type importFlags struct {
 	source, dir, vrps string
 	protect, apply    bool
 	// noServerWarning explains the consequences of running the import without --server.
-	alone string
+	noServerWarning string
 }
 
 // addProtectFlag adds the --protect flag, which is meant for unattended imports.
-func (f *importFlags) addProtect(c *cobra.Command) {
+func (f *importFlags) addProtectFlag(c *cobra.Command) {
 	c.Flags().BoolVar(&f.protect, "protect", false, "print no documents: protect at once what is not protected yet, and name what waits for a review")
 }
 
-func (f *importFlags) add(c *cobra.Command, source string) {
+func (f *importFlags) addFlags(c *cobra.Command, source string) {
 	c.Flags().StringVar(&f.source, "source", source, "name of the source: a later import replaces what one of the same name wrote")
 	c.Flags().StringVar(&f.dir, "dir", "", "write a file for each document into this directory")
-	addVRPs(c, &f.vrps)
-	f.addProtect(c)
+	addVRPsFlag(c, &f.vrps)
+	f.addProtectFlag(c)
 	c.Flags().BoolVar(&f.apply, "apply", false, "print no documents: apply them, as tidegate apply would")
-	f.alone = "the documents are not compared with those of the cluster: what was added to customers by hand would be lost, and customers that are gone are not named; set --server to compare"
+	f.noServerWarning = "the documents are not compared with those of the cluster: what was added to customers by hand would be lost, and customers that are gone are not named; set --server to compare"
 }
 
-func (a *app) importTable() *cobra.Command {
+func (a *app) importTableCommand() *cobra.Command {
 	var f importFlags
 	var columns []string
 	var long strings.Builder
@@ -72,7 +72,7 @@ func (a *app) importTable() *cobra.Command {
 		fmt.Fprintf(&long, "  %-10s %s\n", one.Field, cmp.Or(strings.Join(one.Names[:min(len(one.Names), 6)], ", "), "(only with --column)"))
 	}
 	long.WriteString("\nFor other titles: --column TITLE=FIELD, or the letter of the column, such as --column F=link.")
-	c := a.local("table FILE", "print documents for the customers in a table", long.String(), exactly("FILE"),
+	c := a.newCommand("table FILE", "print documents for the customers in a table", long.String(), exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			mapped := map[string]table.Field{}
 			for _, text := range columns {
@@ -83,12 +83,12 @@ func (a *app) importTable() *cobra.Command {
 				}
 				mapped[text[:at]] = table.Field(text[at+1:])
 			}
-			return a.importFrom(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
+			return a.runImport(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
 				data, err := a.readTable(args[0])
 				if err != nil {
 					return nil, err
 				}
-				done := a.progress("reading " + args[0])
+				done := a.startProgress("reading " + args[0])
 				out, err := table.Read(f.source, data, mapped)
 				done()
 				if err != nil {
@@ -97,7 +97,7 @@ func (a *app) importTable() *cobra.Command {
 				return out, nil
 			})
 		})
-	f.add(c, "table")
+	f.addFlags(c, "table")
 	c.Flags().StringArrayVar(&columns, "column", nil, "TITLE=FIELD: what a column says; repeat it for several")
 	return c
 }
@@ -131,11 +131,11 @@ prefixes with a role for links, and the subnets of router interfaces.
 A selector is KEY=VALUE, with role, tag, status, vrf, group or tenant, or cf.NAME for a custom field. Of KEY=VALUE,KEY=VALUE both must hold; a flag that
 is repeated takes what one of them takes. Requests go to the named host only, without a proxy.`
 
-func (a *app) importNetBox() *cobra.Command {
+func (a *app) importNetBoxCommand() *cobra.Command {
 	var f importFlags
 	var tokenFile, capacity string
 	var customers, official, links []string
-	c := a.local("netbox URL", "print documents for the tenants of a NetBox", netboxLong, exactly("URL"),
+	c := a.newCommand("netbox URL", "print documents for the tenants of a NetBox", netboxLong, exactArgs("URL"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			token := a.env("NETBOX_TOKEN")
 			if tokenFile != "" {
@@ -145,7 +145,7 @@ func (a *app) importNetBox() *cobra.Command {
 				}
 				token = strict.Secret(data)
 			}
-			bringRoots()
+			installFallbackRootCAs()
 			c, err := netbox.New(args[0], token)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
@@ -164,8 +164,8 @@ func (a *app) importNetBox() *cobra.Command {
 					*one.to = append(*one.to, s)
 				}
 			}
-			return a.importFrom(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
-				defer a.progress("reading from " + args[0])()
+			return a.runImport(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
+				defer a.startProgress("reading from " + args[0])()
 				if !a.timeoutGiven {
 					return netbox.Read(ctx, c, f.source, choice)
 				}
@@ -174,7 +174,7 @@ func (a *app) importNetBox() *cobra.Command {
 				return netbox.Read(ctx, c, f.source, choice)
 			})
 		})
-	f.add(c, "netbox")
+	f.addFlags(c, "netbox")
 	c.Flags().StringVar(&capacity, "capacity", "", "custom field of tenants with their capacity: cf.NAME, or cf.NAME:Mbps for bare numbers (default: cf.capacity)")
 	c.Flags().StringVar(&tokenFile, "token-file", "", "file with the API token (default: NETBOX_TOKEN in the environment)")
 	c.Flags().StringArrayVar(&customers, "customers", nil, "selector of the tenants that are customers (default: all with prefixes)")
@@ -186,7 +186,7 @@ func (a *app) importNetBox() *cobra.Command {
 // runImport calls read to collect the data of an import source, and merges it with the existing
 // documents. Depending on the flags, it prints, writes or applies the result. Warnings go to
 // standard error.
-func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
+func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
 	if !importer.IsName(f.source) {
 		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a name; write letters, digits, dots, dashes and underscores, a letter or digit first", f.source)}
 	}
@@ -197,7 +197,7 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	if f.apply && (len(a.servers) == 0 || hasConflictingFlag) {
 		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and leave out --dir and --protect"}
 	}
-	known, err := a.known(ctx, f.dir, f.alone, f.apply || f.protect)
+	known, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, f.apply || f.protect)
 	if err != nil {
 		return err
 	}
@@ -207,10 +207,10 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 	}
 	result := found.Documents(known)
 	if f.protect {
-		err = a.protect(ctx, p, f.source, found, result, known)
+		err = a.applyNewProtection(ctx, p, f.source, found, result, known)
 	}
 	if len(found.Wrong) > 0 {
-		a.listSome(found.Doubts, importer.MaxWrong, found.MoreDoubts)
+		a.printFindingsUpTo(found.Doubts, importer.MaxWrong, found.MoreDoubts)
 		lines := []string{"no documents, since " + format.Plural(len(found.Wrong), "thing") + " must be corrected first:"}
 		for _, w := range found.Wrong {
 			lines = append(lines, w.String())
@@ -218,35 +218,35 @@ func (a *app) importFrom(ctx context.Context, p *output.Printer, f *importFlags,
 		if found.Full() {
 			lines = append(lines, "the import stopped here; there may be more errors")
 		}
-		if _, said := errors.AsType[*toldError](err); err != nil && !said {
+		if _, printed := errors.AsType[*printedError](err); err != nil && !printed {
 			return err
 		}
 		return &client.UsageError{Text: strings.Join(lines, "\n")}
 	}
-	a.listSome(found.Doubts, importer.MaxDoubts, found.MoreDoubts)
+	a.printFindingsUpTo(found.Doubts, importer.MaxDoubts, found.MoreDoubts)
 	switch {
 	case err != nil:
 		return err
 	case f.protect:
-		return a.reviewLeft(ctx, result)
+		return a.printPendingReview(ctx, result)
 	case len(result.Documents) > 0:
-		return a.printImport(ctx, p, f, result, known)
+		return a.outputImport(ctx, p, f, result, known)
 	case !found.LinksOnly:
 		return &client.UsageError{Text: "there are no customers in it"}
 	case !found.Incomplete:
-		a.notice("the documents have all of it already")
+		a.printNotice("the documents have all of it already")
 	}
 	return nil
 }
 
 // outputImport prints a summary of an import, and then prints its documents, writes them to --dir
 // or applies them.
-func (a *app) printImport(ctx context.Context, p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
+func (a *app) outputImport(ctx context.Context, p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
 	counts := fmt.Sprintf("%s with %s and %s", format.Plural(result.Customers, "customer"), format.Plural(result.Official, "official prefix"), format.Plural(result.Links, "link"))
 	if result.Protected > 0 {
 		counts += fmt.Sprintf("; %s protected without a customer", format.Plural(result.Protected, "prefix"))
 	}
-	a.notice(counts)
+	a.printNotice(counts)
 	if len(result.Gone) > 0 {
 		var refs []string
 		for _, ref := range result.Gone {
@@ -256,18 +256,18 @@ func (a *app) printImport(ctx context.Context, p *output.Printer, f *importFlags
 		if f.dir != "" {
 			files = "delete the files in " + f.dir + ", and "
 		}
-		a.notice(fmt.Sprintf("%s of an earlier import %s not in the source any more, and %s in the cluster. To remove: %sadd to plan and apply --delete %s", format.Plural(len(refs), "document"),
+		a.printNotice(fmt.Sprintf("%s of an earlier import %s not in the source any more, and %s in the cluster. To remove: %sadd to plan and apply --delete %s", format.Plural(len(refs), "document"),
 			reason.Choose(len(refs), "is", "are"), reason.Choose(len(refs), "stays", "stay"), files, strings.Join(refs, ",")))
 	}
-	if err := a.checkVRPs(f.vrps, result.Documents, known); err != nil {
+	if err := a.printRPKIFindings(f.vrps, result.Documents, known); err != nil {
 		return err
 	}
 	if f.apply {
 		var w writeFlags
-		return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.id(a), Reason: "import " + f.source, Documents: result.Documents}, nil)
+		return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.ensureRequestID(a), Reason: "import " + f.source, Documents: result.Documents}, nil)
 	}
 	if f.dir != "" {
-		return a.writeEach(f.dir, result.Documents)
+		return a.writeDocumentFiles(f.dir, result.Documents)
 	}
 	if p.Format == output.Table {
 		// The output is meant for "tidegate apply", which cannot read a table.
@@ -277,13 +277,15 @@ func (a *app) printImport(ctx context.Context, p *output.Printer, f *importFlags
 }
 
 // printFindings prints up to importer.MaxWarnings findings to standard error as a list.
-func (a *app) list(findings []importer.Finding) { a.listSome(findings, importer.MaxDoubts, 0) }
+func (a *app) printFindings(findings []importer.Finding) {
+	a.printFindingsUpTo(findings, importer.MaxDoubts, 0)
+}
 
 // printFindingsUpTo prints up to limit findings to standard error, followed by the number of
 // omitted ones. That number includes dropped, the count of findings that the importer has already
 // discarded.
-func (a *app) listSome(findings []importer.Finding, limit, dropped int) {
-	_, width := a.terminal(a.stderr)
+func (a *app) printFindingsUpTo(findings []importer.Finding, limit, dropped int) {
+	_, width := a.terminalInfo(a.stderr)
 	for _, f := range findings[:min(len(findings), limit)] {
 		output.Paragraph(a.stderr, "  - ", f.String(), width)
 	}
@@ -296,17 +298,17 @@ func (a *app) listSome(findings []importer.Finding, limit, dropped int) {
 // of a lagging node would erase newer fields. If that fails and writes is false, it falls back to
 // any node, unless --consistent is set. An import that does not write to the cluster therefore
 // works without a leader.
-func (a *app) currentDocuments(ctx context.Context, c *client.Client, writes bool) ([]*pb.Document, error) {
+func (a *app) fetchCurrentDocuments(ctx context.Context, c *client.Client, writes bool) ([]*pb.Document, error) {
 	if a.consistent {
-		return a.documents(ctx, c)
+		return a.fetchAllDocuments(ctx, c)
 	}
-	documents, err := a.documents(metadata.AppendToOutgoingContext(ctx, auth.Consistency, "linearizable"), c)
+	documents, err := a.fetchAllDocuments(metadata.AppendToOutgoingContext(ctx, auth.Consistency, "linearizable"), c)
 	if err == nil || writes {
 		return documents, err
 	}
-	documents, err = a.documents(ctx, c)
+	documents, err = a.fetchAllDocuments(ctx, c)
 	if err == nil {
-		a.notice("no leader answers, so the import is merged with documents that may be outdated: check it with tidegate plan")
+		a.printNotice("no leader answers, so the import is merged with documents that may be outdated: check it with tidegate plan")
 	}
 	return documents, err
 }
@@ -314,17 +316,17 @@ func (a *app) currentDocuments(ctx context.Context, c *client.Client, writes boo
 // loadExistingDocuments returns the documents that an import is merged with: those of the cluster,
 // if a server is set, and those in dir. A document in dir replaces the cluster's document of the
 // same kind and name. Without a server, it prints noServerWarning.
-func (a *app) known(ctx context.Context, dir, alone string, writes bool) ([]*pb.Document, error) {
+func (a *app) loadExistingDocuments(ctx context.Context, dir, noServerWarning string, writes bool) ([]*pb.Document, error) {
 	var out []*pb.Document
 	if len(a.servers) > 0 {
-		if err := a.connect(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			out, err = a.currentDocuments(ctx, c, writes)
+		if err := a.withClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
+			out, err = a.fetchCurrentDocuments(ctx, c, writes)
 			return err
 		}); err != nil {
 			return nil, err
 		}
-	} else if alone != "" {
-		a.notice("no server is named, so " + alone)
+	} else if noServerWarning != "" {
+		a.printNotice("no server is named, so " + noServerWarning)
 	}
 	if files, _ := filepath.Glob(filepath.Join(dir, "*.yaml")); dir == "" || len(files) == 0 {
 		// Glob fails only for a malformed pattern.
@@ -334,20 +336,20 @@ func (a *app) known(ctx context.Context, dir, alone string, writes bool) ([]*pb.
 	if err != nil {
 		return nil, &client.UsageError{Text: err.Error()}
 	}
-	here := map[string]bool{}
+	inDir := map[string]bool{}
 	for _, d := range docs {
-		here[d.Ref()] = true
+		inDir[d.Ref()] = true
 	}
 	out = slices.DeleteFunc(out, func(d *pb.Document) bool {
 		kind, name, _ := output.Describe(d)
-		return here[kind+"/"+name]
+		return inDir[kind+"/"+name]
 	})
 	return append(out, manifest.Protos(docs)...), nil
 }
 
 // writeDocumentFiles writes each document to its own file in dir. It writes nothing if a target
 // file contains other documents, or if a document is already defined in another file.
-func (a *app) writeEach(dir string, docs []*pb.Document) error {
+func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("cannot make the directory: %w", err)
 	}
@@ -382,6 +384,6 @@ func (a *app) writeEach(dir string, docs []*pb.Document) error {
 			return fmt.Errorf("cannot write a document: %w", err)
 		}
 	}
-	a.notice(fmt.Sprintf("%s in %s", format.Plural(len(texts), "file"), dir))
+	a.printNotice(fmt.Sprintf("%s in %s", format.Plural(len(texts), "file"), dir))
 	return nil
 }

@@ -19,17 +19,17 @@ import (
 
 // routerBackups holds the routers that were parsed from saved router configurations, and the
 // problems found in those files.
-type backups struct {
+type routerBackups struct {
 	routers []*routers.Router
 	// problems lists the files and lines that could not be read. Each of them may hide a link.
 	problems []importer.Finding
 	// damageErr is the error for the first unreadable or truncated file, or nil if there is none.
-	damaged error
+	damageErr error
 }
 
 // incompleteError returns a usage error if the configurations had problems, because links may then
 // be missing.
-func (b backups) incomplete() error {
+func (b routerBackups) incompleteError() error {
 	if len(b.problems) == 0 {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (b backups) incomplete() error {
 
 // printSubnets prints subnets. It omits an empty table if the configurations had problems, because
 // that table would claim that all subnets are protected.
-func (b backups) print(p *output.Printer, subnets []routers.Subnet) error {
+func (b routerBackups) printSubnets(p *output.Printer, subnets []routers.Subnet) error {
 	if len(subnets) == 0 && len(b.problems) > 0 && p.Format == output.Table {
 		return nil
 	}
@@ -49,21 +49,21 @@ func (b backups) print(p *output.Printer, subnets []routers.Subnet) error {
 // readRouterBackups reads router configurations from the files, directories or standard input ("-")
 // in args. It prints their problems, except those that contain one of the strings in ignore. It
 // fails only if it finds no router at all.
-func (a *app) readRouters(args, ignore []string) (backups, error) {
-	var out backups
+func (a *app) readRouterBackups(args, ignore []string) (routerBackups, error) {
+	var out routerBackups
 	var names []string
 	seen := map[string]bool{}
 	for _, arg := range args {
-		names = append(names, filesBelow(arg, seen)...)
+		names = append(names, listBackupFiles(arg, seen)...)
 	}
 	// files maps a router's name to the file that defines it.
 	files := map[string]string{}
-	var damaged, twice []importer.Finding
+	var damaged, duplicates []importer.Finding
 	interfaces := 0
 	for _, name := range names {
-		all, findings, err := a.readBackup(name)
-		if len(all) == 0 && isNoBackup(name) {
-			a.notice(name + " is skipped: it is not a router configuration")
+		all, findings, err := a.readRouterBackup(name)
+		if len(all) == 0 && hasNonBackupName(name) {
+			a.printNotice(name + " is skipped: it is not a router configuration")
 			continue
 		}
 		if err != nil {
@@ -73,35 +73,35 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 		out.problems = append(out.problems, findings...)
 		for _, r := range all {
 			if other := files[r.Name]; other != "" && other != name {
-				twice = append(twice, importer.Finding{Place: name, Text: fmt.Sprintf("%s is in %s, too, and both are read; remove the older one", r.Name, other)})
+				duplicates = append(duplicates, importer.Finding{Place: name, Text: fmt.Sprintf("%s is in %s, too, and both are read; remove the older one", r.Name, other)})
 			}
 			files[r.Name] = name
 			interfaces += len(r.Interfaces)
 		}
 	}
 	if len(damaged) > 0 {
-		out.damaged = &client.UsageError{Text: damaged[0].Text}
+		out.damageErr = &client.UsageError{Text: damaged[0].Text}
 	}
 	found := len(damaged) + len(out.problems)
 	out.problems = slices.DeleteFunc(append(damaged, out.problems...), func(f importer.Finding) bool {
 		return isIgnored(f, ignore)
 	})
-	a.list(twice)
-	a.listSome(out.problems, importer.MaxWrong, 0)
+	a.printFindings(duplicates)
+	a.printFindingsUpTo(out.problems, importer.MaxWrong, 0)
 	if n := found - len(out.problems); n > 0 {
-		a.notice(format.Plural(n, "problem") + " ignored")
+		a.printNotice(format.Plural(n, "problem") + " ignored")
 	}
 	if len(out.routers) == 0 {
 		return out, &client.UsageError{Text: "there are no router configurations in " + strings.Join(args, " ")}
 	}
-	a.notice(fmt.Sprintf("%s with %s", format.Plural(len(out.routers), "router"), format.Plural(interfaces, "interface")))
+	a.printNotice(fmt.Sprintf("%s with %s", format.Plural(len(out.routers), "router"), format.Plural(interfaces, "interface")))
 	return out, nil
 }
 
 // hasNonBackupName reports whether a file is named like the notes and scripts that are often stored
 // next to router backups. The content cannot decide this: a failed backup is empty or contains an
 // error message, and must still be reported as a problem.
-func isNoBackup(path string) bool {
+func hasNonBackupName(path string) bool {
 	name := strings.ToLower(filepath.Base(path))
 	stem, _, _ := strings.Cut(name, ".")
 	stems := []string{"readme", "license", "licence", "changelog", "notes", "todo", "makefile"}
@@ -112,7 +112,7 @@ func isNoBackup(path string) bool {
 
 // readRouterBackup reads, decompresses and parses one configuration file, or standard input if name
 // is "-".
-func (a *app) readBackup(name string) ([]*routers.Router, []importer.Finding, error) {
+func (a *app) readRouterBackup(name string) ([]*routers.Router, []importer.Finding, error) {
 	in := a.stdin
 	if name == "-" {
 		name = "standard input"
@@ -122,7 +122,7 @@ func (a *app) readBackup(name string) ([]*routers.Router, []importer.Finding, er
 			return nil, nil, fmt.Errorf("cannot read a configuration: %w", err)
 		}
 		defer file.Close() //nolint:errcheck // only read
-		defer a.progress("reading " + name)()
+		defer a.startProgress("reading " + name)()
 		if info, err := file.Stat(); err == nil && info.IsDir() {
 			return nil, nil, fmt.Errorf("the directory %s has no backups", name)
 		}
@@ -151,7 +151,7 @@ func (a *app) readBackup(name string) ([]*routers.Router, []importer.Finding, er
 // not yet in seen. It follows symbolic links, and skips hidden entries and RANCID's CVS
 // directories. An empty or unreadable directory is returned like a file, so that reading it reports
 // the cause.
-func filesBelow(path string, seen map[string]bool) []string {
+func listBackupFiles(path string, seen map[string]bool) []string {
 	entries, err := os.ReadDir(path)
 	if path == "-" || err != nil || len(entries) == 0 {
 		return []string{path}
@@ -171,7 +171,7 @@ func filesBelow(path string, seen map[string]bool) []string {
 		}
 		name := filepath.Join(path, e.Name())
 		if info, err := os.Stat(name); err != nil || info.IsDir() || info.Mode().IsRegular() {
-			names = append(names, filesBelow(name, seen)...)
+			names = append(names, listBackupFiles(name, seen)...)
 		}
 	}
 	slices.Sort(names)

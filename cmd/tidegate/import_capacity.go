@@ -18,24 +18,24 @@ import (
 // import scripts must keep working during an upgrade. A capacity that was written by hand is still
 // rejected.
 func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, documents []*pb.Document) error {
-	isMark := func(tag string) bool { return strings.HasPrefix(tag, importer.Mark("")) }
+	isSourceTag := func(tag string) bool { return strings.HasPrefix(tag, importer.Mark("")) }
 	var imported []*pb.Customer
 	for _, d := range documents {
-		if customer := d.GetCustomer(); customer.GetCapacity() != "" && slices.ContainsFunc(customer.GetTags(), isMark) {
+		if customer := d.GetCustomer(); customer.GetCapacity() != "" && slices.ContainsFunc(customer.GetTags(), isSourceTag) {
 			imported = append(imported, customer)
 		}
 	}
 	if len(imported) == 0 {
 		return nil
 	}
-	status, err := a.settledStatus(ctx, c)
+	status, err := a.waitForSettledStatus(ctx, c)
 	if err != nil || status.GetLeader() == "" || policy.Level(status.GetLevel()) >= policy.LevelDefence {
 		return err
 	}
 	for _, customer := range imported {
 		customer.Capacity = ""
 	}
-	a.notice(fmt.Sprintf("the capacity of %s is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again",
+	a.printNotice(fmt.Sprintf("the capacity of %s is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again",
 		format.Plural(len(imported), "imported customer")))
 	return nil
 }

@@ -32,11 +32,11 @@ a block; so are loopbacks, management and links between the routers.
 --check compares with --server or --dir, and exits with 3 if a subnet is unprotected. A truncated or empty backup, or a line that is not
 understood, gives exit code 2; the rest is still read. A README or a script among the backups is skipped with a warning.`
 
-func (a *app) importRouters() *cobra.Command {
+func (a *app) importRoutersCommand() *cobra.Command {
 	var f importFlags
 	var list, check bool
 	var ignore []string
-	c := a.local("routers FILE|DIR...", "print documents for the links in router configurations", importRoutersLong, cobra.MinimumNArgs(1),
+	c := a.newCommand("routers FILE|DIR...", "print documents for the links in router configurations", importRoutersLong, cobra.MinimumNArgs(1),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			listAndCheck := list && check
 			protectAndList := f.protect && (list || check)
@@ -44,36 +44,36 @@ func (a *app) importRouters() *cobra.Command {
 				return &client.UsageError{Text: "--list, --check and --protect exclude each other: --check lists what is not protected"}
 			}
 			if f.dir == "" {
-				f.alone = "no customers are known, and nothing counts as protected; set --server, or --dir with the documents"
+				f.noServerWarning = "no customers are known, and nothing counts as protected; set --server, or --dir with the documents"
 			}
 			if slices.Contains(ignore, "") {
 				return &client.UsageError{Text: "--ignore is empty, and would hide every problem; give a part of the message"}
 			}
-			saved, err := a.readRouters(args, ignore)
+			saved, err := a.readRouterBackups(args, ignore)
 			if err != nil {
 				return err
 			}
 			if !list && !check {
-				return cmp.Or(a.importFrom(ctx, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
+				return cmp.Or(a.runImport(ctx, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
 					found := routers.Collect(f.source, routers.Find(saved.routers, known), known)
 					found.Incomplete = len(saved.problems) > 0
 					return found, nil
-				}), saved.incomplete())
+				}), saved.incompleteError())
 			}
-			known, err := a.known(ctx, f.dir, f.alone, false)
+			known, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, false)
 			if err != nil {
 				return err
 			}
 			subnets := routers.Find(saved.routers, known)
 			if list {
-				return cmp.Or(saved.print(p, subnets), saved.incomplete())
+				return cmp.Or(saved.printSubnets(p, subnets), saved.incompleteError())
 			}
-			return cmp.Or(a.checkRouters(p, saved, subnets), saved.incomplete())
+			return cmp.Or(a.reportUnprotectedSubnets(p, saved, subnets), saved.incompleteError())
 		})
 	c.Flags().StringArrayVar(&ignore, "ignore", nil, "accept a problem that you have checked, by a part of its message such as a file name; repeatable")
 	c.Flags().StringVar(&f.source, "source", "routers", "name of the source: a later import replaces the blocks that one of the same name wrote")
 	c.Flags().StringVar(&f.dir, "dir", "", "write a file for each document into this directory")
-	f.addProtect(c)
+	f.addProtectFlag(c)
 	c.Flags().BoolVar(&list, "list", false, "list the subnets instead")
 	c.Flags().BoolVar(&check, "check", false, "list the subnets that the documents do not protect instead")
 	return c
@@ -81,8 +81,8 @@ func (a *app) importRouters() *cobra.Command {
 
 // reportUnprotectedSubnets implements --check. It prints the router subnets that should be
 // protected but are not, and returns an error if there are any.
-func (a *app) checkRouters(p *output.Printer, saved backups, subnets []routers.Subnet) error {
-	open := routers.Open(subnets)
+func (a *app) reportUnprotectedSubnets(p *output.Printer, saved routerBackups, subnets []routers.Subnet) error {
+	unresolved := routers.Open(subnets)
 	inside := 0
 	for _, s := range subnets {
 		if s.Kind == routers.Network && s.Official && !s.Protected {
@@ -90,61 +90,61 @@ func (a *app) checkRouters(p *output.Printer, saved backups, subnets []routers.S
 		}
 	}
 	if inside > 0 {
-		a.notice(fmt.Sprintf("%s with room for hosts %s in official prefixes and not protected, so that attacks on hosts there can be mitigated; --list shows them",
+		a.printNotice(fmt.Sprintf("%s with room for hosts %s in official prefixes and not protected, so that attacks on hosts there can be mitigated; --list shows them",
 			format.Plural(inside, "subnet"), reason.Choose(inside, "is", "are")))
 	}
-	if err := saved.print(p, open); err != nil || len(open) == 0 {
+	if err := saved.printSubnets(p, unresolved); err != nil || len(unresolved) == 0 {
 		return err
 	}
-	return a.unprotected(fmt.Sprintf("%s of %d %s not protected", format.Plural(len(open), "subnet"), len(subnets), reason.Choose(len(open), "is", "are")))
+	return a.reportUnprotected(fmt.Sprintf("%s of %d %s not protected", format.Plural(len(unresolved), "subnet"), len(subnets), reason.Choose(len(unresolved), "is", "are")))
 }
 
 // addRoutersFlag adds the --routers flag. It names saved router configurations, which are used to
 // check that the inventory is complete.
-func (a *app) addRouters(c *cobra.Command, paths *[]string) {
-	c.Flags().StringSliceVar(paths, "routers", splitList(a.env("TIDEGATE_ROUTERS")),
+func (a *app) addRoutersFlag(c *cobra.Command, paths *[]string) {
+	c.Flags().StringSliceVar(paths, "routers", splitCommaList(a.env("TIDEGATE_ROUTERS")),
 		"name connected subnets that would not be protected: files or directories with saved router configurations (TIDEGATE_ROUTERS)")
 }
 
 // warnOfUnprotectedSubnets prints the router subnets that would be unprotected after the changes in
 // plan were applied.
-func (a *app) warnOfSubnets(ctx context.Context, c *client.Client, saved backups, plan *pb.PlanRequest) error {
+func (a *app) warnOfUnprotectedSubnets(ctx context.Context, c *client.Client, saved routerBackups, plan *pb.PlanRequest) error {
 	if len(saved.routers) == 0 {
 		return nil
 	}
 	after := plan.GetDocuments()
 	if !plan.GetPrune() {
-		known, err := a.documents(ctx, c)
+		known, err := a.fetchAllDocuments(ctx, c)
 		if err != nil {
 			return err
 		}
-		goes := map[string]bool{}
+		superseded := map[string]bool{}
 		for _, ref := range plan.GetDeletes() {
-			goes[ref.GetKind()+"/"+ref.GetName()] = true
+			superseded[ref.GetKind()+"/"+ref.GetName()] = true
 		}
 		for _, d := range plan.GetDocuments() {
 			kind, name, _ := output.Describe(d)
-			goes[kind+"/"+name] = true
+			superseded[kind+"/"+name] = true
 		}
 		for _, d := range known {
-			if kind, name, _ := output.Describe(d); !goes[kind+"/"+name] {
+			if kind, name, _ := output.Describe(d); !superseded[kind+"/"+name] {
 				after = append(after, d)
 			}
 		}
 	}
 	subnets := routers.Find(saved.routers, after)
-	open := routers.Open(subnets)
-	if len(open) == 0 && len(saved.problems) > 0 {
-		a.notice("not all of the router configurations was understood, so a link may be unprotected")
+	unresolved := routers.Open(subnets)
+	if len(unresolved) == 0 && len(saved.problems) > 0 {
+		a.printNotice("not all of the router configurations was understood, so a link may be unprotected")
 		return nil
 	}
-	if len(open) == 0 {
-		a.notice(fmt.Sprintf("all %d subnets of the routers would be protected, or are official prefixes", len(subnets)))
+	if len(unresolved) == 0 {
+		a.printNotice(fmt.Sprintf("all %d subnets of the routers would be protected, or are official prefixes", len(subnets)))
 		return nil
 	}
-	a.notice(fmt.Sprintf("%s of the routers would not be protected:", format.Plural(len(open), "subnet")))
-	for _, s := range open {
-		a.list([]importer.Finding{{Place: s.Place(), Text: s.String()}})
+	a.printNotice(fmt.Sprintf("%s of the routers would not be protected:", format.Plural(len(unresolved), "subnet")))
+	for _, s := range unresolved {
+		a.printFindings([]importer.Finding{{Place: s.Place(), Text: s.String()}})
 	}
 	return nil
 }

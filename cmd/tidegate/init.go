@@ -23,7 +23,7 @@ func (a *app) initCommand() *cobra.Command {
 	plan := &newnode.ClusterSpec{}
 	var c *cobra.Command
 	var exporters []string
-	c = a.local("init", "write the files of a new node, or of three", `Writes what a new node needs: its config file, its certificate, and one for you. It asks for what no flag says, and prints what to run next.
+	c = a.newCommand("init", "write the files of a new node, or of three", `Writes what a new node needs: its config file, its certificate, and one for you. It asks for what no flag says, and prints what to run next.
 
 For three nodes run it on one machine, with the addresses of the others. They get a directory each, to be copied there. In the directory
 of a node that exists, it makes more nodes, which join that one:
@@ -31,15 +31,15 @@ of a node that exists, it makes more nodes, which join that one:
   tidegate init --name n1 --asn 65001 --address 192.0.2.1
   tidegate init --member 192.0.2.2 --member 192.0.2.3
 
-With --exporter it also sets up attack detection from these routers' flows, for a new node or an existing one. It overwrites nothing.`, exactly(),
+With --exporter it also sets up attack detection from these routers' flows, for a new node or an existing one. It overwrites nothing.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) (err error) {
-			if plan.Exporters, err = exporterPrefixes("--exporter", exporters); err == nil {
-				err = checkRestricted("--exporter", plan.Exporters)
+			if plan.Exporters, err = parseExporterPrefixes("--exporter", exporters); err == nil {
+				err = rejectWildcardExporters("--exporter", plan.Exporters)
 			}
 			if err != nil {
 				return err
 			}
-			return a.newNodes(c, p, plan)
+			return a.initNodes(c, p, plan)
 		})
 	f := c.Flags()
 	f.StringVar(&plan.Dir, "dir", "", "where to write (default: "+newnode.SystemDir+" for root, else the current directory)")
@@ -57,7 +57,7 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 
 // initNodes implements `tidegate init`. It writes the files of a new cluster, or adds members,
 // detection or probes to the node that already exists in the directory.
-func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec) error {
+func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec) error {
 	if plan.Dir == "" && os.Geteuid() == 0 {
 		plan.Dir = newnode.SystemDir
 	}
@@ -65,32 +65,32 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clus
 	if plan.Dir, err = filepath.Abs(plan.Dir); err != nil {
 		return fmt.Errorf("cannot tell where %q is: %w", plan.Dir, err)
 	}
-	var there *node.Config
+	var existing *node.Config
 	if _, err := os.Lstat(plan.File()); err == nil {
-		cfg, err := readConfig(plan.File())
+		cfg, err := readNodeConfig(plan.File())
 		if err != nil {
 			return err
 		}
-		there = &cfg
+		existing = &cfg
 	}
-	if there != nil && plan.Probes {
+	if existing != nil && plan.Probes {
 		p.Sentence("Unless they have it, add this line to %s and to the files of the other existing nodes, and restart them:\n\n  %s\n", plan.File(), newnode.ProbesLine)
 		if len(plan.Exporters) == 0 && !cmd.Flags().Changed("member") {
 			return nil
 		}
 	}
-	if there != nil && len(plan.Exporters) > 0 && !cmd.Flags().Changed("member") {
-		if err := plan.AddDetection(there); err != nil {
+	if existing != nil && len(plan.Exporters) > 0 && !cmd.Flags().Changed("member") {
+		if err := plan.AddDetection(existing); err != nil {
 			return &client.UsageError{Text: err.Error()}
 		}
 		p.Sentence("Unless %s names a flow store, add this line and restart the node:\n\n  %s", plan.File(), plan.FlowsLine(plan.Self))
 		if plan.PlainQueries {
 			p.Sentence("Every user of this machine can query the collector. To prevent that, give it --answer-tls, and the node an https URL.")
 		}
-		startDetection(p, plan)
+		printDetectionSteps(p, plan)
 		return nil
 	}
-	if err := a.answer(cmd, plan, there); err != nil {
+	if err := a.collectInitAnswers(cmd, plan, existing); err != nil {
 		return err
 	}
 	if plan.Observe && len(plan.Exporters) == 0 {
@@ -102,41 +102,41 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clus
 			plan.Person = name
 		}
 	}
-	if there == nil {
+	if existing == nil {
 		if err := plan.Make(); err != nil {
 			return &client.UsageError{Text: err.Error()}
 		}
-		made(p, plan)
-		startDetection(p, plan)
+		printNewClusterSteps(p, plan)
+		printDetectionSteps(p, plan)
 		return nil
 	}
-	return addMembers(cmd, p, plan, there)
+	return addMembers(cmd, p, plan, existing)
 }
 
 // addMembers writes the files of new cluster members into the directory of an existing node, and
 // prints the steps to join them.
-func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, there *node.Config) error {
+func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, existing *node.Config) error {
 	if len(plan.Others) == 0 {
 		p.Sentence("Nothing was written.")
 		return nil
 	}
 	if !cmd.Flags().Changed("probes") {
-		plan.Probes = there.Probes.Enabled
+		plan.Probes = existing.Probes.Enabled
 	}
 	cautions, err := plan.InheritDetection()
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}
-	lacks, err := plan.Add(there)
+	lacks, err := plan.Add(existing)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}
 	admin := plan.Admin()
-	if there.TLS == (node.TLSFiles{}) {
-		admin = there.OwnPKI().Admin
+	if existing.TLS == (node.TLSFiles{}) {
+		admin = existing.OwnPKI().Admin
 	}
-	added(p, plan, lacks, admin)
-	startDetection(p, plan)
+	printJoinSteps(p, plan, lacks, admin)
+	printDetectionSteps(p, plan)
 	for _, text := range cautions {
 		p.Sentence("%s", text)
 	}
@@ -146,16 +146,16 @@ func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec
 // collectInitAnswers completes plan from the flags. If a required value is missing, it prompts for
 // the remaining values on a terminal, and otherwise returns a usage error. The argument existing is
 // the configuration of the node in the plan's directory, or nil if there is none.
-func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.Config) error {
-	var open []newnode.Question
+func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, existing *node.Config) error {
+	var unanswered []newnode.Question
 	var missing, example []string
 	cluster, port := plan.Cluster, plan.Port
-	questions := plan.Questions(there)
+	questions := plan.Questions(existing)
 	clusterConflicts := cmd.Flags().Changed("cluster") && plan.Cluster != cluster
 	portConflicts := cmd.Flags().Changed("port") && plan.Port != port
 	if clusterConflicts || portConflicts {
 		return &client.UsageError{Text: fmt.Sprintf("node %s exists, of cluster %s with port %d: %s; leave out --cluster and --port to add nodes to it, or write another --dir",
-			there.Node, plan.Cluster, plan.Port, plan.File())}
+			existing.Node, plan.Cluster, plan.Port, plan.File())}
 	}
 	for _, q := range questions {
 		f := cmd.Flags().Lookup(q.Flag)
@@ -171,23 +171,23 @@ func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.
 		case q.Need == newnode.Must:
 			missing = append(missing, "--"+q.Flag)
 			example = append(example, "--"+q.Flag+" "+cmp.Or(q.Default, "ADDRESS"))
-			open = append(open, q)
+			unanswered = append(unanswered, q)
 		case q.Need == newnode.Offer:
-			open = append(open, q)
+			unanswered = append(unanswered, q)
 		}
 	}
 	in, ok := a.stdin.(*os.File)
-	switch typed := ok && term.IsTerminal(int(in.Fd())); {
+	switch interactive := ok && term.IsTerminal(int(in.Fd())); {
 	case len(missing) == 0:
 		return nil
-	case typed && there != nil:
-		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to it.\n\n", there.Node, plan.File())
+	case interactive && existing != nil:
+		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to it.\n\n", existing.Node, plan.File())
 		fallthrough
-	case typed:
-		return newnode.Ask(cmd.Context(), in, a.stdout, open)
-	case there != nil:
+	case interactive:
+		return newnode.Ask(cmd.Context(), in, a.stdout, unanswered)
+	case existing != nil:
 		return &client.UsageError{Text: fmt.Sprintf("node %s exists: %s. To add nodes to it, write %s; for a new one write another --dir",
-			there.Node, plan.File(), strings.Join(example, " "))}
+			existing.Node, plan.File(), strings.Join(example, " "))}
 	default:
 		return &client.UsageError{Text: fmt.Sprintf("missing: %s. There is no terminal to ask; write, for example, tidegate init %s",
 			strings.Join(missing, ", "), strings.Join(example, " "))}
@@ -195,41 +195,41 @@ func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.
 }
 
 // printNewClusterSteps prints the paths of a new cluster's files, and the commands to run next.
-func made(p *output.Printer, plan *newnode.ClusterSpec) {
+func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.File())
 	p.Sentence("Your certificate, admin/%s, to copy to where you work: %s", plan.Person, plan.Admin())
 	p.Sentence("The authority, which can issue others, to keep secret: %s\n", plan.Authority())
 	if n := 1 + len(plan.Others); n%2 == 0 {
 		p.Sentence("Caution: %d nodes tolerate the loss of no more nodes than %d do. Add one more.\n", n, n-1)
 	}
-	carry(p, plan)
+	printCopySteps(p, plan)
 	servers := []string{plan.API(plan.Self)}
 	for _, n := range plan.Others {
 		servers = append(servers, plan.API(n))
 	}
-	elsewhere := fmt.Sprintf("--server %s --tls-dir ", strings.Join(servers, ","))
+	connectFlags := fmt.Sprintf("--server %s --tls-dir ", strings.Join(servers, ","))
 	command := "tidegate"
 	if plan.Dir != newnode.SystemDir {
-		command += " " + elsewhere + quoted(plan.Admin())
+		command += " " + connectFlags + shellQuote(plan.Admin())
 	}
-	p.Sentence("Start the node, check it, and get a sign-in URL for its web UI:\n\n  %s\n  %s cluster status\n  %[2]s desk\n", start(plan.File()), command)
+	p.Sentence("Start the node, check it, and get a sign-in URL for its web UI:\n\n  %s\n  %s cluster status\n  %[2]s desk\n", nodeStartCommandLine(plan.File()), command)
 	if web := plan.WebUI(plan.Self); plan.Self.Address.IsLoopback() {
 		p.Sentence("The web UI listens on https://%s.", web)
 	} else {
 		p.Sentence("The web UI listens on loopback only. From another machine, open an SSH tunnel first:\n\n  ssh -N -L %s:%[1]s %s", web, plan.Self.Address)
 	}
 	if plan.Dir == newnode.SystemDir {
-		p.Sentence("\nWhere you are not root on this machine, add %sDIRECTORY, with your certificate.", elsewhere)
+		p.Sentence("\nWhere you are not root on this machine, add %sDIRECTORY, with your certificate.", connectFlags)
 	}
 }
 
 // printDetectionSteps prints how to start the flow collectors, if plan has any exporters.
-func startDetection(p *output.Printer, plan *newnode.ClusterSpec) {
+func printDetectionSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	if len(plan.Exporters) == 0 {
 		return
 	}
 	where, command := "In each node's directory", ". ./"+newnode.FlowsFile+` && eval tidegate flows "$OPTIONS"`
-	if packaged(plan.File()) {
+	if isPackagedNode(plan.File()) {
 		where, command = "On each node", "systemctl enable --now tidegate-flows"
 	}
 	p.Sentence("\n%s, start attack detection:\n\n  %s\n\nHave the routers export to each node: sFlow to UDP port 6343, IPFIX to 4739, NetFlow to 2055.", where, command)
@@ -242,23 +242,23 @@ func startDetection(p *output.Printer, plan *newnode.ClusterSpec) {
 
 // printJoinSteps prints the steps that make the new nodes members of the existing cluster. The
 // argument admin is the certificate directory to use as --tls-dir in the join commands.
-func added(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, admin string) {
+func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, admin string) {
 	if lacks.Text != "" {
 		p.Sentence("\nNo other node can reach %s yet. Write this into its file, in place of what it says there:\n\n%s", plan.Self.Name, lacks.Text)
 	}
 	switch {
-	case lacks.Speaker && packaged(plan.File()):
+	case lacks.Speaker && isPackagedNode(plan.File()):
 		p.Sentence("Then restart the node and its speaker, which reached no router from where it was:\n\n  systemctl restart tidegate-speaker tidegate\n")
 	case lacks.Speaker:
-		p.Sentence("Then end the node with Ctrl-C or SIGTERM, and start it again:\n\n  %s\n", start(plan.File()))
+		p.Sentence("Then end the node with Ctrl-C or SIGTERM, and start it again:\n\n  %s\n", nodeStartCommandLine(plan.File()))
 	case lacks.Text != "":
-		p.Sentence("Then restart the node without its speaker, so that routers keep the rules:\n\n  %s\n", restart(plan.File()))
+		p.Sentence("Then restart the node without its speaker, so that routers keep the rules:\n\n  %s\n", nodeRestartCommandLine(plan.File()))
 	}
-	carry(p, plan)
+	printCopySteps(p, plan)
 	p.Sentence("When they run, make them members:\n")
 	where := ""
 	if plan.Dir != newnode.SystemDir {
-		where = fmt.Sprintf(" --server %s --tls-dir %s", plan.API(plan.Self), quoted(admin))
+		where = fmt.Sprintf(" --server %s --tls-dir %s", plan.API(plan.Self), shellQuote(admin))
 	}
 	for _, n := range plan.Others {
 		p.Sentence("  tidegate cluster join %s %s --reason \"one more node\"%s", n.Name, plan.API(n), where)
@@ -267,7 +267,7 @@ func added(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, adm
 
 // printCopySteps prints the commands that copy the other nodes' directories to their machines and
 // start the nodes there.
-func carry(p *output.Printer, plan *newnode.ClusterSpec) {
+func printCopySteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	if len(plan.Others) == 0 {
 		return
 	}
@@ -275,34 +275,34 @@ func carry(p *output.Printer, plan *newnode.ClusterSpec) {
 	for _, n := range plan.Others {
 		if plan.Dir == newnode.SystemDir {
 			// When run as root, tar preserves the owner of the files.
-			p.Sentence("  tar -C %s -cf - . | ssh root@%s 'tar -C %s -xf - && %s'", filepath.Join(plan.Dir, n.Name), n.Address, plan.Dir, start(plan.File()))
+			p.Sentence("  tar -C %s -cf - . | ssh root@%s 'tar -C %s -xf - && %s'", filepath.Join(plan.Dir, n.Name), n.Address, plan.Dir, nodeStartCommandLine(plan.File()))
 			continue
 		}
-		p.Sentence("  tar -C %s -cf - %s | ssh %s 'tar -xf - && %s'", quoted(plan.Dir), n.Name, n.Address, start(filepath.Join(n.Name, newnode.FileName)))
+		p.Sentence("  tar -C %s -cf - %s | ssh %s 'tar -xf - && %s'", shellQuote(plan.Dir), n.Name, n.Address, nodeStartCommandLine(filepath.Join(n.Name, newnode.FileName)))
 	}
 	p.Sentence("")
 }
 
 // isPackagedNode reports whether the node with the given config file is run by the systemd service
 // from the tidegate package.
-func packaged(file string) bool {
+func isPackagedNode(file string) bool {
 	_, err := os.Stat("/usr/lib/systemd/system/tidegate.service")
 	return err == nil && filepath.Dir(file) == newnode.SystemDir
 }
 
 // nodeStartCommandLine returns the shell command that starts the node with the given config file.
-func start(file string) string {
-	if packaged(file) {
+func nodeStartCommandLine(file string) string {
+	if isPackagedNode(file) {
 		return "systemctl enable --now tidegate"
 	}
-	return "tidegate serve --config " + quoted(file)
+	return "tidegate serve --config " + shellQuote(file)
 }
 
 // nodeRestartCommandLine returns the shell command that restarts a node while its speaker keeps
 // running.
-func restart(file string) string {
-	if packaged(file) {
+func nodeRestartCommandLine(file string) string {
+	if isPackagedNode(file) {
 		return "systemctl restart tidegate"
 	}
-	return fmt.Sprintf("pkill -KILL -f 'tidegate serve'; %s", start(file))
+	return fmt.Sprintf("pkill -KILL -f 'tidegate serve'; %s", nodeStartCommandLine(file))
 }

@@ -22,10 +22,10 @@ line of the output is a JSON object: a signal, and the verdict on it.
 It is a tool for labs: it knows no normal traffic, so that a busy server looks like one under attack. It needs root, or
 the capability NET_RAW.`
 
-func (a *app) labDetect() *cobra.Command {
+func (a *app) labDetectCommand() *cobra.Command {
 	var cfg detector.Config
 	var inside []string
-	c := a.local("detect", "report floods that an interface receives", labDetectLong, exactly(),
+	c := a.newCommand("detect", "report floods that an interface receives", labDetectLong, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) (err error) {
 			for _, text := range inside {
 				var in traffic.Prefix

@@ -24,25 +24,25 @@ announce, in an nftables table of its own, which it removes when it ends (SIGTER
 
 It needs root, or the capability NET_ADMIN. In production use "tidegate router enforce".`
 
-func (a *app) labEdge() *cobra.Command {
+func (a *app) labEdgeCommand() *cobra.Command {
 	var file string
-	c := a.local("edge --config FILE", "run an edge router that enforces rules with nftables", labEdgeLong, exactly(),
+	c := a.newCommand("edge --config FILE", "run an edge router that enforces rules with nftables", labEdgeLong, exactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
 			cfg, err := enforcer.Load(file)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			return a.runEdge(ctx, cfg)
+			return a.runEnforcer(ctx, cfg)
 		})
 	c.PersistentFlags().StringVarP(&file, "config", "c", "", "the router's file"+mandatorySuffix)
 	c.MarkPersistentFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
-	c.AddCommand(a.labEdgeStatus(&file))
+	c.AddCommand(a.labEdgeStatusCommand(&file))
 	return c
 }
 
-func (a *app) labEdgeStatus(file *string) *cobra.Command {
-	return a.local("status --config FILE", "print what a running edge router knows, as JSON",
-		"Prints the sessions, and of each rule its state, its counters and when it last matched a packet.", exactly(),
+func (a *app) labEdgeStatusCommand(file *string) *cobra.Command {
+	return a.newCommand("status --config FILE", "print what a running edge router knows, as JSON",
+		"Prints the sessions, and of each rule its state, its counters and when it last matched a packet.", exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			cfg, err := enforcer.Load(*file)
 			if err != nil {

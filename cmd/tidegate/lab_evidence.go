@@ -17,7 +17,7 @@ import (
 // evidenceReporter reports the state and counters of the enforcer's rules to the cluster. It has
 // one client for each Router document that describes this router, and any node can receive the
 // report.
-type evidenceReporter struct{ names []*client.Client }
+type evidenceReporter struct{ clients []*client.Client }
 
 // newEvidenceReporter returns a reporter for the servers in cfg. It creates one client for each
 // certificate directory in cfg. The certificates must have the role "router".
@@ -28,16 +28,16 @@ func newEvidenceReporter(cfg enforcer.ReportingConfig) (*evidenceReporter, error
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("cannot report evidence: %w", err), r.Close())
 		}
-		r.names = append(r.names, c)
+		r.clients = append(r.clients, c)
 	}
 	return r, nil
 }
 
 // Report implements enforcer.Reporter.
 func (r *evidenceReporter) Report(ctx context.Context, s *enforcer.Status) error {
-	report := &pb.ReportEvidenceRequest{Rules: ruleEvidence(s), Incomplete: evidenceText(s.Problem())}
+	report := &pb.ReportEvidenceRequest{Rules: ruleEvidence(s), Incomplete: truncateEvidenceText(s.Problem())}
 	var g errgroup.Group
-	for _, c := range r.names {
+	for _, c := range r.clients {
 		g.Go(func() error { return c.SendEvidence(ctx, report) })
 	}
 	return g.Wait()
@@ -46,7 +46,7 @@ func (r *evidenceReporter) Report(ctx context.Context, s *enforcer.Status) error
 // Close closes the connections of all clients.
 func (r *evidenceReporter) Close() error {
 	var errs []error
-	for _, c := range r.names {
+	for _, c := range r.clients {
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)
@@ -59,7 +59,7 @@ func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 	for i := range s.Rules {
 		r := &s.Rules[i]
 		e := &pb.RuleEvidence{
-			Key: r.Key, State: evidenceState(r.State), Detail: evidenceText(cmp.Or(s.Trouble, r.Reason, s.Doubt)), Packets: r.Packets, Bytes: r.Bytes,
+			Key: r.Key, State: evidenceState(r.State), Detail: truncateEvidenceText(cmp.Or(s.Trouble, r.Reason, s.Doubt)), Packets: r.Packets, Bytes: r.Bytes,
 			DiscardedPackets: r.DiscardedPackets, DiscardedBytes: r.DiscardedBytes,
 		}
 		if s.Trouble != "" {
@@ -76,7 +76,7 @@ func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 
 // truncateEvidenceText truncates text to 250 characters, so that a report with a text for each of
 // 10,000 rules fits into one message.
-func evidenceText(text string) string { return fmt.Sprintf("%.250s", text) }
+func truncateEvidenceText(text string) string { return fmt.Sprintf("%.250s", text) }
 
 func evidenceState(s enforcer.State) pb.EvidenceState {
 	switch s {

@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-func (a *app) labNet() *cobra.Command {
+func (a *app) labNetCommand() *cobra.Command {
 	var routes, mirrors []string
 	var nat []string
-	c := a.local("net INTERFACE=ADDRESS/LENGTH...", "give this node its addresses and routes",
+	c := a.newCommand("net INTERFACE=ADDRESS/LENGTH...", "give this node its addresses and routes",
 		`Sets up the network of the node that it runs on, in place of a shell and iproute2, which an image with nothing but tidegate
 does not have. It changes the machine that it runs on: call it on the nodes of a lab only.
 
@@ -23,13 +23,13 @@ does not have. It changes the machine that it runs on: call it on the nodes of a
 		func(_ context.Context, _ *output.Printer, args []string) error {
 			set := netns.Addressing{NAT: nat}
 			var err error
-			if set.Addresses, err = each(args, netns.ParseAddress); err != nil {
+			if set.Addresses, err = parseEach(args, netns.ParseAddress); err != nil {
 				return err
 			}
-			if set.Routes, err = each(routes, netns.ParseRoute); err != nil {
+			if set.Routes, err = parseEach(routes, netns.ParseRoute); err != nil {
 				return err
 			}
-			if set.Mirrors, err = each(mirrors, netns.ParseMirror); err != nil {
+			if set.Mirrors, err = parseEach(mirrors, netns.ParseMirror); err != nil {
 				return err
 			}
 			return set.Set()
@@ -41,7 +41,7 @@ does not have. It changes the machine that it runs on: call it on the nodes of a
 }
 
 // parseEach parses each of texts with parse, and returns the first failure as a usage error.
-func each[T any](texts []string, parse func(string) (T, error)) ([]T, error) {
+func parseEach[T any](texts []string, parse func(string) (T, error)) ([]T, error) {
 	var out []T
 	for _, text := range texts {
 		v, err := parse(text)
@@ -53,9 +53,9 @@ func each[T any](texts []string, parse func(string) (T, error)) ([]T, error) {
 	return out, nil
 }
 
-func (a *app) labWait() *cobra.Command {
+func (a *app) labWaitCommand() *cobra.Command {
 	var health string
-	c := a.local("wait", "do nothing until it is stopped", "Keeps a container running in which other commands are started.", exactly(),
+	c := a.newCommand("wait", "do nothing until it is stopped", "Keeps a container running in which other commands are started.", exactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
 			if health != "" {
 				l, err := new(net.ListenConfig).Listen(ctx, "tcp", health)

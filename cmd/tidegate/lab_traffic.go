@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-func (a *app) labTraffic() *cobra.Command {
-	return a.group("traffic", "send attacks and legitimate traffic, and count what arrives", "",
-		a.labTrafficSend(), a.labTrafficReceive(), a.labTrafficReplay())
+func (a *app) labTrafficCommand() *cobra.Command {
+	return a.newCommandGroup("traffic", "send attacks and legitimate traffic, and count what arrives", "",
+		a.labTrafficSendCommand(), a.labTrafficReceiveCommand(), a.labTrafficReplayCommand())
 }
 
 const labTrafficSendLong = `Sends the flows of a file, and makes its trips, which ask and want an answer. Each line of the output is a JSON object: what
@@ -29,11 +29,11 @@ was sent of a class in 10 ms, and what became of the questions. The closing line
 Vectors are those of tidegate signal vectors. Trips are tcp, bgp, dns, ping, pmtud and traceroute. At most 20,000 packets
 leave each second, and for 30 minutes at the longest. It needs root, or the capability NET_RAW.`
 
-func (a *app) labTrafficSend() *cobra.Command {
+func (a *app) labTrafficSendCommand() *cobra.Command {
 	var totals bool
-	c := a.local("send FILE", "send the flows of a file, and make its trips", labTrafficSendLong, exactly("FILE"),
+	c := a.newCommand("send FILE", "send the flows of a file, and make its trips", labTrafficSendLong, exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			s, err := a.trafficSpec(args[0])
+			s, err := a.readTrafficSpec(args[0])
 			if err != nil {
 				return err
 			}
@@ -56,12 +56,12 @@ Each line of the output is a JSON object: what came of a class in 10 ms. Ctrl-C,
 
 The file may be the one that send has; its flows say the classes. It needs root, or the capability NET_RAW.`
 
-func (a *app) labTrafficReceive() *cobra.Command {
+func (a *app) labTrafficReceiveCommand() *cobra.Command {
 	var totals bool
 	var interfaces []string
-	c := a.local("receive FILE", "count what comes in, and answer", labTrafficReceiveLong, exactly("FILE"),
+	c := a.newCommand("receive FILE", "count what comes in, and answer", labTrafficReceiveLong, exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			s, err := a.trafficSpec(args[0])
+			s, err := a.readTrafficSpec(args[0])
 			if err != nil {
 				return err
 			}
@@ -74,14 +74,14 @@ func (a *app) labTrafficReceive() *cobra.Command {
 	return c
 }
 
-func (a *app) labTrafficReplay() *cobra.Command {
+func (a *app) labTrafficReplayCommand() *cobra.Command {
 	var r traffic.Recording
 	var to, from string
-	c := a.local("replay FILE --to PREFIX", "send a recording again, to another destination",
+	c := a.newCommand("replay FILE --to PREFIX", "send a recording again, to another destination",
 		`Sends the IP packets of a capture in pcap format with their own timing, to the address or prefix of a lab in place of the
 recorded one. A recorded attack becomes a drill that way.
 
-  tidegate lab traffic replay attack.pcap --to 203.0.113.10 --class attack`, exactly("FILE"),
+  tidegate lab traffic replay attack.pcap --to 203.0.113.10 --class attack`, exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			if err := r.To.UnmarshalText([]byte(to)); err != nil {
 				return &client.UsageError{Text: "--to " + err.Error()}
@@ -110,7 +110,7 @@ recorded one. A recorded attack becomes a drill that way.
 
 // readTrafficSpec reads and parses a traffic specification from a file, or from standard input if
 // name is "-".
-func (a *app) trafficSpec(name string) (traffic.Spec, error) {
+func (a *app) readTrafficSpec(name string) (traffic.Spec, error) {
 	read := func() ([]byte, error) { return os.ReadFile(name) }
 	if name == "-" {
 		read = func() ([]byte, error) { return io.ReadAll(a.stdin) }

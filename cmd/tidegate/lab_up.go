@@ -12,12 +12,12 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-func (a *app) labUp() *cobra.Command {
+func (a *app) labUpCommand() *cobra.Command {
 	var o topology.Options
-	c := a.local("up TOPOLOGY", "run a topology in network namespaces until Ctrl-C", `Starts every node of a containerlab topology in a network namespace of this machine, says how to talk to the cluster, and
+	c := a.newCommand("up TOPOLOGY", "run a topology in network namespaces until Ctrl-C", `Starts every node of a containerlab topology in a network namespace of this machine, says how to talk to the cluster, and
 removes all of it at the end. What a killed run has left behind is removed by the next one, or by tidegate lab down.
 
-It needs Linux, root, iproute2 and nftables. The file may use what tidegate lab check accepts.`, exactly("TOPOLOGY"),
+It needs Linux, root, iproute2 and nftables. The file may use what tidegate lab check accepts.`, exactArgs("TOPOLOGY"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			t, err := readTopology(topology.Load, args[0])
 			if err != nil {
@@ -38,10 +38,10 @@ It needs Linux, root, iproute2 and nftables. The file may use what tidegate lab 
 	return c
 }
 
-func (a *app) labDown() *cobra.Command {
-	return a.local("down", "remove what killed labs left behind on this machine",
+func (a *app) labDownCommand() *cobra.Command {
+	return a.newCommand("down", "remove what killed labs left behind on this machine",
 		`Removes namespaces, processes and directories of labs whose tidegate was killed. A lab that is at work is not touched: it
-ends with Ctrl-C where it was started.`, exactly(),
+ends with Ctrl-C where it was started.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			if err := topology.Clean(); err != nil {
 				return err
@@ -52,10 +52,10 @@ ends with Ctrl-C where it was started.`, exactly(),
 		})
 }
 
-func (a *app) labCheck() *cobra.Command {
-	return a.local("check TOPOLOGY", "check a topology without starting anything", `Reads a containerlab topology and says what is wrong with it, with line, key and fix, and what this machine lacks to run it.
+func (a *app) labCheckCommand() *cobra.Command {
+	return a.newCommand("check TOPOLOGY", "check a topology without starting anything", `Reads a containerlab topology and says what is wrong with it, with line, key and fix, and what this machine lacks to run it.
 
-`+topology.Subset(), exactly("TOPOLOGY"), func(_ context.Context, p *output.Printer, args []string) error {
+`+topology.Subset(), exactArgs("TOPOLOGY"), func(_ context.Context, p *output.Printer, args []string) error {
 		t, err := readTopology(topology.Load, args[0])
 		if err != nil {
 			return err
@@ -68,10 +68,10 @@ func (a *app) labCheck() *cobra.Command {
 	})
 }
 
-func (a *app) labPrepare() *cobra.Command {
-	return a.local("prepare TOPOLOGY", "make certificates and directories for containerlab",
+func (a *app) labPrepareCommand() *cobra.Command {
+	return a.newCommand("prepare TOPOLOGY", "make certificates and directories for containerlab",
 		`Makes, in the directory that containerlab uses for the lab, what its nodes find bound when they start: certificates of an
-authority of the lab's own and empty data directories. Nodes may be of any kind. tidegate lab up does this by itself.`, exactly("TOPOLOGY"),
+authority of the lab's own and empty data directories. Nodes may be of any kind. tidegate lab up does this by itself.`, exactArgs("TOPOLOGY"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			t, err := readTopology(topology.LoadAny, args[0])
 			if err != nil {

@@ -11,19 +11,19 @@ import (
 
 // statusPollInterval is the pause between status requests while waiting for a leader. It is short
 // compared with an election, which takes one or two seconds.
-const statusPoll = 100 * time.Millisecond
+const statusPollInterval = 100 * time.Millisecond
 
 // waitForSettledStatus polls the cluster status until it shows a leader and the real cluster level.
 // A node that has just started has neither, and would look like an empty cluster of the oldest
 // version. After half of --timeout, it returns the latest status anyway.
-func (a *app) settledStatus(ctx context.Context, c *client.Client) (*pb.StatusResponse, error) {
-	defer a.progress("waiting for a leader")()
+func (a *app) waitForSettledStatus(ctx context.Context, c *client.Client) (*pb.StatusResponse, error) {
+	defer a.startProgress("waiting for a leader")()
 	for deadline := time.Now().Add(a.timeout / 2); ; {
 		status, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
-		if err != nil || settled(status) || time.Now().After(deadline) {
+		if err != nil || isClusterSettled(status) || time.Now().After(deadline) {
 			return status, err
 		}
-		if err := sleep.For(ctx, statusPoll); err != nil {
+		if err := sleep.For(ctx, statusPollInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -31,6 +31,6 @@ func (a *app) settledStatus(ctx context.Context, c *client.Client) (*pb.StatusRe
 
 // isClusterSettled reports whether status shows a leader and the real cluster level. A new cluster
 // is at level 1 until its first leader raises the level.
-func settled(status *pb.StatusResponse) bool {
+func isClusterSettled(status *pb.StatusResponse) bool {
 	return status.GetLeader() != "" && status.GetLevel() > 1
 }

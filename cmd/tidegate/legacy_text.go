@@ -15,11 +15,11 @@ import (
 
 // withMatchWarning returns caution with warning at its start, unless caution already contains
 // warning.
-func withMatchDoubt(caution, doubt string) string {
-	if strings.Contains(caution, doubt) {
+func withMatchWarning(caution, warning string) string {
+	if strings.Contains(caution, warning) {
 		return caution
 	}
-	return strings.TrimSuffix(doubt+"; "+caution, "; ")
+	return strings.TrimSuffix(warning+"; "+caution, "; ")
 }
 
 // isIgnored reports whether the text of f contains one of the values of --ignore.

@@ -53,14 +53,14 @@ type filterFlags struct {
 	write      writeFlags
 }
 
-func (a *app) linksFilter() *cobra.Command {
+func (a *app) linksFilterCommand() *cobra.Command {
 	var f filterFlags
-	c := a.readCommand("filter BLOCK... --format FORMAT", "print the access list that counts or discards what is sent to links", linksFilterLong, cobra.ArbitraryArgs,
+	c := a.newLongRunningCommand("filter BLOCK... --format FORMAT", "print the access list that counts or discards what is sent to links", linksFilterLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if f.record != "" {
 				return f.recordFilter(ctx, a, c, p, args[0])
 			}
-			config, err := f.config()
+			config, err := f.buildConfig()
 			if err != nil {
 				return err
 			}
@@ -87,25 +87,25 @@ func (a *app) linksFilter() *cobra.Command {
 	c.Args = func(c *cobra.Command, args []string) error {
 		needsBlock := !f.all || f.denying
 		if f.record != "" || len(args) == 0 && needsBlock {
-			return exactly("BLOCK")(c, args)
+			return exactArgs("BLOCK")(c, args)
 		}
 		return nil
 	}
 	c.PreRun = func(*cobra.Command, []string) { f.hitsGiven = c.Flags().Changed("hits") }
 	flags := c.Flags()
-	flags.StringVar(&f.format, "format", "", filterFormats())
+	flags.StringVar(&f.format, "format", "", filterFormatNames())
 	flags.BoolVar(&f.all, "all", false, "print one filter for all link blocks")
 	flags.BoolVar(&f.denying, "denying", false, "print the filter that discards what a link does not need")
 	flags.Uint64Var(&f.hits, "hits", 0, "with --denying: packets that the counting filter did not explain in the last 14 days, scans and backscatter aside")
 	flags.StringSliceVar(&f.neighbours, "neighbour", nil, "addresses of transit providers and peers that speak BGP with an address in the block")
 	flags.StringSliceVar(&f.outside, "outside", nil, "interfaces to transit providers and peers (nftables)")
 	flags.StringVar(&f.record, "record", "", "print nothing, and record what stands at the edge: counting, denying or none")
-	f.write.add(c)
+	f.write.addFlags(c)
 	flags.Lookup("reason").Usage = "with --record: why, in your words; it is recorded with the change"
 	return c
 }
 
-func filterFormats() string {
+func filterFormatNames() string {
 	var names []string
 	for _, f := range filter.Formats() {
 		names = append(names, string(f))
@@ -121,11 +121,11 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 	if f.format != "" || hasFilterFlags || hasEdgeFlags {
 		return &client.UsageError{Text: "--record only records what is in place; leave out --format, --all, --denying, --hits, --neighbour and --outside"}
 	}
-	why, err := f.write.why()
+	reason, err := f.write.requireReason()
 	if err != nil {
 		return err
 	}
-	r, err := c.Links.FilterLinks(ctx, &pb.FilterLinksRequest{RequestId: f.write.id(a), Reason: why, Block: block, Filter: f.record})
+	r, err := c.Links.FilterLinks(ctx, &pb.FilterLinksRequest{RequestId: f.write.ensureRequestID(a), Reason: reason, Block: block, Filter: f.record})
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 
 // buildConfig validates the flags that can be checked without the cluster, and returns a filter
 // configuration that has no blocks yet.
-func (f *filterFlags) config() (filter.Config, error) {
+func (f *filterFlags) buildConfig() (filter.Config, error) {
 	f.format = strings.ToLower(f.format)
 	config := filter.Config{All: f.all, Outside: f.outside}
 	usage := func(format string, args ...any) (filter.Config, error) {
@@ -142,9 +142,9 @@ func (f *filterFlags) config() (filter.Config, error) {
 	}
 	switch linux := f.format == string(filter.NFTables); {
 	case f.format == "":
-		return usage("--format is missing; write %s", filterFormats())
+		return usage("--format is missing; write %s", filterFormatNames())
 	case !slices.Contains(filter.Formats(), filter.Format(f.format)):
-		return usage("--format: there is no %q; write %s", f.format, filterFormats())
+		return usage("--format: there is no %q; write %s", f.format, filterFormatNames())
 	case f.hitsGiven && !f.denying:
 		return usage("--hits: the counting filter needs none; it is for --denying")
 	case linux && len(f.outside) == 0:
@@ -153,7 +153,7 @@ func (f *filterFlags) config() (filter.Config, error) {
 		return usage("--outside: %s filters are applied manually, as their first lines say; leave it out", f.format)
 	}
 	for _, name := range f.outside {
-		if err := checkInterface("outside", name); err != nil {
+		if err := validateInterfaceName("outside", name); err != nil {
 			return filter.Config{}, err
 		}
 	}
@@ -189,23 +189,23 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 			}
 			continue
 		case isNamed && f.denying:
-			checked, err := f.mayDeny(b, summary.GetJudged(), now)
+			checked, err := f.checkReadyToDeny(b, summary.GetJudged(), now)
 			if err != nil {
 				return err
 			}
 			block.Denying = true
 			config.Checked = append(config.Checked, checked...)
 		case block.Denying && b.GetHeldBack() > 0:
-			return tooEarly(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+" would be cut off; record it as counting, and print again")
+			return tooEarlyError(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+" would be cut off; record it as counting, and print again")
 		}
 		config.Blocks = append(config.Blocks, block)
 	}
-	return checkBlocks(config, named, inUse)
+	return validateFilterBlocks(config, named, inUse)
 }
 
 // validateFilterBlocks rejects unknown block names, and a denying block that contains one of the
 // blocks in inUse.
-func checkBlocks(config *filter.Config, named []string, inUse []filter.Block) error {
+func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.Block) error {
 	if len(config.Known) == 0 {
 		return &client.NotFoundError{Text: "there is no protected block of links; apply a ProtectedBlock with purpose: link-block"}
 	}
@@ -220,7 +220,7 @@ func checkBlocks(config *filter.Config, named []string, inUse []filter.Block) er
 		}
 		for _, other := range inUse {
 			if b.Denying && slices.ContainsFunc(other.Prefixes, contains) {
-				return tooEarly(b.Name, "it contains block "+other.Name+", which is still in use; add --all to exempt that")
+				return tooEarlyError(b.Name, "it contains block "+other.Name+", which is still in use; add --all to exempt that")
 			}
 		}
 	}
@@ -228,28 +228,28 @@ func checkBlocks(config *filter.Config, named []string, inUse []filter.Block) er
 }
 
 // tooEarlyError returns the refusal for a block that is not yet ready for a denying filter.
-func tooEarly(block, why string) error {
-	return &client.RefusedError{Verdict: &pb.Verdict{Code: "too_early", Text: "no denying filter for block " + block + " yet: " + why}}
+func tooEarlyError(block, reason string) error {
+	return &client.RefusedError{Verdict: &pb.Verdict{Code: "too_early", Text: "no denying filter for block " + block + " yet: " + reason}}
 }
 
 // maxFlowDataAgeDays is the maximum age in days of the last evaluated flow data that still counts
 // as evidence for a denying filter. Older data does not show whether a link is in use today.
-const currentDays = 3
+const maxFlowDataAgeDays = 3
 
 // checkReadyToDeny checks whether block b may get a denying filter, and returns one sentence for
 // each check that passed. Otherwise it returns a refusal that explains when the filter can be
 // printed. The argument lastFlowDay is the last day for which flow data was evaluated.
-func (f *filterFlags) mayDeny(b *pb.LinkBlock, judged string, now time.Time) (checked []string, err error) {
+func (f *filterFlags) checkReadyToDeny(b *pb.LinkBlock, lastFlowDay string, now time.Time) (checked []string, err error) {
 	refuse := func(format string, args ...any) ([]string, error) {
-		return nil, tooEarly(b.GetName(), fmt.Sprintf(format, args...))
+		return nil, tooEarlyError(b.GetName(), fmt.Sprintf(format, args...))
 	}
 	if n := b.GetHeldBack(); n > 0 {
-		who := strings.Join(b.GetHeldBackBy(), ", ")
+		customers := strings.Join(b.GetHeldBackBy(), ", ")
 		if more := int(n) - len(b.GetHeldBackBy()); more > 0 {
-			who += fmt.Sprintf(" and %d more", more)
+			customers += fmt.Sprintf(" and %d more", more)
 		}
 		return refuse("these customers still send from link addresses, and would be cut off: %s (tidegate links list --block %s --use sending,agreed); "+
-			"it can be printed %d days after the last of them has stopped", who, b.GetName(), output.CountingDays)
+			"it can be printed %d days after the last of them has stopped", customers, b.GetName(), output.CountingDays)
 	}
 	switch b.GetFilter() {
 	case "counting":
@@ -277,8 +277,8 @@ func (f *filterFlags) mayDeny(b *pb.LinkBlock, judged string, now time.Time) (ch
 	if clean != "" && today < output.DenyingFrom(clean) {
 		return refuse("its links have been free only since %s; it can be printed from %s on", clean, output.DenyingFrom(clean))
 	}
-	if clean != "" && judged >= now.UTC().AddDate(0, 0, -currentDays).Format(time.DateOnly) {
-		checked = append(checked, fmt.Sprintf("no link in the block was seen sending from its own address since %s, by flows up to %s.", clean, judged))
+	if clean != "" && lastFlowDay >= now.UTC().AddDate(0, 0, -maxFlowDataAgeDays).Format(time.DateOnly) {
+		checked = append(checked, fmt.Sprintf("no link in the block was seen sending from its own address since %s, by flows up to %s.", clean, lastFlowDay))
 	}
 	return checked, nil
 }

@@ -43,7 +43,7 @@ func TestMayDeny(t *testing.T) {
 			b := proto.CloneOf(free)
 			r.change(b)
 			r.flags.hitsGiven = !r.unread
-			checked, err := r.flags.mayDeny(b, cmp.Or(r.judged, "2026-12-20"), now)
+			checked, err := r.flags.checkReadyToDeny(b, cmp.Or(r.judged, "2026-12-20"), now)
 			got := strings.Join(checked, " ")
 			if r.denied && client.ExitOf(err) == client.ExitRefused {
 				got = err.Error()

@@ -22,36 +22,36 @@ func main() {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancelCause(context.Background())
-	go obey(signals, cancel, time.Now, os.Exit)
+	go handleSignals(signals, cancel, time.Now, os.Exit)
 	a := &app{
 		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, env: os.Getenv, now: time.Now, location: time.Local,
-		system: newnode.SystemDir,
+		systemNodeDir: newnode.SystemDir,
 	}
 	os.Exit(a.run(ctx, os.Args[1:]))
 }
 
 // interruptedError is the cancellation cause of the main context after SIGINT or SIGTERM.
-type interruption struct{}
+type interruptedError struct{}
 
-func (interruption) Error() string { return "interrupted" }
+func (interruptedError) Error() string { return "interrupted" }
 
 // Is makes errors.Is treat an interruptedError as context.Canceled.
-func (interruption) Is(target error) bool {
+func (interruptedError) Is(target error) bool {
 	return target == context.Canceled
 }
 
 // duplicateSignalWindow is the time after the first signal in which further signals are ignored as
 // duplicates. For example, timeout(1) sends its signal to both the process and its process group.
-const oneSignal = 500 * time.Millisecond
+const duplicateSignalWindow = 500 * time.Millisecond
 
 // handleSignals calls cancel on the first signal, which starts a graceful shutdown. On a later
 // signal outside duplicateSignalWindow, it exits immediately with code 128 plus the signal number.
-func obey(signals <-chan os.Signal, cancel context.CancelCauseFunc, now func() time.Time, exit func(int)) {
+func handleSignals(signals <-chan os.Signal, cancel context.CancelCauseFunc, now func() time.Time, exit func(int)) {
 	<-signals
 	first := now()
-	cancel(interruption{})
+	cancel(interruptedError{})
 	for s := range signals {
-		if now().Sub(first) < oneSignal {
+		if now().Sub(first) < duplicateSignalWindow {
 			continue
 		}
 		code := 128

@@ -14,7 +14,7 @@ import (
 // manCommand returns the hidden command that writes the man pages of all commands below root. It is
 // used to build a release.
 func (a *app) manCommand(root *cobra.Command) *cobra.Command {
-	c := a.local("man DIRECTORY", "write the manual pages into a directory", "", exactly("DIRECTORY"),
+	c := a.newCommand("man DIRECTORY", "write the manual pages into a directory", "", exactArgs("DIRECTORY"),
 		func(_ context.Context, _ *output.Printer, args []string) error {
 			helpToMarkdown(root)
 			if err := doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "tidegate " + version(), Manual: "tidegate"}, args[0]); err != nil {

@@ -11,20 +11,20 @@ import (
 )
 
 func (a *app) mitigationCommand() *cobra.Command {
-	return a.group("mitigation", "start, preview, list, show, change, extend and withdraw mitigations", "",
-		a.mitigationStart(), a.mitigationPreview(), a.mitigationSuggest(), a.mitigationList(), a.mitigationShow(),
-		a.mitigationChange(), a.mitigationExtend(), a.mitigationWithdraw(), a.mitigationWithdrawAll(), a.mitigationException())
+	return a.newCommandGroup("mitigation", "start, preview, list, show, change, extend and withdraw mitigations", "",
+		a.mitigationStartCommand(), a.mitigationPreviewCommand(), a.mitigationSuggestCommand(), a.mitigationListCommand(), a.mitigationShowCommand(),
+		a.mitigationChangeCommand(), a.mitigationExtendCommand(), a.mitigationWithdrawCommand(), a.mitigationWithdrawAllCommand(), a.mitigationExceptionCommand())
 }
 
-func (a *app) mitigationList() *cobra.Command {
+func (a *app) mitigationListCommand() *cobra.Command {
 	var req pb.ListRequest
-	c := a.readCommand("list", "list mitigations, newest first", "", exactly(),
+	c := a.newLongRunningCommand("list", "list mitigations, newest first", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			var all []*pb.Mitigation
 			if err := p.Mitigations(a.mitigationPages(ctx, c, &req, func(ms []*pb.Mitigation) { all = append(all, ms...) })); err != nil {
 				return err
 			}
-			a.caution(p, unreached(ctx, c, all...))
+			a.printCaution(p, unreachedWarning(ctx, c, all...))
 			return nil
 		})
 	c.Flags().StringVar(&req.Customer, "customer", "", "only those of this customer")
@@ -34,11 +34,11 @@ func (a *app) mitigationList() *cobra.Command {
 	return c
 }
 
-func (a *app) mitigationShow() *cobra.Command {
+func (a *app) mitigationShowCommand() *cobra.Command {
 	var why bool
-	c := a.command("show ID...", "show mitigations: rules, exempt addresses, causes, notes", "", atLeast("ID"),
+	c := a.newClientCommand("show ID...", "show mitigations: rules, exempt addresses, causes, notes", "", oneOrMoreArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			return a.each(p, args, func(id string) error {
+			return a.forEachID(p, args, func(id string) error {
 				r, err := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id, WithEvidence: true})
 				if err != nil {
 					return err
@@ -47,7 +47,7 @@ func (a *app) mitigationShow() *cobra.Command {
 				if why {
 					show = p.Why
 				}
-				return a.withReach(ctx, c, p, r.GetMitigation(), func() error { return show(r) })
+				return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return show(r) })
 			})
 		})
 	c.Flags().BoolVar(&why, "why", false, "show its history, with the reason for each event")

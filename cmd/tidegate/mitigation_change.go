@@ -23,54 +23,54 @@ action, targets, router groups, end. A new action takes the place of the whole o
 It is judged like a start, with the same approvals; until it is approved the other one stays. Flags are those of start. A
 mitigation of a policy is then yours: further reports of its attack neither change nor renew it.`
 
-func (a *app) mitigationChange() *cobra.Command {
+func (a *app) mitigationChangeCommand() *cobra.Command {
 	var f startFlags
 	var preview bool
 	var cmd *cobra.Command
-	cmd = a.local("change ID --reason TEXT", "change a running mitigation without a gap", changeLong, exactly("ID"),
+	cmd = a.newCommand("change ID --reason TEXT", "change a running mitigation without a gap", changeLong, exactArgs("ID"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			if err := f.atMostOneAction(); err != nil {
+			if err := f.validateActionFlags(); err != nil {
 				return err
 			}
-			req := f.change(cmd, args[0])
+			req := f.changeRequest(cmd, args[0])
 			if preview {
-				return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
-					return previewed(ctx, c, p, &pb.PreviewRequest{Change: req}, "")
+				return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+					return runPreview(ctx, c, p, &pb.PreviewRequest{Change: req}, "")
 				})
 			}
-			reason, err := f.write.why()
+			reason, err := f.write.requireReason()
 			if err != nil {
 				return err
 			}
-			if err := a.forewarn(ctx, p, &f, &pb.PreviewRequest{Change: req}); err != nil {
+			if err := a.previewAndConfirm(ctx, p, &f, &pb.PreviewRequest{Change: req}); err != nil {
 				return err
 			}
-			req.RequestId = f.write.id(a)
+			req.RequestId = f.write.ensureRequestID(a)
 			req.Reason = reason
-			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 				r, err := c.Mitigations.Change(ctx, req)
 				if err != nil {
 					return err
 				}
-				return a.started(ctx, c, p, r)
+				return a.printStartResult(ctx, c, p, r)
 			})
 		})
-	f.addPackets(cmd)
+	f.addRuleFlags(cmd)
 	cmd.Flags().Lookup("target").Usage = "other prefixes or addresses; repeat it or separate by commas"
 	cmd.Flags().Lookup("lifetime").Usage = "remaining lifetime, e.g. 10m"
 	cmd.Flags().BoolVar(&preview, "preview", false, "show what it would do, and change nothing")
-	f.addWrite(cmd)
+	f.addWriteFlags(cmd)
 	return cmd
 }
 
 // changeRequest returns the request that changes mitigation id. It sets only the fields whose flags
 // were given.
-func (f *startFlags) change(cmd *cobra.Command, id string) *pb.ChangeRequest {
+func (f *startFlags) changeRequest(cmd *cobra.Command, id string) *pb.ChangeRequest {
 	req := &pb.ChangeRequest{Id: id, Reason: f.write.reason, Targets: f.targets, AtOnce: f.atOnce, BreakGlass: f.breakGlass}
 	if f.vector != "" || f.match != "" {
-		req.Match = wrapperspb.String(f.packets())
+		req.Match = wrapperspb.String(f.matchText())
 	}
-	if len(f.actions()) > 0 || f.action.GetSample() || f.action.GetContinue() {
+	if len(f.givenActionFlags()) > 0 || f.action.GetSample() || f.action.GetContinue() {
 		req.Action = &f.action
 	}
 	if cmd.Flags().Changed("lifetime") {

@@ -15,12 +15,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (a *app) mitigationExtend() *cobra.Command {
+func (a *app) mitigationExtendCommand() *cobra.Command {
 	var w writeFlags
 	var lifetime, by time.Duration
 	var shorten bool
-	cmd := a.command("extend ID... --by 30m --reason TEXT", "have mitigations end later, or set what remains of their lifetime",
-		"--by 30m has them end half an hour later than now, --lifetime 30m half an hour from now.", atLeast("ID"),
+	cmd := a.newClientCommand("extend ID... --by 30m --reason TEXT", "have mitigations end later, or set what remains of their lifetime",
+		"--by 30m has them end half an hour later than now, --lifetime 30m half an hour from now.", oneOrMoreArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			switch {
 			case lifetime == 0 && by == 0:
@@ -30,11 +30,11 @@ func (a *app) mitigationExtend() *cobra.Command {
 			case lifetime != 0 && by != 0:
 				return &client.UsageError{Text: "--by and --lifetime exclude each other: give one of the two"}
 			}
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			return a.each(p, args, func(id string) error {
+			return a.forEachID(p, args, func(id string) error {
 				req := &pb.ExtendRequest{Reason: reason, Id: id}
 				warning := ""
 				if by != 0 {
@@ -42,24 +42,24 @@ func (a *app) mitigationExtend() *cobra.Command {
 				} else if req.Lifetime = durationpb.New(lifetime); !shorten {
 					warning = shorteningWarning(ctx, c, id, lifetime)
 				}
-				req.RequestId = w.ofOne(a, args, id)
+				req.RequestId = w.requestIDFor(a, args, id)
 				r, err := c.Mitigations.Extend(ctx, req)
 				if err != nil {
 					return err
 				}
 				if warning != "" {
-					a.notice(warning)
+					a.printNotice(warning)
 				}
 				if err := p.Extended(r); err != nil {
 					return err
 				}
-				return told(client.Await(r.GetVerdict()))
+				return alreadyPrinted(client.Await(r.GetVerdict()))
 			})
 		})
 	durationVar(cmd.Flags(), &by, "by", 0, "how much later to end, e.g. 30m")
 	durationVar(cmd.Flags(), &lifetime, "lifetime", 0, "remaining lifetime, counted from now, e.g. 30m")
 	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: do not warn about an earlier end")
-	w.add(cmd)
+	w.addFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = "why, in your words; it is recorded in the audit, and not shown with the mitigation" + mandatorySuffix
 	return cmd
 }
@@ -76,47 +76,47 @@ func shorteningWarning(ctx context.Context, c *client.Client, id string, lifetim
 	return fmt.Sprintf("warning: %s had %s left, so --lifetime %s shortened it; use --by to add time", id, reason.Span(left), reason.Span(lifetime))
 }
 
-func (a *app) mitigationWithdraw() *cobra.Command {
+func (a *app) mitigationWithdrawCommand() *cobra.Command {
 	var w writeFlags
 	var legitimate bool
 	var lifetime time.Duration
-	cmd := a.command("withdraw ID... --reason TEXT", "end mitigations and withdraw their rules", "", atLeast("ID"),
+	cmd := a.newClientCommand("withdraw ID... --reason TEXT", "end mitigations and withdraw their rules", "", oneOrMoreArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			return a.each(p, args, func(id string) error {
+			return a.forEachID(p, args, func(id string) error {
 				r, err := c.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{
-					RequestId: w.ofOne(a, args, id), Reason: reason, Id: id, Legitimate: legitimate, LegitimateFor: within(lifetime),
+					RequestId: w.requestIDFor(a, args, id), Reason: reason, Id: id, Legitimate: legitimate, LegitimateFor: optionalDuration(lifetime),
 				})
 				if err != nil {
 					return err
 				}
 				if x := r.GetException(); x != nil {
-					a.notice(fmt.Sprintf("the traffic of %s counts as legitimate until %s (%s)", id, x.GetExpires().AsTime().Format(time.RFC3339),
+					a.printNotice(fmt.Sprintf("the traffic of %s counts as legitimate until %s (%s)", id, x.GetExpires().AsTime().Format(time.RFC3339),
 						format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())))
 				} else if legitimate {
-					a.notice("warning: no exception is confirmed; check tidegate mitigation exception list, and upgrade older nodes")
+					a.printNotice("warning: no exception is confirmed; check tidegate mitigation exception list, and upgrade older nodes")
 				}
 				return p.Withdrawn(r)
 			})
 		})
 	cmd.Flags().BoolVar(&legitimate, "legitimate", false, "it was not an attack: policies leave this traffic alone, also in later reports")
 	durationVar(cmd.Flags(), &lifetime, "legitimate-for", 0, "with --legitimate: for how long, at most 90 days (default 7 days)")
-	w.add(cmd)
+	w.addFlags(cmd)
 	return cmd
 }
 
-func (a *app) mitigationWithdrawAll() *cobra.Command {
+func (a *app) mitigationWithdrawAllCommand() *cobra.Command {
 	var w writeFlags
 	var customer string
 	var freeze bool
 	var limit time.Duration
 	var breakGlass bool
-	cmd := a.command("withdraw-all --reason TEXT", "end every mitigation, or every one of a customer", "", exactly(),
+	cmd := a.newClientCommand("withdraw-all --reason TEXT", "end every mitigation, or every one of a customer", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
@@ -124,7 +124,7 @@ func (a *app) mitigationWithdrawAll() *cobra.Command {
 				return &client.UsageError{Text: "--freeze-for limits a freeze, and --freeze is missing"}
 			}
 			r, err := c.Mitigations.WithdrawAll(ctx, &pb.WithdrawAllRequest{
-				RequestId: w.id(a), Reason: reason, Customer: customer, Freeze: freeze, FreezeFor: within(limit), BreakGlass: breakGlass,
+				RequestId: w.ensureRequestID(a), Reason: reason, Customer: customer, Freeze: freeze, FreezeFor: optionalDuration(limit), BreakGlass: breakGlass,
 			})
 			if err != nil {
 				return err
@@ -132,13 +132,13 @@ func (a *app) mitigationWithdrawAll() *cobra.Command {
 			if err := p.WithdrawnAll(r); err != nil {
 				return err
 			}
-			return told(client.Await(r.GetVerdict()))
+			return alreadyPrinted(client.Await(r.GetVerdict()))
 		})
 	cmd.Flags().StringVar(&customer, "customer", "", "only those of this customer")
-	selects(cmd, "customer")
+	markSelectorFlags(cmd, "customer")
 	cmd.Flags().BoolVar(&freeze, "freeze", false, "freeze the cluster in the same log entry, so that nothing starts again by itself")
 	durationVar(cmd.Flags(), &limit, "freeze-for", 0, "how long, e.g. 2h (default: until it is unfrozen)")
-	addBreakGlass(cmd, &breakGlass)
-	w.add(cmd)
+	addBreakGlassFlag(cmd, &breakGlass)
+	w.addFlags(cmd)
 	return cmd
 }

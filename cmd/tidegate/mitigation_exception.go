@@ -14,8 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (a *app) mitigationException() *cobra.Command {
-	list := a.command("list", "list the traffic that was declared legitimate", "", exactly(),
+func (a *app) mitigationExceptionCommand() *cobra.Command {
+	list := a.newClientCommand("list", "list the traffic that was declared legitimate", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Mitigations.ListExceptions(ctx, &pb.ListExceptionsRequest{})
 			if err != nil {
@@ -24,20 +24,20 @@ func (a *app) mitigationException() *cobra.Command {
 			return p.Exceptions(r)
 		})
 	var w writeFlags
-	remove := a.command("remove ID --reason TEXT", "let policies act on the traffic of an exception again", "", exactly("ID"),
+	remove := a.newClientCommand("remove ID --reason TEXT", "let policies act on the traffic of an exception again", "", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Mitigations.RemoveException(ctx, &pb.RemoveExceptionRequest{RequestId: w.id(a), Reason: reason, Id: args[0]})
+			r, err := c.Mitigations.RemoveException(ctx, &pb.RemoveExceptionRequest{RequestId: w.ensureRequestID(a), Reason: reason, Id: args[0]})
 			if err != nil {
 				return err
 			}
 			return p.ExceptionRemoved(r)
 		})
-	w.add(remove)
-	return a.group("exception", "add, list and remove exceptions for legitimate traffic", "", a.exceptionAdd(), list, remove)
+	w.addFlags(remove)
+	return a.newCommandGroup("exception", "add, list and remove exceptions for legitimate traffic", "", a.exceptionAddCommand(), list, remove)
 }
 
 const exceptionAddLong = `Declares traffic legitimate in advance, so that it gets no automatic rule. Name
@@ -48,13 +48,13 @@ other. A time without a zone is local.
     --match "proto udp dport 33001" --max-rate 8Gbps \
     --start "2027-03-01 22:00" --end 6h --reason "telescope data"`
 
-func (a *app) exceptionAdd() *cobra.Command {
+func (a *app) exceptionAddCommand() *cobra.Command {
 	var w writeFlags
 	var start, end string
 	req := &pb.AddExceptionRequest{}
-	cmd := a.command("add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, exactly(),
+	cmd := a.newClientCommand("add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) (err error) {
-			req.Reason, err = w.why()
+			req.Reason, err = w.requireReason()
 			if err != nil {
 				return err
 			}
@@ -64,7 +64,7 @@ func (a *app) exceptionAdd() *cobra.Command {
 			if err := a.setExceptionPeriod(req, start, end); err != nil {
 				return err
 			}
-			req.RequestId = w.id(a)
+			req.RequestId = w.ensureRequestID(a)
 			r, err := c.Exceptions.AddException(ctx, req)
 			if err != nil {
 				return err
@@ -75,12 +75,12 @@ func (a *app) exceptionAdd() *cobra.Command {
 	f.StringSliceVar(&req.Targets, "target", nil, "receiving addresses or prefixes of one customer"+mandatorySuffix)
 	f.StringSliceVar(&req.Sources, "source", nil, "sending addresses or prefixes (default: any)")
 	f.StringVar(&req.Match, "match", "", "which packets; see tidegate help match (default: all)")
-	measuredVar(f, &req.MaxBitsPerSecond, "max-rate", spelling.Bits, "the highest legitimate rate, e.g. 8Gbps"+mandatorySuffix)
+	measuredRateVar(f, &req.MaxBitsPerSecond, "max-rate", spelling.Bits, "the highest legitimate rate, e.g. 8Gbps"+mandatorySuffix)
 	f.Uint32Var(&req.MaxSources, "max-sources", 0, "the most senders that are legitimate (default: any number)")
 	f.StringVar(&start, "start", "", "when the exception starts (default: now)")
 	f.StringVar(&end, "end", "", "when it ends, or how long after its start, e.g. 6h"+mandatorySuffix)
-	selects(cmd, "source", "match", "start")
-	w.add(cmd)
+	markSelectorFlags(cmd, "source", "match", "start")
+	w.addFlags(cmd)
 	return cmd
 }
 
@@ -91,7 +91,7 @@ func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string)
 		return &client.UsageError{Text: "--end is missing: write a duration such as 6h, or a time such as 04:00"}
 	}
 	clock := a.clock()
-	from, err := a.timeFlag("--start", start, clock.Start)
+	from, err := a.parseTimeFlag("--start", start, clock.Start)
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string)
 		req.Starts = timestamppb.New(from)
 	}
 	clock.From = cmp.Or(from, clock.Now)
-	until, err := a.timeFlag("--end", end, clock.TimeOrDuration)
+	until, err := a.parseTimeFlag("--end", end, clock.TimeOrDuration)
 	if err != nil {
 		return err
 	}

@@ -20,34 +20,34 @@ import (
 // prints any caution to standard error, where scripts expect it. If there is a caution and standard
 // input is a terminal, the user must confirm, unless --yes is set. It returns nil if the request
 // may proceed.
-func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, order *pb.PreviewRequest) error {
-	doubt := userinput.MatchDoubt(f.match)
-	mayDiscard := len(f.actions()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
-	if doubt == "" && !mayDiscard {
+func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *startFlags, req *pb.PreviewRequest) error {
+	warning := userinput.MatchDoubt(f.match)
+	mayDiscard := len(f.givenActionFlags()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
+	if warning == "" && !mayDiscard {
 		return nil
 	}
 	var v *pb.Verdict
-	if err := a.ask(ctx, func(ctx context.Context, c *client.Client) error {
-		r, err := c.Mitigations.Preview(ctx, order)
+	if err := a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+		r, err := c.Mitigations.Preview(ctx, req)
 		v = r.GetVerdict()
 		return err
 	}); err != nil {
 		return err
 	}
-	caution := withMatchDoubt(v.GetCaution(), doubt)
-	ambiguous := doubt != "" && v.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED
+	caution := withMatchWarning(v.GetCaution(), warning)
+	ambiguous := warning != "" && v.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED
 	harmful := caution != "" && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED
 	if !ambiguous && !harmful {
 		return nil
 	}
-	a.notice("caution: " + caution)
+	a.printNotice("caution: " + caution)
 	if p.Width > 0 {
 		// Standard output is a terminal too, so the result must not repeat the caution.
 		p.Confirmed = v.GetCaution()
 	}
 	in, isFile := a.stdin.(*os.File)
 	interactive := !f.yes && isFile && term.IsTerminal(int(in.Fd()))
-	if interactive && !saysYes(ctx, a.stdin, a.stderr) {
+	if interactive && !promptYesNo(ctx, a.stdin, a.stderr) {
 		return &client.RefusedError{Verdict: &pb.Verdict{Code: "not_confirmed", Text: "nothing was changed"}}
 	}
 	return nil
@@ -55,7 +55,7 @@ func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, or
 
 // promptYesNo asks the user whether to continue, and reports whether the answer is "y" or "yes". It
 // returns false if ctx is done first.
-func saysYes(ctx context.Context, in io.Reader, out io.Writer) bool {
+func promptYesNo(ctx context.Context, in io.Reader, out io.Writer) bool {
 	fmt.Fprint(out, "Go on? [y/N] ")
 	answer := make(chan string, 1)
 	// A read from a terminal cannot be cancelled, so this goroutine may last until the process

@@ -29,7 +29,7 @@ func TestSaysYes(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			var out strings.Builder
-			if got := saysYes(row.ctx, row.in, &out); got != row.want || !strings.HasPrefix(out.String(), "Go on? [y/N] ") {
+			if got := promptYesNo(row.ctx, row.in, &out); got != row.want || !strings.HasPrefix(out.String(), "Go on? [y/N] ") {
 				t.Errorf("it says yes: %t, want %t; asked %q", got, row.want, out.String())
 			}
 		})

@@ -18,13 +18,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func addPcap(c *cobra.Command, file *string) {
+func addPcapFlag(c *cobra.Command, file *string) {
 	c.Flags().StringVar(file, "pcap", "", "compare the rules with this capture (pcap or pcapng) instead of recent flows; the file stays on this machine")
 }
 
 // impactOnCapture estimates which traffic in the capture file pcap the rules of m would affect. It
 // returns nil if m has no rules. The capture is evaluated locally and is not sent to the cluster.
-func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigation) (*pb.Impact, error) {
+func impactOnCapture(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigation) (*pb.Impact, error) {
 	if _, err := os.Stat(pcap); err != nil {
 		return nil, &client.UsageError{Text: fmt.Sprintf("--pcap: %v", err)}
 	}
@@ -33,10 +33,10 @@ func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigati
 	}
 	var err error
 	q := &impact.Query{Routers: max(int(m.GetRouterCount()), len(m.GetRouters()))}
-	if q.Rules, err = rulesIn(m); err != nil {
+	if q.Rules, err = parseMitigationRules(m); err != nil {
 		return nil, err
 	}
-	if q.Targets, err = prefixesIn(m.GetTargets()); err != nil {
+	if q.Targets, err = parseResponsePrefixes(m.GetTargets()); err != nil {
 		return nil, err
 	}
 	document, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: m.GetCustomer()}})
@@ -44,14 +44,14 @@ func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigati
 		return nil, err
 	}
 	owner := document.GetDocument().GetCustomer()
-	if q.Space, err = prefixesIn(owner.GetOfficial()); err != nil {
+	if q.Space, err = parseResponsePrefixes(owner.GetOfficial()); err != nil {
 		return nil, err
 	}
 	if capacity, err := spelling.Measured(owner.GetCapacity(), spelling.Bits); err == nil {
 		// Parsing fails if the customer has no stated capacity.
 		q.Capacity = capacity
 	}
-	if q.Reported, err = firstReport(ctx, c, m.GetCustomer(), q.Targets); err != nil {
+	if q.Reported, err = firstReportTime(ctx, c, m.GetCustomer(), q.Targets); err != nil {
 		return nil, err
 	}
 	out, err := impact.PreviewCapture(q, pcap)
@@ -64,7 +64,7 @@ func impactOn(ctx context.Context, c *client.Client, pcap string, m *pb.Mitigati
 
 // parseMitigationRules parses the rules of m. Rules for a blackhole (RTBH or upstream) get a match
 // but no action.
-func rulesIn(m *pb.Mitigation) ([]flowspec.Rule, error) {
+func parseMitigationRules(m *pb.Mitigation) ([]flowspec.Rule, error) {
 	out := make([]flowspec.Rule, len(m.GetRules()))
 	for i, text := range m.GetRules() {
 		var err error
@@ -81,7 +81,7 @@ func rulesIn(m *pb.Mitigation) ([]flowspec.Rule, error) {
 }
 
 // parseResponsePrefixes parses prefixes from an API response.
-func prefixesIn(texts []string) ([]netip.Prefix, error) {
+func parseResponsePrefixes(texts []string) ([]netip.Prefix, error) {
 	out := make([]netip.Prefix, len(texts))
 	for i, text := range texts {
 		var err error
@@ -94,13 +94,13 @@ func prefixesIn(texts []string) ([]netip.Prefix, error) {
 
 // firstReportTime returns the earliest time at which one of the customer's listed attacks on
 // targets was reported. It returns the zero time if there is no such attack.
-func firstReport(ctx context.Context, c *client.Client, customer string, targets []netip.Prefix) (first time.Time, err error) {
+func firstReportTime(ctx context.Context, c *client.Client, customer string, targets []netip.Prefix) (first time.Time, err error) {
 	r, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: customer})
 	if err != nil {
 		return first, err
 	}
 	for _, a := range r.GetAttacks() {
-		attacked, err := prefixesIn(a.GetTargets())
+		attacked, err := parseResponsePrefixes(a.GetTargets())
 		if err != nil {
 			return first, err
 		}

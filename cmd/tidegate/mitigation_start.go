@@ -52,8 +52,8 @@ mitigations overlap, the action that lets less through wins, whoever started it:
 type startFlags struct {
 	targets, groups []string
 	vector, match   string
-	prepared        string     // attack ID given with --prepared
-	preparedFor     *pb.Attack // set by loadPreparedRules
+	preparedID      string     // attack ID given with --prepared
+	preparedAttack  *pb.Attack // set by loadPreparedRules
 	action          pb.Action
 	lifetime        time.Duration
 	// write and breakGlass are not used by "mitigation preview".
@@ -63,15 +63,15 @@ type startFlags struct {
 	yes        bool
 }
 
-func (f *startFlags) add(c *cobra.Command) {
-	f.addPackets(c)
+func (f *startFlags) addFlags(c *cobra.Command) {
+	f.addRuleFlags(c)
 	c.Flags().StringSliceVar(&f.groups, "group", nil, "router groups that receive the rules (default: all)")
-	c.Flags().StringVar(&f.prepared, "prepared", "", "the prepared rules of the attack with this ID, see tidegate attack list")
-	selects(c, "group", "prepared")
+	c.Flags().StringVar(&f.preparedID, "prepared", "", "the prepared rules of the attack with this ID, see tidegate attack list")
+	markSelectorFlags(c, "group", "prepared")
 }
 
 // addRuleFlags adds the flags that define a mitigation's targets, match, action and lifetime.
-func (f *startFlags) addPackets(c *cobra.Command) {
+func (f *startFlags) addRuleFlags(c *cobra.Command) {
 	c.Flags().StringSliceVar(&f.targets, "target", nil, "attacked prefix or address; repeat it or separate by commas"+mandatorySuffix)
 	c.Flags().StringVar(&f.vector, "vector", "", "kind of attack: do what the policy for it does, see tidegate signal vectors")
 	c.Flags().StringVar(&f.match, "match", "", `which packets, e.g. "proto udp sport 53|123", see tidegate help match`)
@@ -89,37 +89,37 @@ func (f *startFlags) addPackets(c *cobra.Command) {
 	c.Flags().BoolVar(&a.Continue, "continue", false, "also apply later rules; without it, evaluation stops at this one")
 	durationVar(c.Flags(), &f.lifetime, "lifetime", 0, "how long, e.g. 10m (default: that of the policy with --vector, else of the safeguards)")
 	c.Flags().BoolVar(&f.atOnce, "at-once", false, "send an unusual match to all routers at once, without a canary")
-	selects(c, "target", "vector", "match")
+	markSelectorFlags(c, "target", "vector", "match")
 }
 
 // validate checks that the flags name a target, and either one action or a vector. The client
 // checks this because the server's errors cannot refer to flags.
-func (f *startFlags) check() error {
+func (f *startFlags) validate() error {
 	switch {
 	case len(f.targets) == 0:
 		return &client.UsageError{Text: "--target is missing; name the prefix or address under attack, e.g. --target 203.0.113.7. Network-wide rules are not supported"}
-	case f.atMostOneAction() != nil:
-		return f.atMostOneAction()
-	case len(f.actions()) == 0 && f.vector == "":
+	case f.validateActionFlags() != nil:
+		return f.validateActionFlags()
+	case len(f.givenActionFlags()) == 0 && f.vector == "":
 		return &client.UsageError{Text: "the action is missing; give exactly one of --discard, --rate, --redirect, --redirect-ip, --scrubber, --mark, --rtbh and --upstream, e.g. --rate 10Mbps, or --vector to do what the policy for it does"}
 	}
 	return nil
 }
 
 // validateActionFlags rejects more than one action flag, and --copy without --redirect-ip.
-func (f *startFlags) atMostOneAction() error {
-	said := f.actions()
+func (f *startFlags) validateActionFlags() error {
+	given := f.givenActionFlags()
 	switch {
 	case f.action.GetCopy() && f.action.GetRedirectIp() == "":
 		return &client.UsageError{Text: "--copy needs an address to copy to; add --redirect-ip, e.g. --redirect-ip 192.0.2.1"}
-	case len(said) > 1:
-		return &client.UsageError{Text: strings.Join(said, " and ") + " exclude each other: give exactly one action"}
+	case len(given) > 1:
+		return &client.UsageError{Text: strings.Join(given, " and ") + " exclude each other: give exactly one action"}
 	}
 	return nil
 }
 
 // givenActionFlags returns the names of the action flags that are set, such as "--discard".
-func (f *startFlags) actions() (said []string) {
+func (f *startFlags) givenActionFlags() (given []string) {
 	for _, a := range []struct {
 		flag string
 		set  bool
@@ -134,24 +134,24 @@ func (f *startFlags) actions() (said []string) {
 		{"--upstream", f.action.GetUpstream() != ""},
 	} {
 		if a.set {
-			said = append(said, a.flag)
+			given = append(given, a.flag)
 		}
 	}
-	return said
+	return given
 }
 
 // matchText returns the match in the API's syntax, which starts with "vector NAME" if --vector is
 // set.
-func (f *startFlags) packets() string {
+func (f *startFlags) matchText() string {
 	if f.vector == "" {
 		return f.match
 	}
 	return strings.TrimSpace("vector " + f.vector + " " + f.match)
 }
 
-func (f *startFlags) request(c *cobra.Command) *pb.StartRequest {
+func (f *startFlags) startRequest(c *cobra.Command) *pb.StartRequest {
 	r := &pb.StartRequest{
-		Targets: f.targets, Match: f.packets(),
+		Targets: f.targets, Match: f.matchText(),
 		Action: &f.action, Groups: f.groups, AtOnce: f.atOnce,
 	}
 	if c.Flags().Changed("lifetime") {
@@ -160,89 +160,89 @@ func (f *startFlags) request(c *cobra.Command) *pb.StartRequest {
 	return r
 }
 
-func (a *app) mitigationStart() *cobra.Command {
+func (a *app) mitigationStartCommand() *cobra.Command {
 	var f startFlags
 	var cmd *cobra.Command
-	cmd = a.local("start", "start a manual mitigation", fmt.Sprintf(startLong, "start", ` --reason "ticket 4711"`), exactly(),
+	cmd = a.newCommand("start", "start a manual mitigation", fmt.Sprintf(startLong, "start", ` --reason "ticket 4711"`), exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
-			if f.prepared != "" {
-				if err := a.ask(ctx, f.takePrepared); err != nil {
+			if f.preparedID != "" {
+				if err := a.withClientAndTimeout(ctx, f.loadPreparedRules); err != nil {
 					return err
 				}
 			}
-			if err := f.check(); err != nil {
+			if err := f.validate(); err != nil {
 				return err
 			}
-			reason, err := f.write.why()
+			reason, err := f.write.requireReason()
 			if err != nil {
 				return err
 			}
-			p.Prepared(f.preparedFor)
-			req := f.request(cmd)
+			p.Prepared(f.preparedAttack)
+			req := f.startRequest(cmd)
 			req.Reason = reason
 			req.BreakGlass = f.breakGlass
-			if err := a.forewarn(ctx, p, &f, &pb.PreviewRequest{Start: req}); err != nil {
+			if err := a.previewAndConfirm(ctx, p, &f, &pb.PreviewRequest{Start: req}); err != nil {
 				return err
 			}
-			req.RequestId = f.write.id(a)
-			return a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+			req.RequestId = f.write.ensureRequestID(a)
+			return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 				r, err := c.Mitigations.Start(ctx, req)
 				if err != nil {
 					return err
 				}
-				return a.started(ctx, c, p, r)
+				return a.printStartResult(ctx, c, p, r)
 			})
 		})
-	f.add(cmd)
-	f.addWrite(cmd)
+	f.addFlags(cmd)
+	f.addWriteFlags(cmd)
 	return cmd
 }
 
 // addWriteFlags adds --yes, --break-glass, --reason and --request-id, which "mitigation preview"
 // does not need.
-func (f *startFlags) addWrite(c *cobra.Command) {
+func (f *startFlags) addWriteFlags(c *cobra.Command) {
 	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal about an ambiguous match, or a discard of every new connection")
-	addBreakGlass(c, &f.breakGlass)
-	f.write.add(c)
+	addBreakGlassFlag(c, &f.breakGlass)
+	f.write.addFlags(c)
 }
 
 // printStartResult prints the response to a start or change request. It returns an error if the
 // request was not carried out, for example because it awaits approval.
-func (a *app) started(ctx context.Context, c *client.Client, p *output.Printer, r output.Order) error {
-	if err := a.withReach(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
+func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.Printer, r output.Order) error {
+	if err := a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
 		return err
 	}
-	return told(client.Await(r.GetVerdict()))
+	return alreadyPrinted(client.Await(r.GetVerdict()))
 }
 
 // printWithUnreachedWarning calls show to print a result, and warns if the rules of m do not reach
 // its routers. In table format the warning appears directly below the outcome. In other formats it
 // goes to standard error.
-func (a *app) withReach(ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
-	p.Unreached = func() string { return unreached(ctx, c, m) }
+func (a *app) printWithUnreachedWarning(ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
+	p.Unreached = func() string { return unreachedWarning(ctx, c, m) }
 	err := show()
 	if err == nil && p.Format != output.Table {
-		a.caution(p, p.Unreached())
+		a.printCaution(p, p.Unreached())
 	}
 	return err
 }
 
 // printCaution prints text unless it is empty. With JSON or YAML output it prints to standard
 // error, so that the output stays parseable.
-func (a *app) caution(p *output.Printer, text string) {
+func (a *app) printCaution(p *output.Printer, text string) {
 	switch {
 	case text == "":
 	case p.Format == output.Table:
 		p.Caution(text)
 	default:
-		a.notice(text)
+		a.printNotice(text)
 	}
 }
 
 // unreachedWarning returns a warning about those of ms that are committed but reach no router, and
 // so are not enforced. It returns "" if there are none, or if the BGP sessions cannot be listed, as
 // when the caller is a customer.
-func unreached(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) string {
+func unreachedWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) string {
 	if !slices.ContainsFunc(ms, func(m *pb.Mitigation) bool { return m.GetPhase() == "active" || m.GetPhase() == "ending" }) {
 		return ""
 	}
@@ -253,24 +253,24 @@ func unreached(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) stri
 	return output.UnreachedAll(ms, peers.GetPeers())
 }
 
-func (a *app) mitigationPreview() *cobra.Command {
+func (a *app) mitigationPreviewCommand() *cobra.Command {
 	var f startFlags
 	var pcap string
 	var cmd *cobra.Command
-	cmd = a.command("preview", "show what start would do, and change nothing", fmt.Sprintf(startLong, "preview", ""), exactly(),
+	cmd = a.newClientCommand("preview", "show what start would do, and change nothing", fmt.Sprintf(startLong, "preview", ""), exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			if f.prepared != "" {
-				if err := f.takePrepared(ctx, c); err != nil {
+			if f.preparedID != "" {
+				if err := f.loadPreparedRules(ctx, c); err != nil {
 					return err
 				}
 			}
-			if err := f.check(); err != nil {
+			if err := f.validate(); err != nil {
 				return err
 			}
-			req := &pb.PreviewRequest{Start: f.request(cmd)}
-			estimated := f.preparedFor.GetProposal() != nil || f.preparedFor.GetSignatureEffect() != nil
+			req := &pb.PreviewRequest{Start: f.startRequest(cmd)}
+			estimated := f.preparedAttack.GetProposal() != nil || f.preparedAttack.GetSignatureEffect() != nil
 			if !estimated || pcap != "" {
-				return previewed(ctx, c, p, req, pcap)
+				return runPreview(ctx, c, p, req, pcap)
 			}
 			// The detector has already estimated the effect of its rules. A second estimate from
 			// other samples would show different numbers.
@@ -278,33 +278,33 @@ func (a *app) mitigationPreview() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.Prepared(f.preparedFor)
+			p.Prepared(f.preparedAttack)
 			if err := p.Previewed(r); err != nil {
 				return err
 			}
-			return told(client.Await(r.GetVerdict()))
+			return alreadyPrinted(client.Await(r.GetVerdict()))
 		})
-	f.add(cmd)
-	addPcap(cmd, &pcap)
+	f.addFlags(cmd)
+	addPcapFlag(cmd, &pcap)
 	return cmd
 }
 
 // runPreview prints the effect that a start or change request would have, including its impact on
 // real traffic. The impact is computed from the capture file pcap, or from recent flows if pcap is
 // empty.
-func previewed(ctx context.Context, c *client.Client, p *output.Printer, req *pb.PreviewRequest, pcap string) error {
+func runPreview(ctx context.Context, c *client.Client, p *output.Printer, req *pb.PreviewRequest, pcap string) error {
 	req.WithImpact = pcap == ""
 	r, err := c.Mitigations.Preview(ctx, req)
 	if err != nil {
 		return err
 	}
 	if pcap != "" {
-		if r.Impact, err = impactOn(ctx, c, pcap, r.GetMitigation()); err != nil {
+		if r.Impact, err = impactOnCapture(ctx, c, pcap, r.GetMitigation()); err != nil {
 			return err
 		}
 	}
 	if err := p.Previewed(r); err != nil {
 		return err
 	}
-	return told(client.Await(r.GetVerdict()))
+	return alreadyPrinted(client.Await(r.GetVerdict()))
 }

@@ -27,12 +27,12 @@ For link addresses it prints one access list, to be applied by hand.
   tidegate mitigation suggest 203.0.113.9
   tidegate mitigation suggest 203.0.113.9 --pcap now.pcap --baseline usual.pcap`
 
-func (a *app) mitigationSuggest() *cobra.Command {
+func (a *app) mitigationSuggestCommand() *cobra.Command {
 	var pcap, baseline, format, began string
 	var allLinks bool
-	cmd := a.command("suggest TARGET...", "derive rules against an attack from flows or a capture", suggestLong, atLeast("TARGET"),
+	cmd := a.newClientCommand("suggest TARGET...", "derive rules against an attack from flows or a capture", suggestLong, oneOrMoreArgs("TARGET"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			since, err := a.ago(began)
+			since, err := a.parseSinceAsDuration(began)
 			switch {
 			case err != nil:
 				return err
@@ -41,7 +41,7 @@ func (a *app) mitigationSuggest() *cobra.Command {
 			case since != 0 && pcap != "":
 				return &client.UsageError{Text: "--since applies to the flow store: with --pcap, use --baseline"}
 			}
-			if err := checkListFormat(format); err != nil {
+			if err := validateAccessListFormat(format); err != nil {
 				return err
 			}
 			r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{
@@ -57,20 +57,20 @@ func (a *app) mitigationSuggest() *cobra.Command {
 			if r.GetUnknown() != "" {
 				return fmt.Errorf("cannot suggest rules: %s", r.GetUnknown())
 			}
-			keepListFormat(r, format)
+			keepAccessListsInFormat(r, format)
 			return p.Suggested(r)
 		})
 	cmd.Flags().StringVar(&pcap, "pcap", "", "use this capture (pcap or pcapng) instead of the flow store; it stays on this machine")
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")
-	cmd.Flags().StringVar(&format, "format", "", listFormatUsage)
+	cmd.Flags().StringVar(&format, "format", "", accessListFormatUsage)
 	cmd.Flags().BoolVar(&allLinks, "all-links", false, "for a link: the access list also covers every other attacked link")
 	cmd.Flags().StringVar(&began, "since", "", "when the attack began, e.g. 5m or 22:00 (default: found from reports and flows)")
 	return cmd
 }
 
-const listFormatUsage = "for a link's access list: junos, iosxr, eos, sros or nftables (default: by the routers' profiles)"
+const accessListFormatUsage = "for a link's access list: junos, iosxr, eos, sros or nftables (default: by the routers' profiles)"
 
-func checkListFormat(format string) error {
+func validateAccessListFormat(format string) error {
 	if format != "" && !slices.Contains(filter.Formats(), filter.Format(format)) {
 		return &client.UsageError{Text: fmt.Sprintf("--format %q: use one of %s", format, filter.Formats())}
 	}
@@ -79,7 +79,7 @@ func checkListFormat(format string) error {
 
 // keepAccessListsInFormat removes the access lists in other formats from r. It does nothing if
 // format is empty.
-func keepListFormat(r *pb.SuggestResponse, format string) {
+func keepAccessListsInFormat(r *pb.SuggestResponse, format string) {
 	if format != "" {
 		r.AccessLists = slices.DeleteFunc(r.GetAccessLists(), func(l *pb.AccessList) bool { return l.GetFormat() != format })
 	}
@@ -94,10 +94,10 @@ func suggestFromCapture(r *pb.SuggestResponse, pcap, baseline string) (err error
 			v.Routers = append(v.Routers, signature.Router{Profile: p})
 		}
 	}
-	if v.Targets, err = prefixesIn(r.GetTargets()); err != nil {
+	if v.Targets, err = parseResponsePrefixes(r.GetTargets()); err != nil {
 		return err
 	}
-	if v.Exempt, err = prefixesIn(r.GetExempt()); err != nil {
+	if v.Exempt, err = parseResponsePrefixes(r.GetExempt()); err != nil {
 		return err
 	}
 	for _, t := range r.GetUnsupportedComponents() {

@@ -14,14 +14,14 @@ import (
 // defaultToLocalNode makes commands connect to this machine's node with its admin certificate. It
 // fills in only the server list and TLS directory that neither a flag nor the environment has set.
 // It has no effect unless the user can read the admin key, which normally requires root.
-func (a *app) callOwnNode() {
-	if a.system == "" || len(a.servers) > 0 && a.tlsDir != "" {
+func (a *app) defaultToLocalNode() {
+	if a.systemNodeDir == "" || len(a.servers) > 0 && a.tlsDir != "" {
 		return
 	}
-	plan := newnode.ClusterSpec{Dir: a.system}
+	plan := newnode.ClusterSpec{Dir: a.systemNodeDir}
 	cfg, err := node.ReadConfig(plan.File())
 	if err != nil {
-		if !readable(plan.File()) {
+		if !isReadable(plan.File()) {
 			return // This machine has no node, or the user may not read its config file.
 		}
 		// The node may still be running with an earlier version of the file, and a typo must not
@@ -33,39 +33,39 @@ func (a *app) callOwnNode() {
 	ownAuthority := cfg.TLS == (node.TLSFiles{})
 	if a.configError != nil {
 		// The error may be in the tls section, so decide by the files that exist.
-		ownAuthority = !readable(auth.FilesIn(admin).Key)
+		ownAuthority = !isReadable(auth.FilesIn(admin).Key)
 	}
 	if ownAuthority {
 		admin = cfg.OwnPKI().Admin
 	}
-	if !readable(auth.FilesIn(admin).Key) {
+	if !isReadable(auth.FilesIn(admin).Key) {
 		return
 	}
 	if len(a.servers) == 0 {
-		a.servers = serversOf(&cfg)
+		a.servers = serversInConfig(&cfg)
 	}
 	a.tlsDir = cmp.Or(a.tlsDir, admin)
 }
 
-func readable(file string) bool {
+func isReadable(file string) bool {
 	f, err := os.Open(file)
 	return err == nil && f.Close() == nil
 }
 
 // warnOfConfigError prints the errors in the local node's config file, at most once.
-func (a *app) warnOfConfig() {
+func (a *app) warnOfConfigError() {
 	if a.configError == nil {
 		return
 	}
-	a.notice("warning: the node's config file has errors, so the node would not restart. This command uses the rest of the file; " +
+	a.printNotice("warning: the node's config file has errors, so the node would not restart. This command uses the rest of the file; " +
 		"if it finds no node, add --server HOST:PORT.")
-	a.complain(a.configError)
+	a.printError(a.configError)
 	a.configError = nil
 }
 
 // serversInConfig returns the API addresses of the nodes in cfg, starting with the local node. A
 // wildcard listen address of the local node is replaced with 127.0.0.1.
-func serversOf(cfg *node.Config) []string {
+func serversInConfig(cfg *node.Config) []string {
 	own := cfg.API
 	var others []string
 	for _, m := range cfg.Cluster.Members {

@@ -51,8 +51,8 @@ func TestOwnNode(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			a := &app{system: dir, servers: tt.given.Servers, tlsDir: tt.given.TLSDir}
-			a.callOwnNode()
+			a := &app{systemNodeDir: dir, servers: tt.given.Servers, tlsDir: tt.given.TLSDir}
+			a.defaultToLocalNode()
 			got := called{a.servers, a.tlsDir}
 			if rel, err := filepath.Rel(dir, a.tlsDir); err == nil {
 				got.TLSDir = rel

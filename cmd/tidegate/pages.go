@@ -10,14 +10,14 @@ import (
 
 // listPageSize is the number of items requested per page. Most lists fit on one page, and are
 // therefore printed as one table.
-const listedPage = 1000
+const listPageSize = 1000
 
 // paginate returns an iterator that calls fetch for each page of a list, so that a node need not
 // hold the whole list in memory for a slow client. Older nodes return the whole list as one page.
-func pagesOf[M interface{ GetNextPageToken() string }](ctx context.Context, ask func(ctx context.Context, token string) (M, error)) iter.Seq2[M, error] {
+func paginate[M interface{ GetNextPageToken() string }](ctx context.Context, fetch func(ctx context.Context, token string) (M, error)) iter.Seq2[M, error] {
 	return func(yield func(M, error) bool) {
 		for token := ""; ; {
-			r, err := ask(ctx, token)
+			r, err := fetch(ctx, token)
 			if !yield(r, err) || err != nil || r.GetNextPageToken() == "" {
 				return
 			}
@@ -29,13 +29,13 @@ func pagesOf[M interface{ GetNextPageToken() string }](ctx context.Context, ask 
 // documentPages returns an iterator over the pages of documents of the given kind, or of all
 // documents if kind is empty.
 func (a *app) documentPages(ctx context.Context, c *client.Client, kind string) iter.Seq2[*pb.ListDocumentsResponse, error] {
-	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
-		return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: listedPage, PageToken: token})
+	return paginate(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
+		return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: listPageSize, PageToken: token})
 	})
 }
 
 // fetchAllDocuments returns all documents in the cluster.
-func (a *app) documents(ctx context.Context, c *client.Client) ([]*pb.Document, error) {
+func (a *app) fetchAllDocuments(ctx context.Context, c *client.Client) ([]*pb.Document, error) {
 	var out []*pb.Document
 	for r, err := range a.documentPages(ctx, c, "") {
 		if err != nil {
@@ -48,22 +48,22 @@ func (a *app) documents(ctx context.Context, c *client.Client) ([]*pb.Document, 
 
 // mitigationPages returns an iterator over the pages of mitigations that req selects, up to its
 // limit. It also calls onPage with the mitigations of each page.
-func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.ListRequest, each func([]*pb.Mitigation)) iter.Seq2[*pb.ListResponse, error] {
-	left := req.GetLimit()
-	if left == 0 {
-		left = defaultListed
+func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.ListRequest, onPage func([]*pb.Mitigation)) iter.Seq2[*pb.ListResponse, error] {
+	remaining := req.GetLimit()
+	if remaining == 0 {
+		remaining = defaultMitigationLimit
 	}
-	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListResponse, error) {
+	return paginate(ctx, func(ctx context.Context, token string) (*pb.ListResponse, error) {
 		if req.GetPage() < 2 {
-			req.PageSize = min(left, listedPage)
+			req.PageSize = min(remaining, listPageSize)
 			req.PageToken = token
 		}
 		r, err := c.Mitigations.List(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		each(r.GetMitigations())
-		if left -= min(left, uint32(len(r.GetMitigations()))); left == 0 {
+		onPage(r.GetMitigations())
+		if remaining -= min(remaining, uint32(len(r.GetMitigations()))); remaining == 0 {
 			r.NextPageToken = ""
 		}
 		return r, nil
@@ -71,4 +71,4 @@ func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.Lis
 }
 
 // defaultMitigationLimit is the number of mitigations that are listed if --limit is not set.
-const defaultListed = 1000
+const defaultMitigationLimit = 1000

@@ -17,7 +17,7 @@ func TestLongLists(t *testing.T) {
 	s := newShell(t)
 	admin := s.pki.Admin
 	var b strings.Builder
-	const customers = listedPage + 100
+	const customers = listPageSize + 100
 	for i := range customers {
 		fmt.Fprintf(&b, "---\nkind: Customer\nid: uni-%04d\nname: University %d\nofficial: [20.%d.%d.0/24]\ncontacts: [noc@uni.example]\n", i, i, i>>8, i&255)
 	}

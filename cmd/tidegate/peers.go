@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) peersCommand() *cobra.Command {
-	return a.readCommand("peers", "show the BGP sessions of all nodes", "", exactly(),
+	return a.newLongRunningCommand("peers", "show the BGP sessions of all nodes", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.ListPeers(ctx, &pb.ListPeersRequest{})
 			if err != nil {

@@ -16,7 +16,7 @@ import (
 // packaged service runs it as root, so that the node itself needs no capability.
 func (a *app) permitProbesCommand() *cobra.Command {
 	var file string
-	c := a.local("permit-probes USER --config FILE", "let a user's group open ICMP sockets, if the node has probes", "", exactly("USER"),
+	c := a.newCommand("permit-probes USER --config FILE", "let a user's group open ICMP sockets, if the node has probes", "", exactArgs("USER"),
 		func(_ context.Context, _ *output.Printer, args []string) error {
 			// The error is ignored, because "tidegate serve" reports an invalid config file.
 			cfg, _ := node.ReadConfig(file)
@@ -33,7 +33,7 @@ func (a *app) permitProbesCommand() *cobra.Command {
 			}
 			return probes.Permit(group)
 		})
-	configFlag(c, &file)
+	addConfigFlag(c, &file)
 	c.Hidden = true
 	return c
 }

@@ -24,23 +24,23 @@ import (
 )
 
 func (a *app) pkiCommand() *cobra.Command {
-	return a.group("pki", "issue, renew and revoke certificates",
+	return a.newCommandGroup("pki", "issue, renew and revoke certificates",
 		`Nodes, detectors and people identify themselves by a URI in their certificate: tidegate://CLUSTER/ROLE/NAME.
 init, issue, renew and list work on the files of the built-in certificate authority (CA). status and revoke ask the
 cluster, and work with any CA.`,
-		a.pkiInit(), a.pkiIssue(), a.pkiRenew(), a.pkiList(), a.pkiStatus(), a.pkiRevoke())
+		a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiListCommand(), a.pkiStatusCommand(), a.pkiRevokeCommand())
 }
 
-func (a *app) pkiInit() *cobra.Command {
+func (a *app) pkiInitCommand() *cobra.Command {
 	var dir, cluster string
-	c := a.local("init --dir DIR --cluster NAME", "create the CA of a cluster", "", exactly(),
+	c := a.newCommand("init --dir DIR --cluster NAME", "create the CA of a cluster", "", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			ca, err := pki.NewCA(cluster)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
 			if err := ca.Write(dir, false); err != nil {
-				return existing(err)
+				return usageErrorIfExists(err)
 			}
 			p.Sentence("CA of cluster %s: %s. Keep %s secret.", cluster, filepath.Join(dir, auth.CAFile), filepath.Join(dir, pki.CAKeyFile))
 			return nil
@@ -50,7 +50,7 @@ func (a *app) pkiInit() *cobra.Command {
 	return c
 }
 
-func (a *app) pkiIssue() *cobra.Command {
+func (a *app) pkiIssueCommand() *cobra.Command {
 	var dir, out string
 	var hosts []string
 	var lifetime time.Duration
@@ -58,12 +58,12 @@ func (a *app) pkiIssue() *cobra.Command {
 	for _, r := range auth.AllRoles() {
 		roles = append(roles, string(r))
 	}
-	c := a.local("issue ROLE/NAME --out DIR", "issue a certificate", fmt.Sprintf(`Issues a certificate and writes ca.pem, cert.pem and key.pem, which is a --tls-dir. Roles: %s.
+	c := a.newCommand("issue ROLE/NAME --out DIR", "issue a certificate", fmt.Sprintf(`Issues a certificate and writes ca.pem, cert.pem and key.pem, which is a --tls-dir. Roles: %s.
 A member needs the addresses at which others reach it:
 
   tidegate pki issue member/n1 --host 192.0.2.1 --host n1.example.net --out n1
   tidegate pki issue operator/alice --lifetime 90d --out alice
-  tidegate pki issue customer/uni-a/bob --out bob`, strings.Join(roles, ", ")), exactly("ROLE/NAME"),
+  tidegate pki issue customer/uni-a/bob --out bob`, strings.Join(roles, ", ")), exactArgs("ROLE/NAME"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			role, name, ok := strings.Cut(args[0], "/")
 			if !ok {
@@ -87,7 +87,7 @@ A member needs the addresses at which others reach it:
 				out = name
 			}
 			if err := b.Write(out, false); err != nil {
-				return existing(err)
+				return usageErrorIfExists(err)
 			}
 			if err := ca.Note(dir, out, b); err != nil {
 				return err
@@ -102,11 +102,11 @@ A member needs the addresses at which others reach it:
 	return c
 }
 
-func (a *app) pkiRenew() *cobra.Command {
+func (a *app) pkiRenewCommand() *cobra.Command {
 	var dir string
 	var lifetime time.Duration
-	c := a.local("renew DIR", "replace a certificate in place", `Replaces the certificate in DIR, and its key, by new ones for the same identity and hosts. A running node loads them
-within seconds. The files keep their owner and mode. The old certificate stays valid until it expires or is revoked.`, exactly("DIR"),
+	c := a.newCommand("renew DIR", "replace a certificate in place", `Replaces the certificate in DIR, and its key, by new ones for the same identity and hosts. A running node loads them
+within seconds. The files keep their owner and mode. The old certificate stays valid until it expires or is revoked.`, exactArgs("DIR"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			ca, err := a.readCA(&dir)
 			if err != nil {
@@ -134,11 +134,11 @@ within seconds. The files keep their owner and mode. The old certificate stays v
 	return c
 }
 
-func (a *app) pkiList() *cobra.Command {
+func (a *app) pkiListCommand() *cobra.Command {
 	var dir string
 	var all bool
-	c := a.local("list", "list the certificates that the CA has issued", `Shows the certificates that the CA has issued, until when they are valid, and where they were written. It reads the list that
-issue and renew keep beside the CA's key; certificates that an older version issued are not in it. It asks the cluster which are revoked.`, exactly(),
+	c := a.newCommand("list", "list the certificates that the CA has issued", `Shows the certificates that the CA has issued, until when they are valid, and where they were written. It reads the list that
+issue and renew keep beside the CA's key; certificates that an older version issued are not in it. It asks the cluster which are revoked.`, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			ca, err := a.readCA(&dir)
 			if err != nil {
@@ -148,9 +148,9 @@ issue and renew keep beside the CA's key; certificates that an older version iss
 			if err != nil {
 				return err
 			}
-			known, err := a.certificatesOf(ctx, ca.Cluster)
+			known, err := a.fetchClusterCertificates(ctx, ca.Cluster)
 			if err != nil {
-				a.notice("cannot tell which certificates are revoked: " + status.Convert(err).Message())
+				a.printNotice("cannot tell which certificates are revoked: " + status.Convert(err).Message())
 			}
 			return p.Issued(list, known, all, time.Now())
 		})
@@ -165,14 +165,14 @@ const revocationTimeout = 2 * time.Second
 
 // fetchClusterCertificates returns the certificates that the cluster has seen or revoked. It fails
 // if --tls-dir belongs to a cluster with a different name.
-func (a *app) certificatesOf(ctx context.Context, cluster string) (known *pb.ListCertificatesResponse, err error) {
+func (a *app) fetchClusterCertificates(ctx context.Context, cluster string) (known *pb.ListCertificatesResponse, err error) {
 	if len(a.servers) == 0 {
 		return nil, errors.New("set --server")
 	}
 	if !a.timeoutGiven {
 		a.timeout = revocationTimeout
 	}
-	err = a.ask(ctx, func(ctx context.Context, c *client.Client) error {
+	err = a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 		_, name, err := auth.FilesIn(a.tlsDir).Identity()
 		if err != nil {
 			return err
@@ -188,7 +188,7 @@ func (a *app) certificatesOf(ctx context.Context, cluster string) (known *pb.Lis
 
 // usageErrorIfExists converts pki.ErrExists, the refusal to overwrite a file, to a usage error. It
 // returns other errors unchanged.
-func existing(err error) error {
+func usageErrorIfExists(err error) error {
 	if errors.Is(err, pki.ErrExists) {
 		return &client.UsageError{Text: err.Error()}
 	}
@@ -202,8 +202,8 @@ const caDirUsage = "directory of the CA (default: ./pki, else that of this machi
 func (a *app) readCA(dir *string) (*pki.CA, error) {
 	if *dir == "" {
 		places := []string{"pki"}
-		if a.system != "" {
-			plan := newnode.ClusterSpec{Dir: a.system}
+		if a.systemNodeDir != "" {
+			plan := newnode.ClusterSpec{Dir: a.systemNodeDir}
 			places = append(places, plan.Authority())
 			if cfg, err := node.ReadConfig(plan.File()); err == nil {
 				places = append(places, cfg.OwnPKI().Authority)

@@ -16,9 +16,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (a *app) pkiStatus() *cobra.Command {
-	return a.command("status", "list the certificates in use and the revoked ones",
-		"Lists the certificates that clients have used at all reachable nodes, and the cluster's revocation list.", exactly(),
+func (a *app) pkiStatusCommand() *cobra.Command {
+	return a.newClientCommand("status", "list the certificates in use and the revoked ones",
+		"Lists the certificates that clients have used at all reachable nodes, and the cluster's revocation list.", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Certs.ListCertificates(ctx, &pb.ListCertificatesRequest{})
 			if err != nil {
@@ -28,23 +28,23 @@ func (a *app) pkiStatus() *cobra.Command {
 		})
 }
 
-func (a *app) pkiRevoke() *cobra.Command {
+func (a *app) pkiRevokeCommand() *cobra.Command {
 	var w writeFlags
 	var dir string
 	var serials []string
-	c := a.command("revoke ROLE/NAME|PATH", "revoke certificates on all nodes",
+	c := a.newClientCommand("revoke ROLE/NAME|PATH", "revoke certificates on all nodes",
 		`Makes every node refuse certificates, and ends their connections, streams and web sign-ins. It cannot be undone.
 ROLE/NAME means all its certificates that the CA lists or a node has seen. One issued afterwards is valid.
 
   tidegate pki revoke operator/dave --reason "left the team"
   tidegate pki revoke detector/fnm --serial 5f3a9c --reason "renewed"
-  tidegate pki revoke ./dave/cert.pem --reason "laptop stolen"`, exactly("ROLE/NAME|PATH"),
+  tidegate pki revoke ./dave/cert.pem --reason "laptop stolen"`, exactArgs("ROLE/NAME|PATH"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			why, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			req := &pb.RevokeCertificatesRequest{RequestId: w.id(a), Reason: why, Identity: args[0], Serials: serials}
+			req := &pb.RevokeCertificatesRequest{RequestId: w.ensureRequestID(a), Reason: reason, Identity: args[0], Serials: serials}
 			if len(serials) == 0 {
 				if req.Identity, req.Serials, err = a.findCertificates(ctx, c, args[0], dir); err != nil {
 					return err
@@ -56,7 +56,7 @@ ROLE/NAME means all its certificates that the CA lists or a node has seen. One i
 			}
 			return p.CertificatesRevoked(r)
 		})
-	w.add(c)
+	w.addFlags(c)
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
 	c.Flags().StringSliceVar(&serials, "serial", nil, "revoke only this hexadecimal serial number of ROLE/NAME; repeat it or separate by commas")
 	return c
@@ -67,7 +67,7 @@ ROLE/NAME means all its certificates that the CA lists or a node has seen. One i
 // certificates in the CA's list with those that the nodes have seen.
 func (a *app) findCertificates(ctx context.Context, c *client.Client, arg, dir string) (identity string, serials []string, err error) {
 	if _, err := auth.ParseIdentity(arg); err != nil || strings.HasSuffix(arg, ".pem") {
-		return certificateAt(arg)
+		return readCertificateIdentity(arg)
 	}
 	seen, err := c.Certs.ListCertificates(ctx, &pb.ListCertificatesRequest{})
 	if err != nil {
@@ -103,7 +103,7 @@ func (a *app) findCertificates(ctx context.Context, c *client.Client, arg, dir s
 }
 
 // readCertificateIdentity returns the identity and the serial number of the certificate at path.
-func certificateAt(path string) (identity string, serials []string, err error) {
+func readCertificateIdentity(path string) (identity string, serials []string, err error) {
 	file, err := pki.ReadCertificate(path)
 	if err != nil {
 		return "", nil, &client.UsageError{Text: fmt.Sprintf("%q is neither ROLE/NAME, e.g. operator/alice, nor a certificate: %s", path, err)}

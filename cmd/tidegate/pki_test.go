@@ -46,8 +46,8 @@ func TestRevokeCommand(t *testing.T) {
 }
 
 func TestCAOfPackagedNode(t *testing.T) {
-	a, dir := &app{system: t.TempDir()}, ""
-	want := filepath.Join(a.system, "pki")
+	a, dir := &app{systemNodeDir: t.TempDir()}, ""
+	want := filepath.Join(a.systemNodeDir, "pki")
 	err := pki.Provide(want, "lab")
 	if err != nil {
 		t.Fatal(err)

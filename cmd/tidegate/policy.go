@@ -15,12 +15,12 @@ import (
 )
 
 func (a *app) policyCommand() *cobra.Command {
-	return a.group("policy", "list, show and test policies", "",
-		a.policyList(), a.policyShow(), a.policyTest(), a.policyDefaults(), a.policyVariables())
+	return a.newCommandGroup("policy", "list, show and test policies", "",
+		a.policyListCommand(), a.policyShowCommand(), a.policyTestCommand(), a.policyDefaultsCommand(), a.policyVariablesCommand())
 }
 
-func (a *app) policyList() *cobra.Command {
-	return a.readCommand("list", "list policies in the order in which they are evaluated", "", exactly(),
+func (a *app) policyListCommand() *cobra.Command {
+	return a.newLongRunningCommand("list", "list policies in the order in which they are evaluated", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Policy"})
 			if err != nil {
@@ -30,8 +30,8 @@ func (a *app) policyList() *cobra.Command {
 		})
 }
 
-func (a *app) policyShow() *cobra.Command {
-	return a.command("show NAME", "print one policy as apply reads it", "", exactly("NAME"),
+func (a *app) policyShowCommand() *cobra.Command {
+	return a.newClientCommand("show NAME", "print one policy as apply reads it", "", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: args[0]}})
 			if err != nil {
@@ -41,35 +41,35 @@ func (a *app) policyShow() *cobra.Command {
 		})
 }
 
-func (a *app) policyVariables() *cobra.Command {
-	return a.local("variables", "list the variables that a policy's condition may use", "", exactly(),
+func (a *app) policyVariablesCommand() *cobra.Command {
+	return a.newCommand("variables", "list the variables that a policy's condition may use", "", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error { return p.ConditionVariables() })
 }
 
-func (a *app) policyTest() *cobra.Command {
+func (a *app) policyTestCommand() *cobra.Command {
 	var cases, inventory []string
 	var why bool
-	c := a.local("test -f CASES --inventory FILE|DIR", "test policies with the cases of a file",
+	c := a.newCommand("test -f CASES --inventory FILE|DIR", "test policies with the cases of a file",
 		"Judges the signals of each case with the documents of --inventory, and compares verdicts and rules with what the case\n"+
 			"expects. It runs on this machine, without a cluster, with the code that the cluster runs. If a case differs, the exit\n"+
-			"code is not 0: run it in your own CI before you apply a changed policy.", exactly(),
+			"code is not 0: run it in your own CI before you apply a changed policy.", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			if why && p.Format != output.Table {
 				return &client.UsageError{Text: "--why prints text only: leave out -o"}
 			}
-			list, err := a.cases(cases)
+			list, err := a.readPolicyCases(cases)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
 			docs := documentFlags{files: inventory}
-			protos, err := docs.load(a)
+			protos, err := docs.loadDocuments(a)
 			if err != nil {
 				return err
 			}
-			if _, wrong, _ := api.NewRehearsal(protos); len(wrong) > 0 {
-				return client.LocateAll(wrong, docs.loaded)
+			if _, violations, _ := api.NewRehearsal(protos); len(violations) > 0 {
+				return client.LocateAll(violations, docs.loaded)
 			}
-			done := a.progress(fmt.Sprintf("judging %d cases", len(list)))
+			done := a.startProgress(fmt.Sprintf("judging %d cases", len(list)))
 			results, err := policycheck.Run(list, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(protos) })
 			done()
 			if err != nil {
@@ -79,7 +79,7 @@ func (a *app) policyTest() *cobra.Command {
 				return err
 			}
 			if n := policycheck.Failed(results); n > 0 {
-				return told(fmt.Errorf("%d of %d cases differ", n, len(results)))
+				return alreadyPrinted(fmt.Errorf("%d of %d cases differ", n, len(results)))
 			}
 			return nil
 		})
@@ -93,7 +93,7 @@ func (a *app) policyTest() *cobra.Command {
 }
 
 // readPolicyCases reads policy test cases from the given files and directories.
-func (a *app) cases(paths []string) ([]policycheck.Case, error) {
+func (a *app) readPolicyCases(paths []string) ([]policycheck.Case, error) {
 	var out []policycheck.Case
 	for _, path := range paths {
 		files, _, err := strict.Read(path, a.stdin)

@@ -40,10 +40,10 @@ Cases for an example inventory show what they do:
   tidegate policy defaults --example > example.yaml
   tidegate policy test -f cases.yaml --inventory example.yaml --inventory defaults.yaml`
 
-func (a *app) policyDefaults() *cobra.Command {
+func (a *app) policyDefaultsCommand() *cobra.Command {
 	var cases, example bool
 	var scrubber string
-	c := a.local("defaults", "print default policies, with the reasons", policyDefaultsLong, exactly(),
+	c := a.newCommand("defaults", "print default policies, with the reasons", policyDefaultsLong, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			if p.Format != output.Table {
 				return &client.UsageError{Text: "the default policies are printed as YAML with comments only: leave out -o"}

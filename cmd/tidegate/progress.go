@@ -12,10 +12,10 @@ import (
 // startProgress shows activity and the elapsed time on standard error, from one second after the
 // call until done is called. It does nothing if standard error is not a terminal. The caller must
 // not write to the terminal in the meantime.
-func (a *app) progress(what string) (done func()) {
+func (a *app) startProgress(activity string) (done func()) {
 	if f, ok := a.stderr.(*os.File); ok {
 		if _, width := output.Terminal(f, a.env); width > 0 {
-			return tellProgress(f, what)
+			return startProgressTicker(f, activity)
 		}
 	}
 	return func() {}
@@ -27,7 +27,7 @@ const clearLine = "\r\x1b[K"
 
 // startProgressTicker rewrites a line with activity and the elapsed time to w every second. The
 // returned function stops the updates and erases the line.
-func tellProgress(w io.Writer, what string) (done func()) {
+func startProgressTicker(w io.Writer, activity string) (done func()) {
 	began := time.Now()
 	stop, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -41,7 +41,7 @@ func tellProgress(w io.Writer, what string) (done func()) {
 				io.WriteString(w, last) //nolint:errcheck // there is nobody else to tell
 				return
 			case <-tick.C:
-				fmt.Fprintf(w, "%s%s, %s", clearLine, what, time.Since(began).Round(time.Second))
+				fmt.Fprintf(w, "%s%s, %s", clearLine, activity, time.Since(began).Round(time.Second))
 				last = clearLine
 			}
 		}

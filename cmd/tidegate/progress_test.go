@@ -21,7 +21,7 @@ func TestProgress(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				var out bytes.Buffer
-				done := tellProgress(&out, "waiting for n1")
+				done := startProgressTicker(&out, "waiting for n1")
 				time.Sleep(c.took)
 				done()
 				if out.String() != c.want {

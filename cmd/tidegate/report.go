@@ -34,7 +34,7 @@ With --overview it has a row for each incident, as far back as the history goes.
 func (a *app) reportCommand() *cobra.Command {
 	var since, until, format, file string
 	var q report.Question
-	c := a.readCommand("report [ID...]", "write what happened, why and who decided, as a document", reportLong,
+	c := a.newLongRunningCommand("report [ID...]", "write what happened, why and who decided, as a document", reportLong,
 		cobra.ArbitraryArgs, func(ctx context.Context, c *client.Client, _ *output.Printer, ids []string) error {
 			q.IDs = ids
 			if err := a.setReportPeriod(&q, since, until); err != nil {
@@ -57,10 +57,10 @@ func (a *app) reportCommand() *cobra.Command {
 			}
 			if r.Overview != nil {
 				for _, missing := range r.Overview.Missing {
-					a.notice("warning: the report is incomplete: " + missing)
+					a.printNotice("warning: the report is incomplete: " + missing)
 				}
 			}
-			return a.writeDocument(file, form, r.Write)
+			return a.writeReport(file, form, r.Write)
 		})
 	f := c.Flags()
 	f.StringVar(&since, "since", "", "the start of the period: how long ago, e.g. 24h, or a time, e.g. 22:00, yesterday or 2026-12")
@@ -69,7 +69,7 @@ func (a *app) reportCommand() *cobra.Command {
 	f.StringVar(&q.Customer, "customer", "", "the version for this customer, with its mitigations only")
 	f.StringVar(&format, "format", "", "html, markdown, csv or json (default: as the file's name ends, else markdown)")
 	f.StringVarP(&file, "file", "f", "", "write to this file (default: standard output)")
-	selects(c, "customer", "since", "until")
+	markSelectorFlags(c, "customer", "since", "until")
 	return c
 }
 
@@ -84,12 +84,12 @@ func (a *app) setReportPeriod(q *report.Question, since, until string) (err erro
 	case since == "":
 		return nil
 	}
-	q.Since, err = a.since(since)
+	q.Since, err = a.parseSince(since)
 	if err != nil || until == "" {
 		return err
 	}
-	if !a.unbounded("--until", until) {
-		q.Until, err = a.timeFlag("--until", until, a.clock().TimeOrDuration)
+	if !a.meansNoLimit("--until", until) {
+		q.Until, err = a.parseTimeFlag("--until", until, a.clock().TimeOrDuration)
 	}
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (a *app) setReportPeriod(q *report.Question, since, until string) (err erro
 
 // writeReport calls write to render a report to standard output, or to file if that is not empty. A
 // new file is readable only by its owner.
-func (a *app) writeDocument(file string, form report.Format, write func(io.Writer, report.Format) error) error {
+func (a *app) writeReport(file string, form report.Format, write func(io.Writer, report.Format) error) error {
 	if file == "" {
 		return write(a.stdout, form)
 	}

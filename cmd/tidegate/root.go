@@ -16,7 +16,7 @@ import (
 )
 
 // rootCommand builds the command tree and defines the global flags.
-func (a *app) root() *cobra.Command {
+func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:          "tidegate",
 		Short:        "BGP FlowSpec mitigation controller",
@@ -27,24 +27,24 @@ func (a *app) root() *cobra.Command {
 			if len(args) == 0 {
 				return cmd.Help()
 			}
-			return unknownCommand(cmd, args[0])
+			return unknownCommandError(cmd, args[0])
 		},
 		Args: cobra.ArbitraryArgs,
 		// Setting Version enables "tidegate --version", which many users try first.
 		Version: version(),
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			a.callOwnNode()
+			a.defaultToLocalNode()
 			a.timeoutGiven = cmd.Flags().Changed("timeout")
-			cmd.Flags().Visit(a.warnOfRate)
-			return missingFlag(cmd)
+			cmd.Flags().Visit(a.warnOfAmbiguousRate)
+			return checkMandatoryFlags(cmd)
 		},
 	}
 	root.SetVersionTemplate("tidegate {{.Version}}\n")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return &client.UsageError{Text: fmt.Sprintf("%s; see %s --help", flagProblem(err), cmd.CommandPath())}
+		return &client.UsageError{Text: fmt.Sprintf("%s; see %s --help", describeFlagError(err), cmd.CommandPath())}
 	})
 	f := root.PersistentFlags()
-	f.StringSliceVar(&a.servers, "server", splitList(a.env("TIDEGATE_SERVER")), "servers, host:port, tried in this order (TIDEGATE_SERVER)")
+	f.StringSliceVar(&a.servers, "server", splitCommaList(a.env("TIDEGATE_SERVER")), "servers, host:port, tried in this order (TIDEGATE_SERVER)")
 	f.StringVar(&a.tlsDir, "tls-dir", a.env("TIDEGATE_TLS_DIR"), "directory with ca.pem, cert.pem, key.pem (TIDEGATE_TLS_DIR)")
 	f.StringVarP(&a.format, "output", "o", "table", "table, wide (all columns and details), json or yaml")
 	durationVar(f, &a.timeout, "timeout", 15*time.Second, "give up on an answer after this long; 1m by default for documents of a large network")
@@ -77,7 +77,7 @@ func (a *app) root() *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	arrangeHelp(root)
+	setUpHelp(root)
 	return root
 }
 
@@ -87,7 +87,7 @@ const mandatorySuffix = " (mandatory)"
 
 // checkMandatoryFlags returns a usage error that names and describes the first required flag that
 // is not set.
-func missingFlag(cmd *cobra.Command) (err error) {
+func checkMandatoryFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err == nil && !f.Changed && slices.Contains(f.Annotations[cobra.BashCompOneRequiredFlag], "true") {
 			err = &client.UsageError{Text: fmt.Sprintf("--%s is missing: %s; see %s --help", f.Name, strings.TrimSuffix(f.Usage, mandatorySuffix), cmd.CommandPath())}
@@ -96,7 +96,7 @@ func missingFlag(cmd *cobra.Command) (err error) {
 	return err
 }
 
-func splitList(s string) []string {
+func splitCommaList(s string) []string {
 	var out []string
 	for part := range strings.SplitSeq(s, ",") {
 		if part = strings.TrimSpace(part); part != "" {

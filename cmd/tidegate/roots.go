@@ -12,7 +12,7 @@ import (
 // only commands that connect to third-party servers call it.
 //
 //nolint:gochecknoglobals // a process can do it once
-var bringRoots = sync.OnceFunc(func() {
+var installFallbackRootCAs = sync.OnceFunc(func() {
 	pool := x509.NewCertPool()
 	for root := range bundle.Roots() {
 		cert, err := x509.ParseCertificate(root.Certificate)

@@ -17,7 +17,7 @@ func TestRoots(t *testing.T) {
 		}
 		return
 	}
-	bringRoots()
+	installFallbackRootCAs()
 	pool, err := x509.SystemCertPool()
 	if err != nil || pool.Equal(x509.NewCertPool()) {
 		t.Fatalf("no authority is trusted: %v", err)

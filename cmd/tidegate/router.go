@@ -31,8 +31,8 @@ nodes, what each provider hears, and what keeps them from all other neighbours.
   tidegate router setup edge1 --format frr -f routers.yaml --asn 65001 --node n1=192.0.2.1   without a cluster`
 
 func (a *app) routerCommand() *cobra.Command {
-	return a.group("router", "configure and qualify routers, and check their counters", "",
-		a.routerSetup(), a.routerEnforce(), a.routerQualify(), a.routerReceiver(), a.routerStatus(), a.routerCounters(), a.routerRecord())
+	return a.newCommandGroup("router", "configure and qualify routers, and check their counters", "",
+		a.routerSetupCommand(), a.routerEnforceCommand(), a.routerQualifyCommand(), a.routerReceiverCommand(), a.routerStatusCommand(), a.routerCountersCommand(), a.routerRecordCommand())
 }
 
 // printedSetup is the output of `tidegate router setup` with -o json or -o yaml.
@@ -56,25 +56,25 @@ type setupFlags struct {
 	again   bool
 }
 
-func (a *app) routerSetup() *cobra.Command {
+func (a *app) routerSetupCommand() *cobra.Command {
 	var f setupFlags
-	c := a.local("setup NAME --format FORMAT", "print the router's side of its BGP sessions with the nodes", routerSetupLong, exactly("NAME"),
+	c := a.newCommand("setup NAME --format FORMAT", "print the router's side of its BGP sessions with the nodes", routerSetupLong, exactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			format, err := f.check()
+			format, err := f.validate()
 			if err != nil {
 				return err
 			}
 			var config setup.Config
 			if len(f.docs.files) > 0 {
-				config, err = f.fromFiles(a, args[0])
+				config, err = f.configFromFiles(a, args[0])
 			} else {
-				err = a.ask(ctx, func(ctx context.Context, c *client.Client) (err error) {
-					config, err = fromCluster(ctx, c, args[0])
+				err = a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) (err error) {
+					config, err = fetchSetupConfig(ctx, c, args[0])
 					return err
 				})
 				if err == nil && (config.Router.Carries == wanted.Upstream || config.Provider) {
-					err = a.connect(ctx, func(ctx context.Context, c *client.Client) error {
-						docs, err := a.documents(ctx, c)
+					err = a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+						docs, err := a.fetchAllDocuments(ctx, c)
 						if err != nil {
 							return err
 						}
@@ -85,20 +85,20 @@ func (a *app) routerSetup() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := f.complete(&config); err != nil {
+			if err := f.applyTo(&config); err != nil {
 				return err
 			}
-			text, open, err := printSetup(format, config)
+			text, manualSteps, err := renderSetup(format, config)
 			if err != nil {
 				return err
 			}
-			done, err := p.Value(printedSetup{Router: args[0], Format: string(format), Text: text, ByHand: append([]string{}, open...)})
+			done, err := p.Value(printedSetup{Router: args[0], Format: string(format), Text: text, ByHand: append([]string{}, manualSteps...)})
 			if !done {
 				_, err = a.stdout.Write([]byte(text))
 			}
 			return err
 		})
-	c.Flags().StringVar(&f.format, "format", "", setupFormats()+mandatorySuffix)
+	c.Flags().StringVar(&f.format, "format", "", setupFormatNames()+mandatorySuffix)
 	c.Flags().StringSliceVar(&f.outside, "outside", nil, "interfaces to transit and peers, on which rules act (junos, eos, sros, enforce)")
 	c.Flags().StringSliceVar(&f.inside, "inside", nil, "interfaces to customers and to the core, on which rules do not act (junos, iosxr)")
 	c.Flags().StringSliceVar(&f.nodes, "node", nil, "NAME=ADDRESS: where the node's sessions come from (default: as the nodes say)")
@@ -111,15 +111,15 @@ func (a *app) routerSetup() *cobra.Command {
 
 // renderSetup returns the router configuration in the given format, and the steps that the operator
 // must do manually.
-func printSetup(format setup.Format, c setup.Config) (text string, open []string, err error) {
+func renderSetup(format setup.Format, c setup.Config) (text string, manualSteps []string, err error) {
 	if format == enforceFormat {
-		return enforceSetup(&c)
+		return renderEnforcerConfig(&c)
 	}
-	text, open = setup.Print(format, c)
-	return text, open, nil
+	text, manualSteps = setup.Print(format, c)
+	return text, manualSteps, nil
 }
 
-func setupFormats() string {
+func setupFormatNames() string {
 	var names []string
 	for _, f := range append(setup.Formats(), enforceFormat) {
 		names = append(names, string(f))
@@ -128,14 +128,14 @@ func setupFormats() string {
 }
 
 // validate checks the flags that do not depend on a document, and returns the selected format.
-func (f *setupFlags) check() (setup.Format, error) {
+func (f *setupFlags) validate() (setup.Format, error) {
 	format := setup.Format(strings.ToLower(f.format))
 	if !slices.Contains(setup.Formats(), format) && format != enforceFormat {
 		problem := fmt.Sprintf("--format: there is no %q", f.format)
 		if f.format == "" {
 			problem = "--format is missing"
 		}
-		return "", &client.UsageError{Text: problem + "; write " + setupFormats()}
+		return "", &client.UsageError{Text: problem + "; write " + setupFormatNames()}
 	}
 	outside, inside := format.Lists()
 	outside = outside || format == enforceFormat
@@ -153,7 +153,7 @@ func (f *setupFlags) check() (setup.Format, error) {
 			return "", &client.UsageError{Text: fmt.Sprintf("--%s: %s takes the other interfaces; name them with --%s", list.flag, format, other)}
 		}
 		for _, name := range list.names {
-			if err := checkInterface(list.flag, name); err != nil {
+			if err := validateInterfaceName(list.flag, name); err != nil {
 				return "", err
 			}
 		}
@@ -166,7 +166,7 @@ func (f *setupFlags) check() (setup.Format, error) {
 
 // validateInterfaceName rejects a name that is empty, or contains characters that are not valid in
 // an interface name or could end a line of the router's configuration.
-func checkInterface(flag, name string) error {
+func validateInterfaceName(flag, name string) error {
 	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("\"'`;{}<>#!\\", r) }
 	if name == "" || strings.ContainsFunc(name, isForbidden) {
 		return &client.UsageError{Text: fmt.Sprintf("--%s: %q is not the name of an interface", flag, name)}
@@ -176,11 +176,11 @@ func checkInterface(flag, name string) error {
 
 // configFromFiles builds the setup configuration for the named router from the documents in the -f
 // files, without contacting a cluster.
-func (f *setupFlags) fromFiles(a *app, name string) (setup.Config, error) {
+func (f *setupFlags) configFromFiles(a *app, name string) (setup.Config, error) {
 	if f.asn == 0 || len(f.nodes) == 0 {
 		return setup.Config{}, &client.UsageError{Text: "-f asks no cluster: name the nodes and their AS, e.g. --asn 65001 --node n1=192.0.2.1,n2=192.0.2.2"}
 	}
-	docs, err := f.docs.load(a)
+	docs, err := f.docs.loadDocuments(a)
 	if err != nil {
 		return setup.Config{}, err
 	}
@@ -189,15 +189,15 @@ func (f *setupFlags) fromFiles(a *app, name string) (setup.Config, error) {
 		switch r := d.GetRouter(); {
 		case r == nil:
 		case r.GetName() == name:
-			config, wrong := routerConfig(r)
-			if len(wrong) > 0 {
-				return config, client.LocateAll(wrong, f.docs.loaded)
+			config, violations := setupConfigFor(r)
+			if len(violations) > 0 {
+				return config, client.LocateAll(violations, f.docs.loaded)
 			}
 			if config.Router.Carries != wanted.Upstream && !config.Provider {
 				return config, nil
 			}
-			if wrong := api.CheckDocuments(docs); len(wrong) > 0 {
-				return config, client.LocateAll(wrong, f.docs.loaded)
+			if violations := api.CheckDocuments(docs); len(violations) > 0 {
+				return config, client.LocateAll(violations, f.docs.loaded)
 			}
 			return config, addUpstreams(&config, docs)
 		default:
@@ -213,24 +213,24 @@ func (f *setupFlags) fromFiles(a *app, name string) (setup.Config, error) {
 
 // setupConfigFor converts a Router document to a setup configuration, and also returns the
 // document's validation errors.
-func routerConfig(r *pb.Router) (setup.Config, []*pb.FieldViolation) {
-	session, wrong := api.RouterSession(r)
+func setupConfigFor(r *pb.Router) (setup.Config, []*pb.FieldViolation) {
+	session, violations := api.RouterSession(r)
 	return setup.Config{
 		Router: session, Secret: r.GetPasswordSecret(), Validates: r.GetValidation() == "ibgp-9117", MaxPrefix: int(r.GetMaxPrefix()),
 		Reflects: int(r.GetClients()), Provider: r.GetProvider(),
-	}, wrong
+	}, violations
 }
 
 // fetchSetupConfig builds the setup configuration for the named router from its Router document in
 // the cluster, and from the AS number and BGP source addresses that the nodes report.
-func fromCluster(ctx context.Context, c *client.Client, name string) (setup.Config, error) {
+func fetchSetupConfig(ctx context.Context, c *client.Client, name string) (setup.Config, error) {
 	d, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Router", Name: name}})
 	if err != nil {
 		return setup.Config{}, err
 	}
 	// Validation errors are ignored, because the cluster has accepted the document, possibly under
 	// older rules.
-	config, _ := routerConfig(d.GetDocument().GetRouter())
+	config, _ := setupConfigFor(d.GetDocument().GetRouter())
 	status, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return setup.Config{}, err
@@ -242,11 +242,11 @@ func fromCluster(ctx context.Context, c *client.Client, name string) (setup.Conf
 		for _, text := range []string{
 			n.GetBgpAddress(), n.GetBgpAddressIpv6(), n.GetRtbhAddress(), n.GetRtbhAddressIpv6(), n.GetUpstreamAddress(), n.GetUpstreamAddressIpv6(),
 		} {
-			if err := reachable(&config.Router, addressOf(text), n.GetId()); err != nil {
+			if err := rejectDiscardNextHop(&config.Router, parseAddrOrZero(text), n.GetId()); err != nil {
 				return setup.Config{}, err
 			}
 		}
-		config.Nodes = append(config.Nodes, setup.Node{Name: n.GetId(), Address: sourceOf(n, &config.Router)})
+		config.Nodes = append(config.Nodes, setup.Node{Name: n.GetId(), Address: sessionSourceAddress(n, &config.Router)})
 	}
 	return config, nil
 }
@@ -254,16 +254,16 @@ func fromCluster(ctx context.Context, c *client.Client, name string) (setup.Conf
 // sessionSourceAddress returns the address from which node n connects to router r, or the zero
 // address if the node reports none. An older node leaves the address fields that it does not know
 // empty, and connects from the same fallback address that bgp.Config.Source selects.
-func sourceOf(n *pb.Node, r *wanted.Router) netip.Addr {
+func sessionSourceAddress(n *pb.Node, r *wanted.Router) netip.Addr {
 	ends := bgp.Config{
-		LocalAddress: addressOf(n.GetBgpAddress()), LocalIPv6: addressOf(n.GetBgpAddressIpv6()),
-		RTBHAddress: addressOf(n.GetRtbhAddress()), RTBHIPv6: addressOf(n.GetRtbhAddressIpv6()),
-		UpstreamAddress: addressOf(n.GetUpstreamAddress()), UpstreamIPv6: addressOf(n.GetUpstreamAddressIpv6()),
+		LocalAddress: parseAddrOrZero(n.GetBgpAddress()), LocalIPv6: parseAddrOrZero(n.GetBgpAddressIpv6()),
+		RTBHAddress: parseAddrOrZero(n.GetRtbhAddress()), RTBHIPv6: parseAddrOrZero(n.GetRtbhAddressIpv6()),
+		UpstreamAddress: parseAddrOrZero(n.GetUpstreamAddress()), UpstreamIPv6: parseAddrOrZero(n.GetUpstreamAddressIpv6()),
 	}
 	return ends.Source(r)
 }
 
-func addressOf(text string) netip.Addr {
+func parseAddrOrZero(text string) netip.Addr {
 	a, _ := netip.ParseAddr(text) // An empty text means no address, and yields the zero value.
 	return a
 }
@@ -271,7 +271,7 @@ func addressOf(text string) netip.Addr {
 // rejectDiscardNextHop returns a usage error if a, the address of owner, is one of the router's
 // blackhole next hops. The discard route for that next hop would make owner unreachable from the
 // router.
-func reachable(r *wanted.Router, a netip.Addr, owner string) error {
+func rejectDiscardNextHop(r *wanted.Router, a netip.Addr, owner string) error {
 	isDiscardNextHop := a == r.DiscardIPv4 || a == r.DiscardIPv6
 	if !a.IsValid() || !isDiscardNextHop {
 		return nil
@@ -281,7 +281,7 @@ func reachable(r *wanted.Router, a netip.Addr, owner string) error {
 }
 
 // applyTo adds the values of the flags to c, and validates the resulting configuration.
-func (f *setupFlags) complete(c *setup.Config) error {
+func (f *setupFlags) applyTo(c *setup.Config) error {
 	c.Outside = f.outside
 	c.Inside = f.inside
 	c.Again = f.again
@@ -325,7 +325,7 @@ func (f *setupFlags) complete(c *setup.Config) error {
 	if err := f.addClients(c); err != nil {
 		return err
 	}
-	return apart(c)
+	return validatePeerAddresses(c)
 }
 
 // addClients parses the values of --client and adds them to c as route reflector clients.
@@ -352,7 +352,7 @@ func isPeerAddress(a netip.Addr) bool {
 // validatePeerAddresses rejects duplicate addresses among the router, its clients and the nodes,
 // because a router identifies its neighbours by address. It also rejects any of these addresses
 // that is a blackhole next hop.
-func apart(c *setup.Config) error {
+func validatePeerAddresses(c *setup.Config) error {
 	owners := map[netip.Addr]string{c.Router.Address: c.Router.Name}
 	for _, a := range c.Clients {
 		if other, taken := owners[a]; taken {
@@ -369,7 +369,7 @@ func apart(c *setup.Config) error {
 		}
 	}
 	for a, owner := range owners {
-		if err := reachable(&c.Router, a, owner); err != nil {
+		if err := rejectDiscardNextHop(&c.Router, a, owner); err != nil {
 			return err
 		}
 	}

@@ -24,8 +24,8 @@ Both readers are untested on hardware, so attach this output to a bug report. It
 
   tidegate router record edge1 --config n1.yaml > edge1.txt`
 
-func (a *app) routerCounters() *cobra.Command {
-	return a.readCommand("counters", "show which routers report counters, and why polls fail", routerCountersLong, exactly(),
+func (a *app) routerCountersCommand() *cobra.Command {
+	return a.newLongRunningCommand("counters", "show which routers report counters, and why polls fail", routerCountersLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.ListPeers(ctx, &pb.ListPeersRequest{})
 			if err != nil {
@@ -35,15 +35,15 @@ func (a *app) routerCounters() *cobra.Command {
 		})
 }
 
-func (a *app) routerRecord() *cobra.Command {
+func (a *app) routerRecordCommand() *cobra.Command {
 	var file string
 	var polls uint8
-	c := a.local("record NAME --config FILE", "print a router's raw counter answers for a bug report", routerRecordLong, exactly("NAME"),
+	c := a.newCommand("record NAME --config FILE", "print a router's raw counter answers for a bug report", routerRecordLong, exactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			if p.Format != output.Table || polls == 0 {
 				return &client.UsageError{Text: "a recording is text of at least one poll; leave out --output and --polls"}
 			}
-			cfg, err := readConfig(file)
+			cfg, err := readNodeConfig(file)
 			if err != nil {
 				return err
 			}
@@ -67,7 +67,7 @@ func (a *app) routerRecord() *cobra.Command {
 				}
 			}
 		})
-	configFlag(c, &file)
+	addConfigFlag(c, &file)
 	c.Flags().Uint8Var(&polls, "polls", 1, "how many polls to record, one interval apart; several show how the router caches")
 	return c
 }

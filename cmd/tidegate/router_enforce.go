@@ -32,9 +32,9 @@ It needs root or CAP_NET_ADMIN; the package has it as tidegate-enforce.service.
 
 "tidegate router setup NAME --format enforce --outside IFACE" prints this file.`
 
-func (a *app) routerEnforce() *cobra.Command {
+func (a *app) routerEnforceCommand() *cobra.Command {
 	var file string
-	c := a.local("enforce", "enforce rules on this Linux router with nftables", routerEnforceLong, exactly(),
+	c := a.newCommand("enforce", "enforce rules on this Linux router with nftables", routerEnforceLong, exactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
 			cfg, err := enforcer.LoadService(file)
 			if err != nil {
@@ -45,24 +45,24 @@ func (a *app) routerEnforce() *cobra.Command {
 			if err := enforcer.CheckInterfaces(cfg.Interfaces); err != nil {
 				return fmt.Errorf("cannot use %q: %w", file, err)
 			}
-			return a.runEdge(ctx, cfg)
+			return a.runEnforcer(ctx, cfg)
 		})
 	c.PersistentFlags().StringVarP(&file, "config", "c", enforcer.DefaultServiceFile, "the service's file")
-	c.AddCommand(a.routerEnforceStatus(&file))
+	c.AddCommand(a.routerEnforceStatusCommand(&file))
 	return c
 }
 
 // runEnforcer runs the nftables enforcer until ctx is done. If cfg names servers to report to, the
 // enforcer sends them the state of its rules.
-func (a *app) runEdge(ctx context.Context, cfg enforcer.Config) (err error) {
+func (a *app) runEnforcer(ctx context.Context, cfg enforcer.Config) (err error) {
 	deps := enforcer.Deps{
 		Logger: slog.New(slog.NewTextHandler(a.stderr, nil)),
-		Ready:  func() error { return a.tellServiceManager("READY=1") },
+		Ready:  func() error { return a.notifyServiceManager("READY=1") },
 	}
 	if len(cfg.Report.Servers) > 0 {
-		r, unusable := newEvidenceReporter(cfg.Report)
-		if unusable != nil {
-			return &client.UsageError{Text: unusable.Error()}
+		r, reporterErr := newEvidenceReporter(cfg.Report)
+		if reporterErr != nil {
+			return &client.UsageError{Text: reporterErr.Error()}
 		}
 		defer func() { err = errors.Join(err, r.Close()) }()
 		deps.Reporter = r
@@ -74,8 +74,8 @@ func (a *app) runEdge(ctx context.Context, cfg enforcer.Config) (err error) {
 	return e.Run(ctx)
 }
 
-func (a *app) routerEnforceStatus(file *string) *cobra.Command {
-	return a.local("status", "show the sessions of the running service, and what each rule has dropped", "", exactly(),
+func (a *app) routerEnforceStatusCommand(file *string) *cobra.Command {
+	return a.newCommand("status", "show the sessions of the running service, and what each rule has dropped", "", exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			cfg, err := enforcer.LoadService(*file)
 			if err != nil {
@@ -97,7 +97,7 @@ const enforceFormat setup.Format = "enforce"
 
 // renderEnforcerConfig returns the config file for "router enforce", and the steps that the
 // operator must do manually.
-func enforceSetup(c *setup.Config) (text string, open []string, err error) {
+func renderEnforcerConfig(c *setup.Config) (text string, manualSteps []string, err error) {
 	r := &c.Router
 	switch {
 	case r.Carries != wanted.FlowSpec || c.Reflects > 0 || c.Provider:
@@ -120,7 +120,7 @@ func enforceSetup(c *setup.Config) (text string, open []string, err error) {
 	routerID := r.Address.String()
 	if !r.Address.Is4() {
 		routerID = "<ROUTER-ID>"
-		open = append(open, routerID+": an IPv4 address of the router")
+		manualSteps = append(manualSteps, routerID+": an IPv4 address of the router")
 	}
 	const bgpPort = 179
 	var b strings.Builder
@@ -136,10 +136,10 @@ func enforceSetup(c *setup.Config) (text string, open []string, err error) {
 	}
 	if c.Secret != "" {
 		fmt.Fprintln(&b, "password_file: enforce.password")
-		open = append(open, "write the secret "+c.Secret+" into enforce.password beside this file, readable by the group tidegate only")
+		manualSteps = append(manualSteps, "write the secret "+c.Secret+" into enforce.password beside this file, readable by the group tidegate only")
 	}
-	for _, todo := range open {
+	for _, todo := range manualSteps {
 		fmt.Fprintln(&b, "# TO DO BY HAND:", todo)
 	}
-	return b.String(), open, nil
+	return b.String(), manualSteps, nil
 }

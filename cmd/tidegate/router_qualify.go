@@ -54,18 +54,18 @@ type qualifyFlags struct {
 	all      bool
 }
 
-func (a *app) routerQualify() *cobra.Command {
+func (a *app) routerQualifyCommand() *cobra.Command {
 	var f qualifyFlags
-	cmd := a.local("qualify NAME --receiver HOST --reason TEXT", "measure which rules a router enforces exactly", routerQualifyLong, exactly("NAME"),
+	cmd := a.newCommand("qualify NAME --receiver HOST --reason TEXT", "measure which rules a router enforces exactly", routerQualifyLong, exactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			if f.receiver == "" {
 				return &client.UsageError{Text: "--receiver is missing: start tidegate router receiver behind the router, and write its address"}
 			}
-			reason, err := f.write.why()
+			reason, err := f.write.requireReason()
 			if err != nil {
 				return err
 			}
-			return a.connect(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 				loading, cancel := context.WithTimeout(ctx, a.timeout)
 				defer cancel()
 				target, err := qualify.LoadTarget(loading, c.InventoryServiceClient, args[0])
@@ -101,15 +101,15 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 		return nil, err
 	}
 	defer sender.Close() //nolint:errcheck // nothing is left to send
-	a.notice(fmt.Sprintf("caution: a test rule may reset the BGP sessions between %s and the nodes, and a faulty router may apply it to other traffic. "+
+	a.printNotice(fmt.Sprintf("caution: a test rule may reset the BGP sessions between %s and the nodes, and a faulty router may apply it to other traffic. "+
 		"Probes go only to %s, at up to %d packets/s (%d Mbit/s).",
 		cluster.Router, space.List(target.Prefixes), probe.PacketsPerSecond, probe.PacketsPerSecond*probe.MaxLength*8/1_000_000))
 	in, isFile := a.stdin.(*os.File)
-	asks := !f.yes && isFile && term.IsTerminal(int(in.Fd()))
-	if asks && !saysYes(ctx, a.stdin, a.stderr) {
+	interactive := !f.yes && isFile && term.IsTerminal(int(in.Fd()))
+	if interactive && !promptYesNo(ctx, a.stdin, a.stderr) {
 		return nil, &client.RefusedError{Verdict: &pb.Verdict{Code: "not_confirmed", Text: "nothing was announced"}}
 	}
-	room, err := cluster.Start(ctx)
+	maxRules, err := cluster.Start(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 		Cluster:  cluster,
 		Wire:     sender,
 		Prefixes: target.Prefixes,
-		MaxRules: room,
+		MaxRules: maxRules,
 		Profile:  target.Profile,
 		All:      f.all,
 		Progress: progress,
@@ -132,9 +132,9 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 	_, cancelErr := cluster.Finish(ctx, nil, 0)
 	if cancelErr == nil || client.ExitOf(cancelErr) == client.ExitRefused {
 		// A refusal means that the run has already ended.
-		a.notice("the test rules are withdrawn, and no result is stored")
+		a.printNotice("the test rules are withdrawn, and no result is stored")
 	} else {
-		a.notice("the test rules expire within a minute, and no result is stored")
+		a.printNotice("the test rules expire within a minute, and no result is stored")
 	}
 	return nil, err
 }
@@ -159,7 +159,7 @@ func (a *app) finishQualification(ctx context.Context, p *output.Printer, file s
 	p.Now = a.now()
 	err = errors.Join(err, p.QualifyReport(&report))
 	if err == nil && report.Qualification.GetState() != string(policy.Qualified) {
-		return told(errors.New("the router is not qualified"))
+		return alreadyPrinted(errors.New("the router is not qualified"))
 	}
 	return err
 }
@@ -172,10 +172,10 @@ func withProbePort(address string) string {
 	return net.JoinHostPort(strings.Trim(address, "[]"), strconv.Itoa(probe.DefaultPort))
 }
 
-func (a *app) routerReceiver() *cobra.Command {
+func (a *app) routerReceiverCommand() *cobra.Command {
 	var listen string
 	var texts []string
-	cmd := a.local("receiver --listen ADDRESS --prefix PREFIX", "receive the probes of router qualify", routerReceiverLong, exactly(),
+	cmd := a.newCommand("receiver --listen ADDRESS --prefix PREFIX", "receive the probes of router qualify", routerReceiverLong, exactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
 			if listen == "" || len(texts) == 0 {
 				return &client.UsageError{Text: "--listen or --prefix is missing: write an address of this host that the sender reaches, and the router's test prefixes"}
@@ -192,17 +192,17 @@ func (a *app) routerReceiver() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.notice(fmt.Sprintf("listening on %s for probes to %s; stop with Ctrl-C", withProbePort(listen), space.List(prefixes)))
-			return receiver.Serve(ctx, a.notice)
+			a.printNotice(fmt.Sprintf("listening on %s for probes to %s; stop with Ctrl-C", withProbePort(listen), space.List(prefixes)))
+			return receiver.Serve(ctx, a.printNotice)
 		})
 	cmd.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("ADDRESS or ADDRESS:PORT for the sender's connection; port %d by default"+mandatorySuffix, probe.DefaultPort))
 	cmd.Flags().StringSliceVar(&texts, "prefix", nil, "the router's test prefixes"+mandatorySuffix)
 	return cmd
 }
 
-func (a *app) routerStatus() *cobra.Command {
+func (a *app) routerStatusCommand() *cobra.Command {
 	const long = "Says for each router whether and when it was qualified. With a name it prints\nthe results of that router's last qualification."
-	return a.readCommand("status [NAME]", "show whether and when routers were qualified", long, cobra.MaximumNArgs(1),
+	return a.newLongRunningCommand("status [NAME]", "show whether and when routers were qualified", long, cobra.MaximumNArgs(1),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if len(args) == 0 {
 				r, err := c.Cluster.Status(ctx, &pb.StatusRequest{})

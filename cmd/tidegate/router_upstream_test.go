@@ -194,7 +194,7 @@ func TestSourceOf(t *testing.T) {
 		{"providers, an older node", &pb.Node{BgpAddress: "192.0.2.1", RtbhAddress: "192.0.2.2"}, wanted.Upstream, "192.0.2.2"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := sourceOf(tt.node, &wanted.Router{Address: netip.MustParseAddr("198.51.100.7"), Carries: tt.carries}); got.String() != tt.want {
+			if got := sessionSourceAddress(tt.node, &wanted.Router{Address: netip.MustParseAddr("198.51.100.7"), Carries: tt.carries}); got.String() != tt.want {
 				t.Errorf("from %s, want %s", got, tt.want)
 			}
 		})

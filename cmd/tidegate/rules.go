@@ -27,37 +27,37 @@ it: refused, accepted, installed, hitting, or that it does not have the rule.`
 
 func (a *app) rulesCommand() *cobra.Command {
 	var req pb.ListRulesRequest
-	c := a.readCommand("rules", "list the announced rules and their state; with -o wide, on each session", rulesLong, exactly(),
+	c := a.newLongRunningCommand("rules", "list the announced rules and their state; with -o wide, on each session", rulesLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if p.Format == output.Table {
-				req.MostRouters = listedRouters
-				p.Owner = owners(ctx, c)
+				req.MostRouters = maxListedRouters
+				p.Owner = newMitigationLookup(ctx, c)
 			}
 			return p.RulePages(a.rulePages(ctx, c, &req))
 		})
 	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "only the rules of this mitigation")
 	c.Flags().StringVar(&req.Customer, "customer", "", "only the rules of this customer's mitigations")
 	c.Flags().StringVar(&req.Router, "router", "", "only the sessions with this router")
-	c.AddCommand(a.rulesRender(), a.rulesRelease())
+	c.AddCommand(a.rulesRenderCommand(), a.rulesReleaseCommand())
 	return c
 }
 
 const (
 	// maxListedRouters is the largest number of routers for which a rule gets one table row per
 	// router.
-	listedRouters = 8
+	maxListedRouters = 8
 	// firstRulePageSize is small, so that the first rules appear quickly. laterRulePageSize is the
 	// largest page that a node returns.
-	firstPage, nextPage = 50, 10_000
+	firstRulePageSize, laterRulePageSize = 50, 10_000
 )
 
 // rulePages returns an iterator over the pages of rules that req selects.
 func (a *app) rulePages(ctx context.Context, c *client.Client, req *pb.ListRulesRequest) iter.Seq2[*pb.ListRulesResponse, error] {
-	return pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListRulesResponse, error) {
+	return paginate(ctx, func(ctx context.Context, token string) (*pb.ListRulesResponse, error) {
 		req.PageToken = token
-		req.PageSize = nextPage
+		req.PageSize = laterRulePageSize
 		if token == "" {
-			req.PageSize = firstPage
+			req.PageSize = firstRulePageSize
 		}
 		return c.ListRules(ctx, req)
 	})
@@ -66,19 +66,19 @@ func (a *app) rulePages(ctx context.Context, c *client.Client, req *pb.ListRules
 // newMitigationLookup returns a caching function that looks up a mitigation by ID, and returns nil
 // if that fails. It fetches the first mitigations one by one and then lists all the others, so that
 // the first page of rules does not wait for the full list.
-func owners(ctx context.Context, c *client.Client) func(id string) *pb.Mitigation {
+func newMitigationLookup(ctx context.Context, c *client.Client) func(id string) *pb.Mitigation {
 	known, listed := map[string]*pb.Mitigation{}, false
 	return func(id string) *pb.Mitigation {
 		switch _, ok := known[id]; {
 		case ok || listed:
-		case len(known) < firstPage:
+		case len(known) < firstRulePageSize:
 			// If the lookup fails, the rule is printed without details from its mitigation.
 			r, _ := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 			known[id] = r.GetMitigation()
 		default:
 			listed = true
-			for r, err := range pagesOf(ctx, func(ctx context.Context, token string) (*pb.ListResponse, error) {
-				return c.Mitigations.List(ctx, &pb.ListRequest{PageSize: listedPage, PageToken: token})
+			for r, err := range paginate(ctx, func(ctx context.Context, token string) (*pb.ListResponse, error) {
+				return c.Mitigations.List(ctx, &pb.ListRequest{PageSize: listPageSize, PageToken: token})
 			}) {
 				if err != nil {
 					break
@@ -92,24 +92,24 @@ func owners(ctx context.Context, c *client.Client) func(id string) *pb.Mitigatio
 	}
 }
 
-func (a *app) rulesRelease() *cobra.Command {
+func (a *app) rulesReleaseCommand() *cobra.Command {
 	var w writeFlags
 	var key string
-	c := a.command("release ROUTER --reason TEXT", "release quarantined rules of a router",
+	c := a.newClientCommand("release ROUTER --reason TEXT", "release quarantined rules of a router",
 		`If a router ends its session after a rule, and again when the rule is tried alone, all nodes quarantine the rule at that router
-for a day. Release it once the router is fixed. If the router ends its session again, the rule is quarantined again.`, exactly("ROUTER"),
+for a day. Release it once the router is fixed. If the router ends its session again, the rule is quarantined again.`, exactArgs("ROUTER"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.ReleaseRules(ctx, &pb.ReleaseRulesRequest{RequestId: w.id(a), Reason: reason, Router: args[0], Key: key})
+			r, err := c.ReleaseRules(ctx, &pb.ReleaseRulesRequest{RequestId: w.ensureRequestID(a), Reason: reason, Router: args[0], Key: key})
 			if err != nil {
 				return err
 			}
 			return p.RulesReleased(r)
 		})
 	c.Flags().StringVar(&key, "key", "", "only the rule with this key, as rules -o json shows it")
-	w.add(c)
+	w.addFlags(c)
 	return c
 }

@@ -12,7 +12,7 @@ func TestRulesNameEveryLimit(t *testing.T) {
 	if code, _, stderr := s.run(s.pki.Admin, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1000", 1), "apply", "-f", "-"); code != 0 {
 		t.Fatal(stderr)
 	}
-	const limits = firstPage + 2
+	const limits = firstRulePageSize + 2
 	for i := range limits {
 		targets := fmt.Sprintf("203.0.113.%d,203.0.113.%d", 16+i, 128+i)
 		if code, _, stderr := s.run(s.pki.Operator, "", "mitigation", "start", "--target", targets, "--rate", "80Mbps", "--reason", "x"); code != 0 {

@@ -33,33 +33,33 @@ ended since.
 
 // staleRulesAge is the time since a node's last contact with the leader after which its rules may
 // be outdated. It is at least two heartbeat timeouts.
-const renderOld = 2 * time.Second
+const staleRulesAge = 2 * time.Second
 
 // printedRules is the output of `tidegate rules render` with -o json or -o yaml.
-type rendered struct {
+type printedRules struct {
 	Format   string   `json:"format"`
 	Text     string   `json:"text"`
 	Problems []string `json:"problems"`
 }
 
-func (a *app) rulesRender() *cobra.Command {
+func (a *app) rulesRenderCommand() *cobra.Command {
 	var format string
 	var routers []string
 	var undo bool
-	c := a.readCommand("render --format FORMAT", "print the rules as configuration, for when BGP is down", renderLong, exactly(),
+	c := a.newLongRunningCommand("render --format FORMAT", "print the rules as configuration, for when BGP is down", renderLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if format == "" {
-				return &client.UsageError{Text: "--format is missing; name one of " + formatNames() + ", e.g. --format junos"}
+				return &client.UsageError{Text: "--format is missing; name one of " + renderFormatNames() + ", e.g. --format junos"}
 			}
 			f, err := render.ParseFormat(format)
 			if err != nil {
 				return &client.UsageError{Text: "--format: " + err.Error()}
 			}
-			items, err := a.renderItems(ctx, c, routers)
+			items, err := a.fetchRenderItems(ctx, c, routers)
 			if err != nil {
 				return err
 			}
-			options, err := discardHops(ctx, c, routers)
+			options, err := fetchDiscardNextHops(ctx, c, routers)
 			if err != nil {
 				return err
 			}
@@ -68,7 +68,7 @@ func (a *app) rulesRender() *cobra.Command {
 				write = render.Undo
 			}
 			text, problems := write(f, items, options)
-			return a.renderPrint(p, f, text, problems)
+			return a.printRenderedRules(p, f, text, problems)
 		})
 	c.Flags().StringVar(&format, "format", "", "junos, iosxr, bird, exabgp or gobgp"+mandatorySuffix)
 	c.Flags().StringSliceVar(&routers, "router", nil, "only the rules for these routers (default: for all)")
@@ -76,7 +76,7 @@ func (a *app) rulesRender() *cobra.Command {
 	return c
 }
 
-func notRendered(n int) string {
+func notRenderedMessage(n int) string {
 	if n == 1 {
 		return "1 rule is not rendered"
 	}
@@ -84,7 +84,7 @@ func notRendered(n int) string {
 }
 
 // renderFormatNames returns the valid --format values of "rules render", separated by commas.
-func formatNames() string {
+func renderFormatNames() string {
 	var names []string
 	for _, f := range render.Formats() {
 		names = append(names, f.String())
@@ -94,25 +94,25 @@ func formatNames() string {
 
 // printRenderedRules prints the rendered configuration, and lists the rules that could not be
 // rendered on standard error. It returns a refusal if there are any such rules.
-func (a *app) renderPrint(p *output.Printer, f render.Format, text []byte, problems []render.Problem) error {
-	out := rendered{Format: f.String(), Text: string(text), Problems: []string{}}
+func (a *app) printRenderedRules(p *output.Printer, f render.Format, text []byte, problems []render.Problem) error {
+	out := printedRules{Format: f.String(), Text: string(text), Problems: []string{}}
 	for _, problem := range problems {
 		out.Problems = append(out.Problems, problem.String())
-		a.notice("not rendered: " + problem.String())
+		a.printNotice("not rendered: " + problem.String())
 	}
 	done, err := p.Value(out)
 	if !done {
 		_, err = a.stdout.Write(text)
 	}
 	if err == nil && len(problems) > 0 {
-		err = told(&client.RefusedError{Verdict: &pb.Verdict{Text: notRendered(len(problems))}})
+		err = alreadyPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: notRenderedMessage(len(problems))}})
 	}
 	return err
 }
 
 // fetchRenderItems returns the rules for the named routers without duplicates, or all rules if
 // routers is empty. It warns if the responding node may have outdated rules.
-func (a *app) renderItems(ctx context.Context, c *client.Client, routers []string) ([]render.Item, error) {
+func (a *app) fetchRenderItems(ctx context.Context, c *client.Client, routers []string) ([]render.Item, error) {
 	if len(routers) == 0 {
 		routers = []string{""}
 	}
@@ -126,9 +126,9 @@ func (a *app) renderItems(ctx context.Context, c *client.Client, routers []strin
 				return nil, err
 			}
 			rules = append(rules, r.GetRules()...)
-			if age := r.GetRead().GetAge().AsDuration(); !old && (r.GetRead().GetNoLeaderSinceStart() || age >= renderOld) {
+			if age := r.GetRead().GetAge().AsDuration(); !old && (r.GetRead().GetNoLeaderSinceStart() || age >= staleRulesAge) {
 				old = true
-				a.notice(fmt.Sprintf("node %s last had contact with a leader %s ago; the rules may be old", r.GetRead().GetNode(), output.Short(age)))
+				a.printNotice(fmt.Sprintf("node %s last had contact with a leader %s ago; the rules may be old", r.GetRead().GetNode(), output.Short(age)))
 			}
 		}
 		for _, rule := range rules {
@@ -138,7 +138,7 @@ func (a *app) renderItems(ctx context.Context, c *client.Client, routers []strin
 				continue
 			}
 			seen[rule.GetKey()] = true
-			item, err := renderItem(rule)
+			item, err := parseRenderItem(rule)
 			if err != nil {
 				return nil, err
 			}
@@ -150,21 +150,21 @@ func (a *app) renderItems(ctx context.Context, c *client.Client, routers []strin
 
 // parseRenderItem converts a rule from the API to a render.Item. For a FlowSpec rule, the parsed
 // text must match the rule's key, because rendering a misread rule is worse than rendering none.
-func renderItem(rule *pb.Rule) (render.Item, error) {
+func parseRenderItem(rule *pb.Rule) (render.Item, error) {
 	note := strings.Join(rule.GetMitigations(), " ")
 	raw, err := hex.DecodeString(rule.GetKey())
 	if err != nil {
 		return render.Item{}, fmt.Errorf("cannot read the key of rule %q: %w", rule.GetRule(), err)
 	}
 	key := flowspec.Key(raw)
-	if p, of := wanted.UnicastPrefix(key); of != 0 {
+	if p, carries := wanted.UnicastPrefix(key); carries != 0 {
 		family := flowspec.IPv6
 		if p.Addr().Is4() {
 			family = flowspec.IPv4
 		}
 		m, err := flowspec.NewMatch(family, flowspec.Destination(p))
 		item := render.Item{Rule: flowspec.Rule{Match: m}, RTBH: true, Note: note}
-		if of == wanted.Upstream {
+		if carries == wanted.Upstream {
 			item.Upstream = cmp.Or(strings.TrimPrefix(strings.Join(rule.GetActions(), ", "), "upstream "), "the provider")
 		}
 		return item, err
@@ -182,30 +182,30 @@ func renderItem(rule *pb.Rule) (render.Item, error) {
 // fetchDiscardNextHops returns the RTBH next hops from the documents of the named routers, or of
 // all routers if none is named. If the routers have different next hops for a family, that next hop
 // is left unset, because the rendered configuration can contain only one.
-func discardHops(ctx context.Context, c *client.Client, routers []string) (render.Options, error) {
+func fetchDiscardNextHops(ctx context.Context, c *client.Client, routers []string) (render.Options, error) {
 	r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Router"})
 	if err != nil {
 		return render.Options{}, err
 	}
-	var four, six []netip.Addr
+	var ipv4Hops, ipv6Hops []netip.Addr
 	for _, d := range r.GetDocuments() {
 		router := d.GetRouter()
 		if len(routers) > 0 && !slices.Contains(routers, router.GetName()) {
 			continue
 		}
 		if hop, err := netip.ParseAddr(router.GetDiscardIpv4()); err == nil {
-			four = append(four, hop)
+			ipv4Hops = append(ipv4Hops, hop)
 		}
 		if hop, err := netip.ParseAddr(router.GetDiscardIpv6()); err == nil {
-			six = append(six, hop)
+			ipv6Hops = append(ipv6Hops, hop)
 		}
 	}
-	return render.Options{DiscardIPv4: agreed(four), DiscardIPv6: agreed(six)}, nil
+	return render.Options{DiscardIPv4: commonAddress(ipv4Hops), DiscardIPv6: commonAddress(ipv6Hops)}, nil
 }
 
 // commonAddress returns the address that all elements share, or the zero address if they differ or
 // there are none. It modifies the slice.
-func agreed(all []netip.Addr) netip.Addr {
+func commonAddress(all []netip.Addr) netip.Addr {
 	slices.SortFunc(all, netip.Addr.Compare)
 	if all = slices.Compact(all); len(all) == 1 {
 		return all[0]

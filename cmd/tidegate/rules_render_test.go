@@ -29,7 +29,7 @@ func TestRenderItem(t *testing.T) {
 		{"a text of tomorrow", "dst 203.0.113.1/32 => dance", "010120cb007101", `cannot read rule "dst 203.0.113.1/32 => dance"`, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			item, err := renderItem(&pb.Rule{Rule: c.rule, Key: c.key, Mitigations: []string{"M1", "M2"}, Actions: []string{"upstream transit-a, transit-b"}})
+			item, err := parseRenderItem(&pb.Rule{Rule: c.rule, Key: c.key, Mitigations: []string{"M1", "M2"}, Actions: []string{"upstream transit-a, transit-b"}})
 			got := item.Rule.String()
 			if err != nil {
 				got = err.Error()[:min(len(c.want), len(err.Error()))]
@@ -53,7 +53,7 @@ func TestAgreed(t *testing.T) {
 		{"all the same", []netip.Addr{a, a}, a},
 		{"two", []netip.Addr{a, b, a}, netip.Addr{}},
 	} {
-		if d := cmp.Diff(c.want, agreed(c.all), cmp.Comparer(func(x, y netip.Addr) bool { return x == y })); d != "" {
+		if d := cmp.Diff(c.want, commonAddress(c.all), cmp.Comparer(func(x, y netip.Addr) bool { return x == y })); d != "" {
 			t.Errorf("%s (-want +got):\n%s", c.name, d)
 		}
 	}

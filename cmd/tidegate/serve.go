@@ -23,17 +23,17 @@ import (
 func (a *app) serveCommand() *cobra.Command {
 	var file string
 	var external bool
-	c := a.local("serve --config FILE", "run a node", `Runs one node until it gets SIGTERM or SIGINT; a second signal ends it at once.
+	c := a.newCommand("serve --config FILE", "run a node", `Runs one node until it gets SIGTERM or SIGINT; a second signal ends it at once.
 
 The file holds what belongs to this node alone: its name, addresses, data directory, certificates, secrets and who else
 is in the cluster. Without a cluster section it is a single node; without a tls section that node makes its own
 certificates at its first start and prints how to use them. "tidegate check" looks at the file without starting.`,
-		exactly(), func(ctx context.Context, _ *output.Printer, _ []string) error {
-			cfg, err := readConfig(file)
+		exactArgs(), func(ctx context.Context, _ *output.Printer, _ []string) error {
+			cfg, err := readNodeConfig(file)
 			if err != nil {
 				return err
 			}
-			bringRoots()
+			installFallbackRootCAs()
 			if external {
 				cfg.Speaker.Process = node.External
 			}
@@ -43,16 +43,16 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			reload := make(chan os.Signal, 1)
 			signal.Notify(reload, syscall.SIGHUP)
 			defer signal.Stop(reload)
-			deps := node.Deps{Logger: a.logger(cfg.Log), Version: version(), Reload: reload}
-			if deps.Speaker, err = speakerProcess(file); err != nil {
+			deps := node.Deps{Logger: a.newLogger(cfg.Log), Version: version(), Reload: reload}
+			if deps.Speaker, err = speakerCommandLine(file); err != nil {
 				return err
 			}
 			makesPKI := cfg.MakesPKI()
 			deps.Listening = func(at node.Addresses) {
 				if makesPKI {
-					a.welcome(cfg, at)
+					a.printFirstStartHelp(cfg, at)
 				}
-				if err := a.tellServiceManager("READY=1"); err != nil {
+				if err := a.notifyServiceManager("READY=1"); err != nil {
 					deps.Logger.Warn("cannot tell the service manager that the node runs", "err", err)
 				}
 			}
@@ -66,14 +66,14 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			}
 			return err
 		})
-	configFlag(c, &file)
+	addConfigFlag(c, &file)
 	c.Flags().BoolVar(&external, "external-speaker", false, "the speaker is a service of its own, as with speaker: {process: external}")
 	return c
 }
 
 // notifyServiceManager sends state to the service manager as described in sd_notify(3). It does
 // nothing if NOTIFY_SOCKET is not set.
-func (a *app) tellServiceManager(state string) error {
+func (a *app) notifyServiceManager(state string) error {
 	path := a.env("NOTIFY_SOCKET")
 	if path == "" {
 		return nil
@@ -88,7 +88,7 @@ func (a *app) tellServiceManager(state string) error {
 
 // printFirstStartHelp prints how to connect to a single node that has just created its own
 // certificates.
-func (a *app) welcome(cfg node.Config, at node.Addresses) {
+func (a *app) printFirstStartHelp(cfg node.Config, at node.Addresses) {
 	server := at.API
 	if host, port, err := net.SplitHostPort(server); err == nil {
 		if ip, err := netip.ParseAddr(host); err == nil && ip.IsUnspecified() {
@@ -106,13 +106,13 @@ Other certificates: %s (operator), %s (detector)
 `, server, dirs.Admin, dirs.Operator, dirs.Detector)
 }
 
-func configFlag(c *cobra.Command, file *string) {
+func addConfigFlag(c *cobra.Command, file *string) {
 	c.Flags().StringVarP(file, "config", "c", "", "the config file"+mandatorySuffix)
 	c.MarkFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
 }
 
 // readNodeConfig reads a node's config file, and returns any failure as a usage error.
-func readConfig(file string) (node.Config, error) {
+func readNodeConfig(file string) (node.Config, error) {
 	cfg, err := node.ReadConfig(file)
 	if err != nil {
 		return cfg, &client.UsageError{Text: err.Error()}
@@ -122,7 +122,7 @@ func readConfig(file string) (node.Config, error) {
 
 // newLogger returns a logger with the configured level and format. It writes to standard error, as
 // service managers expect.
-func (a *app) logger(l node.Log) *slog.Logger {
+func (a *app) newLogger(l node.Log) *slog.Logger {
 	o := &slog.HandlerOptions{Level: l.Level}
 	if l.Format == "json" {
 		return slog.New(slog.NewJSONHandler(a.stderr, o))

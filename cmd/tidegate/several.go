@@ -14,7 +14,7 @@ import (
 )
 
 // oneOrMoreArgs returns a validator that requires at least one positional argument.
-func atLeast(name string) cobra.PositionalArgs {
+func oneOrMoreArgs(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return &client.UsageError{Text: fmt.Sprintf("%s is missing; usage: %s", name, cmd.UseLine())}
@@ -25,7 +25,7 @@ func atLeast(name string) cobra.PositionalArgs {
 
 // canonicalID returns a mitigation or approval ID in the form that lists show, such as M17 for
 // "m17" or "17". It returns any other text unchanged.
-func listed(id string) string {
+func canonicalID(id string) string {
 	for _, letter := range []string{"M", "A"} {
 		if _, n, err := spelling.ID(id, letter); err == nil {
 			return letter + strconv.FormatUint(n, 10)
@@ -36,19 +36,19 @@ func listed(id string) string {
 
 // uniqueIDs returns ids without duplicates, compared in canonical form. Otherwise a mitigation that
 // is named twice would be extended twice.
-func distinct(ids []string) []string {
+func uniqueIDs(ids []string) []string {
 	seen := map[string]bool{}
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
-		again := seen[listed(id)]
-		seen[listed(id)] = true
+		again := seen[canonicalID(id)]
+		seen[canonicalID(id)] = true
 		return again
 	})
 }
 
 // forEachID calls f for each distinct ID. If there are several, it prints each error immediately
 // and continues with the remaining IDs. It returns the first error, which determines the exit code.
-func (a *app) each(p *output.Printer, ids []string, f func(id string) error) error {
-	ids = distinct(ids)
+func (a *app) forEachID(p *output.Printer, ids []string, f func(id string) error) error {
+	ids = uniqueIDs(ids)
 	if len(ids) == 1 {
 		return f(ids[0])
 	}
@@ -58,23 +58,23 @@ func (a *app) each(p *output.Printer, ids []string, f func(id string) error) err
 			p.Next()
 		}
 		err := f(id)
-		if _, known := errors.AsType[*toldError](err); err != nil && !known {
-			a.complain(err)
+		if _, printed := errors.AsType[*printedError](err); err != nil && !printed {
+			a.printError(err)
 		}
 		if first == nil {
 			first = err
 		}
 	}
-	a.tellRepeat(client.ExitOf(first))
-	return told(first)
+	a.printRetryHint(client.ExitOf(first))
+	return alreadyPrinted(first)
 }
 
 // requestIDFor returns the request ID for the write to id, which is one of ids. If there are
 // several IDs, it appends id to the command's request ID, so that the cluster can tell the writes
 // apart and recognise a retry of each.
-func (w *writeFlags) ofOne(a *app, ids []string, id string) string {
-	if len(distinct(ids)) == 1 {
-		return w.id(a)
+func (w *writeFlags) requestIDFor(a *app, ids []string, id string) string {
+	if len(uniqueIDs(ids)) == 1 {
+		return w.ensureRequestID(a)
 	}
-	return w.id(a) + "-" + listed(id)
+	return w.ensureRequestID(a) + "-" + canonicalID(id)
 }

@@ -19,8 +19,8 @@ import (
 )
 
 func (a *app) signalCommand() *cobra.Command {
-	return a.group("signal", "send signals as a detector does, and list the known vectors", "",
-		a.signalSend(), a.signalEnd(), a.signalPreview(), a.signalVectors(), a.signalFastNetMon())
+	return a.newCommandGroup("signal", "send signals as a detector does, and list the known vectors", "",
+		a.signalSendCommand(), a.signalEndCommand(), a.signalPreviewCommand(), a.signalVectorsCommand(), a.signalFastNetMonCommand())
 }
 
 // signalFlags holds the flags that describe one attack signal.
@@ -31,7 +31,7 @@ type signalFlags struct {
 	signatures                 []string
 }
 
-func (f *signalFlags) add(c *cobra.Command) {
+func (f *signalFlags) addFlags(c *cobra.Command) {
 	s := &f.signal
 	c.Flags().StringVar(&s.AttackId, "attack", "", "your id of the attack"+mandatorySuffix)
 	c.Flags().Uint64Var(&s.Seq, "seq", 1, "number of this report about the attack, higher than that of the last one (mandatory for the end)")
@@ -42,12 +42,12 @@ func (f *signalFlags) add(c *cobra.Command) {
 	c.Flags().StringSliceVar(&f.dports, "dport", nil, "destination ports")
 	c.Flags().StringSliceVar(&f.packetLens, "length", nil, "packet lengths in bytes")
 	c.Flags().StringSliceVar(&s.SourcePrefixes, "source", nil, "source prefixes")
-	measuredVar(c.Flags(), &s.BitsPerSecond, "bps", spelling.Bits, "measured bits per second, e.g. 4.2G")
-	measuredVar(c.Flags(), &s.PacketsPerSecond, "pps", spelling.Packets, "measured packets per second, e.g. 350k")
+	measuredRateVar(c.Flags(), &s.BitsPerSecond, "bps", spelling.Bits, "measured bits per second, e.g. 4.2G")
+	measuredRateVar(c.Flags(), &s.PacketsPerSecond, "pps", spelling.Packets, "measured packets per second, e.g. 350k")
 	c.Flags().Float64Var(&s.Confidence, "confidence", 0, "0 to 1; 0 means not stated")
 	c.Flags().StringArrayVar(&f.signatures, "signature", nil, `match for a part of the attack, up to 8 times: "MATCH[; attack=98%][; legitimate=0%]"`)
-	measuredVar(c.Flags(), &s.BaselineBitsPerSecond, "baseline-bps", spelling.Bits, "usual bits per second to the targets")
-	measuredVar(c.Flags(), &s.BaselinePacketsPerSecond, "baseline-pps", spelling.Packets, "usual packets per second to the targets")
+	measuredRateVar(c.Flags(), &s.BaselineBitsPerSecond, "baseline-bps", spelling.Bits, "usual bits per second to the targets")
+	measuredRateVar(c.Flags(), &s.BaselinePacketsPerSecond, "baseline-pps", spelling.Packets, "usual packets per second to the targets")
 	c.Flags().BoolVar(&s.Inseparable, "inseparable", false, "no match separates the attack from legitimate traffic")
 	c.Flags().StringVar(&s.Explanation, "explanation", "", "one line for the operator")
 	c.Flags().BoolVar(&s.Drill, "drill", false, "a drill: judged, never announced")
@@ -56,7 +56,7 @@ func (f *signalFlags) add(c *cobra.Command) {
 
 // buildSignal parses the protocol, port, length and signature flags into the signal, sets its
 // detection time and returns it.
-func (f *signalFlags) fill(a *app) (*pb.Signal, error) {
+func (f *signalFlags) buildSignal(a *app) (*pb.Signal, error) {
 	s := &f.signal
 	for _, text := range f.protocols {
 		p, err := spelling.Protocol(text)
@@ -114,10 +114,10 @@ func parseSignature(text string) (*pb.Signature, error) {
 	return out, nil
 }
 
-func (a *app) signalSend() *cobra.Command {
+func (a *app) signalSendCommand() *cobra.Command {
 	var f signalFlags
 	var update bool
-	cmd := a.command("send", "report the start, or an update, of an attack",
+	cmd := a.newClientCommand("send", "report the start, or an update, of an attack",
 		`Reports an attack and prints the verdict. The detector is the name in the certificate (role detector).
 
   tidegate signal send --attack a-1 --target 203.0.113.10 --vector dns_amplification --bps 4e9
@@ -125,39 +125,39 @@ func (a *app) signalSend() *cobra.Command {
     --signature "proto udp sport 123 len 400-500; attack=98%; legitimate=0%"
 
 A signature is a match without a destination. Optional figures follow it: attack (its share of the attack), legitimate (the
-matched share of the worst-hit service) and legitimate-bps.`, exactly(),
+matched share of the worst-hit service) and legitimate-bps.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
 			if update {
 				f.signal.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 			}
-			return a.report(ctx, c, p, &f)
+			return a.sendSignal(ctx, c, p, &f)
 		})
-	f.add(cmd)
+	f.addFlags(cmd)
 	cmd.Flags().BoolVar(&update, "update", false, "update an attack that was reported before")
 	return cmd
 }
 
-func (a *app) signalEnd() *cobra.Command {
+func (a *app) signalEndCommand() *cobra.Command {
 	var f signalFlags
 	var cmd *cobra.Command
-	cmd = a.command("end --attack ID --seq N", "report the end of an attack",
-		"Reports that an attack is over. Its --seq must be higher than in every report before, or nothing ends.", exactly(),
+	cmd = a.newClientCommand("end --attack ID --seq N", "report the end of an attack",
+		"Reports that an attack is over. Its --seq must be higher than in every report before, or nothing ends.", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if !cmd.Flags().Changed("seq") {
 				return &client.UsageError{Text: "--seq is missing; write a number above that of the last report about the attack, e.g. --seq 2"}
 			}
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_END
-			return a.report(ctx, c, p, &f)
+			return a.sendSignal(ctx, c, p, &f)
 		})
-	f.add(cmd)
+	f.addFlags(cmd)
 	return cmd
 }
 
 // sendSignal sends the signal that f describes and prints its verdict. It returns an error if the
 // signal is refused, or if an end signal is ignored as stale.
-func (a *app) report(ctx context.Context, c *client.Client, p *output.Printer, f *signalFlags) error {
-	s, err := f.fill(a)
+func (a *app) sendSignal(ctx context.Context, c *client.Client, p *output.Printer, f *signalFlags) error {
+	s, err := f.buildSignal(a)
 	if err != nil {
 		return err
 	}
@@ -170,23 +170,23 @@ func (a *app) report(ctx context.Context, c *client.Client, p *output.Printer, f
 	}
 	for _, v := range r.GetVerdicts() {
 		if err := client.Judge(v); err != nil {
-			return told(err)
+			return alreadyPrinted(err)
 		}
 		if s.GetKind() == pb.SignalKind_SIGNAL_KIND_END && v.GetCode() == string(reason.Stale) {
-			a.notice("nothing was ended: an earlier report had a higher number; repeat it with a higher --seq")
-			return told(&client.RefusedError{Verdict: v})
+			a.printNotice("nothing was ended: an earlier report had a higher number; repeat it with a higher --seq")
+			return alreadyPrinted(&client.RefusedError{Verdict: v})
 		}
 	}
 	return nil
 }
 
-func (a *app) signalPreview() *cobra.Command {
+func (a *app) signalPreviewCommand() *cobra.Command {
 	var f signalFlags
 	var source string
-	cmd := a.command("preview", "show what send would do, and change nothing", "", exactly(),
+	cmd := a.newClientCommand("preview", "show what send would do, and change nothing", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
-			s, err := f.fill(a)
+			s, err := f.buildSignal(a)
 			if err != nil {
 				return err
 			}
@@ -197,25 +197,25 @@ func (a *app) signalPreview() *cobra.Command {
 			if err := p.SignalPreviewed(r); err != nil {
 				return err
 			}
-			return told(client.Judge(r.GetVerdict()))
+			return alreadyPrinted(client.Judge(r.GetVerdict()))
 		})
-	f.add(cmd)
+	f.addFlags(cmd)
 	cmd.Flags().StringVar(&source, "detector", "", "preview as this detector (operators only)")
 	return cmd
 }
 
-func (a *app) signalVectors() *cobra.Command {
-	return a.local("vectors", "list the vectors that signals may name", "", exactly(),
+func (a *app) signalVectorsCommand() *cobra.Command {
+	return a.newCommand("vectors", "list the vectors that signals may name", "", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			var out []output.Vector
 			for _, v := range attack.Vectors() {
-				out = append(out, output.Vector{Name: string(v.Name), Families: families(v.Families), Description: v.Description})
+				out = append(out, output.Vector{Name: string(v.Name), Families: formatFamilies(v.Families), Description: v.Description})
 			}
 			return p.Vectors(out)
 		})
 }
 
-func families(fs []flowspec.Family) string {
+func formatFamilies(fs []flowspec.Family) string {
 	var out []string
 	for _, f := range fs {
 		if f == flowspec.IPv6 {

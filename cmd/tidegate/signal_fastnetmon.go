@@ -15,11 +15,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (a *app) signalFastNetMon() *cobra.Command {
+func (a *app) signalFastNetMonCommand() *cobra.Command {
 	var dir string
 	var outgoing, drill bool
 	var renamed map[string]string
-	c := a.command("fastnetmon --state-dir DIR VICTIM incoming|outgoing PPS ban|attack_details|unban",
+	c := a.newClientCommand("fastnetmon --state-dir DIR VICTIM incoming|outgoing PPS ban|attack_details|unban",
 		"report attacks as FastNetMon's notify_script",
 		`FastNetMon runs it as its notify_script. FastNetMon Community 1.2.x passes the arguments above and a text on standard
 input, FastNetMon Advanced passes JSON on standard input:
@@ -41,8 +41,8 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 				// Leave most of the timeout for sending the signal.
 				reading, cancel := context.WithTimeout(ctx, a.timeout/4)
 				defer cancel()
-				if text, err = readAll(reading, a.stdin, fastnetmon.MaxReport); err != nil {
-					a.notice(err.Error() + "; the attack is reported without its details")
+				if text, err = readAndDrain(reading, a.stdin, fastnetmon.MaxReport); err != nil {
+					a.printNotice(err.Error() + "; the attack is reported without its details")
 				}
 			}
 			call, report, err := fastnetmon.Parse(args, text)
@@ -50,14 +50,14 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 				return &client.UsageError{Text: err.Error()}
 			}
 			if call.Outgoing && !outgoing {
-				return ignored(p, fmt.Sprintf("%s is the source of the attack, not its target; --outgoing reports it all the same", call.Victim))
+				return printIgnored(p, fmt.Sprintf("%s is the source of the attack, not its target; --outgoing reports it all the same", call.Victim))
 			}
 			store, err := fastnetmon.OpenStore(dir)
 			if err != nil {
 				return err
 			}
 			n := &fastnetmon.Notifier{Store: store, Reporter: c.SignalServiceClient, Now: a.now, Renamed: renamed, Drill: drill}
-			return a.notified(p)(n.Notify(ctx, call, report))
+			return a.outcomePrinter(p)(n.Notify(ctx, call, report))
 		})
 	c.Flags().StringVar(&dir, "state-dir", "", "directory for the current attack of each victim"+mandatorySuffix)
 	c.Flags().BoolVar(&outgoing, "outgoing", false, "also report attacks that FastNetMon calls outgoing")
@@ -68,24 +68,24 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 }
 
 // printIgnored prints that no signal was sent, and the reason.
-func ignored(p *output.Printer, why string) error {
-	if done, err := p.Value(map[string]string{"ignored": why}); done {
+func printIgnored(p *output.Printer, reason string) error {
+	if done, err := p.Value(map[string]string{"ignored": reason}); done {
 		return err
 	}
-	p.Sentence("Ignored: %s.", why)
+	p.Sentence("Ignored: %s.", reason)
 	return nil
 }
 
 // outcomePrinter returns a function that prints the results of fastnetmon.Notifier.Notify and
 // converts them to the command's error.
-func (a *app) notified(p *output.Printer) func(fastnetmon.Outcome, error) error {
+func (a *app) outcomePrinter(p *output.Printer) func(fastnetmon.Outcome, error) error {
 	return func(o fastnetmon.Outcome, err error) error {
 		for _, text := range o.Notices {
-			a.notice(text)
+			a.printNotice(text)
 		}
 		if errors.Is(err, fastnetmon.ErrUnknownAttack) {
-			a.notice(err.Error())
-			return told(&client.NotFoundError{Text: err.Error()})
+			a.printNotice(err.Error())
+			return alreadyPrinted(&client.NotFoundError{Text: err.Error()})
 		}
 		if err != nil {
 			return err
@@ -95,7 +95,7 @@ func (a *app) notified(p *output.Printer) func(fastnetmon.Outcome, error) error 
 		}
 		for _, v := range o.Verdicts {
 			if err := client.Judge(v); err != nil {
-				return told(err)
+				return alreadyPrinted(err)
 			}
 		}
 		return nil
@@ -104,7 +104,7 @@ func (a *app) notified(p *output.Printer) func(fastnetmon.Outcome, error) error 
 
 // readAndDrain returns up to limit bytes from r, and discards the rest, because FastNetMon does not
 // handle a closed pipe well. If ctx is done before r ends, it returns an error and no data.
-func readAll(ctx context.Context, r io.Reader, most int64) ([]byte, error) {
+func readAndDrain(ctx context.Context, r io.Reader, limit int64) ([]byte, error) {
 	type result struct {
 		text string
 		err  error
@@ -114,7 +114,7 @@ func readAll(ctx context.Context, r io.Reader, most int64) ([]byte, error) {
 	// process exits soon afterwards.
 	go func() {
 		var b strings.Builder
-		_, err := io.Copy(&b, io.LimitReader(r, most))
+		_, err := io.Copy(&b, io.LimitReader(r, limit))
 		if err == nil {
 			_, err = io.Copy(io.Discard, r)
 		}

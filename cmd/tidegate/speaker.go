@@ -27,56 +27,56 @@ import (
 
 // speakerFlags holds the --config and --socket flags, which locate the control socket of this
 // machine's BGP speaker.
-type speakerAt struct{ config, socket string }
+type speakerFlags struct{ config, socket string }
 
 // defaultDataDir is the data directory that the documentation uses for a node.
-const usualDataDir = "/var/lib/tidegate"
+const defaultDataDir = "/var/lib/tidegate"
 
 func (a *app) speakerCommand() *cobra.Command {
-	var at speakerAt
-	c := a.group("speaker", "control the BGP speaker of this machine, without the cluster",
+	var at speakerFlags
+	c := a.newCommandGroup("speaker", "control the BGP speaker of this machine, without the cluster",
 		`Controls the BGP speaker of the node on this machine over a unix socket: without a leader, without the other nodes,
 without certificates. Only root and the user that the node runs as may do so.`,
-		a.speakerWithdrawAll(&at), a.speakerResume(&at), a.speakerUnquarantine(&at), a.speakerStatus(&at), a.speakerRun(&at))
+		a.speakerWithdrawAllCommand(&at), a.speakerResumeCommand(&at), a.speakerUnquarantineCommand(&at), a.speakerStatusCommand(&at), a.speakerRunCommand(&at))
 	f := c.PersistentFlags()
 	f.StringVarP(&at.config, "config", "c", "", "the config file, which says where its socket is")
-	f.StringVar(&at.socket, "socket", "", "the socket itself (default: that of --config, else "+usualSocket()+")")
+	f.StringVar(&at.socket, "socket", "", "the socket itself (default: that of --config, else "+defaultSpeakerSocket()+")")
 	c.MarkFlagsMutuallyExclusive("config", "socket")
 	return c
 }
 
-func usualSocket() string { return filepath.Join(usualDataDir, remote.SocketName) }
+func defaultSpeakerSocket() string { return filepath.Join(defaultDataDir, remote.SocketName) }
 
-func (a *app) speakerWithdrawAll(at *speakerAt) *cobra.Command {
+func (a *app) speakerWithdrawAllCommand(at *speakerFlags) *cobra.Command {
 	var w writeFlags
 	var wait bool
-	c := a.onSpeaker(at, "withdraw-all --reason TEXT", "withdraw everything from this node's BGP sessions, and stay drained",
+	c := a.newSpeakerCommand(at, "withdraw-all --reason TEXT", "withdraw everything from this node's BGP sessions, and stay drained",
 		`Withdraws every rule and every blackhole from all BGP sessions of the node on this machine, at once and unpaced. The node
 announces nothing, even after a restart, until "tidegate speaker resume". Sessions stay up. Mitigations stay active: the
 other nodes go on announcing them, and the output says what to run there.`,
 		func(ctx context.Context, c *remote.Client, p *output.Printer) error {
-			reason, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			patient := time.Second
+			maxWait := time.Second
 			if wait {
-				patient = a.timeout
+				maxWait = a.timeout
 			}
-			done := a.progress("waiting for the speaker to withdraw")
+			done := a.startProgress("waiting for the speaker to withdraw")
 			r, err := c.WithdrawAll(ctx, &speakerv1.WithdrawAllRequest{
-				Reason: reason, OnBehalfOf: a.env("SUDO_USER"), Wait: durationpb.New(min(patient, a.timeout*9/10)),
+				Reason: reason, OnBehalfOf: a.env("SUDO_USER"), Wait: durationpb.New(min(maxWait, a.timeout*9/10)),
 			})
 			done()
 			if err != nil {
 				return err
 			}
-			at.commands(r.GetSpeaker(), reason)
+			at.fillWithdrawCommands(r.GetSpeaker(), reason)
 			if err := p.SpeakerWithdrawn(r); err != nil {
 				return err
 			}
 			if wait && !r.GetComplete() {
-				return told(errors.New("not everything is withdrawn yet"))
+				return alreadyPrinted(errors.New("not everything is withdrawn yet"))
 			}
 			return nil
 		})
@@ -85,8 +85,8 @@ other nodes go on announcing them, and the output says what to run there.`,
 	return c
 }
 
-func (a *app) speakerResume(at *speakerAt) *cobra.Command {
-	return a.onSpeaker(at, "resume", "announce again after withdraw-all",
+func (a *app) speakerResumeCommand(at *speakerFlags) *cobra.Command {
+	return a.newSpeakerCommand(at, "resume", "announce again after withdraw-all",
 		"Ends withdraw-all: the present rules and blackholes are announced again on this node's sessions, at the routers' pace.",
 		func(ctx context.Context, c *remote.Client, p *output.Printer) error {
 			r, err := c.Resume(ctx, &speakerv1.ResumeRequest{OnBehalfOf: a.env("SUDO_USER")})
@@ -97,8 +97,8 @@ func (a *app) speakerResume(at *speakerAt) *cobra.Command {
 		})
 }
 
-func (a *app) speakerUnquarantine(at *speakerAt) *cobra.Command {
-	return a.onSpeakerWith(at, "unquarantine ROUTER", "end the quarantine of a router and of its rules",
+func (a *app) speakerUnquarantineCommand(at *speakerFlags) *cobra.Command {
+	return a.newSpeakerCommandWithArgs(at, "unquarantine ROUTER", "end the quarantine of a router and of its rules",
 		`Ends the quarantine of a router, given by its name or address, on the node on this machine, and dials it again at once. Two more
 crashes of the speaker by its messages quarantine it again. Rules that are quarantined at the router, because it ended its session
 after them, are announced to it again. The other nodes have quarantines of their own.`,
@@ -111,31 +111,31 @@ after them, are announced to it again. The other nodes have quarantines of their
 		})
 }
 
-func (a *app) speakerStatus(at *speakerAt) *cobra.Command {
-	return a.onSpeaker(at, "status", "show this node's BGP sessions, and whether it is drained", "",
+func (a *app) speakerStatusCommand(at *speakerFlags) *cobra.Command {
+	return a.newSpeakerCommand(at, "status", "show this node's BGP sessions, and whether it is drained", "",
 		func(ctx context.Context, c *remote.Client, p *output.Printer) error {
 			r, err := c.Status(ctx, &speakerv1.StatusRequest{})
 			if err != nil {
 				return err
 			}
 			if o := r.GetSpeaker().GetOut(); o != nil {
-				at.commands(r.GetSpeaker(), o.GetReason())
+				at.fillWithdrawCommands(r.GetSpeaker(), o.GetReason())
 			}
 			return p.SpeakerStatus(r)
 		})
 }
 
 // speakerRunCommand returns the command that runs the BGP speaker process itself.
-func (a *app) speakerRun(at *speakerAt) *cobra.Command {
-	return a.local("run --config FILE", "run a node's speaker in a process of its own",
+func (a *app) speakerRunCommand(at *speakerFlags) *cobra.Command {
+	return a.newCommand("run --config FILE", "run a node's speaker in a process of its own",
 		`Runs only the BGP speaker of a node, until it gets SIGTERM or SIGINT. "tidegate serve" starts it, and starts it again when
 it ends, unless the config file has "speaker: {process: external}": then it is a service of its own, which keeps running
 while the node is restarted or upgraded.`,
-		exactly(), func(ctx context.Context, _ *output.Printer, _ []string) error {
+		exactArgs(), func(ctx context.Context, _ *output.Printer, _ []string) error {
 			if at.config == "" {
 				return &client.UsageError{Text: "--config is missing; write --config FILE, the node's own file"}
 			}
-			cfg, err := readConfig(at.config)
+			cfg, err := readNodeConfig(at.config)
 			if err != nil {
 				return err
 			}
@@ -144,13 +144,13 @@ while the node is restarted or upgraded.`,
 			// and the speaker must keep running. Ignore SIGHUP, because it is meant to make the
 			// node reload its certificates, but often reaches both processes.
 			signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
-			return node.RunSpeaker(ctx, cfg, node.Deps{Logger: a.logger(cfg.Log), Version: version()})
+			return node.RunSpeaker(ctx, cfg, node.Deps{Logger: a.newLogger(cfg.Log), Version: version()})
 		})
 }
 
 // speakerCommandLine returns the program and arguments that run the speaker for the node with the
 // given config file.
-func speakerProcess(file string) ([]string, error) {
+func speakerCommandLine(file string) ([]string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("cannot tell where this program is: %w", err)
@@ -163,32 +163,32 @@ func speakerProcess(file string) ([]string, error) {
 
 // newSpeakerCommand returns a command that runs f with a client for the control socket of this
 // machine's speaker.
-func (a *app) onSpeaker(at *speakerAt, use, short, long string, f func(context.Context, *remote.Client, *output.Printer) error) *cobra.Command {
-	return a.onSpeakerWith(at, use, short, long, nil, func(ctx context.Context, c *remote.Client, p *output.Printer, _ []string) error {
+func (a *app) newSpeakerCommand(at *speakerFlags, use, short, long string, f func(context.Context, *remote.Client, *output.Printer) error) *cobra.Command {
+	return a.newSpeakerCommandWithArgs(at, use, short, long, nil, func(ctx context.Context, c *remote.Client, p *output.Printer, _ []string) error {
 		return f(ctx, c, p)
 	})
 }
 
 // newSpeakerCommandWithArgs is like newSpeakerCommand for a command that requires the named
 // positional arguments.
-func (a *app) onSpeakerWith(at *speakerAt, use, short, long string, names []string,
+func (a *app) newSpeakerCommandWithArgs(at *speakerFlags, use, short, long string, names []string,
 	f func(context.Context, *remote.Client, *output.Printer, []string) error,
 ) *cobra.Command {
-	return a.local(use, short, long, exactly(names...), func(ctx context.Context, p *output.Printer, args []string) error {
+	return a.newCommand(use, short, long, exactArgs(names...), func(ctx context.Context, p *output.Printer, args []string) error {
 		if a.timeout <= 0 {
 			return &client.UsageError{Text: fmt.Sprintf("--timeout %s leaves no time for an answer; write a duration such as 15s", a.timeout)}
 		}
-		path, err := at.path(a)
+		path, err := at.socketPath(a)
 		if err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		done := a.progress("waiting for the speaker")
+		done := a.startProgress("waiting for the speaker")
 		c, err := remote.Dial(ctx, path)
 		done()
 		if err != nil {
-			return explainSocket(err)
+			return explainSocketError(err)
 		}
 		return errors.Join(f(ctx, c, p, args), c.Close())
 	})
@@ -197,29 +197,29 @@ func (a *app) onSpeakerWith(at *speakerAt, use, short, long string, names []stri
 // socketPath returns the path of the speaker's control socket. If the config file has errors, it
 // uses the readable part of the file and prints a warning, so that a typo does not make a running
 // speaker unreachable.
-func (at *speakerAt) path(a *app) (string, error) {
+func (at *speakerFlags) socketPath(a *app) (string, error) {
 	switch {
 	case at.socket != "":
 		return at.socket, nil
 	case at.config == "":
-		return usualSocket(), nil
+		return defaultSpeakerSocket(), nil
 	}
-	cfg, err := readConfig(at.config)
+	cfg, err := readNodeConfig(at.config)
 	if err == nil {
 		return cfg.SpeakerSocket(), nil
 	}
 	cfg, salvaged := node.SalvageConfig(at.config)
-	if _, absent := os.Stat(cfg.SpeakerSocket()); !salvaged || absent != nil {
+	if _, statErr := os.Stat(cfg.SpeakerSocket()); !salvaged || statErr != nil {
 		return "", err
 	}
-	a.notice("warning: the config file has errors, so the node would not restart:")
-	a.complain(err)
+	a.printNotice("warning: the config file has errors, so the node would not restart:")
+	a.printError(err)
 	return cfg.SpeakerSocket(), nil
 }
 
 // explainSocketError adds a remedy to an error from dialling the speaker's socket, and converts it
 // to the error type that yields the matching exit code.
-func explainSocket(err error) error {
+func explainSocketError(err error) error {
 	switch {
 	case errors.Is(err, remote.ErrNotAllowed):
 		return status.Errorf(codes.PermissionDenied, "%v; run this with sudo, or as that user", err)
@@ -238,22 +238,22 @@ func explainSocket(err error) error {
 
 // fillWithdrawCommands stores in s, for each other node, the shell command that withdraws all
 // routes there.
-func (at *speakerAt) commands(s *speakerv1.Speaker, reason string) {
+func (at *speakerFlags) fillWithdrawCommands(s *speakerv1.Speaker, reason string) {
 	words := []string{"tidegate", "speaker", "withdraw-all"}
 	switch {
 	case at.config != "":
-		words = append(words, "--config", quoted(at.config))
+		words = append(words, "--config", shellQuote(at.config))
 	case at.socket != "":
-		words = append(words, "--socket", quoted(at.socket))
+		words = append(words, "--socket", shellQuote(at.socket))
 	}
-	words = append(words, "--reason", quoted(reason))
+	words = append(words, "--reason", shellQuote(reason))
 	for _, o := range s.GetOthers() {
 		o.Command = strings.Join(words, " ")
 	}
 }
 
 // shellQuote returns text as a single shell word, quoted if necessary.
-func quoted(text string) string {
+func shellQuote(text string) string {
 	plain := func(r rune) bool {
 		isLetter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
 		isDigit := r >= '0' && r <= '9'

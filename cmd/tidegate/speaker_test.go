@@ -85,7 +85,7 @@ func TestQuoted(t *testing.T) {
 	for text, want := range map[string]string{
 		"ticket-4711": "ticket-4711", "": "''", "two words": "'two words'", "it's": `'it'\''s'`, "$(reboot)": "'$(reboot)'", "ä": "'ä'",
 	} {
-		if got := quoted(text); got != want {
+		if got := shellQuote(text); got != want {
 			t.Errorf("quoted(%q) = %s, want %s", text, got, want)
 		}
 	}

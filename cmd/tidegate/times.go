@@ -19,11 +19,11 @@ func (a *app) clock() userinput.Clock {
 // parseTimeFlag parses the value of a time flag with parse, and returns the zero time if the value
 // is empty. It warns about an ambiguous value or a --since in the future, and prints how an
 // incomplete time such as "22:00" was interpreted.
-func (a *app) timeFlag(flag, text string, read func(string) (userinput.Time, error)) (time.Time, error) {
+func (a *app) parseTimeFlag(flag, text string, parse func(string) (userinput.Time, error)) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	t, err := read(text)
+	t, err := parse(text)
 	if err != nil {
 		return time.Time{}, &client.UsageError{Text: flag + " " + err.Error()}
 	}
@@ -34,43 +34,43 @@ func (a *app) timeFlag(flag, text string, read func(string) (userinput.Time, err
 	_, noDuration := spelling.Duration(text)
 	switch {
 	case t.Doubt != "":
-		a.warn(flag, t.Doubt)
+		a.printFlagWarning(flag, t.Doubt)
 	case flag == "--since" && t.At.After(a.now()):
-		a.warn(flag, t.Reading(text)+", which is in the future")
+		a.printFlagWarning(flag, t.Reading(text)+", which is in the future")
 	case incomplete != nil && noDuration != nil && text != t.At.Format(userinput.Layout):
-		a.notice(flag + " " + t.Reading(text))
+		a.printNotice(flag + " " + t.Reading(text))
 	}
 	return t.At, nil
 }
 
 // parseSince parses the value of --since. For a duration of zero or less, it returns the zero time,
 // which means no limit.
-func (a *app) since(text string) (time.Time, error) {
-	if a.unbounded("--since", text) {
+func (a *app) parseSince(text string) (time.Time, error) {
+	if a.meansNoLimit("--since", text) {
 		return time.Time{}, nil
 	}
-	return a.timeFlag("--since", text, a.clock().TimeOrDuration)
+	return a.parseTimeFlag("--since", text, a.clock().TimeOrDuration)
 }
 
 // parseSinceAsDuration parses the value of --since and returns how long ago that time is. It
 // returns 0 if text is empty.
-func (a *app) ago(text string) (time.Duration, error) {
+func (a *app) parseSinceAsDuration(text string) (time.Duration, error) {
 	clock := a.clock()
-	at, err := a.timeFlag("--since", text, clock.TimeOrDuration)
+	at, err := a.parseTimeFlag("--since", text, clock.TimeOrDuration)
 	return clock.Now.Sub(cmp.Or(at, clock.Now)), err
 }
 
 // meansNoLimit reports whether text is a duration of zero or less. It prints a warning for a
 // negative duration and for "00:00:00", which the user may have meant differently.
-func (a *app) unbounded(flag, text string) bool {
+func (a *app) meansNoLimit(flag, text string) bool {
 	d, err := spelling.Duration(text)
 	switch {
 	case err != nil || d > 0:
 		return false
 	case d < 0:
-		a.warn(flag, fmt.Sprintf("%q is read as no limit; for that long ago, leave out the minus sign", text))
+		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for that long ago, leave out the minus sign", text))
 	case text == "00:00:00":
-		a.warn(flag, fmt.Sprintf("%q is read as no limit; for midnight, write today", text))
+		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for midnight, write today", text))
 	}
 	return true
 }

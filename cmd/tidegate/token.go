@@ -20,25 +20,25 @@ import (
 )
 
 func (a *app) tokenCommand() *cobra.Command {
-	return a.group("token", "create, list and revoke bearer tokens",
+	return a.newCommandGroup("token", "create, list and revoke bearer tokens",
 		`A bearer token replaces a certificate for programs that cannot use one. It has a role (viewer, operator, detector or
 customer), an expiry, and a name that the audit records show. It is sent over TLS only; the cluster keeps only its hash.`,
-		a.tokenCreate(), a.tokenList(), a.tokenRevoke())
+		a.tokenCreateCommand(), a.tokenListCommand(), a.tokenRevokeCommand())
 }
 
-func (a *app) tokenCreate() *cobra.Command {
+func (a *app) tokenCreateCommand() *cobra.Command {
 	var w writeFlags
 	var req pb.CreateTokenRequest
 	var lifetime time.Duration
 	var out string
-	c := a.command("create NAME --role ROLE --lifetime DURATION", "create a token, which is shown once",
+	c := a.newClientCommand("create NAME --role ROLE --lifetime DURATION", "create a token, which is shown once",
 		`Makes the token on this machine and sends only its hash to the cluster. With --out it writes a new --tls-dir with ca.pem and
 token; without it the token is printed, and cannot be shown again.
 
   tidegate token create ticket-bot --role operator --lifetime 2160h --out bot --reason "ticket 4711"
-  tidegate token create portal --role customer --customer uni-a --lifetime 720h --reason "their portal"`, exactly("NAME"),
+  tidegate token create portal --role customer --customer uni-a --lifetime 720h --reason "their portal"`, exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			why, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
@@ -54,10 +54,10 @@ token; without it the token is printed, and cannot be shown again.
 			req.Name = args[0]
 			req.Hash = hex.EncodeToString(hash[:])
 			req.Lifetime = durationpb.New(lifetime)
-			req.Reason = why
-			req.RequestId = w.id(a)
+			req.Reason = reason
+			req.RequestId = w.ensureRequestID(a)
 			if out != "" {
-				if err := a.tokenDir(out, token); err != nil {
+				if err := a.writeTokenDir(out, token); err != nil {
 					return err
 				}
 			}
@@ -80,13 +80,13 @@ token; without it the token is printed, and cannot be shown again.
 	durationVar(f, &lifetime, "lifetime", 0, "how long it is valid, at most 8784h"+mandatorySuffix)
 	f.Uint32Var(&req.PerSecond, "per-second", 0, "requests per second on each node (default: that of the role)")
 	f.StringVar(&out, "out", "", "directory to make, with ca.pem and token")
-	w.add(c)
+	w.addFlags(c)
 	return c
 }
 
 // writeTokenDir creates dir with the CA certificate and the token, for use as a client's --tls-dir.
 // It fails if dir exists.
-func (a *app) tokenDir(dir, token string) error {
+func (a *app) writeTokenDir(dir, token string) error {
 	ca, err := os.ReadFile(auth.FilesIn(a.tlsDir).CA)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
@@ -100,8 +100,8 @@ func (a *app) tokenDir(dir, token string) error {
 		os.WriteFile(filepath.Join(dir, auth.TokenFile), []byte(token+"\n"), 0o600))
 }
 
-func (a *app) tokenList() *cobra.Command {
-	return a.command("list", "show the tokens, and those that ended in the last 30 days", "", exactly(),
+func (a *app) tokenListCommand() *cobra.Command {
+	return a.newClientCommand("list", "show the tokens, and those that ended in the last 30 days", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Tokens.ListTokens(ctx, &pb.ListTokensRequest{})
 			if err != nil {
@@ -111,20 +111,20 @@ func (a *app) tokenList() *cobra.Command {
 		})
 }
 
-func (a *app) tokenRevoke() *cobra.Command {
+func (a *app) tokenRevokeCommand() *cobra.Command {
 	var w writeFlags
-	c := a.command("revoke NAME", "revoke a token at once", "From now on requests with it are refused, and its open streams end.", exactly("NAME"),
+	c := a.newClientCommand("revoke NAME", "revoke a token at once", "From now on requests with it are refused, and its open streams end.", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			why, err := w.why()
+			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
-			r, err := c.Tokens.RevokeToken(ctx, &pb.RevokeTokenRequest{RequestId: w.id(a), Reason: why, Name: args[0]})
+			r, err := c.Tokens.RevokeToken(ctx, &pb.RevokeTokenRequest{RequestId: w.ensureRequestID(a), Reason: reason, Name: args[0]})
 			if err != nil {
 				return err
 			}
 			return p.TokenRevoked(r)
 		})
-	w.add(c)
+	w.addFlags(c)
 	return c
 }

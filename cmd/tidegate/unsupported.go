@@ -2,7 +2,7 @@ package main
 
 // explainUnsupported returns an explanation if word names an unsupported feature that users of
 // other tools may try as a command or flag. Otherwise it returns "".
-func unsupported(word string) string {
+func explainUnsupported(word string) string {
 	switch word {
 	case "accept", "allow", "permit":
 		return "accept rules are not supported; to exempt traffic, declare a service of the customer or a ProtectedBlock"

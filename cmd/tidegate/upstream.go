@@ -12,16 +12,16 @@ import (
 )
 
 func (a *app) upstreamCommand() *cobra.Command {
-	return a.group("upstream", "show and report transit utilisation",
+	return a.newCommandGroup("upstream", "show and report transit utilisation",
 		`A provider is asked to discard all traffic to one address, so that the others recover:
 
-  tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`, a.upstreamList(), a.upstreamLoad())
+  tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`, a.upstreamListCommand(), a.upstreamLoadCommand())
 }
 
-func (a *app) upstreamList() *cobra.Command {
-	return a.command("list", "show transit utilisation, and what the providers discard",
+func (a *app) upstreamListCommand() *cobra.Command {
+	return a.newClientCommand("list", "show transit utilisation, and what the providers discard",
 		`Links are full when 90 % of their capacity arrives. Only then does a policy ask the provider to discard. An operator can ask at
-any time: tidegate mitigation start --upstream NAME.`, exactly(),
+any time: tidegate mitigation start --upstream NAME.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
 			if err != nil {
@@ -31,17 +31,17 @@ any time: tidegate mitigation start --upstream NAME.`, exactly(),
 		})
 }
 
-func (a *app) upstreamLoad() *cobra.Command {
+func (a *app) upstreamLoadCommand() *cobra.Command {
 	var over time.Duration
-	c := a.command("load NAME RATE", "report the inbound rate over all transit circuits of a provider",
+	c := a.newClientCommand("load NAME RATE", "report the inbound rate over all transit circuits of a provider",
 		`For scripts that read the counters of interfaces. Report every few seconds: a report counts for 30 seconds.
 
   tidegate upstream load transit-a 97Gbps --over 10s
 
 Interface counters leave out 20 bytes per packet (preamble and gap), so a flood of small packets fills a circuit when they show
-76 %. Report 8 × (bytes + 20 × packets) per second.`, exactly("NAME", "RATE"),
+76 %. Report 8 × (bytes + 20 × packets) per second.`, exactArgs("NAME", "RATE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: within(over)})
+			r, err := c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: optionalDuration(over)})
 			if err != nil {
 				return err
 			}

@@ -20,7 +20,7 @@ import (
 var release string
 
 func (a *app) versionCommand() *cobra.Command {
-	return a.local("version", "print the release and the commit", "", exactly(),
+	return a.newCommand("version", "print the release and the commit", "", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			return p.Version(output.Version{Version: version(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH})
 		})

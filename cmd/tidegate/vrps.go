@@ -14,14 +14,14 @@ import (
 
 // addVRPsFlag adds the --vrps flag, which names a file of validated ROA payloads (VRPs). The client
 // reads the file itself, so no node needs it or waits for it.
-func addVRPs(c *cobra.Command, file *string) {
+func addVRPsFlag(c *cobra.Command, file *string) {
 	c.Flags().StringVar(file, "vrps", "", "warn of official prefixes that the RPKI does not confirm: JSON of rpki-client -j, or of routinator vrps --format json")
 }
 
 // printRPKIFindings warns about official prefixes in docs that the VRPs in file do not confirm. It
 // does nothing if file is empty. The documents in known supply further AS numbers of the operator's
 // routers.
-func (a *app) checkVRPs(file string, docs, known []*pb.Document) error {
+func (a *app) printRPKIFindings(file string, docs, known []*pb.Document) error {
 	if file == "" {
 		return nil
 	}
@@ -30,28 +30,28 @@ func (a *app) checkVRPs(file string, docs, known []*pb.Document) error {
 		return &client.UsageError{Text: fmt.Sprintf("cannot read the VRPs: %v", err)}
 	}
 	defer f.Close() //nolint:errcheck // only read
-	done := a.progress("reading " + file)
+	done := a.startProgress("reading " + file)
 	findings, err := rpki.Check(f, docs, rpki.Operators(append(known, docs...)))
 	done()
 	if err != nil {
 		return &client.UsageError{Text: fmt.Sprintf("%s: %v", file, err)}
 	}
-	a.list(findings)
+	a.printFindings(findings)
 	return nil
 }
 
 // printRPKIFindingsWithCluster is like printRPKIFindings, but fetches the Router documents from the
 // cluster. Reading the file does not count toward --timeout.
-func (a *app) warnOfVRPs(ctx context.Context, file string, docs []*pb.Document) error {
+func (a *app) printRPKIFindingsWithCluster(ctx context.Context, file string, docs []*pb.Document) error {
 	if file == "" {
 		return nil
 	}
 	var r *pb.ListDocumentsResponse
-	if err := a.ask(ctx, func(ctx context.Context, c *client.Client) (err error) {
+	if err := a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) (err error) {
 		r, err = c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Router"})
 		return err
 	}); err != nil {
 		return err
 	}
-	return a.checkVRPs(file, docs, r.GetDocuments())
+	return a.printRPKIFindings(file, docs, r.GetDocuments())
 }
