@@ -22,7 +22,8 @@ another request (A3).
 
 func (a *app) approvalCommand() *cobra.Command {
 	return a.newCommandGroup("approval", "list, show, approve and reject pending requests", approvalLong,
-		a.approvalListCommand(), a.approvalShowCommand(), a.approvalApproveCommand(), a.approvalRejectCommand())
+		a.approvalListCommand(), a.approvalShowCommand(), a.approvalApproveCommand(),
+		a.approvalRejectCommand())
 }
 
 func (a *app) approvalListCommand() *cobra.Command {

@@ -12,7 +12,8 @@ import (
 )
 
 func (a *app) attackCommand() *cobra.Command {
-	return a.newCommandGroup("attack", "list and show the attacks that detectors report", "", a.attackListCommand(), a.attackShowCommand(), a.attackMarkCommand(), a.attackEvidenceCommand())
+	return a.newCommandGroup("attack", "list and show the attacks that detectors report", "",
+		a.attackListCommand(), a.attackShowCommand(), a.attackMarkCommand(), a.attackEvidenceCommand())
 }
 
 func (a *app) attackListCommand() *cobra.Command {

@@ -93,7 +93,7 @@ records; older ones are in the nodes' files.`, exactArgs(),
 				if err != nil {
 					return fmt.Errorf("cannot export to %q: %w", file, err)
 				}
-				defer f.Close() //nolint:errcheck // what matters is flushed and checked below
+				defer f.Close() //nolint:errcheck // write errors are checked when the buffer is flushed
 				out = f
 			}
 			buf := bufio.NewWriter(out)

@@ -14,9 +14,11 @@ import (
 )
 
 func (a *app) clusterCommand() *cobra.Command {
-	return a.newCommandGroup("cluster", "show, freeze, back up and restore the cluster, and change its members", "", a.clusterStatusCommand(), a.clusterFreezeCommand(), a.clusterUnfreezeCommand(),
-		a.clusterJoinCommand(), a.clusterRemoveCommand(), a.clusterTransferCommand(), a.clusterFinalizeCommand(),
-		a.clusterBackupCommand(), a.clusterRestoreCommand(), a.clusterRecoverCommand(), a.clusterTestAlertCommand())
+	return a.newCommandGroup("cluster", "show, freeze, back up and restore the cluster, and change its members", "",
+		a.clusterStatusCommand(), a.clusterFreezeCommand(), a.clusterUnfreezeCommand(),
+		a.clusterJoinCommand(), a.clusterRemoveCommand(), a.clusterTransferCommand(),
+		a.clusterFinalizeCommand(), a.clusterBackupCommand(), a.clusterRestoreCommand(),
+		a.clusterRecoverCommand(), a.clusterTestAlertCommand())
 }
 
 func (a *app) clusterStatusCommand() *cobra.Command {

@@ -12,7 +12,8 @@ import (
 
 func (a *app) customerCommand() *cobra.Command {
 	return a.newCommandGroup("customer", "show customers and their traffic, look up an address, and preview their mail", "",
-		a.customerListCommand(), a.customerShowCommand(), a.customerTrafficCommand(), a.customerAdoptCapacityCommand(), a.customerLookupCommand(), a.customerPreviewMailCommand())
+		a.customerListCommand(), a.customerShowCommand(), a.customerTrafficCommand(),
+		a.customerAdoptCapacityCommand(), a.customerLookupCommand(), a.customerPreviewMailCommand())
 }
 
 func (a *app) customerListCommand() *cobra.Command {

@@ -14,8 +14,9 @@ import (
 
 func (a *app) detectorCommand() *cobra.Command {
 	return a.newCommandGroup("detector", "show the state of detection; go live; quarantine detectors", "",
-		a.detectorStatusCommand(), a.detectorTrialCommand(), a.detectorLiveCommand(), a.detectorObserveCommand(),
-		a.detectorForgetCommand(), a.detectorListCommand(), a.detectorQuarantineCommand(), a.detectorReleaseCommand())
+		a.detectorStatusCommand(), a.detectorTrialCommand(), a.detectorLiveCommand(),
+		a.detectorObserveCommand(), a.detectorForgetCommand(), a.detectorListCommand(),
+		a.detectorQuarantineCommand(), a.detectorReleaseCommand())
 }
 
 func (a *app) detectorListCommand() *cobra.Command {

@@ -13,7 +13,8 @@ import (
 )
 
 func (a *app) documentCommand() *cobra.Command {
-	return a.newCommandGroup("document", "list and delete documents, and print one as YAML", "", a.documentListCommand(), a.documentGetCommand(), a.documentDeleteCommand())
+	return a.newCommandGroup("document", "list and delete documents, and print one as YAML", "",
+		a.documentListCommand(), a.documentGetCommand(), a.documentDeleteCommand())
 }
 
 func (a *app) documentListCommand() *cobra.Command {

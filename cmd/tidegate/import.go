@@ -37,7 +37,8 @@ const importLong = `Prints documents for the customers and links in a table, Net
 customers from the same --source, and keeps fields that the source lacks, such as services. Customers that left the source are reported and kept.`
 
 func (a *app) importCommand() *cobra.Command {
-	return a.newCommandGroup("import", "turn a table, a NetBox or router configurations into documents", importLong, a.importTableCommand(), a.importNetBoxCommand(), a.importRoutersCommand())
+	return a.newCommandGroup("import", "turn a table, a NetBox or router configurations into documents", importLong,
+		a.importTableCommand(), a.importNetBoxCommand(), a.importRoutersCommand())
 }
 
 // importFlags holds the flags that the import commands share.

@@ -7,5 +7,6 @@ import "github.com/spf13/cobra"
 func (a *app) labCommand() *cobra.Command {
 	return a.newCommandGroup("lab", "run a lab on this machine, or a part of one",
 		"For drills on a machine of your own. Do not use it in a production network.",
-		a.labUpCommand(), a.labDownCommand(), a.labCheckCommand(), a.labPrepareCommand(), a.labEdgeCommand(), a.labTrafficCommand(), a.labDetectCommand(), a.labNetCommand(), a.labWaitCommand())
+		a.labUpCommand(), a.labDownCommand(), a.labCheckCommand(), a.labPrepareCommand(), a.labEdgeCommand(),
+		a.labTrafficCommand(), a.labDetectCommand(), a.labNetCommand(), a.labWaitCommand())
 }

@@ -22,7 +22,8 @@ commands say who still does, and help to move them (docs/guide/customers.md#move
 
 func (a *app) linksCommand() *cobra.Command {
 	return a.newCommandGroup("links", "show which links still send from their own address, and write to their customers", linksLong,
-		a.linksStatusCommand(), a.linksListCommand(), a.linksShowCommand(), a.linksPlanCommand(), a.linksNotifyCommand(), a.linksFilterCommand())
+		a.linksStatusCommand(), a.linksListCommand(), a.linksShowCommand(), a.linksPlanCommand(),
+		a.linksNotifyCommand(), a.linksFilterCommand())
 }
 
 func (a *app) linksStatusCommand() *cobra.Command {

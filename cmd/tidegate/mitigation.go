@@ -12,8 +12,10 @@ import (
 
 func (a *app) mitigationCommand() *cobra.Command {
 	return a.newCommandGroup("mitigation", "start, preview, list, show, change, extend and withdraw mitigations", "",
-		a.mitigationStartCommand(), a.mitigationPreviewCommand(), a.mitigationSuggestCommand(), a.mitigationListCommand(), a.mitigationShowCommand(),
-		a.mitigationChangeCommand(), a.mitigationExtendCommand(), a.mitigationWithdrawCommand(), a.mitigationWithdrawAllCommand(), a.mitigationExceptionCommand())
+		a.mitigationStartCommand(), a.mitigationPreviewCommand(), a.mitigationSuggestCommand(),
+		a.mitigationListCommand(), a.mitigationShowCommand(), a.mitigationChangeCommand(),
+		a.mitigationExtendCommand(), a.mitigationWithdrawCommand(), a.mitigationWithdrawAllCommand(),
+		a.mitigationExceptionCommand())
 }
 
 func (a *app) mitigationListCommand() *cobra.Command {

@@ -28,7 +28,8 @@ func (a *app) pkiCommand() *cobra.Command {
 		`Nodes, detectors and people identify themselves by a URI in their certificate: tidegate://CLUSTER/ROLE/NAME.
 init, issue, renew and list work on the files of the built-in certificate authority (CA). status and revoke ask the
 cluster, and work with any CA.`,
-		a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiListCommand(), a.pkiStatusCommand(), a.pkiRevokeCommand())
+		a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiListCommand(),
+		a.pkiStatusCommand(), a.pkiRevokeCommand())
 }
 
 func (a *app) pkiInitCommand() *cobra.Command {

@@ -16,7 +16,8 @@ import (
 
 func (a *app) policyCommand() *cobra.Command {
 	return a.newCommandGroup("policy", "list, show and test policies", "",
-		a.policyListCommand(), a.policyShowCommand(), a.policyTestCommand(), a.policyDefaultsCommand(), a.policyVariablesCommand())
+		a.policyListCommand(), a.policyShowCommand(), a.policyTestCommand(), a.policyDefaultsCommand(),
+		a.policyVariablesCommand())
 }
 
 func (a *app) policyListCommand() *cobra.Command {

@@ -38,7 +38,7 @@ func startProgressTicker(w io.Writer, activity string) (done func()) {
 		for {
 			select {
 			case <-stop:
-				io.WriteString(w, last) //nolint:errcheck // there is nobody else to tell
+				io.WriteString(w, last) //nolint:errcheck // a failure to write to the terminal cannot be reported
 				return
 			case <-tick.C:
 				fmt.Fprintf(w, "%s%s, %s", clearLine, activity, time.Since(began).Round(time.Second))

@@ -11,7 +11,7 @@ import (
 // the container image. Parsing them takes milliseconds, which is significant for most commands, so
 // only commands that connect to third-party servers call it.
 //
-//nolint:gochecknoglobals // a process can do it once
+//nolint:gochecknoglobals // SetFallbackRoots may be called only once per process
 var installFallbackRootCAs = sync.OnceFunc(func() {
 	pool := x509.NewCertPool()
 	for root := range bundle.Roots() {

@@ -32,7 +32,9 @@ nodes, what each provider hears, and what keeps them from all other neighbours.
 
 func (a *app) routerCommand() *cobra.Command {
 	return a.newCommandGroup("router", "configure and qualify routers, and check their counters", "",
-		a.routerSetupCommand(), a.routerEnforceCommand(), a.routerQualifyCommand(), a.routerReceiverCommand(), a.routerStatusCommand(), a.routerCountersCommand(), a.routerRecordCommand())
+		a.routerSetupCommand(), a.routerEnforceCommand(), a.routerQualifyCommand(),
+		a.routerReceiverCommand(), a.routerStatusCommand(), a.routerCountersCommand(),
+		a.routerRecordCommand())
 }
 
 // printedSetup is the output of `tidegate router setup` with -o json or -o yaml.

@@ -20,7 +20,8 @@ import (
 
 func (a *app) signalCommand() *cobra.Command {
 	return a.newCommandGroup("signal", "send signals as a detector does, and list the known vectors", "",
-		a.signalSendCommand(), a.signalEndCommand(), a.signalPreviewCommand(), a.signalVectorsCommand(), a.signalFastNetMonCommand())
+		a.signalSendCommand(), a.signalEndCommand(), a.signalPreviewCommand(), a.signalVectorsCommand(),
+		a.signalFastNetMonCommand())
 }
 
 // signalFlags holds the flags that describe one attack signal.

@@ -37,7 +37,8 @@ func (a *app) speakerCommand() *cobra.Command {
 	c := a.newCommandGroup("speaker", "control the BGP speaker of this machine, without the cluster",
 		`Controls the BGP speaker of the node on this machine over a unix socket: without a leader, without the other nodes,
 without certificates. Only root and the user that the node runs as may do so.`,
-		a.speakerWithdrawAllCommand(&at), a.speakerResumeCommand(&at), a.speakerUnquarantineCommand(&at), a.speakerStatusCommand(&at), a.speakerRunCommand(&at))
+		a.speakerWithdrawAllCommand(&at), a.speakerResumeCommand(&at), a.speakerUnquarantineCommand(&at),
+		a.speakerStatusCommand(&at), a.speakerRunCommand(&at))
 	f := c.PersistentFlags()
 	f.StringVarP(&at.config, "config", "c", "", "the config file, which says where its socket is")
 	f.StringVar(&at.socket, "socket", "", "the socket itself (default: that of --config, else "+defaultSpeakerSocket()+")")

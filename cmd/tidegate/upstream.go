@@ -15,7 +15,8 @@ func (a *app) upstreamCommand() *cobra.Command {
 	return a.newCommandGroup("upstream", "show and report transit utilisation",
 		`A provider is asked to discard all traffic to one address, so that the others recover:
 
-  tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`, a.upstreamListCommand(), a.upstreamLoadCommand())
+  tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`,
+		a.upstreamListCommand(), a.upstreamLoadCommand())
 }
 
 func (a *app) upstreamListCommand() *cobra.Command {
