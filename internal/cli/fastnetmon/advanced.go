@@ -55,7 +55,8 @@ func parseDocument(text []byte) (Call, AttackDetails, error) {
 	if err != nil {
 		return Call{}, AttackDetails{}, err
 	}
-	c.Outgoing, c.PPS = a.Direction == outgoing || a.Direction == "" && a.Threshold == outgoing, a.Power
+	c.Outgoing = a.Direction == outgoing || a.Direction == "" && a.Threshold == outgoing
+	c.PPS = a.Power
 	r := AttackDetails{
 		Type: clip(a.Type), Protocol: clip(a.Protocol), Total: a.Total, TCP: a.TCP, SYN: a.SYN, UDP: a.UDP, ICMP: a.ICMP, Fragments: a.Fragments,
 		Megabits: a.Bytes * 8 / 1e6, Flows: a.Flows,
@@ -82,7 +83,8 @@ func parseDocument(text []byte) (Call, AttackDetails, error) {
 		}
 	}
 	partial := strings.HasPrefix(d.Action, "partial_")
-	if r.Status = c.Action == Details && !partial; partial || r.Status && len(r.Rules) > 0 {
+	r.Status = c.Action == Details && !partial
+	if partial || r.Status && len(r.Rules) > 0 {
 		r.Block = cmp.Or(clip(a.ID), "partial")
 	}
 	return c, r, nil

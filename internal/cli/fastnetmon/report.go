@@ -160,7 +160,10 @@ type addressed struct {
 // parseFlow reads "203.0.113.10:40001 < 198.51.100.1:53 7294 bytes 7 packets".
 func parseFlow(line, protocol string) (addressed, bool) {
 	f := strings.Fields(line)
-	if protocol == "" || len(f) != 7 || f[1] != "<" || f[4] != "bytes" || f[6] != "packets" {
+	if protocol == "" || len(f) != 7 {
+		return addressed{}, false
+	}
+	if f[1] != "<" || f[4] != "bytes" || f[6] != "packets" {
 		return addressed{}, false
 	}
 	packets, err := strconv.ParseUint(f[5], 10, 40)
@@ -211,7 +214,9 @@ func ends(from, to string, s Sample) (addressed, bool) {
 		return addressed{}, false
 	}
 	dst, dport, ok := hostPort(to)
-	s.Source, s.SourcePort, s.DestinationPort = src, sport, dport
+	s.Source = src
+	s.SourcePort = sport
+	s.DestinationPort = dport
 	return addressed{s, dst}, ok
 }
 

@@ -73,7 +73,8 @@ func parseRule(raw json.RawMessage, victim netip.Addr) (flowspec.Match, error) {
 	} {
 		separator := " " + c.name + " "
 		for _, v := range c.values {
-			text, separator = text+separator+names.Replace(strings.ToLower(v)), "|"
+			text += separator + names.Replace(strings.ToLower(v))
+			separator = "|"
 		}
 	}
 	if len(text) > maxRuleText {

@@ -132,7 +132,8 @@ func readMemory(path string, victim netip.Addr) (memory, error) {
 		return m, fmt.Errorf("cannot read %q: it is about %s", path, got.Victim)
 	}
 	if got.Current != nil {
-		got.Active, got.Current = append(got.Active, *got.Current), nil
+		got.Active = append(got.Active, *got.Current)
+		got.Current = nil
 	}
 	return got, nil
 }
@@ -145,7 +146,8 @@ func (e *entry) save() error {
 		}
 		return atomicfile.SyncDir(filepath.Dir(e.path))
 	}
-	e.Active, e.Ending = e.Active[max(len(e.Active)-maxAttacks, 0):], e.Ending[max(len(e.Ending)-maxAttacks, 0):]
+	e.Active = e.Active[max(len(e.Active)-maxAttacks, 0):]
+	e.Ending = e.Ending[max(len(e.Ending)-maxAttacks, 0):]
 	var file bytes.Buffer
 	lines := json.NewEncoder(&file)
 	err := errors.Join(lines.Encode(e.forOlderVersions()), lines.Encode(e.memory))

@@ -32,8 +32,9 @@ func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 		}
 	case r.Block != "" && len(r.Skipped) > 0: // a vector would be wider than the rules that it stands for
 		out = append(out, n.track(m, -1, Attack{Block: r.Block}, r.signal(c, "unknown", 1)))
-	case c.Action == Details && r.Block == "" && len(m.Active) > 0 && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Rule == "" }):
-		for i, a := range m.Active { // a status update renews the rules
+	case c.Action == Details && r.Block == "" && m.hasOnlyRules():
+		// A status update renews the rules.
+		for i, a := range m.Active {
 			if rule, err := flowspec.ParseMatch(a.Rule); err == nil {
 				out = append(out, n.track(m, i, a, r.describeRule(c, rule, 1/float64(len(m.Active)))))
 			}
@@ -66,19 +67,29 @@ func (n *Notifier) trackVectors(m *memory, block string, signals []*pb.Signal) {
 func (n *Notifier) track(m *memory, i int, fresh Attack, s *pb.Signal) *pb.Signal {
 	s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 	if i < 0 {
-		i, s.Kind = len(m.Active), pb.SignalKind_SIGNAL_KIND_START
+		i = len(m.Active)
+		s.Kind = pb.SignalKind_SIGNAL_KIND_START
 		if fresh.ID = fmt.Sprintf("fastnetmon-%s-%d", m.Victim, n.Now().UnixNano()); i > 0 {
 			fresh.ID += fmt.Sprint("-", i)
 		}
 		m.Active = append(m.Active, fresh)
 	}
 	a := &m.Active[i]
-	a.Seq, a.Vector = a.Seq+1, s.GetVector()
-	s.AttackId, s.Seq, s.Drill, s.DetectedAt = a.ID, a.Seq, n.Drill, timestamppb.New(n.Now())
+	a.Seq++
+	a.Vector = s.GetVector()
+	s.AttackId = a.ID
+	s.Seq = a.Seq
+	s.Drill = n.Drill
+	s.DetectedAt = timestamppb.New(n.Now())
 	return s
 }
 
 func ofBan(a Attack) bool { return a.Block == "" }
+
+// hasOnlyRules reports whether there are active attacks and each of them is a FlowSpec rule.
+func (m *memory) hasOnlyRules() bool {
+	return len(m.Active) > 0 && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Rule == "" })
+}
 
 // unban ends the attacks that an unban or a partial_unblock names, trying the most exact reading first.
 func (m *memory) unban(r AttackDetails) {
@@ -87,7 +98,12 @@ func (m *memory) unban(r AttackDetails) {
 	}
 	for _, selects := range []func(Attack) bool{
 		func(a Attack) bool {
-			return a.Block == r.Block && (ofBan(a) || a.Rule == "" || named(a) || len(r.Rules)+len(r.Skipped) == 0)
+			if a.Block != r.Block {
+				return false
+			}
+			listsNoRules := len(r.Rules)+len(r.Skipped) == 0
+			endsRegardlessOfRules := ofBan(a) || a.Rule == "" || listsNoRules
+			return endsRegardlessOfRules || named(a)
 		},
 		named,
 		func(a Attack) bool { return r.Block == "" || a.Vector == "" }, // older versions stored neither block nor vector

@@ -81,7 +81,10 @@ func (r *AttackDetails) largeVectors() shares {
 	}
 	large := maps.Clone(all)
 	maps.DeleteFunc(large, func(v attack.Vector, share float64) bool {
-		return share < minShare || v == attack.VectorUnknown || v == attack.VectorUDPFlood && share < minUDPShare || v == attack.VectorTCPFlood && share < minTCPShare
+		weakUDPFlood := v == attack.VectorUDPFlood && share < minUDPShare
+		weakTCPFlood := v == attack.VectorTCPFlood && share < minTCPShare
+		tooSmall := share < minShare || weakUDPFlood || weakTCPFlood
+		return tooSmall || v == attack.VectorUnknown
 	})
 	if large[attack.VectorUDPFlood] >= large[attack.VectorDNSAmplification] { // possibly a resolver's own answers; the flood's rule covers them
 		delete(large, attack.VectorDNSAmplification)
@@ -104,8 +107,9 @@ func (r *AttackDetails) protocols() map[string]float64 {
 		out[s.Protocol] += float64(s.Packets)
 		total += float64(s.Packets)
 	}
+	hasPacketDump := !r.FlowList && len(r.Samples) >= enough
 	switch {
-	case total >= enough && (counted == 0 || !r.FlowList && len(r.Samples) >= enough):
+	case total >= enough && (counted == 0 || hasPacketDump):
 	case counted > 0:
 		out, total = map[string]float64{"tcp": r.TCP, "udp": r.UDP, "icmp": r.ICMP}, max(r.Total, counted)
 	default:
@@ -119,11 +123,14 @@ func (r *AttackDetails) protocols() map[string]float64 {
 
 // vectorsOf divides the packets of one protocol among vectors.
 func (r *AttackDetails) vectorsOf(protocol string) shares {
-	out, total, flagged := shares{}, 0.0, false
+	out := shares{}
+	total := 0.0
+	flagged := false
 	for _, s := range r.Samples {
 		if s.Protocol == protocol {
 			out[r.vectorOf(s)] += float64(s.Packets)
-			total, flagged = total+float64(s.Packets), flagged || s.Flags != 0
+			total += float64(s.Packets)
+			flagged = flagged || s.Flags != 0
 		}
 	}
 	if total < enough || protocol == "tcp" && !flagged {
@@ -173,7 +180,8 @@ func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
 		return v // a first fragment has its ports
 	}
 	// NetFlow marks no fragments, and gives them port 0.
-	portless := s.SourcePort == s.DestinationPort && (s.SourcePort == 0 || r.FlowList && r.Fragments > 0)
+	mayHideFragments := r.FlowList && r.Fragments > 0
+	portless := s.SourcePort == s.DestinationPort && (s.SourcePort == 0 || mayHideFragments)
 	switch {
 	case s.Protocol == "udp" && (s.Fragment || portless), s.Protocol == "tcp" && s.Fragment:
 		return attack.VectorFragmentFlood
@@ -225,7 +233,8 @@ func (r *AttackDetails) destination(v attack.Vector) []*pb.Range {
 		if s.Protocol != protocol || s.Flags != 0 && r.vectorOf(s) != v {
 			continue
 		}
-		if s.Fragment || s.DestinationPort == 0 || port != 0 && s.DestinationPort != port {
+		otherPort := port != 0 && s.DestinationPort != port
+		if s.Fragment || s.DestinationPort == 0 || otherPort {
 			return nil
 		}
 		port = s.DestinationPort

@@ -76,7 +76,9 @@ func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error 
 	if len(p.Exporters) == 0 {
 		return nil
 	}
-	tls, file, text := filepath.Join(dir, detectorDir), filepath.Join(dir, FlowsFile), fmt.Sprintf("OPTIONS=%q\n", p.FlowsOptions(n))
+	tls := filepath.Join(dir, detectorDir)
+	file := filepath.Join(dir, FlowsFile)
+	text := fmt.Sprintf("OPTIONS=%q\n", p.FlowsOptions(n))
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: tls, Role: auth.Detector, Name: "flows"}); err != nil {
 		return err
 	}

@@ -176,7 +176,8 @@ func (p *ClusterSpec) opened(own owner, authority string, cfg node.Config) (Lack
 	}
 	lacks := Lack{Text: fmt.Sprintf("api: %q\n%s\n", cfg.API, tlsLine)}
 	if cfg.BGP.LocalAddress.IsLoopback() && !p.Self.Address.IsLoopback() { // from there no router was reached
-		lacks.Text, lacks.Speaker = lacks.Text+p.bgp(p.Self), true
+		lacks.Text += p.bgp(p.Self)
+		lacks.Speaker = true
 	}
 	lacks.Text += p.section([]node.Member{p.member(p.Self)}, p.Self)
 	return lacks, own.give(p.tls())
@@ -184,7 +185,9 @@ func (p *ClusterSpec) opened(own owner, authority string, cfg node.Config) (Lack
 
 // of takes up what the file of the node on this machine says.
 func (p *ClusterSpec) of(cfg *node.Config) {
-	p.Self.Name, p.ASN, p.Cluster = cfg.Node, cfg.BGP.ASN, cfg.Cluster.Name
+	p.Self.Name = cfg.Node
+	p.ASN = cfg.BGP.ASN
+	p.Cluster = cfg.Cluster.Name
 	api := cfg.API
 	for _, m := range cfg.Cluster.Members {
 		if m.ID == cfg.Node {

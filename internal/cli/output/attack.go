@@ -69,7 +69,9 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	}
 	for _, m := range r.GetUnreported() { // an idle standing rule is no attack
 		listed := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return slices.Equal(a.GetTargets(), m.GetTargets()) })
-		if e := m.GetEffect(); !listed && (e.GetHarms() || e.GetLeaks() || e.GetMatchedShare() > 0) {
+		e := m.GetEffect()
+		hasEffect := e.GetHarms() || e.GetLeaks() || e.GetMatchedShare() > 0
+		if !listed && hasEffect {
 			state := cell{text: m.GetMitigation() + ", no report"}
 			if e.GetHarms() || e.GetLeaks() {
 				state.tone = red

@@ -26,7 +26,8 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 			if c.GetCount() > 1 {
 				text += fmt.Sprintf("*%d", c.GetCount())
 			}
-			kinds, words = append(kinds, text), append(words, format.Change(c.GetKind()))
+			kinds = append(kinds, text)
+			words = append(words, format.Change(c.GetKind()))
 		}
 		at, changes := p.minute(rec.GetAt()), strings.Join(kinds, " ")
 		outcome, _ := format.Event(rec.GetOutcome(), "")
@@ -112,10 +113,13 @@ func auditMatch(r *pb.VerifyResponse, seq uint64) (text string, ok bool) {
 
 // AuditFiles prints what was found in files, and reports whether all is in order.
 func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err error) {
-	ok = len(r.Problems) == 0 && !r.Torn && (allowGaps || len(r.Gaps) == 0)
+	gapsAcceptable := allowGaps || len(r.Gaps) == 0
+	ok = len(r.Problems) == 0 && !r.Torn && gapsAcceptable
 	value := map[string]any{"ok": ok, "lines": r.Lines, "records": r.Records, "refusals": r.Refused, "torn": r.Torn, "gaps": r.Gaps, "problems": r.Problems}
 	if r.Last != nil {
-		value["first"], value["last"], value["hash"] = r.First.Seq, r.Last.Seq, audit.Digest(r.Last.Hash)
+		value["first"] = r.First.Seq
+		value["last"] = r.Last.Seq
+		value["hash"] = audit.Digest(r.Last.Hash)
 	}
 	if done, err := p.Value(value); done {
 		return ok, err

@@ -21,7 +21,8 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 	var covered, without []string
 	for _, s := range r.GetCounterSources() {
 		covered = append(covered, s.GetRouter(), s.GetVia())
-		state, known := cell{s.GetState(), yellow}, s.GetState() == "ok" || s.GetState() == "incomplete"
+		state := cell{s.GetState(), yellow}
+		known := s.GetState() == "ok" || s.GetState() == "incomplete"
 		switch s.GetState() {
 		case "ok":
 			state.tone = green

@@ -72,7 +72,8 @@ func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 			s := sums[e.GetRouter()]
 			if s == nil {
 				s = &sum{}
-				sums[e.GetRouter()], names = s, append(names, e.GetRouter())
+				sums[e.GetRouter()] = s
+				names = append(names, e.GetRouter())
 			}
 			s.all++
 			switch e.GetState() {
@@ -82,10 +83,13 @@ func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 			case pb.EvidenceState_EVIDENCE_STATE_REFUSED:
 				s.refused = e.GetDetail()
 			case pb.EvidenceState_EVIDENCE_STATE_UNKNOWN, pb.EvidenceState_EVIDENCE_STATE_ACCEPTED:
-				s.unproven, s.why = s.unproven+1, cmp.Or(e.GetDetail(), s.why)
+				s.unproven++
+				s.why = cmp.Or(e.GetDetail(), s.why)
 			default:
 			}
-			s.packets, s.bytes, s.discarded = s.packets+e.GetPackets(), s.bytes+e.GetBytes(), s.discarded+e.GetDiscardedPackets()
+			s.packets += e.GetPackets()
+			s.bytes += e.GetBytes()
+			s.discarded += e.GetDiscardedPackets()
 			if s.last == nil || e.GetLastHit() != nil && e.GetLastHit().AsTime().After(s.last.AsTime()) {
 				s.last = e.GetLastHit()
 			}

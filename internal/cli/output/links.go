@@ -83,7 +83,10 @@ func isFree(b *pb.LinkBlock) bool {
 func firstDue(blocks []*pb.LinkBlock) *pb.LinkBlock {
 	var out *pb.LinkBlock
 	for _, b := range blocks {
-		if !isFree(b) && b.GetDue() != "" && (out == nil || b.GetDue() < out.GetDue()) {
+		if isFree(b) || b.GetDue() == "" {
+			continue
+		}
+		if out == nil || b.GetDue() < out.GetDue() {
 			out = b
 		}
 	}
@@ -144,7 +147,9 @@ func DenyingFrom(day string) string {
 
 // blockState says who holds a block back, or since when it is free, and what filter stands or can be had.
 func blockState(b *pb.LinkBlock) string {
-	clean, unknown, counting := b.GetCleanSince(), b.GetLinks().GetUnknown(), b.GetFilter() == "counting"
+	clean := b.GetCleanSince()
+	unknown := b.GetLinks().GetUnknown()
+	counting := b.GetFilter() == "counting"
 	var parts []string
 	switch {
 	case len(b.GetHeldBackBy()) > 0 && b.GetFilter() == "denying":

@@ -23,7 +23,8 @@ func linkColumns() []string {
 // dates are 2026-12-21, which every country reads in the same way.
 func (p *Printer) LinksCSV(pages iter.Seq2[*pb.ListLinksResponse, error], separator byte) error {
 	w := csv.NewWriter(p.W)
-	w.Comma, w.UseCRLF = rune(separator), true
+	w.Comma = rune(separator)
+	w.UseCRLF = true
 	begun := false
 	for r, err := range pages {
 		if err != nil {

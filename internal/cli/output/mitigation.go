@@ -372,7 +372,7 @@ func Unreached(m *pb.Mitigation, peers []*pb.Peer) string {
 	case len(missing) < len(m.GetRouters()):
 		return fmt.Sprintf("%s does not reach %s: no session there carries %s rules now; see tidegate peers.", m.GetId(), strings.Join(missing, ", "), family)
 	}
-	sessions, out, up := 0, 0, 0
+	var sessions, out, up int
 	for _, s := range peers {
 		if !slices.Contains(m.GetRouters(), s.GetRouter()) {
 			continue
@@ -402,7 +402,8 @@ func Unreached(m *pb.Mitigation, peers []*pb.Peer) string {
 // UnreachedAll is Unreached for several mitigations, those that are announced, in one sentence.
 func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
 	var none, partly, routers []string
-	announced, text, partial := 0, "", ""
+	var announced int
+	var text, partial string
 	reached := map[string]bool{} // by many mitigations: the routers, all of which receive rules of the family
 	for _, m := range ms {
 		if m.GetPhase() != "active" && m.GetPhase() != "ending" {
@@ -418,9 +419,12 @@ func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
 		switch why := Unreached(m, peers); {
 		case why == "":
 		case len(missing) < len(m.GetRouters()):
-			partly, partial, routers = append(partly, m.GetId()), why, append(routers, missing...)
+			partly = append(partly, m.GetId())
+			partial = why
+			routers = append(routers, missing...)
 		default:
-			none, text = append(none, m.GetId()), why
+			none = append(none, m.GetId())
+			text = why
 		}
 	}
 	slices.Sort(routers)

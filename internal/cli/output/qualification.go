@@ -186,7 +186,8 @@ func (p *Printer) checks(checks []*pb.QualificationCheck) {
 		}
 		t.rows[row][column] = checkCell(c)
 		measured = measured || c.GetOutcome() != "not-measured"
-		if c.GetDetail() == "" || c.GetCaveat() || !c.GetPermitted() && !p.Wide {
+		hiddenAsExcluded := !c.GetPermitted() && !p.Wide
+		if c.GetDetail() == "" || c.GetCaveat() || hiddenAsExcluded {
 			continue
 		}
 		key := c.GetDetail()

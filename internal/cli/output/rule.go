@@ -38,7 +38,9 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 		return encodedPages(p, pages, together)
 	}
 	var last *pb.ListRulesResponse
-	evidence, some, list := "", false, newRuleList()
+	evidence := ""
+	some := false
+	list := newRuleList()
 	tell := func() {
 		if evidence != "" && p.Wide {
 			p.Sentence("Accepted, installed, hitting: %s.", evidence)
@@ -171,7 +173,9 @@ func (g sessionGroup) text(state string) string {
 func sessionsOf(rule *pb.Rule, called func(router string) string) []sessionGroup {
 	out := groupSessions(rule.GetSessions())
 	for i, g := range out {
-		out[i].router, out[i].names, out[i].count = called(g.router), []string{g.router}, 1
+		out[i].router = called(g.router)
+		out[i].names = []string{g.router}
+		out[i].count = 1
 	}
 	for _, s := range rule.GetSummaries() {
 		var names []string

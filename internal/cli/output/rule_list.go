@@ -42,7 +42,8 @@ func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string)
 			unsent = append(unsent, g)
 			continue
 		}
-		sent, most = append(sent, g.names...), max(most, g.count)
+		sent = append(sent, g.names...)
+		most = max(most, g.count)
 	}
 	slices.Sort(sent)
 	if sent = slices.Compact(sent); len(sent) > 0 {

@@ -144,7 +144,8 @@ func (t *table) shrink(widths []int, room, floor int) bool {
 	for _, h := range t.elastic {
 		if i := slices.Index(t.head, h); slices.Contains(t.shown, i) {
 			by := max(0, min(total-room, widths[i]-floor))
-			widths[i], total = widths[i]-by, total-by
+			widths[i] -= by
+			total -= by
 		}
 	}
 	return total <= room
@@ -182,7 +183,8 @@ func (p *Printer) toned(name string, c cell) {
 // lines prints one value a line under one name; at most limit of them when limit is above 0, unless p is wide.
 func (p *Printer) lines(name string, values []string, limit int) {
 	for i, v := range values {
-		if !p.Wide && limit > 0 && i == limit && len(values) > limit+1 {
+		truncated := !p.Wide && limit > 0 && len(values) > limit+1
+		if truncated && i == limit {
 			p.line(" ", fmt.Sprintf("and %d more (-o wide prints all)", len(values)-limit))
 			return
 		}

@@ -18,9 +18,12 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 		elastic: []string{"REPORTED"},
 	}
 	for _, u := range r.GetUpstreams() {
-		arrives, links, reported := "-", cell{"unknown", yellow}, "-"
+		arrives := "-"
+		links := cell{"unknown", yellow}
+		reported := "-"
 		if u.BitsPerSecond != nil {
-			arrives, reported = bitRate(u.GetBitsPerSecond()), fmt.Sprintf("%s ago by %s", p.ago(u.GetReported()), u.GetSource())
+			arrives = bitRate(u.GetBitsPerSecond())
+			reported = fmt.Sprintf("%s ago by %s", p.ago(u.GetReported()), u.GetSource())
 			if c := u.GetCapacityBitsPerSecond(); c > 0 {
 				links = cell{fmt.Sprintf("%.0f %%", 100*u.GetBitsPerSecond()/c), normal}
 			}

@@ -284,7 +284,10 @@ func sameRule(a, b string) bool {
 	}
 	x, errX := flowspec.ParseRule(a)
 	y, errY := flowspec.ParseRule(b)
-	return errX == nil && errY == nil && slices.Equal(x.Actions, y.Actions) && x.Match.Inside(y.Match) && y.Match.Inside(x.Match)
+	if errX != nil || errY != nil {
+		return false
+	}
+	return slices.Equal(x.Actions, y.Actions) && x.Match.Inside(y.Match) && y.Match.Inside(x.Match)
 }
 
 // Failed counts the results that differ from what was expected.
