@@ -1,6 +1,8 @@
-// Package client is how the command line and the demo reach a cluster: mutual TLS from a directory of three files,
-// a list of servers that is tried in order, and the translation of an answer's error into an exit code and a
-// paragraph. It owns no commands and prints nothing by itself.
+// Package client connects the command line, the demo and the drills to the gRPC API of a cluster.
+//
+// New builds a Client from a Config. The Client authenticates with the certificate or token in a
+// directory, and tries a list of servers in order. ExitCodeFor and Explain turn the error of a call
+// into an exit code and a message. The package defines no commands and prints nothing.
 package client
 
 import (
@@ -22,32 +24,39 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Config says how to reach a cluster.
+// Config holds the settings for connecting to a cluster.
 type Config struct {
 	Servers []string // host:port, tried in this order
 	TLSDir  string   // holds ca.pem, cert.pem and key.pem
-	// Patience is how long a call is repeated while every server answers Unavailable: an election takes one or two
-	// seconds. Zero means one round.
+	// RetryFor is how long a call is retried while every server returns Unavailable. A leader
+	// election takes one or two seconds. If it is zero, each server is tried once.
 	Patience time.Duration
-	// Timeout is how long a call waits for its answer to begin, and a stream for its next part. From then on an answer may take as long as the
-	// line needs: gRPC's keepalive ends a connection that is dead. Zero leaves it to the context.
+	// Timeout is how long a call waits for its response to begin, and how long a stream waits for
+	// its next message. A response that has begun may take as long as the network needs, because
+	// gRPC's keepalive detects dead connections. If Timeout is zero, only the context limits the
+	// wait.
 	Timeout time.Duration
-	// Consistent has every read answered by a leader that has made sure that it leads.
+	// Consistent requests linearizable reads, which the leader serves after it has verified its
+	// leadership.
 	Consistent bool
-	// Notice, when set, is told of a server that kept a call waiting without an answer, before the next one is asked.
+	// Notice, if set, receives a message about a server that failed after a long wait. It is called
+	// before the next server is tried.
 	Notice func(text string)
-	// Waiting, when set, is called before a server is asked, and what it returns when that has answered or failed.
+	// Waiting, if set, is called before a unary request is sent to a server. The function that it
+	// returns is called when that server has responded or failed.
 	Waiting func(server string) (done func())
-	// Dial, when set, connects in place of the network of this process: the nodes of a lab are in one of their own.
+	// Dial, if set, replaces the default dialer. The nodes of a lab need it, because they run in a
+	// separate network.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-// Client is the API's services over one list of servers.
+// Client provides the gRPC services of the API, with failover between the configured servers.
 type Client struct {
 	pb.SignalServiceClient
 	pb.InventoryServiceClient
 	pb.RuleServiceClient
-	// Mitigations and Cluster are fields since their methods' names are those of other services too.
+	// Mitigations and the services below it are not embedded, because several services use the same
+	// method names.
 	Mitigations pb.MitigationServiceClient
 	Cluster     pb.ClusterServiceClient
 	Audit       pb.AuditServiceClient
@@ -70,7 +79,7 @@ type Client struct {
 	pool *pool
 }
 
-// New makes a client. It connects at the first call.
+// New validates cfg and returns a client. The client does not connect until the first call.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Servers) == 0 {
 		return nil, &UsageError{Text: "no server is named; give --server host:port or set TIDEGATE_SERVER"}
@@ -139,10 +148,11 @@ func consistentStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.Clien
 	return next(metadata.AppendToOutgoingContext(ctx, auth.Consistency, "linearizable"), desc, cc, method, opts...)
 }
 
-// Close ends the connections.
+// Close closes the connections to all servers.
 func (c *Client) Close() error { return c.pool.close() }
 
-// ClusterStatus returns the status from a server that knows a leader, or else from the first one that answers.
+// ClusterStatus returns the status from a server that knows a leader. If no server does, it returns
+// the status from the first server that responds.
 func (c *Client) ClusterStatus(ctx context.Context) (*pb.StatusResponse, error) {
 	first, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil || first.GetLeader() != "" || len(c.pool.conns) == 1 {
@@ -153,7 +163,8 @@ func (c *Client) ClusterStatus(ctx context.Context) (*pb.StatusResponse, error) 
 	answers := make(chan *pb.StatusResponse, len(c.pool.conns))
 	for _, conn := range c.pool.conns {
 		go func() {
-			r, _ := pb.NewClusterServiceClient(conn).Status(ctx, &pb.StatusRequest{}) // a server that fails knows no leader
+			// A server that fails counts as one without a leader.
+			r, _ := pb.NewClusterServiceClient(conn).Status(ctx, &pb.StatusRequest{})
 			answers <- r
 		}()
 	}
@@ -165,28 +176,32 @@ func (c *Client) ClusterStatus(ctx context.Context) (*pb.StatusResponse, error) 
 	return first, nil
 }
 
-// leaderSearch is how long ClusterStatus waits for the other servers, which themselves wait a second for unreachable nodes.
+// leaderSearchTimeout is how long ClusterStatus waits for the other servers, which themselves wait
+// one second for unreachable nodes.
 const leaderSearch = 3 * time.Second
 
-// pool is one gRPC connection over several servers: a call goes to the first, to the next one when that is
-// unavailable, and so on. A write is safe to repeat, since it carries its request id.
+// serverPool implements grpc.ClientConnInterface over several servers. It sends a call to the first
+// server, and to the next one if that is unavailable. A write is safe to repeat because it carries
+// a request ID.
 type pool struct {
 	conns    []*grpc.ClientConn
-	servers  []string // of conns
+	servers  []string // addresses, in the order of conns
 	tlsDir   string
 	patience time.Duration
 	timeout  time.Duration
-	notice   func(string) // nil: nobody listens
+	notice   func(string) // may be nil
 	waiting  func(string) func()
 }
 
-// between is the pause between two rounds over the servers.
+// roundPause is the pause between two rounds of attempts on all servers.
 const between = 100 * time.Millisecond
 
-// slow is how long a server may keep a call waiting before the user is told which one it was.
+// slowServerThreshold is how long a failed attempt must have taken before the user is notified of
+// the server that caused the delay.
 const slow = time.Second
 
-// each calls f with one connection after the other until one answers something else than Unavailable.
+// tryServers calls f with each connection in turn until the result is not Unavailable. It repeats
+// the round until retryFor has passed, ctx is about to end, or the failure is permanent.
 func (p *pool) each(ctx context.Context, f func(*grpc.ClientConn) error) error {
 	until := time.Now().Add(p.patience)
 	for {
@@ -198,7 +213,9 @@ func (p *pool) each(ctx context.Context, f func(*grpc.ClientConn) error) error {
 				return err
 			}
 			r.add(p.servers[i], err)
-			if ctx.Err() != nil { // an answer that began in time has broken off
+			if ctx.Err() != nil {
+				// The deadline may have passed while a response that began in time was being
+				// received.
 				return r.err(p.tlsDir)
 			}
 			if p.notice != nil && time.Since(began) >= slow && i+1 < len(p.conns) {
@@ -215,14 +232,15 @@ func (p *pool) each(ctx context.Context, f func(*grpc.ClientConn) error) error {
 			return r.err(p.tlsDir)
 		case <-t.C:
 		}
-		if tooLate(ctx) { // asked after the pause: this process may have stood still
+		if tooLate(ctx) {
+			// Check after the pause, because this process may have been stalled during it.
 			return r.err(p.tlsDir)
 		}
 	}
 }
 
-// tooLate reports whether another round could only run into the deadline: what the servers said is then more telling
-// than that time is up.
+// isDeadlineNear reports whether ctx expires too soon for another round. In that case the errors of
+// the last round are more useful than a timeout.
 func tooLate(ctx context.Context) bool {
 	d, ok := ctx.Deadline()
 	return ok && time.Until(d) < 3*between
@@ -231,16 +249,19 @@ func tooLate(ctx context.Context) bool {
 // Invoke implements grpc.ClientConnInterface.
 func (p *pool) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	repairText(args)
-	begins, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, math.MaxInt64)) // by its deadline the answer has to begin
+	// The response must begin before this deadline.
+	begins, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, math.MaxInt64))
 	defer cancel()
-	left := len(p.conns) // servers of this round that have not been asked
+	left := len(p.conns) // This counts the servers that have not been tried in the current round.
 	return p.each(begins, func(c *grpc.ClientConn) error {
 		if p.waiting != nil {
 			defer p.waiting(p.servers[len(p.conns)-left])()
 		}
 		servers := left
 		if api.GoesInParts(method, args) {
-			servers = 1 // one that works on it must not be taken for one that hangs
+			// A large request takes seconds to process, so the server gets all of the remaining
+			// time.
+			servers = 1
 		}
 		sharing, cancel := share(begins, servers)
 		defer cancel()
@@ -255,7 +276,9 @@ func (p *pool) Invoke(ctx context.Context, method string, args, reply any, opts 
 	})
 }
 
-// share gives a server its part of the time that is left: one that hangs keeps its connections, and would use up all of it.
+// splitDeadline returns a context with an equal share of the remaining time for one of the given
+// number of servers. A hung server keeps its connections open, and would otherwise use up all of
+// the time.
 func share(ctx context.Context, servers int) (context.Context, context.CancelFunc) {
 	until, ok := ctx.Deadline()
 	if !ok || servers < 2 {
@@ -264,7 +287,8 @@ func share(ctx context.Context, servers int) (context.Context, context.CancelFun
 	return context.WithTimeout(ctx, time.Until(until)/time.Duration(servers))
 }
 
-// NewStream implements grpc.ClientConnInterface. Only the opening is tried elsewhere, not what breaks later.
+// NewStream implements grpc.ClientConnInterface. It fails over to other servers while opening the
+// stream, but not if the stream breaks later.
 func (p *pool) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var out grpc.ClientStream

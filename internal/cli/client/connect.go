@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 )
 
-// checkServer reads host:port.
+// validateServerAddress returns a *UsageError unless text has the form host:port with a valid port.
 func checkServer(text string) error {
 	host, port, err := net.SplitHostPort(text)
 	n, perr := strconv.ParseUint(port, 10, 16)
@@ -26,7 +26,7 @@ func checkServer(text string) error {
 	}
 }
 
-// round is what the servers said, one after the other, that cannot take a call.
+// roundErrors collects the errors of the servers that were unavailable in one round of attempts.
 type round struct {
 	servers []string
 	errs    []error
@@ -36,7 +36,8 @@ func (r *round) add(server string, err error) {
 	r.servers, r.errs = append(r.servers, server), append(r.errs, err)
 }
 
-// final reports whether another round would end like this one: no server was reached, and a certificate was refused.
+// isPermanent reports whether retrying is pointless, because no server was reached and at least one
+// certificate was rejected.
 func (r *round) final() bool {
 	refused := false
 	for _, err := range r.errs {
@@ -48,7 +49,8 @@ func (r *round) final() bool {
 	return refused
 }
 
-// err is what the round came to. What a server said itself comes first; else each server has its line.
+// combinedError returns the error for the whole round. It prefers an error that a server itself
+// returned. Otherwise it builds one with a line for each server.
 func (r *round) err(tlsDir string) error {
 	var lines []string
 	code := codes.Unavailable
@@ -72,7 +74,8 @@ func (r *round) err(tlsDir string) error {
 	return status.Error(code, text+":\n"+strings.Join(lines, "\n"))
 }
 
-// trouble is a transport's error in plain words.
+// describeTransportError returns a plain explanation of a connection error, or the original message
+// if it does not recognise the error.
 func trouble(err error) string {
 	if text := certificateTrouble(err); text != "" {
 		return text
@@ -94,7 +97,8 @@ func trouble(err error) string {
 	}
 }
 
-// certificateTrouble says which of the two certificates was not accepted, and why; empty when none was refused.
+// describeCertificateError explains whether the server's or the client's certificate was rejected,
+// and why. It returns "" if err is not a certificate error.
 func certificateTrouble(err error) string {
 	text := status.Convert(err).Message()
 	switch {
@@ -117,7 +121,8 @@ func certificateTrouble(err error) string {
 	return ""
 }
 
-// otherName says for which names a server's certificate is valid, from the error of crypto/x509.
+// describeHostnameMismatch turns the text of a crypto/x509 hostname error into advice. It includes
+// the names for which the server's certificate is valid, if the text lists them.
 func otherName(text string) string {
 	_, names, _ := strings.Cut(text, "certificate is valid for ")
 	if names, called, ok := strings.Cut(names, ", not "); ok {

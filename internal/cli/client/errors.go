@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The exit codes of the command line. They are part of its interface: scripts tell a refusal from an outage by them.
+// These are the exit codes of the command line. They are part of its interface, because scripts use
+// them to distinguish a refusal from an outage.
 const (
 	ExitDone        = 0
 	ExitFailed      = 1
@@ -26,13 +27,13 @@ const (
 	ExitPending     = 7
 )
 
-// ExitCode is a line of `tidegate help exit-codes`.
+// ExitCode is one entry of `tidegate help exit-codes`.
 type ExitCode struct {
 	Code    int
 	Meaning string
 }
 
-// ExitCodes lists the exit codes.
+// ExitCodes returns all exit codes with their meanings.
 func ExitCodes() []ExitCode {
 	return []ExitCode{
 		{ExitDone, "done"},
@@ -46,38 +47,41 @@ func ExitCodes() []ExitCode {
 	}
 }
 
-// UsageError is malformed input that never reached a server.
+// UsageError reports malformed input, such as an invalid flag or file.
 type UsageError struct{ Text string }
 
 func (e *UsageError) Error() string { return e.Text }
 
-// NotFoundError is something that was named and is not there, found out without asking a server.
+// NotFoundError reports that a named object does not exist. The command line creates it itself, in
+// contrast to a NotFound status from a server.
 type NotFoundError struct{ Text string }
 
 func (e *NotFoundError) Error() string { return e.Text }
 
-// RefusedError is a refusal that came as a verdict in an answer, not as an error.
+// RefusedError wraps a verdict with which the server refused a request in an otherwise successful
+// response.
 type RefusedError struct{ Verdict *pb.Verdict }
 
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("refused (%s): %s", e.Verdict.GetCode(), e.Verdict.GetText())
 }
 
-// RetryError is a verdict that asks to come again later.
+// RetryError wraps a verdict that asks the caller to retry later.
 type RetryError struct{ Verdict *pb.Verdict }
 
 func (e *RetryError) Error() string {
 	return fmt.Sprintf("not judged yet (%s): %s", e.Verdict.GetCode(), e.Verdict.GetText())
 }
 
-// PendingError is a verdict that a request awaits approval.
+// PendingError wraps the verdict on a request that awaits approval.
 type PendingError struct{ Verdict *pb.Verdict }
 
 func (e *PendingError) Error() string {
 	return fmt.Sprintf("awaits approval (%s): %s", e.Verdict.GetApproval(), e.Verdict.GetText())
 }
 
-// Await is Judge for a person's request, which is not carried out either while it awaits approval.
+// RequestError is like VerdictError, but also returns a *PendingError if the request awaits
+// approval. It is meant for operator requests, which have no effect until they are approved.
 func Await(v *pb.Verdict) error {
 	if v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
 		return &PendingError{Verdict: v}
@@ -85,7 +89,8 @@ func Await(v *pb.Verdict) error {
 	return Judge(v)
 }
 
-// Judge turns a verdict that did not do what was asked into an error.
+// VerdictError returns a *RefusedError for a refusal, a *RetryError for a verdict that asks for a
+// retry, and nil for any other verdict.
 func Judge(v *pb.Verdict) error {
 	switch v.GetKind() {
 	case pb.VerdictKind_VERDICT_KIND_REFUSED:
@@ -97,7 +102,7 @@ func Judge(v *pb.Verdict) error {
 	}
 }
 
-// ExitOf is the exit code for an error; nil is 0.
+// ExitCodeFor returns the exit code for err. It returns ExitDone if err is nil.
 func ExitOf(err error) int {
 	if err == nil {
 		return ExitDone
@@ -136,20 +141,22 @@ func ExitOf(err error) int {
 	}
 }
 
-// Explanation is an error in words: a paragraph, then what is wrong field by field.
+// Explanation is an error formatted for the user: a paragraph, and the invalid fields to list below
+// it.
 type Explanation struct {
 	Text   string
 	Fields []*pb.FieldViolation
 }
 
-// Explain puts an error into words: what, where, and how to mend it.
+// Explain formats err for the user.
 func Explain(err error) Explanation { return explain(err, lead) }
 
 // ExplainRead is like Explain for a command that writes nothing, so that a timeout leaves no
 // outcome in doubt.
 func ExplainRead(err error) Explanation { return explain(err, leadOfRead) }
 
-// explain puts err into words. If err is a gRPC status, the text begins with opening of its code.
+// explain formats err for the user. If err is a gRPC status, the text begins with the result of
+// prefixFor for its code.
 func explain(err error, opening func(codes.Code) string) Explanation {
 	if e, ok := errors.AsType[*RefusedError](err); ok {
 		return Explanation{Text: e.Error(), Fields: e.Verdict.GetViolations()}
@@ -161,7 +168,7 @@ func explain(err error, opening func(codes.Code) string) Explanation {
 	err = st.Err()
 	out := Explanation{Text: opening(st.Code()) + st.Message(), Fields: api.FieldViolations(err)}
 	switch why := api.ErrorReason(err); {
-	case len(out.Fields) == 1: // the message says it all
+	case len(out.Fields) == 1: // The message already describes a single violation.
 		out.Fields = nil
 	case len(out.Fields) > 1:
 		out.Text = fmt.Sprintf("%s%d things are wrong:", opening(st.Code()), len(out.Fields))
@@ -174,7 +181,8 @@ func explain(err error, opening func(codes.Code) string) Explanation {
 	return out
 }
 
-// answered finds the status in an error, as it came: status.FromError would put what wraps it into the message.
+// unwrapStatus returns the original gRPC status in the chain of err. Unlike status.FromError, it
+// does not add the text of the wrapping errors to the message.
 func answered(err error) (*status.Status, bool) {
 	if e, ok := errors.AsType[interface {
 		error
@@ -185,8 +193,8 @@ func answered(err error) (*status.Status, bool) {
 	return nil, false
 }
 
-// Locate turns what a server says of documents into the places in the files that they came from; an error about
-// something else comes back as it is.
+// Locate converts the field violations in err into errors with their positions in the files of
+// docs. It returns err unchanged if err has no field violations.
 func Locate(err error, docs []*manifest.Document) error {
 	if fields := api.FieldViolations(err); len(fields) > 0 {
 		return LocateAll(fields, docs)
@@ -194,7 +202,8 @@ func Locate(err error, docs []*manifest.Document) error {
 	return err
 }
 
-// LocateAll is violations with their places in the files, as a *UsageError with a line for each.
+// LocateAll returns a *UsageError with one line for each violation, including its position in the
+// files of docs.
 func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 	lines := make([]string, len(fields))
 	for i, f := range fields {
@@ -203,7 +212,7 @@ func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 	return &UsageError{Text: strings.Join(lines, "\n")}
 }
 
-// leadOfRead is like lead for a command that writes nothing.
+// readMessagePrefix is like messagePrefix for a command that writes nothing.
 func leadOfRead(c codes.Code) string {
 	if c == codes.DeadlineExceeded {
 		return "no answer in time: "
@@ -211,7 +220,8 @@ func leadOfRead(c codes.Code) string {
 	return lead(c)
 }
 
-// lead is how the paragraph begins, so that the first word tells what kind of trouble it is.
+// messagePrefix returns the opening words of the error message for a gRPC code, which name the kind
+// of failure.
 func lead(c codes.Code) string {
 	switch c {
 	case codes.InvalidArgument, codes.OutOfRange:

@@ -8,8 +8,8 @@ import "strings"
 
 const peerRejected = "cannot accept peer"
 
-// peerRejection returns the reason for which a server's certificate was rejected, if the text of a
-// connection error contains one.
+// peerRejectionReason returns the reason for which a server's certificate was rejected, if the text
+// of a connection error contains one.
 func peerRejection(text string) (why string, ok bool) {
 	_, why, ok = strings.Cut(text, peerRejected)
 	return strings.Trim(why, `: "`), ok

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// UTF8 converts an argument from a Latin-1 or Windows-1252 terminal, which gRPC would refuse to send. Valid UTF-8 stays as it is.
+// ToUTF8 converts an argument from a Latin-1 or Windows-1252 terminal to UTF-8, because gRPC
+// refuses to send invalid strings. It returns valid UTF-8 unchanged.
 func UTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
@@ -18,7 +19,8 @@ func UTF8(s string) string {
 	return string(text)
 }
 
-// repairText applies UTF8 to the strings of a request. Lists of messages come from files, whose encoding is already checked.
+// convertStringsToUTF8 applies ToUTF8 to the strings of a request, in place. It skips lists of
+// messages, because they come from files whose encoding has already been checked.
 func repairText(request any) {
 	message, ok := request.(proto.Message)
 	if !ok {

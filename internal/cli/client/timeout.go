@@ -11,7 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// untilItBegins calls f with a context that ends with waiting, unless the answer has begun by then.
+// callWithHeaderDeadline calls f with a context derived from ctx. That context is also cancelled
+// when headerCtx ends, unless the response headers have arrived by then.
 func untilItBegins(ctx, waiting context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -20,7 +21,8 @@ func untilItBegins(ctx, waiting context.Context, f func(context.Context) error) 
 	return inTime(ctx, f(context.WithValue(ctx, beginsKey{}, stop)))
 }
 
-// inTime is err, or that time is up if that is why ctx was cancelled.
+// canceledAsTimeout returns a DeadlineExceeded status if err is Canceled and a timeout caused the
+// cancellation of ctx. Otherwise it returns err.
 func inTime(ctx context.Context, err error) error {
 	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return status.FromContextError(context.DeadlineExceeded).Err()
@@ -28,9 +30,12 @@ func inTime(ctx context.Context, err error) error {
 	return err
 }
 
+// stopDeadlineKey is the context key of the function that disarms the deadline of
+// callWithHeaderDeadline.
 type beginsKey struct{}
 
-// answers is a stats.Handler that tells untilItBegins of the first octets of an answer. A node sends them once it has the whole answer.
+// responseHeaderHandler is a stats.Handler that disarms the deadline of callWithHeaderDeadline when
+// the response headers arrive. A node sends them once it has built the whole response.
 type answers struct{}
 
 // HandleRPC implements stats.Handler.
@@ -52,10 +57,10 @@ func (answers) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Contex
 // HandleConn implements stats.Handler.
 func (answers) HandleConn(context.Context, stats.ConnStats) {}
 
-// stream is a stream that ends when its next part does not come in time.
+// timeoutStream is a client stream that is cancelled if its next message does not arrive in time.
 type stream struct {
 	grpc.ClientStream
-	timeout time.Duration // 0: no limit
+	timeout time.Duration // zero means no limit
 	cancel  context.CancelCauseFunc
 }
 

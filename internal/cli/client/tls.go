@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// loadTLS reads the certificate, or the token, in dir. What is wrong with it is the caller's to mend, so it is a *UsageError.
+// loadTLS reads the certificate or the token in dir. It returns any failure as a *UsageError,
+// because the user has to fix the directory.
 func loadTLS(dir string) (*tls.Config, auth.Bearer, error) {
 	cfg, bearer, _, err := auth.ClientFrom(dir)
 	switch {

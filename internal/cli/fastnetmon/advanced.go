@@ -11,19 +11,23 @@ import (
 	"strings"
 )
 
-// document is what FastNetMon Advanced writes to standard input, as far as it matters here.
+// advancedPayload holds the fields that this package uses from the JSON that FastNetMon Advanced
+// writes to the script's standard input.
 type document struct {
-	IP      string `json:"ip"`
-	Action  string `json:"action"` // ban, unban, attack_status; partial_block and partial_unblock when it made FlowSpec rules
+	IP string `json:"ip"`
+	// Action is ban, unban or attack_status. It is partial_block or partial_unblock if FastNetMon
+	// has created FlowSpec rules.
+	Action  string `json:"action"`
 	Scope   string `json:"alert_scope"`
 	Details struct {
-		ID        string  `json:"attack_uuid"`
-		Type      string  `json:"attack_type"`
-		Protocol  string  `json:"attack_protocol"`
-		Direction string  `json:"attack_direction"`
-		Threshold string  `json:"attack_detection_threshold_direction"` // newer versions, instead of the direction
+		ID        string `json:"attack_uuid"`
+		Type      string `json:"attack_type"`
+		Protocol  string `json:"attack_protocol"`
+		Direction string `json:"attack_direction"`
+		// Threshold replaces Direction in newer versions of FastNetMon.
+		Threshold string  `json:"attack_detection_threshold_direction"`
 		Power     float64 `json:"initial_attack_power"`
-		Bytes     float64 `json:"total_incoming_traffic"` // per second
+		Bytes     float64 `json:"total_incoming_traffic"` // bytes per second
 		Total     float64 `json:"total_incoming_pps"`
 		Flows     float64 `json:"total_incoming_flows"`
 		TCP       float64 `json:"incoming_tcp_pps"`
@@ -32,14 +36,16 @@ type document struct {
 		ICMP      float64 `json:"incoming_icmp_pps"`
 		Fragments float64 `json:"incoming_ip_fragmented_pps"`
 	} `json:"attack_details"`
-	Packets []string          `json:"packet_dump"` // the same lines as in a text
+	// Packets holds packet dump lines in the same format as in a text report.
+	Packets []string          `json:"packet_dump"`
 	Rules   []json.RawMessage `json:"flow_spec_rules"`
 }
 
-// isDocument reports whether standard input is that of FastNetMon Advanced.
+// isAdvancedPayload reports whether text looks like a JSON object, as FastNetMon Advanced sends it.
 func isDocument(text []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) }
 
-// parseDocument reads a call of FastNetMon Advanced. A value of another type than expected counts for nothing.
+// parseAdvancedPayload parses the JSON of FastNetMon Advanced. It ignores values that have an
+// unexpected type.
 func parseDocument(text []byte) (Call, AttackDetails, error) {
 	var d document
 	if err := json.Unmarshal(text, &d); err != nil {
@@ -90,7 +96,8 @@ func parseDocument(text []byte) (Call, AttackDetails, error) {
 	return c, r, nil
 }
 
-// newCall reads the victim and the action.
+// newCall parses the victim's address and the action. It maps the actions of FastNetMon Advanced to
+// Details and Unban.
 func newCall(victim, action string) (Call, error) {
 	a, err := netip.ParseAddr(victim)
 	if err != nil || a.Zone() != "" || a.IsUnspecified() {
@@ -98,7 +105,7 @@ func newCall(victim, action string) (Call, error) {
 	}
 	c := Call{Victim: a.Unmap(), Action: Action(action)}
 	switch action {
-	case "attack_status", "partial_block": // each may come several times
+	case "attack_status", "partial_block": // Both can be sent several times for one attack.
 		c.Action = Details
 	case "partial_unblock":
 		c.Action = Unban

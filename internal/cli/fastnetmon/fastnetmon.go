@@ -1,11 +1,14 @@
-// Package fastnetmon turns the calls that FastNetMon makes of its notify_script into signals. It owns the reading of the
-// arguments and of standard input, the choice of a vector, and the memory, on disk, of which attack each victim is under, so
-// that the end names the attack that the start named. It knows no flags and prints nothing: `tidegate signal fastnetmon`
-// does.
+// Package fastnetmon converts FastNetMon's invocations of its notify_script into attack signals.
+// The command `tidegate signal fastnetmon` calls it, and handles the flags and the output.
 //
-// FastNetMon Community gives four arguments and a text. Until 1.2.5 it calls when a victim is banned, once more for IPv4 when
-// packets have been collected (attack_details), and when the ban is over. From 1.2.6 on the ban itself carries the packets,
-// for IPv6 too. FastNetMon Advanced gives JSON.
+// Parse reads the arguments and standard input into a Call and AttackDetails. A Notifier chooses
+// the attack vectors and sends the signals. A Store records each victim's current attacks on disk,
+// so that an end signal uses the same attack ID as its start signal.
+//
+// FastNetMon Community passes four arguments and a text report. Up to version 1.2.5 it calls the
+// script when a victim is banned, again for IPv4 when it has collected packets (attack_details),
+// and when the ban ends. From 1.2.6 on, the ban call itself includes the packets, also for IPv6.
+// FastNetMon Advanced passes JSON.
 package fastnetmon
 
 import (
@@ -15,29 +18,34 @@ import (
 	"strconv"
 )
 
-// outgoing is the direction of what a victim sends. The others are incoming, internal, unknown, and other: a ban by hand.
+// outgoing is FastNetMon's direction for traffic that the victim sends. The remaining directions
+// are "incoming", "internal", "unknown" and "other", which marks a manual ban.
 const outgoing = "outgoing"
 
-// Action is why FastNetMon calls.
+// Action is the event for which FastNetMon calls the script.
 type Action string
 
-// The actions.
+// These are the actions of FastNetMon Community.
 const (
-	Ban     Action = "ban"            // an attack begins
-	Details Action = "attack_details" // more is known of it
-	Unban   Action = "unban"          // it is over; nothing comes on standard input
+	Ban     Action = "ban"            // start of an attack
+	Details Action = "attack_details" // more details about the attack
+	Unban   Action = "unban"          // end of an attack; stdin is empty
 )
 
-// Call is the four arguments.
+// Call holds the four arguments of the notify script, or their equivalents from the JSON.
 type Call struct {
-	Victim   netip.Addr
-	Outgoing bool    // the victim sends more than it gets
+	Victim netip.Addr
+	// Outgoing is true if the victim sends more traffic than it receives.
+	Outgoing bool
 	PPS      float64 // packets per second when the ban began
 	Action   Action
 }
 
-// Parse reads a call: the arguments VICTIM DIRECTION PPS ban|attack_details|unban with a text on standard input, or JSON there;
-// then the arguments say nothing more. Without the JSON the arguments ban|unban VICTIM of FastNetMon Advanced are enough.
+// Parse parses one invocation of the script from its arguments and its standard input, text. It
+// accepts three forms:
+//   - the arguments VICTIM DIRECTION PPS ban|attack_details|unban, with a text report;
+//   - the JSON of FastNetMon Advanced, in which case the arguments are ignored;
+//   - the arguments ban|unban VICTIM of FastNetMon Advanced, without usable JSON.
 func Parse(args []string, text []byte) (Call, AttackDetails, error) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	if isDocument(text) {

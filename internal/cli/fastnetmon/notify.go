@@ -14,39 +14,40 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Reporter sends signals; pb.SignalServiceClient is one.
+// Reporter sends signals to the cluster. pb.SignalServiceClient implements it.
 type Reporter interface {
 	Report(ctx context.Context, in *pb.ReportRequest, opts ...grpc.CallOption) (*pb.ReportResponse, error)
 }
 
-// ErrUnknownAttack is the answer to an end of which no beginning is remembered: nothing can be ended by name, and what
-// was started ends with its lifetime.
+// ErrUnknownAttack is returned for an unban if no attack is stored for the victim. No end signal
+// can be sent without an attack ID, so a mitigation stays until it expires.
 var ErrUnknownAttack = errors.New("no attack of this victim is remembered")
 
-// Outcome is what came of a call.
+// Outcome is the result of Notifier.Notify.
 type Outcome struct {
-	Verdicts []*pb.Verdict // in the order in which the signals were sent
-	Notices  []string      // what is worth a line in a log
+	// Verdicts holds the verdicts in the order in which the signals were sent.
+	Verdicts []*pb.Verdict
+	Notices  []string // warnings for the caller to log
 }
 
-// Notifier turns calls into signals.
+// Notifier converts FastNetMon's calls into signals and sends them.
 type Notifier struct {
 	Store    *Store
 	Reporter Reporter
 	Now      func() time.Time
-	// Renamed maps types of FastNetMon's to vectors, see Describe.
+	// Renamed maps FastNetMon's attack types to vectors. See VectorSignals.
 	Renamed map[string]string
 	Drill   bool
 }
 
-// Notify makes a call known, and repeats the same signals with the same numbers until every one is judged or ctx ends.
-// What is about to be sent is on disk before it is sent: if the process dies in between, the next call goes on from there.
-//
-//   - A ban begins a new attack. One of the same victim that was never ended, because FastNetMon was restarted, is ended
-//     after it.
-//   - Details update the attack; if none is remembered, they begin one.
-//   - An unban ends it; if none is remembered, the error is ErrUnknownAttack.
-//   - An end that was not acknowledged is sent again with the next call for the same victim.
+// Notify sends the signals for one call. It retries them with the same sequence numbers until each
+// has a final verdict or ctx ends. It saves the victim's state before sending, so that the next
+// call can continue if this process dies.
+//   - A ban starts a new attack. If an earlier ban of the victim was never ended because FastNetMon
+//     restarted, its attack is ended after the new one has started.
+//   - Details update the attack, or start one if none is stored.
+//   - An unban ends the attack. If none is stored, Notify returns ErrUnknownAttack.
+//   - An end signal that was not acknowledged is sent again with the next call for the same victim.
 func (n *Notifier) Notify(ctx context.Context, c Call, r AttackDetails) (Outcome, error) {
 	out := Outcome{Notices: r.Skipped}
 	e, err := n.Store.open(ctx, c.Victim)
@@ -80,10 +81,12 @@ func (n *Notifier) Notify(ctx context.Context, c Call, r AttackDetails) (Outcome
 	return out, e.save()
 }
 
-// send reports the batch until a server takes it and no verdict asks to come again, or ctx ends; then the last verdicts are the answer.
+// sendWithRetries reports the batch, and retries while the cluster is unavailable or a verdict asks
+// for a retry. If time runs out, it returns the last error or the latest verdicts, which may still
+// ask for a retry.
 func (n *Notifier) send(ctx context.Context, batch []*pb.Signal) ([]*pb.Verdict, error) {
 	out := make([]*pb.Verdict, len(batch))
-	at := make([]int, len(batch)) // places of what is still to be judged
+	at := make([]int, len(batch)) // These are the indexes of the signals without a final verdict.
 	for i := range at {
 		at[i] = i
 	}
@@ -93,7 +96,8 @@ func (n *Notifier) send(ctx context.Context, batch []*pb.Signal) ([]*pb.Verdict,
 			req.Signals = append(req.Signals, batch[i])
 		}
 		resp, err := n.Reporter.Report(ctx, req)
-		if status.Code(err) == codes.Unavailable && pause(ctx, time.Second) { // nobody reads the error, and nobody repeats the call
+		if status.Code(err) == codes.Unavailable && pause(ctx, time.Second) {
+			// Retry here, because FastNetMon ignores the error and does not repeat the call.
 			continue
 		}
 		if err != nil {
@@ -121,7 +125,8 @@ func (n *Notifier) send(ctx context.Context, batch []*pb.Signal) ([]*pb.Verdict,
 	}
 }
 
-// pause waits, and reports whether there is time left after that.
+// sleepBeforeRetry sleeps for d and reports whether ctx is still active. It returns false at once
+// if the deadline of ctx is no more than d away.
 func pause(ctx context.Context, d time.Duration) bool {
 	if until, ok := ctx.Deadline(); ok && time.Until(until) <= d {
 		return false

@@ -9,49 +9,60 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Limits of what is read of a report.
+// These constants limit how much of a report is read.
 const (
-	MaxReport  = 4 << 20 // octets; the rest is not looked at
+	MaxReport  = 4 << 20 // bytes; the rest is ignored
 	maxSamples = 10_000
 )
 
-// AttackDetails is what the text on standard input says. What FastNetMon did not write is zero.
+// AttackDetails holds the parsed report that FastNetMon writes to standard input. Fields that the
+// report lacks are zero.
 type AttackDetails struct {
-	Type     string // syn_flood, icmp_flood, udp_flood, ip_fragmentation, unknown
-	Protocol string // of most packets; "tcp" also when nothing is known
-	// Packets per second to the victim.
+	// Type is syn_flood, icmp_flood, udp_flood, ip_fragmentation or unknown.
+	Type string
+	// Protocol is the protocol of most packets. FastNetMon also writes "tcp" if it has no data.
+	Protocol string
+	// These fields are rates toward the victim, in packets per second.
 	Total, TCP, SYN, UDP, ICMP, Fragments float64
-	Megabits                              float64 // of 10^6 bits per second to the victim, rounded down in a text
-	PacketSize                            float64 // octets, on average
-	Flows                                 float64 // per second
-	Samples                               []Sample
-	Known                                 int // lines that were understood
+	// Megabits is the rate toward the victim in Mbit/s (10^6). Text reports round it down.
+	Megabits   float64
+	PacketSize float64 // average, in bytes
+	Flows      float64 // flows per second
+	Samples    []Sample
+	Known      int // number of recognised lines
 
-	FlowList bool // the samples are a list of flows: cropped for each protocol, without flags and fragment marks
-	// The rest is from FastNetMon Advanced.
-	Block   string // the id of a partial block; empty for a ban
-	Status  bool   // the call is a status update: of a ban or of a block
-	Rules   []flowspec.Match
-	Skipped []string // why rules could not be used
+	// FlowList is true if Samples comes from the flow lists of a text report rather than from a
+	// packet dump. These lists are truncated for each protocol, and lack TCP flags and fragment
+	// marks.
+	FlowList bool
+	// Block is the ID of a partial block, in which FastNetMon Advanced filters with FlowSpec rules.
+	// It is empty for a ban. Only FastNetMon Advanced sets Block and the fields below it.
+	Block string
+	// Status is true if the call is a status update for a ban or a partial block.
+	Status bool
+	Rules  []flowspec.Match
+	// Skipped holds the reasons for which rules could not be used.
+	Skipped []string
 }
 
-// Sample is a packet, or a flow, to the victim.
+// Sample describes one packet or flow toward the victim.
 type Sample struct {
 	Protocol        string // udp, tcp, icmp, unknown
 	Source          netip.Addr
 	SourcePort      uint16
 	DestinationPort uint16
-	Fragment        bool // the ports are real only in a first fragment
-	Packets         uint64
-	Flags           uint16 // TCP; of a flow, the union
+	// Fragment is true for an IP fragment. Only a first fragment has valid ports.
+	Fragment bool
+	Packets  uint64
+	Flags    uint16 // TCP flags; for a flow, their union
 }
 
-// ParseReport reads a report about the victim. It takes what it knows and passes over the rest, line by line: the form
-// differs between versions, and a rate that is missing must not keep a signal back. Ports of IPv6 packets are after the
-// last colon.
+// ParseReport parses FastNetMon's text report about victim. It skips lines that it does not
+// recognise, because the format differs between versions and a missing rate must not prevent a
+// signal.
 func ParseReport(text []byte, victim netip.Addr) AttackDetails {
 	var r AttackDetails
-	var flows string // the protocol of the list of flows that we are in
+	var flows string // This is the protocol of the flow list that is being read, if any.
 	var packets []Sample
 	for line := range strings.SplitSeq(string(text[:min(len(text), MaxReport)]), "\n") {
 		line = strings.TrimSpace(line)
@@ -73,13 +84,16 @@ func ParseReport(text []byte, victim netip.Addr) AttackDetails {
 			r.Known++
 		}
 	}
-	if r.FlowList = len(packets) == 0; !r.FlowList { // flows say the same once more, and less: nothing of fragments
+	if r.FlowList = len(packets) == 0; !r.FlowList {
+		// Prefer the packet dump. The flow lists describe the same traffic, but do not mark
+		// fragments.
 		r.Samples = packets
 	}
 	return r
 }
 
-// field reads a line of the form "Name: value unit".
+// parseField stores the value from a line of the form "Name: value unit". It reports whether the
+// name is known and the value is valid.
 func (r *AttackDetails) field(line string) bool {
 	name, value, ok := strings.Cut(line, ": ")
 	if !ok {
@@ -120,7 +134,8 @@ func (r *AttackDetails) field(line string) bool {
 	return true
 }
 
-// parseNumber reads the number that text begins with. It must be a valid rate.
+// parseNumber stores the number at the start of text in out, if that number is a valid rate, and
+// reports whether it did.
 func parseNumber(text string, out *float64) bool {
 	word, _, _ := strings.Cut(text, " ")
 	n, err := strconv.ParseFloat(word, 64)
@@ -131,10 +146,12 @@ func parseNumber(text string, out *float64) bool {
 	return true
 }
 
-// isRate reports whether n can be a rate; NaN is none.
+// isRate reports whether n is a plausible rate. It rejects NaN, negative and extremely large
+// values.
 func isRate(n float64) bool { return n >= 0 && n < 1e15 }
 
-// flowsOf reads the heading of a list of flows, such as "UDP flows: 199".
+// parseFlowListHeading returns the lowercase protocol from the heading of a flow list, such as "UDP
+// flows: 199".
 func flowsOf(line string) (string, bool) {
 	name, count, ok := strings.Cut(line, " flows: ")
 	if !ok {
@@ -151,13 +168,14 @@ func flowsOf(line string) (string, bool) {
 	}
 }
 
-// addressed is a sample with its destination.
+// addressedSample is a Sample together with its destination address.
 type addressed struct {
 	Sample
 	to netip.Addr
 }
 
-// parseFlow reads "203.0.113.10:40001 < 198.51.100.1:53 7294 bytes 7 packets".
+// parseFlow parses a line of a flow list, such as "203.0.113.10:40001 < 198.51.100.1:53 7294 bytes
+// 7 packets".
 func parseFlow(line, protocol string) (addressed, bool) {
 	f := strings.Fields(line)
 	if protocol == "" || len(f) != 7 {
@@ -173,8 +191,8 @@ func parseFlow(line, protocol string) (addressed, bool) {
 	return ends(f[2], f[0], Sample{Protocol: protocol, Packets: packets})
 }
 
-// parsePacket reads "2026-11-24 16:07:43.206989 198.51.100.180:53 > 203.0.113.10:40180 protocol: udp frag: 0 packets: 1
-// size: 1042 bytes ttl: 64 sample ratio: 1".
+// parsePacket parses a line of a packet dump, such as "2026-11-24 16:07:43.206989 198.51.100.180:53
+// > 203.0.113.10:40180 protocol: udp frag: 0 packets: 1 size: 1042 bytes ttl: 64 sample ratio: 1".
 func parsePacket(line string) (addressed, bool) {
 	f := strings.Fields(line)
 	if len(f) < 7 || f[3] != ">" {
@@ -195,7 +213,8 @@ func parsePacket(line string) (addressed, bool) {
 		case "frag:":
 			s.Fragment = f[i+1] != "0"
 		case "packets:":
-			s.Packets, _ = strconv.ParseUint(f[i+1], 10, 40) // what is no number counts for nothing
+			// A value that is not a number counts as zero.
+			s.Packets, _ = strconv.ParseUint(f[i+1], 10, 40)
 		case "ratio:":
 			ratio, _ = strconv.ParseUint(f[i+1], 10, 20)
 		}
@@ -207,7 +226,7 @@ func parsePacket(line string) (addressed, bool) {
 	return ends(f[2], f[4], s)
 }
 
-// ends completes a sample by where it comes from and goes to.
+// withEndpoints parses from and to as ADDRESS:PORT, and returns s with these addresses and ports.
 func ends(from, to string, s Sample) (addressed, bool) {
 	src, sport, ok := hostPort(from)
 	if !ok {
@@ -220,6 +239,8 @@ func ends(from, to string, s Sample) (addressed, bool) {
 	return addressed{s, dst}, ok
 }
 
+// parseHostPort parses ADDRESS:PORT. The port follows the last colon, so an IPv6 address needs no
+// brackets.
 func hostPort(text string) (netip.Addr, uint16, bool) {
 	at := strings.LastIndexByte(text, ':')
 	if at < 0 {
@@ -236,5 +257,5 @@ func hostPort(text string) (netip.Addr, uint16, bool) {
 	return a.Unmap(), uint16(port), true
 }
 
-// clip bounds a word of the text.
+// truncateWord limits a value from a report to 64 bytes.
 func clip(s string) string { return s[:min(len(s), 64)] }

@@ -14,13 +14,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Limits of the rules of one call.
+// These constants limit the number of FlowSpec rules in one call, and the length of a rule's match
+// in bytes.
 const (
 	maxRules    = 64
 	maxRuleText = 1024
 )
 
-// flowSpecRule is an element of flow_spec_rules. Its action is not used: policies decide.
+// flowSpecRule is one element of flow_spec_rules in the JSON of FastNetMon Advanced. Its action is
+// not applied, because tidegate's policies choose the action.
 type flowSpecRule struct {
 	Action           string       `json:"action_type"`
 	Source           netip.Prefix `json:"source_prefix"`
@@ -32,13 +34,15 @@ type flowSpecRule struct {
 	Lengths          []uint16     `json:"packet_lengths"`
 	ICMPTypes        []uint16     `json:"icmp_types"`
 	ICMPCodes        []uint16     `json:"icmp_codes"`
-	Flags            []string     `json:"tcp_flags"` // alternatives; "syn|ack" is both flags
-	Fragments        []string     `json:"fragmentation_flags"`
-	TTLs             []uint16     `json:"ttls"`
-	VLANs            []uint16     `json:"vlans"`
+	// Flags lists alternatives. An element such as "syn|ack" requires both flags.
+	Flags     []string `json:"tcp_flags"`
+	Fragments []string `json:"fragmentation_flags"`
+	TTLs      []uint16 `json:"ttls"`
+	VLANs     []uint16 `json:"vlans"`
 }
 
-// parseRule returns the match of a rule, without its destination. A rule that is only partly understood is an error: the rest would be wider.
+// parseRule returns the match of a rule, without its destination. It rejects a rule with conditions
+// that FlowSpec cannot express, because the remaining conditions would match more traffic.
 func parseRule(raw json.RawMessage, victim netip.Addr) (flowspec.Match, error) {
 	var r flowSpecRule
 	switch err := json.Unmarshal(raw, &r); {
@@ -91,10 +95,13 @@ func decimals(list []uint16) []string {
 	return out
 }
 
-// describeRule returns the signal for one rule. The hints repeat the signature for policies that do not use signatures.
+// signalForRule returns the signal for the FlowSpec match m, with the given share of the report's
+// rates. The protocol and port hints repeat the signature for policies that do not use signatures.
 func (r *AttackDetails) describeRule(c Call, m flowspec.Match, share float64) *pb.Signal {
 	if without := withoutComponents(m, flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort); m.Empty() && !without.Empty() {
-		m = without // flow records have ports for ICMP, GRE and fragments too
+		// Flow records have ports even for ICMP, GRE and fragments. No packet can match the
+		// resulting rule, so remove its ports.
+		m = without
 	}
 	v := vectorOfRule(m)
 	s := r.signal(c, v, share)
@@ -105,7 +112,8 @@ func (r *AttackDetails) describeRule(c Call, m flowspec.Match, share float64) *p
 		}
 	}
 	info, _ := attack.InfoOf(v)
-	if info.Fragments && len(m.Components) == 2 { // protocol and source port: the vector says it all
+	if info.Fragments && len(m.Components) == 2 {
+		// The vector already implies the protocol and the source port.
 		return s
 	}
 	s.Signatures = []*pb.Signature{{Match: m.String()}}
@@ -137,6 +145,8 @@ func vectorOfRule(m flowspec.Match) attack.Vector {
 	return floodOf(strings.TrimPrefix(flowspec.Proto(uint8(protocol.Ops[0].Value)).String(), "proto "))
 }
 
+// componentRanges returns the value ranges that component t of m matches, or nil if m has no such
+// component.
 func hint(m flowspec.Match, t flowspec.ComponentType) (out []*pb.Range) {
 	if _, ok := m.Component(t); ok {
 		for _, r := range m.Takes(t) {

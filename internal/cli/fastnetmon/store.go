@@ -19,40 +19,47 @@ import (
 	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
-// Store remembers which attack each victim is under, in a directory of one file for each. Processes that FastNetMon
-// starts at once for one victim wait for each other.
+// Store persists the current attacks of each victim in a directory, with one file per victim. File
+// locks serialise the processes that FastNetMon starts concurrently for one victim.
 type Store struct{ dir string }
 
-// Attack is one vector of a ban, or one FlowSpec rule.
+// Attack is the stored state of one reported attack, which is either one vector of a ban or one
+// FlowSpec rule.
 type Attack struct {
-	ID  string `json:"id"`
-	Seq uint64 `json:"seq"` // of the last signal that was about to be sent
+	ID string `json:"id"`
+	// Seq is the sequence number of the latest signal. It is saved before that signal is sent.
+	Seq uint64 `json:"seq"`
 
 	Vector string `json:"vector,omitempty"`
-	Block  string `json:"block,omitempty"` // see Report
+	Block  string `json:"block,omitempty"` // see AttackDetails.Block
 	Rule   string `json:"rule,omitempty"`
 }
 
-// memory is what is known of one victim. Its file has two lines: the memory as older versions can read it, who read no further, and the
-// whole memory. An older version that writes the file drops the second line.
+// victimState holds the stored attacks of one victim. Its file has two JSON lines. The first is in
+// the format of older versions, which read no further, and the second holds the full state. An
+// older version that rewrites the file drops the second line.
 type memory struct {
-	Victim  netip.Addr `json:"victim"`
-	Current *Attack    `json:"current,omitempty"` // the one attack of older versions, read into Active
-	Active  []Attack   `json:"active,omitempty"`
-	// Ending are attacks whose end has not been acknowledged.
+	Victim netip.Addr `json:"victim"`
+	// Current is the single attack that older versions store. It is moved to Active when the file
+	// is read.
+	Current *Attack  `json:"current,omitempty"`
+	Active  []Attack `json:"active,omitempty"`
+	// Ending lists the attacks whose end signal has not been acknowledged.
 	Ending []Attack `json:"ending,omitempty"`
 }
 
 const (
-	lockFiles  = 64 // victims share them
-	lockLook   = 20 * time.Millisecond
-	maxMemory  = 4 << 20
-	maxAttacks = 400 // active, and ending: together they fit into one batch
+	lockFiles = 64 // lock files shared by all victims
+	lockLook  = 20 * time.Millisecond
+	maxMemory = 4 << 20
+	// maxAttacks limits the active and the ending attacks separately, so that together they fit
+	// into one batch.
+	maxAttacks = 400
 	storeMode  = 0o700
 	memoryMode = 0o600
 )
 
-// OpenStore makes the directory if it is not there.
+// OpenStore returns a Store in dir, and creates the directory if necessary.
 func OpenStore(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, storeMode); err != nil {
 		return nil, fmt.Errorf("cannot make state directory %q: %w", dir, err)
@@ -60,19 +67,19 @@ func OpenStore(dir string) (*Store, error) {
 	return &Store{dir: dir}, nil
 }
 
-// entry is the locked memory of a victim.
+// lockedState is the state of a victim together with the file lock that protects it.
 type entry struct {
 	memory
 	path string
 	lock *os.File
-	// damaged says why what was there could not be read; it is then as if nothing had been there.
+	// readErr is the error from reading the state file, if any. The state is then empty.
 	damaged error
 }
 
-// open locks the memory of a victim, waiting until ctx ends, and reads it.
+// lockAndLoad acquires the lock for victim, waiting until ctx ends, and reads the victim's state.
 func (s *Store) open(ctx context.Context, victim netip.Addr) (*entry, error) {
 	h := fnv.New32a()
-	_, _ = h.Write(victim.AsSlice()) // a hash takes everything
+	_, _ = h.Write(victim.AsSlice()) // Writing to a hash cannot fail.
 	name := filepath.Join(s.dir, fmt.Sprintf(".lock-%02d", h.Sum32()%lockFiles))
 	lock, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, memoryMode)
 	if err != nil {
@@ -86,6 +93,7 @@ func (s *Store) open(ctx context.Context, victim netip.Addr) (*entry, error) {
 	return e, nil
 }
 
+// waitLock polls for an exclusive lock on f until it succeeds or ctx ends.
 func waitLock(ctx context.Context, f *os.File) error {
 	t := time.NewTicker(lockLook)
 	defer t.Stop()
@@ -102,6 +110,8 @@ func waitLock(ctx context.Context, f *os.File) error {
 	}
 }
 
+// readVictimState reads the state file of victim. It returns an empty state if the file does not
+// exist, and an empty state with an error if the file is unusable.
 func readMemory(path string, victim netip.Addr) (memory, error) {
 	m := memory{Victim: victim}
 	f, err := os.Open(path)
@@ -138,7 +148,8 @@ func readMemory(path string, victim netip.Addr) (memory, error) {
 	return got, nil
 }
 
-// save writes the memory so that a crash leaves the old or the new one; with nothing to remember the file goes.
+// save writes the state atomically, or removes the file if no attacks are left. It keeps the newest
+// maxAttacks entries of each list.
 func (e *entry) save() error {
 	if len(e.Active) == 0 && len(e.Ending) == 0 {
 		if err := os.Remove(e.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -160,8 +171,9 @@ func (e *entry) save() error {
 	return nil
 }
 
-// forOlderVersions is the memory for a version that knows one attack of a victim. The first attack is that one. The others are listed as
-// ending, so that the next call of such a version ends them, and its unban leaves none.
+// forOlderVersions returns the state in the format of versions that support one attack per victim.
+// The first active attack becomes Current. The others are listed as ending, so that the next call
+// of such a version ends them and none remains after its unban.
 func (m *memory) forOlderVersions() memory {
 	old := memory{Victim: m.Victim, Ending: slices.Clone(m.Ending)}
 	for i, a := range m.Active {
@@ -174,5 +186,5 @@ func (m *memory) forOlderVersions() memory {
 	return old
 }
 
-// close gives the lock back.
+// close releases the lock.
 func (e *entry) close() error { return e.lock.Close() }

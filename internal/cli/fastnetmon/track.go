@@ -10,8 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// next updates the victim's attacks for a call, and returns the starts and updates to send. Each FlowSpec rule is an attack, and so is
-// each vector of a ban.
+// applyCall updates the victim's attacks for a call, and returns the start and update signals to
+// send. Each FlowSpec rule is a separate attack, and so is each vector of a ban.
 func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 	if c.Action == Unban {
 		m.unban(r)
@@ -21,7 +21,7 @@ func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 		m.end(ofBan)
 	}
 	if r.Status && slices.ContainsFunc(m.Active, ofBan) && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Block == r.Block }) {
-		r.Block = "" // it is the status of the ban, whose unban must end these rules too
+		r.Block = "" // This is a status update for the ban, whose unban must end these rules too.
 	}
 	var out []*pb.Signal
 	switch {
@@ -30,7 +30,8 @@ func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 			i := slices.IndexFunc(m.Active, func(a Attack) bool { return a.Rule == rule.String() && a.Block == r.Block })
 			out = append(out, n.track(m, i, Attack{Block: r.Block, Rule: rule.String()}, r.describeRule(c, rule, 1/float64(len(r.Rules)))))
 		}
-	case r.Block != "" && len(r.Skipped) > 0: // a vector would be wider than the rules that it stands for
+	case r.Block != "" && len(r.Skipped) > 0:
+		// All rules were skipped. A specific vector would match more traffic than they do.
 		out = append(out, n.track(m, -1, Attack{Block: r.Block}, r.signal(c, "unknown", 1)))
 	case c.Action == Details && r.Block == "" && m.hasOnlyRules():
 		// A status update renews the rules.
@@ -46,7 +47,8 @@ func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 	return out
 }
 
-// trackVectors assigns the signals to the attacks of a ban or block. A new vector takes over the attack of one that is gone, so that a
+// assignVectorSignals assigns the signals to the attacks of a ban or partial block, and queues the
+// end of attacks whose vector is no longer reported. A new vector reuses such an attack, so that a
 // first guess is replaced without a hold-down time.
 func (n *Notifier) trackVectors(m *memory, block string, signals []*pb.Signal) {
 	ours := func(a Attack) bool { return a.Block == block && a.Rule == "" }
@@ -63,7 +65,8 @@ func (n *Notifier) trackVectors(m *memory, block string, signals []*pb.Signal) {
 	m.end(gone)
 }
 
-// track makes s the next signal of attack i, or the first one of fresh if i is negative.
+// assignToAttack sets the attack ID, sequence number and kind of s, and returns s. The signal
+// updates m.Active[i] or, if i is negative, starts the attack fresh, which is added to m.Active.
 func (n *Notifier) track(m *memory, i int, fresh Attack, s *pb.Signal) *pb.Signal {
 	s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 	if i < 0 {
@@ -91,7 +94,8 @@ func (m *memory) hasOnlyRules() bool {
 	return len(m.Active) > 0 && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Rule == "" })
 }
 
-// unban ends the attacks that an unban or a partial_unblock names, trying the most exact reading first.
+// unban queues the end of the attacks that an unban or partial_unblock refers to. It tries several
+// selections, the most specific first, and uses the first one that matches an attack.
 func (m *memory) unban(r AttackDetails) {
 	named := func(a Attack) bool {
 		return slices.ContainsFunc(r.Rules, func(rule flowspec.Match) bool { return rule.String() == a.Rule })
@@ -106,7 +110,8 @@ func (m *memory) unban(r AttackDetails) {
 			return endsRegardlessOfRules || named(a)
 		},
 		named,
-		func(a Attack) bool { return r.Block == "" || a.Vector == "" }, // older versions stored neither block nor vector
+		// Older versions stored neither the block nor the vector.
+		func(a Attack) bool { return r.Block == "" || a.Vector == "" },
 	} {
 		if slices.ContainsFunc(m.Active, selects) {
 			m.end(selects)
@@ -115,7 +120,7 @@ func (m *memory) unban(r AttackDetails) {
 	}
 }
 
-// end queues the end of the selected attacks.
+// queueEnds moves the selected attacks from Active to Ending.
 func (m *memory) end(selects func(Attack) bool) {
 	for _, a := range m.Active {
 		if selects(a) {

@@ -12,11 +12,14 @@ import (
 )
 
 const (
-	// enough is how many packets the samples must stand for before they say anything.
+	// minSamplePackets is the number of packets that the samples must represent before they are
+	// used.
 	enough = 10
-	// most is the share of packets that makes something the rule.
+	// dominantShare is the share of packets from which one kind of packet is treated as the whole
+	// traffic.
 	most = 0.9
-	// A vector is reported from these shares of the packets. The more usual the traffic, the more likely it is the victim's own.
+	// These are the minimum shares of packets at which a vector is reported. Generic UDP and TCP
+	// floods need more, because such traffic is more likely to be legitimate.
 	minShare    = 0.15
 	minUDPShare = 0.3
 	minTCPShare = 0.65
@@ -26,18 +29,20 @@ const (
 	protoUDP  = 17
 )
 
-// shares is how packets divide among vectors.
+// vectorShares maps attack vectors to their fraction of the packets.
 type shares map[attack.Vector]float64
 
-// Describe returns a signal for each large vector of a report, the largest first, without id, number and kind. There is at least one.
-// Renamed, which may be nil, maps FastNetMon's attack type to a vector, and takes precedence.
+// VectorSignals returns one signal for each significant vector in a report, the largest first. It
+// returns at least one signal, and leaves the attack ID, sequence number and kind unset. The
+// optional map renamed assigns vectors to FastNetMon's attack types, and takes precedence.
 //
-// Only incoming traffic counts: the direction of an attack flips when the victim answers.
+// Only incoming traffic is considered, because FastNetMon's attack direction flips when the victim
+// responds.
 func Describe(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
 	if v, ok := renamed[r.Type]; ok {
 		return []*pb.Signal{r.signal(c, attack.Vector(v), 1)}
 	}
-	if c.Outgoing { // the type describes the outgoing traffic
+	if c.Outgoing { // The attack type describes the outgoing traffic in this case.
 		r.Type = ""
 	}
 	large, sum := r.largeVectors(), 0.0
@@ -56,7 +61,8 @@ func Describe(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
 	return out
 }
 
-// signal returns a signal with a share of the report's rates.
+// newSignal returns a signal for vector v with the given share of the report's packet and bit
+// rates.
 func (r *AttackDetails) signal(c Call, v attack.Vector, share float64) *pb.Signal {
 	packets := r.Total
 	if packets == 0 && !c.Outgoing {
@@ -68,7 +74,8 @@ func (r *AttackDetails) signal(c Call, v attack.Vector, share float64) *pb.Signa
 	}
 }
 
-// largeVectors returns the vectors to report.
+// largeVectors returns the vectors whose share of the packets is large enough to report. If there
+// is none, it returns VectorUnknown with the full share.
 func (r *AttackDetails) largeVectors() shares {
 	all := shares{}
 	for protocol, share := range r.protocols() {
@@ -86,10 +93,13 @@ func (r *AttackDetails) largeVectors() shares {
 		tooSmall := share < minShare || weakUDPFlood || weakTCPFlood
 		return tooSmall || v == attack.VectorUnknown
 	})
-	if large[attack.VectorUDPFlood] >= large[attack.VectorDNSAmplification] { // possibly a resolver's own answers; the flood's rule covers them
+	if large[attack.VectorUDPFlood] >= large[attack.VectorDNSAmplification] {
+		// The DNS packets may be legitimate responses to a resolver, and the rule for the UDP flood
+		// covers them anyway.
 		delete(large, attack.VectorDNSAmplification)
 	}
-	if len(large) > 1 { // beside another vector, open connections are probably the victim's own
+	if len(large) > 1 {
+		// Beside another vector, established TCP connections are probably legitimate.
 		delete(large, attack.VectorTCPFlood)
 	}
 	if len(large) == 0 {
@@ -98,8 +108,9 @@ func (r *AttackDetails) largeVectors() shares {
 	return large
 }
 
-// protocols returns each protocol's share of the packets. The counters are moving averages that lag behind an attack's start, so a
-// packet dump takes precedence.
+// protocolShares returns each protocol's share of the packets. A large enough packet dump takes
+// precedence over FastNetMon's counters, which are moving averages and lag behind the start of an
+// attack.
 func (r *AttackDetails) protocols() map[string]float64 {
 	counted := r.TCP + r.UDP + r.ICMP
 	out, total := map[string]float64{}, 0.0
@@ -121,7 +132,8 @@ func (r *AttackDetails) protocols() map[string]float64 {
 	return out
 }
 
-// vectorsOf divides the packets of one protocol among vectors.
+// vectorSharesFor divides the packets of one protocol among vectors. It falls back to the counters
+// if there are too few samples, or if the TCP samples have no flags.
 func (r *AttackDetails) vectorsOf(protocol string) shares {
 	out := shares{}
 	total := 0.0
@@ -137,7 +149,9 @@ func (r *AttackDetails) vectorsOf(protocol string) shares {
 		return r.countedVectors(protocol)
 	}
 	flood, fragments := floodOf(protocol), out[attack.VectorFragmentFlood]
-	if r.FlowList && protocol == "udp" && r.UDP > 0 { // it does not mark fragments, and shows their payload as ports
+	if r.FlowList && protocol == "udp" && r.UDP > 0 {
+		// A flow list does not mark fragments and shows their payload as ports, so estimate them
+		// from the counters.
 		hidden := min(out[flood], max(total*r.Fragments/r.UDP-fragments, 0))
 		out[flood], fragments = out[flood]-hidden, fragments+hidden
 	}
@@ -161,7 +175,8 @@ func (r *AttackDetails) vectorsOf(protocol string) shares {
 	return out
 }
 
-// countedVectors is vectorsOf without samples. FastNetMon's SYN counter includes SYN-ACKs.
+// vectorSharesFromCounters is like vectorSharesFor, but uses FastNetMon's counters and attack type
+// instead of samples. The SYN counter includes SYN-ACKs.
 func (r *AttackDetails) countedVectors(protocol string) shares {
 	switch {
 	case r.Total > 0 && r.Fragments >= most*r.Total:
@@ -174,12 +189,12 @@ func (r *AttackDetails) countedVectors(protocol string) shares {
 	return shares{floodOf(protocol): 1}
 }
 
-// vectorOf classifies one sample.
+// classifySample returns the attack vector that the sample belongs to.
 func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
 	if v, ok := attack.AmplificationFrom(s.SourcePort); ok && s.Protocol == "udp" {
-		return v // a first fragment has its ports
+		return v // This includes first fragments, which have valid ports.
 	}
-	// NetFlow marks no fragments, and gives them port 0.
+	// NetFlow does not mark fragments, and reports them with port 0.
 	mayHideFragments := r.FlowList && r.Fragments > 0
 	portless := s.SourcePort == s.DestinationPort && (s.SourcePort == 0 || mayHideFragments)
 	switch {
@@ -188,7 +203,8 @@ func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
 	case s.Protocol != "tcp":
 	case s.Flags&(flowspec.SYN|flowspec.ACK) == flowspec.SYN:
 		return attack.VectorSYNFlood
-	case s.Flags == flowspec.SYN|flowspec.ACK: // with more flags it is the flow record of a whole connection
+	case s.Flags == flowspec.SYN|flowspec.ACK:
+		// A sample with further flags is the flow record of a whole connection.
 		return attack.VectorTCPAmplification
 	case s.Flags&^flowspec.ACK == flowspec.RST:
 		return attack.VectorRSTFlood
@@ -196,7 +212,8 @@ func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
 	return floodOf(s.Protocol)
 }
 
-// floodOf is the most general vector of a protocol.
+// genericFloodVector returns the most general vector for a protocol name, or VectorUnknown if there
+// is none.
 func floodOf(protocol string) attack.Vector {
 	switch protocol {
 	case "tcp", "udp", "icmp", "gre", "esp":
@@ -207,7 +224,8 @@ func floodOf(protocol string) attack.Vector {
 	return attack.VectorUnknown
 }
 
-// fragmentProtocol is the protocol of nearly all packets, so that fragments of the others pass; none if there is no such protocol.
+// dominantProtocol returns the number of the IP protocol that nearly all packets use, or nil if
+// there is none. It narrows a fragment rule, so that fragments of other protocols pass.
 func (r *AttackDetails) fragmentProtocol() []uint32 {
 	of := r.protocols()
 	for name, number := range map[string]uint32{"udp": protoUDP, "tcp": protoTCP, "icmp": protoICMP} {
@@ -218,7 +236,9 @@ func (r *AttackDetails) fragmentProtocol() []uint32 {
 	return nil
 }
 
-// destination is the port that every packet of a flood goes to, which makes its rule narrower.
+// commonDestinationPort returns the port to which all samples of a UDP, TCP or SYN flood are sent,
+// so that the rule can be narrower. It returns nil if there is no such port, or if the samples are
+// too few or include fragments.
 func (r *AttackDetails) destination(v attack.Vector) []*pb.Range {
 	protocol := "tcp"
 	switch {

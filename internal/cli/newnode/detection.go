@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	// FlowsFile holds the options of the collector's service. Its relative paths start at the node's directory.
+	// FlowsFile is the name of the file with the options of the collector's service. Relative paths
+	// in it are resolved from the node's directory.
 	FlowsFile     = "flows.env"
 	detectorDir   = "detector"
-	collectorPort = 90 // counted from the API port
+	collectorPort = 90 // added to the API port
 )
 
-// FlowsLine is the line of a node's config file that names the collector on its machine.
+// FlowsLine returns the line for n's config file that points to the collector on the same machine.
 func (p *ClusterSpec) FlowsLine(n Node) string {
 	scheme := "https://"
 	if p.PlainQueries {
@@ -30,7 +31,8 @@ func (p *ClusterSpec) FlowsLine(n Node) string {
 	return fmt.Sprintf("flows: {collector: {url: %q}}", scheme+p.at(localAddress(n), collectorPort))
 }
 
-// withCollector adds the address of a node's collector to the hosts of their common certificate.
+// withCollectorHost adds the address of n's collector to hosts, if the spec has exporters. The node
+// and its collector share one server certificate.
 func (p *ClusterSpec) withCollector(hosts []string, n Node) []string {
 	if local := localAddress(n).String(); len(p.Exporters) > 0 && !slices.Contains(hosts, local) {
 		return append(hosts, local)
@@ -38,7 +40,7 @@ func (p *ClusterSpec) withCollector(hosts []string, n Node) []string {
 	return hosts
 }
 
-// FlowsOptions are the options of `tidegate flows` on a node's machine.
+// FlowsOptions returns the command-line options for `tidegate flows` on n's machine.
 func (p *ClusterSpec) FlowsOptions(n Node) string {
 	var listen, from []string
 	for _, port := range []uint16{2055, 4739, 6343} {
@@ -70,8 +72,9 @@ func (p *ClusterSpec) FlowsOptions(n Node) string {
 		strings.Join(listen, ","), strings.Join(from, ","), p.at(localAddress(n), collectorPort), strings.Join(servers, ","), paths)
 }
 
-// detection writes the collector's certificate and options into a node's directory, if the plan has exporters. All collectors have
-// the same name, so that the same flows do not count twice toward a policy's quorum.
+// writeCollectorFiles writes the collector's certificate and options into the node directory dir,
+// if the spec has exporters. All collectors get the same name, so that the same flows do not count
+// twice toward a policy's quorum.
 func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error {
 	if len(p.Exporters) == 0 {
 		return nil
@@ -85,7 +88,8 @@ func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error 
 	if err := own.give(tls); err != nil {
 		return err
 	}
-	earlier := strings.Replace(text, " --until-live", "", 1) // as earlier versions wrote it
+	// Earlier versions wrote the file without this flag.
+	earlier := strings.Replace(text, " --until-live", "", 1)
 	if old, err := os.ReadFile(file); err != nil {
 		return own.write(file, text)
 	} else if string(old) != text && string(old) != earlier {
@@ -94,7 +98,8 @@ func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error 
 	return nil
 }
 
-// canAuthenticateQueries reports whether an existing node has a certificate for its collector's address, and does not ask by plain HTTP.
+// canAuthenticateQueries reports whether the existing node has a certificate that is valid for its
+// collector's address, and is not configured to query the collector over plain HTTP.
 func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 	certificate, err := pki.ReadCertificate(auth.FilesIn(p.tls()).Cert)
 	if err != nil || cfg.TLS == (node.TLSFiles{}) || strings.HasPrefix(cfg.Flows.Collector, "http://") {
@@ -103,7 +108,8 @@ func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 	return certificate.VerifyHostname(localAddress(p.Self).String()) == nil
 }
 
-// AddDetection sets up the collector next to the existing node whose config file is cfg.
+// AddDetection writes the files for a collector beside the existing node that has the configuration
+// cfg.
 func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	p.of(cfg)
 	if !p.Self.Address.IsValid() {

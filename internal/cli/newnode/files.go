@@ -19,15 +19,15 @@ import (
 
 const tlsLine = "tls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}"
 
-// ProbesLine enables probes in node.yaml.
+// ProbesLine is the line that enables probes in node.yaml.
 const ProbesLine = "probes: {enabled: true}"
 
-// at is host:port of a node, the port being counted from that of the API.
+// hostPort returns host:port for address a, where the port is the API port plus offset.
 func (p *ClusterSpec) at(a netip.Addr, port uint16) string {
 	return net.JoinHostPort(a.String(), strconv.Itoa(int(p.Port+port)))
 }
 
-// localAddress is the loopback address for a node's unauthenticated ports.
+// localAddress returns the loopback address on which n's machine-local services listen.
 func localAddress(n Node) netip.Addr {
 	if n.Address.IsLoopback() {
 		return n.Address
@@ -35,18 +35,21 @@ func localAddress(n Node) netip.Addr {
 	return netip.AddrFrom4([4]byte{127, 0, 0, 1})
 }
 
-// member is a node as the others reach it.
+// member returns n's entry for the cluster's member list, with the addresses at which other nodes
+// reach it.
 func (p *ClusterSpec) member(n Node) node.Member {
 	return node.Member{ID: n.Name, API: p.at(n.Address, 0), Raft: p.at(n.Address, raftPort)}
 }
 
-// text is the file of a node.
+// configText returns the contents of n's config file. If join is true, the node is configured to
+// join an existing cluster.
 func (p *ClusterSpec) text(n Node, members []node.Member, join bool) string {
 	data := "data"
 	if p.Dir == SystemDir {
 		data = systemData
 	}
-	local := localAddress(n) // metrics need no certificate: they stay on the machine
+	// Metrics are served without authentication, so they listen on loopback.
+	local := localAddress(n)
 	text := fmt.Sprintf(`# Written by tidegate init. "tidegate check" looks at it, docs/reference/configuration.md lists what else it may have.
 node: %s
 data_dir: %s
@@ -68,12 +71,13 @@ http: %q # metrics and readiness, without a certificate
 	return text
 }
 
-// bgp is the line of a node's file about its BGP sessions.
+// bgpConfigLine returns the line of n's config file with its AS number, router ID and local BGP
+// address.
 func (p *ClusterSpec) bgp(n Node) string {
 	return fmt.Sprintf("bgp: {asn: %d, router_id: %s, local_address: %q}\n", p.ASN, routerID(n.Address), n.Address)
 }
 
-// section is the part of a node's file about its cluster.
+// clusterSection returns the "cluster" section of n's config file.
 func (p *ClusterSpec) section(members []node.Member, n Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n  raft: %q # for the other nodes\n  members:\n", p.Cluster, p.member(n).Raft)
@@ -83,19 +87,23 @@ func (p *ClusterSpec) section(members []node.Member, n Node) string {
 	return b.String()
 }
 
-// routerID is the node's address or, since BGP identifiers have four octets, a number made from its IPv6 address (RFC 6286).
+// routerID returns a if it is an IPv4 address. Otherwise it derives a non-zero ID from a hash of a,
+// because a BGP identifier has four octets (RFC 6286).
 func routerID(a netip.Addr) netip.Addr {
 	if a.Is4() {
 		return a
 	}
 	h := fnv.New32a()
-	_, _ = h.Write(a.AsSlice()) // a hash cannot fail
+	_, _ = h.Write(a.AsSlice()) // Writing to a hash cannot fail.
 	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, h.Sum32()|1)))
 }
 
-// owner is who shall own a node's files: the user of the packages, if there is one and root writes them; else who writes them.
+// fileOwner identifies the user and group that are to own a node's files. IDs of -1 leave the
+// ownership unchanged.
 type owner struct{ uid, gid int }
 
+// lookupFileOwner returns systemUser if this process runs as root and that user exists. Otherwise
+// it returns an owner that leaves the files with the current user.
 func ownerOf() (owner, error) {
 	if os.Geteuid() != 0 {
 		return owner{-1, -1}, nil
@@ -115,7 +123,7 @@ func ownerOf() (owner, error) {
 	return owner{uid, gid}, nil
 }
 
-// give gives the owner dir and the files in it.
+// chownAll recursively changes the owner of dir to o.
 func (o owner) give(dir string) error {
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err == nil {
@@ -128,7 +136,8 @@ func (o owner) give(dir string) error {
 	})
 }
 
-// mkdir makes a directory for the owner. One that exists stays as it is, but must be writable.
+// mkdir creates dir, owned by o. If dir exists, mkdir leaves it unchanged and checks that it is
+// writable.
 func (o owner) mkdir(dir string) error {
 	_, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -147,7 +156,7 @@ func (o owner) mkdir(dir string) error {
 	return nil
 }
 
-// write writes a new file for the owner.
+// writeNewFile creates a file with mode 0600, owned by o. It fails if the file exists.
 func (o owner) write(path, text string) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {

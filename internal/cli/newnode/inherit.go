@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// InheritDetection gives new nodes the collector's settings of the node on this machine. Exporters that the plan has replace its --from.
-// It returns what the operator has to do by hand.
+// InheritDetection copies the settings of this machine's collector into the spec, for use on the
+// new nodes. Exporters that are already in the spec replace the collector's --from option. It
+// returns the steps that the operator must perform manually.
 func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 	file := filepath.Join(p.Dir, FlowsFile)
 	data, err := os.ReadFile(file)
@@ -25,7 +26,8 @@ func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 		return nil, fmt.Errorf("cannot read the collector's settings: %w", err)
 	}
 	options := optionsIn(string(data))
-	// These differ from machine to machine. FlowsOptions writes them anew.
+	// These flags differ between machines, so they are not inherited. FlowsOptions generates those
+	// that a new node needs.
 	local := []string{"--detect", "--listen", "--answer", "--answer-tls", "--server", "--tls-dir", "--data", "--name"}
 	named := len(p.Exporters) > 0
 	for _, option := range options {
@@ -55,7 +57,8 @@ func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 	return append(cautions, "Add the new nodes to --server in "+file+", and restart its collector."), nil
 }
 
-// optionsIn returns the flags of the last OPTIONS line, each with its value.
+// parseOptionsLine returns the flags of the last OPTIONS line in the given file contents. Each
+// element holds one flag together with its value.
 func optionsIn(file string) []string {
 	var line string
 	for l := range strings.Lines(strings.ReplaceAll(file, "\\\n", " ")) {

@@ -1,5 +1,10 @@
-// Package newnode makes what new nodes start with: a file and certificates for each of them, and a certificate for the person who runs
-// them. It owns what `tidegate init` asks and writes. It overwrites nothing, and starts nothing.
+// Package newnode generates the config files and certificates for new nodes, and a certificate for
+// their administrator. It implements `tidegate init`, and other commands use it to locate the
+// generated files.
+//
+// A ClusterSpec describes the nodes. Its Questions fill it in from flags, or interactively through
+// Ask. CreateCluster, AddNodes and AddDetection then write the files. The package does not
+// overwrite config files or start any process.
 package newnode
 
 import (
@@ -21,17 +26,17 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// The directories of the packages, and the user that they make for the node.
+// These are the directories and the service user of an installation from the OS packages.
 const (
 	SystemDir  = "/etc/tidegate"
 	systemData = "/var/lib/tidegate"
 	systemUser = "tidegate"
 )
 
-// FileName is the name of a node's file in its directory.
+// FileName is the name of the config file in a node's directory.
 const FileName = "node.yaml"
 
-// DefaultPort is that of the gRPC API. The others are counted from it.
+// DefaultPort is the default port of the gRPC API. The other ports are offsets from the API port.
 const (
 	DefaultPort = 7400
 	httpPort    = 1
@@ -39,50 +44,60 @@ const (
 	raftPort    = 100
 )
 
-// Node is a new node.
+// Node holds the name and address of one node.
 type Node struct {
-	Name    string
-	Address netip.Addr // where routers, detectors and the other nodes reach it
+	Name string
+	// Address is the address at which routers, detectors and the other nodes reach the node.
+	Address netip.Addr
 }
 
-// ClusterSpec says which nodes are wanted.
+// ClusterSpec describes the nodes to create.
 type ClusterSpec struct {
-	Dir     string // absolute, of the node on this machine; the others get directories in it, to be carried to their machines
+	// Dir is the absolute path of the local node's directory. Each other node gets a subdirectory,
+	// which the operator copies to that node's machine.
+	Dir     string
 	Cluster string
 	ASN     flowspec.ASN
-	Port    uint16 // of the gRPC API; the next one is that of metrics, and the hundredth after it that of raft
-	Self    Node   // the node on this machine
-	Others  []Node
-	Person  string // whose name the admin's certificate has
+	// Port is the port of the gRPC API. Metrics use Port+1, and raft uses Port+100.
+	Port   uint16
+	Self   Node // the node on this machine
+	Others []Node
+	Person string // name in the admin certificate
 
-	Exporters  []netip.Prefix // routers that send flows; if there are any, each node gets a collector that detects attacks
-	FlowsExtra []string       // further options of the collectors
-	Observe    bool           // the collectors start in observe mode
-	Probes     bool           // the nodes probe customers' links
+	// Exporters lists the routers that export flows. If there are any, each node gets a collector
+	// that detects attacks.
+	Exporters  []netip.Prefix
+	FlowsExtra []string // additional flags for the collectors
+	// Observe makes the collectors start in observe mode.
+	Observe bool
+	// Probes makes the nodes probe customers' links.
+	Probes bool
 
-	// PlainQueries says that the collector beside an existing node cannot use its certificate, and answers without authentication.
+	// PlainQueries is true if the collector beside an existing node cannot use that node's
+	// certificate, and therefore serves queries without authentication.
 	PlainQueries bool
 }
 
-// File is the path of the file of the node on this machine.
+// ConfigFile returns the path of the local node's config file.
 func (p *ClusterSpec) File() string { return filepath.Join(p.Dir, FileName) }
 
-// Admin is the --tls-dir of the person who runs the cluster.
+// AdminDir returns the directory with the administrator's certificate, for use as --tls-dir.
 func (p *ClusterSpec) Admin() string { return filepath.Join(p.Dir, "admin") }
 
-// Authority is the directory of the authority that issues the certificates.
+// CADir returns the directory of the certificate authority.
 func (p *ClusterSpec) Authority() string { return filepath.Join(p.Dir, "pki") }
 
-// tls is the directory of the certificate of the node on this machine.
+// tlsDir returns the directory with the local node's certificate.
 func (p *ClusterSpec) tls() string { return filepath.Join(p.Dir, "tls") }
 
-// API is host:port at which a node is called.
+// API returns the host:port of n's gRPC API.
 func (p *ClusterSpec) API(n Node) string { return p.at(n.Address, 0) }
 
-// WebUI is host:port of a node's web UI, on the loopback interface of its machine.
+// WebUIAddress returns the host:port of n's web UI, which listens on the loopback interface.
 func (p *ClusterSpec) WebUI(n Node) string { return p.at(localAddress(n), deskPort) }
 
-// Make makes a new cluster. The file of the node on this machine comes last: what was interrupted can be repeated.
+// CreateCluster writes the certificates and config files for a new cluster. It writes the local
+// node's config file last, so that an interrupted run can be repeated.
 func (p *ClusterSpec) Make() error {
 	if err := p.distinct(nil); err != nil {
 		return err
@@ -112,7 +127,9 @@ func (p *ClusterSpec) Make() error {
 	); err != nil {
 		return err
 	}
-	for _, f := range node.Check(cfg, time.Now()) { // Provide leaves certificates of somebody else as they are
+	for _, f := range node.Check(cfg, time.Now()) {
+		// Provide keeps existing certificates, even if they belong to another identity, so check
+		// them.
 		if f.Grade == node.Bad {
 			return fmt.Errorf("%s; move %q away", f.Text, p.tls())
 		}
@@ -128,13 +145,17 @@ func (p *ClusterSpec) Make() error {
 	return errors.Join(own.give(p.tls()), own.write(p.File(), text))
 }
 
-// Lack is what the file of a node must say first, so that others can reach it.
+// RequiredConfig holds the settings that must be added to an existing node's config file before
+// other nodes can reach it.
 type Lack struct {
-	Text    string // lines of YAML; empty: nothing
-	Speaker bool   // some of it is for the speaker, which then has no session with a router yet
+	Text string // YAML lines; empty if none are needed
+	// AffectsSpeaker is true if Text changes the BGP speaker's settings. In that case the speaker
+	// has no session with a router yet.
+	Speaker bool
 }
 
-// Add makes nodes that join the one on this machine, whose file is cfg.
+// AddNodes writes the files for nodes that will join the local node, which has the configuration
+// cfg. It returns any settings that the local node needs first.
 func (p *ClusterSpec) Add(cfg *node.Config) (lacks Lack, err error) {
 	if err := p.distinct(cfg); err != nil {
 		return Lack{}, err
@@ -163,19 +184,22 @@ func (p *ClusterSpec) Add(cfg *node.Config) (lacks Lack, err error) {
 	return lacks, nil
 }
 
-// lone reports whether the node of cfg has another address than the plan, or no cluster section.
+// needsMemberAddress reports whether the spec has an address for the local node that is not in the
+// member list of cfg. This is the case if the address has changed or cfg has no cluster section.
 func (p *ClusterSpec) lone(cfg *node.Config) bool {
 	return p.Self.Address.IsValid() && !slices.ContainsFunc(cfg.Cluster.Members, func(m node.Member) bool { return m.API == p.API(p.Self) })
 }
 
-// opened makes a certificate for a node that no other could reach, and returns what its file must say.
+// prepareExistingNode provides a certificate for an existing node that other nodes could not reach
+// so far. It returns the settings to add to the node's config file.
 func (p *ClusterSpec) opened(own owner, authority string, cfg node.Config) (Lack, error) {
 	cfg.API = p.API(p.Self)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tls(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
 		return Lack{}, err
 	}
 	lacks := Lack{Text: fmt.Sprintf("api: %q\n%s\n", cfg.API, tlsLine)}
-	if cfg.BGP.LocalAddress.IsLoopback() && !p.Self.Address.IsLoopback() { // from there no router was reached
+	if cfg.BGP.LocalAddress.IsLoopback() && !p.Self.Address.IsLoopback() {
+		// The speaker could not reach any router from a loopback address.
 		lacks.Text += p.bgp(p.Self)
 		lacks.Speaker = true
 	}
@@ -183,7 +207,8 @@ func (p *ClusterSpec) opened(own owner, authority string, cfg node.Config) (Lack
 	return lacks, own.give(p.tls())
 }
 
-// of takes up what the file of the node on this machine says.
+// copyFromConfig copies the local node's name, AS number, cluster name, address and API port from
+// cfg into the spec.
 func (p *ClusterSpec) of(cfg *node.Config) {
 	p.Self.Name = cfg.Node
 	p.ASN = cfg.BGP.ASN
@@ -192,7 +217,7 @@ func (p *ClusterSpec) of(cfg *node.Config) {
 	for _, m := range cfg.Cluster.Members {
 		if m.ID == cfg.Node {
 			api = m.API
-			host, _, _ := net.SplitHostPort(api) // it was checked
+			host, _, _ := net.SplitHostPort(api) // The address was validated when cfg was parsed.
 			p.Self.Address, _ = netip.ParseAddr(host)
 		}
 	}
@@ -202,7 +227,8 @@ func (p *ClusterSpec) of(cfg *node.Config) {
 	}
 }
 
-// carried makes the directory of a node on another machine.
+// writeRemoteNode creates the directory, certificates and config file for a node that will run on
+// another machine.
 func (p *ClusterSpec) carried(own owner, authority string, n Node, members []node.Member, join bool) error {
 	dir := filepath.Join(p.Dir, n.Name)
 	if err := own.mkdir(dir); err != nil {
@@ -219,14 +245,17 @@ func (p *ClusterSpec) carried(own owner, authority string, n Node, members []nod
 	return errors.Join(own.give(tls), own.write(filepath.Join(dir, FileName), p.text(n, members, join)))
 }
 
-// distinct refuses names and addresses that are in use, by members of a cluster or among the new nodes.
+// validateNewNodes checks the port, and rejects new nodes whose name, address or directory is
+// already in use. It also rejects a mix of loopback and other addresses. For a new cluster, cfg is
+// nil.
 func (p *ClusterSpec) distinct(cfg *node.Config) error {
 	if p.Port == 0 || p.Port > math.MaxUint16-raftPort {
 		return fmt.Errorf("--port %d leaves no room for the other ports; write one from 1 to %d", p.Port, math.MaxUint16-raftPort)
 	}
 	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.API(p.Self): p.Self.Name}
 	if cfg != nil {
-		made, _ := fs.Glob(os.DirFS(p.Dir), "*/"+FileName) // the pattern is right
+		// The pattern is valid, so Glob cannot fail.
+		made, _ := fs.Glob(os.DirFS(p.Dir), "*/"+FileName)
 		for _, file := range made {
 			if c, err := node.ReadConfig(filepath.Join(p.Dir, file)); err == nil {
 				addresses[c.API] = fmt.Sprintf("%s, whose files are in %q", c.Node, filepath.Join(p.Dir, filepath.Dir(file)))
@@ -255,7 +284,8 @@ func (p *ClusterSpec) distinct(cfg *node.Config) error {
 	return nil
 }
 
-// fits checks that a new node can run on this machine.
+// checkLocalMachine checks that a new node with the configuration cfg can run on this machine, and
+// that the data directory holds no data of an earlier node.
 func fits(cfg node.Config) error {
 	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
 		return fmt.Errorf("%q has the data of an earlier node: start that one with its own file, or move the directory away", cfg.DataDir)

@@ -21,27 +21,32 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// Need is when an answer is needed.
+// Need specifies whether a Question must be answered, and whether the user is prompted for it.
 type Need int
 
-// The needs.
+// These are the values of Need.
 const (
-	Must   Need = iota // without an answer there is no node
-	Offer              // a person is asked along with the others
-	Accept             // a flag may say it; nobody is asked
+	Must   Need = iota // must be answered
+	Offer              // Optional questions are asked only if a required answer is missing too.
+	Accept             // accepted as a flag, never asked
 )
 
-// Question is one thing that a person decides. A flag of that name answers it, too.
+// Question describes one setting of `tidegate init`. The user provides it at a prompt or with the
+// flag named Flag.
 type Question struct {
-	Flag     string
-	Need     Need
+	Flag string
+	Need Need
+	// Prompt is the text of the prompt, and Why is the explanation that is printed before it.
 	Ask, Why string
-	Default  string // what an empty answer means
+	Default  string // used if the answer is empty
 	Set      func(answer string) error
-	Skip     func() bool // earlier answers have made it pointless; may be nil
+	// Skip reports whether earlier answers have made the question unnecessary. It may be nil.
+	Skip func() bool
 }
 
-// Questions fill in the plan: for a new cluster, or for nodes that join that of cfg, the file of the node on this machine.
+// Questions returns the questions whose answers fill in the spec. If cfg is nil, they are for a new
+// cluster. Otherwise they are for nodes that join the local node, and the spec is first initialised
+// from its configuration cfg.
 func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 	own := "127.0.0.1"
 	if all := node.OwnAddresses(); len(all) > 0 {
@@ -60,7 +65,8 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		Why: "The node speaks BGP from this AS: a private one, or that of your routers for iBGP.",
 		Set: func(answer string) error {
 			n, err := spelling.ASN(answer)
-			if err == nil && slices.Contains([]uint32{0, asTrans, math.MaxUint16, math.MaxUint32}, uint32(n)) { // RFC 7607, 6793, 7300
+			if err == nil && slices.Contains([]uint32{0, asTrans, math.MaxUint16, math.MaxUint32}, uint32(n)) {
+				// These AS numbers are reserved by RFC 7607, RFC 6793 and RFC 7300.
 				err = fmt.Errorf("AS %d is reserved; write a number from 1 to 4294967294 that is yours, or a private one such as 65001", n)
 			}
 			p.ASN = flowspec.ASN(n)
@@ -88,7 +94,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		asn.Need, asn.Set = Accept, p.same(asn.Set, func() bool { return p.ASN == cfg.BGP.ASN }, cfg)
 		switch {
 		case len(cfg.Cluster.Members) == 1 && p.Self.Address.IsLoopback():
-			address.Need = Offer // no other machine reaches it there
+			address.Need = Offer // Other machines cannot reach the node at its loopback address.
 		case len(cfg.Cluster.Members) > 0:
 			address.Need = Accept
 		}
@@ -135,7 +141,8 @@ func listItems(answer string) []string {
 	return strings.FieldsFunc(answer, func(r rune) bool { return r == ',' || r == ';' || r == ' ' })
 }
 
-// observeQuestion recommends observe mode. Whoever is not asked gets it only with the flag.
+// observeQuestion returns the question about observe mode. The default at the prompt is yes, but
+// without a prompt only the flag enables the mode.
 func (p *ClusterSpec) observeQuestion() Question {
 	return Question{
 		Flag: "observe", Need: Offer, Ask: "Start in observe mode", Default: "yes",
@@ -155,10 +162,11 @@ func (p *ClusterSpec) observeQuestion() Question {
 	}
 }
 
-// asTrans stands for a number above 65535 (RFC 6793).
+// asTrans is AS_TRANS, the reserved two-octet placeholder for AS numbers above 65535 (RFC 6793).
 const asTrans = 23456
 
-// same is set for what cannot change any more.
+// requireUnchanged wraps the setter of a value that is fixed by the existing node's configuration.
+// The returned setter fails unless unchanged reports true after set has run.
 func (p *ClusterSpec) same(set func(string) error, is func() bool, cfg *node.Config) func(string) error {
 	return func(answer string) error {
 		if err := set(answer); err != nil || is() {
@@ -169,10 +177,11 @@ func (p *ClusterSpec) same(set func(string) error, is func() bool, cfg *node.Con
 	}
 }
 
-// none is the answer of who wants no other nodes.
+// answerNone is the answer that selects an empty list of nodes or exporters.
 const none = "none"
 
-// setOthers reads the nodes on other machines: [NAME=]ADDRESS, separated by blanks, commas or semicolons.
+// setOthers parses and validates the list of nodes on other machines. Its items have the form
+// [NAME=]ADDRESS, and are separated by spaces, commas or semicolons.
 func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 	p.Others = nil
 	if strings.EqualFold(answer, none) {
@@ -197,7 +206,8 @@ func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 	return p.distinct(cfg)
 }
 
-// nextName counts on from the name of this node: n1, n2, n3.
+// nextName returns the next unused node name in the series of the local node's name, such as n2 or
+// n3 after n1.
 func (p *ClusterSpec) nextName(cfg *node.Config) string {
 	used := []string{p.Self.Name}
 	for _, n := range p.Others {
@@ -212,12 +222,16 @@ func (p *ClusterSpec) nextName(cfg *node.Config) string {
 	for i := 2; ; i++ {
 		name := base + strconv.Itoa(i)
 		_, err := os.Lstat(filepath.Join(p.Dir, name, FileName))
-		if free := cfg == nil || err != nil; free && !slices.Contains(used, name) { // what is left of an earlier cluster is told, not passed by
+		if free := cfg == nil || err != nil; free && !slices.Contains(used, name) {
+			// For a new cluster, do not skip the directories of an earlier one, so that
+			// validateNewNodes reports them.
 			return name
 		}
 	}
 }
 
+// parseAddress parses the IP address of a machine. It rejects unspecified, multicast and zoned
+// addresses.
 func parseAddress(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err != nil || a.IsUnspecified() || a.IsMulticast() || a.Zone() != "" {
@@ -226,10 +240,13 @@ func parseAddress(text string) (netip.Addr, error) {
 	return a.Unmap(), nil
 }
 
-// Ask asks a person, until each answer can be used.
+// Ask prompts for each question on out and reads the answers from in. It repeats a question until
+// its answer is valid, and fails if the input or ctx ends first.
 func Ask(ctx context.Context, in io.Reader, out io.Writer, questions []Question) error {
 	lines := make(chan string)
-	go func() { // nothing ends a read from a terminal: it lasts as long as the process, or to the end of the input
+	// A read from a terminal cannot be interrupted, so this goroutine may block until the input or
+	// the process ends.
+	go func() {
 		defer close(lines)
 		for sc := bufio.NewScanner(in); sc.Scan(); {
 			select {

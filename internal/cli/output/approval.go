@@ -9,7 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Approvals prints the requests that await approval.
+// Approvals prints a table of approval requests. It adds columns with times if any request is no
+// longer pending.
 func (p *Printer) Approvals(r *pb.ListApprovalsResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -46,7 +47,8 @@ func (p *Printer) Approvals(r *pb.ListApprovalsResponse) error {
 	return nil
 }
 
-// Approval prints one request that awaits approval, or did, and what approving it would do now.
+// Approval prints one approval request. For a pending request it also prints the effect that
+// approving it now would have.
 func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -73,7 +75,8 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	p.lines("impact", impact.Lines(r.GetImpact(), r.GetMitigation()), shownRules)
 	p.asked(a)
 	p.Sentence("\nApproving it now would do this:")
-	if a.GetKind() != "apply" || explained(r.GetVerdict().GetKind()) { // else the plan says it
+	if a.GetKind() != "apply" || explained(r.GetVerdict().GetKind()) {
+		// For an apply, the plan below already describes a successful outcome.
 		p.decision(r.GetVerdict())
 	}
 	for i, m := range after {
@@ -89,7 +92,8 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 		}
 	}
 	p.plan(r.GetPlan(), true)
-	for _, ref := range append(r.GetPlan().GetAdded(), r.GetPlan().GetRemoved()...) { // plan shows the fields of changed documents
+	for _, ref := range append(r.GetPlan().GetAdded(), r.GetPlan().GetRemoved()...) {
+		// printPlan has already printed the fields of changed documents.
 		p.Sentence("  %s %s", ref.GetKind(), ref.GetName())
 		p.differences(r.GetPlan(), ref)
 	}
@@ -97,7 +101,8 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	return nil
 }
 
-// asked prints who asked for an approval, why it is needed, and who decided.
+// printApprovalDetails prints who requested an approval, why it is needed, and who decided it or
+// when it expires.
 func (p *Printer) asked(a *pb.Approval) {
 	if a == nil {
 		return
@@ -113,14 +118,14 @@ func (p *Printer) asked(a *pb.Approval) {
 	}
 }
 
-// Decided is the answer to an approval, or to a request that skipped it.
+// ApprovalResult is the response to an approval, or to a request that bypassed approval.
 type Decided interface {
 	Order
 	GetIds() []string
 	GetPlan() *pb.Plan
 }
 
-// Approved prints what an approval has done.
+// Approved prints the effects of an approved request.
 func (p *Printer) Approved(r Decided) error {
 	if done, err := p.message(r); done {
 		return err
@@ -134,7 +139,7 @@ func (p *Printer) Approved(r Decided) error {
 	return nil
 }
 
-// Rejected prints the answer to a rejection.
+// Rejected prints the result of rejecting an approval request.
 func (p *Printer) Rejected(r *pb.RejectResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -144,7 +149,8 @@ func (p *Printer) Rejected(r *pb.RejectResponse) error {
 	return nil
 }
 
-// approvals prints which approval a mitigation awaits, and who approved it.
+// printApprovalState prints the approval that m awaits, who approved m, and whether an approval was
+// bypassed or is missing.
 func (p *Printer) approvals(m *pb.Mitigation) {
 	if a := m.GetAwaits(); a != nil {
 		p.toned("awaits", cell{fmt.Sprintf("approval of %s until %s, asked for by %s: %s", a.GetWhat(), p.clock(a.GetUntil()), a.GetBy(), a.GetWhy()), yellow})
@@ -160,7 +166,8 @@ func (p *Printer) approvals(m *pb.Mitigation) {
 	}
 }
 
-// left is how long a mitigation has, or how it ended, for a list.
+// remainingTimeCell returns the LEFT cell of a mitigation list. It shows the remaining time and any
+// special state, or how the mitigation ended.
 func (p *Printer) left(m *pb.Mitigation) cell {
 	time := Short(max(0, endOf(m).AsTime().Sub(p.Now)))
 	switch {
@@ -185,7 +192,8 @@ func awaiting(n int) string {
 	return fmt.Sprintf("%d requests await", n)
 }
 
-// pending prints how many requests await approval, and how many mitigations are active without one.
+// printApprovalCounts prints how many requests await approval, and how many mitigations are active
+// with a bypassed approval.
 func (p *Printer) pending(r *pb.StatusResponse) {
 	if n := r.GetPendingApprovals(); n > 0 {
 		p.toned("awaits", cell{fmt.Sprintf("%s approval: tidegate approval list", awaiting(int(n))), yellow})

@@ -12,12 +12,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// oldAttacks is when a list of attacks is old: the leader tells all of them each 10 s.
+// staleAttackListAge is the age from which a list of attacks gets a warning. The leader sends all
+// attacks to the other nodes every 10 seconds.
 const oldAttacks = 30 * time.Second
 
-// longTarget is the length of a target beyond which the VECTOR column would truncate STATUS.
+// longTargetLength is the length of a target above which the VECTOR column may be omitted, so that
+// STATUS is not truncated.
 const longTarget = 24
 
+// offeredRate formats the attack's rate for the OFFERED column. It prefers the estimate in e, and
+// returns "quiet" if the attack has paused or ended.
 func offeredRate(a *pb.Attack, e *pb.Effect) string {
 	switch {
 	case e.GetPaused() || a.GetStatus() == incident.Over:
@@ -28,7 +32,8 @@ func offeredRate(a *pb.Attack, e *pb.Effect) string {
 	return orDash(format.KnownRate(cmp.Or(a.GetInboundBitsPerSecond(), a.GetBitsPerSecond())))
 }
 
-// Attacks prints who is attacked, how much arrives and passes, what the rules cost, and what mitigates it.
+// Attacks prints a table of attacks with their targets, offered and passed traffic, loss of
+// legitimate traffic, and mitigations. Warnings and past attacks follow the table.
 func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -67,7 +72,9 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	for _, a := range r.GetAttacks() {
 		add(a, cmp.Or(a.GetLink(), firstTarget(a)), attackStatus(a))
 	}
-	for _, m := range r.GetUnreported() { // an idle standing rule is no attack
+	for _, m := range r.GetUnreported() {
+		// A mitigation without a reported attack is listed only if it matches traffic, does harm or
+		// leaks.
 		listed := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return slices.Equal(a.GetTargets(), m.GetTargets()) })
 		e := m.GetEffect()
 		hasEffect := e.GetHarms() || e.GetLeaks() || e.GetMatchedShare() > 0
@@ -84,7 +91,8 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	switch {
 	case p.Wide:
 		p.attackReasons(r.GetAttacks())
-	case len(r.GetAttacks()) > 0 && r.GetAttacks()[0].GetAssessment() != nil: // explain has said it
+	case len(r.GetAttacks()) > 0 && r.GetAttacks()[0].GetAssessment() != nil:
+		// printAttackAssessments has already explained the attacks.
 	case r.GetTotalHit() > 0 || r.GetTotalOpen() > 0:
 		p.warn(red, "%s the customer: -o wide says why.", hitting(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
 	}
@@ -99,7 +107,8 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	return nil
 }
 
-// attackNotes prints what else to know about a list of attacks. Doubts says that the loss of some is doubtful.
+// printAttackNotes prints the warnings and hints below a list of attacks. If anyDoubtful is true,
+// it also explains the word "doubtful" in the LOSS column.
 func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 	if why := r.GetUnchecked(); why != "" {
 		p.warn(yellow, "Harm to customers may go unnoticed: %s.", why)
@@ -131,14 +140,16 @@ func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 	if n := len(r.GetAttacks()); n < int(r.GetTotal()) {
 		p.Sentence("%s of %s shown: --limit shows more.", grouped(n), grouped(int(r.GetTotal())))
 	}
-	if r.GetAsOf() != nil && r.GetRead().GetAge().AsDuration() < 2*time.Second { // else that says more
+	if r.GetAsOf() != nil && r.GetRead().GetAge().AsDuration() < 2*time.Second {
+		// If the node itself is out of date, warnIfStale prints a more useful warning.
 		if age := p.Now.Sub(r.GetAsOf().AsTime()); age >= oldAttacks {
 			p.Caution(fmt.Sprintf("node %s last heard of attacks %s ago; this may be old.", r.GetRead().GetNode(), Short(age)))
 		}
 	}
 }
 
-// firstTarget also counts the targets that the attack does not list.
+// summarizeTargets returns the attack's first target and the number of further targets, including
+// those that the response does not list.
 func firstTarget(a *pb.Attack) string {
 	if listed, n := a.GetTargets(), int(a.GetTargetCount()); len(listed) > 0 && n > len(listed) {
 		return fmt.Sprintf("%s +%d", listed[0], n-1)
@@ -146,8 +157,11 @@ func firstTarget(a *pb.Attack) string {
 	return first(a.GetTargets())
 }
 
+// passedShare returns the fraction of the attack's traffic that passes the rules, or nil if it is
+// unknown.
 func passedShare(a *pb.Attack) *float64 {
-	if a.PassedShare == nil && a.ThroughBitsPerSecond != nil && a.GetBitsPerSecond() > 0 { // from an older node
+	if a.PassedShare == nil && a.ThroughBitsPerSecond != nil && a.GetBitsPerSecond() > 0 {
+		// An older node sends the passed rate instead of the share.
 		return new(a.GetThroughBitsPerSecond() / a.GetBitsPerSecond())
 	}
 	return a.PassedShare
@@ -160,7 +174,8 @@ func hitting(n int) string {
 	return grouped(n) + " attacks affect"
 }
 
-// attackReasons prints why each attack is in its state, what its detector says, and what is not known.
+// printAttackReasons prints the reason for each attack's state, the detector's explanation, and why
+// estimates are missing.
 func (p *Printer) attackReasons(attacks []*pb.Attack) {
 	var unknown []string
 	for _, a := range attacks {
@@ -185,7 +200,9 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 		}
 		for _, why := range slices.Compact([]string{e.GetUnknown(), e.GetLegitimateUnknown()}) {
 			line := fmt.Sprintf("%s: not estimated: %s.", about, why)
-			if e.GetAsOf() == nil { // the reason is seldom the attack's own
+			if e.GetAsOf() == nil {
+				// This reason usually applies to all attacks, so print it once and without a
+				// target.
 				line = fmt.Sprintf("Not estimated: %s.", why)
 			}
 			if why != "" && !slices.Contains(unknown, line) {
@@ -198,7 +215,8 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 	}
 }
 
-// share is a percentage for a narrow column. Nil is unknown.
+// percentCell formats the fraction v as a percentage, with a leading "~" if it is estimated. The
+// cell shows "-" if v is nil.
 func share(v *float64, estimated bool) cell {
 	if v == nil {
 		return cell{text: "-"}

@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// endedAttacks prints the recorded attacks that are over.
+// printEndedAttacks prints a table of the recorded attacks that have ended, if there are any.
 func (p *Printer) endedAttacks(recorded []*pb.AttackSummary) {
 	t := &table{head: []string{"CUSTOMER", "TARGET", "VECTOR", "PEAK", "ENDED", "RULES"}, elastic: []string{"VECTOR", "CUSTOMER", "RULES"}}
 	ended := 0

@@ -13,10 +13,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// chartColumns is the width of a chart that fits into 80 columns beside its label.
+// chartColumns is the maximum width of a chart, chosen so that the chart and its label fit into 80
+// columns.
 const chartColumns = 60
 
-// Attack prints one attack: why it is one, its traffic over time, what the services get, and its composition.
+// Attack prints the details of one attack: its assessment, its traffic over time, how much traffic
+// of each service is delivered, and its composition.
 func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -68,7 +70,8 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	return nil
 }
 
-// chart prints the offered and the passed traffic as two lines of bars on one scale, with a mark under each action.
+// printAttackChart prints the offered and the passed traffic as two rows of bars on the same scale.
+// A third row marks the times of the actions.
 func (p *Printer) chart(s *pb.AttackSummary) {
 	points := s.GetTraffic().GetPoints()
 	first := slices.IndexFunc(points, func(one *pb.TrafficPoint) bool { return one.Arrives != nil })
@@ -102,6 +105,8 @@ func (p *Printer) chart(s *pb.AttackSummary) {
 	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))
 }
 
+// rateBar returns the block character whose height represents rate relative to top, or '?' if rate
+// is nil.
 func rateBar(rate *float64, top float64) rune {
 	if rate == nil {
 		return '?'
@@ -110,7 +115,9 @@ func rateBar(rate *float64, top float64) rune {
 	return bars[int(math.Round(min(*rate/top, 1)*float64(len(bars)-1)))]
 }
 
-// deliveries prints what each service gets. Without a mitigation, a column "with rules" would be taken for the prepared ones.
+// printServiceDelivery prints how much of each service's traffic is delivered. It has a column
+// "with rules" only if the attack is mitigated, because readers would otherwise assume that it
+// refers to the prepared rules.
 func (p *Printer) deliveries(services []*pb.Delivery, mitigated bool) {
 	if len(services) == 0 {
 		return
@@ -136,7 +143,8 @@ func (p *Printer) composition(s *pb.AttackSummary) {
 	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.clock(s.GetSampled()))
 }
 
-// breakdowns prints the parts of the traffic in a period beside the usual ones.
+// printBreakdowns prints the composition of the traffic beside that of the baseline. The argument
+// period is the heading of the column with the measured values.
 func (p *Printer) breakdowns(period string, all []*pb.Breakdown) {
 	t := &table{head: []string{"BY", "VALUE", period, "USUAL"}, elastic: []string{"BY"}}
 	for _, b := range all {

@@ -10,7 +10,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Audit prints records of the audit chain.
+// Audit prints a table of audit records.
 func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -59,8 +59,9 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 	return nil
 }
 
-// AuditVerified prints what a node found in its records and, with seq above 0, of the record that a file ends with. It
-// reports whether all is in order.
+// AuditVerified prints the result of a node's verification of the audit chain. If seq is positive,
+// it also prints whether the last record of an audit file, which has that number, matches the
+// cluster's. It reports whether all checks passed.
 func (p *Printer) AuditVerified(r *pb.VerifyResponse, seq uint64) (ok bool, err error) {
 	match, good := auditMatch(r, seq)
 	ok = good && r.GetProblem() == "" && r.GetFileProblem() == ""
@@ -92,6 +93,8 @@ func (p *Printer) AuditVerified(r *pb.VerifyResponse, seq uint64) (ok bool, err 
 	return ok, nil
 }
 
+// describeAuditMatch describes how record seq of an audit file compares with the cluster's record.
+// The result ok is true if they match or no comparison was made.
 func auditMatch(r *pb.VerifyResponse, seq uint64) (text string, ok bool) {
 	head := r.GetHead().GetSeq()
 	switch r.GetMatch() {
@@ -111,7 +114,8 @@ func auditMatch(r *pb.VerifyResponse, seq uint64) (text string, ok bool) {
 	}
 }
 
-// AuditFiles prints what was found in files, and reports whether all is in order.
+// AuditFiles prints the result of verifying audit files, and reports whether they are intact.
+// Missing records count as a failure unless allowGaps is true.
 func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err error) {
 	gapsAcceptable := allowGaps || len(r.Gaps) == 0
 	ok = len(r.Problems) == 0 && !r.Torn && gapsAcceptable

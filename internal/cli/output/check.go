@@ -1,13 +1,13 @@
 package output
 
-// Finding is one result of tidegate check.
+// Finding is one result of `tidegate check`.
 type Finding struct {
 	Grade string `json:"grade"` // ok, caution or bad
 	What  string `json:"what"`
 	Text  string `json:"text"`
 }
 
-// Findings prints what a check found.
+// Findings prints the results of `tidegate check`.
 func (p *Printer) Findings(fs []Finding) error {
 	if done, err := p.Value(fs); done {
 		return err
@@ -19,7 +19,8 @@ func (p *Printer) Findings(fs []Finding) error {
 		room = min(room, p.width()-len("caution")-max(len(f.What), len("WHAT"))-2*gap)
 	}
 	for _, f := range fs {
-		for _, part := range wrap(f.Text, room) { // each finding is advice, so none is truncated
+		for _, part := range wrap(f.Text, room) {
+			// Wrap the text instead of truncating it, because it contains advice.
 			t.add(cell{f.Grade, tones[f.Grade]}, cell{text: f.What}, cell{text: part})
 			f = Finding{}
 		}

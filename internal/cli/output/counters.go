@@ -57,7 +57,8 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 	return nil
 }
 
-// Unpolled warns of the routers whose counters cannot be polled, in one line.
+// WarnFailingCounters prints one warning about the routers whose counters cannot be polled. It
+// prints nothing in the JSON and YAML formats.
 func (p *Printer) Unpolled(sources []*pb.CounterSource) {
 	var names []string
 	for _, s := range sources {

@@ -2,7 +2,7 @@ package output
 
 import pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 
-// Link prints a link that signs somebody in.
+// Link prints a one-time sign-in URL for the web UI.
 func (p *Printer) Link(r *pb.CreateLinkResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -12,7 +12,7 @@ func (p *Printer) Link(r *pb.CreateLinkResponse) error {
 	return nil
 }
 
-// SignInsRevoked prints what a revocation came to.
+// SignInsRevoked prints the result of revoking sign-ins to the web UI.
 func (p *Printer) SignInsRevoked(r *pb.RevokeSignInsResponse) error {
 	if done, err := p.message(r); done {
 		return err

@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Detection prints whether attacks would be detected: by which collectors, from which exporters, for which customers.
+// Detection prints the state of attack detection: a summary, and tables of the collectors, flow
+// exporters and customers.
 func (p *Printer) Detection(r *pb.GetDetectionResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -66,7 +67,8 @@ func (p *Printer) detectionProblems(s *pb.DetectionSummary) {
 	p.advice(s.GetWarnings())
 }
 
-// Blind warns below a list of attacks that it may lack some.
+// WarnDetectionLost warns that a list of attacks may be incomplete, if detection is in the state
+// Lost.
 func (p *Printer) Blind(s *pb.DetectionSummary) {
 	if s.GetState() == collectorhealth.Lost {
 		p.warn(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
@@ -199,7 +201,8 @@ func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
 	}
 }
 
-// customerPorts prints what the counters of ports show, if a customer names some.
+// printCustomerPorts prints the interface counters of the customers that have port measurements,
+// and any problems with their ports.
 func (p *Printer) customerPorts(customers []*pb.CustomerDetection) {
 	t := &table{head: []string{"CUSTOMER", "PORT SPEED", "PORT LOAD", "DISCARDS", "PORTS DOWN", "MEASURED"}}
 	for _, c := range customers {
@@ -225,7 +228,7 @@ func (p *Printer) customerPorts(customers []*pb.CustomerDetection) {
 	}
 }
 
-// Forgotten prints that a collector or an exporter was forgotten.
+// Forgotten prints the result of removing a collector or an exporter from the detection status.
 func (p *Printer) Forgotten(r *pb.ForgetCollectorResponse) error {
 	if done, err := p.message(r); done {
 		return err

@@ -1,6 +1,6 @@
 package output
 
-// Scenario is one line of `tidegate drill list`.
+// Scenario is one entry of `tidegate drill list`.
 type Scenario struct {
 	Name     string `json:"name"`
 	Title    string `json:"title"`
@@ -8,7 +8,7 @@ type Scenario struct {
 	Detector string `json:"detector"`
 }
 
-// Scenarios prints what drills there are.
+// Scenarios prints a table of the available drill scenarios.
 func (p *Printer) Scenarios(list []Scenario) error {
 	if done, err := p.Value(list); done {
 		return err

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-// Enforcement prints the status of tidegate router enforce.
+// Enforcement prints the sessions, rules and warnings of `tidegate router enforce`.
 func (p *Printer) Enforcement(s *enforcer.Status) error {
 	if done, err := p.Value(s); done {
 		return err

@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// given reports whether a router reports counters at all. Its state may still be unknown.
+// hasEvidence reports whether the router has sent a report or has a known state for the rule. The
+// state can be unknown even if the router reports counters.
 func given(e *pb.RouterEvidence) bool {
 	return e.GetReported() != nil || e.GetState() != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN && e.GetState() != pb.EvidenceState_EVIDENCE_STATE_UNSPECIFIED
 }
@@ -27,7 +28,8 @@ func evidenceTone(s pb.EvidenceState) tone {
 	}
 }
 
-// said is what a router says of a rule, in words.
+// describeEvidence formats a router's report on a rule: the rule's state, its counters and its
+// current rates.
 func (p *Printer) said(e *pb.RouterEvidence) string {
 	word := strings.ToLower(strings.TrimPrefix(e.GetState().String(), "EVIDENCE_STATE_"))
 	if e.GetState() == pb.EvidenceState_EVIDENCE_STATE_ABSENT {
@@ -46,15 +48,17 @@ func (p *Printer) said(e *pb.RouterEvidence) string {
 	return text
 }
 
+// describeHits formats the packet and byte counters of a rule and the age of its last hit.
 func (p *Printer) hits(packets, bytes, discarded uint64, last *timestamppb.Timestamp) string {
 	text := fmt.Sprintf("%d packets of %d bytes in all, %d discarded", packets, bytes, discarded)
-	if last == nil { // counted before the first poll
+	if last == nil { // The packets were counted before the first poll, so their time is unknown.
 		return text
 	}
 	return text + ", the last " + p.ago(last) + " ago"
 }
 
-// onRouters sums up what each router says of the rules of a mitigation. Of routers that say nothing there is nothing to say.
+// printRouterEvidence prints one line per router that summarises how it enforces the rules of a
+// mitigation. It omits routers that report nothing.
 func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 	type sum struct {
 		enforced, unproven, all   int

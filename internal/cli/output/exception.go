@@ -7,7 +7,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Exceptions prints the traffic that was declared legitimate.
+// Exceptions prints the exceptions, which declare certain traffic to be legitimate.
 func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -15,7 +15,8 @@ func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 	if len(r.GetExceptions()) == 0 {
 		p.Sentence("There are no exceptions.")
 	}
-	for i, x := range r.GetExceptions() { // a table would have to cut off the targets and matches
+	for i, x := range r.GetExceptions() {
+		// Print cards, because a table would truncate the targets and matches.
 		if i > 0 {
 			p.Sentence("")
 		}
@@ -30,7 +31,7 @@ func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 	return nil
 }
 
-// ExceptionRemoved prints the answer to the removal of an exception.
+// ExceptionRemoved prints the result of removing an exception.
 func (p *Printer) ExceptionRemoved(r *pb.RemoveExceptionResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -39,7 +40,8 @@ func (p *Printer) ExceptionRemoved(r *pb.RemoveExceptionResponse) error {
 	return nil
 }
 
-// ExceptionAdded prints the answer to a planned exception.
+// ExceptionAdded prints the result of adding an exception, and the limits of the traffic that it
+// covers.
 func (p *Printer) ExceptionAdded(r *pb.AddExceptionResponse) error {
 	if done, err := p.message(r); done {
 		return err

@@ -6,7 +6,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// frozen says loudly that the cluster is frozen; nothing if it is not.
+// warnFrozen prints a prominent warning that the cluster is frozen. It prints nothing if f is nil.
 func (p *Printer) frozen(f *pb.Freeze) {
 	if f == nil {
 		return
@@ -23,14 +23,15 @@ func (p *Printer) frozen(f *pb.Freeze) {
 		f.GetBy(), p.clock(f.GetSince()), until, why)
 }
 
-// quarantined prints the detectors in quarantine.
+// warnQuarantined prints a warning for each quarantined detector.
 func (p *Printer) quarantined(list []*pb.Quarantine) {
 	for _, q := range list {
 		p.warn(yellow, "Quarantine: signals of %s are observed only, %s.", q.GetDetector(), p.quarantine(q))
 	}
 }
 
-// quarantine says who put a detector there, until when, and why.
+// describeQuarantine returns a clause that states who quarantined a detector, for which period, and
+// why.
 func (p *Printer) quarantine(q *pb.Quarantine) string {
 	until := "until it is released"
 	if q.GetUntil() != nil {
@@ -47,7 +48,7 @@ func (p *Printer) quarantine(q *pb.Quarantine) string {
 	return text
 }
 
-// Frozen prints the answer to a freeze.
+// Frozen prints the result of freezing the cluster.
 func (p *Printer) Frozen(r *pb.FreezeResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -57,7 +58,8 @@ func (p *Printer) Frozen(r *pb.FreezeResponse) error {
 	return nil
 }
 
-// held prints the answer to a freeze or quarantine, or to its end: a sentence, and the place in the log.
+// printWriteResult prints the server's sentence about a write, followed by the write's position in
+// the raft log.
 func (p *Printer) held(r interface {
 	GetText() string
 	GetWrite() *pb.WriteInfo
@@ -67,7 +69,7 @@ func (p *Printer) held(r interface {
 	p.written(r.GetWrite())
 }
 
-// Unfrozen prints the answer to the end of a freeze.
+// Unfrozen prints the result of ending a freeze.
 func (p *Printer) Unfrozen(r *pb.UnfreezeResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -76,7 +78,7 @@ func (p *Printer) Unfrozen(r *pb.UnfreezeResponse) error {
 	return nil
 }
 
-// Quarantined prints the answer to a quarantine.
+// Quarantined prints the result of quarantining a detector.
 func (p *Printer) Quarantined(r *pb.QuarantineDetectorResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -85,7 +87,7 @@ func (p *Printer) Quarantined(r *pb.QuarantineDetectorResponse) error {
 	return nil
 }
 
-// RulesReleased prints the answer to the release of quarantined rules.
+// RulesReleased prints the result of releasing quarantined rules.
 func (p *Printer) RulesReleased(r *pb.ReleaseRulesResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -94,7 +96,7 @@ func (p *Printer) RulesReleased(r *pb.ReleaseRulesResponse) error {
 	return nil
 }
 
-// Released prints the answer to the end of a quarantine.
+// DetectorReleased prints the result of releasing a detector from quarantine.
 func (p *Printer) Released(r *pb.ReleaseDetectorResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -103,7 +105,7 @@ func (p *Printer) Released(r *pb.ReleaseDetectorResponse) error {
 	return nil
 }
 
-// Detectors prints the detectors with active mitigations, and those in quarantine.
+// Detectors prints the detectors that have active mitigations or are quarantined.
 func (p *Printer) Detectors(r *pb.ListDetectorsResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -127,7 +129,8 @@ func (p *Printer) Detectors(r *pb.ListDetectorsResponse) error {
 	return nil
 }
 
-// consent says who may mitigate for a customer, if that is not everybody.
+// printMitigationSettings prints a customer's mitigation mode, unless it is automatic. It also
+// prints the manual-only vectors, capacity, ports, probe setting and self-service permissions.
 func (p *Printer) consent(c *pb.Customer) {
 	switch c.GetMitigation() {
 	case "", "auto":

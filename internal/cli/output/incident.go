@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// incidents prints a list of incidents. An ID begins with the time of the start in UTC.
+// printIncidents prints a table of incidents. The table has no column for the start time, because
+// an incident's ID begins with that time in UTC.
 func (p *Printer) incidents(all []*pb.Incident) {
 	t := &table{
 		head:     []string{"INCIDENT", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "LASTED", "OUTCOME"},
@@ -34,7 +35,8 @@ func (p *Printer) incidents(all []*pb.Incident) {
 	p.table(t)
 }
 
-// pastAttacks prints the past part of a list of attacks. An older node has no incidents.
+// printPastAttacks prints the incidents in r. If there are none, as in a response from an older
+// node, it prints the recorded attacks that have ended.
 func (p *Printer) pastAttacks(r *pb.ListAttacksResponse) {
 	if len(r.GetIncidents()) > 0 {
 		p.incidents(r.GetIncidents())
@@ -44,7 +46,8 @@ func (p *Printer) pastAttacks(r *pb.ListAttacksResponse) {
 	p.historyGaps(r.GetMissing())
 }
 
-// historyGaps warns of what the node's history lacks.
+// warnHistoryGaps prints a caution for each description of data that is missing from the node's
+// history.
 func (p *Printer) historyGaps(clauses []string) {
 	for _, missing := range clauses {
 		p.Caution(missing + ".")
@@ -104,7 +107,8 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	return nil
 }
 
-// largestAttack prints the command that shows the composition of an incident's largest attack.
+// printLargestAttackCommand prints the command that shows the details of the attack with the
+// highest peak rate.
 func (p *Printer) largestAttack(attacks []*pb.AttackSummary) {
 	if len(attacks) == 0 {
 		return
@@ -117,7 +121,8 @@ func (p *Printer) largestAttack(attacks []*pb.AttackSummary) {
 	}
 }
 
-// MarkedIncident prints what a mark has done, and what it has not.
+// MarkedIncident prints the result of marking an incident as not an attack, or of removing that
+// mark. It warns of mitigations that remain announced despite the mark.
 func (p *Printer) MarkedIncident(r *pb.MarkIncidentResponse) error {
 	if done, err := p.message(r); done {
 		return err

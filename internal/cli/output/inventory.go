@@ -11,10 +11,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// shownRemovals is how many removed prefixes a plan shows before it counts the rest.
+// maxShownRemovals is the number of removed prefixes, or of documents per kind of change, that a
+// plan lists before it summarises the rest as a count.
 const shownRemovals = 20
 
-// Planned prints what an apply would do.
+// Planned prints the changes that an apply would make.
 func (p *Printer) Planned(r *pb.PlanResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -27,12 +28,12 @@ func (p *Printer) Planned(r *pb.PlanResponse) error {
 	return nil
 }
 
-// Applied prints what an apply did.
+// Applied prints the changes that an apply made, or its plan if it awaits approval.
 func (p *Printer) Applied(r *pb.ApplyResponse) error {
 	if done, err := p.message(r); done {
 		return err
 	}
-	if r.GetVerdict() != nil { // it awaits approval
+	if r.GetVerdict() != nil { // A verdict is present only if the apply awaits approval.
 		p.Sentence("Nothing was changed yet.")
 		p.verdict(r.GetVerdict())
 		p.plan(r.GetPlan(), true)
@@ -44,7 +45,8 @@ func (p *Printer) Applied(r *pb.ApplyResponse) error {
 	return nil
 }
 
-// plan prints the totals, then the consequences, then the documents.
+// printPlan prints the totals of a plan, its effects on mitigations and routers, and the affected
+// documents. If dryRun is true, it words them as changes that have not been made yet.
 func (p *Printer) plan(pl *pb.Plan, dry bool, carriers ...*pb.Carrier) {
 	if pl == nil {
 		return
@@ -112,7 +114,8 @@ func (p *Printer) planDocuments(pl *pb.Plan) {
 	}
 }
 
-// differences prints what of one document changes, a line a field.
+// printFieldChanges prints the old and new values of the changed fields of one document, one field
+// per line.
 func (p *Printer) differences(pl *pb.Plan, ref *pb.DocumentRef) {
 	n := 0
 	for _, d := range pl.GetDifferences() {
@@ -127,7 +130,7 @@ func (p *Printer) differences(pl *pb.Plan, ref *pb.DocumentRef) {
 	}
 }
 
-// shownValue is how much of a field's value a table shows.
+// maxValueWidth is the number of characters to which printFieldChanges truncates a value.
 const shownValue = 80
 
 func orNone(s string) string {
@@ -137,7 +140,7 @@ func orNone(s string) string {
 	return s
 }
 
-// Customers prints customers as a list, page by page as they come.
+// Customers prints a list of customers, page by page as the pages arrive.
 func (p *Printer) Customers(pages iter.Seq2[*pb.ListDocumentsResponse, error]) error {
 	if p.Format != Table {
 		return encodedPages(p, pages, withoutDocuments)
@@ -154,12 +157,14 @@ func (p *Printer) Customers(pages iter.Seq2[*pb.ListDocumentsResponse, error]) e
 	})
 }
 
-// withoutDocuments is an answer without its documents and without where the next page begins.
+// withoutDocuments returns the metadata of the latest page for printEncodedPages, without its
+// documents or page token.
 func withoutDocuments(_, now *pb.ListDocumentsResponse) *pb.ListDocumentsResponse {
 	return &pb.ListDocumentsResponse{Read: now.GetRead()}
 }
 
-// documentTable prints t, to which add adds a document.
+// printDocumentTable prints t page by page. It calls add for each document, which may add a row to
+// t.
 func (p *Printer) documentTable(t *table, pages iter.Seq2[*pb.ListDocumentsResponse, error], add func(*pb.Document)) error {
 	var last *pb.ListDocumentsResponse
 	for r, err := range pages {
@@ -211,7 +216,8 @@ func (p *Printer) Customer(r *pb.GetDocumentResponse) error {
 	return nil
 }
 
-// servicesOf are the services of a customer in words.
+// describeServices returns one line for each of the customer's services, with its protocol, ports,
+// prefixes and note.
 func servicesOf(c *pb.Customer) []string {
 	var out []string
 	for _, s := range c.GetServices() {
@@ -230,7 +236,8 @@ func servicesOf(c *pb.Customer) []string {
 	return out
 }
 
-// Lookup prints one sentence about an address.
+// Lookup prints whether tidegate may act on traffic to an address, and why. For a customer's link
+// it adds advice on handling an attack.
 func (p *Printer) Lookup(r *pb.LookupResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -248,7 +255,8 @@ func (p *Printer) Lookup(r *pb.LookupResponse) error {
 	return nil
 }
 
-// Document prints one document: as a table it is the YAML that apply takes.
+// Document prints one document. Unless the format is JSON, it prints the YAML that `tidegate apply`
+// accepts.
 func (p *Printer) Document(r *pb.GetDocumentResponse) error {
 	if p.Format == JSON {
 		_, err := p.message(r)
@@ -257,11 +265,11 @@ func (p *Printer) Document(r *pb.GetDocumentResponse) error {
 	return manifest.Write(p.W, r.GetDocument())
 }
 
-// Documents prints documents as a list of names; their YAML is what apply takes, so that it serves as a copy of the
-// whole inventory.
+// Documents prints a list of documents. The YAML format is the one that `tidegate apply` accepts,
+// so the output can serve as a copy of the inventory.
 func (p *Printer) Documents(r *pb.ListDocumentsResponse) error { return p.DocumentPages(whole(r)) }
 
-// DocumentPages is Documents for pages, which are printed as they come.
+// DocumentPages is like Documents for a paginated response. It prints each page as it arrives.
 func (p *Printer) DocumentPages(pages iter.Seq2[*pb.ListDocumentsResponse, error]) error {
 	switch p.Format {
 	case JSON:
@@ -290,7 +298,7 @@ func (p *Printer) DocumentPages(pages iter.Seq2[*pb.ListDocumentsResponse, error
 	})
 }
 
-// Describe is a document's kind, name and gist.
+// DescribeDocument returns the kind and name of d, and a one-line summary of its contents.
 func Describe(d *pb.Document) (kind, name, what string) {
 	switch v := d.GetDocument().(type) {
 	case *pb.Document_Customer:
@@ -303,7 +311,7 @@ func Describe(d *pb.Document) (kind, name, what string) {
 		r := v.Router
 		place := "group " + orDash(r.GetGroup())
 		if r.GetCarries() == "upstream" {
-			place = "carries upstream" // and is in no group
+			place = "carries upstream" // An upstream router belongs to no group.
 		}
 		return "Router", r.GetName(), fmt.Sprintf("%s, AS %d, %s", r.GetAddress(), r.GetAsn(), place)
 	case *pb.Document_Upstream:

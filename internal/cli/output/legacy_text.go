@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// These are the openings of notes that are printed differently from other notes.
+// These are the prefixes of notes that are printed differently from other notes.
 const (
 	noteCaution       = "caution: "
 	noteExtended      = "extended by "
@@ -29,12 +29,14 @@ const (
 // isExtensionNote reports whether note records an extension of a mitigation.
 func isExtensionNote(note string) bool { return strings.HasPrefix(note, noteExtended) }
 
-// warnsOfAllTraffic reports whether note says that a mitigation affects all traffic to its targets.
+// warnsOfAllTraffic reports whether note states that a mitigation affects all traffic to its
+// targets.
 func warnsOfAllTraffic(note string) bool {
 	return strings.HasPrefix(note, noteEveryPacket) || strings.HasPrefix(note, noteBlackhole)
 }
 
-// startSummary is the part of a verdict's text that the outcome line replaces.
+// startSummary matches the summary at the start of a verdict's text, which printOutcome replaces
+// with its own line.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var startSummary = spelling.Pattern(`^M\d+: [^;]* for customer [^;\s]+(; |$)`)
@@ -44,7 +46,8 @@ var startSummary = spelling.Pattern(`^M\d+: [^;]* for customer [^;\s]+(; |$)`)
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var utcTime = spelling.Pattern(`\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z\b`)
 
-// sentence capitalises a clause of the server, unless it may begin with a name.
+// capitaliseClause capitalises a text from the server if its first word is one of a few ordinary
+// words. Other texts are unchanged, because they may begin with a name.
 func sentence(text string) string {
 	first, _, _ := strings.Cut(text, " ")
 	if slices.Contains([]string{"the", "it", "this", "where", "nobody", "approved", "rejected"}, first) {

@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// policyAction is what a policy does, in words.
+// describePolicyAction returns a short description of a policy's action or of its escalation steps.
 func policyAction(q *pb.Policy) string {
 	if q.GetRequire() == "proposal" {
 		return "as proposed"
@@ -30,7 +30,8 @@ func policyAction(q *pb.Policy) string {
 	return strings.Join(steps, ", ")
 }
 
-// steps says at which step of its ladder a mitigation is, and when the next one is due.
+// printEscalation prints m's hold and quiet times, its current escalation step, when the next step
+// is due, and why that step is blocked, if it is.
 func (p *Printer) steps(m *pb.Mitigation) {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
@@ -48,7 +49,9 @@ func (p *Printer) steps(m *pb.Mitigation) {
 	if len(m.GetLadder()) == 0 {
 		return
 	}
-	if m.GetStep() > 0 { // else it does nothing for a probe
+	if m.GetStep() > 0 {
+		// The step is 0 while the mitigation is lifted to test whether the transit circuit fills
+		// again.
 		p.line("step", fmt.Sprintf("%d of %d since %s", m.GetStep(), len(m.GetLadder()), p.clock(m.GetStepSince())))
 	}
 	if next := int(m.GetNext()); 0 < next && next <= len(m.GetLadder()) {

@@ -12,10 +12,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// shownDays is how many days of a link are shown.
+// maxShownDays is the number of recent days in the usage table of a link.
 const shownDays = 14
 
-// LinkSummary prints how many links still send from their own address, and which blocks are due.
+// LinkSummary prints how many links still send from their own address, and the state and due date
+// of each address block.
 func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -73,13 +74,15 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 
 func number(n uint32) cell { return cell{text: grouped(int(n))} }
 
-// isFree reports whether no link of a block is known to send, or may. Behind a filter some still may.
+// isFree reports whether no link in the block is sending or has an unknown state. Links behind a
+// filter are not counted, although they may still send.
 func isFree(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack()+n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
 
-// firstDue is the block that has to be free next; nil: none has a date.
+// nextDueBlock returns the block with the earliest due date among those that are not free yet, or
+// nil if none of them has a due date.
 func firstDue(blocks []*pb.LinkBlock) *pb.LinkBlock {
 	var out *pb.LinkBlock
 	for _, b := range blocks {
@@ -93,10 +96,12 @@ func firstDue(blocks []*pb.LinkBlock) *pb.LinkBlock {
 	return out
 }
 
-// late reports whether a day, such as 2027-01-31, is today or over.
+// isDue reports whether day, a date such as 2027-01-31, is today or earlier in UTC. It returns
+// false if day is empty.
 func late(day string, now time.Time) bool { return day != "" && day <= now.UTC().Format(time.DateOnly) }
 
-// day says how far a day is away.
+// describeDay formats a due date with its distance from today, such as "on 2027-01-31 (in 3 days)".
+// It returns an invalid date unchanged.
 func (p *Printer) day(day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
@@ -112,7 +117,8 @@ func (p *Printer) day(day string) string {
 	}
 }
 
-// heldBack names who holds a block back.
+// blockedByClause returns a clause that names the customers who still send from the block, or "" if
+// there are none.
 func heldBack(b *pb.LinkBlock) string {
 	if len(b.GetHeldBackBy()) == 0 {
 		return ""
@@ -120,7 +126,7 @@ func heldBack(b *pb.LinkBlock) string {
 	return ", and blocked by " + names(b.GetHeldBackBy(), int(b.GetHeldBack()))
 }
 
-// names are the first of some names, and how many more there are.
+// joinFirstNames joins up to three of the names, and appends how many of the total are omitted.
 func names(some []string, all int) string {
 	const shown = 3
 	if len(some) > shown {
@@ -133,19 +139,23 @@ func names(some []string, all int) string {
 	return text
 }
 
-// CountingDays is for how long a counting filter stands, and no link is in use, before a denying filter is printed.
+// CountingDays is the number of days for which a counting filter must be installed, and the block's
+// links must be unused, before a denying filter can be printed.
 const CountingDays = 14
 
-// DenyingFrom is the day from which on a denying filter can be printed, if day was the first without use.
+// DenyingFrom returns the date CountingDays after day, which is the earliest date for a denying
+// filter if the waiting period began on day.
 func DenyingFrom(day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
-		return "9999-12-31" // no day that was recorded: never
+		return "9999-12-31" // Without a recorded day, the waiting period never ends.
 	}
 	return t.AddDate(0, 0, CountingDays).Format(time.DateOnly)
 }
 
-// blockState says who holds a block back, or since when it is free, and what filter stands or can be had.
+// describeBlockState returns the STATE text of an address block. It names the customers who still
+// send from the block, or else states since when the block is free and which filter is installed or
+// possible.
 func blockState(b *pb.LinkBlock) string {
 	clean := b.GetCleanSince()
 	unknown := b.GetLinks().GetUnknown()
@@ -170,12 +180,12 @@ func blockState(b *pb.LinkBlock) string {
 	return orDash(strings.Join(parts, "; "))
 }
 
-// useWord is the state of a link in one word, as --use takes it.
+// linkUseName returns the one-word name of a link's state, as the --use flag accepts it.
 func useWord(u pb.LinkUse) string {
 	return strings.ToLower(strings.TrimPrefix(u.String(), "LINK_USE_"))
 }
 
-// useTone marks links that still send.
+// linkUseStyle returns the colour for a link's state, which highlights links that still send.
 func useTone(u pb.LinkUse) tone {
 	switch u {
 	case pb.LinkUse_LINK_USE_SENDING:
@@ -189,7 +199,7 @@ func useTone(u pb.LinkUse) tone {
 	}
 }
 
-// Links prints a list of links, whose pages are printed as they come.
+// Links prints a list of links, page by page as the pages arrive.
 func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 	if p.Format != Table {
 		return encodedPages(p, pages, func(_, now *pb.ListLinksResponse) *pb.ListLinksResponse {
@@ -225,7 +235,7 @@ func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 	return nil
 }
 
-// linkRate is the mean rate of a link, with its qualifier.
+// linkRate formats the mean rate of a link, and notes if it is a lower bound or an inbound rate.
 func linkRate(l *pb.LinkRecord) string {
 	rate := format.KnownRate(l.GetBitsPerSecond())
 	switch l.GetRateBasis() {
@@ -237,7 +247,7 @@ func linkRate(l *pb.LinkRecord) string {
 	return rate
 }
 
-// LinkRecord prints what is known of one link.
+// LinkRecord prints the details of one link, with its renumbering plan, daily usage and events.
 func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -283,7 +293,8 @@ func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 			p.Sentence("")
 		}
 		when, at := p.clock(ev.GetAt()), ev.GetAt().AsTime()
-		if at.Equal(at.Truncate(24 * time.Hour)) { // of flows and letters only the day is known
+		if at.Equal(at.Truncate(24 * time.Hour)) {
+			// Events from flows and emails have a date but no time of day.
 			when = at.Format(time.DateOnly)
 		}
 		p.line("event", fmt.Sprintf("%s %s: %s", when, ev.GetBy(), ev.GetText()))
@@ -292,7 +303,7 @@ func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 	return nil
 }
 
-// linkDays prints the latest days of a link.
+// printLinkDays prints a table of the traffic that a link sent on its most recent days.
 func (p *Printer) linkDays(days []*pb.LinkDay) {
 	if len(days) == 0 {
 		return
@@ -312,7 +323,7 @@ func (p *Printer) linkDays(days []*pb.LinkDay) {
 	p.table(t)
 }
 
-// octets is an amount of data.
+// formatBytes formats a number of bytes with a decimal unit and up to three significant digits.
 func octets(n float64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	for n >= 999.5 && len(units) > 1 {
@@ -321,7 +332,7 @@ func octets(n float64) string {
 	return fmt.Sprintf("%.3g %s", n, units[0])
 }
 
-// named is an id with the name behind it.
+// idWithName returns "id (name)", or just id if name is empty or the same as id.
 func named(id, name string) string {
 	if name == "" || name == id {
 		return id
@@ -329,7 +340,8 @@ func named(id, name string) string {
 	return fmt.Sprintf("%s (%s)", id, name)
 }
 
-// LinkLetters prints who gets a letter about links, and who gets none. A preview has the first one whole.
+// LinkLetters prints which customers receive an email about their links, and which do not. A
+// preview also shows the full text of the first email.
 func (p *Printer) LinkLetters(r *pb.NotifyLinksResponse, preview bool) error {
 	if done, err := p.message(r); done {
 		return err

@@ -11,7 +11,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// linkColumns are the columns of LinksCSV. New ones are added at the end.
+// linkCSVHeader returns the column names of LinksCSV. Add new columns at the end.
 func linkColumns() []string {
 	return []string{
 		"link", "customer", "name", "interface", "block", "due", "state", "since", "last_sent", "bits_per_second", "services", "agreed", "owner",
@@ -19,8 +19,9 @@ func linkColumns() []string {
 	}
 }
 
-// LinksCSV prints links for a spreadsheet (RFC 4180). It begins with a byte order mark, by which Excel knows UTF-8. Numbers are whole and
-// dates are 2026-12-21, which every country reads in the same way.
+// LinksCSV prints links as CSV for a spreadsheet (RFC 4180). The output begins with a byte order
+// mark, so that Excel recognises UTF-8. Numbers are integers and dates have the form 2026-12-21, so
+// that they are read the same way in every locale.
 func (p *Printer) LinksCSV(pages iter.Seq2[*pb.ListLinksResponse, error], separator byte) error {
 	w := csv.NewWriter(p.W)
 	w.Comma = rune(separator)
@@ -35,7 +36,7 @@ func (p *Printer) LinksCSV(pages iter.Seq2[*pb.ListLinksResponse, error], separa
 			if _, err := p.W.Write([]byte("\ufeff")); err != nil {
 				return fmt.Errorf("cannot write the table: %w", err)
 			}
-			_ = w.Write(linkColumns()) // Error below has what went wrong
+			_ = w.Write(linkColumns()) // w.Error below reports any write error.
 		}
 		for _, l := range r.GetLinks() {
 			_ = w.Write(linkCells(l))

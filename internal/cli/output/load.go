@@ -9,7 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// CustomerLoad prints the traffic of a customer or an address.
+// CustomerLoad prints the current traffic to a customer or an address, with its baseline, capacity
+// and composition.
 func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -39,6 +40,8 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	return nil
 }
 
+// printLineAssessment prints the capacity, state and probe results of the customer's line, if the
+// response has them.
 func (p *Printer) lineAccount(r *pb.GetLoadResponse) {
 	if r.GetLine() == nil {
 		return
@@ -90,7 +93,9 @@ func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
 	return nil
 }
 
-// usedShare is empty without a capacity. If the delivered load is unknown, as on an older node, the offered load bounds it.
+// formatUtilization formats a line's load as a percentage of its capacity, or returns "" if the
+// capacity is unknown. If the delivered load is unknown, as on an older node, it uses the offered
+// load as an upper bound.
 func usedShare(l *pb.LineLoad) string {
 	capacity := l.GetCapacityBitsPerSecond()
 	if l.DeliveredBitsPerSecond == nil && capacity > 0 {

@@ -6,7 +6,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Done prints the answer to a request that contains its result as a sentence.
+// Done prints the response to a write that describes its own result in a sentence.
 func (p *Printer) Done(r interface {
 	proto.Message
 	GetText() string

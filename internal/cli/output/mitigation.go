@@ -14,10 +14,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// shownRules is how many rules and pieces a card shows before it counts the rest.
+// maxShownRules is the number of rules, prefixes or similar items that a list shows before it
+// summarises the rest as a count.
 const shownRules = 40
 
-// Action is an action in words.
+// DescribeAction returns a short description of a mitigation action, such as "discard", or "-" if
+// no action is set.
 func Action(a *pb.Action) string {
 	text := ""
 	switch {
@@ -51,7 +53,7 @@ func Action(a *pb.Action) string {
 	return text
 }
 
-// Mitigations prints a list, page by page as it comes.
+// Mitigations prints a list of mitigations, page by page as the pages arrive.
 func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 	rest := func(_, now *pb.ListResponse) *pb.ListResponse {
 		return &pb.ListResponse{Read: now.GetRead(), Freeze: now.GetFreeze(), Total: now.GetTotal()}
@@ -62,13 +64,15 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 	var last *pb.ListResponse
 	t := mitigationTable(false)
 	times, shown := false, 0
-	idle := map[string][]string{} // suspended mitigations, by cause
+	// This maps each reason for a suspension to the IDs of the suspended mitigations.
+	idle := map[string][]string{}
 	for r, err := range pages {
 		if err != nil {
 			return err
 		}
 		if !times && slices.ContainsFunc(r.GetMitigations(), func(m *pb.Mitigation) bool { return m.GetPhase() == "over" }) {
-			t, times = mitigationTable(true), true // from here on with more columns
+			// Switch to a table with start and end times for the remaining rows.
+			t, times = mitigationTable(true), true
 		}
 		for _, m := range r.GetMitigations() {
 			if t.add(p.mitigationRow(m, times)...); suspended(m) {
@@ -94,12 +98,14 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 	return nil
 }
 
-// suspended reports whether m has no rules because its scrubber is unavailable.
+// isSuspended reports whether m is a manual mitigation that has no rules because its scrubber is
+// unavailable.
 func suspended(m *pb.Mitigation) bool {
 	return m.GetScrubberFallback() != "" && len(m.GetRules()) == 0 && m.GetPolicy() == ""
 }
 
-// mitigationTable is a table of mitigations, with their times if some are over.
+// mitigationTable returns an empty table for mitigations. If withTimes is true, it has columns for
+// their start and end times.
 func mitigationTable(times bool) *table {
 	t := &table{
 		head: []string{"ID", "CUSTOMER", "TARGET", "ACTION", "RULES", "LEFT", "BY", "WHY"}, empty: "No mitigations.",
@@ -114,7 +120,8 @@ func mitigationTable(times bool) *table {
 
 func (p *Printer) mitigationRow(m *pb.Mitigation, times bool) []cell {
 	why := m.GetVector()
-	if m.GetPolicy() == "" { // an operator has said why
+	if m.GetPolicy() == "" {
+		// A manual mitigation shows the operator's reason instead of the vector.
 		why = m.GetReason()
 	}
 	row := []cell{
@@ -133,7 +140,8 @@ func (p *Printer) mitigationRow(m *pb.Mitigation, times bool) []cell {
 	return row
 }
 
-// by is the policy that asked for a mitigation, or the operator.
+// requestedBy returns "policy/NAME" for a mitigation that a policy started, and the operator
+// otherwise.
 func by(m *pb.Mitigation) string {
 	if m.GetPolicy() != "" {
 		return "policy/" + m.GetPolicy()
@@ -152,12 +160,12 @@ func (p *Printer) Mitigation(r *pb.GetResponse) error {
 	return nil
 }
 
-// Extended prints the answer to an extension.
+// Extended prints the result of extending a mitigation.
 func (p *Printer) Extended(r *pb.ExtendResponse) error {
 	if done, err := p.message(r); done {
 		return err
 	}
-	if r.GetVerdict() != nil { // it awaits approval
+	if r.GetVerdict() != nil { // A verdict is present only if the request awaits approval.
 		p.verdict(r.GetVerdict())
 		p.written(r.GetWrite())
 		return nil
@@ -173,7 +181,8 @@ func (p *Printer) Extended(r *pb.ExtendResponse) error {
 	return nil
 }
 
-// Withdrawn prints the answer to a withdrawal, with the bound that holds for a node that is cut off.
+// Withdrawn prints the result of withdrawing a mitigation, including the time until which a
+// disconnected node may still announce its rules.
 func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -192,12 +201,12 @@ func (p *Printer) goneAtLatest(t *timestamppb.Timestamp) {
 	}
 }
 
-// WithdrawnAll prints the answer to a withdrawal of all.
+// WithdrawnAll prints the result of withdrawing all mitigations.
 func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 	if done, err := p.message(r); done {
 		return err
 	}
-	if r.GetVerdict() != nil { // it awaits approval
+	if r.GetVerdict() != nil { // A verdict is present only if the request awaits approval.
 		p.verdict(r.GetVerdict())
 		p.written(r.GetWrite())
 		return nil
@@ -223,7 +232,7 @@ func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 	return nil
 }
 
-// over names mitigations that have ended.
+// printEndedIDs prints a sentence that lists the IDs of mitigations that have ended.
 func (p *Printer) over(ids []string) {
 	n := len(ids)
 	if n > shownIDs && !p.Wide {
@@ -232,10 +241,11 @@ func (p *Printer) over(ids []string) {
 	p.warn(normal, "%s over: %s.", format.Plural(n, "mitigation")+isAre(n), strings.Join(ids, ", "))
 }
 
-// shownIDs is how many mitigations a sentence names before it counts the rest.
+// maxShownIDs is the number of mitigations that are listed before the rest are summarised as a
+// count.
 const shownIDs = 10
 
-// grouped is a number with its thousands apart.
+// formatThousands formats a non-negative number with commas as thousands separators.
 func grouped(n int) string {
 	text := fmt.Sprint(n)
 	for i := len(text) - 3; i > 0; i -= 3 {
@@ -244,7 +254,8 @@ func grouped(n int) string {
 	return text
 }
 
-// carriers says which sessions may still carry what is over, and until when.
+// warnCarriers warns of each node that may still announce outdated rules, and states until when.
+// The argument verbPhrase describes the node's sessions, as in "may carry the old rules".
 func (p *Printer) carriers(all []*pb.Carrier, what string) {
 	for _, c := range all {
 		p.warn(red, "%s %s: its sessions with %s %s until %s.", c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), what, p.when(c.GetUntil()))
@@ -258,7 +269,8 @@ func isAre(n int) string {
 	return " are"
 }
 
-// Card prints all that is known of a mitigation.
+// MitigationCard prints the cautions and all details of a mitigation as labelled lines. It prints
+// nothing if m is nil.
 func (p *Printer) Card(m *pb.Mitigation) {
 	if m == nil {
 		return
@@ -267,6 +279,8 @@ func (p *Printer) Card(m *pb.Mitigation) {
 	p.card(m, p.cautions(nil, m))
 }
 
+// printCardBody prints the labelled lines of a mitigation card that follow the ID, and then the
+// given notes.
 func (p *Printer) card(m *pb.Mitigation, notes []string) {
 	p.line("customer", m.GetCustomer())
 	p.line("action", actionLine(m))
@@ -305,7 +319,7 @@ func (p *Printer) notes(notes []string) {
 	}
 }
 
-// omitted prints the official space of the targets that no rule covers.
+// printUnprotected prints the parts of the targets' official prefixes that no rule covers.
 func (p *Printer) omitted(m *pb.Mitigation) {
 	text := strings.Join(m.GetUnprotected(), ", ")
 	if m.GetRounded() {
@@ -322,7 +336,9 @@ func exemptions(m *pb.Mitigation) []string {
 	return out
 }
 
-// rulesOf are the rules of a mitigation, and which other one overrides them. Without shares, rules that share a rate limit have no action.
+// ruleLines returns the rules of m for display, and notes which of them another mitigation
+// overrides. A rule that has a share of a rate limit is shown with that share if showShares is
+// true, and without its action otherwise.
 func rulesOf(m *pb.Mitigation, shares bool) []string {
 	by := make(map[string]string)
 	for _, o := range m.GetOverridden() {
@@ -340,7 +356,7 @@ func rulesOf(m *pb.Mitigation, shares bool) []string {
 	return out
 }
 
-// familyOf is the family of a mitigation's rules.
+// familyOf returns the address family of m's rules, "ipv4" or "ipv6".
 func familyOf(m *pb.Mitigation) string {
 	if strings.Contains(first(m.GetPieces()), ":") {
 		return "ipv6"
@@ -348,7 +364,8 @@ func familyOf(m *pb.Mitigation) string {
 	return "ipv4"
 }
 
-// unreached returns the routers of a mitigation that do not receive its rules, and their family.
+// unreachedRouters returns the routers of m that have no session that receives its rules. It also
+// returns the address family of the rules.
 func unreached(m *pb.Mitigation, peers []*pb.Peer) (routers []string, family string) {
 	family = familyOf(m)
 	for _, router := range m.GetRouters() {
@@ -359,14 +376,15 @@ func unreached(m *pb.Mitigation, peers []*pb.Peer) (routers []string, family str
 	return routers, family
 }
 
-// Unreached says which routers of a mitigation do not receive its rules; empty when all do, or when there are no rules.
+// UnreachedWarning returns a warning about the routers of m that do not receive its rules. It
+// returns "" if all of them do, or if m has no ID or no rules.
 func Unreached(m *pb.Mitigation, peers []*pb.Peer) string {
 	if m.GetId() == "" || len(m.GetRules()) == 0 || len(m.GetPieces()) == 0 {
 		return ""
 	}
 	missing, family := unreached(m, peers)
 	switch {
-	case len(m.GetRouters()) == 0: // said below
+	case len(m.GetRouters()) == 0: // The second switch below handles this case.
 	case len(missing) == 0:
 		return ""
 	case len(missing) < len(m.GetRouters()):
@@ -399,12 +417,15 @@ func Unreached(m *pb.Mitigation, peers []*pb.Peer) string {
 	}
 }
 
-// UnreachedAll is Unreached for several mitigations, those that are announced, in one sentence.
+// CombinedUnreachedWarning is like UnreachedWarning for several mitigations, and returns a single
+// sentence. It considers only mitigations that are active or ending.
 func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
 	var none, partly, routers []string
 	var announced int
 	var text, partial string
-	reached := map[string]bool{} // by many mitigations: the routers, all of which receive rules of the family
+	// Many mitigations have the same family and routers, so cache the combinations that are fully
+	// reached.
+	reached := map[string]bool{}
 	for _, m := range ms {
 		if m.GetPhase() != "active" && m.GetPhase() != "ending" {
 			continue
@@ -445,10 +466,10 @@ func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
 	}
 }
 
-// maxUnreached bounds how many mitigations a caution names.
+// maxUnreached is the maximum number of mitigation IDs that CombinedUnreachedWarning lists.
 const maxUnreached = 8
 
-// Caution prints a sentence that must not be overlooked.
+// Caution prints text as a highlighted warning with the prefix "Caution:".
 func (p *Printer) Caution(text string) { p.warn(yellow, "Caution: %s", text) }
 
 func orNew(id string) string {
@@ -458,8 +479,9 @@ func orNew(id string) string {
 	return id
 }
 
-// endOf is when a mitigation ends if nothing is reported any more: once its attack is over, with the quiet time. While providers discard the
-// attack nobody knows whether it is over.
+// expectedEnd returns the time at which m ends if no further signals arrive. After the attack has
+// ended, this is the end of the quiet time. That does not apply while providers discard the
+// traffic, because the end of the attack cannot be observed then.
 func endOf(m *pb.Mitigation) *timestamppb.Timestamp {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
@@ -470,6 +492,7 @@ func endOf(m *pb.Mitigation) *timestamppb.Timestamp {
 	return m.GetExpires()
 }
 
+// printEndTime prints when m will end, when its pending request expires, or when and how it ended.
 func (p *Printer) phase(m *pb.Mitigation) {
 	if m.GetPhase() == "pending" {
 		p.toned("phase", cell{"pending: nothing is announced; the request expires " + p.when(m.GetExpires()), yellow})
@@ -492,6 +515,8 @@ func (p *Printer) phase(m *pb.Mitigation) {
 	p.toned("ends", cell{text, dim})
 }
 
+// describeOrigin returns the policy and vector that started m, or the operator if m is a manual
+// mitigation.
 func origin(m *pb.Mitigation) string {
 	switch {
 	case m.GetPolicy() != "" && m.GetVector() != "":
@@ -510,7 +535,8 @@ func actionLine(m *pb.Mitigation) string {
 	return Action(m.GetAction())
 }
 
-// behind says how many routers act on the rules, if some of them hear through a reflector.
+// reflectorClientsSuffix returns a suffix with the number of routers that enforce m's rules,
+// including the clients of route reflectors. It returns "" if no reflector is involved.
 func behind(m *pb.Mitigation) string {
 	if m.GetRouterCount() == 0 {
 		return ""
@@ -518,7 +544,8 @@ func behind(m *pb.Mitigation) string {
 	return fmt.Sprintf(" (%s with the clients of reflectors)", format.Plural(int(m.GetRouterCount()), "router"))
 }
 
-// usageLines say what the rules cost on each router, and how full it is.
+// tableUsageLines returns one line per router with the table entries that m's rules need there, and
+// the router's current usage and limits.
 func usageLines(m *pb.Mitigation) []string {
 	var out []string
 	for _, price := range m.GetPrices() {
@@ -541,7 +568,8 @@ func usageLines(m *pb.Mitigation) []string {
 	return out
 }
 
-// entriesSum is the sum of the rules' prices in words: rules of one price stand together.
+// describeEntryCosts formats the table entries per rule as a sum that groups rules of equal cost,
+// such as "2 rules x 1 + 1 rule x 4".
 func entriesSum(entries []uint32) string {
 	of := make(map[uint32]int)
 	for _, n := range entries {
@@ -554,7 +582,8 @@ func entriesSum(entries []uint32) string {
 	return strings.Join(parts, " + ")
 }
 
-// Exemption is an exemption in words.
+// DescribeExemption returns the prefix of an exemption, followed by its kind and name in
+// parentheses.
 func Exemption(e *pb.Exemption) string {
 	if e.GetName() == "" {
 		return fmt.Sprintf("%s (%s)", e.GetPrefix(), e.GetKind())
@@ -562,7 +591,8 @@ func Exemption(e *pb.Exemption) string {
 	return fmt.Sprintf("%s (%s %s)", e.GetPrefix(), e.GetKind(), e.GetName())
 }
 
-// written says where a write stands in the log.
+// printWriteInfo prints the raft log index of a write, or that the request was a repeat or changed
+// nothing.
 func (p *Printer) written(w *pb.WriteInfo) {
 	switch {
 	case w == nil:
@@ -575,7 +605,8 @@ func (p *Printer) written(w *pb.WriteInfo) {
 	}
 }
 
-// stale warns when an answer comes from a node that had no contact with a leader for a while.
+// warnIfStale prints a caution if the responding node has had no contact with a leader for two
+// seconds or more, or none since it started.
 func (p *Printer) stale(r *pb.ReadInfo) {
 	age := r.GetAge().AsDuration()
 	if r.GetNoLeaderSinceStart() {
@@ -587,7 +618,8 @@ func (p *Printer) stale(r *pb.ReadInfo) {
 	}
 }
 
-// unitFor is the word for so many of a unit that is named in the plural, e.g. "TCAM entry" for one of "TCAM entries".
+// unitFor returns the form of the plural unit that fits the count n. For example, it turns "TCAM
+// entries" into "TCAM entry" if n is 1.
 func unitFor[N ~int | ~int32 | ~int64 | ~uint32 | ~uint64](n N, unit string) string {
 	if n != 1 {
 		return unit

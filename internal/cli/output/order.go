@@ -12,10 +12,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// briefLines is how many rules, exemptions or routers a short answer lists before it counts the rest.
+// maxBriefLines is the number of rules, exemptions or routers that short output lists before it
+// uses a count instead.
 const briefLines = 2
 
-// Order is the answer to a request that starts or changes a mitigation.
+// MitigationResult is the response to a request that starts or changes a mitigation.
 type Order interface {
 	proto.Message
 	GetVerdict() *pb.Verdict
@@ -24,7 +25,8 @@ type Order interface {
 	GetWrite() *pb.WriteInfo
 }
 
-// Started prints the answer to a start or a change: the outcome, the cautions, then the rules.
+// Started prints the result of starting or changing a mitigation: the outcome, the cautions, and
+// then the rules.
 func (p *Printer) Started(r Order) error {
 	if done, err := p.message(r); done {
 		return err
@@ -40,7 +42,8 @@ func (p *Printer) ordered(v *pb.Verdict, m *pb.Mitigation, carriers []*pb.Carrie
 	p.brief(m, notes, briefLines)
 }
 
-// Previewed prints what a start would do, with all its rules and what they cost.
+// Previewed prints the mitigation that a start would create, with its rules, estimated impact and
+// use of router tables.
 func (p *Printer) Previewed(r *pb.PreviewResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -60,7 +63,8 @@ func (p *Printer) previewed(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact
 	}
 }
 
-// outcome prints the first line of an answer, the cautions, and what else the verdict says. It returns the notes that are left to print.
+// printOutcome prints the headline for a started or previewed mitigation, its cautions, and the
+// rest of the verdict's text. It returns the notes that remain to be printed.
 func (p *Printer) outcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
 	text, id := v.GetText(), m.GetId()+" "
 	if preview {
@@ -93,7 +97,8 @@ func (p *Printer) outcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []strin
 	return notes
 }
 
-// decision prints a verdict on something other than a signal, for which "mitigated" would be the wrong word.
+// printRequestVerdict prints the verdict on an operator request. If the request succeeded, it
+// prints just the text, because verdict names such as "mitigated" are meant for signals.
 func (p *Printer) decision(v *pb.Verdict) {
 	if explained(v.GetKind()) {
 		p.verdict(v)
@@ -102,11 +107,12 @@ func (p *Printer) decision(v *pb.Verdict) {
 	}
 }
 
-// gist is the action of a mitigation, its target and its routers.
+// summarizeMitigation returns a one-line summary of m with its action, target, customer, number of
+// rules and routers.
 func gist(m *pb.Mitigation) string {
 	text := fmt.Sprintf("%s for %s (%s), %s", Action(m.GetAction()), first(m.GetTargets()), m.GetCustomer(), format.Plural(len(m.GetRules()), "rule"))
 	switch n := routerCount(m); {
-	case n == 0: // there is none, or the caller is a customer
+	case n == 0: // Either there are no routers, or the caller is a customer and does not see them.
 		return text
 	case n <= briefLines && m.GetRouterCount() == 0:
 		return text + " on " + strings.Join(m.GetRouters(), ", ")
@@ -115,16 +121,18 @@ func gist(m *pb.Mitigation) string {
 	}
 }
 
-// routerCount includes the clients of route reflectors.
+// routerCount returns the number of m's routers, including the clients of route reflectors.
 func routerCount(m *pb.Mitigation) int { return max(int(m.GetRouterCount()), len(m.GetRouters())) }
 
-// cautions prints what a mitigation costs the customer and what it omits, the worst first. It returns the notes that are left to print.
+// printCautions prints the warnings about a mitigation, such as that it discards all traffic or
+// does not reach its routers. It returns the less urgent notes, which remain to be printed.
 func (p *Printer) cautions(v *pb.Verdict, m *pb.Mitigation) []string {
 	if m == nil || v.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
 		return nil
 	}
 	var cautions, notes []string
-	if text := m.GetScrubberFallback(); text != "" { // customers get no notes
+	if text := m.GetScrubberFallback(); text != "" {
+		// Read this from its own field, because responses to customers have no notes.
 		cautions = append(cautions, text)
 	}
 	offline := cutOff(m)
@@ -159,11 +167,13 @@ func (p *Printer) cautions(v *pb.Verdict, m *pb.Mitigation) []string {
 	return notes
 }
 
-// cutOff returns the prefixes that receive nothing while m is announced.
+// fullyDiscardedPrefixes returns the prefixes to which m discards all traffic while it is
+// announced.
 func cutOff(m *pb.Mitigation) []string {
 	a := m.GetAction()
 	blackhole := a.GetRtbh() || slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), func(name string) bool {
-		return name != "" && !strings.Contains(name, "/") // with a slash, only one class of packets
+		// A name with a slash blackholes just one class of packets.
+		return name != "" && !strings.Contains(name, "/")
 	})
 	if m.GetPhase() == "over" || !blackhole && !a.GetDiscard() {
 		return nil
@@ -171,7 +181,8 @@ func cutOff(m *pb.Mitigation) []string {
 	var out []string
 	for _, r := range m.GetRules() {
 		match, _, _ := strings.Cut(r, " => ")
-		if words := strings.Fields(match); len(words) == 2 { // dst PREFIX
+		if words := strings.Fields(match); len(words) == 2 {
+			// The match consists of just "dst PREFIX".
 			out = append(out, words[1])
 		}
 	}
@@ -181,7 +192,9 @@ func cutOff(m *pb.Mitigation) []string {
 	return out
 }
 
-// brief prints at most limit rules and exemptions of a mitigation, but all that it omits. A wide Printer prints the whole card.
+// printBriefCard prints a short form of m's card, in which limit bounds the lists of rules,
+// exemptions and exempt services. Unprotected prefixes are listed in full. If p.Wide is set, it
+// prints the whole card.
 func (p *Printer) brief(m *pb.Mitigation, notes []string, limit int) {
 	switch {
 	case m == nil:
@@ -201,7 +214,8 @@ func (p *Printer) brief(m *pb.Mitigation, notes []string, limit int) {
 		p.line("rate", rateLine(m))
 	}
 	p.phase(m)
-	if m.GetPhase() != "pending" { // else the verdict says it
+	if m.GetPhase() != "pending" {
+		// For a pending mitigation, the verdict has already mentioned the approval.
 		p.approvals(m)
 	}
 	p.steps(m)
@@ -211,7 +225,8 @@ func (p *Printer) brief(m *pb.Mitigation, notes []string, limit int) {
 	p.notes(notes)
 }
 
-// writtenBriefly is written for answers whose first line already confirms the write.
+// printWriteInfoIfNotable is like printWriteInfo for output that has already confirmed the write.
+// It omits the log index of an ordinary write unless p.Wide is set.
 func (p *Printer) writtenBriefly(w *pb.WriteInfo) {
 	if p.Wide || w.GetRepeatedRequest() || w.GetIndex() == 0 {
 		p.written(w)

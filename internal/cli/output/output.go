@@ -1,6 +1,10 @@
-// Package output prints what the API answers: as aligned tables for people, as JSON or YAML for programs. It owns no
-// logic beyond choosing words; the command line and the demo call it. JSON and YAML carry the names of the .proto
-// files and the same words as each other, whatever the table shows.
+// Package output formats API responses as tables and text for people, or as JSON or YAML for
+// programs. The commands in cmd/tidegate, the demo and the drills use it.
+//
+// A Printer has one exported method for each kind of response. In the Table format, a list is
+// printed as a table, and a single object as a card, which is a block of lines with a label and a
+// value. JSON and YAML use the field names of the .proto files and contain the same data as each
+// other, regardless of the table's wording.
 package output
 
 import (
@@ -20,17 +24,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Format is how an answer is printed.
+// Format selects the output format of a Printer.
 type Format string
 
-// The formats of -o.
+// These are the formats that the -o flag accepts.
 const (
 	Table Format = "table"
 	JSON  Format = "json"
 	YAML  Format = "yaml"
 )
 
-// ParseFormat reads the value of -o. The value "wide" is a Table with all details.
+// ParseFormat parses the value of the -o flag. The value "wide" selects Table with all details.
 func ParseFormat(s string) (f Format, wide bool, err error) {
 	switch f := Format(s); f {
 	case Table, JSON, YAML:
@@ -42,27 +46,36 @@ func ParseFormat(s string) (f Format, wide bool, err error) {
 	}
 }
 
-// Printer prints answers to W.
+// Printer prints API responses to W in the given Format.
 type Printer struct {
 	W      io.Writer
 	Format Format
-	Wide   bool // print all columns and details, and truncate nothing
+	// Wide prints all columns and details, without truncation.
+	Wide   bool
 	Colour bool
-	Width  int       // columns that long lines are wrapped at; 0: 100
-	Now    time.Time // what "in 9m" and "3m ago" are counted from
-	// Location is the time zone of tables; nil: UTC. JSON and YAML are always UTC.
+	// Width is the number of terminal columns available for output. Zero means 100.
+	Width int
+	// Now is the reference time for relative times such as "in 9m" and "3m ago".
+	Now time.Time
+	// Location is the time zone for the Table format, or nil for UTC. JSON and YAML always use UTC.
 	Location *time.Location
-	// Unreached says which routers do not receive the mitigation that is printed, or returns ""; may be nil.
+	// Unreached returns a warning about the routers that do not receive the mitigation being
+	// printed, or "" if all do. It may be nil.
 	Unreached func() string
-	// Owner looks up a mitigation for a list of rules, or returns nil; may be nil.
+	// Owner looks up a mitigation by ID while rules are listed, and returns nil if it is unknown.
+	// Owner may be nil.
 	Owner func(id string) *pb.Mitigation
-	// Confirmed is a caution that the user has just confirmed on this terminal. It is not repeated.
+	// Confirmed is the text of a caution that the user has just confirmed on this terminal. That
+	// caution is not printed again.
 	Confirmed string
 
-	userTexts func() []string // of the answer that is being printed; may be nil
+	// userTexts returns the user-written texts that contain a time in the response being printed.
+	// It may be nil.
+	userTexts func() []string
 }
 
-// Terminal reports whether f is a terminal on which colour is welcome (no NO_COLOR, no TERM=dumb), and its width.
+// Terminal reports whether f is a terminal that should get colour, and returns its width, or 0 if f
+// is not a terminal. NO_COLOR and TERM=dumb disable colour.
 func Terminal(f *os.File, env func(string) string) (colour bool, width int) {
 	width, _, err := term.GetSize(int(f.Fd()))
 	if err != nil {
@@ -71,6 +84,8 @@ func Terminal(f *os.File, env func(string) string) (colour bool, width int) {
 	return env("NO_COLOR") == "" && env("TERM") != "dumb", width
 }
 
+// width returns the column at which text is wrapped. It limits p.Width to the range 60 to 120, and
+// defaults to 100.
 func (p *Printer) width() int {
 	if p.Width <= 0 {
 		return 100
@@ -78,7 +93,8 @@ func (p *Printer) width() int {
 	return min(max(p.Width, 60), 120)
 }
 
-// message prints m as JSON or YAML and reports whether it did: false means that a table is wanted.
+// printIfStructured prints m if the format is JSON or YAML, and reports whether that is the case.
+// Otherwise the caller must print m as text. It also makes m the source of p.userTexts.
 func (p *Printer) message(m proto.Message) (bool, error) {
 	p.userTexts = sync.OnceValue(func() []string { return userTexts(m) })
 	switch p.Format {
@@ -95,7 +111,8 @@ func (p *Printer) message(m proto.Message) (bool, error) {
 	}
 }
 
-// Value prints any value with json tags as JSON or YAML and reports whether it did.
+// Value prints v according to its json tags if the format is JSON or YAML, and reports whether that
+// is the case.
 func (p *Printer) Value(v any) (bool, error) {
 	if p.Format != JSON && p.Format != YAML {
 		return false, nil
@@ -116,7 +133,7 @@ func (p *Printer) encoded(raw []byte) error {
 	return err
 }
 
-// encode gives raw JSON its final form.
+// formatJSONAs converts raw JSON to indented JSON or to YAML, depending on f.
 func encode(raw []byte, f Format) ([]byte, error) {
 	if f == JSON {
 		var out bytes.Buffer
@@ -126,7 +143,7 @@ func encode(raw []byte, f Format) ([]byte, error) {
 		out.WriteByte('\n')
 		return out.Bytes(), nil
 	}
-	var n yaml.Node // JSON is YAML; a node keeps the order of the fields
+	var n yaml.Node // JSON is valid YAML, and a yaml.Node preserves the order of the fields.
 	if err := yaml.Load(raw, &n); err != nil {
 		return nil, fmt.Errorf("cannot print answer as yaml: %w", err)
 	}
@@ -139,7 +156,8 @@ func encode(raw []byte, f Format) ([]byte, error) {
 	return out, nil
 }
 
-// plain takes JSON's braces and quotes off, but for empty lists and mappings.
+// useBlockStyle recursively removes JSON's brackets, braces and quotes from n. Empty lists and
+// mappings keep their flow style.
 func plain(n *yaml.Node) {
 	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode {
 		n.Style = 0
@@ -149,16 +167,16 @@ func plain(n *yaml.Node) {
 	}
 }
 
-// Next separates the answers to one command about several things.
+// Next prints the separator between two responses of a command that acts on several objects.
 func (p *Printer) Next() {
 	switch p.Format {
 	case Table:
 		p.Sentence("")
 	case YAML:
 		p.Sentence("---")
-	case JSON: // values follow each other, as jq reads them
+	case JSON: // JSON values need no separator for tools such as jq.
 	}
 }
 
-// Sentence prints one line.
+// Sentence prints formatted text followed by a newline, without wrapping it.
 func (p *Printer) Sentence(format string, args ...any) { fmt.Fprintf(p.W, format+"\n", args...) }

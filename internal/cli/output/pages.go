@@ -12,15 +12,17 @@ import (
 	"github.com/tidegate/tidegate/internal/config/manifest"
 )
 
-// Long lists come in pages, and are printed as they come, as if they were one answer.
+// Long lists arrive in pages. The functions in this file print the pages as a single response.
 
-// whole is an answer that came in one piece, as its only page.
+// singlePage returns an iterator that yields r as its only page.
 func whole[M any](r M) iter.Seq2[M, error] {
 	return func(yield func(M, error) bool) { yield(r, nil) }
 }
 
-// encodedPages prints pages as JSON or YAML: JSON as it comes, YAML when all is there. The first field of an answer is its list; together
-// returns the rest of the answer that the pages so far and the next one are.
+// printEncodedPages prints pages as one JSON or YAML response. JSON is streamed as the pages
+// arrive, and YAML is printed after the last page. The first field of M must be the list. The
+// function mergeMetadata combines the other fields of the earlier pages with those of the next
+// page, and must leave the list empty.
 func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], together func(before, now M) M) error {
 	var last M
 	var field protoreflect.FieldDescriptor
@@ -59,7 +61,7 @@ func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], togeth
 		_, err := p.message(last)
 		return err
 	}
-	// The rest of the answer is what follows its empty list.
+	// Encode the metadata, and print the part that follows its empty list.
 	raw, err := manifest.JSON(last)
 	if err != nil {
 		return err
@@ -72,7 +74,7 @@ func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], togeth
 	return err
 }
 
-// listed prints one element of a list in JSON, behind what is between it and the one before.
+// printJSONElement prints separator, followed by one indented element of a JSON list.
 func (p *Printer) listed(between string, one proto.Message) error {
 	raw, err := manifest.JSON(one)
 	if err != nil {

@@ -8,14 +8,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// issued is a certificate, and when the cluster revoked it.
+// issuedCertificate is an issued certificate together with the time at which the cluster revoked
+// it, if it did.
 type issued struct {
 	pki.Issued
 	Revoked *time.Time `json:"revoked,omitempty"`
 }
 
-// Issued prints the certificates that an authority has issued, of each identity the newest, or all of them. Known is what the cluster
-// says of certificates; if it is nil, none is called valid.
+// IssuedCertificates prints the certificates that a CA has issued. Unless all is true, it prints
+// only the newest one of each identity. The argument known supplies the cluster's revocations. If
+// it is nil, certificates are shown as "issued" instead of "valid".
 func (p *Printer) Issued(list []pki.Issued, known *pb.ListCertificatesResponse, all bool, now time.Time) error {
 	var rows []issued
 	for i, c := range list {

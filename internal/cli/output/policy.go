@@ -43,7 +43,8 @@ func (p *Printer) Policies(r *pb.ListDocumentsResponse) error {
 	return nil
 }
 
-// takes says in a line which signals a policy takes.
+// describeSignalFilter returns a one-line description of the conditions that a signal must meet to
+// match policy q.
 func takes(q *pb.Policy) string {
 	var parts []string
 	if q.GetRequire() != "" {
@@ -98,7 +99,8 @@ func (p *Printer) ConditionVariables() error {
 	return nil
 }
 
-// Rehearsed prints how cases came out: a line for each, under it what differs, and with why the history of its mitigation.
+// PolicyTestResults prints the result of each policy test case, with its differences from the
+// expectation. If withHistory is true, it also prints the history of the case's mitigation.
 func (p *Printer) Rehearsed(results []policycheck.Result, why bool) error {
 	if done, err := p.Value(results); done {
 		return err

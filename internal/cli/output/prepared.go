@@ -8,11 +8,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// preparedShown is how many attacks, and commands of each, are printed without -o wide.
+// maxShownPrepared is the number of attacks with prepared rules, and of commands per attack, that
+// are printed without -o wide.
 const preparedShown = 5
 
-// Prepared says what an attack's prepared rules do and cost, in the same words wherever they are offered, previewed or started.
-// It prints nothing for nil, or beside JSON and YAML.
+// Prepared prints the action and estimated cost of an attack's prepared rules, so that listing,
+// previewing and starting them use the same wording. It prints nothing if a is nil or the format is
+// JSON or YAML.
 func (p *Printer) Prepared(a *pb.Attack) {
 	if a == nil || p.Format == JSON || p.Format == YAML {
 		return
@@ -29,7 +31,8 @@ func (p *Printer) Prepared(a *pb.Attack) {
 	}
 }
 
-// preparedRules prints the rules that an operator can start, what they cost, and their commands. A command is never wrapped.
+// printPreparedRules prints the rules that an operator can start for the attacks, with their
+// estimated cost and start commands. Commands are not wrapped.
 func (p *Printer) preparedRules(attacks []*pb.Attack) {
 	attacks = slices.DeleteFunc(slices.Clone(attacks), func(a *pb.Attack) bool {
 		protected := a.GetLink() != "" || a.GetInfrastructure()

@@ -16,18 +16,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// routersInStatus is how many routers cluster status lists without -o wide, so that the nodes stay on the screen.
+// maxRoutersInStatus is the number of routers that `tidegate cluster status` lists without -o wide.
+// The limit keeps the table of nodes on the screen.
 const routersInStatus = 8
 
-// QualifyReport is the end of tidegate router qualify.
+// QualifyReport holds the final result of `tidegate router qualify`.
 type QualifyReport struct {
 	Qualification *pb.Qualification // nil if the results were not stored
 	Checks        []*pb.QualificationCheck
-	Documents     []*pb.Document // to apply
-	File          string         // that has the documents, if any
+	Documents     []*pb.Document // documents for the operator to apply
+	File          string         // file that holds Documents, if any
 }
 
-// QualifyReport prints the results of a run, and the profile to apply.
+// QualifyReport prints the results of a qualification run, and any measured profile that the
+// operator should apply.
 func (p *Printer) QualifyReport(r *QualifyReport) error {
 	if p.Format == JSON || p.Format == YAML {
 		return p.fieldsOf([]string{"qualification", "checks", "documents"},
@@ -50,7 +52,8 @@ func (p *Printer) QualifyReport(r *QualifyReport) error {
 	return nil
 }
 
-// fieldsOf prints the named fields of several messages as one JSON or YAML object.
+// printSelectedFields merges the named fields of several messages into one object, and prints it as
+// JSON or YAML.
 func (p *Printer) fieldsOf(names []string, messages ...proto.Message) error {
 	all := map[string]json.RawMessage{}
 	for _, m := range messages {
@@ -67,7 +70,7 @@ func (p *Printer) fieldsOf(names []string, messages ...proto.Message) error {
 	return err
 }
 
-// Qualification prints the stored results of one router.
+// Qualification prints the stored qualification results of one router.
 func (p *Printer) Qualification(r *pb.GetQualificationResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -88,7 +91,8 @@ func (p *Printer) Qualifications(r *pb.StatusResponse) error {
 	return nil
 }
 
-// routersOfCluster is the part of cluster status about routers. Those that are not qualified come first.
+// printClusterRouters prints the table of routers in `tidegate cluster status`. Routers that are
+// not qualified come first.
 func (p *Printer) routersOfCluster(all []*pb.Qualification) {
 	if len(all) == 0 {
 		return
@@ -133,6 +137,7 @@ func qualificationCell(q *pb.Qualification) cell {
 	return c
 }
 
+// printQualification prints the card of a router's qualification, with its caveats and warnings.
 func (p *Printer) qualification(q *pb.Qualification, checks []*pb.QualificationCheck) {
 	p.line("router", q.GetRouter())
 	p.line("profile", q.GetProfile())
@@ -157,7 +162,8 @@ func (p *Printer) qualification(q *pb.Qualification, checks []*pb.QualificationC
 	}
 }
 
-// differences counts the checks that fail the router.
+// countFailedChecks returns the number of checks in which the router mishandled a rule that its
+// profile permits. Caveats are not counted.
 func differences(checks []*pb.QualificationCheck) (n int) {
 	for _, c := range checks {
 		differs := c.GetOutcome() != "exact" && c.GetOutcome() != "not-measured"
@@ -168,7 +174,8 @@ func differences(checks []*pb.QualificationCheck) (n int) {
 	return n
 }
 
-// checks prints a row for each form of rule, and then what was seen. Without -o wide it omits what the profile excludes anyway.
+// printChecks prints a table with one row for each form of rule, followed by the details of the
+// checks. Without -o wide it omits the details of forms that the profile excludes.
 func (p *Printer) checks(checks []*pb.QualificationCheck) {
 	t := &table{head: []string{"CHECK", "IPV4", "IPV6"}}
 	var details []string
@@ -191,7 +198,9 @@ func (p *Printer) checks(checks []*pb.QualificationCheck) {
 			continue
 		}
 		key := c.GetDetail()
-		if c.GetOutcome() != "not-measured" { // one cause keeps many checks from being measured
+		if c.GetOutcome() != "not-measured" {
+			// Unmeasured checks are grouped by their detail, because one cause often affects many
+			// of them.
 			key += c.GetName() + c.GetFamily()
 		}
 		if seenBy[key] == nil {
@@ -214,9 +223,10 @@ func (p *Printer) checks(checks []*pb.QualificationCheck) {
 	}
 }
 
-// checkDetail prints what one or more checks saw.
+// printCheckDetail prints the observation of one check, or the common reason why several checks
+// were not measured.
 func (p *Printer) checkDetail(same []*pb.QualificationCheck) {
-	const mostRules = 4 // only the check of many rules has more
+	const mostRules = 4 // Only the check that installs many rules exceeds this limit.
 	c := same[0]
 	if len(same) > 1 {
 		p.warn(yellow, "%d checks were not measured: %s", len(same), c.GetDetail())

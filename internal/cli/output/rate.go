@@ -9,14 +9,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rateOf is the rate in a rule's action; empty if it has none.
+// rateOf returns the rate limit in the text of a rule, or "" if the rule has none.
 func rateOf(rule string) string {
 	_, action, _ := strings.Cut(rule, " => rate ")
 	rate, _, _ := strings.Cut(action, ",")
 	return rate
 }
 
-// withLimit returns a rule of m with the requested rate limit in place of the rule's share of it, and that share: empty if it has all of it.
+// withRequestedLimit returns the text of a rule of m with m's whole rate limit in place of the
+// rule's share. It also returns that share, which is "" if the limit is not shared.
 func withLimit(rule string, m *pb.Mitigation) (text, share string) {
 	share, limit := rateOf(rule), m.GetAction().GetRate()
 	if share == "" || limit == "" || share == limit {
@@ -25,7 +26,8 @@ func withLimit(rule string, m *pb.Mitigation) (text, share string) {
 	return strings.Replace(rule, " => rate "+share, " => rate "+limit, 1), format.RoundRates(share)
 }
 
-// withShare is withLimit in one text.
+// withLimitAndShare returns the text from withRequestedLimit, with the rule's share appended in
+// parentheses if the limit is shared.
 func withShare(rule string, m *pb.Mitigation) string {
 	text, share := withLimit(rule, m)
 	if share != "" {
@@ -34,7 +36,8 @@ func withShare(rule string, m *pb.Mitigation) string {
 	return text
 }
 
-// limiter returns the mitigation whose rate limit an announced rule enforces; nil if there is none, or if it is unknown.
+// rateLimitOwner returns the mitigation whose rate limit the announced rule enforces. It returns
+// nil if the rule has no rate limit or the mitigation is unknown.
 func (p *Printer) limiter(rule *pb.Rule) *pb.Mitigation {
 	rate := rateOf(rule.GetRule())
 	if rate == "" || p.Owner == nil {
@@ -48,7 +51,8 @@ func (p *Printer) limiter(rule *pb.Rule) *pb.Mitigation {
 	return nil
 }
 
-// rateLine says how a rate limit applies: each router enforces it by itself.
+// rateLine describes m's rate limit, which each router enforces separately. It returns "" if m has
+// no rate limit or no rules.
 func rateLine(m *pb.Mitigation) string {
 	rate := m.GetAction().GetRate()
 	if rate == "" || len(m.GetRules()) == 0 {

@@ -10,10 +10,11 @@ import (
 	"github.com/tidegate/tidegate/internal/replay"
 )
 
-// shownReplayRules is how many rules of a replayed attack are printed without -o wide.
+// maxShownReplayRules is the number of rules per replayed attack that are printed without -o wide.
 const shownReplayRules = 8
 
-// Replay prints the attacks of a replay: a table, the rules of each, and then the pages.
+// Replay prints the result of replaying recorded flows: a table of attacks, the rules for each
+// attack, and the pages that staff would have received.
 func (p *Printer) Replay(r *replay.Result) error {
 	if done, err := p.Value(r); done {
 		return err
@@ -51,6 +52,8 @@ func (p *Printer) Replay(r *replay.Result) error {
 	return nil
 }
 
+// printReplayedPages prints the pages that on-call staff would have received for the replayed
+// traffic.
 func (p *Printer) replayedPages(r *replay.Paging) {
 	period := Short(time.Duration(r.Seconds) * time.Second)
 	if r.PageCount == 0 {

@@ -7,7 +7,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Trial prints each customer's incidents in observe mode, then their sum and what is missing.
+// Trial prints each customer's incident counts from observe mode, followed by the output of
+// Readiness.
 func (p *Printer) Trial(r *pb.GetTrialResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -31,7 +32,8 @@ func (p *Printer) Trial(r *pb.GetTrialResponse) error {
 	return nil
 }
 
-// Readiness prints the tally of a trial, and what is missing before going live.
+// Readiness prints the total incident counts of a trial in observe mode, and the prerequisites for
+// going live that are still missing.
 func (p *Printer) Readiness(r *pb.GetTrialResponse) {
 	n := r.GetTally()
 	p.detectionLine(r.GetSummary())
@@ -56,7 +58,7 @@ func (p *Printer) Readiness(r *pb.GetTrialResponse) {
 	}
 }
 
-// ModeSet prints the result of going live or back.
+// ModeSet prints the result of switching between observe mode and live mitigation.
 func (p *Printer) ModeSet(r *pb.SetModeResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -65,14 +67,14 @@ func (p *Printer) ModeSet(r *pb.SetModeResponse) error {
 	p.detectionLine(r.GetSummary())
 	p.advice(r.GetSummary().GetWarnings())
 	if len(r.GetRunning()) > 0 {
-		const named = 10 // they fit one line
+		const named = 10 // This many IDs fit on one line.
 		p.warn(yellow, "Still announced: %s. To end one now: tidegate mitigation withdraw %s --reason TEXT",
 			format.Some(r.GetRunning(), named), r.GetRunning()[0])
 	}
 	return nil
 }
 
-// Finalized prints the end of an upgrade, and what would improve the protection.
+// Finalized prints the result of finalizing an upgrade, and advice on improving the protection.
 func (p *Printer) Finalized(r *pb.FinalizeLevelResponse) error {
 	if done, err := p.message(r); done {
 		return err

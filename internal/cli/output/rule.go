@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// RuleState is a rule's state on a session in words.
+// RuleStateName returns the lowercase name of a rule's state on a BGP session, such as "over
+// budget".
 func RuleState(s pb.RuleState) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(s.String(), "RULE_STATE_")), "_", " ")
 }
@@ -32,7 +33,8 @@ func (p *Printer) Rules(r *pb.ListRulesResponse) error {
 	return p.RulePages(whole(r))
 }
 
-// RulePages prints rules page by page as they come, as if they were one answer: a row for each, or if p is wide, its state on each session.
+// RulePages prints a paginated list of rules as one response. It prints one row per rule or, if
+// p.Wide is set, each rule's state on every session.
 func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error {
 	if p.Format == JSON || p.Format == YAML {
 		return encodedPages(p, pages, together)
@@ -82,7 +84,8 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 	return nil
 }
 
-// together is the newer answer without its rules, and with the nodes that were silent at the one before.
+// mergeRuleListMetadata returns the metadata of the page now, without its rules. It adds the nodes
+// that did not respond for earlier pages.
 func together(before, now *pb.ListRulesResponse) *pb.ListRulesResponse {
 	out := &pb.ListRulesResponse{Silent: slices.Clone(now.GetSilent()), Read: now.GetRead(), StillCarried: now.GetStillCarried(), Reflectors: now.GetReflectors()}
 	for _, n := range before.GetSilent() {
@@ -93,7 +96,8 @@ func together(before, now *pb.ListRulesResponse) *pb.ListRulesResponse {
 	return out
 }
 
-// throughReflectors returns how the routers of an answer are called: a route reflector with its clients.
+// routerLabeler returns a function that formats the name of a router in r for display. For a route
+// reflector, the label includes the number of clients.
 func throughReflectors(r *pb.ListRulesResponse) func(router string) string {
 	clients := map[string]uint32{}
 	for _, reflector := range r.GetReflectors() {
@@ -107,7 +111,8 @@ func throughReflectors(r *pb.ListRulesResponse) func(router string) string {
 	}
 }
 
-// rule prints one rule; apart says that what its routers say is not told below all rules.
+// printRuleDetails prints one rule with its sessions and the routers' reports. The argument
+// withEvidenceSummary is false if the caller prints a common evidence summary below several rules.
 func (p *Printer) rule(rule *pb.Rule, called func(router string) string, apart bool) {
 	p.Sentence("%s", p.paint(cell{withShare(rule.GetRule(), p.limiter(rule)), bold}))
 	p.Sentence("    %s, %s of %s, ends %s, MED %d", orDash(rule.GetKind()), strings.Join(rule.GetMitigations(), ", "), orDash(rule.GetCustomer()),
@@ -131,7 +136,9 @@ func (p *Printer) rule(rule *pb.Rule, called func(router string) string, apart b
 	}
 }
 
-// nothing is what an empty answer means: a node that had no contact with a leader since its start cannot speak for the cluster.
+// emptyResultText returns the text for an empty list. It returns localText if the node has had no
+// contact with a leader since it started, and thus cannot know the cluster's state. Otherwise it
+// returns clusterText.
 func nothing(r *pb.ReadInfo, there, here string) string {
 	if r.GetNoLeaderSinceStart() {
 		return here
@@ -139,7 +146,8 @@ func nothing(r *pb.ReadInfo, there, here string) string {
 	return there
 }
 
-// sameEvidence is what is known from the routers, when that is the same of all rules.
+// commonEvidence returns the summary of router evidence that all rules share, or "" if their
+// summaries differ or there are no rules.
 func sameEvidence(rules []*pb.Rule) string {
 	for _, r := range rules {
 		if r.GetRouterEvidence() != rules[0].GetRouterEvidence() {
@@ -152,13 +160,15 @@ func sameEvidence(rules []*pb.Rule) string {
 	return rules[0].GetRouterEvidence()
 }
 
-// sessionGroup is the sessions on which a rule has the same state.
+// sessionGroup describes the BGP sessions on which a rule has the same state.
 type sessionGroup struct {
-	router, detail string   // router is how the routers are called
-	names          []string // of the routers; of many, only the first ones
-	count          int      // of routers
-	state          pb.RuleState
-	nodes          []string
+	// router is the display label of the routers, and detail explains the state.
+	router, detail string
+	// names lists the routers, or the first few if there are many.
+	names []string
+	count int // total number of routers
+	state pb.RuleState
+	nodes []string
 }
 
 func (g sessionGroup) text(state string) string {
@@ -169,7 +179,8 @@ func (g sessionGroup) text(state string) string {
 	return text
 }
 
-// sessionsOf returns the sessions of a rule in groups, whether the server listed or summarised them.
+// sessionGroupsFor returns the session groups of a rule, both from the individual sessions and from
+// the summaries in the response.
 func sessionsOf(rule *pb.Rule, called func(router string) string) []sessionGroup {
 	out := groupSessions(rule.GetSessions())
 	for i, g := range out {
@@ -199,7 +210,8 @@ func (p *Printer) keptOff(k *pb.KeptOff) string {
 		k.GetRouter(), p.when(k.GetSince()), p.clock(k.GetUntil()), k.GetRouter())
 }
 
-// groupSessions puts the nodes of one router, state and detail together, in the order in which they come.
+// groupSessions groups the sessions that have the same router, state and detail. The groups are in
+// the order of their first session.
 func groupSessions(in []*pb.RuleOnSession) []sessionGroup {
 	var out []sessionGroup
 	for _, s := range in {
@@ -215,7 +227,7 @@ func groupSessions(in []*pb.RuleOnSession) []sessionGroup {
 	return out
 }
 
-// Peers prints the sessions of all nodes.
+// Peers prints the BGP sessions of all nodes, followed by warnings about their problems.
 func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -250,7 +262,8 @@ func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 	return nil
 }
 
-// Lacking tells of the sessions that are up and do not carry all that they should.
+// WarnIncompleteSessions prints the caution of each session that is up but does not carry all the
+// routes that it should. It prints nothing in the JSON and YAML formats.
 func (p *Printer) Lacking(peers []*pb.Peer) {
 	for _, s := range peers {
 		if p.Format == Table && s.GetCaution() != "" {
@@ -259,7 +272,8 @@ func (p *Printer) Lacking(peers []*pb.Peer) {
 	}
 }
 
-// out prints the nodes that are out.
+// warnDrainedNodes prints a warning for each node that is drained ("out") and therefore announces
+// nothing.
 func (p *Printer) out(nodes []*pb.SpeakerOut) {
 	for _, o := range nodes {
 		text := fmt.Sprintf("%s is OUT and announces nothing", o.GetNode())
@@ -273,6 +287,8 @@ func (p *Printer) out(nodes []*pb.SpeakerOut) {
 	}
 }
 
+// describePeerProblems returns a comma-separated list of the problems of a BGP session, or "" if it
+// has none.
 func trouble(s *pb.Peer) string {
 	var out []string
 	if n := s.GetOverBudget(); n > 0 {
@@ -290,7 +306,7 @@ func trouble(s *pb.Peer) string {
 	return strings.Join(out, ", ")
 }
 
-// stillAnnouncing warns of routers that may hold withdrawn rules.
+// warnStillAnnouncing warns of nodes whose sessions may still carry withdrawn rules.
 func (p *Printer) stillAnnouncing(nodes []*pb.Carrier) {
 	for _, c := range nodes {
 		p.warn(red, "Node %s %s: its sessions with %s may carry rules until %s. If a withdrawn rule does harm, shut these sessions down on the routers.",
@@ -298,6 +314,8 @@ func (p *Printer) stillAnnouncing(nodes []*pb.Carrier) {
 	}
 }
 
+// warnSilentNodes prints a warning for each node that did not respond, and whose sessions are
+// therefore unknown.
 func (p *Printer) silent(nodes []*pb.SilentNode) {
 	for _, n := range nodes {
 		text := fmt.Sprintf("Node %s does not answer", n.GetNode())
@@ -313,7 +331,8 @@ func (p *Printer) silent(nodes []*pb.SilentNode) {
 	}
 }
 
-// Cluster prints the cluster.
+// Cluster prints the status of the cluster: a summary, tables of its nodes and routers, and
+// warnings.
 func (p *Printer) Cluster(r *pb.StatusResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -364,7 +383,8 @@ func (p *Printer) Cluster(r *pb.StatusResponse) error {
 	return nil
 }
 
-// level prints what all nodes understand, and who knows more or less than that.
+// printClusterLevel prints the cluster level, which is the version of the raft log format, and the
+// nodes that support a different level. If no node differs, it prints the level only with -o wide.
 func (p *Printer) level(r *pb.StatusResponse) {
 	if r.GetLevel() == 0 {
 		return
@@ -388,13 +408,14 @@ func (p *Printer) level(r *pb.StatusResponse) {
 	}
 }
 
-// troubles warns of what is wrong with a node.
+// warnNodeProblems prints warnings about a node's health, certificates and audit files.
 func (p *Printer) troubles(n *pb.Node) {
 	detail, tone := n.GetDetail(), red
 	switch {
 	case detail != "" && n.GetAnswered() && n.GetServing():
 		tone = yellow
-	case detail == "" && n.GetUnready() != "" && n.GetOut() == nil: // told above
+	case detail == "" && n.GetUnready() != "" && n.GetOut() == nil:
+		// warnDrainedNodes has already reported a drained node.
 		detail = n.GetUnready()
 	}
 	if detail != "" {
@@ -406,7 +427,8 @@ func (p *Printer) troubles(n *pb.Node) {
 	}
 }
 
-// certificate warns of certificates that expire soon or were refused, and of files that cannot be used.
+// warnCertificateProblems warns of certificates that expire soon or were rejected, and of
+// certificate files that the node cannot use.
 func (p *Printer) certificate(n *pb.Node) {
 	for _, text := range n.GetCertificateWarnings() {
 		p.warn(yellow, "%s: %s.", n.GetId(), text)
@@ -419,13 +441,15 @@ func (p *Printer) certificate(n *pb.Node) {
 	}
 }
 
-// warn prints a sentence below a table, wrapped.
+// printWrapped prints formatted text in style t, wrapped to the output width. It converts UTC times
+// in the text to the printer's time zone.
 func (p *Printer) warn(t tone, format string, args ...any) {
 	for _, l := range wrap(p.local(fmt.Sprintf(format, args...)), p.width()) {
 		p.Sentence("%s", p.paint(cell{l, t}))
 	}
 }
 
+// nodeCells returns the row for n in the node table of the cluster status.
 func (p *Printer) nodeCells(n *pb.Node) []cell {
 	role := "follower"
 	switch {

@@ -9,11 +9,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ruleList is the short form of a list of rules: a row for each, then each distinct problem once.
+// ruleList builds the short form of a list of rules: one row per rule, followed by each distinct
+// problem once.
 type ruleList struct {
 	table
 	problems []string
-	affected map[string]int // rules, by problem
+	affected map[string]int // number of rules per problem
 }
 
 func newRuleList() *ruleList {
@@ -23,6 +24,8 @@ func newRuleList() *ruleList {
 	}
 }
 
+// addProblem counts one more rule with the given problem, and records the problem's text if it is
+// new.
 func (l *ruleList) problem(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if l.affected[text]++; l.affected[text] == 1 {
@@ -30,7 +33,8 @@ func (l *ruleList) problem(format string, args ...any) {
 	}
 }
 
-// ruleRow adds a rule. Its state is the worst problem; without one, what routers report, or else where it was sent.
+// addRuleRow adds a row for rule to l, and records the rule's problems. The STATE column shows the
+// worst problem. If there is none, it shows the routers' reports, or else where the rule was sent.
 func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string) string) {
 	state := cell{"on no session", yellow}
 	var sent []string
@@ -68,7 +72,7 @@ func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string)
 	} else if len(installed) > 0 {
 		state = cell{"installed on " + someRouters(installed, 0), green}
 	}
-	for _, g := range unsent { // a router has the rule if any node sent it
+	for _, g := range unsent { // A router has the rule if at least one node has sent it.
 		lacks := slices.ContainsFunc(g.names, func(name string) bool { return !slices.Contains(sent, name) })
 		if lacks && state.tone != red {
 			state = cell{RuleState(g.state) + ": " + someRouters(g.names, g.count), stateTone(g.state)}
@@ -89,7 +93,8 @@ func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string)
 	l.add(cell{first(rule.GetMitigations()), bold}, cell{text: match}, cell{text: action}, state)
 }
 
-// someRouters names one router, and counts several; there are at least count.
+// routerNameOrCount returns the name of a single router, or a count such as "3 routers". The number
+// of routers is the larger of count and len(names).
 func someRouters(names []string, count int) string {
 	if count = max(count, len(names)); count == 1 && len(names) == 1 {
 		return names[0]

@@ -6,7 +6,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Scrubbers prints the state of each scrubber, and then why some cannot be used.
+// Scrubbers prints a table of the scrubbers, followed by the reasons why some of them cannot be
+// used.
 func (p *Printer) Scrubbers(r *pb.ListScrubbersResponse) error {
 	if done, err := p.message(r); done {
 		return err

@@ -8,7 +8,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// confidence says how sure the detectors of a mitigation are together, and which they are.
+// printConfidence prints the combined confidence of m's detectors and their names. It prints
+// nothing if m has no confidence and fewer than two detectors.
 func (p *Printer) confidence(m *pb.Mitigation) {
 	var sources []string
 	for _, c := range m.GetCauses() {
@@ -26,7 +27,7 @@ func (p *Printer) confidence(m *pb.Mitigation) {
 	p.line("confidence", fmt.Sprintf("%s, of %s", text, strings.Join(sources, ", ")))
 }
 
-// collateral says what is acted on beyond what was reported.
+// printCollateral prints how many addresses m affects that were not reported as attacked.
 func (p *Printer) collateral(m *pb.Mitigation) {
 	if c := m.GetCollateral(); c != nil {
 		p.toned("collateral", cell{fmt.Sprintf("%.10g addresses that were not reported (%.1f %% of all that are acted on)", c.GetAddresses(), c.GetPercent()), yellow})

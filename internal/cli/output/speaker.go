@@ -7,10 +7,10 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// fewRoutes is how many withdrawn routes are listed in a table.
+// maxShownRoutes is the number of withdrawn routes that are listed without -o wide.
 const fewRoutes = 10
 
-// SpeakerWithdrawn prints the answer to a request to withdraw everything.
+// SpeakerWithdrawn prints the result of draining a speaker, which withdraws all of its routes.
 func (p *Printer) SpeakerWithdrawn(r *speakerv1.WithdrawAllResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -36,7 +36,7 @@ func (p *Printer) SpeakerWithdrawn(r *speakerv1.WithdrawAllResponse) error {
 	return nil
 }
 
-// SpeakerResumed prints the answer to a request to resume.
+// SpeakerResumed prints the result of resuming a drained speaker.
 func (p *Printer) SpeakerResumed(r *speakerv1.ResumeResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -52,7 +52,8 @@ func (p *Printer) SpeakerResumed(r *speakerv1.ResumeResponse) error {
 	return nil
 }
 
-// SpeakerUnquarantined prints the answer to a request to dial a router again.
+// SpeakerUnquarantined prints the result of releasing a router from a speaker's quarantine, so that
+// the speaker dials it again.
 func (p *Printer) SpeakerUnquarantined(router string, r *speakerv1.UnquarantineResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -67,7 +68,7 @@ func (p *Printer) SpeakerUnquarantined(router string, r *speakerv1.UnquarantineR
 	return nil
 }
 
-// SpeakerStatus prints where a speaker stands.
+// SpeakerStatus prints the state and the BGP sessions of one node's speaker.
 func (p *Printer) SpeakerStatus(r *speakerv1.StatusResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -80,7 +81,8 @@ func (p *Printer) SpeakerStatus(r *speakerv1.StatusResponse) error {
 	return nil
 }
 
-// speaker prints whether the speaker is out, and its sessions.
+// printSpeaker prints whether the speaker is drained or has a valid lease, and a table of its
+// sessions.
 func (p *Printer) speaker(s *speakerv1.Speaker) {
 	switch o := s.GetOut(); {
 	case o != nil:
@@ -125,7 +127,7 @@ func (p *Printer) speaker(s *speakerv1.Speaker) {
 	}
 }
 
-// request is who requested that a speaker stays out, when and why.
+// describeDrainRequest returns a clause that states who drained a speaker, when and why.
 func (p *Printer) request(o *speakerv1.Out) string {
 	if o.GetBy() == "" {
 		return o.GetReason()
@@ -133,7 +135,8 @@ func (p *Printer) request(o *speakerv1.Out) string {
 	return fmt.Sprintf("by %s, %s (%s ago): %s", o.GetBy(), p.clock(o.GetSince()), p.ago(o.GetSince()), o.GetReason())
 }
 
-// others says what the other nodes do, which did not get the request.
+// warnOtherNodes warns that the other nodes did not receive the drain request and may still
+// announce rules. It prints the command to run on each of them.
 func (p *Printer) others(s *speakerv1.Speaker) {
 	if len(s.GetOthers()) == 0 {
 		return
@@ -143,7 +146,7 @@ func (p *Printer) others(s *speakerv1.Speaker) {
 	for _, o := range s.GetOthers() {
 		p.Sentence("  %s (%s)", o.GetNode(), o.GetApiAddress())
 		if c := o.GetCommand(); c != "" {
-			p.Sentence("    %s", c) // whole, so that it can be copied
+			p.Sentence("    %s", c) // Do not wrap the command, so that it can be copied.
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// explainedAttacks is how many attacks of a list get their sentence without -o wide.
+// maxExplainedAttacks is the number of attacks whose assessment is printed below a list of attacks.
 const explainedAttacks = 5
 
 func statusCell(status string) cell {
@@ -15,7 +15,8 @@ func statusCell(status string) cell {
 	return cell{incident.StatusText(status), tones[status]}
 }
 
-// attackStatus is the status of a current attack, with its mitigation.
+// attackStatusCell returns the STATUS cell of a current attack, with the ID of its mitigation in
+// parentheses.
 func attackStatus(a *pb.Attack) cell {
 	out := statusCell(incident.StatusOf(a))
 	if ids := a.GetMitigations(); len(ids) > 0 {
@@ -26,7 +27,8 @@ func attackStatus(a *pb.Attack) cell {
 	return out
 }
 
-// assessment prints a status with its sentence, its evidence and the next action. Why is printed if it adds to that.
+// printAssessment prints the status of an attack or incident with its explanation, evidence and
+// next action. It prints why only if the explanation does not already contain it.
 func (p *Printer) assessment(status cell, a *pb.Assessment, why string) {
 	if status.text != "" {
 		p.toned("Status", status)
@@ -39,7 +41,8 @@ func (p *Printer) assessment(status cell, a *pb.Assessment, why string) {
 	p.line("Next", oneLine(a.GetAdvice()))
 }
 
-// explain prints the sentences of the first attacks that are not settled.
+// printAttackAssessments prints the assessment sentence of up to maxExplainedAttacks attacks, the
+// most urgent first. It skips attacks with the status Protected.
 func (p *Printer) explain(attacks []*pb.Attack) {
 	shown := 0
 	for _, status := range []string{incident.NeedsYou, incident.Checking, incident.Over} {

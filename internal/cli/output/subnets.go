@@ -2,7 +2,8 @@ package output
 
 import "github.com/tidegate/tidegate/internal/importer/routers"
 
-// Subnets prints subnets of routers, with what they are taken for.
+// Subnets prints the subnets that were found in router configurations, with their classification
+// and whether they are protected.
 func (p *Printer) Subnets(all []routers.Subnet) error {
 	if all == nil {
 		all = []routers.Subnet{}

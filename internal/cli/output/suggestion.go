@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Suggested prints derived rules, and the commands that start them.
+// Suggested prints the rules that were derived from flow data, and the commands that start them.
+// For links it prints access lists instead of commands.
 func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -69,6 +70,7 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	return nil
 }
 
+// servicesInUse returns one line for each legitimate service in s, with its name and rate.
 func servicesInUse(s *pb.Suggestion) (out []string) {
 	for _, service := range s.GetLegitimate() {
 		out = append(out, fmt.Sprintf("%s, %s", impact.TakenName(service), format.Rate(service.GetBitsPerSecond())))
@@ -76,7 +78,8 @@ func servicesInUse(s *pb.Suggestion) (out []string) {
 	return out
 }
 
-// AttackedLink prints the signature of an attack on a link, the legitimate traffic on the address, and the access list.
+// AttackedLink prints the signature of an attack on a link, the legitimate traffic on the address,
+// and the access list.
 func (p *Printer) AttackedLink(r *pb.SuggestResponse) {
 	s := r.GetSuggestion()
 	var signature []string
@@ -104,13 +107,15 @@ func (p *Printer) AttackedLink(r *pb.SuggestResponse) {
 	p.accessLists(r)
 }
 
-// takesFormat reports whether routers of a profile take access lists in a format. The routing daemons run on Linux.
+// profileAcceptsFormat reports whether routers with the given profile accept access lists in the
+// given format. The routing daemons run on Linux, so they accept nftables.
 func takesFormat(profile, format string) bool {
 	onLinux := slices.Contains([]string{"linux-edge", "frr", "bird", "gobgp"}, profile)
 	return strings.HasPrefix(profile, format) || (onLinux && format == "nftables")
 }
 
-// accessLists prints those for the routers' operating systems against an attack on a link.
+// printAccessLists prints the access lists against an attack on one or more links. If r has several
+// formats, it prints those that fit the routers' profiles.
 func (p *Printer) accessLists(r *pb.SuggestResponse) {
 	if len(r.GetLinks()) > 1 {
 		p.coveredLinks(r.GetLinks())
@@ -132,7 +137,8 @@ func (p *Printer) accessLists(r *pb.SuggestResponse) {
 	}
 }
 
-// coveredLinks prints what an access list for several links does for each.
+// printCoveredLinks prints the details of each link in a combined access list: its signatures, its
+// legitimate services, and why it is left out, if it is.
 func (p *Printer) coveredLinks(all []*pb.LinkSuggestion) {
 	for _, l := range all {
 		p.Sentence("")

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// tone is how a cell looks on a terminal.
+// cellStyle is the ANSI SGR parameter that sets the colour or weight of a cell on a terminal.
 type tone string
 
 const (
@@ -27,7 +27,7 @@ const (
 	yellow tone = "33"
 )
 
-// cell is a piece of text and how it looks.
+// cell is a text together with its terminal style.
 type cell struct {
 	text string
 	tone tone
@@ -41,6 +41,8 @@ func plainCells(texts ...string) []cell {
 	return out
 }
 
+// colourize returns the text of c, wrapped in the ANSI escape sequences for its style if colour is
+// enabled.
 func (p *Printer) paint(c cell) string {
 	if !p.Colour || c.tone == normal || c.text == "" {
 		return c.text
@@ -48,23 +50,30 @@ func (p *Printer) paint(c cell) string {
 	return "\x1b[" + string(c.tone) + "m" + c.text + "\x1b[0m"
 }
 
-// table is rows under a heading. Columns are two spaces apart, the last one is not padded.
+// table holds the heading, pending rows and layout of a text table. Columns are separated by two
+// spaces, and the last column is not padded.
 type table struct {
 	head  []string
 	rows  [][]cell
-	empty string // printed instead of a heading over nothing
+	empty string // emptyText is printed instead of the heading if the table has no rows.
 
-	// These name columns by their heading. Printer.Wide prints all columns in full.
-	wide     []string // omitted
-	optional []string // omitted in this order while the table does not fit
-	elastic  []string // truncated in this order while the table does not fit
+	// The next three fields name columns by their heading. They have no effect if Printer.Wide is
+	// set, which prints all columns in full.
+	wide []string // columns shown only with -o wide
+	// optional lists the columns that are omitted, in this order, until the table fits.
+	optional []string
+	// truncatable lists the columns that are truncated, in this order, until the table fits.
+	elastic []string
 
-	shown  []int // indexes of the columns that are printed
-	widths []int // untruncated, of what is printed already; nil: nothing is
+	shown []int // indexes of the printed columns
+	// widths holds the untruncated width of each column over the rows printed so far. It is nil
+	// until the first row is printed.
+	widths []int
 }
 
 func (t *table) add(cells ...cell) { t.rows = append(t.rows, cells) }
 
+// printTable prints the remaining rows of t, or t.emptyText if the table has had no rows at all.
 func (p *Printer) table(t *table) {
 	p.rows(t)
 	if t.widths == nil {
@@ -72,8 +81,8 @@ func (p *Printer) table(t *table) {
 	}
 }
 
-// rows prints the rows that were added since the last call, the first ones under the heading. A column that needs more room than before gets
-// wider from there on.
+// flushRows prints the rows that were added since the last call, and the heading before the first
+// row. If a column needs more space than before, it is wider from these rows on.
 func (p *Printer) rows(t *table) {
 	rows := t.rows
 	if t.rows = nil; len(rows) == 0 {
@@ -105,12 +114,14 @@ func (p *Printer) rows(t *table) {
 }
 
 const (
-	gap = 2 // between columns
-	// An elastic column is truncated to readable before an optional column is omitted, and never below narrowest.
+	gap = 2 // spaces between columns
+	// A column is truncated to readableWidth before an optional column is omitted. It is never
+	// truncated below minColumnWidth.
 	readable, narrowest = 20, 10
 )
 
-// fit returns the width of each column, and chooses the columns at the first call.
+// fitColumns returns the column widths with which t best fits the output. On the first call for a
+// table, it also chooses which columns are shown.
 func (p *Printer) fit(t *table) []int {
 	room := cmp.Or(p.Width, p.width())
 	if p.Wide {
@@ -135,7 +146,8 @@ func (p *Printer) fit(t *table) []int {
 	return widths
 }
 
-// shrink narrows elastic columns, to floor at most, and reports whether the table then fits.
+// shrink reduces the widths of the truncatable columns until the table fits into room, but not
+// below floor. It reports whether the table then fits.
 func (t *table) shrink(widths []int, room, floor int) bool {
 	total := -gap
 	for _, i := range t.shown {
@@ -161,12 +173,14 @@ func oneLine(text string) string {
 	}, text)
 }
 
-// label is the width of the left column of a card.
+// labelWidth is the width of the label column in output that consists of labelled values.
 const label = 13
 
-// line prints "name   value" of a card, wrapped; an empty value is left out.
+// printField prints a label and its value, and wraps the value to the output width. It prints
+// nothing if the value is empty.
 func (p *Printer) line(name string, value string) { p.toned(name, cell{text: value}) }
 
+// printStyledField is like printField for a value with a style.
 func (p *Printer) toned(name string, c cell) {
 	if c.text == "" {
 		return
@@ -180,7 +194,8 @@ func (p *Printer) toned(name string, c cell) {
 	}
 }
 
-// lines prints one value a line under one name; at most limit of them when limit is above 0, unless p is wide.
+// printListField prints one value per line under a single label. If limit is positive and p.Wide is
+// not set, a count replaces the values beyond limit, provided that there are at least two of them.
 func (p *Printer) lines(name string, values []string, limit int) {
 	for i, v := range values {
 		truncated := !p.Wide && limit > 0 && len(values) > limit+1
@@ -195,7 +210,8 @@ func (p *Printer) lines(name string, values []string, limit int) {
 	}
 }
 
-// wrap breaks text at spaces into lines of at most room columns; a longer word stays whole.
+// wrap breaks text at white space into lines of at most room columns. It does not split words that
+// are longer.
 func wrap(text string, room int) []string {
 	var out []string
 	var line string
@@ -213,7 +229,8 @@ func wrap(text string, room int) []string {
 	return append(out, line)
 }
 
-// Paragraph prints text wrapped to the width, later lines indented like the first one's prefix.
+// Paragraph writes prefix and text to w, wrapped to width. Continuation lines are indented by the
+// length of prefix.
 func Paragraph(w io.Writer, prefix, text string, width int) {
 	for i, l := range wrap(text, max(width-utf8.RuneCountInString(prefix), 40)) {
 		if i > 0 {
@@ -223,7 +240,7 @@ func Paragraph(w io.Writer, prefix, text string, width int) {
 	}
 }
 
-// Short is a duration as people say it: 350ms, 9m58s, 1h2m, 365d, with at most two units.
+// FormatDuration formats d compactly with at most two units, such as 350ms, 9m58s, 1h2m or 365d.
 func Short(d time.Duration) string {
 	switch {
 	case d < 0:
@@ -244,7 +261,8 @@ func Short(d time.Duration) string {
 	}
 }
 
-// trimUnits turns 1h0m0s into 1h and 10m0s into 10m.
+// trimZeroUnits removes trailing zero units from a duration, so that 1h0m0s becomes 1h and 10m0s
+// becomes 10m.
 func trimUnits(s string) string {
 	if t, ok := strings.CutSuffix(s, "m0s"); ok {
 		s = t + "m"
@@ -262,7 +280,8 @@ func short(d *durationpb.Duration) string {
 	return Short(d.AsDuration())
 }
 
-// clock is a time of day with its zone, and with the date when it is not that of Now.
+// formatTime formats t as a time of day with its zone, and adds the date if it differs from that of
+// p.Now. It returns "" if t is nil.
 func (p *Printer) clock(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return ""
@@ -281,7 +300,8 @@ func clock(t, now time.Time, loc *time.Location) string {
 	return at.Format("2006-01-02 15:04:05 MST")
 }
 
-// minute is a time for a narrow column, with the day if that is not today.
+// formatShortTime formats t to the minute for a narrow column. It adds the date and the year if
+// they differ from those of p.Now, and returns "-" if t is nil.
 func (p *Printer) minute(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
@@ -300,7 +320,8 @@ func (p *Printer) minute(t *timestamppb.Timestamp) string {
 	return at.Format("01-02 15:04")
 }
 
-// when is a time and how far it is away.
+// formatTimeAndDistance formats t followed by its distance from p.Now, such as "12:00:00 UTC (in
+// 9m)". It returns "" if t is nil.
 func (p *Printer) when(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return ""
@@ -311,7 +332,7 @@ func (p *Printer) when(t *timestamppb.Timestamp) string {
 	return fmt.Sprintf("%s (%s ago)", p.clock(t), p.ago(t))
 }
 
-// ago is how long ago t was.
+// formatAge formats the time that has elapsed since t, or returns "-" if t is nil.
 func (p *Printer) ago(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
@@ -319,7 +340,8 @@ func (p *Printer) ago(t *timestamppb.Timestamp) string {
 	return Short(max(0, p.Now.Sub(t.AsTime())))
 }
 
-// first is the first of values and how many more there are.
+// firstAndCount returns the first value and the number of further values, such as "a +2". It
+// returns "-" for an empty list.
 func first(values []string) string {
 	switch len(values) {
 	case 0:
@@ -338,7 +360,7 @@ func orDash(s string) string {
 	return s
 }
 
-// cut shortens text to at most n columns.
+// truncate shortens text to at most n runes, and ends it with an ellipsis if it was longer.
 func cut(text string, n int) string {
 	r := []rune(text)
 	if len(r) <= n {

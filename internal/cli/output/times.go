@@ -11,13 +11,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// LocalTimes converts the UTC times in a message of the cluster to the form of all other times that are shown: two zones in one history
-// would be misread.
+// LocalTimes rewrites the UTC times in a message from the cluster in the zone and format of all
+// other displayed times. Mixing two zones in one history would mislead readers.
 func LocalTimes(text string, now time.Time, loc *time.Location) string {
 	return (&Printer{Now: now, Location: loc}).local(text)
 }
 
-// local is LocalTimes, except for times in text that a user wrote.
+// localizeTimes is like LocalTimes, but does not change times inside texts that a user wrote.
 func (p *Printer) local(text string) string {
 	return utcTime().ReplaceAllStringFunc(text, func(s string) string {
 		t, err := time.Parse(time.RFC3339Nano, s)
@@ -29,10 +29,11 @@ func (p *Printer) local(text string) string {
 	})
 }
 
-// userTexts returns the reasons, notes, names and attack ids in an answer that contain a time.
+// userTexts returns the reasons, notes, names and attack IDs in m that contain a UTC time.
 func userTexts(m proto.Message) []string {
 	var out []string
-	_ = protorange.Range(m.ProtoReflect(), func(path protopath.Values) error { // fails only if the callback does
+	// Range fails only if the callback does.
+	_ = protorange.Range(m.ProtoReflect(), func(path protopath.Values) error {
 		last := path.Index(-1)
 		text, _ := last.Value.Interface().(string)
 		f := last.Step.FieldDescriptor()

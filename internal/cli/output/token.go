@@ -2,7 +2,8 @@ package output
 
 import pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 
-// TokenMade prints a token that was made. Token is itself, to be shown this once; empty: it stands in the directory.
+// TokenCreated prints the result of creating a token. The argument token is the secret, which is
+// shown this one time. If it is empty, the secret has been written to the directory dir instead.
 func (p *Printer) TokenMade(r *pb.CreateTokenResponse, token, dir string) error {
 	t := r.GetToken()
 	if token != "" {
@@ -22,7 +23,7 @@ func (p *Printer) TokenMade(r *pb.CreateTokenResponse, token, dir string) error 
 	return nil
 }
 
-// Tokens prints the tokens that are remembered.
+// Tokens prints a table of the stored tokens, including revoked and expired ones.
 func (p *Printer) Tokens(r *pb.ListTokensResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -46,7 +47,7 @@ func (p *Printer) Tokens(r *pb.ListTokensResponse) error {
 	return nil
 }
 
-// TokenRevoked prints what a revocation came to.
+// TokenRevoked prints the result of revoking a token.
 func (p *Printer) TokenRevoked(r *pb.RevokeTokenResponse) error {
 	if done, err := p.message(r); done {
 		return err

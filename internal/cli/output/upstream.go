@@ -8,7 +8,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Upstreams prints how full the links to providers are, and what the providers are asked to discard.
+// Upstreams prints the utilisation of the circuits to each upstream provider, and the traffic that
+// each provider is asked to discard.
 func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -61,9 +62,9 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 	return nil
 }
 
-// providerPeer prints the rules for a FlowSpec peer of a provider.
+// printProviderPeer prints the quota usage and the rules of a provider's FlowSpec peer.
 func (p *Printer) providerPeer(upstream string, peer *pb.ProviderPeer) {
-	const shown = 20 // without -o wide
+	const shown = 20 // This limit applies without -o wide.
 	p.warn(normal, "%s accepts FlowSpec at %s: %d of %d rules in use.", upstream, peer.GetSession().GetRouter(), peer.GetUsed(), peer.GetQuota())
 	for i, rule := range peer.GetRules() {
 		switch {
@@ -78,7 +79,8 @@ func (p *Printer) providerPeer(upstream string, peer *pb.ProviderPeer) {
 	}
 }
 
-// fullTransits names the first attack that fills a transit circuit, and where its request to the provider is.
+// printFullTransitHint names the first attack that fills a transit circuit, and prints the command
+// that shows the request to send to the provider.
 func (p *Printer) fullTransits(attacks []*pb.Attack) {
 	for _, a := range attacks {
 		if a.GetProviderRequest() != "" && a.GetIncident() != "" {
@@ -89,7 +91,8 @@ func (p *Printer) fullTransits(attacks []*pb.Attack) {
 	}
 }
 
-// providerRequest prints the request that an operator can send to the providers whose circuits an attack fills.
+// printProviderRequest prints the request that an operator can send to the providers whose circuits
+// the attack fills, if there is one.
 func (p *Printer) providerRequest(a *pb.Attack) {
 	if a.GetProviderRequest() == "" {
 		return
@@ -102,7 +105,7 @@ func (p *Printer) providerRequest(a *pb.Attack) {
 	}
 }
 
-// bitRate is a rate for a table.
+// formatBitRate formats a rate in bits per second for a table, and shows zero as "0".
 func bitRate(bits float64) string {
 	if bits == 0 {
 		return "0"
@@ -110,7 +113,7 @@ func bitRate(bits float64) string {
 	return format.KnownRate(bits)
 }
 
-// LoadReported prints what follows from a load.
+// LoadReported prints the server's response to a report of a circuit's load.
 func (p *Printer) LoadReported(r *pb.ReportLoadResponse) error {
 	if done, err := p.message(r); done {
 		return err

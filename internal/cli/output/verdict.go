@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// VerdictWord is a verdict in one word.
+// VerdictName returns the lowercase name of a verdict kind, such as "refused".
 func VerdictWord(k pb.VerdictKind) string {
 	return strings.ToLower(strings.TrimPrefix(k.String(), "VERDICT_KIND_"))
 }
@@ -26,7 +26,8 @@ func verdictTone(k pb.VerdictKind) tone {
 	}
 }
 
-// explained reports whether a verdict is one of which somebody looks up the code: nothing was done, or not yet.
+// showsReasonCode reports whether verdicts of kind k are printed with their reason code. These
+// kinds mean that no action was taken, or none yet, so the user may want to look up the code.
 func explained(k pb.VerdictKind) bool {
 	switch k {
 	case pb.VerdictKind_VERDICT_KIND_REFUSED, pb.VerdictKind_VERDICT_KIND_OBSERVED, pb.VerdictKind_VERDICT_KIND_RETRY, pb.VerdictKind_VERDICT_KIND_PENDING:
@@ -36,7 +37,7 @@ func explained(k pb.VerdictKind) bool {
 	}
 }
 
-// verdict prints the verdict of a card.
+// printVerdict prints a verdict's kind, text, field violations and caution as labelled lines.
 func (p *Printer) verdict(v *pb.Verdict) {
 	if v == nil || v.GetKind() == pb.VerdictKind_VERDICT_KIND_UNSPECIFIED {
 		return
@@ -57,12 +58,12 @@ func (p *Printer) verdict(v *pb.Verdict) {
 	}
 }
 
-// Violation is what is wrong with a field, and how to mend it, in one line.
+// DescribeViolation returns one line with the problem of a field and how to fix it.
 func Violation(f *pb.FieldViolation) string {
 	return reason.Violation{Document: f.GetDocument(), Field: f.GetField(), Problem: f.GetProblem(), Fix: f.GetFix()}.String()
 }
 
-// Reported prints the verdicts on a batch of signals.
+// Reported prints the verdicts on a batch of reported signals.
 func (p *Printer) Reported(r *pb.ReportResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -79,7 +80,7 @@ func (p *Printer) Reported(r *pb.ReportResponse) error {
 	return nil
 }
 
-// Vector is one line of `tidegate signal vectors`.
+// Vector is one entry of `tidegate signal vectors`.
 type Vector struct {
 	Name        string `json:"name"`
 	Families    string `json:"families,omitempty"`
@@ -99,7 +100,7 @@ func (p *Printer) Vectors(vs []Vector) error {
 	return nil
 }
 
-// Version is what a program says of itself.
+// Version holds the versions of the program and of Go, and the platform of the build.
 type Version struct {
 	Version string `json:"version"`
 	Go      string `json:"go"`
@@ -115,7 +116,7 @@ func (p *Printer) Version(v Version) error {
 	return nil
 }
 
-// SignalPreviewed prints what a signal would lead to.
+// SignalPreviewed prints the verdict and the mitigations that a signal would produce.
 func (p *Printer) SignalPreviewed(r *pb.SignalServicePreviewResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -123,7 +124,8 @@ func (p *Printer) SignalPreviewed(r *pb.SignalServicePreviewResponse) error {
 	p.Sentence("Preview: nothing was changed.")
 	p.verdict(r.GetVerdict())
 	for _, m := range r.GetMitigations() {
-		notes := p.cautions(&pb.Verdict{Text: r.GetVerdict().GetCaution()}, m) // the verdict's caution is printed already
+		// Pass the verdict's caution as its text, so that printCautions does not repeat it.
+		notes := p.cautions(&pb.Verdict{Text: r.GetVerdict().GetCaution()}, m)
 		if !p.Wide {
 			p.line("action", gist(m))
 		}

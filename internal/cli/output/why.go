@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Why prints what a mitigation is about and why this policy answered, then its history.
+// Why prints a mitigation's details, the policies that nearly matched, and the history of its
+// events.
 func (p *Printer) Why(r *pb.GetResponse) error {
 	if done, err := p.message(r); done {
 		return err
@@ -34,13 +35,15 @@ func (p *Printer) Why(r *pb.GetResponse) error {
 	p.lines("exempt", exemptions(m), shownRules)
 	p.lines("keeps", m.GetSpared(), shownRules)
 	p.omitted(m)
-	p.notes(slices.DeleteFunc(notes, isExtensionNote)) // the history has these
+	// The history below already shows the extensions.
+	p.notes(slices.DeleteFunc(notes, isExtensionNote))
 	p.history(m)
 	p.stale(r.GetRead())
 	return nil
 }
 
-// span says in which phase a mitigation is, since when and, when it is over, how long it lasted.
+// describeLifetime returns m's phase and start time or, if m has ended, how and when it ended and
+// how long it lasted.
 func (p *Printer) span(m *pb.Mitigation) string {
 	began := m.GetCreated()
 	if m.GetPhase() != "over" {
@@ -50,13 +53,14 @@ func (p *Printer) span(m *pb.Mitigation) string {
 	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), Short(lasted), p.when(m.GetEndedAt()))
 }
 
-// history prints what happened, each time with the time that had passed since the start.
+// printHistory prints m's events in time order, grouped by day, each with the time elapsed since
+// the first event.
 func (p *Printer) history(m *pb.Mitigation) {
 	loc := p.Location
 	if loc == nil {
 		loc = time.UTC
 	}
-	const indent = 18 // columns before what happened
+	const indent = 18 // This is the column at which the text of an event begins.
 	day := ""
 	events := slices.SortedStableFunc(slices.Values(m.GetHistory()), func(a, b *pb.Event) int { return a.GetAt().AsTime().Compare(b.GetAt().AsTime()) })
 	for i, ev := range events {
@@ -77,7 +81,8 @@ func (p *Printer) history(m *pb.Mitigation) {
 	}
 }
 
-// told is an event in words: what happened, why, and who did it.
+// describeEvent returns the text of a history event: its kind, its reason, who caused it, and its
+// log index.
 func told(ev *pb.Event) string {
 	text, why := format.Event(ev.GetWhat(), ev.GetText())
 	if tellsCode(ev) {
@@ -97,7 +102,9 @@ func told(ev *pb.Event) string {
 	return text
 }
 
-// tellsCode reports whether the code says more than the words do: how it ended, or a refusal that can be looked up.
+// showsEventCode reports whether the event's reason code adds information to its text. This is the
+// case for the end of a mitigation, for low confidence, and for refusals, whose codes can be looked
+// up.
 func tellsCode(ev *pb.Event) bool {
 	code := reason.Code(ev.GetCode())
 	return ev.GetWhat() == "ended" || code == reason.LowConfidence ||

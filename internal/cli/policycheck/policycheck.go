@@ -1,5 +1,8 @@
-// Package policycheck reads cases of signals with the verdicts that somebody expects, and compares. It judges nothing itself:
-// api.Rehearsal does, with the code of the leader. The command "tidegate policy test" calls it.
+// Package policycheck runs operators' policy tests for the command "tidegate policy test".
+//
+// Parse reads a file of Cases, each of which is a sequence of Steps with an Expectation. Run
+// evaluates them and returns Results, which package output prints. The verdicts come from
+// api.Rehearsal, which uses the same code as the leader.
 package policycheck
 
 import (
@@ -18,7 +21,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Case is signals, one after the other, and what is expected of the last one.
+// Case is one policy test: a sequence of steps, and the expected verdict on the last signal.
 type Case struct {
 	Name    string
 	Place   string // FILE:LINE:COLUMN
@@ -26,51 +29,64 @@ type Case struct {
 	Expects Expectation
 }
 
-// Step is one signal, or time that passes.
+// Step is one step of a Case. It advances the simulated time, and may then report a signal.
 type Step struct {
-	After  time.Duration // since the step before
+	After  time.Duration // delay after the previous step
 	Source string
-	Signal *pb.Signal // nil: nothing is reported
-	// Collateral is how much of the customer's wanted traffic the flow store would say that the rules take, in percent; nil: it does not answer.
+	Signal *pb.Signal // nil if no signal is reported
+	// Collateral simulates the flow store's estimate of the percentage of the customer's legitimate
+	// traffic that the rules match. It is nil if there is no estimate.
 	Collateral *float64
-	// Full names the upstreams whose links are full from then on; nil: as before.
+	// Full names the upstreams whose transit circuits are full from this step on. If it is nil, the
+	// previous state remains.
 	Full []string
 }
 
-// Expectation is what the verdict on the last signal must say. An empty field says nothing.
+// Expectation describes the expected verdict on the last signal of a Case. Empty fields are not
+// checked.
 type Expectation struct {
-	Verdict string   // mitigated, merged, observed, ended, refused
-	Code    string   // stable code of the reason
-	Text    string   // a part of the sentence
-	Policy  string   // of the mitigation that the verdict names
-	Step    int      // of its ladder, the first is 1; 0 says nothing
-	Rules   []string // of that mitigation, in any order; an empty list, written as [], expects none
-	rules   bool     // Rules was written
+	// Verdict is the name of the verdict's kind, such as mitigated, merged, observed, ended or
+	// refused.
+	Verdict string
+	Code    string // stable reason code
+	Text    string // substring of the verdict's text
+	Policy  string // policy of the verdict's mitigation
+	// Step is the mitigation's escalation step, counted from 1. Zero is not checked.
+	Step int
+	// Rules lists the mitigation's rules in any order. An explicit empty list, written as [],
+	// expects no rules.
+	Rules []string
+	rules bool // true if the file specifies Rules
 }
 
-// Result is a case and how it came out.
+// Result is the outcome of running one Case.
 type Result struct {
-	Name    string   `json:"name"`
-	Place   string   `json:"place"` // of the case, FILE:LINE:COLUMN
-	Verdict string   `json:"verdict"`
-	Code    string   `json:"code"`
-	Text    string   `json:"text"`
-	Policy  string   `json:"policy,omitempty"`
-	Step    int      `json:"step,omitempty"` // of the policy's ladder; 0: it has none
-	Rules   []string `json:"rules,omitempty"`
-	// Next is a step that asks an upstream, and when it would be taken; empty: that is not the next step.
+	Name    string `json:"name"`
+	Place   string `json:"place"` // FILE:LINE:COLUMN of the case
+	Verdict string `json:"verdict"`
+	Code    string `json:"code"`
+	Text    string `json:"text"`
+	Policy  string `json:"policy,omitempty"`
+	// Step is the mitigation's escalation step, or 0 if it has none.
+	Step  int      `json:"step,omitempty"`
+	Rules []string `json:"rules,omitempty"`
+	// Next describes the next escalation step and its earliest time, if that step waits for a full
+	// transit circuit to request help from an upstream. Otherwise it is empty.
 	Next string `json:"next,omitempty"`
-	// Differences are sentences; none: it came out as expected.
+	// Differences describes each deviation from the expectation. It is empty if the case passed.
 	Differences []string `json:"differences,omitempty"`
-	// Mitigation is the one that the last verdict names, as it is at the end of the case, and Now the time then.
+	// Mitigation is the final state of the mitigation in the last verdict, and Now is the simulated
+	// time at the end of the case.
 	Mitigation *pb.Mitigation `json:"-"`
 	Now        time.Time      `json:"-"`
 }
 
-// maxCases bounds a file: it is read and judged whole.
+// maxCases limits the number of cases in a file, because the whole file is read and evaluated at
+// once.
 const maxCases = 10_000
 
-// Parse reads a file of cases: a YAML list, or several. Its errors are of type *strict.Error.
+// Parse parses a file of test cases, which consists of one or more YAML lists. Its errors have the
+// type *strict.Error.
 func Parse(name string, text []byte) ([]Case, error) {
 	p := parser{Reader: strict.NewReader(name), names: map[string]bool{}}
 	var out []Case
@@ -133,7 +149,9 @@ func expectation(s *strict.Section) Expectation {
 	if e.Verdict != "" && !slices.Contains(verdicts(), e.Verdict) {
 		s.Bad("verdict", "%q is not a verdict: write one of %s", e.Verdict, strings.Join(verdicts(), ", "))
 	}
-	for _, rule := range s.Texts("rules") { // no mitigation would ever have what is the text of neither a rule nor a blackhole route
+	for _, rule := range s.Texts("rules") {
+		// Reject texts that are neither a rule nor a blackhole route, because no mitigation could
+		// match them.
 		text := rule.Value
 		if match, action, _ := strings.Cut(text, " => "); action == "rtbh" || strings.HasPrefix(action, "upstream ") {
 			text = match + " => discard"
@@ -145,8 +163,9 @@ func expectation(s *strict.Section) Expectation {
 	return e
 }
 
-// step reads the n-th signal, counted from 0: the fields of the API's Signal, with after and source besides. Attack, number and
-// kind have defaults, since most cases are about one signal of one attack.
+// parseStep parses step n of a case, counted from 0. A step has the fields of the API's Signal, and
+// also after, source, collateral and full. The attack ID, sequence number and kind have defaults,
+// because most cases have one signal for one attack.
 func (p *parser) step(s *strict.Section, n int) Step {
 	out := Step{Source: cmp.Or(s.Text("source"), "detector")}
 	s.Into("after", &out.After)
@@ -174,7 +193,7 @@ func (p *parser) step(s *strict.Section, n int) Step {
 	return out
 }
 
-// verdicts are the words for the kinds of verdict.
+// verdictNames returns the lowercase names of all verdict kinds except the unspecified one.
 func verdicts() []string {
 	var out []string
 	for n := int32(1); n < int32(len(pb.VerdictKind_name)); n++ {
@@ -187,7 +206,8 @@ func verdictWord(k pb.VerdictKind) string {
 	return strings.ToLower(strings.TrimPrefix(k.String(), "VERDICT_KIND_"))
 }
 
-// Run judges each case on a rehearsal of its own. Its error says that the documents cannot be used.
+// Run evaluates each case in a fresh simulation from newRehearsal. It returns an error if
+// newRehearsal rejects the inventory documents.
 func Run(cases []Case, begin func() (*api.Rehearsal, []*pb.FieldViolation, string)) ([]Result, error) {
 	out := make([]Result, 0, len(cases))
 	for i := range cases {
@@ -204,6 +224,8 @@ func Run(cases []Case, begin func() (*api.Rehearsal, []*pb.FieldViolation, strin
 	return out, nil
 }
 
+// run applies the steps of c to r, and compares the last verdict and its mitigation with the
+// expectation.
 func (c *Case) run(r *api.Rehearsal) Result {
 	var v *pb.Verdict
 	var m *pb.Mitigation
@@ -220,7 +242,8 @@ func (c *Case) run(r *api.Rehearsal) Result {
 		}
 	}
 	if m != nil {
-		m = r.Mitigation(m.GetId()) // as it is now
+		// Later steps may have changed the mitigation, so fetch its final state.
+		m = r.Mitigation(m.GetId())
 	}
 	out := Result{
 		Mitigation: m, Now: r.Now(), Differences: wrong, Next: upstreamStep(m),
@@ -251,7 +274,8 @@ func (c *Case) run(r *api.Rehearsal) Result {
 	return out
 }
 
-// upstreamStep says when the next step of m would be taken, if that asks an upstream.
+// describeUpstreamStep describes m's next escalation step and its earliest time, if that step waits
+// for a full transit circuit. Otherwise it returns "".
 func upstreamStep(m *pb.Mitigation) string {
 	if m.GetBlockedCode() != string(reason.LinkNotFull) {
 		return ""
@@ -260,8 +284,8 @@ func upstreamStep(m *pb.Mitigation) string {
 	return fmt.Sprintf("%s, from %s after the start on", m.GetBlocked(), reason.Span(after))
 }
 
-// compareRules says which rules are in one of the lists only. Rules that act on the same packets in the same way are the
-// same, however they are written.
+// compareRules returns a message for each rule that is in only one of the two lists. It treats
+// rules as equal if they apply the same actions to the same packets, regardless of their spelling.
 func compareRules(want, got []string) []string {
 	var out []string
 	left := slices.Clone(got)
@@ -290,7 +314,7 @@ func sameRule(a, b string) bool {
 	return slices.Equal(x.Actions, y.Actions) && x.Match.Inside(y.Match) && y.Match.Inside(x.Match)
 }
 
-// Failed counts the results that differ from what was expected.
+// CountFailed returns the number of results that differ from their expectation.
 func Failed(results []Result) int {
 	n := 0
 	for _, r := range results {
