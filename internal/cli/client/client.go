@@ -76,7 +76,7 @@ type Client struct {
 	Rollout     pb.RolloutServiceClient
 	Detection   pb.DetectionServiceClient
 
-	pool *pool
+	pool *serverPool
 }
 
 // New validates cfg and returns a client. The client does not connect until the first call.
@@ -88,7 +88,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, &UsageError{Text: "no certificate is named; give --tls-dir or set TIDEGATE_TLS_DIR to a directory with ca.pem, cert.pem and key.pem"}
 	}
 	for _, s := range cfg.Servers {
-		if err := checkServer(s); err != nil {
+		if err := validateServerAddress(s); err != nil {
 			return nil, err
 		}
 	}
@@ -96,8 +96,8 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pool{patience: cfg.Patience, timeout: cfg.Timeout, servers: cfg.Servers, tlsDir: cfg.TLSDir, notice: cfg.Notice, waiting: cfg.Waiting}
-	opts := append(api.DialOptions(tlsConfig), grpc.WithStatsHandler(answers{}))
+	p := &serverPool{retryFor: cfg.Patience, timeout: cfg.Timeout, servers: cfg.Servers, tlsDir: cfg.TLSDir, onSlowServer: cfg.Notice, onAttempt: cfg.Waiting}
+	opts := append(api.DialOptions(tlsConfig), grpc.WithStatsHandler(responseHeaderHandler{}))
 	if bearer != "" {
 		opts = append(opts, grpc.WithPerRPCCredentials(bearer))
 	}
@@ -105,7 +105,7 @@ func New(cfg Config) (*Client, error) {
 		opts = append(opts, grpc.WithContextDialer(cfg.Dial))
 	}
 	if cfg.Consistent {
-		opts = append(opts, grpc.WithChainUnaryInterceptor(consistent), grpc.WithChainStreamInterceptor(consistentStream))
+		opts = append(opts, grpc.WithChainUnaryInterceptor(linearizableUnaryInterceptor), grpc.WithChainStreamInterceptor(linearizableStreamInterceptor))
 	}
 	for _, s := range cfg.Servers {
 		conn, err := grpc.NewClient("passthrough:///"+s, opts...)
@@ -140,11 +140,11 @@ func New(cfg Config) (*Client, error) {
 	}, nil
 }
 
-func consistent(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func linearizableUnaryInterceptor(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	return next(metadata.AppendToOutgoingContext(ctx, auth.Consistency, "linearizable"), method, req, reply, cc, opts...)
 }
 
-func consistentStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func linearizableStreamInterceptor(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	return next(metadata.AppendToOutgoingContext(ctx, auth.Consistency, "linearizable"), desc, cc, method, opts...)
 }
 
@@ -158,7 +158,7 @@ func (c *Client) ClusterStatus(ctx context.Context) (*pb.StatusResponse, error) 
 	if err != nil || first.GetLeader() != "" || len(c.pool.conns) == 1 {
 		return first, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(leaderSearch, cmp.Or(c.pool.timeout, leaderSearch)))
+	ctx, cancel := context.WithTimeout(ctx, min(leaderSearchTimeout, cmp.Or(c.pool.timeout, leaderSearchTimeout)))
 	defer cancel()
 	answers := make(chan *pb.StatusResponse, len(c.pool.conns))
 	for _, conn := range c.pool.conns {
@@ -178,34 +178,34 @@ func (c *Client) ClusterStatus(ctx context.Context) (*pb.StatusResponse, error) 
 
 // leaderSearchTimeout is how long ClusterStatus waits for the other servers, which themselves wait
 // one second for unreachable nodes.
-const leaderSearch = 3 * time.Second
+const leaderSearchTimeout = 3 * time.Second
 
 // serverPool implements grpc.ClientConnInterface over several servers. It sends a call to the first
 // server, and to the next one if that is unavailable. A write is safe to repeat because it carries
 // a request ID.
-type pool struct {
-	conns    []*grpc.ClientConn
-	servers  []string // addresses, in the order of conns
-	tlsDir   string
-	patience time.Duration
-	timeout  time.Duration
-	notice   func(string) // may be nil
-	waiting  func(string) func()
+type serverPool struct {
+	conns        []*grpc.ClientConn
+	servers      []string // addresses, in the order of conns
+	tlsDir       string
+	retryFor     time.Duration
+	timeout      time.Duration
+	onSlowServer func(string) // may be nil
+	onAttempt    func(string) func()
 }
 
 // roundPause is the pause between two rounds of attempts on all servers.
-const between = 100 * time.Millisecond
+const roundPause = 100 * time.Millisecond
 
 // slowServerThreshold is how long a failed attempt must have taken before the user is notified of
 // the server that caused the delay.
-const slow = time.Second
+const slowServerThreshold = time.Second
 
 // tryServers calls f with each connection in turn until the result is not Unavailable. It repeats
 // the round until retryFor has passed, ctx is about to end, or the failure is permanent.
-func (p *pool) each(ctx context.Context, f func(*grpc.ClientConn) error) error {
-	until := time.Now().Add(p.patience)
+func (p *serverPool) tryServers(ctx context.Context, f func(*grpc.ClientConn) error) error {
+	until := time.Now().Add(p.retryFor)
 	for {
-		var r round
+		var r roundErrors
 		for i, c := range p.conns {
 			began := time.Now()
 			err := f(c)
@@ -216,60 +216,60 @@ func (p *pool) each(ctx context.Context, f func(*grpc.ClientConn) error) error {
 			if ctx.Err() != nil {
 				// The deadline may have passed while a response that began in time was being
 				// received.
-				return r.err(p.tlsDir)
+				return r.combinedError(p.tlsDir)
 			}
-			if p.notice != nil && time.Since(began) >= slow && i+1 < len(p.conns) {
-				p.notice(fmt.Sprintf("server %s did not answer (%s); trying the next one", p.servers[i], trouble(err)))
+			if p.onSlowServer != nil && time.Since(began) >= slowServerThreshold && i+1 < len(p.conns) {
+				p.onSlowServer(fmt.Sprintf("server %s did not answer (%s); trying the next one", p.servers[i], describeTransportError(err)))
 			}
 		}
-		if r.final() || time.Now().After(until) {
-			return r.err(p.tlsDir)
+		if r.isPermanent() || time.Now().After(until) {
+			return r.combinedError(p.tlsDir)
 		}
-		t := time.NewTimer(between)
+		t := time.NewTimer(roundPause)
 		select {
 		case <-ctx.Done():
 			t.Stop()
-			return r.err(p.tlsDir)
+			return r.combinedError(p.tlsDir)
 		case <-t.C:
 		}
-		if tooLate(ctx) {
+		if isDeadlineNear(ctx) {
 			// Check after the pause, because this process may have been stalled during it.
-			return r.err(p.tlsDir)
+			return r.combinedError(p.tlsDir)
 		}
 	}
 }
 
 // isDeadlineNear reports whether ctx expires too soon for another round. In that case the errors of
 // the last round are more useful than a timeout.
-func tooLate(ctx context.Context) bool {
+func isDeadlineNear(ctx context.Context) bool {
 	d, ok := ctx.Deadline()
-	return ok && time.Until(d) < 3*between
+	return ok && time.Until(d) < 3*roundPause
 }
 
 // Invoke implements grpc.ClientConnInterface.
-func (p *pool) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	repairText(args)
+func (p *serverPool) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	convertStringsToUTF8(args)
 	// The response must begin before this deadline.
-	begins, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, math.MaxInt64))
+	callCtx, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, math.MaxInt64))
 	defer cancel()
-	left := len(p.conns) // This counts the servers that have not been tried in the current round.
-	return p.each(begins, func(c *grpc.ClientConn) error {
-		if p.waiting != nil {
-			defer p.waiting(p.servers[len(p.conns)-left])()
+	untried := len(p.conns) // This counts the servers that have not been tried in the current round.
+	return p.tryServers(callCtx, func(c *grpc.ClientConn) error {
+		if p.onAttempt != nil {
+			defer p.onAttempt(p.servers[len(p.conns)-untried])()
 		}
-		servers := left
+		servers := untried
 		if api.GoesInParts(method, args) {
 			// A large request takes seconds to process, so the server gets all of the remaining
 			// time.
 			servers = 1
 		}
-		sharing, cancel := share(begins, servers)
+		attemptCtx, cancel := splitDeadline(callCtx, servers)
 		defer cancel()
-		if left--; left == 0 {
-			left = len(p.conns)
+		if untried--; untried == 0 {
+			untried = len(p.conns)
 		}
-		err := untilItBegins(ctx, sharing, func(ctx context.Context) error { return api.Invoke(ctx, c, method, args, reply, opts...) })
-		if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil && begins.Err() == nil {
+		err := callWithHeaderDeadline(ctx, attemptCtx, func(ctx context.Context) error { return api.Invoke(ctx, c, method, args, reply, opts...) })
+		if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil && callCtx.Err() == nil {
 			return status.Error(codes.Unavailable, "it accepts connections and does not answer")
 		}
 		return err
@@ -279,7 +279,7 @@ func (p *pool) Invoke(ctx context.Context, method string, args, reply any, opts 
 // splitDeadline returns a context with an equal share of the remaining time for one of the given
 // number of servers. A hung server keeps its connections open, and would otherwise use up all of
 // the time.
-func share(ctx context.Context, servers int) (context.Context, context.CancelFunc) {
+func splitDeadline(ctx context.Context, servers int) (context.Context, context.CancelFunc) {
 	until, ok := ctx.Deadline()
 	if !ok || servers < 2 {
 		return context.WithCancel(ctx)
@@ -289,10 +289,10 @@ func share(ctx context.Context, servers int) (context.Context, context.CancelFun
 
 // NewStream implements grpc.ClientConnInterface. It fails over to other servers while opening the
 // stream, but not if the stream breaks later.
-func (p *pool) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (p *serverPool) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var out grpc.ClientStream
-	err := p.each(ctx, func(c *grpc.ClientConn) (err error) {
+	err := p.tryServers(ctx, func(c *grpc.ClientConn) (err error) {
 		out, err = c.NewStream(ctx, desc, method, opts...)
 		return err
 	})
@@ -300,10 +300,10 @@ func (p *pool) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 		cancel(nil)
 		return nil, err
 	}
-	return &stream{ClientStream: out, timeout: p.timeout, cancel: cancel}, nil
+	return &timeoutStream{ClientStream: out, timeout: p.timeout, cancel: cancel}, nil
 }
 
-func (p *pool) close() error {
+func (p *serverPool) close() error {
 	var errs []error
 	for _, c := range p.conns {
 		errs = append(errs, c.Close())

@@ -272,8 +272,8 @@ func TestServerThatHangs(t *testing.T) {
 
 func TestPatience(t *testing.T) {
 	calls := 0
-	p := &pool{conns: []*grpc.ClientConn{nil}, servers: []string{"127.0.0.1:7400"}, patience: time.Minute}
-	err := p.each(t.Context(), func(*grpc.ClientConn) error {
+	p := &serverPool{conns: []*grpc.ClientConn{nil}, servers: []string{"127.0.0.1:7400"}, retryFor: time.Minute}
+	err := p.tryServers(t.Context(), func(*grpc.ClientConn) error {
 		if calls++; calls < 3 {
 			return status.Error(codes.Unavailable, "no leader")
 		}
@@ -283,7 +283,7 @@ func TestPatience(t *testing.T) {
 		t.Errorf("got %v after %d calls, want none after 3", err, calls)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	err = p.each(ctx, func(*grpc.ClientConn) error {
+	err = p.tryServers(ctx, func(*grpc.ClientConn) error {
 		cancel()
 		return status.Error(codes.Unavailable, "no leader")
 	})

@@ -13,7 +13,7 @@ import (
 )
 
 // validateServerAddress returns a *UsageError unless text has the form host:port with a valid port.
-func checkServer(text string) error {
+func validateServerAddress(text string) error {
 	host, port, err := net.SplitHostPort(text)
 	n, perr := strconv.ParseUint(port, 10, 16)
 	switch {
@@ -27,39 +27,39 @@ func checkServer(text string) error {
 }
 
 // roundErrors collects the errors of the servers that were unavailable in one round of attempts.
-type round struct {
+type roundErrors struct {
 	servers []string
 	errs    []error
 }
 
-func (r *round) add(server string, err error) {
+func (r *roundErrors) add(server string, err error) {
 	r.servers, r.errs = append(r.servers, server), append(r.errs, err)
 }
 
 // isPermanent reports whether retrying is pointless, because no server was reached and at least one
 // certificate was rejected.
-func (r *round) final() bool {
+func (r *roundErrors) isPermanent() bool {
 	refused := false
 	for _, err := range r.errs {
 		if api.ErrorReason(err) != "" {
 			return false
 		}
-		refused = refused || certificateTrouble(err) != ""
+		refused = refused || describeCertificateError(err) != ""
 	}
 	return refused
 }
 
 // combinedError returns the error for the whole round. It prefers an error that a server itself
 // returned. Otherwise it builds one with a line for each server.
-func (r *round) err(tlsDir string) error {
+func (r *roundErrors) combinedError(tlsDir string) error {
 	var lines []string
 	code := codes.Unavailable
 	for i, err := range r.errs {
 		if api.ErrorReason(err) != "" {
 			return err
 		}
-		lines = append(lines, fmt.Sprintf("%s: %s", r.servers[i], trouble(err)))
-		if certificateTrouble(err) != "" {
+		lines = append(lines, fmt.Sprintf("%s: %s", r.servers[i], describeTransportError(err)))
+		if describeCertificateError(err) != "" {
 			code = codes.Unauthenticated
 		}
 	}
@@ -76,8 +76,8 @@ func (r *round) err(tlsDir string) error {
 
 // describeTransportError returns a plain explanation of a connection error, or the original message
 // if it does not recognise the error.
-func trouble(err error) string {
-	if text := certificateTrouble(err); text != "" {
+func describeTransportError(err error) string {
+	if text := describeCertificateError(err); text != "" {
 		return text
 	}
 	text := status.Convert(err).Message()
@@ -99,7 +99,7 @@ func trouble(err error) string {
 
 // describeCertificateError explains whether the server's or the client's certificate was rejected,
 // and why. It returns "" if err is not a certificate error.
-func certificateTrouble(err error) string {
+func describeCertificateError(err error) string {
 	text := status.Convert(err).Message()
 	switch {
 	case strings.Contains(text, "signed by unknown authority"):
@@ -113,9 +113,9 @@ func certificateTrouble(err error) string {
 		return "its certificate has expired, or is not valid yet"
 	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "doesn't contain any IP SANs"),
 		strings.Contains(text, "is not valid for any names"):
-		return otherName(text)
+		return describeHostnameMismatch(text)
 	}
-	if why, ok := peerRejection(text); ok {
+	if why, ok := peerRejectionReason(text); ok {
 		return "its certificate is not that of a member of this cluster (" + why + ")"
 	}
 	return ""
@@ -123,7 +123,7 @@ func certificateTrouble(err error) string {
 
 // describeHostnameMismatch turns the text of a crypto/x509 hostname error into advice. It includes
 // the names for which the server's certificate is valid, if the text lists them.
-func otherName(text string) string {
+func describeHostnameMismatch(text string) string {
 	_, names, _ := strings.Cut(text, "certificate is valid for ")
 	if names, called, ok := strings.Cut(names, ", not "); ok {
 		called = strings.TrimRight(called, `"`)

@@ -149,32 +149,32 @@ type Explanation struct {
 }
 
 // Explain formats err for the user.
-func Explain(err error) Explanation { return explain(err, lead) }
+func Explain(err error) Explanation { return explain(err, messagePrefix) }
 
 // ExplainRead is like Explain for a command that writes nothing, so that a timeout leaves no
 // outcome in doubt.
-func ExplainRead(err error) Explanation { return explain(err, leadOfRead) }
+func ExplainRead(err error) Explanation { return explain(err, readMessagePrefix) }
 
 // explain formats err for the user. If err is a gRPC status, the text begins with the result of
 // prefixFor for its code.
-func explain(err error, opening func(codes.Code) string) Explanation {
+func explain(err error, prefixFor func(codes.Code) string) Explanation {
 	if e, ok := errors.AsType[*RefusedError](err); ok {
 		return Explanation{Text: e.Error(), Fields: e.Verdict.GetViolations()}
 	}
-	st, ok := answered(err)
+	st, ok := unwrapStatus(err)
 	if !ok {
 		return Explanation{Text: err.Error()}
 	}
 	err = st.Err()
-	out := Explanation{Text: opening(st.Code()) + st.Message(), Fields: api.FieldViolations(err)}
-	switch why := api.ErrorReason(err); {
+	out := Explanation{Text: prefixFor(st.Code()) + st.Message(), Fields: api.FieldViolations(err)}
+	switch reasonCode := api.ErrorReason(err); {
 	case len(out.Fields) == 1: // The message already describes a single violation.
 		out.Fields = nil
 	case len(out.Fields) > 1:
-		out.Text = fmt.Sprintf("%s%d things are wrong:", opening(st.Code()), len(out.Fields))
-	case why != "":
-		out.Text += fmt.Sprintf(" (%s)", why)
-		if reason.Code(why) == reason.RemovalsNeedNumber {
+		out.Text = fmt.Sprintf("%s%d things are wrong:", prefixFor(st.Code()), len(out.Fields))
+	case reasonCode != "":
+		out.Text += fmt.Sprintf(" (%s)", reasonCode)
+		if reason.Code(reasonCode) == reason.RemovalsNeedNumber {
 			out.Text += "; write --allow-removals and that number"
 		}
 	}
@@ -183,7 +183,7 @@ func explain(err error, opening func(codes.Code) string) Explanation {
 
 // unwrapStatus returns the original gRPC status in the chain of err. Unlike status.FromError, it
 // does not add the text of the wrapping errors to the message.
-func answered(err error) (*status.Status, bool) {
+func unwrapStatus(err error) (*status.Status, bool) {
 	if e, ok := errors.AsType[interface {
 		error
 		GRPCStatus() *status.Status
@@ -213,16 +213,16 @@ func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 }
 
 // readMessagePrefix is like messagePrefix for a command that writes nothing.
-func leadOfRead(c codes.Code) string {
+func readMessagePrefix(c codes.Code) string {
 	if c == codes.DeadlineExceeded {
 		return "no answer in time: "
 	}
-	return lead(c)
+	return messagePrefix(c)
 }
 
 // messagePrefix returns the opening words of the error message for a gRPC code, which name the kind
 // of failure.
-func lead(c codes.Code) string {
+func messagePrefix(c codes.Code) string {
 	switch c {
 	case codes.InvalidArgument, codes.OutOfRange:
 		return "malformed: "

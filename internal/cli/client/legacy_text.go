@@ -10,7 +10,7 @@ const peerRejected = "cannot accept peer"
 
 // peerRejectionReason returns the reason for which a server's certificate was rejected, if the text
 // of a connection error contains one.
-func peerRejection(text string) (why string, ok bool) {
-	_, why, ok = strings.Cut(text, peerRejected)
-	return strings.Trim(why, `: "`), ok
+func peerRejectionReason(text string) (reason string, ok bool) {
+	_, reason, ok = strings.Cut(text, peerRejected)
+	return strings.Trim(reason, `: "`), ok
 }

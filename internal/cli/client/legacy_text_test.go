@@ -15,7 +15,7 @@ func TestPeerRejectionMatchesAuth(t *testing.T) {
 	}
 	err = cfg.VerifyConnection(tls.ConnectionState{})
 	const want = "its certificate is not that of a member of this cluster ("
-	if got := certificateTrouble(err); !strings.HasPrefix(got, want) {
+	if got := describeCertificateError(err); !strings.HasPrefix(got, want) {
 		t.Errorf("certificateTrouble(%q) = %q, want prefix %q", err, got, want)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 func TestClusterStatusAsksEveryServer(t *testing.T) {
 	for want, leaders := range map[string][]string{"n2": {"", "", "n2"}, "": {"", ""}} {
-		p := &pool{servers: leaders}
+		p := &serverPool{servers: leaders}
 		for _, leader := range leaders {
 			conn, err := grpc.NewClient("passthrough:///unused", grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithUnaryInterceptor(func(_ context.Context, _ string, _, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {

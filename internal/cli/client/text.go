@@ -21,7 +21,7 @@ func UTF8(s string) string {
 
 // convertStringsToUTF8 applies ToUTF8 to the strings of a request, in place. It skips lists of
 // messages, because they come from files whose encoding has already been checked.
-func repairText(request any) {
+func convertStringsToUTF8(request any) {
 	message, ok := request.(proto.Message)
 	if !ok {
 		return
@@ -34,7 +34,7 @@ func repairText(request any) {
 				m.Set(f, protoreflect.ValueOfString(UTF8(v)))
 			}
 		case protoreflect.Message:
-			repairText(v.Interface())
+			convertStringsToUTF8(v.Interface())
 		case protoreflect.List:
 			for i := 0; f.Kind() == protoreflect.StringKind && i < v.Len(); i++ {
 				if s := v.Get(i).String(); !utf8.ValidString(s) {

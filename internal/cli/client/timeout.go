@@ -13,17 +13,17 @@ import (
 
 // callWithHeaderDeadline calls f with a context derived from ctx. That context is also cancelled
 // when headerCtx ends, unless the response headers have arrived by then.
-func untilItBegins(ctx, waiting context.Context, f func(context.Context) error) error {
+func callWithHeaderDeadline(ctx, headerCtx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := context.AfterFunc(waiting, func() { cancel(waiting.Err()) })
+	stop := context.AfterFunc(headerCtx, func() { cancel(headerCtx.Err()) })
 	defer stop()
-	return inTime(ctx, f(context.WithValue(ctx, beginsKey{}, stop)))
+	return canceledAsTimeout(ctx, f(context.WithValue(ctx, stopDeadlineKey{}, stop)))
 }
 
 // canceledAsTimeout returns a DeadlineExceeded status if err is Canceled and a timeout caused the
 // cancellation of ctx. Otherwise it returns err.
-func inTime(ctx context.Context, err error) error {
+func canceledAsTimeout(ctx context.Context, err error) error {
 	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return status.FromContextError(context.DeadlineExceeded).Err()
 	}
@@ -32,47 +32,51 @@ func inTime(ctx context.Context, err error) error {
 
 // stopDeadlineKey is the context key of the function that disarms the deadline of
 // callWithHeaderDeadline.
-type beginsKey struct{}
+type stopDeadlineKey struct{}
 
 // responseHeaderHandler is a stats.Handler that disarms the deadline of callWithHeaderDeadline when
 // the response headers arrive. A node sends them once it has built the whole response.
-type answers struct{}
+type responseHeaderHandler struct{}
 
 // HandleRPC implements stats.Handler.
-func (answers) HandleRPC(ctx context.Context, s stats.RPCStats) {
+func (responseHeaderHandler) HandleRPC(ctx context.Context, s stats.RPCStats) {
 	if _, ok := s.(*stats.InHeader); !ok {
 		return
 	}
-	if stop, ok := ctx.Value(beginsKey{}).(func() bool); ok {
+	if stop, ok := ctx.Value(stopDeadlineKey{}).(func() bool); ok {
 		stop()
 	}
 }
 
 // TagRPC implements stats.Handler.
-func (answers) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
+func (responseHeaderHandler) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
+	return ctx
+}
 
 // TagConn implements stats.Handler.
-func (answers) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (responseHeaderHandler) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context {
+	return ctx
+}
 
 // HandleConn implements stats.Handler.
-func (answers) HandleConn(context.Context, stats.ConnStats) {}
+func (responseHeaderHandler) HandleConn(context.Context, stats.ConnStats) {}
 
 // timeoutStream is a client stream that is cancelled if its next message does not arrive in time.
-type stream struct {
+type timeoutStream struct {
 	grpc.ClientStream
 	timeout time.Duration // zero means no limit
 	cancel  context.CancelCauseFunc
 }
 
 // RecvMsg implements grpc.ClientStream.
-func (s *stream) RecvMsg(m any) error {
+func (s *timeoutStream) RecvMsg(m any) error {
 	if s.timeout > 0 {
 		t := time.AfterFunc(s.timeout, func() { s.cancel(context.DeadlineExceeded) })
 		defer t.Stop()
 	}
 	err := s.ClientStream.RecvMsg(m)
 	if err != nil {
-		err = inTime(s.Context(), err)
+		err = canceledAsTimeout(s.Context(), err)
 		s.cancel(nil)
 	}
 	return err

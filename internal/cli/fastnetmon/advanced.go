@@ -13,7 +13,7 @@ import (
 
 // advancedPayload holds the fields that this package uses from the JSON that FastNetMon Advanced
 // writes to the script's standard input.
-type document struct {
+type advancedPayload struct {
 	IP string `json:"ip"`
 	// Action is ban, unban or attack_status. It is partial_block or partial_unblock if FastNetMon
 	// has created FlowSpec rules.
@@ -42,19 +42,19 @@ type document struct {
 }
 
 // isAdvancedPayload reports whether text looks like a JSON object, as FastNetMon Advanced sends it.
-func isDocument(text []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) }
+func isAdvancedPayload(text []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) }
 
 // parseAdvancedPayload parses the JSON of FastNetMon Advanced. It ignores values that have an
 // unexpected type.
-func parseDocument(text []byte) (Call, AttackDetails, error) {
-	var d document
+func parseAdvancedPayload(text []byte) (Call, AttackDetails, error) {
+	var d advancedPayload
 	if err := json.Unmarshal(text, &d); err != nil {
 		if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); !wrongType {
 			return Call{}, AttackDetails{}, fmt.Errorf("cannot read standard input as JSON: %w", err)
 		}
 	}
 	if d.Scope != "" && d.Scope != "host" {
-		return Call{}, AttackDetails{}, fmt.Errorf("cannot report an attack on a %q: it names no victim; let FastNetMon call for hosts", clip(d.Scope))
+		return Call{}, AttackDetails{}, fmt.Errorf("cannot report an attack on a %q: it names no victim; let FastNetMon call for hosts", truncateWord(d.Scope))
 	}
 	a := d.Details
 	c, err := newCall(d.IP, d.Action)
@@ -64,7 +64,7 @@ func parseDocument(text []byte) (Call, AttackDetails, error) {
 	c.Outgoing = a.Direction == outgoing || a.Direction == "" && a.Threshold == outgoing
 	c.PPS = a.Power
 	r := AttackDetails{
-		Type: clip(a.Type), Protocol: clip(a.Protocol), Total: a.Total, TCP: a.TCP, SYN: a.SYN, UDP: a.UDP, ICMP: a.ICMP, Fragments: a.Fragments,
+		Type: truncateWord(a.Type), Protocol: truncateWord(a.Protocol), Total: a.Total, TCP: a.TCP, SYN: a.SYN, UDP: a.UDP, ICMP: a.ICMP, Fragments: a.Fragments,
 		Megabits: a.Bytes * 8 / 1e6, Flows: a.Flows,
 	}
 	for _, n := range []*float64{&c.PPS, &r.Total, &r.TCP, &r.SYN, &r.UDP, &r.ICMP, &r.Fragments, &r.Megabits, &r.Flows} {
@@ -91,7 +91,7 @@ func parseDocument(text []byte) (Call, AttackDetails, error) {
 	partial := strings.HasPrefix(d.Action, "partial_")
 	r.Status = c.Action == Details && !partial
 	if partial || r.Status && len(r.Rules) > 0 {
-		r.Block = cmp.Or(clip(a.ID), "partial")
+		r.Block = cmp.Or(truncateWord(a.ID), "partial")
 	}
 	return c, r, nil
 }

@@ -48,8 +48,8 @@ type Call struct {
 //   - the arguments ban|unban VICTIM of FastNetMon Advanced, without usable JSON.
 func Parse(args []string, text []byte) (Call, AttackDetails, error) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
-	if isDocument(text) {
-		c, r, err := parseDocument(text)
+	if isAdvancedPayload(text) {
+		c, r, err := parseAdvancedPayload(text)
 		if err == nil || len(args) == 0 {
 			return c, r, err
 		}

@@ -118,7 +118,7 @@ func TestDescribeNewer(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.want.Targets = []string{call.Victim.String()}
-			if diff := cmp.Diff([]*pb.Signal{r.want}, Describe(call, report, nil), protocmp.Transform()); diff != "" {
+			if diff := cmp.Diff([]*pb.Signal{r.want}, VectorSignals(call, report, nil), protocmp.Transform()); diff != "" {
 				t.Errorf("signal (-want +got):\n%s", diff)
 			}
 		})
@@ -160,7 +160,7 @@ func TestDescribeCaptured(t *testing.T) {
 			}
 			victim := netip.MustParseAddr(r.victim)
 			r.want.Targets = []string{victim.String()}
-			got := Describe(Call{Victim: victim, PPS: r.pps, Action: Ban}, ParseReport(text, victim), nil)
+			got := VectorSignals(Call{Victim: victim, PPS: r.pps, Action: Ban}, ParseReport(text, victim), nil)
 			if diff := cmp.Diff([]*pb.Signal{r.want}, got, protocmp.Transform()); diff != "" {
 				t.Errorf("signal (-want +got):\n%s", diff)
 			}
@@ -206,7 +206,7 @@ func TestDescribe(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			r.call.Victim, r.want.Targets = victim, []string{"203.0.113.10"}
-			if diff := cmp.Diff([]*pb.Signal{r.want}, Describe(r.call, r.report, r.renamed), protocmp.Transform()); diff != "" {
+			if diff := cmp.Diff([]*pb.Signal{r.want}, VectorSignals(r.call, r.report, r.renamed), protocmp.Transform()); diff != "" {
 				t.Errorf("signal (-want +got):\n%s", diff)
 			}
 		})
@@ -349,7 +349,7 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	victim := netip.MustParseAddr("203.0.113.10")
-	held, err := store.open(t.Context(), victim)
+	held, err := store.lockAndLoad(t.Context(), victim)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -442,7 +442,7 @@ func FuzzParseReport(f *testing.F) {
 		if err != nil || c.Victim != victim { // JSON about somebody else
 			c, r = Call{Victim: victim, PPS: 1}, ParseReport(text, victim)
 		}
-		s := Describe(c, r, nil)[0]
+		s := VectorSignals(c, r, nil)[0]
 		if len(s.GetTargets()) != 1 || s.GetTargets()[0] != "203.0.113.10" || s.GetVector() == "" {
 			t.Fatalf("%v", s)
 		}

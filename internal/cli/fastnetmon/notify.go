@@ -50,15 +50,15 @@ type Notifier struct {
 //   - An end signal that was not acknowledged is sent again with the next call for the same victim.
 func (n *Notifier) Notify(ctx context.Context, c Call, r AttackDetails) (Outcome, error) {
 	out := Outcome{Notices: r.Skipped}
-	e, err := n.Store.open(ctx, c.Victim)
+	e, err := n.Store.lockAndLoad(ctx, c.Victim)
 	if err != nil {
 		return out, err
 	}
 	defer e.close() //nolint:errcheck // the lock ends with the file, and the file with the process
-	if e.damaged != nil {
-		out.Notices = append(out.Notices, e.damaged.Error()+"; it is as if there were none")
+	if e.readErr != nil {
+		out.Notices = append(out.Notices, e.readErr.Error()+"; it is as if there were none")
 	}
-	batch := n.next(&e.memory, c, r)
+	batch := n.applyCall(&e.victimState, c, r)
 	if len(batch) == 0 && len(e.Ending) == 0 {
 		return out, fmt.Errorf("cannot end the attack on %s: %w; a mitigation ends with its lifetime", c.Victim, ErrUnknownAttack)
 	}
@@ -68,58 +68,58 @@ func (n *Notifier) Notify(ctx context.Context, c Call, r AttackDetails) (Outcome
 	for _, a := range e.Ending {
 		batch = append(batch, &pb.Signal{AttackId: a.ID, Seq: a.Seq, Kind: pb.SignalKind_SIGNAL_KIND_END, Drill: n.Drill})
 	}
-	if out.Verdicts, err = n.send(ctx, batch); err != nil {
+	if out.Verdicts, err = n.sendWithRetries(ctx, batch); err != nil {
 		return out, err
 	}
-	var left []Attack
+	var unacknowledged []Attack
 	for i, a := range e.Ending {
 		if out.Verdicts[len(batch)-len(e.Ending)+i].GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
-			left = append(left, a)
+			unacknowledged = append(unacknowledged, a)
 		}
 	}
-	e.Ending = left
+	e.Ending = unacknowledged
 	return out, e.save()
 }
 
 // sendWithRetries reports the batch, and retries while the cluster is unavailable or a verdict asks
 // for a retry. If time runs out, it returns the last error or the latest verdicts, which may still
 // ask for a retry.
-func (n *Notifier) send(ctx context.Context, batch []*pb.Signal) ([]*pb.Verdict, error) {
+func (n *Notifier) sendWithRetries(ctx context.Context, batch []*pb.Signal) ([]*pb.Verdict, error) {
 	out := make([]*pb.Verdict, len(batch))
-	at := make([]int, len(batch)) // These are the indexes of the signals without a final verdict.
-	for i := range at {
-		at[i] = i
+	pending := make([]int, len(batch)) // These are the indexes of the signals without a final verdict.
+	for i := range pending {
+		pending[i] = i
 	}
 	for {
 		req := &pb.ReportRequest{}
-		for _, i := range at {
+		for _, i := range pending {
 			req.Signals = append(req.Signals, batch[i])
 		}
 		resp, err := n.Reporter.Report(ctx, req)
-		if status.Code(err) == codes.Unavailable && pause(ctx, time.Second) {
+		if status.Code(err) == codes.Unavailable && sleepBeforeRetry(ctx, time.Second) {
 			// Retry here, because FastNetMon ignores the error and does not repeat the call.
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		if len(resp.GetVerdicts()) != len(at) {
-			return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(at))
+		if len(resp.GetVerdicts()) != len(pending) {
+			return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(pending))
 		}
 		var again []int
 		wait := time.Second
 		for j, v := range resp.GetVerdicts() {
-			out[at[j]] = v
+			out[pending[j]] = v
 			if v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
-				again = append(again, at[j])
+				again = append(again, pending[j])
 				wait = min(wait, max(v.GetRetryAfter().AsDuration(), 10*time.Millisecond))
 			}
 		}
 		if len(again) == 0 {
 			return out, nil
 		}
-		at = again
-		if !pause(ctx, wait) {
+		pending = again
+		if !sleepBeforeRetry(ctx, wait) {
 			return out, nil
 		}
 	}
@@ -127,7 +127,7 @@ func (n *Notifier) send(ctx context.Context, batch []*pb.Signal) ([]*pb.Verdict,
 
 // sleepBeforeRetry sleeps for d and reports whether ctx is still active. It returns false at once
 // if the deadline of ctx is no more than d away.
-func pause(ctx context.Context, d time.Duration) bool {
+func sleepBeforeRetry(ctx context.Context, d time.Duration) bool {
 	if until, ok := ctx.Deadline(); ok && time.Until(until) <= d {
 		return false
 	}

@@ -66,11 +66,11 @@ func ParseReport(text []byte, victim netip.Addr) AttackDetails {
 	var packets []Sample
 	for line := range strings.SplitSeq(string(text[:min(len(text), MaxReport)]), "\n") {
 		line = strings.TrimSpace(line)
-		if r.field(line) {
+		if r.parseField(line) {
 			flows = ""
 			continue
 		}
-		if p, ok := flowsOf(line); ok {
+		if p, ok := parseFlowListHeading(line); ok {
 			flows = p
 			r.Known++
 			continue
@@ -94,7 +94,7 @@ func ParseReport(text []byte, victim netip.Addr) AttackDetails {
 
 // parseField stores the value from a line of the form "Name: value unit". It reports whether the
 // name is known and the value is valid.
-func (r *AttackDetails) field(line string) bool {
+func (r *AttackDetails) parseField(line string) bool {
 	name, value, ok := strings.Cut(line, ": ")
 	if !ok {
 		return false
@@ -103,9 +103,9 @@ func (r *AttackDetails) field(line string) bool {
 	var number *float64
 	switch name {
 	case "Attack type":
-		r.Type = clip(value)
+		r.Type = truncateWord(value)
 	case "Attack protocol":
-		r.Protocol = clip(value)
+		r.Protocol = truncateWord(value)
 	case "Total incoming traffic":
 		number = &r.Megabits
 	case "Total incoming pps":
@@ -152,7 +152,7 @@ func isRate(n float64) bool { return n >= 0 && n < 1e15 }
 
 // parseFlowListHeading returns the lowercase protocol from the heading of a flow list, such as "UDP
 // flows: 199".
-func flowsOf(line string) (string, bool) {
+func parseFlowListHeading(line string) (string, bool) {
 	name, count, ok := strings.Cut(line, " flows: ")
 	if !ok {
 		return "", false
@@ -169,41 +169,41 @@ func flowsOf(line string) (string, bool) {
 }
 
 // addressedSample is a Sample together with its destination address.
-type addressed struct {
+type addressedSample struct {
 	Sample
 	to netip.Addr
 }
 
 // parseFlow parses a line of a flow list, such as "203.0.113.10:40001 < 198.51.100.1:53 7294 bytes
 // 7 packets".
-func parseFlow(line, protocol string) (addressed, bool) {
+func parseFlow(line, protocol string) (addressedSample, bool) {
 	f := strings.Fields(line)
 	if protocol == "" || len(f) != 7 {
-		return addressed{}, false
+		return addressedSample{}, false
 	}
 	if f[1] != "<" || f[4] != "bytes" || f[6] != "packets" {
-		return addressed{}, false
+		return addressedSample{}, false
 	}
 	packets, err := strconv.ParseUint(f[5], 10, 40)
 	if err != nil {
-		return addressed{}, false
+		return addressedSample{}, false
 	}
-	return ends(f[2], f[0], Sample{Protocol: protocol, Packets: packets})
+	return withEndpoints(f[2], f[0], Sample{Protocol: protocol, Packets: packets})
 }
 
 // parsePacket parses a line of a packet dump, such as "2026-11-24 16:07:43.206989 198.51.100.180:53
 // > 203.0.113.10:40180 protocol: udp frag: 0 packets: 1 size: 1042 bytes ttl: 64 sample ratio: 1".
-func parsePacket(line string) (addressed, bool) {
+func parsePacket(line string) (addressedSample, bool) {
 	f := strings.Fields(line)
 	if len(f) < 7 || f[3] != ">" {
-		return addressed{}, false
+		return addressedSample{}, false
 	}
 	s := Sample{Packets: 1}
 	ratio := uint64(1)
 	for i := 5; i+1 < len(f); i++ {
 		switch f[i] {
 		case "protocol:":
-			s.Protocol = strings.ToLower(clip(f[i+1]))
+			s.Protocol = strings.ToLower(truncateWord(f[i+1]))
 		case "flags:":
 			for name := range strings.SplitSeq(f[i+1], ",") {
 				if bit := slices.Index([]string{"fin", "syn", "rst", "psh", "ack", "urg"}, name); bit >= 0 {
@@ -220,28 +220,28 @@ func parsePacket(line string) (addressed, bool) {
 		}
 	}
 	if s.Protocol == "" {
-		return addressed{}, false
+		return addressedSample{}, false
 	}
 	s.Packets *= ratio
-	return ends(f[2], f[4], s)
+	return withEndpoints(f[2], f[4], s)
 }
 
 // withEndpoints parses from and to as ADDRESS:PORT, and returns s with these addresses and ports.
-func ends(from, to string, s Sample) (addressed, bool) {
-	src, sport, ok := hostPort(from)
+func withEndpoints(from, to string, s Sample) (addressedSample, bool) {
+	src, sport, ok := parseHostPort(from)
 	if !ok {
-		return addressed{}, false
+		return addressedSample{}, false
 	}
-	dst, dport, ok := hostPort(to)
+	dst, dport, ok := parseHostPort(to)
 	s.Source = src
 	s.SourcePort = sport
 	s.DestinationPort = dport
-	return addressed{s, dst}, ok
+	return addressedSample{s, dst}, ok
 }
 
 // parseHostPort parses ADDRESS:PORT. The port follows the last colon, so an IPv6 address needs no
 // brackets.
-func hostPort(text string) (netip.Addr, uint16, bool) {
+func parseHostPort(text string) (netip.Addr, uint16, bool) {
 	at := strings.LastIndexByte(text, ':')
 	if at < 0 {
 		return netip.Addr{}, 0, false
@@ -258,4 +258,4 @@ func hostPort(text string) (netip.Addr, uint16, bool) {
 }
 
 // truncateWord limits a value from a report to 64 bytes.
-func clip(s string) string { return s[:min(len(s), 64)] }
+func truncateWord(s string) string { return s[:min(len(s), 64)] }

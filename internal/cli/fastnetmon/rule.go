@@ -66,13 +66,13 @@ func parseRule(raw json.RawMessage, victim netip.Addr) (flowspec.Match, error) {
 		values []string
 	}{
 		{"proto", r.Protocols},
-		{"port", decimals(r.Ports)},
-		{"dport", decimals(r.DestinationPorts)},
-		{"sport", decimals(r.SourcePorts)},
-		{"icmp-type", decimals(r.ICMPTypes)},
-		{"icmp-code", decimals(r.ICMPCodes)},
+		{"port", formatDecimals(r.Ports)},
+		{"dport", formatDecimals(r.DestinationPorts)},
+		{"sport", formatDecimals(r.SourcePorts)},
+		{"icmp-type", formatDecimals(r.ICMPTypes)},
+		{"icmp-code", formatDecimals(r.ICMPCodes)},
 		{"tcp-flags", r.Flags},
-		{"len", decimals(r.Lengths)},
+		{"len", formatDecimals(r.Lengths)},
 		{"frag", r.Fragments},
 	} {
 		separator := " " + c.name + " "
@@ -87,7 +87,7 @@ func parseRule(raw json.RawMessage, victim netip.Addr) (flowspec.Match, error) {
 	return flowspec.ParseMatch(text)
 }
 
-func decimals(list []uint16) []string {
+func formatDecimals(list []uint16) []string {
 	var out []string
 	for _, n := range list {
 		out = append(out, strconv.Itoa(int(n)))
@@ -97,16 +97,16 @@ func decimals(list []uint16) []string {
 
 // signalForRule returns the signal for the FlowSpec match m, with the given share of the report's
 // rates. The protocol and port hints repeat the signature for policies that do not use signatures.
-func (r *AttackDetails) describeRule(c Call, m flowspec.Match, share float64) *pb.Signal {
+func (r *AttackDetails) signalForRule(c Call, m flowspec.Match, share float64) *pb.Signal {
 	if without := withoutComponents(m, flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort); m.Empty() && !without.Empty() {
 		// Flow records have ports even for ICMP, GRE and fragments. No packet can match the
 		// resulting rule, so remove its ports.
 		m = without
 	}
 	v := vectorOfRule(m)
-	s := r.signal(c, v, share)
-	s.SourcePorts, s.DestinationPorts = hint(m, flowspec.SourcePort), hint(m, flowspec.DestinationPort)
-	for _, p := range hint(m, flowspec.IPProtocol) {
+	s := r.newSignal(c, v, share)
+	s.SourcePorts, s.DestinationPorts = componentRanges(m, flowspec.SourcePort), componentRanges(m, flowspec.DestinationPort)
+	for _, p := range componentRanges(m, flowspec.IPProtocol) {
 		for n := p.GetLow(); n <= p.GetHigh(); n++ {
 			s.Protocols = append(s.Protocols, n)
 		}
@@ -142,12 +142,12 @@ func vectorOfRule(m flowspec.Match) attack.Vector {
 	if len(protocol.Ops) == 0 {
 		return attack.VectorUnknown
 	}
-	return floodOf(strings.TrimPrefix(flowspec.Proto(uint8(protocol.Ops[0].Value)).String(), "proto "))
+	return genericFloodVector(strings.TrimPrefix(flowspec.Proto(uint8(protocol.Ops[0].Value)).String(), "proto "))
 }
 
 // componentRanges returns the value ranges that component t of m matches, or nil if m has no such
 // component.
-func hint(m flowspec.Match, t flowspec.ComponentType) (out []*pb.Range) {
+func componentRanges(m flowspec.Match, t flowspec.ComponentType) (out []*pb.Range) {
 	if _, ok := m.Component(t); ok {
 		for _, r := range m.Takes(t) {
 			out = append(out, &pb.Range{Low: uint32(r.Lo), High: uint32(r.Hi)})

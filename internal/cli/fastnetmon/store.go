@@ -38,7 +38,7 @@ type Attack struct {
 // victimState holds the stored attacks of one victim. Its file has two JSON lines. The first is in
 // the format of older versions, which read no further, and the second holds the full state. An
 // older version that rewrites the file drops the second line.
-type memory struct {
+type victimState struct {
 	Victim netip.Addr `json:"victim"`
 	// Current is the single attack that older versions store. It is moved to Active when the file
 	// is read.
@@ -49,14 +49,14 @@ type memory struct {
 }
 
 const (
-	lockFiles = 64 // lock files shared by all victims
-	lockLook  = 20 * time.Millisecond
-	maxMemory = 4 << 20
+	lockFiles        = 64 // lock files shared by all victims
+	lockPollInterval = 20 * time.Millisecond
+	maxStateFileSize = 4 << 20
 	// maxAttacks limits the active and the ending attacks separately, so that together they fit
 	// into one batch.
-	maxAttacks = 400
-	storeMode  = 0o700
-	memoryMode = 0o600
+	maxAttacks    = 400
+	storeMode     = 0o700
+	stateFileMode = 0o600
 )
 
 // OpenStore returns a Store in dir, and creates the directory if necessary.
@@ -68,34 +68,34 @@ func OpenStore(dir string) (*Store, error) {
 }
 
 // lockedState is the state of a victim together with the file lock that protects it.
-type entry struct {
-	memory
+type lockedState struct {
+	victimState
 	path string
 	lock *os.File
 	// readErr is the error from reading the state file, if any. The state is then empty.
-	damaged error
+	readErr error
 }
 
 // lockAndLoad acquires the lock for victim, waiting until ctx ends, and reads the victim's state.
-func (s *Store) open(ctx context.Context, victim netip.Addr) (*entry, error) {
+func (s *Store) lockAndLoad(ctx context.Context, victim netip.Addr) (*lockedState, error) {
 	h := fnv.New32a()
 	_, _ = h.Write(victim.AsSlice()) // Writing to a hash cannot fail.
 	name := filepath.Join(s.dir, fmt.Sprintf(".lock-%02d", h.Sum32()%lockFiles))
-	lock, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, memoryMode)
+	lock, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, stateFileMode)
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the state of %s: %w", victim, err)
 	}
 	if err := waitLock(ctx, lock); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot lock the state of %s: %w", victim, err), lock.Close())
 	}
-	e := &entry{path: filepath.Join(s.dir, strings.ReplaceAll(victim.String(), ":", "-")+".json"), lock: lock}
-	e.memory, e.damaged = readMemory(e.path, victim)
+	e := &lockedState{path: filepath.Join(s.dir, strings.ReplaceAll(victim.String(), ":", "-")+".json"), lock: lock}
+	e.victimState, e.readErr = readVictimState(e.path, victim)
 	return e, nil
 }
 
 // waitLock polls for an exclusive lock on f until it succeeds or ctx ends.
 func waitLock(ctx context.Context, f *os.File) error {
-	t := time.NewTicker(lockLook)
+	t := time.NewTicker(lockPollInterval)
 	defer t.Stop()
 	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
@@ -112,8 +112,8 @@ func waitLock(ctx context.Context, f *os.File) error {
 
 // readVictimState reads the state file of victim. It returns an empty state if the file does not
 // exist, and an empty state with an error if the file is unusable.
-func readMemory(path string, victim netip.Addr) (memory, error) {
-	m := memory{Victim: victim}
+func readVictimState(path string, victim netip.Addr) (victimState, error) {
+	m := victimState{Victim: victim}
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
@@ -123,17 +123,17 @@ func readMemory(path string, victim netip.Addr) (memory, error) {
 	}
 	defer f.Close() //nolint:errcheck // it was only read
 	info, err := f.Stat()
-	if err != nil || info.Size() > maxMemory {
+	if err != nil || info.Size() > maxStateFileSize {
 		return m, fmt.Errorf("cannot read %q: it is not one of our files", path)
 	}
-	var got memory
+	var got victimState
 	d := json.NewDecoder(f)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&got); err != nil {
 		return m, fmt.Errorf("cannot read %q: %w", path, err)
 	}
 	if d.More() {
-		got = memory{}
+		got = victimState{}
 		if err := d.Decode(&got); err != nil {
 			return m, fmt.Errorf("cannot read %q: %w", path, err)
 		}
@@ -150,7 +150,7 @@ func readMemory(path string, victim netip.Addr) (memory, error) {
 
 // save writes the state atomically, or removes the file if no attacks are left. It keeps the newest
 // maxAttacks entries of each list.
-func (e *entry) save() error {
+func (e *lockedState) save() error {
 	if len(e.Active) == 0 && len(e.Ending) == 0 {
 		if err := os.Remove(e.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot forget an attack: %w", err)
@@ -161,7 +161,7 @@ func (e *entry) save() error {
 	e.Ending = e.Ending[max(len(e.Ending)-maxAttacks, 0):]
 	var file bytes.Buffer
 	lines := json.NewEncoder(&file)
-	err := errors.Join(lines.Encode(e.forOlderVersions()), lines.Encode(e.memory))
+	err := errors.Join(lines.Encode(e.forOlderVersions()), lines.Encode(e.victimState))
 	if err == nil {
 		err = atomicfile.Write(e.path, file.Bytes())
 	}
@@ -174,8 +174,8 @@ func (e *entry) save() error {
 // forOlderVersions returns the state in the format of versions that support one attack per victim.
 // The first active attack becomes Current. The others are listed as ending, so that the next call
 // of such a version ends them and none remains after its unban.
-func (m *memory) forOlderVersions() memory {
-	old := memory{Victim: m.Victim, Ending: slices.Clone(m.Ending)}
+func (m *victimState) forOlderVersions() victimState {
+	old := victimState{Victim: m.Victim, Ending: slices.Clone(m.Ending)}
 	for i, a := range m.Active {
 		if i == 0 {
 			old.Current = &Attack{ID: a.ID, Seq: a.Seq}
@@ -187,4 +187,4 @@ func (m *memory) forOlderVersions() memory {
 }
 
 // close releases the lock.
-func (e *entry) close() error { return e.lock.Close() }
+func (e *lockedState) close() error { return e.lock.Close() }

@@ -23,7 +23,7 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 		Ending  []oldAttack
 	}
 	victim := netip.MustParseAddr("203.0.113.10")
-	e := &entry{path: filepath.Join(t.TempDir(), "state.json"), memory: memory{
+	e := &lockedState{path: filepath.Join(t.TempDir(), "state.json"), victimState: victimState{
 		Victim: victim,
 		Active: []Attack{{ID: "dns", Seq: 2, Vector: "dns_amplification"}, {ID: "gre", Seq: 5, Block: "b", Rule: "proto gre"}},
 		Ending: []Attack{{ID: "over", Seq: 9}},
@@ -46,16 +46,16 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 		t.Errorf("an older version reads (-want +got):\n%s", diff)
 	}
 
-	asOfLevel4, err := json.Marshal(e.memory)
+	asOfLevel4, err := json.Marshal(e.victimState)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string][]byte{"this version": text, "de3fddbd": asOfLevel4} {
-		if err := os.WriteFile(e.path, text, memoryMode); err != nil {
+		if err := os.WriteFile(e.path, text, stateFileMode); err != nil {
 			t.Fatal(err)
 		}
-		got, err := readMemory(e.path, victim)
-		if diff := cmp.Diff(e.memory, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
+		got, err := readVictimState(e.path, victim)
+		if diff := cmp.Diff(e.victimState, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
 			t.Errorf("the file of %s: %v (-written +read):\n%s", name, err, diff)
 		}
 	}

@@ -12,15 +12,15 @@ import (
 
 // applyCall updates the victim's attacks for a call, and returns the start and update signals to
 // send. Each FlowSpec rule is a separate attack, and so is each vector of a ban.
-func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
+func (n *Notifier) applyCall(m *victimState, c Call, r AttackDetails) []*pb.Signal {
 	if c.Action == Unban {
 		m.unban(r)
 		return nil
 	}
 	if c.Action == Ban {
-		m.end(ofBan)
+		m.queueEnds(belongsToBan)
 	}
-	if r.Status && slices.ContainsFunc(m.Active, ofBan) && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Block == r.Block }) {
+	if r.Status && slices.ContainsFunc(m.Active, belongsToBan) && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Block == r.Block }) {
 		r.Block = "" // This is a status update for the ban, whose unban must end these rules too.
 	}
 	var out []*pb.Signal
@@ -28,21 +28,21 @@ func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 	case len(r.Rules) > 0:
 		for _, rule := range r.Rules {
 			i := slices.IndexFunc(m.Active, func(a Attack) bool { return a.Rule == rule.String() && a.Block == r.Block })
-			out = append(out, n.track(m, i, Attack{Block: r.Block, Rule: rule.String()}, r.describeRule(c, rule, 1/float64(len(r.Rules)))))
+			out = append(out, n.assignToAttack(m, i, Attack{Block: r.Block, Rule: rule.String()}, r.signalForRule(c, rule, 1/float64(len(r.Rules)))))
 		}
 	case r.Block != "" && len(r.Skipped) > 0:
 		// All rules were skipped. A specific vector would match more traffic than they do.
-		out = append(out, n.track(m, -1, Attack{Block: r.Block}, r.signal(c, "unknown", 1)))
+		out = append(out, n.assignToAttack(m, -1, Attack{Block: r.Block}, r.newSignal(c, "unknown", 1)))
 	case c.Action == Details && r.Block == "" && m.hasOnlyRules():
 		// A status update renews the rules.
 		for i, a := range m.Active {
 			if rule, err := flowspec.ParseMatch(a.Rule); err == nil {
-				out = append(out, n.track(m, i, a, r.describeRule(c, rule, 1/float64(len(m.Active)))))
+				out = append(out, n.assignToAttack(m, i, a, r.signalForRule(c, rule, 1/float64(len(m.Active)))))
 			}
 		}
 	default:
-		out = Describe(c, r, n.Renamed)
-		n.trackVectors(m, r.Block, out)
+		out = VectorSignals(c, r, n.Renamed)
+		n.assignVectorSignals(m, r.Block, out)
 	}
 	return out
 }
@@ -50,24 +50,24 @@ func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 // assignVectorSignals assigns the signals to the attacks of a ban or partial block, and queues the
 // end of attacks whose vector is no longer reported. A new vector reuses such an attack, so that a
 // first guess is replaced without a hold-down time.
-func (n *Notifier) trackVectors(m *memory, block string, signals []*pb.Signal) {
-	ours := func(a Attack) bool { return a.Block == block && a.Rule == "" }
+func (n *Notifier) assignVectorSignals(m *victimState, block string, signals []*pb.Signal) {
+	inBlock := func(a Attack) bool { return a.Block == block && a.Rule == "" }
 	gone := func(a Attack) bool {
-		return ours(a) && !slices.ContainsFunc(signals, func(s *pb.Signal) bool { return s.GetVector() == a.Vector })
+		return inBlock(a) && !slices.ContainsFunc(signals, func(s *pb.Signal) bool { return s.GetVector() == a.Vector })
 	}
 	for _, s := range signals {
-		i := slices.IndexFunc(m.Active, func(a Attack) bool { return ours(a) && a.Vector == s.GetVector() })
+		i := slices.IndexFunc(m.Active, func(a Attack) bool { return inBlock(a) && a.Vector == s.GetVector() })
 		if i < 0 {
 			i = slices.IndexFunc(m.Active, gone)
 		}
-		n.track(m, i, Attack{Block: block}, s)
+		n.assignToAttack(m, i, Attack{Block: block}, s)
 	}
-	m.end(gone)
+	m.queueEnds(gone)
 }
 
 // assignToAttack sets the attack ID, sequence number and kind of s, and returns s. The signal
 // updates m.Active[i] or, if i is negative, starts the attack fresh, which is added to m.Active.
-func (n *Notifier) track(m *memory, i int, fresh Attack, s *pb.Signal) *pb.Signal {
+func (n *Notifier) assignToAttack(m *victimState, i int, fresh Attack, s *pb.Signal) *pb.Signal {
 	s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 	if i < 0 {
 		i = len(m.Active)
@@ -87,16 +87,16 @@ func (n *Notifier) track(m *memory, i int, fresh Attack, s *pb.Signal) *pb.Signa
 	return s
 }
 
-func ofBan(a Attack) bool { return a.Block == "" }
+func belongsToBan(a Attack) bool { return a.Block == "" }
 
 // hasOnlyRules reports whether there are active attacks and each of them is a FlowSpec rule.
-func (m *memory) hasOnlyRules() bool {
+func (m *victimState) hasOnlyRules() bool {
 	return len(m.Active) > 0 && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Rule == "" })
 }
 
 // unban queues the end of the attacks that an unban or partial_unblock refers to. It tries several
 // selections, the most specific first, and uses the first one that matches an attack.
-func (m *memory) unban(r AttackDetails) {
+func (m *victimState) unban(r AttackDetails) {
 	named := func(a Attack) bool {
 		return slices.ContainsFunc(r.Rules, func(rule flowspec.Match) bool { return rule.String() == a.Rule })
 	}
@@ -106,7 +106,7 @@ func (m *memory) unban(r AttackDetails) {
 				return false
 			}
 			listsNoRules := len(r.Rules)+len(r.Skipped) == 0
-			endsRegardlessOfRules := ofBan(a) || a.Rule == "" || listsNoRules
+			endsRegardlessOfRules := belongsToBan(a) || a.Rule == "" || listsNoRules
 			return endsRegardlessOfRules || named(a)
 		},
 		named,
@@ -114,14 +114,14 @@ func (m *memory) unban(r AttackDetails) {
 		func(a Attack) bool { return r.Block == "" || a.Vector == "" },
 	} {
 		if slices.ContainsFunc(m.Active, selects) {
-			m.end(selects)
+			m.queueEnds(selects)
 			return
 		}
 	}
 }
 
 // queueEnds moves the selected attacks from Active to Ending.
-func (m *memory) end(selects func(Attack) bool) {
+func (m *victimState) queueEnds(selects func(Attack) bool) {
 	for _, a := range m.Active {
 		if selects(a) {
 			m.Ending = append(m.Ending, Attack{ID: a.ID, Seq: a.Seq + 1})

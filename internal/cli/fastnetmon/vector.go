@@ -14,10 +14,10 @@ import (
 const (
 	// minSamplePackets is the number of packets that the samples must represent before they are
 	// used.
-	enough = 10
+	minSamplePackets = 10
 	// dominantShare is the share of packets from which one kind of packet is treated as the whole
 	// traffic.
-	most = 0.9
+	dominantShare = 0.9
 	// These are the minimum shares of packets at which a vector is reported. Generic UDP and TCP
 	// floods need more, because such traffic is more likely to be legitimate.
 	minShare    = 0.15
@@ -30,7 +30,7 @@ const (
 )
 
 // vectorShares maps attack vectors to their fraction of the packets.
-type shares map[attack.Vector]float64
+type vectorShares map[attack.Vector]float64
 
 // VectorSignals returns one signal for each significant vector in a report, the largest first. It
 // returns at least one signal, and leaves the attack ID, sequence number and kind unset. The
@@ -38,9 +38,9 @@ type shares map[attack.Vector]float64
 //
 // Only incoming traffic is considered, because FastNetMon's attack direction flips when the victim
 // responds.
-func Describe(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
+func VectorSignals(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
 	if v, ok := renamed[r.Type]; ok {
-		return []*pb.Signal{r.signal(c, attack.Vector(v), 1)}
+		return []*pb.Signal{r.newSignal(c, attack.Vector(v), 1)}
 	}
 	if c.Outgoing { // The attack type describes the outgoing traffic in this case.
 		r.Type = ""
@@ -52,9 +52,9 @@ func Describe(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
 	}
 	var out []*pb.Signal
 	for _, v := range vectors {
-		s := r.signal(c, v, large[v]/sum)
-		if s.DestinationPorts = r.destination(v); v == attack.VectorFragmentFlood {
-			s.Protocols = r.fragmentProtocol()
+		s := r.newSignal(c, v, large[v]/sum)
+		if s.DestinationPorts = r.commonDestinationPort(v); v == attack.VectorFragmentFlood {
+			s.Protocols = r.dominantProtocol()
 		}
 		out = append(out, s)
 	}
@@ -63,7 +63,7 @@ func Describe(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
 
 // newSignal returns a signal for vector v with the given share of the report's packet and bit
 // rates.
-func (r *AttackDetails) signal(c Call, v attack.Vector, share float64) *pb.Signal {
+func (r *AttackDetails) newSignal(c Call, v attack.Vector, share float64) *pb.Signal {
 	packets := r.Total
 	if packets == 0 && !c.Outgoing {
 		packets = c.PPS
@@ -76,12 +76,12 @@ func (r *AttackDetails) signal(c Call, v attack.Vector, share float64) *pb.Signa
 
 // largeVectors returns the vectors whose share of the packets is large enough to report. If there
 // is none, it returns VectorUnknown with the full share.
-func (r *AttackDetails) largeVectors() shares {
-	all := shares{}
-	for protocol, share := range r.protocols() {
-		for v, part := range r.vectorsOf(protocol) {
+func (r *AttackDetails) largeVectors() vectorShares {
+	all := vectorShares{}
+	for protocol, share := range r.protocolShares() {
+		for v, part := range r.vectorSharesFor(protocol) {
 			if share*part < minShare {
-				v = floodOf(protocol)
+				v = genericFloodVector(protocol)
 			}
 			all[v] += share * part
 		}
@@ -103,7 +103,7 @@ func (r *AttackDetails) largeVectors() shares {
 		delete(large, attack.VectorTCPFlood)
 	}
 	if len(large) == 0 {
-		return shares{attack.VectorUnknown: 1}
+		return vectorShares{attack.VectorUnknown: 1}
 	}
 	return large
 }
@@ -111,16 +111,16 @@ func (r *AttackDetails) largeVectors() shares {
 // protocolShares returns each protocol's share of the packets. A large enough packet dump takes
 // precedence over FastNetMon's counters, which are moving averages and lag behind the start of an
 // attack.
-func (r *AttackDetails) protocols() map[string]float64 {
+func (r *AttackDetails) protocolShares() map[string]float64 {
 	counted := r.TCP + r.UDP + r.ICMP
 	out, total := map[string]float64{}, 0.0
 	for _, s := range r.Samples {
 		out[s.Protocol] += float64(s.Packets)
 		total += float64(s.Packets)
 	}
-	hasPacketDump := !r.FlowList && len(r.Samples) >= enough
+	hasPacketDump := !r.FlowList && len(r.Samples) >= minSamplePackets
 	switch {
-	case total >= enough && (counted == 0 || hasPacketDump):
+	case total >= minSamplePackets && (counted == 0 || hasPacketDump):
 	case counted > 0:
 		out, total = map[string]float64{"tcp": r.TCP, "udp": r.UDP, "icmp": r.ICMP}, max(r.Total, counted)
 	default:
@@ -134,21 +134,21 @@ func (r *AttackDetails) protocols() map[string]float64 {
 
 // vectorSharesFor divides the packets of one protocol among vectors. It falls back to the counters
 // if there are too few samples, or if the TCP samples have no flags.
-func (r *AttackDetails) vectorsOf(protocol string) shares {
-	out := shares{}
+func (r *AttackDetails) vectorSharesFor(protocol string) vectorShares {
+	out := vectorShares{}
 	total := 0.0
 	flagged := false
 	for _, s := range r.Samples {
 		if s.Protocol == protocol {
-			out[r.vectorOf(s)] += float64(s.Packets)
+			out[r.classifySample(s)] += float64(s.Packets)
 			total += float64(s.Packets)
 			flagged = flagged || s.Flags != 0
 		}
 	}
-	if total < enough || protocol == "tcp" && !flagged {
-		return r.countedVectors(protocol)
+	if total < minSamplePackets || protocol == "tcp" && !flagged {
+		return r.vectorSharesFromCounters(protocol)
 	}
-	flood, fragments := floodOf(protocol), out[attack.VectorFragmentFlood]
+	flood, fragments := genericFloodVector(protocol), out[attack.VectorFragmentFlood]
 	if r.FlowList && protocol == "udp" && r.UDP > 0 {
 		// A flow list does not mark fragments and shows their payload as ports, so estimate them
 		// from the counters.
@@ -177,20 +177,20 @@ func (r *AttackDetails) vectorsOf(protocol string) shares {
 
 // vectorSharesFromCounters is like vectorSharesFor, but uses FastNetMon's counters and attack type
 // instead of samples. The SYN counter includes SYN-ACKs.
-func (r *AttackDetails) countedVectors(protocol string) shares {
+func (r *AttackDetails) vectorSharesFromCounters(protocol string) vectorShares {
 	switch {
-	case r.Total > 0 && r.Fragments >= most*r.Total:
-		return shares{attack.VectorFragmentFlood: 1}
+	case r.Total > 0 && r.Fragments >= dominantShare*r.Total:
+		return vectorShares{attack.VectorFragmentFlood: 1}
 	case protocol == "tcp" && r.Type == "syn_flood":
-		return shares{attack.VectorSYNFlood: 1}
+		return vectorShares{attack.VectorSYNFlood: 1}
 	case protocol == "tcp" && r.TCP > 0 && r.SYN >= r.TCP/2:
-		return shares{attack.VectorSYNFlood: min(r.SYN/r.TCP, 1)}
+		return vectorShares{attack.VectorSYNFlood: min(r.SYN/r.TCP, 1)}
 	}
-	return shares{floodOf(protocol): 1}
+	return vectorShares{genericFloodVector(protocol): 1}
 }
 
 // classifySample returns the attack vector that the sample belongs to.
-func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
+func (r *AttackDetails) classifySample(s Sample) attack.Vector {
 	if v, ok := attack.AmplificationFrom(s.SourcePort); ok && s.Protocol == "udp" {
 		return v // This includes first fragments, which have valid ports.
 	}
@@ -209,12 +209,12 @@ func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
 	case s.Flags&^flowspec.ACK == flowspec.RST:
 		return attack.VectorRSTFlood
 	}
-	return floodOf(s.Protocol)
+	return genericFloodVector(s.Protocol)
 }
 
 // genericFloodVector returns the most general vector for a protocol name, or VectorUnknown if there
 // is none.
-func floodOf(protocol string) attack.Vector {
+func genericFloodVector(protocol string) attack.Vector {
 	switch protocol {
 	case "tcp", "udp", "icmp", "gre", "esp":
 		return attack.Vector(protocol + "_flood")
@@ -226,10 +226,10 @@ func floodOf(protocol string) attack.Vector {
 
 // dominantProtocol returns the number of the IP protocol that nearly all packets use, or nil if
 // there is none. It narrows a fragment rule, so that fragments of other protocols pass.
-func (r *AttackDetails) fragmentProtocol() []uint32 {
-	of := r.protocols()
+func (r *AttackDetails) dominantProtocol() []uint32 {
+	byProtocol := r.protocolShares()
 	for name, number := range map[string]uint32{"udp": protoUDP, "tcp": protoTCP, "icmp": protoICMP} {
-		if of[name] >= most {
+		if byProtocol[name] >= dominantShare {
 			return []uint32{number}
 		}
 	}
@@ -239,7 +239,7 @@ func (r *AttackDetails) fragmentProtocol() []uint32 {
 // commonDestinationPort returns the port to which all samples of a UDP, TCP or SYN flood are sent,
 // so that the rule can be narrower. It returns nil if there is no such port, or if the samples are
 // too few or include fragments.
-func (r *AttackDetails) destination(v attack.Vector) []*pb.Range {
+func (r *AttackDetails) commonDestinationPort(v attack.Vector) []*pb.Range {
 	protocol := "tcp"
 	switch {
 	case v == attack.VectorUDPFlood && r.Fragments == 0:
@@ -250,7 +250,7 @@ func (r *AttackDetails) destination(v attack.Vector) []*pb.Range {
 	var all uint64
 	var port uint16
 	for _, s := range r.Samples {
-		if s.Protocol != protocol || s.Flags != 0 && r.vectorOf(s) != v {
+		if s.Protocol != protocol || s.Flags != 0 && r.classifySample(s) != v {
 			continue
 		}
 		otherPort := port != 0 && s.DestinationPort != port
@@ -260,7 +260,7 @@ func (r *AttackDetails) destination(v attack.Vector) []*pb.Range {
 		port = s.DestinationPort
 		all += s.Packets
 	}
-	if all < enough {
+	if all < minSamplePackets {
 		return nil
 	}
 	return []*pb.Range{{Low: uint32(port)}}

@@ -30,7 +30,7 @@ func TestVectorsOfPacketDump(t *testing.T) {
 	} {
 		victim := netip.MustParseAddr("203.0.113.10")
 		var got []string
-		for _, s := range Describe(Call{Victim: victim}, ParseReport([]byte(tt.text), victim), nil) {
+		for _, s := range VectorSignals(Call{Victim: victim}, ParseReport([]byte(tt.text), victim), nil) {
 			got = append(got, s.GetVector())
 		}
 		if strings.Join(got, " ") != tt.want {
@@ -61,7 +61,7 @@ func TestFlowSpecRules(t *testing.T) {
 		`{"protocols":["udp"],"destination_prefix":"192.0.2.9/32","ports":[53]}`: "unknown",
 	} {
 		c, r := advancedCall(t, "partial_block", "a", rule)
-		s := (&Notifier{Now: time.Now}).next(&memory{}, c, r)[0]
+		s := (&Notifier{Now: time.Now}).applyCall(&victimState{}, c, r)[0]
 		got := s.GetVector()
 		for _, g := range s.GetSignatures() {
 			got += "; " + g.GetMatch()
@@ -107,13 +107,13 @@ func TestPartialBlocks(t *testing.T) {
 // A status update with rules belongs to the ban, so the unban leaves no attack running.
 func TestUnbanEndsRulesOfStatusUpdates(t *testing.T) {
 	const ntp, gre = `{"protocols":["udp"],"source_ports":[123]}`, `{"protocols":["gre"]}`
-	n, m := &Notifier{Now: time.Now}, &memory{}
+	n, m := &Notifier{Now: time.Now}, &victimState{}
 	for _, step := range []struct {
 		action, rules string
 		active        int
 	}{{"ban", ntp, 1}, {"attack_status", ntp + "," + gre, 2}, {"unban", "", 0}} {
 		c, r := advancedCall(t, step.action, "a", step.rules)
-		if n.next(m, c, r); len(m.Active) != step.active {
+		if n.applyCall(m, c, r); len(m.Active) != step.active {
 			t.Errorf("after %s: %v, want %d attacks", step.action, m.Active, step.active)
 		}
 	}
@@ -123,7 +123,7 @@ func FuzzParseRule(f *testing.F) {
 	f.Add([]byte(`{"protocols":["tcp"],"tcp_flags":["push|ack"],"source_ports":[0,80],"fragmentation_flags":["not-a-fragment"]}`))
 	victim := netip.MustParseAddr("203.0.113.10")
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if m, err := parseRule(text, victim); err == nil && (&AttackDetails{}).describeRule(Call{Victim: victim}, m, 1).GetVector() == "" {
+		if m, err := parseRule(text, victim); err == nil && (&AttackDetails{}).signalForRule(Call{Victim: victim}, m, 1).GetVector() == "" {
 			t.Errorf("%s has no vector", m)
 		}
 	})

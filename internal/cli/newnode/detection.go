@@ -17,9 +17,9 @@ import (
 const (
 	// FlowsFile is the name of the file with the options of the collector's service. Relative paths
 	// in it are resolved from the node's directory.
-	FlowsFile     = "flows.env"
-	detectorDir   = "detector"
-	collectorPort = 90 // added to the API port
+	FlowsFile           = "flows.env"
+	detectorDir         = "detector"
+	collectorPortOffset = 90 // added to the API port
 )
 
 // FlowsLine returns the line for n's config file that points to the collector on the same machine.
@@ -28,12 +28,12 @@ func (p *ClusterSpec) FlowsLine(n Node) string {
 	if p.PlainQueries {
 		scheme = "http://"
 	}
-	return fmt.Sprintf("flows: {collector: {url: %q}}", scheme+p.at(localAddress(n), collectorPort))
+	return fmt.Sprintf("flows: {collector: {url: %q}}", scheme+p.hostPort(localAddress(n), collectorPortOffset))
 }
 
 // withCollectorHost adds the address of n's collector to hosts, if the spec has exporters. The node
 // and its collector share one server certificate.
-func (p *ClusterSpec) withCollector(hosts []string, n Node) []string {
+func (p *ClusterSpec) withCollectorHost(hosts []string, n Node) []string {
 	if local := localAddress(n).String(); len(p.Exporters) > 0 && !slices.Contains(hosts, local) {
 		return append(hosts, local)
 	}
@@ -58,7 +58,7 @@ func (p *ClusterSpec) FlowsOptions(n Node) string {
 	paths := "--tls-dir " + detectorDir + " --data data/flows"
 	member := "tls"
 	if p.Dir == SystemDir {
-		member = p.tls()
+		member = p.tlsDir()
 		paths = "--tls-dir " + filepath.Join(SystemDir, detectorDir)
 	}
 	if !p.PlainQueries {
@@ -69,13 +69,13 @@ func (p *ClusterSpec) FlowsOptions(n Node) string {
 	}
 	paths = strings.Join(append([]string{paths}, p.FlowsExtra...), " ")
 	return fmt.Sprintf("--detect --listen %s --from %s --answer %s --server %s %s",
-		strings.Join(listen, ","), strings.Join(from, ","), p.at(localAddress(n), collectorPort), strings.Join(servers, ","), paths)
+		strings.Join(listen, ","), strings.Join(from, ","), p.hostPort(localAddress(n), collectorPortOffset), strings.Join(servers, ","), paths)
 }
 
 // writeCollectorFiles writes the collector's certificate and options into the node directory dir,
 // if the spec has exporters. All collectors get the same name, so that the same flows do not count
 // twice toward a policy's quorum.
-func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error {
+func (p *ClusterSpec) writeCollectorFiles(own fileOwner, authority, dir string, n Node) error {
 	if len(p.Exporters) == 0 {
 		return nil
 	}
@@ -85,13 +85,13 @@ func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error 
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: tls, Role: auth.Detector, Name: "flows"}); err != nil {
 		return err
 	}
-	if err := own.give(tls); err != nil {
+	if err := own.chownAll(tls); err != nil {
 		return err
 	}
 	// Earlier versions wrote the file without this flag.
 	earlier := strings.Replace(text, " --until-live", "", 1)
 	if old, err := os.ReadFile(file); err != nil {
-		return own.write(file, text)
+		return own.writeNewFile(file, text)
 	} else if string(old) != text && string(old) != earlier {
 		return fmt.Errorf("%q exists with other options; move it away, or merge these into it: %s", file, p.FlowsOptions(n))
 	}
@@ -101,7 +101,7 @@ func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error 
 // canAuthenticateQueries reports whether the existing node has a certificate that is valid for its
 // collector's address, and is not configured to query the collector over plain HTTP.
 func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
-	certificate, err := pki.ReadCertificate(auth.FilesIn(p.tls()).Cert)
+	certificate, err := pki.ReadCertificate(auth.FilesIn(p.tlsDir()).Cert)
 	if err != nil || cfg.TLS == (node.TLSFiles{}) || strings.HasPrefix(cfg.Flows.Collector, "http://") {
 		return false
 	}
@@ -111,7 +111,7 @@ func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 // AddDetection writes the files for a collector beside the existing node that has the configuration
 // cfg.
 func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
-	p.of(cfg)
+	p.copyFromConfig(cfg)
 	if !p.Self.Address.IsValid() {
 		api, err := netip.ParseAddrPort(cfg.API)
 		if p.Self.Address = api.Addr(); err != nil || api.Addr().IsUnspecified() {
@@ -126,9 +126,9 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	if _, err := pki.ReadCA(authority); err != nil {
 		return fmt.Errorf("%w; run this on the machine with the certificate authority, or issue detector/flows there (tidegate pki issue)", err)
 	}
-	own, err := ownerOf()
+	own, err := lookupFileOwner()
 	if err != nil {
 		return err
 	}
-	return p.detection(own, authority, p.Dir, p.Self)
+	return p.writeCollectorFiles(own, authority, p.Dir, p.Self)
 }

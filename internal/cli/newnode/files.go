@@ -23,8 +23,8 @@ const tlsLine = "tls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}"
 const ProbesLine = "probes: {enabled: true}"
 
 // hostPort returns host:port for address a, where the port is the API port plus offset.
-func (p *ClusterSpec) at(a netip.Addr, port uint16) string {
-	return net.JoinHostPort(a.String(), strconv.Itoa(int(p.Port+port)))
+func (p *ClusterSpec) hostPort(a netip.Addr, offset uint16) string {
+	return net.JoinHostPort(a.String(), strconv.Itoa(int(p.Port+offset)))
 }
 
 // localAddress returns the loopback address on which n's machine-local services listen.
@@ -38,12 +38,12 @@ func localAddress(n Node) netip.Addr {
 // member returns n's entry for the cluster's member list, with the addresses at which other nodes
 // reach it.
 func (p *ClusterSpec) member(n Node) node.Member {
-	return node.Member{ID: n.Name, API: p.at(n.Address, 0), Raft: p.at(n.Address, raftPort)}
+	return node.Member{ID: n.Name, API: p.hostPort(n.Address, 0), Raft: p.hostPort(n.Address, raftPortOffset)}
 }
 
 // configText returns the contents of n's config file. If join is true, the node is configured to
 // join an existing cluster.
-func (p *ClusterSpec) text(n Node, members []node.Member, join bool) string {
+func (p *ClusterSpec) configText(n Node, members []node.Member, join bool) string {
 	data := "data"
 	if p.Dir == SystemDir {
 		data = systemData
@@ -56,7 +56,7 @@ data_dir: %s
 api: %q # for people, detectors and the other nodes
 http: %q # metrics and readiness, without a certificate
 %s
-`, n.Name, data, p.at(n.Address, 0), p.at(local, httpPort), tlsLine)
+`, n.Name, data, p.hostPort(n.Address, 0), p.hostPort(local, httpPortOffset), tlsLine)
 	text += fmt.Sprintf("desk: {listen: %q} # web UI\n", p.WebUI(n))
 	if len(p.Exporters) > 0 {
 		text += p.FlowsLine(n) + "\n"
@@ -64,7 +64,7 @@ http: %q # metrics and readiness, without a certificate
 	if p.Probes {
 		text += ProbesLine + " # echo requests to customers' links\n"
 	}
-	text += p.bgp(n) + p.section(members, n)
+	text += p.bgpConfigLine(n) + p.clusterSection(members, n)
 	if join {
 		text += "  join: true # with tidegate cluster join\n"
 	}
@@ -73,12 +73,12 @@ http: %q # metrics and readiness, without a certificate
 
 // bgpConfigLine returns the line of n's config file with its AS number, router ID and local BGP
 // address.
-func (p *ClusterSpec) bgp(n Node) string {
+func (p *ClusterSpec) bgpConfigLine(n Node) string {
 	return fmt.Sprintf("bgp: {asn: %d, router_id: %s, local_address: %q}\n", p.ASN, routerID(n.Address), n.Address)
 }
 
 // clusterSection returns the "cluster" section of n's config file.
-func (p *ClusterSpec) section(members []node.Member, n Node) string {
+func (p *ClusterSpec) clusterSection(members []node.Member, n Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n  raft: %q # for the other nodes\n  members:\n", p.Cluster, p.member(n).Raft)
 	for _, m := range members {
@@ -100,31 +100,31 @@ func routerID(a netip.Addr) netip.Addr {
 
 // fileOwner identifies the user and group that are to own a node's files. IDs of -1 leave the
 // ownership unchanged.
-type owner struct{ uid, gid int }
+type fileOwner struct{ uid, gid int }
 
 // lookupFileOwner returns systemUser if this process runs as root and that user exists. Otherwise
 // it returns an owner that leaves the files with the current user.
-func ownerOf() (owner, error) {
+func lookupFileOwner() (fileOwner, error) {
 	if os.Geteuid() != 0 {
-		return owner{-1, -1}, nil
+		return fileOwner{-1, -1}, nil
 	}
 	u, err := user.Lookup(systemUser)
 	if err != nil {
-		return owner{-1, -1}, nil
+		return fileOwner{-1, -1}, nil
 	}
 	uid, err := strconv.Atoi(u.Uid)
 	if err != nil {
-		return owner{}, fmt.Errorf("cannot read the id of user %s: %w", systemUser, err)
+		return fileOwner{}, fmt.Errorf("cannot read the id of user %s: %w", systemUser, err)
 	}
 	gid, err := strconv.Atoi(u.Gid)
 	if err != nil {
-		return owner{}, fmt.Errorf("cannot read the group of user %s: %w", systemUser, err)
+		return fileOwner{}, fmt.Errorf("cannot read the group of user %s: %w", systemUser, err)
 	}
-	return owner{uid, gid}, nil
+	return fileOwner{uid, gid}, nil
 }
 
 // chownAll recursively changes the owner of dir to o.
-func (o owner) give(dir string) error {
+func (o fileOwner) chownAll(dir string) error {
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err == nil {
 			err = os.Lchown(path, o.uid, o.gid)
@@ -138,7 +138,7 @@ func (o owner) give(dir string) error {
 
 // mkdir creates dir, owned by o. If dir exists, mkdir leaves it unchanged and checks that it is
 // writable.
-func (o owner) mkdir(dir string) error {
+func (o fileOwner) mkdir(dir string) error {
 	_, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = os.MkdirAll(dir, 0o750); err == nil {
@@ -157,7 +157,7 @@ func (o owner) mkdir(dir string) error {
 }
 
 // writeNewFile creates a file with mode 0600, owned by o. It fails if the file exists.
-func (o owner) write(path, text string) error {
+func (o fileOwner) writeNewFile(path, text string) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot write %q: %w", path, err)

@@ -25,7 +25,7 @@ func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the collector's settings: %w", err)
 	}
-	options := optionsIn(string(data))
+	options := parseOptionsLine(string(data))
 	// These flags differ between machines, so they are not inherited. FlowsOptions generates those
 	// that a new node needs.
 	local := []string{"--detect", "--listen", "--answer", "--answer-tls", "--server", "--tls-dir", "--data", "--name"}
@@ -59,7 +59,7 @@ func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 
 // parseOptionsLine returns the flags of the last OPTIONS line in the given file contents. Each
 // element holds one flag together with its value.
-func optionsIn(file string) []string {
+func parseOptionsLine(file string) []string {
 	var line string
 	for l := range strings.Lines(strings.ReplaceAll(file, "\\\n", " ")) {
 		if value, ok := strings.CutPrefix(strings.TrimSpace(l), "OPTIONS="); ok {

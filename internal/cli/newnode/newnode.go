@@ -38,10 +38,10 @@ const FileName = "node.yaml"
 
 // DefaultPort is the default port of the gRPC API. The other ports are offsets from the API port.
 const (
-	DefaultPort = 7400
-	httpPort    = 1
-	deskPort    = 43
-	raftPort    = 100
+	DefaultPort     = 7400
+	httpPortOffset  = 1
+	webUIPortOffset = 43
+	raftPortOffset  = 100
 )
 
 // Node holds the name and address of one node.
@@ -88,41 +88,41 @@ func (p *ClusterSpec) Admin() string { return filepath.Join(p.Dir, "admin") }
 func (p *ClusterSpec) Authority() string { return filepath.Join(p.Dir, "pki") }
 
 // tlsDir returns the directory with the local node's certificate.
-func (p *ClusterSpec) tls() string { return filepath.Join(p.Dir, "tls") }
+func (p *ClusterSpec) tlsDir() string { return filepath.Join(p.Dir, "tls") }
 
 // API returns the host:port of n's gRPC API.
-func (p *ClusterSpec) API(n Node) string { return p.at(n.Address, 0) }
+func (p *ClusterSpec) API(n Node) string { return p.hostPort(n.Address, 0) }
 
 // WebUIAddress returns the host:port of n's web UI, which listens on the loopback interface.
-func (p *ClusterSpec) WebUI(n Node) string { return p.at(localAddress(n), deskPort) }
+func (p *ClusterSpec) WebUI(n Node) string { return p.hostPort(localAddress(n), webUIPortOffset) }
 
 // CreateCluster writes the certificates and config files for a new cluster. It writes the local
 // node's config file last, so that an interrupted run can be repeated.
 func (p *ClusterSpec) Make() error {
-	if err := p.distinct(nil); err != nil {
+	if err := p.validateNewNodes(nil); err != nil {
 		return err
 	}
 	members := []node.Member{p.member(p.Self)}
 	for _, n := range p.Others {
 		members = append(members, p.member(n))
 	}
-	text := p.text(p.Self, members, false)
+	text := p.configText(p.Self, members, false)
 	cfg, err := node.ParseConfig(p.File(), p.Dir, []byte(text))
 	if err != nil {
 		return fmt.Errorf("cannot make a node of this: %w", err)
 	}
-	own, err := ownerOf()
+	own, err := lookupFileOwner()
 	if err != nil {
 		return err
 	}
 	if err := own.mkdir(p.Dir); err != nil {
 		return err
 	}
-	if err := fits(cfg); err != nil {
+	if err := checkLocalMachine(cfg); err != nil {
 		return err
 	}
 	if err := pki.Provide(p.Authority(), p.Cluster,
-		pki.Holder{Dir: p.tls(), Role: auth.Member, Name: p.Self.Name, Hosts: cfg.Hosts()},
+		pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: p.Self.Name, Hosts: cfg.Hosts()},
 		pki.Holder{Dir: p.Admin(), Role: auth.Admin, Name: p.Person},
 	); err != nil {
 		return err
@@ -131,18 +131,18 @@ func (p *ClusterSpec) Make() error {
 		// Provide keeps existing certificates, even if they belong to another identity, so check
 		// them.
 		if f.Grade == node.Bad {
-			return fmt.Errorf("%s; move %q away", f.Text, p.tls())
+			return fmt.Errorf("%s; move %q away", f.Text, p.tlsDir())
 		}
 	}
 	for _, n := range p.Others {
-		if err := p.carried(own, p.Authority(), n, members, false); err != nil {
+		if err := p.writeRemoteNode(own, p.Authority(), n, members, false); err != nil {
 			return err
 		}
 	}
-	if err := p.detection(own, p.Authority(), p.Dir, p.Self); err != nil {
+	if err := p.writeCollectorFiles(own, p.Authority(), p.Dir, p.Self); err != nil {
 		return err
 	}
-	return errors.Join(own.give(p.tls()), own.write(p.File(), text))
+	return errors.Join(own.chownAll(p.tlsDir()), own.writeNewFile(p.File(), text))
 }
 
 // RequiredConfig holds the settings that must be added to an existing node's config file before
@@ -156,8 +156,8 @@ type Lack struct {
 
 // AddNodes writes the files for nodes that will join the local node, which has the configuration
 // cfg. It returns any settings that the local node needs first.
-func (p *ClusterSpec) Add(cfg *node.Config) (lacks Lack, err error) {
-	if err := p.distinct(cfg); err != nil {
+func (p *ClusterSpec) Add(cfg *node.Config) (required Lack, err error) {
+	if err := p.validateNewNodes(cfg); err != nil {
 		return Lack{}, err
 	}
 	authority := p.Authority()
@@ -167,49 +167,49 @@ func (p *ClusterSpec) Add(cfg *node.Config) (lacks Lack, err error) {
 	if _, err := pki.ReadCA(authority); err != nil {
 		return Lack{}, fmt.Errorf("%w; have the authority that issued the certificate of %s issue those of the new nodes, and write their files manually", err, cfg.Node)
 	}
-	own, err := ownerOf()
+	own, err := lookupFileOwner()
 	if err != nil {
 		return Lack{}, err
 	}
-	if p.lone(cfg) {
-		if lacks, err = p.opened(own, authority, *cfg); err != nil {
+	if p.needsMemberAddress(cfg) {
+		if required, err = p.prepareExistingNode(own, authority, *cfg); err != nil {
 			return Lack{}, err
 		}
 	}
 	for _, n := range p.Others {
-		if err := p.carried(own, authority, n, []node.Member{p.member(n)}, true); err != nil {
+		if err := p.writeRemoteNode(own, authority, n, []node.Member{p.member(n)}, true); err != nil {
 			return Lack{}, err
 		}
 	}
-	return lacks, nil
+	return required, nil
 }
 
 // needsMemberAddress reports whether the spec has an address for the local node that is not in the
 // member list of cfg. This is the case if the address has changed or cfg has no cluster section.
-func (p *ClusterSpec) lone(cfg *node.Config) bool {
+func (p *ClusterSpec) needsMemberAddress(cfg *node.Config) bool {
 	return p.Self.Address.IsValid() && !slices.ContainsFunc(cfg.Cluster.Members, func(m node.Member) bool { return m.API == p.API(p.Self) })
 }
 
 // prepareExistingNode provides a certificate for an existing node that other nodes could not reach
 // so far. It returns the settings to add to the node's config file.
-func (p *ClusterSpec) opened(own owner, authority string, cfg node.Config) (Lack, error) {
+func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg node.Config) (Lack, error) {
 	cfg.API = p.API(p.Self)
-	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tls(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
+	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
 		return Lack{}, err
 	}
-	lacks := Lack{Text: fmt.Sprintf("api: %q\n%s\n", cfg.API, tlsLine)}
+	required := Lack{Text: fmt.Sprintf("api: %q\n%s\n", cfg.API, tlsLine)}
 	if cfg.BGP.LocalAddress.IsLoopback() && !p.Self.Address.IsLoopback() {
 		// The speaker could not reach any router from a loopback address.
-		lacks.Text += p.bgp(p.Self)
-		lacks.Speaker = true
+		required.Text += p.bgpConfigLine(p.Self)
+		required.Speaker = true
 	}
-	lacks.Text += p.section([]node.Member{p.member(p.Self)}, p.Self)
-	return lacks, own.give(p.tls())
+	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self)
+	return required, own.chownAll(p.tlsDir())
 }
 
 // copyFromConfig copies the local node's name, AS number, cluster name, address and API port from
 // cfg into the spec.
-func (p *ClusterSpec) of(cfg *node.Config) {
+func (p *ClusterSpec) copyFromConfig(cfg *node.Config) {
 	p.Self.Name = cfg.Node
 	p.ASN = cfg.BGP.ASN
 	p.Cluster = cfg.Cluster.Name
@@ -229,28 +229,28 @@ func (p *ClusterSpec) of(cfg *node.Config) {
 
 // writeRemoteNode creates the directory, certificates and config file for a node that will run on
 // another machine.
-func (p *ClusterSpec) carried(own owner, authority string, n Node, members []node.Member, join bool) error {
+func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, members []node.Member, join bool) error {
 	dir := filepath.Join(p.Dir, n.Name)
 	if err := own.mkdir(dir); err != nil {
 		return err
 	}
 	tls := filepath.Join(dir, "tls")
-	hosts := p.withCollector([]string{n.Address.String()}, n)
+	hosts := p.withCollectorHost([]string{n.Address.String()}, n)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: tls, Role: auth.Member, Name: n.Name, Hosts: hosts}); err != nil {
 		return err
 	}
-	if err := p.detection(own, authority, dir, n); err != nil {
+	if err := p.writeCollectorFiles(own, authority, dir, n); err != nil {
 		return err
 	}
-	return errors.Join(own.give(tls), own.write(filepath.Join(dir, FileName), p.text(n, members, join)))
+	return errors.Join(own.chownAll(tls), own.writeNewFile(filepath.Join(dir, FileName), p.configText(n, members, join)))
 }
 
 // validateNewNodes checks the port, and rejects new nodes whose name, address or directory is
 // already in use. It also rejects a mix of loopback and other addresses. For a new cluster, cfg is
 // nil.
-func (p *ClusterSpec) distinct(cfg *node.Config) error {
-	if p.Port == 0 || p.Port > math.MaxUint16-raftPort {
-		return fmt.Errorf("--port %d leaves no room for the other ports; write one from 1 to %d", p.Port, math.MaxUint16-raftPort)
+func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
+	if p.Port == 0 || p.Port > math.MaxUint16-raftPortOffset {
+		return fmt.Errorf("--port %d leaves no room for the other ports; write one from 1 to %d", p.Port, math.MaxUint16-raftPortOffset)
 	}
 	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.API(p.Self): p.Self.Name}
 	if cfg != nil {
@@ -272,7 +272,7 @@ func (p *ClusterSpec) distinct(cfg *node.Config) error {
 			return fmt.Errorf("the name %s is in use: write another one, as in n9=%s", n.Name, n.Address)
 		case addresses[api] != "":
 			return fmt.Errorf("%s is the address of %s: each node has its own, by which routers tell them apart", n.Address, addresses[api])
-		case err == nil, slices.Contains([]string{p.File(), p.Admin(), p.Authority(), p.tls(), filepath.Join(p.Dir, "data")}, dir):
+		case err == nil, slices.Contains([]string{p.File(), p.Admin(), p.Authority(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
 			return fmt.Errorf("the name %s is in use: the files of that node would be in %q, which has others; write another name, as in n9=%s, or move the directory away",
 				n.Name, dir, n.Address)
 		case p.Self.Address.IsLoopback() != n.Address.IsLoopback():
@@ -286,7 +286,7 @@ func (p *ClusterSpec) distinct(cfg *node.Config) error {
 
 // checkLocalMachine checks that a new node with the configuration cfg can run on this machine, and
 // that the data directory holds no data of an earlier node.
-func fits(cfg node.Config) error {
+func checkLocalMachine(cfg node.Config) error {
 	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
 		return fmt.Errorf("%q has the data of an earlier node: start that one with its own file, or move the directory away", cfg.DataDir)
 	}

@@ -26,9 +26,9 @@ type Need int
 
 // These are the values of Need.
 const (
-	Must   Need = iota // must be answered
-	Offer              // Optional questions are asked only if a required answer is missing too.
-	Accept             // accepted as a flag, never asked
+	Must     Need = iota // must be answered
+	Offer                // Optional questions are asked only if a required answer is missing too.
+	FlagOnly             // accepted as a flag, never asked
 )
 
 // Question describes one setting of `tidegate init`. The user provides it at a prompt or with the
@@ -37,9 +37,9 @@ type Question struct {
 	Flag string
 	Need Need
 	// Prompt is the text of the prompt, and Why is the explanation that is printed before it.
-	Ask, Why string
-	Default  string // used if the answer is empty
-	Set      func(answer string) error
+	Prompt, Why string
+	Default     string // used if the answer is empty
+	Set         func(answer string) error
 	// Skip reports whether earlier answers have made the question unnecessary. It may be nil.
 	Skip func() bool
 }
@@ -53,7 +53,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		own = all[0].String()
 	}
 	name := Question{
-		Flag: "name", Ask: "Name of this node", Default: "n1",
+		Flag: "name", Prompt: "Name of this node", Default: "n1",
 		Why: "Logs and answers call a node by its name.",
 		Set: func(answer string) error {
 			p.Self.Name = answer
@@ -61,7 +61,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		},
 	}
 	asn := Question{
-		Flag: "asn", Ask: "AS number", Default: "65001",
+		Flag: "asn", Prompt: "AS number", Default: "65001",
 		Why: "The node speaks BGP from this AS: a private one, or that of your routers for iBGP.",
 		Set: func(answer string) error {
 			n, err := spelling.ASN(answer)
@@ -74,7 +74,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		},
 	}
 	address := Question{
-		Flag: "address", Ask: "Address of this machine", Default: own,
+		Flag: "address", Prompt: "Address of this machine", Default: own,
 		Why: "Routers, detectors and other nodes reach the node at this address. 127.0.0.1 is for a trial on one machine.",
 		Set: func(answer string) (err error) {
 			if p.Self.Address, err = parseAddress(answer); err == nil {
@@ -84,22 +84,22 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		},
 	}
 	members := Question{
-		Flag: "member", Need: Offer, Ask: "Addresses of two more machines",
+		Flag: "member", Need: Offer, Prompt: "Addresses of two more machines",
 		Why: "Three nodes go on deciding when one fails. You can add them later.",
 		Set: func(answer string) error { return p.setOthers(answer, cfg) },
 	}
 	if cfg != nil {
-		p.of(cfg)
-		name.Need, name.Set = Accept, p.same(name.Set, func() bool { return p.Self.Name == cfg.Node }, cfg)
-		asn.Need, asn.Set = Accept, p.same(asn.Set, func() bool { return p.ASN == cfg.BGP.ASN }, cfg)
+		p.copyFromConfig(cfg)
+		name.Need, name.Set = FlagOnly, p.requireUnchanged(name.Set, func() bool { return p.Self.Name == cfg.Node }, cfg)
+		asn.Need, asn.Set = FlagOnly, p.requireUnchanged(asn.Set, func() bool { return p.ASN == cfg.BGP.ASN }, cfg)
 		switch {
 		case len(cfg.Cluster.Members) == 1 && p.Self.Address.IsLoopback():
 			address.Need = Offer // Other machines cannot reach the node at its loopback address.
 		case len(cfg.Cluster.Members) > 0:
-			address.Need = Accept
+			address.Need = FlagOnly
 		}
 		if len(cfg.Cluster.Members) > 1 {
-			address.Set = p.same(address.Set, func() bool { return !p.lone(cfg) }, cfg)
+			address.Set = p.requireUnchanged(address.Set, func() bool { return !p.needsMemberAddress(cfg) }, cfg)
 		}
 		members.Need = Must
 	}
@@ -115,14 +115,14 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 
 func (p *ClusterSpec) exporterQuestion() Question {
 	return Question{
-		Flag: "exporter", Need: Offer, Ask: "Addresses of the routers that export flows",
+		Flag: "exporter", Need: Offer, Prompt: "Addresses of the routers that export flows",
 		Why: "tidegate detects attacks in sFlow, NetFlow or IPFIX from these addresses or prefixes. You can add them later.",
 		Set: func(answer string) error {
 			p.Exporters = nil
-			if strings.EqualFold(answer, none) {
+			if strings.EqualFold(answer, answerNone) {
 				return nil
 			}
-			for _, word := range listItems(answer) {
+			for _, word := range splitList(answer) {
 				exporter, err := spelling.Prefix(word)
 				if err != nil {
 					return err
@@ -137,7 +137,7 @@ func (p *ClusterSpec) exporterQuestion() Question {
 	}
 }
 
-func listItems(answer string) []string {
+func splitList(answer string) []string {
 	return strings.FieldsFunc(answer, func(r rune) bool { return r == ',' || r == ';' || r == ' ' })
 }
 
@@ -145,7 +145,7 @@ func listItems(answer string) []string {
 // without a prompt only the flag enables the mode.
 func (p *ClusterSpec) observeQuestion() Question {
 	return Question{
-		Flag: "observe", Need: Offer, Ask: "Start in observe mode", Default: "yes",
+		Flag: "observe", Need: Offer, Prompt: "Start in observe mode", Default: "yes",
 		Why:  "In observe mode attacks are listed with their rules, and nothing is announced. It is recommended for the first days.",
 		Skip: func() bool { return len(p.Exporters) == 0 },
 		Set: func(answer string) error {
@@ -167,9 +167,9 @@ const asTrans = 23456
 
 // requireUnchanged wraps the setter of a value that is fixed by the existing node's configuration.
 // The returned setter fails unless unchanged reports true after set has run.
-func (p *ClusterSpec) same(set func(string) error, is func() bool, cfg *node.Config) func(string) error {
+func (p *ClusterSpec) requireUnchanged(set func(string) error, unchanged func() bool, cfg *node.Config) func(string) error {
 	return func(answer string) error {
-		if err := set(answer); err != nil || is() {
+		if err := set(answer); err != nil || unchanged() {
 			return err
 		}
 		return fmt.Errorf("%q is not what %s has, the file of node %s; leave it out to add members to that one, correct the file if the node never ran, or write another --dir for a new one",
@@ -178,16 +178,16 @@ func (p *ClusterSpec) same(set func(string) error, is func() bool, cfg *node.Con
 }
 
 // answerNone is the answer that selects an empty list of nodes or exporters.
-const none = "none"
+const answerNone = "none"
 
 // setOthers parses and validates the list of nodes on other machines. Its items have the form
 // [NAME=]ADDRESS, and are separated by spaces, commas or semicolons.
 func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 	p.Others = nil
-	if strings.EqualFold(answer, none) {
+	if strings.EqualFold(answer, answerNone) {
 		return nil
 	}
-	for _, word := range listItems(answer) {
+	for _, word := range splitList(answer) {
 		n := Node{}
 		name, address, named := strings.Cut(word, "=")
 		if !named {
@@ -203,7 +203,7 @@ func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 		n.Name = name
 		p.Others = append(p.Others, n)
 	}
-	return p.distinct(cfg)
+	return p.validateNewNodes(cfg)
 }
 
 // nextName returns the next unused node name in the series of the local node's name, such as n2 or
@@ -262,7 +262,7 @@ func Ask(ctx context.Context, in io.Reader, out io.Writer, questions []Question)
 		}
 		fmt.Fprintf(out, "%s\n", q.Why)
 		for {
-			fmt.Fprintf(out, "%s [%s]: ", q.Ask, cmp.Or(q.Default, none))
+			fmt.Fprintf(out, "%s [%s]: ", q.Prompt, cmp.Or(q.Default, answerNone))
 			var answer string
 			var more bool
 			select {

@@ -19,7 +19,7 @@ func TestAction(t *testing.T) {
 		"rtbh":                     {Rtbh: true},
 		"upstream a, b/ntp":        {Upstream: "a,b/ntp"},
 	} {
-		if got := Action(a); got != want {
+		if got := DescribeAction(a); got != want {
 			t.Errorf("Action(%v) = %q, want %q", a, got, want)
 		}
 	}

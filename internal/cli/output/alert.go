@@ -6,14 +6,14 @@ import (
 
 // AlertDeliveries prints which receivers accepted a test alert.
 func (p *Printer) AlertDeliveries(r *pb.TestAlertResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	for _, d := range r.GetDeliveries() {
 		if d.GetError() == "" {
-			p.line("accepted", d.GetKind()+" "+d.GetReceiver())
+			p.printField("accepted", d.GetKind()+" "+d.GetReceiver())
 		} else {
-			p.line("FAILED", d.GetKind()+" "+d.GetReceiver()+": "+d.GetError())
+			p.printField("FAILED", d.GetKind()+" "+d.GetReceiver()+": "+d.GetError())
 		}
 	}
 	p.Sentence("Sent by %s. Check that it arrives: Alertmanager first waits for its group_wait.", r.GetNode())

@@ -14,11 +14,11 @@ import (
 
 // staleAttackListAge is the age from which a list of attacks gets a warning. The leader sends all
 // attacks to the other nodes every 10 seconds.
-const oldAttacks = 30 * time.Second
+const staleAttackListAge = 30 * time.Second
 
 // longTargetLength is the length of a target above which the VECTOR column may be omitted, so that
 // STATUS is not truncated.
-const longTarget = 24
+const longTargetLength = 24
 
 // offeredRate formats the attack's rate for the OFFERED column. It prefers the estimate in e, and
 // returns "quiet" if the attack has paused or ended.
@@ -35,42 +35,42 @@ func offeredRate(a *pb.Attack, e *pb.Effect) string {
 // Attacks prints a table of attacks with their targets, offered and passed traffic, loss of
 // legitimate traffic, and mitigations. Warnings and past attacks follow the table.
 func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	t := &table{
-		head:  []string{"CUSTOMER", "TARGET", "VECTOR", "OFFERED", "MATCHED", "PASSED", "TOTAL LOSS", "LOSS", "SERVICE", "SINCE", "STATUS"},
-		empty: "No attack is reported.", wide: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, elastic: []string{"VECTOR", "CUSTOMER", "STATUS"},
+		head:      []string{"CUSTOMER", "TARGET", "VECTOR", "OFFERED", "MATCHED", "PASSED", "TOTAL LOSS", "LOSS", "SERVICE", "SINCE", "STATUS"},
+		emptyText: "No attack is reported.", wideOnly: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, truncatable: []string{"VECTOR", "CUSTOMER", "STATUS"},
 	}
 	if r.GetAsOf() == nil {
-		t.empty = "Node " + r.GetRead().GetNode() + " has not heard of attacks from the leader yet."
+		t.emptyText = "Node " + r.GetRead().GetNode() + " has not heard of attacks from the leader yet."
 	}
 	estimates := false
-	doubts := false
+	anyDoubtful := false
 	add := func(a *pb.Attack, target string, state cell) {
 		e := cmp.Or(a.GetEffect(), &pb.Effect{})
-		if len(target) > longTarget {
+		if len(target) > longTargetLength {
 			t.optional = []string{"SINCE", "VECTOR"}
 		}
-		loss := share(e.ServiceLostShare, true)
-		totalLoss := share(e.LegitimateLostShare, true)
+		loss := percentCell(e.ServiceLostShare, true)
+		totalLoss := percentCell(e.LegitimateLostShare, true)
 		if e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms() {
 			loss = cell{"doubtful", yellow}
-			doubts = true
+			anyDoubtful = true
 		}
 		if e.GetHarms() {
-			loss.tone = red
+			loss.style = red
 		} else if congestion := incident.CongestionLoss(a); congestion != "" {
 			loss = cell{congestion, red}
 			totalLoss = loss
 		}
 		estimates = estimates || e.AttackBitsPerSecond != nil || e.ServiceLostShare != nil || e.LegitimateLostShare != nil
 		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(target)}, cell{text: orDash(a.GetVector())}, cell{text: offeredRate(a, e)},
-			share(e.MatchedShare, true), share(passedShare(a), a.GetEstimated()), totalLoss, loss, cell{text: orDash(e.GetService())},
-			cell{text: p.ago(a.GetFirstReported())}, state)
+			percentCell(e.MatchedShare, true), percentCell(passedShare(a), a.GetEstimated()), totalLoss, loss, cell{text: orDash(e.GetService())},
+			cell{text: p.formatAge(a.GetFirstReported())}, state)
 	}
 	for _, a := range r.GetAttacks() {
-		add(a, cmp.Or(a.GetLink(), firstTarget(a)), attackStatus(a))
+		add(a, cmp.Or(a.GetLink(), summarizeTargets(a)), attackStatusCell(a))
 	}
 	for _, m := range r.GetUnreported() {
 		// A mitigation without a reported attack is listed only if it matches traffic, does harm or
@@ -81,51 +81,51 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		if !listed && hasEffect {
 			state := cell{text: m.GetMitigation() + ", no report"}
 			if e.GetHarms() || e.GetLeaks() {
-				state.tone = red
+				state.style = red
 			}
-			add(&pb.Attack{Customer: m.GetCustomer(), Effect: e, PassedShare: e.PassedShare, Estimated: true}, first(m.GetTargets()), state)
+			add(&pb.Attack{Customer: m.GetCustomer(), Effect: e, PassedShare: e.PassedShare, Estimated: true}, firstAndCount(m.GetTargets()), state)
 		}
 	}
-	p.table(t)
-	p.explain(r.GetAttacks())
+	p.printTable(t)
+	p.printAttackAssessments(r.GetAttacks())
 	switch {
 	case p.Wide:
-		p.attackReasons(r.GetAttacks())
+		p.printAttackReasons(r.GetAttacks())
 	case len(r.GetAttacks()) > 0 && r.GetAttacks()[0].GetAssessment() != nil:
 		// printAttackAssessments has already explained the attacks.
 	case r.GetTotalHit() > 0 || r.GetTotalOpen() > 0:
-		p.warn(red, "%s the customer: -o wide says why.", hitting(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
+		p.printWrapped(red, "%s the customer: -o wide says why.", attacksAffectPhrase(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
 	}
-	p.preparedRules(r.GetAttacks())
-	p.fullTransits(r.GetAttacks())
+	p.printPreparedRules(r.GetAttacks())
+	p.printFullTransitHint(r.GetAttacks())
 	if estimates {
 		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
 	}
-	p.attackNotes(r, doubts)
-	p.pastAttacks(r)
-	p.stale(r.GetRead())
+	p.printAttackNotes(r, anyDoubtful)
+	p.printPastAttacks(r)
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printAttackNotes prints the warnings and hints below a list of attacks. If anyDoubtful is true,
 // it also explains the word "doubtful" in the LOSS column.
-func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
+func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) {
 	if why := r.GetUnchecked(); why != "" {
-		p.warn(yellow, "Harm to customers may go unnoticed: %s.", why)
+		p.printWrapped(yellow, "Harm to customers may go unnoticed: %s.", why)
 	}
 	for _, harm := range r.GetHarmed() {
 		hasRow := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() && a.GetStatus() != "" })
 		switch {
 		case hasRow || harm.GetRecovering():
 		case incident.Unverified(harm):
-			p.warn(yellow, "%s may be offline: %s.", harm.GetCustomer(), harm.GetText())
+			p.printWrapped(yellow, "%s may be offline: %s.", harm.GetCustomer(), harm.GetText())
 		default:
-			p.warn(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
+			p.printWrapped(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
 		}
 	}
 	for _, a := range r.GetAttacks() {
 		if text := incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
-			p.warn(yellow, "%s, %s: %s.", a.GetCustomer(), firstTarget(a), text)
+			p.printWrapped(yellow, "%s, %s: %s.", a.GetCustomer(), summarizeTargets(a), text)
 		}
 	}
 	if n := int(r.GetHiddenHarmless()); n > 0 {
@@ -134,15 +134,15 @@ func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 	if i := slices.IndexFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetLink() != "" && len(a.GetTargets()) > 0 }); i >= 0 {
 		p.Sentence("A link gets no rule. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
 	}
-	if doubts {
+	if anyDoubtful {
 		p.Sentence("doubtful: the rules drop new traffic that may be legitimate.")
 	}
 	if n := len(r.GetAttacks()); n < int(r.GetTotal()) {
-		p.Sentence("%s of %s shown: --limit shows more.", grouped(n), grouped(int(r.GetTotal())))
+		p.Sentence("%s of %s shown: --limit shows more.", formatThousands(n), formatThousands(int(r.GetTotal())))
 	}
 	if r.GetAsOf() != nil && r.GetRead().GetAge().AsDuration() < 2*time.Second {
 		// If the node itself is out of date, warnIfStale prints a more useful warning.
-		if age := p.Now.Sub(r.GetAsOf().AsTime()); age >= oldAttacks {
+		if age := p.Now.Sub(r.GetAsOf().AsTime()); age >= staleAttackListAge {
 			p.Caution(fmt.Sprintf("node %s last heard of attacks %s ago; this may be old.", r.GetRead().GetNode(), Short(age)))
 		}
 	}
@@ -150,11 +150,11 @@ func (p *Printer) attackNotes(r *pb.ListAttacksResponse, doubts bool) {
 
 // summarizeTargets returns the attack's first target and the number of further targets, including
 // those that the response does not list.
-func firstTarget(a *pb.Attack) string {
+func summarizeTargets(a *pb.Attack) string {
 	if listed, n := a.GetTargets(), int(a.GetTargetCount()); len(listed) > 0 && n > len(listed) {
 		return fmt.Sprintf("%s +%d", listed[0], n-1)
 	}
-	return first(a.GetTargets())
+	return firstAndCount(a.GetTargets())
 }
 
 // passedShare returns the fraction of the attack's traffic that passes the rules, or nil if it is
@@ -167,22 +167,22 @@ func passedShare(a *pb.Attack) *float64 {
 	return a.PassedShare
 }
 
-func hitting(n int) string {
+func attacksAffectPhrase(n int) string {
 	if n == 1 {
 		return "1 attack affects"
 	}
-	return grouped(n) + " attacks affect"
+	return formatThousands(n) + " attacks affect"
 }
 
 // printAttackReasons prints the reason for each attack's state, the detector's explanation, and why
 // estimates are missing.
-func (p *Printer) attackReasons(attacks []*pb.Attack) {
+func (p *Printer) printAttackReasons(attacks []*pb.Attack) {
 	var unknown []string
 	for _, a := range attacks {
-		about, e := orDash(a.GetCustomer())+", "+firstTarget(a), a.GetEffect()
+		about, e := orDash(a.GetCustomer())+", "+summarizeTargets(a), a.GetEffect()
 		switch {
 		case a.GetHit() || a.GetState() == pb.AttackState_ATTACK_STATE_OPEN:
-			p.warn(red, "%s: %s.", about, a.GetWhy())
+			p.printWrapped(red, "%s: %s.", about, a.GetWhy())
 		case a.GetState() == pb.AttackState_ATTACK_STATE_OBSERVED && a.GetWhy() != "":
 			p.Sentence("%s: %s.", about, a.GetWhy())
 		}
@@ -190,7 +190,7 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 			p.Sentence("%s: mitigations %s.", about, strings.Join(ids, ", "))
 		}
 		if e.GetHarms() && a.GetWhyCode() != string(incident.HarmsCode) {
-			p.warn(red, "%s: %s drops legitimate %s (estimate).", about, e.GetHarmedBy(), e.GetService())
+			p.printWrapped(red, "%s: %s drops legitimate %s (estimate).", about, e.GetHarmedBy(), e.GetService())
 		}
 		if doubtful := e.GetDoubtfulBitsPerSecond(); doubtful > 0 {
 			p.Sentence("%s: the rules drop up to %s of new traffic that may be legitimate (estimate).", about, format.Rate(doubtful))
@@ -217,7 +217,7 @@ func (p *Printer) attackReasons(attacks []*pb.Attack) {
 
 // percentCell formats the fraction v as a percentage, with a leading "~" if it is estimated. The
 // cell shows "-" if v is nil.
-func share(v *float64, estimated bool) cell {
+func percentCell(v *float64, estimated bool) cell {
 	if v == nil {
 		return cell{text: "-"}
 	}

@@ -9,8 +9,8 @@ import (
 )
 
 // printEndedAttacks prints a table of the recorded attacks that have ended, if there are any.
-func (p *Printer) endedAttacks(recorded []*pb.AttackSummary) {
-	t := &table{head: []string{"CUSTOMER", "TARGET", "VECTOR", "PEAK", "ENDED", "RULES"}, elastic: []string{"VECTOR", "CUSTOMER", "RULES"}}
+func (p *Printer) printEndedAttacks(recorded []*pb.AttackSummary) {
+	t := &table{head: []string{"CUSTOMER", "TARGET", "VECTOR", "PEAK", "ENDED", "RULES"}, truncatable: []string{"VECTOR", "CUSTOMER", "RULES"}}
 	ended := 0
 	for _, s := range recorded {
 		if s.GetEnded() == nil {
@@ -19,11 +19,11 @@ func (p *Printer) endedAttacks(recorded []*pb.AttackSummary) {
 		ended++
 		a := s.GetAttack()
 		state := cmp.Or(strings.Join(a.GetMitigations(), ", "), "no: "+strings.ReplaceAll(a.GetWhyCode(), "_", " "))
-		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(firstTarget(a))}, cell{text: orDash(a.GetVector())},
-			cell{text: orDash(format.KnownRate(a.GetPeakBitsPerSecond()))}, cell{text: p.ago(s.GetEnded())}, cell{text: state})
+		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(summarizeTargets(a))}, cell{text: orDash(a.GetVector())},
+			cell{text: orDash(format.KnownRate(a.GetPeakBitsPerSecond()))}, cell{text: p.formatAge(s.GetEnded())}, cell{text: state})
 	}
 	if ended > 0 {
 		p.Sentence("%s ended:", format.Plural(ended, "attack"))
-		p.table(t)
+		p.printTable(t)
 	}
 }

@@ -20,59 +20,59 @@ const chartColumns = 60
 // Attack prints the details of one attack: its assessment, its traffic over time, how much traffic
 // of each service is delivered, and its composition.
 func (p *Printer) Attack(r *pb.GetAttackResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	s := r.GetSummary()
 	a := s.GetAttack()
-	p.line("Customer", oneLine(cmp.Or(a.GetCustomerName(), a.GetCustomer())))
-	status := attackStatus(a)
+	p.printField("Customer", oneLine(cmp.Or(a.GetCustomerName(), a.GetCustomer())))
+	status := attackStatusCell(a)
 	if s.GetEnded() != nil {
 		status = statusCell(incident.Over)
 	}
-	p.assessment(status, a.GetAssessment(), format.WithoutOptions(a.GetWhy()))
-	p.line("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), firstTarget(a)))
-	p.line("Incident", a.GetIncident())
-	p.line("Link", a.GetLink())
-	p.line("Reported", p.when(a.GetFirstReported()))
+	p.printAssessment(status, a.GetAssessment(), format.WithoutOptions(a.GetWhy()))
+	p.printField("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), summarizeTargets(a)))
+	p.printField("Incident", a.GetIncident())
+	p.printField("Link", a.GetLink())
+	p.printField("Reported", p.formatTimeAndDistance(a.GetFirstReported()))
 	if s.GetEnded() != nil {
-		p.line("Ended", p.when(s.GetEnded()))
+		p.printField("Ended", p.formatTimeAndDistance(s.GetEnded()))
 	} else {
-		p.line("Offered", format.KnownRate(a.GetInboundBitsPerSecond()))
+		p.printField("Offered", format.KnownRate(a.GetInboundBitsPerSecond()))
 	}
-	p.line("Peak", format.KnownRate(a.GetPeakBitsPerSecond()))
+	p.printField("Peak", format.KnownRate(a.GetPeakBitsPerSecond()))
 	if s.UsualBitsPerSecond != nil {
-		p.line("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
+		p.printField("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
 	}
-	p.line("Capacity", format.KnownRate(s.GetCapacityBitsPerSecond()))
-	p.line("Check", incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()))
-	p.line("Detector", oneLine(strings.Join(a.GetDetectors(), ", ")))
-	p.line("Why", oneLine(a.GetExplanation()))
-	p.line("Confidence", format.Confidence(a.GetConfidence()))
+	p.printField("Capacity", format.KnownRate(s.GetCapacityBitsPerSecond()))
+	p.printField("Check", incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()))
+	p.printField("Detector", oneLine(strings.Join(a.GetDetectors(), ", ")))
+	p.printField("Why", oneLine(a.GetExplanation()))
+	p.printField("Confidence", format.Confidence(a.GetConfidence()))
 	var actions []string
 	for _, one := range s.GetActions() {
-		actions = append(actions, fmt.Sprintf("%s %s %s", p.clock(one.GetAt()), one.GetMitigation(), one.GetWhat()))
+		actions = append(actions, fmt.Sprintf("%s %s %s", p.formatTime(one.GetAt()), one.GetMitigation(), one.GetWhat()))
 	}
-	p.lines("Actions", actions, 0)
-	p.lines("Missing", s.GetMissing(), 0)
-	p.historyGaps(r.GetMissing())
+	p.printListField("Actions", actions, 0)
+	p.printListField("Missing", s.GetMissing(), 0)
+	p.warnHistoryGaps(r.GetMissing())
 	if s.GetEnded() == nil {
-		p.preparedRules([]*pb.Attack{a})
-		p.providerRequest(a)
+		p.printPreparedRules([]*pb.Attack{a})
+		p.printProviderRequest(a)
 	}
-	p.chart(s)
-	p.deliveries(s.GetServices(), len(a.GetMitigations()) > 0)
-	p.composition(s)
+	p.printAttackChart(s)
+	p.printServiceDelivery(s.GetServices(), len(a.GetMitigations()) > 0)
+	p.printComposition(s)
 	for _, began := range r.GetEarlier() {
 		p.Sentence("An earlier attack: --at %s", began.AsTime().Format(time.RFC3339))
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printAttackChart prints the offered and the passed traffic as two rows of bars on the same scale.
 // A third row marks the times of the actions.
-func (p *Printer) chart(s *pb.AttackSummary) {
+func (p *Printer) printAttackChart(s *pb.AttackSummary) {
 	points := s.GetTraffic().GetPoints()
 	first := slices.IndexFunc(points, func(one *pb.TrafficPoint) bool { return one.Arrives != nil })
 	top := 0.0
@@ -99,10 +99,10 @@ func (p *Printer) chart(s *pb.AttackSummary) {
 		}
 	}
 	p.Sentence("")
-	p.line("Offered", string(offered))
-	p.line("Passed", string(passed))
-	p.line("Actions", string(marks))
-	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))
+	p.printField("Offered", string(offered))
+	p.printField("Passed", string(passed))
+	p.printField("Actions", string(marks))
+	p.printField(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))
 }
 
 // rateBar returns the block character whose height represents rate relative to top, or '?' if rate
@@ -118,7 +118,7 @@ func rateBar(rate *float64, top float64) rune {
 // printServiceDelivery prints how much of each service's traffic is delivered. It has a column
 // "with rules" only if the attack is mitigated, because readers would otherwise assume that it
 // refers to the prepared rules.
-func (p *Printer) deliveries(services []*pb.Delivery, mitigated bool) {
+func (p *Printer) printServiceDelivery(services []*pb.Delivery, mitigated bool) {
 	if len(services) == 0 {
 		return
 	}
@@ -132,21 +132,21 @@ func (p *Printer) deliveries(services []*pb.Delivery, mitigated bool) {
 		t.add(row[:len(t.head)]...)
 	}
 	p.Sentence("")
-	p.table(t)
+	p.printTable(t)
 }
 
-func (p *Printer) composition(s *pb.AttackSummary) {
+func (p *Printer) printComposition(s *pb.AttackSummary) {
 	if len(s.GetComposition()) == 0 {
 		return
 	}
-	p.breakdowns("DURING THE ATTACK", s.GetComposition())
-	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.clock(s.GetSampled()))
+	p.printBreakdowns("DURING THE ATTACK", s.GetComposition())
+	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.formatTime(s.GetSampled()))
 }
 
 // printBreakdowns prints the composition of the traffic beside that of the baseline. The argument
 // period is the heading of the column with the measured values.
-func (p *Printer) breakdowns(period string, all []*pb.Breakdown) {
-	t := &table{head: []string{"BY", "VALUE", period, "USUAL"}, elastic: []string{"BY"}}
+func (p *Printer) printBreakdowns(period string, all []*pb.Breakdown) {
+	t := &table{head: []string{"BY", "VALUE", period, "USUAL"}, truncatable: []string{"BY"}}
 	for _, b := range all {
 		heading := format.Dimension(b.GetDimension())
 		for _, part := range b.GetParts() {
@@ -156,5 +156,5 @@ func (p *Printer) breakdowns(period string, all []*pb.Breakdown) {
 		}
 	}
 	p.Sentence("")
-	p.table(t)
+	p.printTable(t)
 }

@@ -12,12 +12,12 @@ import (
 
 // Audit prints a table of audit records.
 func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	t := &table{
-		head: []string{"SEQ", "AT", "BY", "OUTCOME", "CHANGES", "OBJECTS", "REASON"}, empty: "No records.",
-		wide: []string{"CHANGES"}, elastic: []string{"OBJECTS", "REASON", "OUTCOME", "BY"},
+		head: []string{"SEQ", "AT", "BY", "OUTCOME", "CHANGES", "OBJECTS", "REASON"}, emptyText: "No records.",
+		wideOnly: []string{"CHANGES"}, truncatable: []string{"OBJECTS", "REASON", "OUTCOME", "BY"},
 	}
 	for _, rec := range r.GetRecords() {
 		var kinds, words []string
@@ -29,18 +29,18 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 			kinds = append(kinds, text)
 			words = append(words, format.Change(c.GetKind()))
 		}
-		at, changes := p.minute(rec.GetAt()), strings.Join(kinds, " ")
+		at, changes := p.formatShortTime(rec.GetAt()), strings.Join(kinds, " ")
 		outcome, _ := format.Event(rec.GetOutcome(), "")
 		if p.Wide {
-			at = p.clock(rec.GetAt())
+			at = p.formatTime(rec.GetAt())
 		}
 		objects := strings.Join(rec.GetObjects(), " ")
 		if rec.GetMore() > 0 {
 			objects += fmt.Sprintf(" +%d", rec.GetMore())
 		}
-		t.add(plainCells(fmt.Sprint(rec.GetSeq()), at, rec.GetBy(), cmp.Or(outcome, first(words)), changes, orDash(objects), orDash(format.Reason(rec.GetBy(), rec.GetReason())))...)
+		t.add(plainCells(fmt.Sprint(rec.GetSeq()), at, rec.GetBy(), cmp.Or(outcome, firstAndCount(words)), changes, orDash(objects), orDash(format.Reason(rec.GetBy(), rec.GetReason())))...)
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, rec := range r.GetRecords() {
 		if p.Wide && len(rec.GetDifferences()) > 0 {
 			p.Sentence("%d:\n  %s", rec.GetSeq(), strings.Join(rec.GetDifferences(), "\n  "))
@@ -48,14 +48,14 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 	}
 	switch {
 	case r.GetNewest() == 0:
-		p.warn(yellow, `This cluster is older than the audit records and has none: "tidegate cluster finalize" begins them when every node runs this version.`)
+		p.printWrapped(yellow, `This cluster is older than the audit records and has none: "tidegate cluster finalize" begins them when every node runs this version.`)
 	case r.GetMore():
 		p.Sentence("There is more: --limit, --since and --by say what is shown.")
 	}
 	if r.GetOldest() > 1 {
 		p.Sentence("The state holds records from %d on; older ones are in the nodes' files.", r.GetOldest())
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
@@ -63,39 +63,39 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 // it also prints whether the last record of an audit file, which has that number, matches the
 // cluster's. It reports whether all checks passed.
 func (p *Printer) AuditVerified(r *pb.VerifyResponse, seq uint64) (ok bool, err error) {
-	match, good := auditMatch(r, seq)
+	match, good := describeAuditMatch(r, seq)
 	ok = good && r.GetProblem() == "" && r.GetFileProblem() == ""
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return ok, err
 	}
 	if r.GetHead() == nil {
 		p.Sentence("The cluster has no audit records yet.")
 		return ok, nil
 	}
-	p.line("cluster", fmt.Sprintf("%s of %d checked, from %d on; the newest was made at %s", format.Plural(int(r.GetChecked()), "record"), r.GetHead().GetSeq(), r.GetOldest(), p.clock(r.GetHead().GetAt())))
-	p.line("hash", r.GetHead().GetHash())
+	p.printField("cluster", fmt.Sprintf("%s of %d checked, from %d on; the newest was made at %s", format.Plural(int(r.GetChecked()), "record"), r.GetHead().GetSeq(), r.GetOldest(), p.formatTime(r.GetHead().GetAt())))
+	p.printField("hash", r.GetHead().GetHash())
 	if r.GetProblem() != "" {
-		p.toned("problem", cell{r.GetProblem(), red})
+		p.printStyledField("problem", cell{r.GetProblem(), red})
 	}
 	file := fmt.Sprintf("written up to record %d", r.GetFileSeq())
 	if r.GetFileProblem() != "" {
-		p.toned("file of "+r.GetRead().GetNode(), cell{file + "; " + r.GetFileProblem(), red})
+		p.printStyledField("file of "+r.GetRead().GetNode(), cell{file + "; " + r.GetFileProblem(), red})
 	} else {
-		p.line("file of "+r.GetRead().GetNode(), file)
+		p.printField("file of "+r.GetRead().GetNode(), file)
 	}
 	if seq > 0 {
 		t := green
 		if !good {
 			t = red
 		}
-		p.toned("compared", cell{match, t})
+		p.printStyledField("compared", cell{match, t})
 	}
 	return ok, nil
 }
 
 // describeAuditMatch describes how record seq of an audit file compares with the cluster's record.
 // The result ok is true if they match or no comparison was made.
-func auditMatch(r *pb.VerifyResponse, seq uint64) (text string, ok bool) {
+func describeAuditMatch(r *pb.VerifyResponse, seq uint64) (text string, ok bool) {
 	head := r.GetHead().GetSeq()
 	switch r.GetMatch() {
 	case pb.AuditMatch_AUDIT_MATCH_SAME:
@@ -132,21 +132,21 @@ func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err erro
 	if r.Last != nil {
 		text += fmt.Sprintf(" from %d to %d", r.First.Seq, r.Last.Seq)
 	}
-	p.line("file", text+fmt.Sprintf(", %s counted", format.Plural(r.Refused, "refusal")))
+	p.printField("file", text+fmt.Sprintf(", %s counted", format.Plural(r.Refused, "refusal")))
 	for _, pr := range r.Problems {
-		p.toned("changed", cell{pr.String(), red})
+		p.printStyledField("changed", cell{pr.String(), red})
 	}
 	if r.More > 0 {
-		p.line(" ", fmt.Sprintf("and %d more", r.More))
+		p.printField(" ", fmt.Sprintf("and %d more", r.More))
 	}
 	for _, g := range r.Gaps {
-		p.toned("missing", cell{fmt.Sprintf("records %d to %d: %s", g.From, g.To, g.Why), yellow})
+		p.printStyledField("missing", cell{fmt.Sprintf("records %d to %d: %s", g.From, g.To, g.Why), yellow})
 	}
 	if r.Torn {
-		p.toned("cut off", cell{"the last line has no end: the node was stopped while it wrote it, or somebody cut the file", red})
+		p.printStyledField("cut off", cell{"the last line has no end: the node was stopped while it wrote it, or somebody cut the file", red})
 	}
 	if ok {
-		p.toned("order", cell{"no line was changed, removed, added or moved", green})
+		p.printStyledField("order", cell{"no line was changed, removed, added or moved", green})
 	}
 	return ok, nil
 }

@@ -12,11 +12,11 @@ func (p *Printer) Findings(fs []Finding) error {
 	if done, err := p.Value(fs); done {
 		return err
 	}
-	t := &table{head: []string{"", "WHAT", "FOUND"}, empty: "Nothing was checked."}
-	tones := map[string]tone{"ok": green, "caution": yellow, "bad": red}
+	t := &table{head: []string{"", "WHAT", "FOUND"}, emptyText: "Nothing was checked."}
+	tones := map[string]cellStyle{"ok": green, "caution": yellow, "bad": red}
 	room := p.width()
 	for _, f := range fs {
-		room = min(room, p.width()-len("caution")-max(len(f.What), len("WHAT"))-2*gap)
+		room = min(room, p.width()-len("caution")-max(len(f.What), len("WHAT"))-2*columnGap)
 	}
 	for _, f := range fs {
 		for _, part := range wrap(f.Text, room) {
@@ -25,6 +25,6 @@ func (p *Printer) Findings(fs []Finding) error {
 			f = Finding{}
 		}
 	}
-	p.table(t)
+	p.printTable(t)
 	return nil
 }

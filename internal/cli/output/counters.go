@@ -11,12 +11,12 @@ import (
 
 // Counters prints how each router's counters are obtained, and which routers report none.
 func (p *Printer) Counters(r *pb.ListPeersResponse) error {
-	if done, err := p.message(&pb.ListPeersResponse{CounterSources: r.GetCounterSources(), Silent: r.GetSilent(), Read: r.GetRead()}); done {
+	if done, err := p.printIfStructured(&pb.ListPeersResponse{CounterSources: r.GetCounterSources(), Silent: r.GetSilent(), Read: r.GetRead()}); done {
 		return err
 	}
 	t := &table{
-		head:  []string{"ROUTER", "READER", "NODE", "STATE", "LAST ANSWER", "LISTED", "ABSENT", "UNKNOWN"},
-		empty: "No router reports counters. To poll Junos or IOS XR, add counters to the config file.",
+		head:      []string{"ROUTER", "READER", "NODE", "STATE", "LAST ANSWER", "LISTED", "ABSENT", "UNKNOWN"},
+		emptyText: "No router reports counters. To poll Junos or IOS XR, add counters to the config file.",
 	}
 	var covered, without []string
 	for _, s := range r.GetCounterSources() {
@@ -25,9 +25,9 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 		known := s.GetState() == "ok" || s.GetState() == "incomplete"
 		switch s.GetState() {
 		case "ok":
-			state.tone = green
+			state.style = green
 		case "failing":
-			state.tone = red
+			state.style = red
 		}
 		count := func(n uint32) cell {
 			if !known {
@@ -35,13 +35,13 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 			}
 			return cell{text: fmt.Sprint(n)}
 		}
-		t.add(cell{text: s.GetRouter()}, cell{text: s.GetReader()}, cell{text: s.GetNode()}, state, cell{text: p.ago(s.GetLastAnswer())},
+		t.add(cell{text: s.GetRouter()}, cell{text: s.GetReader()}, cell{text: s.GetNode()}, state, cell{text: p.formatAge(s.GetLastAnswer())},
 			count(s.GetRulesListed()), count(s.GetRulesAbsent()), count(s.GetRulesUnknown()))
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, s := range r.GetCounterSources() {
 		if s.GetProblem() != "" {
-			p.warn(yellow, "%s: %s.", s.GetRouter(), s.GetProblem())
+			p.printWrapped(yellow, "%s: %s.", s.GetRouter(), s.GetProblem())
 		}
 	}
 	for _, peer := range r.GetPeers() {
@@ -52,8 +52,8 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 	if len(without) > 0 && len(r.GetCounterSources()) > 0 {
 		p.Sentence("No counters from %s.", strings.Join(without, ", "))
 	}
-	p.silent(r.GetSilent())
-	p.stale(r.GetRead())
+	p.warnSilentNodes(r.GetSilent())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
@@ -67,6 +67,6 @@ func (p *Printer) Unpolled(sources []*pb.CounterSource) {
 		}
 	}
 	if p.Format == Table && len(names) > 0 {
-		p.warn(yellow, "Cannot poll the counters of %s (%s); tidegate router counters says why.", format.Plural(len(names), "router"), first(names))
+		p.printWrapped(yellow, "Cannot poll the counters of %s (%s); tidegate router counters says why.", format.Plural(len(names), "router"), firstAndCount(names))
 	}
 }

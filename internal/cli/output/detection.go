@@ -13,34 +13,34 @@ import (
 // Detection prints the state of attack detection: a summary, and tables of the collectors, flow
 // exporters and customers.
 func (p *Printer) Detection(r *pb.GetDetectionResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.detectionLine(r.GetSummary())
-	p.detectionProblems(r.GetSummary())
-	p.line("lines", collectorhealth.MeasuredText(r))
+	p.printDetectionSummary(r.GetSummary())
+	p.printDetectionProblems(r.GetSummary())
+	p.printField("lines", collectorhealth.MeasuredText(r))
 	for _, group := range r.GetUnmeasured() {
-		p.line(" ", oneLine(collectorhealth.UnmeasuredText(group)))
+		p.printField(" ", oneLine(collectorhealth.UnmeasuredText(group)))
 	}
 	if len(r.GetCollectors()) == 0 {
 		p.Sentence("To detect attacks in your routers' flows, see tidegate init --help. Other detectors: tidegate detector list")
 		return nil
 	}
 	p.Sentence("")
-	p.collectors(r.GetCollectors())
+	p.printCollectors(r.GetCollectors())
 	p.Sentence("")
-	p.exporters(r.GetCollectors())
+	p.printExporters(r.GetCollectors())
 	p.Sentence("")
-	p.watchedCustomers(r)
+	p.printWatchedCustomers(r)
 	return nil
 }
 
-func (p *Printer) detectionLine(s *pb.DetectionSummary) {
+func (p *Printer) printDetectionSummary(s *pb.DetectionSummary) {
 	if s == nil {
 		return
 	}
 	working := fmt.Sprintf("%d of %s working", s.GetCollectorsWorking(), format.Plural(int(s.GetCollectors()), "collector"))
-	line := cell{s.GetState() + ", " + working, detectionTone(s.GetState())}
+	line := cell{s.GetState() + ", " + working, detectionStyle(s.GetState())}
 	switch s.GetState() {
 	case collectorhealth.None:
 		line = cell{text: "no collector has reported"}
@@ -53,29 +53,29 @@ func (p *Printer) detectionLine(s *pb.DetectionSummary) {
 	if s.GetObserve() {
 		line.text += "; observe mode: attacks are listed, not mitigated"
 	}
-	p.toned("detection", line)
+	p.printStyledField("detection", line)
 }
 
-func (p *Printer) detectionProblems(s *pb.DetectionSummary) {
+func (p *Printer) printDetectionProblems(s *pb.DetectionSummary) {
 	for _, problem := range s.GetProblems() {
 		colour := yellow
 		if problem.GetSeverity() == collectorhealth.Page {
 			colour = red
 		}
-		p.warn(colour, "%s. %s", oneLine(problem.GetText()), oneLine(problem.GetAdvice()))
+		p.printWrapped(colour, "%s. %s", oneLine(problem.GetText()), oneLine(problem.GetAdvice()))
 	}
-	p.advice(s.GetWarnings())
+	p.printAdvice(s.GetWarnings())
 }
 
 // WarnDetectionLost warns that a list of attacks may be incomplete, if detection is in the state
 // Lost.
 func (p *Printer) Blind(s *pb.DetectionSummary) {
 	if s.GetState() == collectorhealth.Lost {
-		p.warn(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
+		p.printWrapped(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
 	}
 }
 
-func detectionTone(state string) tone {
+func detectionStyle(state string) cellStyle {
 	switch state {
 	case collectorhealth.OK, "working", "watched":
 		return green
@@ -86,17 +86,17 @@ func detectionTone(state string) tone {
 	}
 }
 
-func mode(observe bool) cell {
+func modeCell(observe bool) cell {
 	if observe {
 		return cell{"observe", yellow}
 	}
 	return cell{text: "mitigate"}
 }
 
-func (p *Printer) collectors(all []*pb.Collector) {
+func (p *Printer) printCollectors(all []*pb.Collector) {
 	t := &table{
-		head: []string{"COLLECTOR", "DETECTOR", "STATE", "LAST CONTACT", "MODE", "LOAD", "LOSS", "UP", "VERSION"},
-		wide: []string{"UP", "VERSION"}, optional: []string{"DETECTOR"},
+		head:     []string{"COLLECTOR", "DETECTOR", "STATE", "LAST CONTACT", "MODE", "LOAD", "LOSS", "UP", "VERSION"},
+		wideOnly: []string{"UP", "VERSION"}, optional: []string{"DETECTOR"},
 	}
 	sharded := slices.ContainsFunc(all, func(c *pb.Collector) bool { return c.GetShards() > 0 })
 	if sharded {
@@ -113,14 +113,14 @@ func (p *Printer) collectors(all []*pb.Collector) {
 	for _, c := range all {
 		figures := plainCells("-", "-", "-")
 		if c.GetState() == "working" {
-			figures = plainCells(format.Percent(c.GetLoad()), format.Percent(c.GetLostShare()), p.ago(c.GetStarted()))
+			figures = plainCells(format.Percent(c.GetLoad()), format.Percent(c.GetLostShare()), p.formatAge(c.GetStarted()))
 		}
 		row := []cell{
 			{c.GetName(), bold},
 			{text: c.GetDetector()},
-			{c.GetState(), detectionTone(c.GetState())},
-			{text: p.ago(c.GetLastContact()) + " ago"},
-			mode(c.GetObserve()),
+			{c.GetState(), detectionStyle(c.GetState())},
+			{text: p.formatAge(c.GetLastContact()) + " ago"},
+			modeCell(c.GetObserve()),
 		}
 		row = slices.Concat(row, figures, plainCells(orDash(c.GetVersion())))
 		if sharded {
@@ -134,18 +134,18 @@ func (p *Printer) collectors(all []*pb.Collector) {
 		}
 		t.add(row...)
 	}
-	p.table(t)
+	p.printTable(t)
 }
 
-func (p *Printer) exporters(all []*pb.Collector) {
+func (p *Printer) printExporters(all []*pb.Collector) {
 	t := &table{
 		head: []string{
 			"EXPORTER", "COLLECTOR", "STATE", "PROTOCOL", "LAST FLOW", "FLOWS/S", "SAMPLING", "TIMEOUTS", "OVERHEAD", "MISSING", "LOSS", "CUSTOMERS",
 		},
-		empty: "No exporter has sent flows.", optional: []string{"PROTOCOL", "TIMEOUTS", "OVERHEAD", "MISSING", "LOSS"}, elastic: []string{"COLLECTOR"},
+		emptyText: "No exporter has sent flows.", optional: []string{"PROTOCOL", "TIMEOUTS", "OVERHEAD", "MISSING", "LOSS"}, truncatable: []string{"COLLECTOR"},
 	}
 	if len(all) == 1 {
-		t.wide = []string{"COLLECTOR"}
+		t.wideOnly = []string{"COLLECTOR"}
 	}
 	var advice []string
 	for _, c := range all {
@@ -159,30 +159,30 @@ func (p *Printer) exporters(all []*pb.Collector) {
 				overhead = fmt.Sprint(e.GetLengthOverhead(), " B")
 			}
 			timeouts := format.Timeouts(e.GetActiveTimeout().AsDuration(), e.GetInactiveTimeout().AsDuration(), e.GetLongestFlow().AsDuration())
-			row := []cell{{e.GetAddress(), bold}, {text: c.GetName()}, {e.GetState(), detectionTone(e.GetState())}}
+			row := []cell{{e.GetAddress(), bold}, {text: c.GetName()}, {e.GetState(), detectionStyle(e.GetState())}}
 			flows := fmt.Sprintf("%.1f", e.GetFlowsPerSecond())
 			lost := format.Percent(e.GetLostShare())
 			if e.GetState() == collectorhealth.Unknown {
 				flows = "-"
 				lost = "-"
 			}
-			details := plainCells(orDash(e.GetProtocol()), p.ago(e.GetLastFlow()), flows, sampling, timeouts,
+			details := plainCells(orDash(e.GetProtocol()), p.formatAge(e.GetLastFlow()), flows, sampling, timeouts,
 				overhead, orDash(strings.Join(e.GetMissingFields(), ", ")), lost)
-			t.add(append(slices.Concat(row, details), share(e.CustomerShare, false))...)
+			t.add(append(slices.Concat(row, details), percentCell(e.CustomerShare, false))...)
 			for _, sentence := range e.GetAdvice() {
 				advice = append(advice, e.GetAddress()+": "+sentence)
 			}
 		}
 	}
-	p.table(t)
+	p.printTable(t)
 	slices.Sort(advice)
 	for _, line := range slices.Compact(advice) {
-		p.warn(yellow, "%s", line)
+		p.printWrapped(yellow, "%s", line)
 	}
 }
 
-func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
-	t := &table{head: []string{"CUSTOMER", "STATE", "MODE", "USUAL", "CAPACITY", "USED", "LINE"}, empty: "No customers."}
+func (p *Printer) printWatchedCustomers(r *pb.GetDetectionResponse) {
+	t := &table{head: []string{"CUSTOMER", "STATE", "MODE", "USUAL", "CAPACITY", "USED", "LINE"}, emptyText: "No customers."}
 	for _, c := range r.GetCustomers() {
 		usual := c.GetUsualBitsPerSecond()
 		capacity := c.GetCapacityBitsPerSecond()
@@ -190,20 +190,20 @@ func (p *Printer) watchedCustomers(r *pb.GetDetectionResponse) {
 		if usual > 0 && capacity > 0 {
 			used = format.Percent(usual / capacity)
 		}
-		row := []cell{{c.GetCustomer(), bold}, {c.GetState(), detectionTone(c.GetState())}, mode(c.GetObserve())}
+		row := []cell{{c.GetCustomer(), bold}, {c.GetState(), detectionStyle(c.GetState())}, modeCell(c.GetObserve())}
 		t.add(append(row, plainCells(orDash(format.KnownRate(usual)), orDash(format.KnownRate(capacity)), used, orDash(c.GetLine().GetState()))...)...)
 	}
-	p.table(t)
-	p.customerPorts(r.GetCustomers())
+	p.printTable(t)
+	p.printCustomerPorts(r.GetCustomers())
 	if total := r.GetWatched() + r.GetLearning() + r.GetUnseen(); int(total) > len(r.GetCustomers()) {
 		p.Sentence("%s watched, %s learning, %s unseen. --limit shows more.",
-			grouped(int(r.GetWatched())), grouped(int(r.GetLearning())), grouped(int(r.GetUnseen())))
+			formatThousands(int(r.GetWatched())), formatThousands(int(r.GetLearning())), formatThousands(int(r.GetUnseen())))
 	}
 }
 
 // printCustomerPorts prints the interface counters of the customers that have port measurements,
 // and any problems with their ports.
-func (p *Printer) customerPorts(customers []*pb.CustomerDetection) {
+func (p *Printer) printCustomerPorts(customers []*pb.CustomerDetection) {
 	t := &table{head: []string{"CUSTOMER", "PORT SPEED", "PORT LOAD", "DISCARDS", "PORTS DOWN", "MEASURED"}}
 	for _, c := range customers {
 		port := c.GetPort()
@@ -219,18 +219,18 @@ func (p *Printer) customerPorts(customers []*pb.CustomerDetection) {
 	}
 	if len(t.rows) > 0 {
 		p.Sentence("")
-		p.table(t)
+		p.printTable(t)
 	}
 	for _, c := range customers {
 		for _, problem := range c.GetPortProblems() {
-			p.warn(yellow, "%s: %s.", c.GetCustomer(), problem)
+			p.printWrapped(yellow, "%s: %s.", c.GetCustomer(), problem)
 		}
 	}
 }
 
 // Forgotten prints the result of removing a collector or an exporter from the detection status.
 func (p *Printer) Forgotten(r *pb.ForgetCollectorResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	p.Sentence("%s.", r.GetText())

@@ -19,12 +19,12 @@ func (p *Printer) Enforcement(s *enforcer.Status) error {
 			up = append(up, session.RouterID.String())
 		}
 	}
-	p.line("Sessions", cmp.Or(strings.Join(up, ", "), "none; tidegate peers on a node says why"))
-	t := &table{head: []string{"STATE", "PACKETS", "DROPPED", "RULE"}, empty: "No rules."}
+	p.printField("Sessions", cmp.Or(strings.Join(up, ", "), "none; tidegate peers on a node says why"))
+	t := &table{head: []string{"STATE", "PACKETS", "DROPPED", "RULE"}, emptyText: "No rules."}
 	for _, r := range s.Rules {
 		t.add(cell{text: string(r.State)}, cell{text: fmt.Sprint(r.Packets)}, cell{text: fmt.Sprint(r.DiscardedPackets)}, cell{text: r.Rule})
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, r := range s.Rules {
 		if r.Reason != "" {
 			p.Caution(r.Rule + ": " + r.Reason + ".")

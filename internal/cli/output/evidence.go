@@ -13,11 +13,11 @@ import (
 
 // hasEvidence reports whether the router has sent a report or has a known state for the rule. The
 // state can be unknown even if the router reports counters.
-func given(e *pb.RouterEvidence) bool {
+func hasEvidence(e *pb.RouterEvidence) bool {
 	return e.GetReported() != nil || e.GetState() != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN && e.GetState() != pb.EvidenceState_EVIDENCE_STATE_UNSPECIFIED
 }
 
-func evidenceTone(s pb.EvidenceState) tone {
+func evidenceStyle(s pb.EvidenceState) cellStyle {
 	switch s {
 	case pb.EvidenceState_EVIDENCE_STATE_INSTALLED, pb.EvidenceState_EVIDENCE_STATE_HITTING:
 		return green
@@ -30,17 +30,17 @@ func evidenceTone(s pb.EvidenceState) tone {
 
 // describeEvidence formats a router's report on a rule: the rule's state, its counters and its
 // current rates.
-func (p *Printer) said(e *pb.RouterEvidence) string {
+func (p *Printer) describeEvidence(e *pb.RouterEvidence) string {
 	word := strings.ToLower(strings.TrimPrefix(e.GetState().String(), "EVIDENCE_STATE_"))
 	if e.GetState() == pb.EvidenceState_EVIDENCE_STATE_ABSENT {
 		word = "it does not have the rule"
 	}
-	text := p.paint(cell{word, evidenceTone(e.GetState())})
+	text := p.colourize(cell{word, evidenceStyle(e.GetState())})
 	if e.GetDetail() != "" {
 		text += " (" + e.GetDetail() + ")"
 	}
 	if e.GetPackets() > 0 {
-		text += ", " + p.hits(e.GetPackets(), e.GetBytes(), e.GetDiscardedPackets(), e.GetLastHit())
+		text += ", " + p.describeHits(e.GetPackets(), e.GetBytes(), e.GetDiscardedPackets(), e.GetLastHit())
 	}
 	if r := e.GetRates(); r != nil {
 		text += fmt.Sprintf("; now %s, %s discarded", format.Rate(r.GetBitsPerSecond()), format.Rate(r.GetDiscardedBitsPerSecond()))
@@ -49,17 +49,17 @@ func (p *Printer) said(e *pb.RouterEvidence) string {
 }
 
 // describeHits formats the packet and byte counters of a rule and the age of its last hit.
-func (p *Printer) hits(packets, bytes, discarded uint64, last *timestamppb.Timestamp) string {
+func (p *Printer) describeHits(packets, bytes, discarded uint64, last *timestamppb.Timestamp) string {
 	text := fmt.Sprintf("%d packets of %d bytes in all, %d discarded", packets, bytes, discarded)
 	if last == nil { // The packets were counted before the first poll, so their time is unknown.
 		return text
 	}
-	return text + ", the last " + p.ago(last) + " ago"
+	return text + ", the last " + p.formatAge(last) + " ago"
 }
 
 // printRouterEvidence prints one line per router that summarises how it enforces the rules of a
 // mitigation. It omits routers that report nothing.
-func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
+func (p *Printer) printRouterEvidence(rules []*pb.RuleOnRouters) {
 	type sum struct {
 		enforced, unproven, all   int
 		packets, bytes, discarded uint64
@@ -70,7 +70,7 @@ func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 	var names []string
 	for _, r := range rules {
 		for _, e := range r.GetRouters() {
-			if !given(e) {
+			if !hasEvidence(e) {
 				continue
 			}
 			s := sums[e.GetRouter()]
@@ -106,7 +106,7 @@ func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 			text = fmt.Sprintf("%s: unknown whether it enforces %s", name, format.Plural(s.all, "rule"))
 		}
 		if s.packets > 0 {
-			text += ": " + p.hits(s.packets, s.bytes, s.discarded, s.last)
+			text += ": " + p.describeHits(s.packets, s.bytes, s.discarded, s.last)
 		}
 		if s.unproven > 0 && s.unproven < s.all {
 			text += fmt.Sprintf("; %d unknown", s.unproven)
@@ -117,6 +117,6 @@ func (p *Printer) onRouters(rules []*pb.RuleOnRouters) {
 		if s.refused != "" {
 			text += "; refused: " + s.refused
 		}
-		p.line("router", text)
+		p.printField("router", text)
 	}
 }

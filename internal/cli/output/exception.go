@@ -9,7 +9,7 @@ import (
 
 // Exceptions prints the exceptions, which declare certain traffic to be legitimate.
 func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if len(r.GetExceptions()) == 0 {
@@ -20,33 +20,33 @@ func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 		if i > 0 {
 			p.Sentence("")
 		}
-		p.line(x.GetId(), strings.Join(x.GetTargets(), ", ")+" of "+x.GetCustomer())
-		p.lines("matches", x.GetMatches(), shownRules)
-		p.line("covers", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
-		p.line("from", p.clock(x.GetStarts()))
-		p.line("until", p.clock(x.GetExpires()))
-		p.line("by", oneLine(x.GetBy()+": "+x.GetReason()))
+		p.printField(x.GetId(), strings.Join(x.GetTargets(), ", ")+" of "+x.GetCustomer())
+		p.printListField("matches", x.GetMatches(), maxShownRules)
+		p.printField("covers", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
+		p.printField("from", p.formatTime(x.GetStarts()))
+		p.printField("until", p.formatTime(x.GetExpires()))
+		p.printField("by", oneLine(x.GetBy()+": "+x.GetReason()))
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // ExceptionRemoved prints the result of removing an exception.
 func (p *Printer) ExceptionRemoved(r *pb.RemoveExceptionResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	return nil
 }
 
 // ExceptionAdded prints the result of adding an exception, and the limits of the traffic that it
 // covers.
 func (p *Printer) ExceptionAdded(r *pb.AddExceptionResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	if x := r.GetException(); x != nil {
 		p.Sentence("It covers traffic %s.", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
 	}

@@ -7,41 +7,41 @@ import (
 )
 
 // warnFrozen prints a prominent warning that the cluster is frozen. It prints nothing if f is nil.
-func (p *Printer) frozen(f *pb.Freeze) {
+func (p *Printer) warnFrozen(f *pb.Freeze) {
 	if f == nil {
 		return
 	}
 	until := "until it is unfrozen"
 	if f.GetUntil() != nil {
-		until = "until " + p.when(f.GetUntil())
+		until = "until " + p.formatTimeAndDistance(f.GetUntil())
 	}
 	why := ""
 	if f.GetReason() != "" {
 		why = ": " + f.GetReason()
 	}
-	p.warn(red, "FROZEN by %s since %s, %s%s. Policies start, escalate and revive no mitigation; active ones stay until they end.",
-		f.GetBy(), p.clock(f.GetSince()), until, why)
+	p.printWrapped(red, "FROZEN by %s since %s, %s%s. Policies start, escalate and revive no mitigation; active ones stay until they end.",
+		f.GetBy(), p.formatTime(f.GetSince()), until, why)
 }
 
 // warnQuarantined prints a warning for each quarantined detector.
-func (p *Printer) quarantined(list []*pb.Quarantine) {
+func (p *Printer) warnQuarantined(list []*pb.Quarantine) {
 	for _, q := range list {
-		p.warn(yellow, "Quarantine: signals of %s are observed only, %s.", q.GetDetector(), p.quarantine(q))
+		p.printWrapped(yellow, "Quarantine: signals of %s are observed only, %s.", q.GetDetector(), p.describeQuarantine(q))
 	}
 }
 
 // describeQuarantine returns a clause that states who quarantined a detector, for which period, and
 // why.
-func (p *Printer) quarantine(q *pb.Quarantine) string {
+func (p *Printer) describeQuarantine(q *pb.Quarantine) string {
 	until := "until it is released"
 	if q.GetUntil() != nil {
-		until = "until " + p.when(q.GetUntil())
+		until = "until " + p.formatTimeAndDistance(q.GetUntil())
 	}
 	who := "by " + q.GetBy()
 	if q.GetAutomatic() {
 		who = "automatically"
 	}
-	text := fmt.Sprintf("%s since %s, %s", who, p.clock(q.GetSince()), until)
+	text := fmt.Sprintf("%s since %s, %s", who, p.formatTime(q.GetSince()), until)
 	if q.GetReason() != "" {
 		text += ": " + q.GetReason()
 	}
@@ -50,67 +50,67 @@ func (p *Printer) quarantine(q *pb.Quarantine) string {
 
 // Frozen prints the result of freezing the cluster.
 func (p *Printer) Frozen(r *pb.FreezeResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.frozen(r.GetFreeze())
-	p.written(r.GetWrite())
+	p.warnFrozen(r.GetFreeze())
+	p.printWriteInfo(r.GetWrite())
 	return nil
 }
 
 // printWriteResult prints the server's sentence about a write, followed by the write's position in
 // the raft log.
-func (p *Printer) held(r interface {
+func (p *Printer) printWriteResult(r interface {
 	GetText() string
 	GetWrite() *pb.WriteInfo
 },
 ) {
-	p.warn(normal, "%s.", sentence(r.GetText()))
-	p.written(r.GetWrite())
+	p.printWrapped(normal, "%s.", capitaliseClause(r.GetText()))
+	p.printWriteInfo(r.GetWrite())
 }
 
 // Unfrozen prints the result of ending a freeze.
 func (p *Printer) Unfrozen(r *pb.UnfreezeResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	return nil
 }
 
 // Quarantined prints the result of quarantining a detector.
 func (p *Printer) Quarantined(r *pb.QuarantineDetectorResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	return nil
 }
 
 // RulesReleased prints the result of releasing quarantined rules.
 func (p *Printer) RulesReleased(r *pb.ReleaseRulesResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	return nil
 }
 
 // DetectorReleased prints the result of releasing a detector from quarantine.
 func (p *Printer) Released(r *pb.ReleaseDetectorResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	return nil
 }
 
 // Detectors prints the detectors that have active mitigations or are quarantined.
 func (p *Printer) Detectors(r *pb.ListDetectorsResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	t := &table{head: []string{"DETECTOR", "MITIGATIONS", "LIMIT", "RULES", "STATE"}, empty: "No detector has active mitigations, and none is in quarantine."}
+	t := &table{head: []string{"DETECTOR", "MITIGATIONS", "LIMIT", "RULES", "STATE"}, emptyText: "No detector has active mitigations, and none is in quarantine."}
 	var quarantines []*pb.Quarantine
 	for _, d := range r.GetDetectors() {
 		most, state := "-", cell{"active", green}
@@ -123,29 +123,29 @@ func (p *Printer) Detectors(r *pb.ListDetectorsResponse) error {
 		}
 		t.add(cell{d.GetName(), bold}, cell{text: fmt.Sprint(d.GetMitigations())}, cell{text: most}, cell{text: fmt.Sprint(d.GetRules())}, state)
 	}
-	p.table(t)
-	p.quarantined(quarantines)
-	p.stale(r.GetRead())
+	p.printTable(t)
+	p.warnQuarantined(quarantines)
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printMitigationSettings prints a customer's mitigation mode, unless it is automatic. It also
 // prints the manual-only vectors, capacity, ports, probe setting and self-service permissions.
-func (p *Printer) consent(c *pb.Customer) {
+func (p *Printer) printMitigationSettings(c *pb.Customer) {
 	switch c.GetMitigation() {
 	case "", "auto":
 	case "manual":
-		p.toned("mitigation", cell{"manual: by operators only; signals are observed", yellow})
+		p.printStyledField("mitigation", cell{"manual: by operators only; signals are observed", yellow})
 	default:
-		p.toned("mitigation", cell{c.GetMitigation() + ": nobody mitigates for it", yellow})
+		p.printStyledField("mitigation", cell{c.GetMitigation() + ": nobody mitigates for it", yellow})
 	}
-	p.lines("manual only", c.GetManualVectors(), 0)
+	p.printListField("manual only", c.GetManualVectors(), 0)
 	if capacity := c.GetCapacity(); capacity != "" {
-		p.lines("capacity", []string{capacity}, 0)
+		p.printListField("capacity", []string{capacity}, 0)
 	}
 	for _, port := range c.GetPorts() {
-		p.line("port", port.GetInterface()+" at "+port.GetSflow()+port.GetSnmp())
+		p.printField("port", port.GetInterface()+" at "+port.GetSflow()+port.GetSnmp())
 	}
-	p.line("probe", c.GetProbe())
-	p.lines("self-service", c.GetSelfService(), 0)
+	p.printField("probe", c.GetProbe())
+	p.printListField("self-service", c.GetSelfService(), 0)
 }

@@ -15,10 +15,10 @@ import (
 
 // printIncidents prints a table of incidents. The table has no column for the start time, because
 // an incident's ID begins with that time in UTC.
-func (p *Printer) incidents(all []*pb.Incident) {
+func (p *Printer) printIncidents(all []*pb.Incident) {
 	t := &table{
 		head:     []string{"INCIDENT", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "LASTED", "OUTCOME"},
-		optional: []string{"VECTOR", "TARGET"}, elastic: []string{"VECTOR", "CUSTOMER"},
+		optional: []string{"VECTOR", "TARGET"}, truncatable: []string{"VECTOR", "CUSTOMER"},
 	}
 	for _, in := range all {
 		lasted := "goes on"
@@ -28,27 +28,27 @@ func (p *Printer) incidents(all []*pb.Incident) {
 		} else if in.GetStatus() != "" && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !in.GetMark().GetNotAnAttack() {
 			outcome = incident.StatusText(in.GetStatus())
 		}
-		t.add(plainCells(in.GetId(), orDash(in.GetCustomer()), orDash(first(in.GetTargets())), orDash(first(in.GetVectors())),
+		t.add(plainCells(in.GetId(), orDash(in.GetCustomer()), orDash(firstAndCount(in.GetTargets())), orDash(firstAndCount(in.GetVectors())),
 			orDash(format.KnownRate(in.GetPeakBitsPerSecond())), lasted, outcome)...)
 	}
 	p.Sentence("%s, the latest first:", format.Plural(len(all), "incident"))
-	p.table(t)
+	p.printTable(t)
 }
 
 // printPastAttacks prints the incidents in r. If there are none, as in a response from an older
 // node, it prints the recorded attacks that have ended.
-func (p *Printer) pastAttacks(r *pb.ListAttacksResponse) {
+func (p *Printer) printPastAttacks(r *pb.ListAttacksResponse) {
 	if len(r.GetIncidents()) > 0 {
-		p.incidents(r.GetIncidents())
+		p.printIncidents(r.GetIncidents())
 	} else {
-		p.endedAttacks(r.GetRecorded())
+		p.printEndedAttacks(r.GetRecorded())
 	}
-	p.historyGaps(r.GetMissing())
+	p.warnHistoryGaps(r.GetMissing())
 }
 
 // warnHistoryGaps prints a caution for each description of data that is missing from the node's
 // history.
-func (p *Printer) historyGaps(clauses []string) {
+func (p *Printer) warnHistoryGaps(clauses []string) {
 	for _, missing := range clauses {
 		p.Caution(missing + ".")
 	}
@@ -56,36 +56,36 @@ func (p *Printer) historyGaps(clauses []string) {
 
 // Incident prints one incident with its chart and its timeline.
 func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	in := r.GetIncident()
-	p.line("Customer", oneLine(cmp.Or(in.GetCustomerName(), in.GetCustomer())))
-	p.assessment(statusCell(in.GetStatus()), in.GetAssessment(), format.WithoutOptions(in.GetWhy()))
-	p.line("Rules", strings.Join(in.GetMitigations(), ", "))
-	p.line("Incident", in.GetId())
-	p.line("Link", in.GetLink())
-	p.line("Targets", reason.List(in.GetTargets(), strings.Clone))
-	p.line("Vectors", strings.Join(in.GetVectors(), ", "))
-	p.line("Began", p.when(in.GetBegan()))
+	p.printField("Customer", oneLine(cmp.Or(in.GetCustomerName(), in.GetCustomer())))
+	p.printAssessment(statusCell(in.GetStatus()), in.GetAssessment(), format.WithoutOptions(in.GetWhy()))
+	p.printField("Rules", strings.Join(in.GetMitigations(), ", "))
+	p.printField("Incident", in.GetId())
+	p.printField("Link", in.GetLink())
+	p.printField("Targets", reason.List(in.GetTargets(), strings.Clone))
+	p.printField("Vectors", strings.Join(in.GetVectors(), ", "))
+	p.printField("Began", p.formatTimeAndDistance(in.GetBegan()))
 	if in.GetEnded() != nil {
-		p.line("Ended", p.when(in.GetEnded()))
+		p.printField("Ended", p.formatTimeAndDistance(in.GetEnded()))
 	}
-	p.line("Outcome", incident.Outcome(in))
+	p.printField("Outcome", incident.Outcome(in))
 	if in.GetHarmedFor() != nil {
-		p.line("Harm", fmt.Sprintf("for %s; unknown for %s", Short(in.GetHarmedFor().AsDuration()), Short(in.GetUnknownFor().AsDuration())))
+		p.printField("Harm", fmt.Sprintf("for %s; unknown for %s", Short(in.GetHarmedFor().AsDuration()), Short(in.GetUnknownFor().AsDuration())))
 	}
 	if mark := in.GetMark(); mark.GetBy() != "" {
-		p.line("Marked", oneLine("by "+mark.GetBy()+": "+mark.GetReason()))
+		p.printField("Marked", oneLine("by "+mark.GetBy()+": "+mark.GetReason()))
 	}
-	p.line("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
+	p.printField("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
 	if at := incident.Delivered(in); at != nil {
-		p.line("First rule", Short(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
+		p.printField("First rule", Short(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
 	}
 	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
 	var events []string
 	for _, e := range in.GetTimeline() {
-		text := p.clock(e.GetAt()) + " " + e.GetText()
+		text := p.formatTime(e.GetAt()) + " " + e.GetText()
 		if p.Wide && e.GetDetail() != "" {
 			text += ": " + oneLine(e.GetDetail())
 		}
@@ -94,22 +94,22 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 			chart.Actions = append(chart.Actions, &pb.AttackAction{At: e.GetAt()})
 		}
 	}
-	p.lines("Timeline", events, 0)
-	p.chart(chart)
-	p.largestAttack(in.GetAttacks())
+	p.printListField("Timeline", events, 0)
+	p.printAttackChart(chart)
+	p.printLargestAttackCommand(in.GetAttacks())
 	for _, a := range in.GetAttacks() {
 		if a.GetEnded() == nil {
-			p.providerRequest(a.GetAttack())
+			p.printProviderRequest(a.GetAttack())
 		}
 	}
-	p.historyGaps(r.GetMissing())
-	p.stale(r.GetRead())
+	p.warnHistoryGaps(r.GetMissing())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printLargestAttackCommand prints the command that shows the details of the attack with the
 // highest peak rate.
-func (p *Printer) largestAttack(attacks []*pb.AttackSummary) {
+func (p *Printer) printLargestAttackCommand(attacks []*pb.AttackSummary) {
 	if len(attacks) == 0 {
 		return
 	}
@@ -124,11 +124,11 @@ func (p *Printer) largestAttack(attacks []*pb.AttackSummary) {
 // MarkedIncident prints the result of marking an incident as not an attack, or of removing that
 // mark. It warns of mitigations that remain announced despite the mark.
 func (p *Printer) MarkedIncident(r *pb.MarkIncidentResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	in := r.GetIncident()
-	defer p.historyGaps(r.GetMissing())
+	defer p.warnHistoryGaps(r.GetMissing())
 	if !in.GetMark().GetNotAnAttack() {
 		p.Sentence("%s counts as an attack again.", in.GetId())
 		return nil

@@ -13,63 +13,63 @@ import (
 
 // maxShownRemovals is the number of removed prefixes, or of documents per kind of change, that a
 // plan lists before it summarises the rest as a count.
-const shownRemovals = 20
+const maxShownRemovals = 20
 
 // Planned prints the changes that an apply would make.
 func (p *Printer) Planned(r *pb.PlanResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	p.Sentence("Plan: nothing was changed.")
 	if k := r.GetVerdict().GetKind(); k == pb.VerdictKind_VERDICT_KIND_REFUSED || k == pb.VerdictKind_VERDICT_KIND_PENDING {
-		p.verdict(r.GetVerdict())
+		p.printVerdict(r.GetVerdict())
 	}
-	p.plan(r.GetPlan(), true, r.GetStillCarried()...)
+	p.printPlan(r.GetPlan(), true, r.GetStillCarried()...)
 	return nil
 }
 
 // Applied prints the changes that an apply made, or its plan if it awaits approval.
 func (p *Printer) Applied(r *pb.ApplyResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if r.GetVerdict() != nil { // A verdict is present only if the apply awaits approval.
 		p.Sentence("Nothing was changed yet.")
-		p.verdict(r.GetVerdict())
-		p.plan(r.GetPlan(), true)
-		p.written(r.GetWrite())
+		p.printVerdict(r.GetVerdict())
+		p.printPlan(r.GetPlan(), true)
+		p.printWriteInfo(r.GetWrite())
 		return nil
 	}
-	p.plan(r.GetPlan(), false, r.GetStillCarried()...)
-	p.written(r.GetWrite())
+	p.printPlan(r.GetPlan(), false, r.GetStillCarried()...)
+	p.printWriteInfo(r.GetWrite())
 	return nil
 }
 
 // printPlan prints the totals of a plan, its effects on mitigations and routers, and the affected
 // documents. If dryRun is true, it words them as changes that have not been made yet.
-func (p *Printer) plan(pl *pb.Plan, dry bool, carriers ...*pb.Carrier) {
+func (p *Printer) printPlan(pl *pb.Plan, dryRun bool, carriers ...*pb.Carrier) {
 	if pl == nil {
 		return
 	}
 	p.Sentence("%s added, %d changed, %d removed, %d unchanged; links %d -> %d.", format.Plural(len(pl.GetAdded()), "document"),
 		len(pl.GetChanged()), len(pl.GetRemoved()), pl.GetUnchanged(), pl.GetLinksBefore(), pl.GetLinksAfter())
-	p.lines("links gone", pl.GetLinksRemoved(), shownRemovals)
-	p.lines("space gone", pl.GetProtectedRemoved(), shownRemovals)
-	if n := pl.GetRemovalsToAllow(); n > 0 && dry {
-		p.Sentence("%s", p.paint(cell{fmt.Sprintf("This removes protection: apply needs --allow-removals %d.", n), yellow}))
+	p.printListField("links gone", pl.GetLinksRemoved(), maxShownRemovals)
+	p.printListField("space gone", pl.GetProtectedRemoved(), maxShownRemovals)
+	if n := pl.GetRemovalsToAllow(); n > 0 && dryRun {
+		p.Sentence("%s", p.colourize(cell{fmt.Sprintf("This removes protection: apply needs --allow-removals %d.", n), yellow}))
 	}
 	narrowed, ended := "Narrowed, since protection was added", "Ended, since none of their targets was left to act on"
-	if dry {
+	if dryRun {
 		narrowed, ended = "Would be narrowed, since protection is added", "Would end, since none of their targets is left to act on"
 	}
 	if m := pl.GetNarrowed(); len(m) > 0 {
-		p.warn(yellow, "%s: %s.", narrowed, strings.Join(m, ", "))
+		p.printWrapped(yellow, "%s: %s.", narrowed, strings.Join(m, ", "))
 	}
 	if m := pl.GetEnded(); len(m) > 0 {
-		p.warn(yellow, "%s: %s.", ended, strings.Join(m, ", "))
+		p.printWrapped(yellow, "%s: %s.", ended, strings.Join(m, ", "))
 	}
 	for i, text := range pl.GetGivesUp() {
-		if i == shownRules {
+		if i == maxShownRules {
 			p.Caution(fmt.Sprintf("%d more mitigations let more through than before (-o json prints all).", len(pl.GetGivesUp())-i))
 			break
 		}
@@ -87,28 +87,28 @@ func (p *Printer) plan(pl *pb.Plan, dry bool, carriers ...*pb.Carrier) {
 	if g := pl.GetGroupsGone(); len(g) > 0 {
 		p.Caution(fmt.Sprintf("this removes the last router of %s: mitigations for that group alone reach no router.", strings.Join(g, ", ")))
 	}
-	if dry {
-		p.carriers(carriers, "would go on announcing what this narrows or ends")
+	if dryRun {
+		p.warnCarriers(carriers, "would go on announcing what this narrows or ends")
 	} else {
-		p.carriers(carriers, "may carry the old rules")
+		p.warnCarriers(carriers, "may carry the old rules")
 	}
-	p.planDocuments(pl)
+	p.printPlanDocuments(pl)
 }
 
-func (p *Printer) planDocuments(pl *pb.Plan) {
+func (p *Printer) printPlanDocuments(pl *pb.Plan) {
 	for _, part := range []struct {
 		word string
-		tone tone
+		tone cellStyle
 		refs []*pb.DocumentRef
 	}{{"add", green, pl.GetAdded()}, {"change", yellow, pl.GetChanged()}, {"remove", red, pl.GetRemoved()}} {
 		for i, ref := range part.refs {
-			if !p.Wide && i == shownRemovals && len(part.refs) > shownRemovals+1 {
+			if !p.Wide && i == maxShownRemovals && len(part.refs) > maxShownRemovals+1 {
 				p.Sentence("  %s  and %d more (-o wide prints all)", part.word, len(part.refs)-i)
 				break
 			}
-			p.Sentence("  %s%s %s %s", p.paint(cell{part.word, part.tone}), strings.Repeat(" ", 6-len(part.word)), ref.GetKind(), ref.GetName())
+			p.Sentence("  %s%s %s %s", p.colourize(cell{part.word, part.tone}), strings.Repeat(" ", 6-len(part.word)), ref.GetKind(), ref.GetName())
 			if part.word == "change" {
-				p.differences(pl, ref)
+				p.printFieldChanges(pl, ref)
 			}
 		}
 	}
@@ -116,22 +116,22 @@ func (p *Printer) planDocuments(pl *pb.Plan) {
 
 // printFieldChanges prints the old and new values of the changed fields of one document, one field
 // per line.
-func (p *Printer) differences(pl *pb.Plan, ref *pb.DocumentRef) {
+func (p *Printer) printFieldChanges(pl *pb.Plan, ref *pb.DocumentRef) {
 	n := 0
 	for _, d := range pl.GetDifferences() {
 		if d.GetDocument().GetKind() != ref.GetKind() || d.GetDocument().GetName() != ref.GetName() {
 			continue
 		}
-		if n++; n > shownRules {
+		if n++; n > maxShownRules {
 			p.Sentence("           and more fields (-o json prints all)")
 			return
 		}
-		p.Sentence("           %s: %s -> %s", d.GetField(), cut(orNone(d.GetWas()), shownValue), cut(orNone(d.GetNow()), shownValue))
+		p.Sentence("           %s: %s -> %s", d.GetField(), truncate(orNone(d.GetWas()), maxValueWidth), truncate(orNone(d.GetNow()), maxValueWidth))
 	}
 }
 
 // maxValueWidth is the number of characters to which printFieldChanges truncates a value.
-const shownValue = 80
+const maxValueWidth = 80
 
 func orNone(s string) string {
 	if s == "" {
@@ -143,16 +143,16 @@ func orNone(s string) string {
 // Customers prints a list of customers, page by page as the pages arrive.
 func (p *Printer) Customers(pages iter.Seq2[*pb.ListDocumentsResponse, error]) error {
 	if p.Format != Table {
-		return encodedPages(p, pages, withoutDocuments)
+		return printEncodedPages(p, pages, withoutDocuments)
 	}
 	t := &table{
-		head: []string{"ID", "NAME", "OFFICIAL", "LINKS", "WITHIN", "CONTACT"}, empty: "No customers.",
-		optional: []string{"WITHIN", "CONTACT"}, elastic: []string{"NAME"},
+		head: []string{"ID", "NAME", "OFFICIAL", "LINKS", "WITHIN", "CONTACT"}, emptyText: "No customers.",
+		optional: []string{"WITHIN", "CONTACT"}, truncatable: []string{"NAME"},
 	}
-	return p.documentTable(t, pages, func(d *pb.Document) {
+	return p.printDocumentTable(t, pages, func(d *pb.Document) {
 		if c := d.GetCustomer(); c != nil {
-			t.add(cell{c.GetId(), bold}, cell{text: orDash(c.GetName())}, cell{text: first(c.GetOfficial())},
-				cell{text: fmt.Sprint(len(c.GetLinks()))}, cell{text: orDash(c.GetWithin())}, cell{text: first(c.GetContacts())})
+			t.add(cell{c.GetId(), bold}, cell{text: orDash(c.GetName())}, cell{text: firstAndCount(c.GetOfficial())},
+				cell{text: fmt.Sprint(len(c.GetLinks()))}, cell{text: orDash(c.GetWithin())}, cell{text: firstAndCount(c.GetContacts())})
 		}
 	})
 }
@@ -165,7 +165,7 @@ func withoutDocuments(_, now *pb.ListDocumentsResponse) *pb.ListDocumentsRespons
 
 // printDocumentTable prints t page by page. It calls add for each document, which may add a row to
 // t.
-func (p *Printer) documentTable(t *table, pages iter.Seq2[*pb.ListDocumentsResponse, error], add func(*pb.Document)) error {
+func (p *Printer) printDocumentTable(t *table, pages iter.Seq2[*pb.ListDocumentsResponse, error], add func(*pb.Document)) error {
 	var last *pb.ListDocumentsResponse
 	for r, err := range pages {
 		if err != nil {
@@ -174,51 +174,51 @@ func (p *Printer) documentTable(t *table, pages iter.Seq2[*pb.ListDocumentsRespo
 		for _, d := range r.GetDocuments() {
 			add(d)
 		}
-		p.rows(t)
+		p.flushRows(t)
 		last = r
 	}
-	p.table(t)
-	p.stale(last.GetRead())
+	p.printTable(t)
+	p.warnIfStale(last.GetRead())
 	return nil
 }
 
 // Customer prints one customer.
 func (p *Printer) Customer(r *pb.GetDocumentResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	c := r.GetDocument().GetCustomer()
-	p.line("customer", c.GetId())
-	p.line("name", c.GetName())
-	p.lines("official", c.GetOfficial(), 0)
-	p.line("within", c.GetWithin())
-	p.lines("contacts", c.GetContacts(), 0)
-	p.line("mail to", strings.Join(c.GetMail().GetTo(), ", "))
-	p.line("language", c.GetMail().GetLanguage())
-	p.line("quiet hours", c.GetMail().GetQuietHours())
+	p.printField("customer", c.GetId())
+	p.printField("name", c.GetName())
+	p.printListField("official", c.GetOfficial(), 0)
+	p.printField("within", c.GetWithin())
+	p.printListField("contacts", c.GetContacts(), 0)
+	p.printField("mail to", strings.Join(c.GetMail().GetTo(), ", "))
+	p.printField("language", c.GetMail().GetLanguage())
+	p.printField("quiet hours", c.GetMail().GetQuietHours())
 	if n := c.GetMaxMitigations(); n > 0 {
-		p.line("quota", format.Plural(int(n), "active mitigation"))
+		p.printField("quota", format.Plural(int(n), "active mitigation"))
 	}
 	if n := c.GetMaxRules(); n > 0 {
-		p.line("quota", format.Plural(int(n), "rule"))
+		p.printField("quota", format.Plural(int(n), "rule"))
 	}
-	p.consent(c)
-	p.lines("services", servicesOf(c), 0)
+	p.printMitigationSettings(c)
+	p.printListField("services", describeServices(c), 0)
 	if len(c.GetLinks()) > 0 {
 		p.Sentence("")
-		t := &table{head: []string{"LINK", "PE", "INTERFACE", "BLOCK", "STATE"}, elastic: []string{"BLOCK", "INTERFACE", "PE"}}
+		t := &table{head: []string{"LINK", "PE", "INTERFACE", "BLOCK", "STATE"}, truncatable: []string{"BLOCK", "INTERFACE", "PE"}}
 		for _, l := range c.GetLinks() {
 			t.add(plainCells(l.GetPrefix(), orDash(l.GetPe()), orDash(l.GetInterface()), orDash(l.GetBlock()), orDash(l.GetState()))...)
 		}
-		p.table(t)
+		p.printTable(t)
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // describeServices returns one line for each of the customer's services, with its protocol, ports,
 // prefixes and note.
-func servicesOf(c *pb.Customer) []string {
+func describeServices(c *pb.Customer) []string {
 	var out []string
 	for _, s := range c.GetServices() {
 		text := s.GetProtocol()
@@ -239,19 +239,19 @@ func servicesOf(c *pb.Customer) []string {
 // Lookup prints whether tidegate may act on traffic to an address, and why. For a customer's link
 // it adds advice on handling an attack.
 func (p *Printer) Lookup(r *pb.LookupResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.warn(normal, "%s", r.GetText())
+	p.printWrapped(normal, "%s", r.GetText())
 	if l := r.GetLink(); l != nil && r.GetLinkCustomer() != "" {
 		at := strings.TrimSpace(l.GetPe() + " " + l.GetInterface())
 		if at != "" {
 			at = "The link is at " + at + ". "
 		}
-		p.warn(normal, "%sIf it is attacked, call the contacts of tidegate customer show %s; docs/guide/on-call.md#a-link-is-attacked says what can be done.", at, r.GetLinkCustomer())
+		p.printWrapped(normal, "%sIf it is attacked, call the contacts of tidegate customer show %s; docs/guide/on-call.md#a-link-is-attacked says what can be done.", at, r.GetLinkCustomer())
 	}
-	p.carriers(r.GetStillCarried(), "may carry such a rule")
-	p.stale(r.GetRead())
+	p.warnCarriers(r.GetStillCarried(), "may carry such a rule")
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
@@ -259,7 +259,7 @@ func (p *Printer) Lookup(r *pb.LookupResponse) error {
 // accepts.
 func (p *Printer) Document(r *pb.GetDocumentResponse) error {
 	if p.Format == JSON {
-		_, err := p.message(r)
+		_, err := p.printIfStructured(r)
 		return err
 	}
 	return manifest.Write(p.W, r.GetDocument())
@@ -267,13 +267,13 @@ func (p *Printer) Document(r *pb.GetDocumentResponse) error {
 
 // Documents prints a list of documents. The YAML format is the one that `tidegate apply` accepts,
 // so the output can serve as a copy of the inventory.
-func (p *Printer) Documents(r *pb.ListDocumentsResponse) error { return p.DocumentPages(whole(r)) }
+func (p *Printer) Documents(r *pb.ListDocumentsResponse) error { return p.DocumentPages(singlePage(r)) }
 
 // DocumentPages is like Documents for a paginated response. It prints each page as it arrives.
 func (p *Printer) DocumentPages(pages iter.Seq2[*pb.ListDocumentsResponse, error]) error {
 	switch p.Format {
 	case JSON:
-		return encodedPages(p, pages, withoutDocuments)
+		return printEncodedPages(p, pages, withoutDocuments)
 	case YAML:
 		some := false
 		for r, err := range pages {
@@ -291,22 +291,22 @@ func (p *Printer) DocumentPages(pages iter.Seq2[*pb.ListDocumentsResponse, error
 		return nil
 	case Table:
 	}
-	t := &table{head: []string{"KIND", "NAME", "WHAT"}, empty: "No documents.", elastic: []string{"WHAT"}}
-	return p.documentTable(t, pages, func(d *pb.Document) {
+	t := &table{head: []string{"KIND", "NAME", "WHAT"}, emptyText: "No documents.", truncatable: []string{"WHAT"}}
+	return p.printDocumentTable(t, pages, func(d *pb.Document) {
 		kind, name, what := Describe(d)
 		t.add(cell{text: kind}, cell{name, bold}, cell{text: what})
 	})
 }
 
 // DescribeDocument returns the kind and name of d, and a one-line summary of its contents.
-func Describe(d *pb.Document) (kind, name, what string) {
+func Describe(d *pb.Document) (kind, name, summary string) {
 	switch v := d.GetDocument().(type) {
 	case *pb.Document_Customer:
 		c := v.Customer
-		return "Customer", c.GetId(), fmt.Sprintf("%s, %s", first(c.GetOfficial()), format.Plural(len(c.GetLinks()), "link"))
+		return "Customer", c.GetId(), fmt.Sprintf("%s, %s", firstAndCount(c.GetOfficial()), format.Plural(len(c.GetLinks()), "link"))
 	case *pb.Document_ProtectedBlock:
 		b := v.ProtectedBlock
-		return "ProtectedBlock", b.GetName(), fmt.Sprintf("%s, %s", b.GetPurpose(), first(b.GetPrefixes()))
+		return "ProtectedBlock", b.GetName(), fmt.Sprintf("%s, %s", b.GetPurpose(), firstAndCount(b.GetPrefixes()))
 	case *pb.Document_Router:
 		r := v.Router
 		place := "group " + orDash(r.GetGroup())
@@ -320,7 +320,7 @@ func Describe(d *pb.Document) (kind, name, what string) {
 		for _, r := range u.GetRouters() {
 			routers = append(routers, r.GetRouter())
 		}
-		return "Upstream", u.GetName(), fmt.Sprintf("AS %d, %s, through %s", u.GetAsn(), cmp.Or(u.GetCapacity(), "no capacity"), first(routers))
+		return "Upstream", u.GetName(), fmt.Sprintf("AS %d, %s, through %s", u.GetAsn(), cmp.Or(u.GetCapacity(), "no capacity"), firstAndCount(routers))
 	case *pb.Document_Profile:
 		return "Profile", v.Profile.GetName(), "restricts " + v.Profile.GetBase()
 	case *pb.Document_Scrubber:
@@ -331,7 +331,7 @@ func Describe(d *pb.Document) (kind, name, what string) {
 		if len(q.GetVectors()) > 0 {
 			vectors = strings.Join(q.GetVectors(), ", ")
 		}
-		return "Policy", q.GetName(), fmt.Sprintf("priority %d: %s: %s", q.GetPriority(), vectors, policyAction(q))
+		return "Policy", q.GetName(), fmt.Sprintf("priority %d: %s: %s", q.GetPriority(), vectors, describePolicyAction(q))
 	case *pb.Document_Safeguards:
 		return "Safeguards", v.Safeguards.GetName(), ""
 	case *pb.Document_Detector:

@@ -48,7 +48,7 @@ var utcTime = spelling.Pattern(`\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z\b`)
 
 // capitaliseClause capitalises a text from the server if its first word is one of a few ordinary
 // words. Other texts are unchanged, because they may begin with a name.
-func sentence(text string) string {
+func capitaliseClause(text string) string {
 	first, _, _ := strings.Cut(text, " ")
 	if slices.Contains([]string{"the", "it", "this", "where", "nobody", "approved", "rejected"}, first) {
 		return strings.ToUpper(text[:1]) + text[1:]

@@ -9,16 +9,16 @@ import (
 )
 
 // describePolicyAction returns a short description of a policy's action or of its escalation steps.
-func policyAction(q *pb.Policy) string {
+func describePolicyAction(q *pb.Policy) string {
 	if q.GetRequire() == "proposal" {
 		return "as proposed"
 	}
 	if len(q.GetLadder()) == 0 {
-		return Action(q.GetAction())
+		return DescribeAction(q.GetAction())
 	}
 	var steps []string
 	for _, s := range q.GetLadder() {
-		text := Action(s.GetAction())
+		text := DescribeAction(s.GetAction())
 		if d := s.GetAfter().AsDuration(); d > 0 {
 			text += " after " + Short(d)
 		}
@@ -32,19 +32,19 @@ func policyAction(q *pb.Policy) string {
 
 // printEscalation prints m's hold and quiet times, its current escalation step, when the next step
 // is due, and why that step is blocked, if it is.
-func (p *Printer) steps(m *pb.Mitigation) {
+func (p *Printer) printEscalation(m *pb.Mitigation) {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		p.toned("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the transit circuit fills again; if not, it ends then", p.clock(m.GetHeldUntil())), yellow})
+		p.printStyledField("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the transit circuit fills again; if not, it ends then", p.formatTime(m.GetHeldUntil())), yellow})
 	case m.GetHeldUntil() != nil:
-		p.line("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the transit circuit fills again", p.clock(m.GetHeldUntil())))
+		p.printField("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the transit circuit fills again", p.formatTime(m.GetHeldUntil())))
 	case m.GetPhase() == "ending":
-		p.toned("quiet", cell{fmt.Sprintf("the attack is over; announced until %s, in case that it comes back", p.clock(m.GetEndsAt())), yellow})
+		p.printStyledField("quiet", cell{fmt.Sprintf("the attack is over; announced until %s, in case that it comes back", p.formatTime(m.GetEndsAt())), yellow})
 	case m.GetQuietTime() != nil && m.GetPhase() == "active":
-		p.line("quiet", "after the attack it stays announced for "+Short(m.GetQuietTime().AsDuration()))
+		p.printField("quiet", "after the attack it stays announced for "+Short(m.GetQuietTime().AsDuration()))
 	}
 	if n := m.GetPulses(); n > 0 {
-		p.line("pulses", fmt.Sprintf("%d: each of the first three has doubled the hold-down time", n))
+		p.printField("pulses", fmt.Sprintf("%d: each of the first three has doubled the hold-down time", n))
 	}
 	if len(m.GetLadder()) == 0 {
 		return
@@ -52,24 +52,24 @@ func (p *Printer) steps(m *pb.Mitigation) {
 	if m.GetStep() > 0 {
 		// The step is 0 while the mitigation is lifted to test whether the transit circuit fills
 		// again.
-		p.line("step", fmt.Sprintf("%d of %d since %s", m.GetStep(), len(m.GetLadder()), p.clock(m.GetStepSince())))
+		p.printField("step", fmt.Sprintf("%d of %d since %s", m.GetStep(), len(m.GetLadder()), p.formatTime(m.GetStepSince())))
 	}
 	if next := int(m.GetNext()); 0 < next && next <= len(m.GetLadder()) {
 		step := m.GetLadder()[next-1]
-		text := fmt.Sprintf("%s at %s, if the attack is still reported then", Action(step.GetAction()), p.clock(m.GetNextStep()))
+		text := fmt.Sprintf("%s at %s, if the attack is still reported then", DescribeAction(step.GetAction()), p.formatTime(m.GetNextStep()))
 		if step.GetAction().GetUpstream() != "" {
-			text = fmt.Sprintf("%s, from %s on, while the transit circuit is full and the attack is reported", Action(step.GetAction()), p.clock(m.GetNextStep()))
+			text = fmt.Sprintf("%s, from %s on, while the transit circuit is full and the attack is reported", DescribeAction(step.GetAction()), p.formatTime(m.GetNextStep()))
 		}
 		if c := step.GetMinConfidence(); c > 0 {
 			text += fmt.Sprintf(" with a confidence of %v", c)
 		}
-		p.line("next step", text)
+		p.printField("next step", text)
 	}
 	switch m.GetBlockedCode() {
 	case "":
 	case string(reason.LinkNotFull):
-		p.line("waits", fmt.Sprintf("%s (%s); tidegate upstream list shows how full it is", m.GetBlocked(), m.GetBlockedCode()))
+		p.printField("waits", fmt.Sprintf("%s (%s); tidegate upstream list shows how full it is", m.GetBlocked(), m.GetBlockedCode()))
 	default:
-		p.toned("refused", cell{fmt.Sprintf("%s (%s)", m.GetBlocked(), m.GetBlockedCode()), yellow})
+		p.printStyledField("refused", cell{fmt.Sprintf("%s (%s)", m.GetBlocked(), m.GetBlockedCode()), yellow})
 	}
 }

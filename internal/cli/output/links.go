@@ -13,12 +13,12 @@ import (
 )
 
 // maxShownDays is the number of recent days in the usage table of a link.
-const shownDays = 14
+const maxShownDays = 14
 
 // LinkSummary prints how many links still send from their own address, and the state and due date
 // of each address block.
 func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	n := r.GetLinks()
@@ -26,53 +26,53 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 	all := sending + n.GetUnknown() + n.GetClean() + n.GetFiltered()
 	sending += n.GetCutOff()
 	if r.GetJudged() != "" || sending > 0 {
-		text := fmt.Sprintf("%s of %s still send from their own address", grouped(int(sending)), format.Plural(int(all), "link"))
+		text := fmt.Sprintf("%s of %s still send from their own address", formatThousands(int(sending)), format.Plural(int(all), "link"))
 		if sending == 1 {
 			text = fmt.Sprintf("1 of %s still sends from its own address", format.Plural(int(all), "link"))
 		}
 		if n.GetCutOff() > 0 {
-			text += "; a denying filter cuts off " + grouped(int(n.GetCutOff()))
+			text += "; a denying filter cuts off " + formatThousands(int(n.GetCutOff()))
 		}
 		if n.GetAgreed() > 0 {
-			text += fmt.Sprintf("; for %s a date is agreed", grouped(int(n.GetAgreed())))
+			text += fmt.Sprintf("; for %s a date is agreed", formatThousands(int(n.GetAgreed())))
 		}
 		if n.GetUnknown() > 0 {
-			text += fmt.Sprintf("; of %s nothing is known", grouped(int(n.GetUnknown())))
+			text += fmt.Sprintf("; of %s nothing is known", formatThousands(int(n.GetUnknown())))
 		}
-		p.warn(bold, "%s.", text)
+		p.printWrapped(bold, "%s.", text)
 	}
-	if d := firstDue(r.GetBlocks()); d != nil {
+	if d := nextDueBlock(r.GetBlocks()); d != nil {
 		tone := normal
-		if late(d.GetDue(), p.Now) {
+		if isDue(d.GetDue(), p.Now) {
 			tone = red
 		}
-		p.warn(tone, "%s is due %s%s.", d.GetName(), p.day(d.GetDue()), heldBack(d))
+		p.printWrapped(tone, "%s is due %s%s.", d.GetName(), p.describeDay(d.GetDue()), blockedByClause(d))
 	}
 	if r.GetProblem() != "" {
 		p.Caution(strings.TrimSuffix(r.GetProblem(), ".") + ".")
 	}
 	p.Sentence("")
 	t := &table{
-		head: []string{"BLOCK", "DUE", "SEND", "AGREED", "UNKNOWN", "CLEAN", "FILTERED", "STATE"}, empty: "No protected block has links.",
-		elastic: []string{"STATE", "BLOCK"},
+		head: []string{"BLOCK", "DUE", "SEND", "AGREED", "UNKNOWN", "CLEAN", "FILTERED", "STATE"}, emptyText: "No protected block has links.",
+		truncatable: []string{"STATE", "BLOCK"},
 	}
 	for _, b := range r.GetBlocks() {
 		n, due := b.GetLinks(), cell{text: orDash(b.GetDue())}
-		if !isFree(b) && late(b.GetDue(), p.Now) {
-			due.tone = red
+		if !isFree(b) && isDue(b.GetDue(), p.Now) {
+			due.style = red
 		}
-		t.add(cell{b.GetName(), bold}, due, number(n.GetSending()), number(n.GetAgreed()), number(n.GetUnknown()), number(n.GetClean()), number(n.GetFiltered()),
-			cell{text: blockState(b)})
+		t.add(cell{b.GetName(), bold}, due, countCell(n.GetSending()), countCell(n.GetAgreed()), countCell(n.GetUnknown()), countCell(n.GetClean()), countCell(n.GetFiltered()),
+			cell{text: describeBlockState(b)})
 	}
-	p.table(t)
+	p.printTable(t)
 	if r.GetJudged() != "" {
 		p.Sentence("Flows are judged up to %s.", r.GetJudged())
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
-func number(n uint32) cell { return cell{text: grouped(int(n))} }
+func countCell(n uint32) cell { return cell{text: formatThousands(int(n))} }
 
 // isFree reports whether no link in the block is sending or has an unknown state. Links behind a
 // filter are not counted, although they may still send.
@@ -83,7 +83,7 @@ func isFree(b *pb.LinkBlock) bool {
 
 // nextDueBlock returns the block with the earliest due date among those that are not free yet, or
 // nil if none of them has a due date.
-func firstDue(blocks []*pb.LinkBlock) *pb.LinkBlock {
+func nextDueBlock(blocks []*pb.LinkBlock) *pb.LinkBlock {
 	var out *pb.LinkBlock
 	for _, b := range blocks {
 		if isFree(b) || b.GetDue() == "" {
@@ -98,11 +98,13 @@ func firstDue(blocks []*pb.LinkBlock) *pb.LinkBlock {
 
 // isDue reports whether day, a date such as 2027-01-31, is today or earlier in UTC. It returns
 // false if day is empty.
-func late(day string, now time.Time) bool { return day != "" && day <= now.UTC().Format(time.DateOnly) }
+func isDue(day string, now time.Time) bool {
+	return day != "" && day <= now.UTC().Format(time.DateOnly)
+}
 
 // describeDay formats a due date with its distance from today, such as "on 2027-01-31 (in 3 days)".
 // It returns an invalid date unchanged.
-func (p *Printer) day(day string) string {
+func (p *Printer) describeDay(day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
 		return day
@@ -119,21 +121,21 @@ func (p *Printer) day(day string) string {
 
 // blockedByClause returns a clause that names the customers who still send from the block, or "" if
 // there are none.
-func heldBack(b *pb.LinkBlock) string {
+func blockedByClause(b *pb.LinkBlock) string {
 	if len(b.GetHeldBackBy()) == 0 {
 		return ""
 	}
-	return ", and blocked by " + names(b.GetHeldBackBy(), int(b.GetHeldBack()))
+	return ", and blocked by " + joinFirstNames(b.GetHeldBackBy(), int(b.GetHeldBack()))
 }
 
 // joinFirstNames joins up to three of the names, and appends how many of the total are omitted.
-func names(some []string, all int) string {
+func joinFirstNames(names []string, total int) string {
 	const shown = 3
-	if len(some) > shown {
-		some = some[:shown]
+	if len(names) > shown {
+		names = names[:shown]
 	}
-	text := strings.Join(some, ", ")
-	if more := all - len(some); more > 0 {
+	text := strings.Join(names, ", ")
+	if more := total - len(names); more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text
@@ -156,20 +158,20 @@ func DenyingFrom(day string) string {
 // describeBlockState returns the STATE text of an address block. It names the customers who still
 // send from the block, or else states since when the block is free and which filter is installed or
 // possible.
-func blockState(b *pb.LinkBlock) string {
+func describeBlockState(b *pb.LinkBlock) string {
 	clean := b.GetCleanSince()
 	unknown := b.GetLinks().GetUnknown()
 	counting := b.GetFilter() == "counting"
 	var parts []string
 	switch {
 	case len(b.GetHeldBackBy()) > 0 && b.GetFilter() == "denying":
-		return "its filter cuts off " + names(b.GetHeldBackBy(), int(b.GetHeldBack()))
+		return "its filter cuts off " + joinFirstNames(b.GetHeldBackBy(), int(b.GetHeldBack()))
 	case len(b.GetHeldBackBy()) > 0:
-		return "blocked by " + names(b.GetHeldBackBy(), int(b.GetHeldBack()))
+		return "blocked by " + joinFirstNames(b.GetHeldBackBy(), int(b.GetHeldBack()))
 	case clean != "":
 		parts = append(parts, "free since "+clean)
 	case unknown > 0:
-		parts = append(parts, grouped(int(unknown))+" unknown")
+		parts = append(parts, formatThousands(int(unknown))+" unknown")
 	}
 	switch {
 	case counting && clean != "":
@@ -181,12 +183,12 @@ func blockState(b *pb.LinkBlock) string {
 }
 
 // linkUseName returns the one-word name of a link's state, as the --use flag accepts it.
-func useWord(u pb.LinkUse) string {
+func linkUseName(u pb.LinkUse) string {
 	return strings.ToLower(strings.TrimPrefix(u.String(), "LINK_USE_"))
 }
 
 // linkUseStyle returns the colour for a link's state, which highlights links that still send.
-func useTone(u pb.LinkUse) tone {
+func linkUseStyle(u pb.LinkUse) cellStyle {
 	switch u {
 	case pb.LinkUse_LINK_USE_SENDING:
 		return red
@@ -202,13 +204,13 @@ func useTone(u pb.LinkUse) tone {
 // Links prints a list of links, page by page as the pages arrive.
 func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 	if p.Format != Table {
-		return encodedPages(p, pages, func(_, now *pb.ListLinksResponse) *pb.ListLinksResponse {
+		return printEncodedPages(p, pages, func(_, now *pb.ListLinksResponse) *pb.ListLinksResponse {
 			return &pb.ListLinksResponse{Total: now.GetTotal(), Read: now.GetRead()}
 		})
 	}
 	t := &table{
-		head: []string{"LINK", "CUSTOMER", "BLOCK", "STATE", "SINCE", "SENDS", "SERVICES", "EMAIL"}, empty: "No links.",
-		optional: []string{"EMAIL", "BLOCK", "SINCE"}, elastic: []string{"CUSTOMER", "SERVICES", "BLOCK"},
+		head: []string{"LINK", "CUSTOMER", "BLOCK", "STATE", "SINCE", "SENDS", "SERVICES", "EMAIL"}, emptyText: "No links.",
+		optional: []string{"EMAIL", "BLOCK", "SINCE"}, truncatable: []string{"CUSTOMER", "SERVICES", "BLOCK"},
 	}
 	var last *pb.ListLinksResponse
 	for r, err := range pages {
@@ -216,7 +218,7 @@ func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 			return err
 		}
 		for _, l := range r.GetLinks() {
-			state := cell{useWord(l.GetUse()), useTone(l.GetUse())}
+			state := cell{linkUseName(l.GetUse()), linkUseStyle(l.GetUse())}
 			if l.GetAgreed() != "" && l.GetUse() == pb.LinkUse_LINK_USE_AGREED {
 				state.text = "until " + l.GetAgreed()
 			}
@@ -225,13 +227,13 @@ func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 				letter = l.GetLastLetter().AsTime().Format(time.DateOnly)
 			}
 			t.add(cell{l.GetPrefix(), bold}, cell{text: orDash(cmp.Or(l.GetCustomerName(), l.GetCustomer()))}, cell{text: orDash(l.GetBlock())}, state,
-				cell{text: orDash(l.GetSince())}, cell{text: orDash(linkRate(l))}, cell{text: first(l.GetServices())}, cell{text: letter})
+				cell{text: orDash(l.GetSince())}, cell{text: orDash(linkRate(l))}, cell{text: firstAndCount(l.GetServices())}, cell{text: letter})
 		}
-		p.rows(t)
+		p.flushRows(t)
 		last = r
 	}
-	p.table(t)
-	p.stale(last.GetRead())
+	p.printTable(t)
+	p.warnIfStale(last.GetRead())
 	return nil
 }
 
@@ -249,82 +251,82 @@ func linkRate(l *pb.LinkRecord) string {
 
 // LinkRecord prints the details of one link, with its renumbering plan, daily usage and events.
 func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	l := r.GetLink()
-	p.line("link", l.GetPrefix())
-	p.line("customer", named(l.GetCustomer(), l.GetCustomerName()))
-	p.line("at", strings.TrimSpace(l.GetPe()+" "+l.GetInterface()))
+	p.printField("link", l.GetPrefix())
+	p.printField("customer", idWithName(l.GetCustomer(), l.GetCustomerName()))
+	p.printField("at", strings.TrimSpace(l.GetPe()+" "+l.GetInterface()))
 	block := l.GetBlock()
 	if l.GetDue() != "" {
-		block += ", due " + p.day(l.GetDue())
+		block += ", due " + p.describeDay(l.GetDue())
 	}
-	p.line("block", block)
-	state := useWord(l.GetUse())
+	p.printField("block", block)
+	state := linkUseName(l.GetUse())
 	if l.GetSince() != "" {
 		state += " since " + l.GetSince()
 	}
-	p.toned("state", cell{state, useTone(l.GetUse())})
-	p.line("sent last", l.GetLastSent())
-	p.line("sends", linkRate(l))
-	p.line("services", strings.Join(l.GetServices(), ", "))
+	p.printStyledField("state", cell{state, linkUseStyle(l.GetUse())})
+	p.printField("sent last", l.GetLastSent())
+	p.printField("sends", linkRate(l))
+	p.printField("services", strings.Join(l.GetServices(), ", "))
 	if l.GetCleanDays() > 0 {
-		p.line("clean for", format.Plural(int(l.GetCleanDays()), "day"))
+		p.printField("clean for", format.Plural(int(l.GetCleanDays()), "day"))
 	}
-	p.line("note", l.GetNote())
+	p.printField("note", l.GetNote())
 	var attacks []string
 	for _, a := range slices.Backward(l.GetAttacks()) {
 		attacks = append(attacks, strings.Join([]string{a.GetDay(), a.GetVector(), format.KnownRate(a.GetPeakBitsPerSecond())}, " "))
 	}
-	p.lines("attacked", attacks, briefLines)
+	p.printListField("attacked", attacks, maxBriefLines)
 	if l.GetLetters() > 0 {
-		p.line("emails", fmt.Sprintf("%d, the last on %s", l.GetLetters(), l.GetLastLetter().AsTime().Format(time.DateOnly)))
+		p.printField("emails", fmt.Sprintf("%d, the last on %s", l.GetLetters(), l.GetLastLetter().AsTime().Format(time.DateOnly)))
 	}
 	if plan := r.GetPlan(); plan != nil {
-		p.line("owner", plan.GetOwner())
-		p.line("done by", plan.GetDeadline())
-		p.line("moves to", strings.Join(plan.GetMovesTo(), ", "))
-		p.line("notes", plan.GetNotes())
+		p.printField("owner", plan.GetOwner())
+		p.printField("done by", plan.GetDeadline())
+		p.printField("moves to", strings.Join(plan.GetMovesTo(), ", "))
+		p.printField("notes", plan.GetNotes())
 	}
-	p.linkDays(r.GetDays())
+	p.printLinkDays(r.GetDays())
 	for i, ev := range r.GetEvents() {
 		if i == 0 {
 			p.Sentence("")
 		}
-		when, at := p.clock(ev.GetAt()), ev.GetAt().AsTime()
+		when, at := p.formatTime(ev.GetAt()), ev.GetAt().AsTime()
 		if at.Equal(at.Truncate(24 * time.Hour)) {
 			// Events from flows and emails have a date but no time of day.
 			when = at.Format(time.DateOnly)
 		}
-		p.line("event", fmt.Sprintf("%s %s: %s", when, ev.GetBy(), ev.GetText()))
+		p.printField("event", fmt.Sprintf("%s %s: %s", when, ev.GetBy(), ev.GetText()))
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printLinkDays prints a table of the traffic that a link sent on its most recent days.
-func (p *Printer) linkDays(days []*pb.LinkDay) {
+func (p *Printer) printLinkDays(days []*pb.LinkDay) {
 	if len(days) == 0 {
 		return
 	}
 	p.Sentence("")
-	t := &table{head: []string{"DAY", "SENT", "MEAN"}, elastic: []string{"SENT"}}
-	for _, d := range days[max(0, len(days)-shownDays):] {
+	t := &table{head: []string{"DAY", "SENT", "MEAN"}, truncatable: []string{"SENT"}}
+	for _, d := range days[max(0, len(days)-maxShownDays):] {
 		switch {
 		case d.GetUnknown() != "":
 			t.add(plainCells(d.GetDay(), "unknown: "+d.GetUnknown(), "-")...)
 		case d.GetBytes() == 0:
 			t.add(plainCells(d.GetDay(), "nothing", "-")...)
 		default:
-			t.add(plainCells(d.GetDay(), octets(d.GetBytes()), format.KnownRate(d.GetBytes()*8/86400))...)
+			t.add(plainCells(d.GetDay(), formatBytes(d.GetBytes()), format.KnownRate(d.GetBytes()*8/86400))...)
 		}
 	}
-	p.table(t)
+	p.printTable(t)
 }
 
 // formatBytes formats a number of bytes with a decimal unit and up to three significant digits.
-func octets(n float64) string {
+func formatBytes(n float64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	for n >= 999.5 && len(units) > 1 {
 		n, units = n/1000, units[1:]
@@ -333,7 +335,7 @@ func octets(n float64) string {
 }
 
 // idWithName returns "id (name)", or just id if name is empty or the same as id.
-func named(id, name string) string {
+func idWithName(id, name string) string {
 	if name == "" || name == id {
 		return id
 	}
@@ -343,14 +345,14 @@ func named(id, name string) string {
 // LinkLetters prints which customers receive an email about their links, and which do not. A
 // preview also shows the full text of the first email.
 func (p *Printer) LinkLetters(r *pb.NotifyLinksResponse, preview bool) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	t := &table{head: []string{"CUSTOMER", "EMAIL", "TO"}, empty: "No customer is to be written to."}
+	t := &table{head: []string{"CUSTOMER", "EMAIL", "TO"}, emptyText: "No customer is to be written to."}
 	for _, l := range r.GetLetters() {
-		t.add(cell{l.GetCustomer(), bold}, cell{text: l.GetKind()}, cell{text: first(l.GetTo())})
+		t.add(cell{l.GetCustomer(), bold}, cell{text: l.GetKind()}, cell{text: firstAndCount(l.GetTo())})
 	}
-	p.table(t)
+	p.printTable(t)
 	if len(r.GetWithout()) > 0 {
 		p.Sentence("")
 		p.Sentence("No email to:")
@@ -364,7 +366,7 @@ func (p *Printer) LinkLetters(r *pb.NotifyLinksResponse, preview bool) error {
 		p.Sentence("\nNothing was sent. To send %s add --send --reason \"…\".", format.Plural(n, "email"))
 	}
 	if !preview {
-		p.written(r.GetWrite())
+		p.printWriteInfo(r.GetWrite())
 	}
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // linkCSVHeader returns the column names of LinksCSV. Add new columns at the end.
-func linkColumns() []string {
+func linkCSVHeader() []string {
 	return []string{
 		"link", "customer", "name", "interface", "block", "due", "state", "since", "last_sent", "bits_per_second", "services", "agreed", "owner",
 		"clean_days", "letters", "last_letter", "note",
@@ -36,10 +36,10 @@ func (p *Printer) LinksCSV(pages iter.Seq2[*pb.ListLinksResponse, error], separa
 			if _, err := p.W.Write([]byte("\ufeff")); err != nil {
 				return fmt.Errorf("cannot write the table: %w", err)
 			}
-			_ = w.Write(linkColumns()) // w.Error below reports any write error.
+			_ = w.Write(linkCSVHeader()) // w.Error below reports any write error.
 		}
 		for _, l := range r.GetLinks() {
-			_ = w.Write(linkCells(l))
+			_ = w.Write(linkCSVRow(l))
 		}
 		w.Flush()
 		if err := w.Error(); err != nil {
@@ -49,13 +49,13 @@ func (p *Printer) LinksCSV(pages iter.Seq2[*pb.ListLinksResponse, error], separa
 	return nil
 }
 
-func linkCells(l *pb.LinkRecord) []string {
+func linkCSVRow(l *pb.LinkRecord) []string {
 	letter := ""
 	if l.GetLastLetter() != nil {
 		letter = l.GetLastLetter().AsTime().Format(time.DateOnly)
 	}
 	out := []string{
-		l.GetPrefix(), l.GetCustomer(), l.GetCustomerName(), strings.TrimSpace(l.GetPe() + " " + l.GetInterface()), l.GetBlock(), l.GetDue(), useWord(l.GetUse()), l.GetSince(),
+		l.GetPrefix(), l.GetCustomer(), l.GetCustomerName(), strings.TrimSpace(l.GetPe() + " " + l.GetInterface()), l.GetBlock(), l.GetDue(), linkUseName(l.GetUse()), l.GetSince(),
 		l.GetLastSent(), fmt.Sprintf("%.0f", l.GetBitsPerSecond()), strings.Join(l.GetServices(), ", "), l.GetAgreed(), l.GetOwner(),
 		fmt.Sprint(l.GetCleanDays()), fmt.Sprint(l.GetLetters()), letter, l.GetNote(),
 	}

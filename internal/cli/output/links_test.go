@@ -52,7 +52,7 @@ func linkAnswers() map[string]func(p *Printer) error {
 			return p.LinkSummary(&pb.GetLinkSummaryResponse{Links: &pb.LinkCounts{Unknown: 3}, Problem: "no flow store is configured", Read: read})
 		},
 		"links": func(p *Printer) error {
-			return p.Links(whole(&pb.ListLinksResponse{Links: links, Total: 4, Read: read}))
+			return p.Links(singlePage(&pb.ListLinksResponse{Links: links, Total: 4, Read: read}))
 		},
 		"link": func(p *Printer) error {
 			return p.LinkRecord(&pb.GetLinkResponse{
@@ -75,7 +75,7 @@ func TestLinksCSV(t *testing.T) {
 	t.Parallel()
 	const head = "\ufefflink;customer;name;interface;block;due;state;since;last_sent;bits_per_second;services;agreed;owner;clean_days;letters;last_letter;note\r\n"
 	var b bytes.Buffer
-	if err := (&Printer{W: &b}).LinksCSV(whole(&pb.ListLinksResponse{Links: sampleLinks()}), ';'); err != nil {
+	if err := (&Printer{W: &b}).LinksCSV(singlePage(&pb.ListLinksResponse{Links: sampleLinks()}), ';'); err != nil {
 		t.Fatal(err)
 	}
 	want := head +
@@ -87,7 +87,7 @@ func TestLinksCSV(t *testing.T) {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 	b.Reset()
-	if err := (&Printer{W: &b}).LinksCSV(whole(&pb.ListLinksResponse{}), ';'); err != nil || b.String() != head {
+	if err := (&Printer{W: &b}).LinksCSV(singlePage(&pb.ListLinksResponse{}), ';'); err != nil || b.String() != head {
 		t.Errorf("without links: %v, %q", err, b.String())
 	}
 	broken := func(yield func(*pb.ListLinksResponse, error) bool) { yield(nil, errors.New("no answer")) }
@@ -112,7 +112,7 @@ func TestDue(t *testing.T) {
 	t.Parallel()
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}
 	for day, want := range map[string]string{"2026-12-21": "today", "2026-12-22": "on 2026-12-22 (in 1 day)", "2026-12-19": "on 2026-12-19 (2 days late)", "soon": "soon"} {
-		if got := p.day(day); !strings.EqualFold(got, want) {
+		if got := p.describeDay(day); !strings.EqualFold(got, want) {
 			t.Errorf("%s is %q, want %q", day, got, want)
 		}
 	}

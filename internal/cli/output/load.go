@@ -12,7 +12,7 @@ import (
 // CustomerLoad prints the current traffic to a customer or an address, with its baseline, capacity
 // and composition.
 func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	load := fmt.Sprintf("~%s (%s)", format.Rate(r.GetBitsPerSecond()), format.Packets(r.GetPacketsPerSecond()))
@@ -20,42 +20,42 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	if r.UsualBitsPerSecond != nil {
 		usual = "~" + format.Rate(r.GetUsualBitsPerSecond())
 	}
-	p.line("Customer", oneLine(cmp.Or(r.GetCustomerName(), r.GetCustomer(), "none")))
-	p.lines("Addresses", r.GetTargets(), shownRules)
-	p.line("Offered", load)
+	p.printField("Customer", oneLine(cmp.Or(r.GetCustomerName(), r.GetCustomer(), "none")))
+	p.printListField("Addresses", r.GetTargets(), maxShownRules)
+	p.printField("Offered", load)
 	if used := format.Utilization(r.GetDeliveredBitsPerSecond(), r.GetCapacityBitsPerSecond()); used != "" && r.DeliveredBitsPerSecond != nil {
-		p.line("Load", fmt.Sprintf("~%s, %s of the capacity", format.Rate(r.GetDeliveredBitsPerSecond()), used))
+		p.printField("Load", fmt.Sprintf("~%s, %s of the capacity", format.Rate(r.GetDeliveredBitsPerSecond()), used))
 	}
-	p.line("Usual", usual)
-	p.line("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
-	p.lineAccount(r)
-	p.lines("Note", r.GetMissing(), 0)
-	p.loadChart(r.GetTraffic())
+	p.printField("Usual", usual)
+	p.printField("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
+	p.printLineAssessment(r)
+	p.printListField("Note", r.GetMissing(), 0)
+	p.printLoadChart(r.GetTraffic())
 	if len(r.GetComposition()) > 0 {
-		p.breakdowns("NOW", r.GetComposition())
+		p.printBreakdowns("NOW", r.GetComposition())
 	}
-	p.Sentence("Estimated from flow samples at %s. Shares are of the bytes.", p.clock(r.GetSampled()))
+	p.Sentence("Estimated from flow samples at %s. Shares are of the bytes.", p.formatTime(r.GetSampled()))
 	p.Sentence("Most routers sample before they filter, so Offered includes what rules drop.")
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printLineAssessment prints the capacity, state and probe results of the customer's line, if the
 // response has them.
-func (p *Printer) lineAccount(r *pb.GetLoadResponse) {
+func (p *Printer) printLineAssessment(r *pb.GetLoadResponse) {
 	if r.GetLine() == nil {
 		return
 	}
 	words := collectorhealth.DescribeLine(r.GetLine())
-	p.line("Carries", words.Capacity)
+	p.printField("Carries", words.Capacity)
 	if words.Adoptable {
-		p.line(" ", "To store that: tidegate customer adopt-capacity "+r.GetCustomer())
+		p.printField(" ", "To store that: tidegate customer adopt-capacity "+r.GetCustomer())
 	}
-	p.line("Line", cmp.Or(words.State, "unknown"))
-	p.line("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
+	p.printField("Line", cmp.Or(words.State, "unknown"))
+	p.printField("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
 }
 
-func (p *Printer) loadChart(chart *pb.GetTrafficResponse) {
+func (p *Printer) printLoadChart(chart *pb.GetTrafficResponse) {
 	top := 0.0
 	for _, point := range chart.GetPoints() {
 		top = max(top, point.GetArrives())
@@ -68,35 +68,35 @@ func (p *Printer) loadChart(chart *pb.GetTrafficResponse) {
 		bars = append(bars, rateBar(point.Arrives, top))
 	}
 	p.Sentence("")
-	p.line("Chart", string(bars))
-	p.line(" ", fmt.Sprintf("%s a column; full height is %s; ? has no samples", Short(chart.GetStep().AsDuration()), format.Rate(top)))
+	p.printField("Chart", string(bars))
+	p.printField(" ", fmt.Sprintf("%s a column; full height is %s; ? has no samples", Short(chart.GetStep().AsDuration()), format.Rate(top)))
 }
 
 // FullestLines prints the load of customer lines and shared circuits.
 func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	t := &table{head: []string{"CUSTOMER", "LINE", "USED", "OFFERED", "CAPACITY"}, elastic: []string{"LINE"}, empty: "No traffic to a customer was sampled."}
+	t := &table{head: []string{"CUSTOMER", "LINE", "USED", "OFFERED", "CAPACITY"}, truncatable: []string{"LINE"}, emptyText: "No traffic to a customer was sampled."}
 	for _, l := range r.GetLines() {
 		name := l.GetCustomerName()
 		if l.GetCircuit() != "" {
 			name = "shared circuit " + l.GetCircuit()
 		}
-		t.add(plainCells(l.GetCustomer(), orDash(oneLine(name)), orDash(usedShare(l)),
+		t.add(plainCells(l.GetCustomer(), orDash(oneLine(name)), orDash(formatUtilization(l)),
 			"~"+format.Rate(l.GetBitsPerSecond()), orDash(format.KnownRate(l.GetCapacityBitsPerSecond())))...)
 	}
-	p.table(t)
-	p.line("Note", r.GetUnknown())
-	p.Sentence("Estimated from flow samples at %s.", p.clock(r.GetSampled()))
-	p.stale(r.GetRead())
+	p.printTable(t)
+	p.printField("Note", r.GetUnknown())
+	p.Sentence("Estimated from flow samples at %s.", p.formatTime(r.GetSampled()))
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // formatUtilization formats a line's load as a percentage of its capacity, or returns "" if the
 // capacity is unknown. If the delivered load is unknown, as on an older node, it uses the offered
 // load as an upper bound.
-func usedShare(l *pb.LineLoad) string {
+func formatUtilization(l *pb.LineLoad) string {
 	capacity := l.GetCapacityBitsPerSecond()
 	if l.DeliveredBitsPerSecond == nil && capacity > 0 {
 		return "up to " + format.Utilization(min(l.GetBitsPerSecond(), capacity), capacity)

@@ -13,9 +13,9 @@ func (p *Printer) Done(r interface {
 	GetWrite() *pb.WriteInfo
 },
 ) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.held(r)
+	p.printWriteResult(r)
 	return nil
 }

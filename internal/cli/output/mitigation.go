@@ -16,11 +16,11 @@ import (
 
 // maxShownRules is the number of rules, prefixes or similar items that a list shows before it
 // summarises the rest as a count.
-const shownRules = 40
+const maxShownRules = 40
 
 // DescribeAction returns a short description of a mitigation action, such as "discard", or "-" if
 // no action is set.
-func Action(a *pb.Action) string {
+func DescribeAction(a *pb.Action) string {
 	text := ""
 	switch {
 	case a.GetDiscard():
@@ -59,7 +59,7 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 		return &pb.ListResponse{Read: now.GetRead(), Freeze: now.GetFreeze(), Total: now.GetTotal()}
 	}
 	if p.Format != Table {
-		return encodedPages(p, pages, rest)
+		return printEncodedPages(p, pages, rest)
 	}
 	var last *pb.ListResponse
 	t := mitigationTable(false)
@@ -75,50 +75,50 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 			t, times = mitigationTable(true), true
 		}
 		for _, m := range r.GetMitigations() {
-			if t.add(p.mitigationRow(m, times)...); suspended(m) {
+			if t.add(p.mitigationRow(m, times)...); isSuspended(m) {
 				idle[m.GetScrubberFallback()] = append(idle[m.GetScrubberFallback()], m.GetId())
 			}
 		}
-		p.rows(t)
+		p.flushRows(t)
 		shown += len(r.GetMitigations())
 		last = rest(last, r)
 	}
 	if shown == 0 && last.GetTotal() > 0 {
-		t.empty = "No mitigations on this page."
+		t.emptyText = "No mitigations on this page."
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, why := range slices.Sorted(maps.Keys(idle)) {
-		p.warn(red, "%s not in force: %s.", first(idle[why])+isAre(len(idle[why])), why)
+		p.printWrapped(red, "%s not in force: %s.", firstAndCount(idle[why])+isAre(len(idle[why])), why)
 	}
 	if shown < int(last.GetTotal()) {
-		p.Sentence("%s of %s shown: --page and --limit show others.", grouped(shown), grouped(int(last.GetTotal())))
+		p.Sentence("%s of %s shown: --page and --limit show others.", formatThousands(shown), formatThousands(int(last.GetTotal())))
 	}
-	p.frozen(last.GetFreeze())
-	p.stale(last.GetRead())
+	p.warnFrozen(last.GetFreeze())
+	p.warnIfStale(last.GetRead())
 	return nil
 }
 
 // isSuspended reports whether m is a manual mitigation that has no rules because its scrubber is
 // unavailable.
-func suspended(m *pb.Mitigation) bool {
+func isSuspended(m *pb.Mitigation) bool {
 	return m.GetScrubberFallback() != "" && len(m.GetRules()) == 0 && m.GetPolicy() == ""
 }
 
 // mitigationTable returns an empty table for mitigations. If withTimes is true, it has columns for
 // their start and end times.
-func mitigationTable(times bool) *table {
+func mitigationTable(withTimes bool) *table {
 	t := &table{
-		head: []string{"ID", "CUSTOMER", "TARGET", "ACTION", "RULES", "LEFT", "BY", "WHY"}, empty: "No mitigations.",
-		wide: []string{"BY"}, optional: []string{"RULES", "STARTED", "ENDED"}, elastic: []string{"WHY", "CUSTOMER", "ACTION"},
+		head: []string{"ID", "CUSTOMER", "TARGET", "ACTION", "RULES", "LEFT", "BY", "WHY"}, emptyText: "No mitigations.",
+		wideOnly: []string{"BY"}, optional: []string{"RULES", "STARTED", "ENDED"}, truncatable: []string{"WHY", "CUSTOMER", "ACTION"},
 	}
-	if times {
+	if withTimes {
 		t.head = slices.Insert(t.head, 6, "STARTED", "ENDED")
-		t.wide = append(t.wide, "RULES")
+		t.wideOnly = append(t.wideOnly, "RULES")
 	}
 	return t
 }
 
-func (p *Printer) mitigationRow(m *pb.Mitigation, times bool) []cell {
+func (p *Printer) mitigationRow(m *pb.Mitigation, withTimes bool) []cell {
 	why := m.GetVector()
 	if m.GetPolicy() == "" {
 		// A manual mitigation shows the operator's reason instead of the vector.
@@ -127,22 +127,22 @@ func (p *Printer) mitigationRow(m *pb.Mitigation, times bool) []cell {
 	row := []cell{
 		{m.GetId(), bold},
 		{text: m.GetCustomer()},
-		{text: first(m.GetTargets())},
-		{text: Action(m.GetAction())},
+		{text: firstAndCount(m.GetTargets())},
+		{text: DescribeAction(m.GetAction())},
 		{text: fmt.Sprint(len(m.GetRules()))},
-		p.left(m),
-		{text: by(m)},
+		p.remainingTimeCell(m),
+		{text: requestedBy(m)},
 		{text: why},
 	}
-	if times {
-		row = slices.Insert(row, 6, cell{text: p.minute(m.GetCreated())}, cell{text: p.minute(m.GetEndedAt())})
+	if withTimes {
+		row = slices.Insert(row, 6, cell{text: p.formatShortTime(m.GetCreated())}, cell{text: p.formatShortTime(m.GetEndedAt())})
 	}
 	return row
 }
 
 // requestedBy returns "policy/NAME" for a mitigation that a policy started, and the operator
 // otherwise.
-func by(m *pb.Mitigation) string {
+func requestedBy(m *pb.Mitigation) string {
 	if m.GetPolicy() != "" {
 		return "policy/" + m.GetPolicy()
 	}
@@ -151,64 +151,64 @@ func by(m *pb.Mitigation) string {
 
 // Mitigation prints one mitigation.
 func (p *Printer) Mitigation(r *pb.GetResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.Card(r.GetMitigation())
-	p.onRouters(r.GetEvidence())
-	p.stale(r.GetRead())
+	p.MitigationCard(r.GetMitigation())
+	p.printRouterEvidence(r.GetEvidence())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // Extended prints the result of extending a mitigation.
 func (p *Printer) Extended(r *pb.ExtendResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if r.GetVerdict() != nil { // A verdict is present only if the request awaits approval.
-		p.verdict(r.GetVerdict())
-		p.written(r.GetWrite())
+		p.printVerdict(r.GetVerdict())
+		p.printWriteInfo(r.GetWrite())
 		return nil
 	}
-	p.Sentence("%s now ends %s.", r.GetMitigation().GetId(), p.when(r.GetMitigation().GetExpires()))
+	p.Sentence("%s now ends %s.", r.GetMitigation().GetId(), p.formatTimeAndDistance(r.GetMitigation().GetExpires()))
 	for _, text := range []string{r.GetMitigation().GetScrubberFallback(), r.GetCaution()} {
 		if text != "" {
 			p.Caution(text + ".")
 		}
 	}
-	p.carriers(r.GetStillCarried(), "may carry the old rules")
-	p.writtenBriefly(r.GetWrite())
+	p.warnCarriers(r.GetStillCarried(), "may carry the old rules")
+	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
 }
 
 // Withdrawn prints the result of withdrawing a mitigation, including the time until which a
 // disconnected node may still announce its rules.
 func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	m := r.GetMitigation()
 	p.Sentence("%s for %s is over (%s): %s removed.", m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
-	p.carriers(r.GetStillCarried(), "may carry the rules")
-	p.goneAtLatest(r.GetGoneAtLatest())
-	p.writtenBriefly(r.GetWrite())
+	p.warnCarriers(r.GetStillCarried(), "may carry the rules")
+	p.printWithdrawalDeadline(r.GetGoneAtLatest())
+	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
 }
 
-func (p *Printer) goneAtLatest(t *timestamppb.Timestamp) {
+func (p *Printer) printWithdrawalDeadline(t *timestamppb.Timestamp) {
 	if t != nil {
-		p.warn(normal, "Nodes withdraw now; a node that is cut off stops at %s at the latest.", p.when(t))
+		p.printWrapped(normal, "Nodes withdraw now; a node that is cut off stops at %s at the latest.", p.formatTimeAndDistance(t))
 	}
 }
 
 // WithdrawnAll prints the result of withdrawing all mitigations.
 func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if r.GetVerdict() != nil { // A verdict is present only if the request awaits approval.
-		p.verdict(r.GetVerdict())
-		p.written(r.GetWrite())
+		p.printVerdict(r.GetVerdict())
+		p.printWriteInfo(r.GetWrite())
 		return nil
 	}
 	nothing := "There was nothing to withdraw."
@@ -219,34 +219,34 @@ func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 	if len(r.GetIds()) == 0 {
 		p.Sentence("%s", nothing)
 		if r.GetFreeze() != nil {
-			p.frozen(r.GetFreeze())
-			p.written(r.GetWrite())
+			p.warnFrozen(r.GetFreeze())
+			p.printWriteInfo(r.GetWrite())
 		}
 		return nil
 	}
-	p.over(r.GetIds())
-	p.carriers(r.GetStillCarried(), "may carry the rules")
-	p.frozen(r.GetFreeze())
-	p.goneAtLatest(r.GetGoneAtLatest())
-	p.writtenBriefly(r.GetWrite())
+	p.printEndedIDs(r.GetIds())
+	p.warnCarriers(r.GetStillCarried(), "may carry the rules")
+	p.warnFrozen(r.GetFreeze())
+	p.printWithdrawalDeadline(r.GetGoneAtLatest())
+	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
 }
 
 // printEndedIDs prints a sentence that lists the IDs of mitigations that have ended.
-func (p *Printer) over(ids []string) {
+func (p *Printer) printEndedIDs(ids []string) {
 	n := len(ids)
-	if n > shownIDs && !p.Wide {
-		ids = append(slices.Clone(ids[:shownIDs]), fmt.Sprintf("and %s more (-o wide prints all)", grouped(n-shownIDs)))
+	if n > maxShownIDs && !p.Wide {
+		ids = append(slices.Clone(ids[:maxShownIDs]), fmt.Sprintf("and %s more (-o wide prints all)", formatThousands(n-maxShownIDs)))
 	}
-	p.warn(normal, "%s over: %s.", format.Plural(n, "mitigation")+isAre(n), strings.Join(ids, ", "))
+	p.printWrapped(normal, "%s over: %s.", format.Plural(n, "mitigation")+isAre(n), strings.Join(ids, ", "))
 }
 
 // maxShownIDs is the number of mitigations that are listed before the rest are summarised as a
 // count.
-const shownIDs = 10
+const maxShownIDs = 10
 
 // formatThousands formats a non-negative number with commas as thousands separators.
-func grouped(n int) string {
+func formatThousands(n int) string {
 	text := fmt.Sprint(n)
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]
@@ -256,9 +256,9 @@ func grouped(n int) string {
 
 // warnCarriers warns of each node that may still announce outdated rules, and states until when.
 // The argument verbPhrase describes the node's sessions, as in "may carry the old rules".
-func (p *Printer) carriers(all []*pb.Carrier, what string) {
+func (p *Printer) warnCarriers(all []*pb.Carrier, verbPhrase string) {
 	for _, c := range all {
-		p.warn(red, "%s %s: its sessions with %s %s until %s.", c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), what, p.when(c.GetUntil()))
+		p.printWrapped(red, "%s %s: its sessions with %s %s until %s.", c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), verbPhrase, p.formatTimeAndDistance(c.GetUntil()))
 	}
 }
 
@@ -271,64 +271,64 @@ func isAre(n int) string {
 
 // MitigationCard prints the cautions and all details of a mitigation as labelled lines. It prints
 // nothing if m is nil.
-func (p *Printer) Card(m *pb.Mitigation) {
+func (p *Printer) MitigationCard(m *pb.Mitigation) {
 	if m == nil {
 		return
 	}
-	p.line("mitigation", orNew(m.GetId()))
-	p.card(m, p.cautions(nil, m))
+	p.printField("mitigation", idOrNotStarted(m.GetId()))
+	p.printCardBody(m, p.printCautions(nil, m))
 }
 
 // printCardBody prints the labelled lines of a mitigation card that follow the ID, and then the
 // given notes.
-func (p *Printer) card(m *pb.Mitigation, notes []string) {
-	p.line("customer", m.GetCustomer())
-	p.line("action", actionLine(m))
-	p.lines("target", m.GetTargets(), shownRules)
-	p.line("by", origin(m))
-	p.line("why", m.GetReason())
-	p.confidence(m)
-	p.collateral(m)
-	p.phase(m)
-	p.approvals(m)
-	p.steps(m)
+func (p *Printer) printCardBody(m *pb.Mitigation, notes []string) {
+	p.printField("customer", m.GetCustomer())
+	p.printField("action", actionLine(m))
+	p.printListField("target", m.GetTargets(), maxShownRules)
+	p.printField("by", describeOrigin(m))
+	p.printField("why", m.GetReason())
+	p.printConfidence(m)
+	p.printCollateral(m)
+	p.printEndTime(m)
+	p.printApprovalState(m)
+	p.printEscalation(m)
 	if !slices.Equal(m.GetPieces(), m.GetTargets()) {
-		p.lines("acts on", m.GetPieces(), shownRules)
+		p.printListField("acts on", m.GetPieces(), maxShownRules)
 	}
-	p.lines("exempt", exemptions(m), shownRules)
-	p.omitted(m)
-	p.lines("keeps", m.GetSpared(), shownRules)
-	p.lines("rules", rulesOf(m, true), shownRules)
-	p.line("rate", rateLine(m))
+	p.printListField("exempt", describeExemptions(m), maxShownRules)
+	p.printUnprotected(m)
+	p.printListField("keeps", m.GetSpared(), maxShownRules)
+	p.printListField("rules", ruleLines(m, true), maxShownRules)
+	p.printField("rate", rateLine(m))
 	if p.Wide {
-		p.lines("table use", usageLines(m), shownRules)
+		p.printListField("table use", tableUsageLines(m), maxShownRules)
 	}
-	p.line("groups", strings.Join(m.GetGroups(), ", "))
-	p.line("routers", strings.Join(m.GetRouters(), ", ")+behind(m))
+	p.printField("groups", strings.Join(m.GetGroups(), ", "))
+	p.printField("routers", strings.Join(m.GetRouters(), ", ")+reflectorClientsSuffix(m))
 	var causes []string
 	for _, c := range m.GetCauses() {
-		causes = append(causes, fmt.Sprintf("attack %s reported by %s since %s", c.GetAttackId(), c.GetSource(), p.clock(c.GetSince())))
+		causes = append(causes, fmt.Sprintf("attack %s reported by %s since %s", c.GetAttackId(), c.GetSource(), p.formatTime(c.GetSince())))
 	}
-	p.lines("cause", causes, shownRules)
-	p.notes(notes)
+	p.printListField("cause", causes, maxShownRules)
+	p.printNotes(notes)
 }
 
-func (p *Printer) notes(notes []string) {
+func (p *Printer) printNotes(notes []string) {
 	for _, n := range notes {
-		p.toned("note", cell{n, yellow})
+		p.printStyledField("note", cell{n, yellow})
 	}
 }
 
 // printUnprotected prints the parts of the targets' official prefixes that no rule covers.
-func (p *Printer) omitted(m *pb.Mitigation) {
+func (p *Printer) printUnprotected(m *pb.Mitigation) {
 	text := strings.Join(m.GetUnprotected(), ", ")
 	if m.GetRounded() {
 		text = strings.TrimPrefix(text+": exempt parts were rounded up to limit the number of rules", ": ")
 	}
-	p.toned("unprotected", cell{text, yellow})
+	p.printStyledField("unprotected", cell{text, yellow})
 }
 
-func exemptions(m *pb.Mitigation) []string {
+func describeExemptions(m *pb.Mitigation) []string {
 	var out []string
 	for _, e := range m.GetExempt() {
 		out = append(out, Exemption(e))
@@ -339,14 +339,14 @@ func exemptions(m *pb.Mitigation) []string {
 // ruleLines returns the rules of m for display, and notes which of them another mitigation
 // overrides. A rule that has a share of a rate limit is shown with that share if showShares is
 // true, and without its action otherwise.
-func rulesOf(m *pb.Mitigation, shares bool) []string {
+func ruleLines(m *pb.Mitigation, showShares bool) []string {
 	by := make(map[string]string)
 	for _, o := range m.GetOverridden() {
 		by[o.GetRule()] = o.GetBy()
 	}
 	out := slices.Clone(m.GetRules())
 	for i, r := range out {
-		if out[i] = withShare(r, m); !shares && out[i] != r {
+		if out[i] = withLimitAndShare(r, m); !showShares && out[i] != r {
 			out[i], _, _ = strings.Cut(r, " => ")
 		}
 		if id := by[r]; id != "" {
@@ -358,7 +358,7 @@ func rulesOf(m *pb.Mitigation, shares bool) []string {
 
 // familyOf returns the address family of m's rules, "ipv4" or "ipv6".
 func familyOf(m *pb.Mitigation) string {
-	if strings.Contains(first(m.GetPieces()), ":") {
+	if strings.Contains(firstAndCount(m.GetPieces()), ":") {
 		return "ipv6"
 	}
 	return "ipv4"
@@ -366,7 +366,7 @@ func familyOf(m *pb.Mitigation) string {
 
 // unreachedRouters returns the routers of m that have no session that receives its rules. It also
 // returns the address family of the rules.
-func unreached(m *pb.Mitigation, peers []*pb.Peer) (routers []string, family string) {
+func unreachedRouters(m *pb.Mitigation, peers []*pb.Peer) (routers []string, family string) {
 	family = familyOf(m)
 	for _, router := range m.GetRouters() {
 		if !slices.ContainsFunc(peers, func(s *pb.Peer) bool { return s.GetRouter() == router && client.Hears(s, family) }) {
@@ -378,11 +378,11 @@ func unreached(m *pb.Mitigation, peers []*pb.Peer) (routers []string, family str
 
 // UnreachedWarning returns a warning about the routers of m that do not receive its rules. It
 // returns "" if all of them do, or if m has no ID or no rules.
-func Unreached(m *pb.Mitigation, peers []*pb.Peer) string {
+func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	if m.GetId() == "" || len(m.GetRules()) == 0 || len(m.GetPieces()) == 0 {
 		return ""
 	}
-	missing, family := unreached(m, peers)
+	missing, family := unreachedRouters(m, peers)
 	switch {
 	case len(m.GetRouters()) == 0: // The second switch below handles this case.
 	case len(missing) == 0:
@@ -435,9 +435,9 @@ func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
 		if reached[key] {
 			continue
 		}
-		missing, _ := unreached(m, peers)
+		missing, _ := unreachedRouters(m, peers)
 		reached[key] = len(missing) == 0 && len(m.GetRouters()) > 0
-		switch why := Unreached(m, peers); {
+		switch why := UnreachedWarning(m, peers); {
 		case why == "":
 		case len(missing) < len(m.GetRouters()):
 			partly = append(partly, m.GetId())
@@ -470,9 +470,9 @@ func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
 const maxUnreached = 8
 
 // Caution prints text as a highlighted warning with the prefix "Caution:".
-func (p *Printer) Caution(text string) { p.warn(yellow, "Caution: %s", text) }
+func (p *Printer) Caution(text string) { p.printWrapped(yellow, "Caution: %s", text) }
 
-func orNew(id string) string {
+func idOrNotStarted(id string) string {
 	if id == "" {
 		return "(not started)"
 	}
@@ -482,7 +482,7 @@ func orNew(id string) string {
 // expectedEnd returns the time at which m ends if no further signals arrive. After the attack has
 // ended, this is the end of the quiet time. That does not apply while providers discard the
 // traffic, because the end of the attack cannot be observed then.
-func endOf(m *pb.Mitigation) *timestamppb.Timestamp {
+func expectedEnd(m *pb.Mitigation) *timestamppb.Timestamp {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
 		return m.GetHeldUntil()
@@ -493,16 +493,16 @@ func endOf(m *pb.Mitigation) *timestamppb.Timestamp {
 }
 
 // printEndTime prints when m will end, when its pending request expires, or when and how it ended.
-func (p *Printer) phase(m *pb.Mitigation) {
+func (p *Printer) printEndTime(m *pb.Mitigation) {
 	if m.GetPhase() == "pending" {
-		p.toned("phase", cell{"pending: nothing is announced; the request expires " + p.when(m.GetExpires()), yellow})
+		p.printStyledField("phase", cell{"pending: nothing is announced; the request expires " + p.formatTimeAndDistance(m.GetExpires()), yellow})
 		return
 	}
 	if m.GetPhase() != "over" {
-		p.line("ends", p.when(endOf(m)))
+		p.printField("ends", p.formatTimeAndDistance(expectedEnd(m)))
 		return
 	}
-	text := fmt.Sprintf("over since %s: %s", p.when(m.GetEndedAt()), m.GetEnd())
+	text := fmt.Sprintf("over since %s: %s", p.formatTimeAndDistance(m.GetEndedAt()), m.GetEnd())
 	if m.GetEndedBy() != "" {
 		text += " by " + m.GetEndedBy()
 	}
@@ -512,12 +512,12 @@ func (p *Printer) phase(m *pb.Mitigation) {
 	if m.GetEndNote() != "" {
 		text += ", " + m.GetEndNote()
 	}
-	p.toned("ends", cell{text, dim})
+	p.printStyledField("ends", cell{text, dim})
 }
 
 // describeOrigin returns the policy and vector that started m, or the operator if m is a manual
 // mitigation.
-func origin(m *pb.Mitigation) string {
+func describeOrigin(m *pb.Mitigation) string {
 	switch {
 	case m.GetPolicy() != "" && m.GetVector() != "":
 		return fmt.Sprintf("policy %s, vector %s", m.GetPolicy(), m.GetVector())
@@ -532,12 +532,12 @@ func actionLine(m *pb.Mitigation) string {
 	if m.GetAction() == nil {
 		return ""
 	}
-	return Action(m.GetAction())
+	return DescribeAction(m.GetAction())
 }
 
 // reflectorClientsSuffix returns a suffix with the number of routers that enforce m's rules,
 // including the clients of route reflectors. It returns "" if no reflector is involved.
-func behind(m *pb.Mitigation) string {
+func reflectorClientsSuffix(m *pb.Mitigation) string {
 	if m.GetRouterCount() == 0 {
 		return ""
 	}
@@ -546,12 +546,12 @@ func behind(m *pb.Mitigation) string {
 
 // tableUsageLines returns one line per router with the table entries that m's rules need there, and
 // the router's current usage and limits.
-func usageLines(m *pb.Mitigation) []string {
+func tableUsageLines(m *pb.Mitigation) []string {
 	var out []string
 	for _, price := range m.GetPrices() {
 		cost := "cost unknown without a profile"
 		if len(price.GetRuleEntries()) > 0 {
-			cost = fmt.Sprintf("%s = %d %s (%s)", entriesSum(price.GetRuleEntries()), price.GetEntries(), unitFor(price.GetEntries(), price.GetUnit()), price.GetProfile())
+			cost = fmt.Sprintf("%s = %d %s (%s)", describeEntryCosts(price.GetRuleEntries()), price.GetEntries(), unitFor(price.GetEntries(), price.GetUnit()), price.GetProfile())
 		}
 		for _, r := range price.GetRouters() {
 			name, holds := r.GetRouter(), "it holds"
@@ -570,14 +570,14 @@ func usageLines(m *pb.Mitigation) []string {
 
 // describeEntryCosts formats the table entries per rule as a sum that groups rules of equal cost,
 // such as "2 rules x 1 + 1 rule x 4".
-func entriesSum(entries []uint32) string {
-	of := make(map[uint32]int)
+func describeEntryCosts(entries []uint32) string {
+	rulesByCost := make(map[uint32]int)
 	for _, n := range entries {
-		of[n]++
+		rulesByCost[n]++
 	}
 	var parts []string
-	for _, n := range slices.Sorted(maps.Keys(of)) {
-		parts = append(parts, fmt.Sprintf("%s x %d", format.Plural(of[n], "rule"), n))
+	for _, n := range slices.Sorted(maps.Keys(rulesByCost)) {
+		parts = append(parts, fmt.Sprintf("%s x %d", format.Plural(rulesByCost[n], "rule"), n))
 	}
 	return strings.Join(parts, " + ")
 }
@@ -593,7 +593,7 @@ func Exemption(e *pb.Exemption) string {
 
 // printWriteInfo prints the raft log index of a write, or that the request was a repeat or changed
 // nothing.
-func (p *Printer) written(w *pb.WriteInfo) {
+func (p *Printer) printWriteInfo(w *pb.WriteInfo) {
 	switch {
 	case w == nil:
 	case w.GetRepeatedRequest():
@@ -601,13 +601,13 @@ func (p *Printer) written(w *pb.WriteInfo) {
 	case w.GetIndex() == 0:
 		p.Sentence("Nothing to change.")
 	default:
-		p.Sentence("%s", p.paint(cell{fmt.Sprintf("Committed as log entry %d.", w.GetIndex()), dim}))
+		p.Sentence("%s", p.colourize(cell{fmt.Sprintf("Committed as log entry %d.", w.GetIndex()), dim}))
 	}
 }
 
 // warnIfStale prints a caution if the responding node has had no contact with a leader for two
 // seconds or more, or none since it started.
-func (p *Printer) stale(r *pb.ReadInfo) {
+func (p *Printer) warnIfStale(r *pb.ReadInfo) {
 	age := r.GetAge().AsDuration()
 	if r.GetNoLeaderSinceStart() {
 		p.Caution(fmt.Sprintf("node %s had no contact with a leader since it started %s ago; the last entries of the log may be missing here.", r.GetNode(), Short(age)))

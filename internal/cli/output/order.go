@@ -14,7 +14,7 @@ import (
 
 // maxBriefLines is the number of rules, exemptions or routers that short output lists before it
 // uses a count instead.
-const briefLines = 2
+const maxBriefLines = 2
 
 // MitigationResult is the response to a request that starts or changes a mitigation.
 type Order interface {
@@ -28,93 +28,93 @@ type Order interface {
 // Started prints the result of starting or changing a mitigation: the outcome, the cautions, and
 // then the rules.
 func (p *Printer) Started(r Order) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.ordered(r.GetVerdict(), r.GetMitigation(), r.GetStillCarried())
-	p.writtenBriefly(r.GetWrite())
+	p.printMitigationResult(r.GetVerdict(), r.GetMitigation(), r.GetStillCarried())
+	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
 }
 
-func (p *Printer) ordered(v *pb.Verdict, m *pb.Mitigation, carriers []*pb.Carrier) {
-	notes := p.outcome(v, m, false)
-	p.carriers(carriers, "may carry the old rules")
-	p.brief(m, notes, briefLines)
+func (p *Printer) printMitigationResult(v *pb.Verdict, m *pb.Mitigation, carriers []*pb.Carrier) {
+	notes := p.printOutcome(v, m, false)
+	p.warnCarriers(carriers, "may carry the old rules")
+	p.printBriefCard(m, notes, maxBriefLines)
 }
 
 // Previewed prints the mitigation that a start would create, with its rules, estimated impact and
 // use of router tables.
 func (p *Printer) Previewed(r *pb.PreviewResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	p.Sentence("Preview: nothing was changed.")
-	p.previewed(r.GetVerdict(), r.GetMitigation(), r.GetImpact())
-	p.stale(r.GetRead())
+	p.printPreview(r.GetVerdict(), r.GetMitigation(), r.GetImpact())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
-func (p *Printer) previewed(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact) {
-	notes := p.outcome(v, m, true)
-	p.lines("impact", impact.Lines(estimate, m), shownRules)
-	p.brief(m, notes, shownRules)
+func (p *Printer) printPreview(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact) {
+	notes := p.printOutcome(v, m, true)
+	p.printListField("impact", impact.Lines(estimate, m), maxShownRules)
+	p.printBriefCard(m, notes, maxShownRules)
 	if !p.Wide {
-		p.lines("table use", usageLines(m), briefLines)
+		p.printListField("table use", tableUsageLines(m), maxBriefLines)
 	}
 }
 
 // printOutcome prints the headline for a started or previewed mitigation, its cautions, and the
 // rest of the verdict's text. It returns the notes that remain to be printed.
-func (p *Printer) outcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
+func (p *Printer) printOutcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
 	text, id := v.GetText(), m.GetId()+" "
 	if preview {
 		id = ""
 	}
 	switch kind := v.GetKind(); {
 	case m == nil || kind == pb.VerdictKind_VERDICT_KIND_REFUSED:
-		p.decision(v)
+		p.printRequestVerdict(v)
 		return nil
 	case kind == pb.VerdictKind_VERDICT_KIND_PENDING && preview:
-		p.warn(yellow, "Would await approval: %s.", gist(m))
+		p.printWrapped(yellow, "Would await approval: %s.", summarizeMitigation(m))
 	case kind == pb.VerdictKind_VERDICT_KIND_PENDING:
-		p.warn(yellow, "%sawaits approval, and is not active yet: %s.", id, gist(m))
+		p.printWrapped(yellow, "%sawaits approval, and is not active yet: %s.", id, summarizeMitigation(m))
 	case !startSummary().MatchString(text):
-		p.warn(green, "%s.", sentence(text))
-		notes := p.cautions(v, m)
+		p.printWrapped(green, "%s.", capitaliseClause(text))
+		notes := p.printCautions(v, m)
 		if m.GetAction() != nil {
-			p.line("action", gist(m))
+			p.printField("action", summarizeMitigation(m))
 		}
 		return notes
 	case preview:
-		p.warn(green, "Would start: %s.", gist(m))
+		p.printWrapped(green, "Would start: %s.", summarizeMitigation(m))
 	default:
-		p.warn(green, "%sstarted: %s.", id, gist(m))
+		p.printWrapped(green, "%sstarted: %s.", id, summarizeMitigation(m))
 	}
-	notes := p.cautions(v, m)
+	notes := p.printCautions(v, m)
 	if text = startSummary().ReplaceAllString(text, ""); text != "" {
-		p.warn(yellow, "%s.", sentence(text))
+		p.printWrapped(yellow, "%s.", capitaliseClause(text))
 	}
 	return notes
 }
 
 // printRequestVerdict prints the verdict on an operator request. If the request succeeded, it
 // prints just the text, because verdict names such as "mitigated" are meant for signals.
-func (p *Printer) decision(v *pb.Verdict) {
-	if explained(v.GetKind()) {
-		p.verdict(v)
+func (p *Printer) printRequestVerdict(v *pb.Verdict) {
+	if showsReasonCode(v.GetKind()) {
+		p.printVerdict(v)
 	} else if v.GetText() != "" {
-		p.warn(normal, "%s.", sentence(v.GetText()))
+		p.printWrapped(normal, "%s.", capitaliseClause(v.GetText()))
 	}
 }
 
 // summarizeMitigation returns a one-line summary of m with its action, target, customer, number of
 // rules and routers.
-func gist(m *pb.Mitigation) string {
-	text := fmt.Sprintf("%s for %s (%s), %s", Action(m.GetAction()), first(m.GetTargets()), m.GetCustomer(), format.Plural(len(m.GetRules()), "rule"))
+func summarizeMitigation(m *pb.Mitigation) string {
+	text := fmt.Sprintf("%s for %s (%s), %s", DescribeAction(m.GetAction()), firstAndCount(m.GetTargets()), m.GetCustomer(), format.Plural(len(m.GetRules()), "rule"))
 	switch n := routerCount(m); {
 	case n == 0: // Either there are no routers, or the caller is a customer and does not see them.
 		return text
-	case n <= briefLines && m.GetRouterCount() == 0:
+	case n <= maxBriefLines && m.GetRouterCount() == 0:
 		return text + " on " + strings.Join(m.GetRouters(), ", ")
 	default:
 		return text + " on " + format.Plural(n, "router")
@@ -126,7 +126,7 @@ func routerCount(m *pb.Mitigation) int { return max(int(m.GetRouterCount()), len
 
 // printCautions prints the warnings about a mitigation, such as that it discards all traffic or
 // does not reach its routers. It returns the less urgent notes, which remain to be printed.
-func (p *Printer) cautions(v *pb.Verdict, m *pb.Mitigation) []string {
+func (p *Printer) printCautions(v *pb.Verdict, m *pb.Mitigation) []string {
 	if m == nil || v.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
 		return nil
 	}
@@ -135,10 +135,10 @@ func (p *Printer) cautions(v *pb.Verdict, m *pb.Mitigation) []string {
 		// Read this from its own field, because responses to customers have no notes.
 		cautions = append(cautions, text)
 	}
-	offline := cutOff(m)
+	offline := fullyDiscardedPrefixes(m)
 	all := len(offline) > 0
 	if all {
-		cautions = append(cautions, fmt.Sprintf("ALL traffic to %s is discarded, legitimate traffic too", first(offline)))
+		cautions = append(cautions, fmt.Sprintf("ALL traffic to %s is discarded, legitimate traffic too", firstAndCount(offline)))
 	}
 	if v.GetCaution() != "" {
 		cautions = append(cautions, v.GetCaution())
@@ -169,7 +169,7 @@ func (p *Printer) cautions(v *pb.Verdict, m *pb.Mitigation) []string {
 
 // fullyDiscardedPrefixes returns the prefixes to which m discards all traffic while it is
 // announced.
-func cutOff(m *pb.Mitigation) []string {
+func fullyDiscardedPrefixes(m *pb.Mitigation) []string {
 	a := m.GetAction()
 	blackhole := a.GetRtbh() || slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), func(name string) bool {
 		// A name with a slash blackholes just one class of packets.
@@ -195,40 +195,40 @@ func cutOff(m *pb.Mitigation) []string {
 // printBriefCard prints a short form of m's card, in which limit bounds the lists of rules,
 // exemptions and exempt services. Unprotected prefixes are listed in full. If p.Wide is set, it
 // prints the whole card.
-func (p *Printer) brief(m *pb.Mitigation, notes []string, limit int) {
+func (p *Printer) printBriefCard(m *pb.Mitigation, notes []string, limit int) {
 	switch {
 	case m == nil:
 		return
 	case p.Wide:
-		p.line("mitigation", orNew(m.GetId()))
-		p.card(m, notes)
+		p.printField("mitigation", idOrNotStarted(m.GetId()))
+		p.printCardBody(m, notes)
 		return
 	}
-	p.collateral(m)
-	p.omitted(m)
-	rules := rulesOf(m, len(m.GetRules()) == 1)
-	p.lines("rules", rules, limit)
-	p.lines("exempt", exemptions(m), limit)
-	p.lines("keeps", m.GetSpared(), limit)
+	p.printCollateral(m)
+	p.printUnprotected(m)
+	rules := ruleLines(m, len(m.GetRules()) == 1)
+	p.printListField("rules", rules, limit)
+	p.printListField("exempt", describeExemptions(m), limit)
+	p.printListField("keeps", m.GetSpared(), limit)
 	if len(rules) > 1 || routerCount(m) > 1 {
-		p.line("rate", rateLine(m))
+		p.printField("rate", rateLine(m))
 	}
-	p.phase(m)
+	p.printEndTime(m)
 	if m.GetPhase() != "pending" {
 		// For a pending mitigation, the verdict has already mentioned the approval.
-		p.approvals(m)
+		p.printApprovalState(m)
 	}
-	p.steps(m)
+	p.printEscalation(m)
 	if m.GetPolicy() == "" {
-		p.line("why", m.GetReason())
+		p.printField("why", m.GetReason())
 	}
-	p.notes(notes)
+	p.printNotes(notes)
 }
 
 // printWriteInfoIfNotable is like printWriteInfo for output that has already confirmed the write.
 // It omits the log index of an ordinary write unless p.Wide is set.
-func (p *Printer) writtenBriefly(w *pb.WriteInfo) {
+func (p *Printer) printWriteInfoIfNotable(w *pb.WriteInfo) {
 	if p.Wide || w.GetRepeatedRequest() || w.GetIndex() == 0 {
-		p.written(w)
+		p.printWriteInfo(w)
 	}
 }

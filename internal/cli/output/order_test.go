@@ -87,7 +87,7 @@ func TestListFits(t *testing.T) {
 	m.Policy, m.Customer, m.Reason = "", strings.Repeat("université-", 5), "line\nbreak "+strings.Repeat("reason ", 30)+"END"
 	m.Targets = []string{"2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff/128"}
 	list := func(p *Printer) error {
-		return p.Mitigations(whole(&pb.ListResponse{Mitigations: []*pb.Mitigation{m, sampleMitigation()}}))
+		return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{m, sampleMitigation()}}))
 	}
 	lines := strings.Split(strings.TrimSpace(printed(t, Printer{}, list)), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], m.GetTargets()[0]) {
@@ -111,7 +111,7 @@ func TestSuspendedIsNotInForce(t *testing.T) {
 M1  uni-a     203.0.113.0/24  scrubber dc1  0      365d suspended  ticket 4711
 M1 is not in force: ` + why + ".\n"
 	list := func(p *Printer) error {
-		return p.Mitigations(whole(&pb.ListResponse{Mitigations: []*pb.Mitigation{m}}))
+		return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{m}}))
 	}
 	if diff := cmp.Diff(want, printed(t, Printer{}, list)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -145,7 +145,7 @@ func TestWithShare(t *testing.T) {
 		"rate 6.2992125Mbps, sample": "rate 800Mbps, sample (share 6.3Mbps)",
 		"discard":                    "discard",
 	} {
-		if got := withShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
+		if got := withLimitAndShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
 			t.Errorf("%s: %s, want %s", action, got, want)
 		}
 	}

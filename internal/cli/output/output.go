@@ -95,7 +95,7 @@ func (p *Printer) width() int {
 
 // printIfStructured prints m if the format is JSON or YAML, and reports whether that is the case.
 // Otherwise the caller must print m as text. It also makes m the source of p.userTexts.
-func (p *Printer) message(m proto.Message) (bool, error) {
+func (p *Printer) printIfStructured(m proto.Message) (bool, error) {
 	p.userTexts = sync.OnceValue(func() []string { return userTexts(m) })
 	switch p.Format {
 	case JSON:
@@ -103,7 +103,7 @@ func (p *Printer) message(m proto.Message) (bool, error) {
 		if err != nil {
 			return true, err
 		}
-		return true, p.encoded(raw)
+		return true, p.writeEncoded(raw)
 	case YAML:
 		return true, manifest.Print(p.W, m)
 	default:
@@ -121,11 +121,11 @@ func (p *Printer) Value(v any) (bool, error) {
 	if err != nil {
 		return true, fmt.Errorf("cannot print answer as %s: %w", p.Format, err)
 	}
-	return true, p.encoded(raw)
+	return true, p.writeEncoded(raw)
 }
 
-func (p *Printer) encoded(raw []byte) error {
-	b, err := encode(raw, p.Format)
+func (p *Printer) writeEncoded(raw []byte) error {
+	b, err := formatJSONAs(raw, p.Format)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (p *Printer) encoded(raw []byte) error {
 }
 
 // formatJSONAs converts raw JSON to indented JSON or to YAML, depending on f.
-func encode(raw []byte, f Format) ([]byte, error) {
+func formatJSONAs(raw []byte, f Format) ([]byte, error) {
 	if f == JSON {
 		var out bytes.Buffer
 		if err := json.Indent(&out, raw, "", "  "); err != nil {
@@ -147,7 +147,7 @@ func encode(raw []byte, f Format) ([]byte, error) {
 	if err := yaml.Load(raw, &n); err != nil {
 		return nil, fmt.Errorf("cannot print answer as yaml: %w", err)
 	}
-	plain(&n)
+	useBlockStyle(&n)
 	manifest.Portable(&n)
 	out, err := yaml.Dump(&n, yaml.WithV4Defaults(), yaml.WithLineWidth(-1))
 	if err != nil {
@@ -158,12 +158,12 @@ func encode(raw []byte, f Format) ([]byte, error) {
 
 // useBlockStyle recursively removes JSON's brackets, braces and quotes from n. Empty lists and
 // mappings keep their flow style.
-func plain(n *yaml.Node) {
+func useBlockStyle(n *yaml.Node) {
 	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode {
 		n.Style = 0
 	}
 	for _, c := range n.Content {
-		plain(c)
+		useBlockStyle(c)
 	}
 }
 

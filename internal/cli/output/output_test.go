@@ -213,12 +213,12 @@ func answers() map[string]func(p *Printer) error {
 	quarantine := &pb.Quarantine{Detector: "flowmon", By: "member/n1", Automatic: true, Since: stamp(-time.Minute), Until: stamp(59 * time.Minute), Reason: "100 signals within ten minutes had the sequence number of another one (threshold 100)"}
 	return map[string]func(p *Printer) error{
 		"mitigations": func(p *Printer) error {
-			return p.Mitigations(whole(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation(), overMitigation()}, Read: old}))
+			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation(), overMitigation()}, Read: old}))
 		},
 		"mitigations-held": func(p *Printer) error {
-			return p.Mitigations(whole(&pb.ListResponse{Mitigations: []*pb.Mitigation{holding(), lifted(), quietened()}, Read: read}))
+			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{holding(), lifted(), quietened()}, Read: read}))
 		},
-		"mitigations-none": func(p *Printer) error { return p.Mitigations(whole(&pb.ListResponse{Read: read})) },
+		"mitigations-none": func(p *Printer) error { return p.Mitigations(singlePage(&pb.ListResponse{Read: read})) },
 		"mitigation":       func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: overMitigation(), Read: read}) },
 		"ending":           func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: quietened(), Read: read}) },
 		"climbing":         func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: climbing(), Read: read}) },
@@ -272,7 +272,7 @@ func answers() map[string]func(p *Printer) error {
 			return p.Applied(&pb.ApplyResponse{Plan: plan, Write: &pb.WriteInfo{Index: 25}})
 		},
 		"customers": func(p *Printer) error {
-			return p.Customers(whole(&pb.ListDocumentsResponse{Documents: documents, Read: read}))
+			return p.Customers(singlePage(&pb.ListDocumentsResponse{Documents: documents, Read: read}))
 		},
 		"customer": func(p *Printer) error { return p.Customer(&pb.GetDocumentResponse{Document: document, Read: read}) },
 		"documents": func(p *Printer) error {
@@ -325,7 +325,7 @@ func answers() map[string]func(p *Printer) error {
 			})
 		},
 		"mitigations-frozen": func(p *Printer) error {
-			return p.Mitigations(whole(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation()}, Read: read, Freeze: freeze}))
+			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation()}, Read: read, Freeze: freeze}))
 		},
 		"frozen": func(p *Printer) error {
 			return p.Frozen(&pb.FreezeResponse{Freeze: &pb.Freeze{By: "admin/eve", Since: stamp(0)}, Write: &pb.WriteInfo{Index: 30}, Text: "the cluster is frozen"})
@@ -582,7 +582,7 @@ func TestTablesFit(t *testing.T) {
 }
 
 func uncolour(s string) string {
-	for _, code := range []tone{bold, dim, red, green, yellow, "0"} {
+	for _, code := range []cellStyle{bold, dim, red, green, yellow, "0"} {
 		s = strings.ReplaceAll(s, "\x1b["+string(code)+"m", "")
 	}
 	return s
@@ -641,7 +641,7 @@ func TestUnreached(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			if diff := cmp.Diff(r.want, Unreached(r.m, r.peers)); diff != "" {
+			if diff := cmp.Diff(r.want, UnreachedWarning(r.m, r.peers)); diff != "" {
 				t.Errorf("text (-want +got):\n%s", diff)
 			}
 		})

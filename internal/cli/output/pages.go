@@ -15,7 +15,7 @@ import (
 // Long lists arrive in pages. The functions in this file print the pages as a single response.
 
 // singlePage returns an iterator that yields r as its only page.
-func whole[M any](r M) iter.Seq2[M, error] {
+func singlePage[M any](r M) iter.Seq2[M, error] {
 	return func(yield func(M, error) bool) { yield(r, nil) }
 }
 
@@ -23,21 +23,21 @@ func whole[M any](r M) iter.Seq2[M, error] {
 // arrive, and YAML is printed after the last page. The first field of M must be the list. The
 // function mergeMetadata combines the other fields of the earlier pages with those of the next
 // page, and must leave the list empty.
-func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], together func(before, now M) M) error {
+func printEncodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], mergeMetadata func(before, now M) M) error {
 	var last M
 	var field protoreflect.FieldDescriptor
 	var all []protoreflect.Value
-	open, between := "", ""
+	open, separator := "", ""
 	for r, err := range pages {
 		if err != nil {
 			return err
 		}
-		last = together(last, r)
+		last = mergeMetadata(last, r)
 		m := r.ProtoReflect()
 		if field == nil {
 			field = m.Descriptor().Fields().Get(0)
 			open = fmt.Sprintf("{\n  %q: [", field.Name())
-			between = open
+			separator = open
 		}
 		for i := range m.Get(field).List().Len() {
 			one := m.Get(field).List().Get(i)
@@ -45,20 +45,20 @@ func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], togeth
 				all = append(all, one)
 				continue
 			}
-			if err := p.listed(between, one.Message().Interface()); err != nil {
+			if err := p.printJSONElement(separator, one.Message().Interface()); err != nil {
 				return err
 			}
-			between = ","
+			separator = ","
 		}
 	}
-	if p.Format != JSON || between == open {
+	if p.Format != JSON || separator == open {
 		if len(all) > 0 {
 			list := last.ProtoReflect().Mutable(field).List()
 			for _, one := range all {
 				list.Append(one)
 			}
 		}
-		_, err := p.message(last)
+		_, err := p.printIfStructured(last)
 		return err
 	}
 	// Encode the metadata, and print the part that follows its empty list.
@@ -66,7 +66,7 @@ func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], togeth
 	if err != nil {
 		return err
 	}
-	b, err := encode(raw, JSON)
+	b, err := formatJSONAs(raw, JSON)
 	if err != nil {
 		return err
 	}
@@ -75,13 +75,13 @@ func encodedPages[M proto.Message](p *Printer, pages iter.Seq2[M, error], togeth
 }
 
 // printJSONElement prints separator, followed by one indented element of a JSON list.
-func (p *Printer) listed(between string, one proto.Message) error {
+func (p *Printer) printJSONElement(separator string, one proto.Message) error {
 	raw, err := manifest.JSON(one)
 	if err != nil {
 		return err
 	}
 	var b bytes.Buffer
-	b.WriteString(between + "\n    ")
+	b.WriteString(separator + "\n    ")
 	if err := json.Indent(&b, raw, "    ", "  "); err != nil {
 		return fmt.Errorf("cannot print answer as json: %w", err)
 	}

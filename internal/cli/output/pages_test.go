@@ -52,7 +52,7 @@ func TestPages(t *testing.T) {
 // inTwo prints an answer whole, and in two pages.
 func inTwo[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two M) [2]func(*Printer) error {
 	return [2]func(*Printer) error{
-		func(p *Printer) error { return show(p, whole(all)) },
+		func(p *Printer) error { return show(p, singlePage(all)) },
 		func(p *Printer) error {
 			return show(p, func(yield func(M, error) bool) { _ = yield(one, nil) && yield(two, nil) })
 		},
@@ -63,10 +63,10 @@ func inTwo[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two 
 func TestListAsJSON(t *testing.T) {
 	r := &pb.ListResponse{Mitigations: []*pb.Mitigation{{Id: "M1"}, {Id: "M2"}}, Read: &pb.ReadInfo{Node: "n1"}, Total: 2}
 	var want, got strings.Builder
-	if _, err := (&Printer{W: &want, Format: JSON}).message(r); err != nil {
+	if _, err := (&Printer{W: &want, Format: JSON}).printIfStructured(r); err != nil {
 		t.Fatal(err)
 	}
-	if err := (&Printer{W: &got, Format: JSON}).Mitigations(whole(r)); err != nil {
+	if err := (&Printer{W: &got, Format: JSON}).Mitigations(singlePage(r)); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want.String(), got.String()); diff != "" {

@@ -10,7 +10,7 @@ import (
 
 // issuedCertificate is an issued certificate together with the time at which the cluster revoked
 // it, if it did.
-type issued struct {
+type issuedCertificate struct {
 	pki.Issued
 	Revoked *time.Time `json:"revoked,omitempty"`
 }
@@ -19,13 +19,13 @@ type issued struct {
 // only the newest one of each identity. The argument known supplies the cluster's revocations. If
 // it is nil, certificates are shown as "issued" instead of "valid".
 func (p *Printer) Issued(list []pki.Issued, known *pb.ListCertificatesResponse, all bool, now time.Time) error {
-	var rows []issued
+	var rows []issuedCertificate
 	for i, c := range list {
 		renewed := i+1 < len(list) && list[i+1].Who == c.Who
 		if renewed && !all {
 			continue
 		}
-		row := issued{Issued: c}
+		row := issuedCertificate{Issued: c}
 		for _, k := range known.GetCertificates() {
 			if k.GetRevoked() != nil && k.GetIdentity() == c.Who && k.GetSerial() == c.Serial {
 				row.Revoked = new(k.GetRevoked().AsTime())
@@ -37,7 +37,7 @@ func (p *Printer) Issued(list []pki.Issued, known *pb.ListCertificatesResponse, 
 		return err
 	}
 	t := &table{
-		head: []string{"WHO", "STATE", "UNTIL", "AUTHORITY", "DIRECTORY", "SERIAL"}, empty: "This CA has no list of issued certificates.",
+		head: []string{"WHO", "STATE", "UNTIL", "AUTHORITY", "DIRECTORY", "SERIAL"}, emptyText: "This CA has no list of issued certificates.",
 		optional: []string{"AUTHORITY", "DIRECTORY"},
 	}
 	for _, c := range rows {
@@ -47,12 +47,12 @@ func (p *Printer) Issued(list []pki.Issued, known *pb.ListCertificatesResponse, 
 		case c.Revoked != nil:
 			state = cell{"revoked", red}
 			until = *c.Revoked
-		case known == nil && state.tone == green:
+		case known == nil && state.style == green:
 			state = cell{text: "issued"}
 		}
 		t.add(cell{c.Who, bold}, state, cell{text: until.UTC().Format(time.DateOnly)}, cell{text: c.Authority}, cell{text: c.Directory}, cell{text: c.Serial})
 	}
-	p.table(t)
+	p.printTable(t)
 	return nil
 }
 
@@ -68,10 +68,10 @@ func expiryState(expires, now time.Time) cell {
 
 // Certificates prints the certificates in use and the revoked ones.
 func (p *Printer) Certificates(r *pb.ListCertificatesResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	t := &table{head: []string{"WHO", "STATE", "UNTIL", "SERIAL"}, empty: "No node has seen a client certificate."}
+	t := &table{head: []string{"WHO", "STATE", "UNTIL", "SERIAL"}, emptyText: "No node has seen a client certificate."}
 	for _, c := range r.GetCertificates() {
 		until := c.GetExpires().AsTime()
 		state := expiryState(until, p.Now)
@@ -80,15 +80,15 @@ func (p *Printer) Certificates(r *pb.ListCertificatesResponse) error {
 		}
 		t.add(cell{c.GetIdentity(), bold}, state, cell{text: until.Format(time.DateOnly)}, cell{text: c.GetSerial()})
 	}
-	p.table(t)
+	p.printTable(t)
 	return nil
 }
 
 // CertificatesRevoked prints the result of a revocation.
 func (p *Printer) CertificatesRevoked(r *pb.RevokeCertificatesResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.warn(normal, "%s.", r.GetText())
+	p.printWrapped(normal, "%s.", r.GetText())
 	return nil
 }

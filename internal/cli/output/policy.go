@@ -14,7 +14,7 @@ import (
 
 // Policies prints policies in the order in which they are evaluated.
 func (p *Printer) Policies(r *pb.ListDocumentsResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	var list []*pb.Policy
@@ -27,32 +27,32 @@ func (p *Printer) Policies(r *pb.ListDocumentsResponse) error {
 		return cmp.Or(cmp.Compare(b.GetPriority(), a.GetPriority()), cmp.Compare(a.GetName(), b.GetName()))
 	})
 	t := &table{
-		head: []string{"NAME", "PRIORITY", "MODE", "SIGNALS", "ACTION"}, empty: "No policies: every signal is observed only.",
-		elastic: []string{"SIGNALS", "ACTION"},
+		head: []string{"NAME", "PRIORITY", "MODE", "SIGNALS", "ACTION"}, emptyText: "No policies: every signal is observed only.",
+		truncatable: []string{"SIGNALS", "ACTION"},
 	}
 	for _, q := range list {
-		action := policyAction(q)
+		action := describePolicyAction(q)
 		if q.GetCapacityShare() > 0 {
 			action += " (or by capacity)"
 		}
 		t.add(cell{q.GetName(), bold}, cell{text: fmt.Sprint(q.GetPriority())}, cell{text: cmp.Or(q.GetMode(), "auto")},
-			cell{text: takes(q)}, cell{text: action})
+			cell{text: describeSignalFilter(q)}, cell{text: action})
 	}
-	p.table(t)
-	p.stale(r.GetRead())
+	p.printTable(t)
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // describeSignalFilter returns a one-line description of the conditions that a signal must meet to
 // match policy q.
-func takes(q *pb.Policy) string {
+func describeSignalFilter(q *pb.Policy) string {
 	var parts []string
 	if q.GetRequire() != "" {
 		parts = append(parts, "requires "+q.GetRequire())
 	}
 	add := func(name string, list []string) {
 		if len(list) > 0 {
-			parts = append(parts, name+" "+first(list))
+			parts = append(parts, name+" "+firstAndCount(list))
 		}
 	}
 	add("vector", q.GetVectors())
@@ -91,17 +91,17 @@ func (p *Printer) ConditionVariables() error {
 	if done, err := p.Value(list); done {
 		return err
 	}
-	t := &table{head: []string{"VARIABLE", "TYPE", "DESCRIPTION"}, elastic: []string{"DESCRIPTION"}}
+	t := &table{head: []string{"VARIABLE", "TYPE", "DESCRIPTION"}, truncatable: []string{"DESCRIPTION"}}
 	for _, v := range list {
 		t.add(cell{v.Name, bold}, cell{text: v.Type}, cell{text: v.Meaning})
 	}
-	p.table(t)
+	p.printTable(t)
 	return nil
 }
 
 // PolicyTestResults prints the result of each policy test case, with its differences from the
 // expectation. If withHistory is true, it also prints the history of the case's mitigation.
-func (p *Printer) Rehearsed(results []policycheck.Result, why bool) error {
+func (p *Printer) Rehearsed(results []policycheck.Result, withHistory bool) error {
 	if done, err := p.Value(results); done {
 		return err
 	}
@@ -114,14 +114,14 @@ func (p *Printer) Rehearsed(results []policycheck.Result, why bool) error {
 			tag, head = cell{"DIFF", red}, fmt.Sprintf("%s: %s: %s", r.Place, head, r.Text)
 		}
 		for _, text := range slices.Concat([]string{head}, r.Differences, []string{r.Next}) {
-			for _, part := range wrap(text, p.width()-len(tag.text)-gap) {
+			for _, part := range wrap(text, p.width()-len(tag.text)-columnGap) {
 				if part != "" {
-					p.Sentence("%s  %s", p.paint(tag), part)
+					p.Sentence("%s  %s", p.colourize(tag), part)
 				}
 				tag = cell{text: "    "}
 			}
 		}
-		if why && r.Mitigation != nil {
+		if withHistory && r.Mitigation != nil {
 			then := *p
 			then.Now = r.Now
 			p.Sentence("")

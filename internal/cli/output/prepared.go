@@ -10,7 +10,7 @@ import (
 
 // maxShownPrepared is the number of attacks with prepared rules, and of commands per attack, that
 // are printed without -o wide.
-const preparedShown = 5
+const maxShownPrepared = 5
 
 // Prepared prints the action and estimated cost of an attack's prepared rules, so that listing,
 // previewing and starting them use the same wording. It prints nothing if a is nil or the format is
@@ -19,13 +19,13 @@ func (p *Printer) Prepared(a *pb.Attack) {
 	if a == nil || p.Format == JSON || p.Format == YAML {
 		return
 	}
-	about := orDash(a.GetCustomer()) + ", " + firstTarget(a)
+	about := orDash(a.GetCustomer()) + ", " + summarizeTargets(a)
 	if rule := a.GetProposal(); rule != nil {
 		cost := format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
 		action := format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
-		p.warn(normal, "%s: prepared rule: %s. %s", about, action, cost)
+		p.printWrapped(normal, "%s: prepared rule: %s. %s", about, action, cost)
 	} else if e := a.GetSignatureEffect(); e != nil {
-		p.warn(normal, "%s: the detector would have this discarded. %s", about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
+		p.printWrapped(normal, "%s: the detector would have this discarded. %s", about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
 	} else {
 		p.Sentence("%s: the detector would have this discarded:", about)
 	}
@@ -33,13 +33,13 @@ func (p *Printer) Prepared(a *pb.Attack) {
 
 // printPreparedRules prints the rules that an operator can start for the attacks, with their
 // estimated cost and start commands. Commands are not wrapped.
-func (p *Printer) preparedRules(attacks []*pb.Attack) {
+func (p *Printer) printPreparedRules(attacks []*pb.Attack) {
 	attacks = slices.DeleteFunc(slices.Clone(attacks), func(a *pb.Attack) bool {
 		protected := a.GetLink() != "" || a.GetInfrastructure()
 		return protected || (a.GetProposal() == nil && len(a.GetSignatures()) == 0)
 	})
 	for i, a := range attacks {
-		if i == preparedShown && !p.Wide {
+		if i == maxShownPrepared && !p.Wide {
 			p.Sentence("%s with prepared rules: -o wide shows them.", format.Plural(len(attacks)-i, "more attack"))
 			return
 		}
@@ -53,7 +53,7 @@ func (p *Printer) preparedRules(attacks []*pb.Attack) {
 			lines = matches
 		}
 		for j, line := range lines {
-			if j == preparedShown && !p.Wide {
+			if j == maxShownPrepared && !p.Wide {
 				p.Sentence("  and %d more: -o wide shows them.", len(lines)-j)
 				break
 			}

@@ -18,7 +18,7 @@ import (
 
 // maxRoutersInStatus is the number of routers that `tidegate cluster status` lists without -o wide.
 // The limit keeps the table of nodes on the screen.
-const routersInStatus = 8
+const maxRoutersInStatus = 8
 
 // QualifyReport holds the final result of `tidegate router qualify`.
 type QualifyReport struct {
@@ -32,14 +32,14 @@ type QualifyReport struct {
 // operator should apply.
 func (p *Printer) QualifyReport(r *QualifyReport) error {
 	if p.Format == JSON || p.Format == YAML {
-		return p.fieldsOf([]string{"qualification", "checks", "documents"},
+		return p.printSelectedFields([]string{"qualification", "checks", "documents"},
 			&pb.GetQualificationResponse{Qualification: r.Qualification, Checks: r.Checks}, &pb.ListDocumentsResponse{Documents: r.Documents})
 	}
-	p.checks(r.Checks)
+	p.printChecks(r.Checks)
 	if r.Qualification == nil {
-		p.warn(red, "No result was stored.")
+		p.printWrapped(red, "No result was stored.")
 	} else {
-		p.qualification(r.Qualification, r.Checks)
+		p.printQualification(r.Qualification, r.Checks)
 	}
 	if len(r.Documents) == 0 {
 		return nil
@@ -54,7 +54,7 @@ func (p *Printer) QualifyReport(r *QualifyReport) error {
 
 // printSelectedFields merges the named fields of several messages into one object, and prints it as
 // JSON or YAML.
-func (p *Printer) fieldsOf(names []string, messages ...proto.Message) error {
+func (p *Printer) printSelectedFields(names []string, messages ...proto.Message) error {
 	all := map[string]json.RawMessage{}
 	for _, m := range messages {
 		raw, err := manifest.JSON(m)
@@ -72,28 +72,28 @@ func (p *Printer) fieldsOf(names []string, messages ...proto.Message) error {
 
 // Qualification prints the stored qualification results of one router.
 func (p *Printer) Qualification(r *pb.GetQualificationResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.checks(r.GetChecks())
-	p.qualification(r.GetQualification(), r.GetChecks())
-	p.stale(r.GetRead())
+	p.printChecks(r.GetChecks())
+	p.printQualification(r.GetQualification(), r.GetChecks())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // Qualifications prints whether and when each router was qualified.
 func (p *Printer) Qualifications(r *pb.StatusResponse) error {
 	if p.Format == JSON || p.Format == YAML {
-		return p.fieldsOf([]string{"qualifications", "read"}, r)
+		return p.printSelectedFields([]string{"qualifications", "read"}, r)
 	}
-	p.qualificationTable(r.GetQualifications())
-	p.stale(r.GetRead())
+	p.printQualificationTable(r.GetQualifications())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printClusterRouters prints the table of routers in `tidegate cluster status`. Routers that are
 // not qualified come first.
-func (p *Printer) routersOfCluster(all []*pb.Qualification) {
+func (p *Printer) printClusterRouters(all []*pb.Qualification) {
 	if len(all) == 0 {
 		return
 	}
@@ -102,21 +102,21 @@ func (p *Printer) routersOfCluster(all []*pb.Qualification) {
 		return slices.Index(urgency, a.GetState()) - slices.Index(urgency, b.GetState())
 	})
 	if !p.Wide {
-		shown = shown[:min(len(shown), routersInStatus)]
+		shown = shown[:min(len(shown), maxRoutersInStatus)]
 	}
 	p.Sentence("")
-	p.qualificationTable(shown)
+	p.printQualificationTable(shown)
 	if len(shown) < len(all) {
 		p.Sentence("and %d more: tidegate router status", len(all)-len(shown))
 	}
 }
 
-func (p *Printer) qualificationTable(all []*pb.Qualification) {
-	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, empty: "No router takes FlowSpec rules.", elastic: []string{"PROFILE"}}
+func (p *Printer) printQualificationTable(all []*pb.Qualification) {
+	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router takes FlowSpec rules.", truncatable: []string{"PROFILE"}}
 	for _, q := range all {
-		t.add(cell{q.GetRouter(), bold}, cell{text: orDash(q.GetProfile())}, cell{text: p.minute(q.GetMeasured())}, qualificationCell(q))
+		t.add(cell{q.GetRouter(), bold}, cell{text: orDash(q.GetProfile())}, cell{text: p.formatShortTime(q.GetMeasured())}, qualificationCell(q))
 	}
-	p.table(t)
+	p.printTable(t)
 }
 
 func qualificationCell(q *pb.Qualification) cell {
@@ -138,33 +138,33 @@ func qualificationCell(q *pb.Qualification) cell {
 }
 
 // printQualification prints the card of a router's qualification, with its caveats and warnings.
-func (p *Printer) qualification(q *pb.Qualification, checks []*pb.QualificationCheck) {
-	p.line("router", q.GetRouter())
-	p.line("profile", q.GetProfile())
-	p.toned("state", qualificationCell(q))
+func (p *Printer) printQualification(q *pb.Qualification, checks []*pb.QualificationCheck) {
+	p.printField("router", q.GetRouter())
+	p.printField("profile", q.GetProfile())
+	p.printStyledField("state", qualificationCell(q))
 	if q.GetMeasured() == nil {
 		return
 	}
-	p.line("measured", p.when(q.GetMeasured())+" by "+q.GetBy())
+	p.printField("measured", p.formatTimeAndDistance(q.GetMeasured())+" by "+q.GetBy())
 	if q.GetInstallTime() != nil {
-		p.line("install", fmt.Sprintf("%s from a request to dropped packets (median)", q.GetInstallTime().AsDuration().Round(time.Millisecond)))
+		p.printField("install", fmt.Sprintf("%s from a request to dropped packets (median)", q.GetInstallTime().AsDuration().Round(time.Millisecond)))
 	}
 	for _, c := range checks {
 		if c.GetCaveat() && c.GetPermitted() {
-			p.warn(yellow, "Caveat: %s, %s: %s.", c.GetFamily(), c.GetName(), c.GetDetail())
+			p.printWrapped(yellow, "Caveat: %s, %s: %s.", c.GetFamily(), c.GetName(), c.GetDetail())
 		}
 	}
-	if int(q.GetDifferences()) > differences(checks) {
-		p.warn(red, "Differences from an earlier run still count, since this run did not measure them: tidegate router status %s", q.GetRouter())
+	if int(q.GetDifferences()) > countFailedChecks(checks) {
+		p.printWrapped(red, "Differences from an earlier run still count, since this run did not measure them: tidegate router status %s", q.GetRouter())
 	}
 	if q.GetState() == "incomplete" {
-		p.warn(yellow, "The profile permits rules that were not measured. Each family needs a test prefix, and a path that lets all probes pass.")
+		p.printWrapped(yellow, "The profile permits rules that were not measured. Each family needs a test prefix, and a path that lets all probes pass.")
 	}
 }
 
 // countFailedChecks returns the number of checks in which the router mishandled a rule that its
 // profile permits. Caveats are not counted.
-func differences(checks []*pb.QualificationCheck) (n int) {
+func countFailedChecks(checks []*pb.QualificationCheck) (n int) {
 	for _, c := range checks {
 		differs := c.GetOutcome() != "exact" && c.GetOutcome() != "not-measured"
 		if differs && c.GetPermitted() && !c.GetCaveat() {
@@ -176,7 +176,7 @@ func differences(checks []*pb.QualificationCheck) (n int) {
 
 // printChecks prints a table with one row for each form of rule, followed by the details of the
 // checks. Without -o wide it omits the details of forms that the profile excludes.
-func (p *Printer) checks(checks []*pb.QualificationCheck) {
+func (p *Printer) printChecks(checks []*pb.QualificationCheck) {
 	t := &table{head: []string{"CHECK", "IPV4", "IPV6"}}
 	var details []string
 	seenBy := map[string][]*pb.QualificationCheck{}
@@ -209,14 +209,14 @@ func (p *Printer) checks(checks []*pb.QualificationCheck) {
 		seenBy[key] = append(seenBy[key], c)
 	}
 	if measured {
-		p.table(t)
+		p.printTable(t)
 		if slices.ContainsFunc(checks, func(c *pb.QualificationCheck) bool { return !c.GetPermitted() }) {
 			p.Sentence("(...): the router's current profile excludes this form of rule.")
 		}
 		p.Sentence("")
 	}
 	for _, key := range details {
-		p.checkDetail(seenBy[key])
+		p.printCheckDetail(seenBy[key])
 	}
 	if len(details) > 0 {
 		p.Sentence("")
@@ -225,14 +225,14 @@ func (p *Printer) checks(checks []*pb.QualificationCheck) {
 
 // printCheckDetail prints the observation of one check, or the common reason why several checks
 // were not measured.
-func (p *Printer) checkDetail(same []*pb.QualificationCheck) {
+func (p *Printer) printCheckDetail(same []*pb.QualificationCheck) {
 	const mostRules = 4 // Only the check that installs many rules exceeds this limit.
 	c := same[0]
 	if len(same) > 1 {
-		p.warn(yellow, "%d checks were not measured: %s", len(same), c.GetDetail())
+		p.printWrapped(yellow, "%d checks were not measured: %s", len(same), c.GetDetail())
 		return
 	}
-	p.warn(normal, "%s, %s: %s", c.GetFamily(), c.GetName(), c.GetDetail())
+	p.printWrapped(normal, "%s, %s: %s", c.GetFamily(), c.GetName(), c.GetDetail())
 	if c.GetOutcome() != "exact" && len(c.GetRules()) <= mostRules {
 		for _, rule := range c.GetRules() {
 			p.Sentence("    %s", rule)

@@ -18,7 +18,7 @@ func rateOf(rule string) string {
 
 // withRequestedLimit returns the text of a rule of m with m's whole rate limit in place of the
 // rule's share. It also returns that share, which is "" if the limit is not shared.
-func withLimit(rule string, m *pb.Mitigation) (text, share string) {
+func withRequestedLimit(rule string, m *pb.Mitigation) (text, share string) {
 	share, limit := rateOf(rule), m.GetAction().GetRate()
 	if share == "" || limit == "" || share == limit {
 		return rule, ""
@@ -28,8 +28,8 @@ func withLimit(rule string, m *pb.Mitigation) (text, share string) {
 
 // withLimitAndShare returns the text from withRequestedLimit, with the rule's share appended in
 // parentheses if the limit is shared.
-func withShare(rule string, m *pb.Mitigation) string {
-	text, share := withLimit(rule, m)
+func withLimitAndShare(rule string, m *pb.Mitigation) string {
+	text, share := withRequestedLimit(rule, m)
 	if share != "" {
 		text += " (share " + share + ")"
 	}
@@ -38,7 +38,7 @@ func withShare(rule string, m *pb.Mitigation) string {
 
 // rateLimitOwner returns the mitigation whose rate limit the announced rule enforces. It returns
 // nil if the rule has no rate limit or the mitigation is unknown.
-func (p *Printer) limiter(rule *pb.Rule) *pb.Mitigation {
+func (p *Printer) rateLimitOwner(rule *pb.Rule) *pb.Mitigation {
 	rate := rateOf(rule.GetRule())
 	if rate == "" || p.Owner == nil {
 		return nil

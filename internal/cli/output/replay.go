@@ -11,7 +11,7 @@ import (
 )
 
 // maxShownReplayRules is the number of rules per replayed attack that are printed without -o wide.
-const shownReplayRules = 8
+const maxShownReplayRules = 8
 
 // Replay prints the result of replaying recorded flows: a table of attacks, the rules for each
 // attack, and the pages that staff would have received.
@@ -20,8 +20,8 @@ func (p *Printer) Replay(r *replay.Result) error {
 		return err
 	}
 	t := &table{
-		head:  []string{"#", "START", "LASTED", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "VERDICT", "RULES", "STATUS"},
-		empty: "No attacks were detected.", optional: []string{"LASTED"}, elastic: []string{"CUSTOMER"},
+		head:      []string{"#", "START", "LASTED", "CUSTOMER", "TARGET", "VECTOR", "PEAK", "VERDICT", "RULES", "STATUS"},
+		emptyText: "No attacks were detected.", optional: []string{"LASTED"}, truncatable: []string{"CUSTOMER"},
 	}
 	for i, a := range r.Attacks {
 		target := strings.Join(a.Targets, ", ")
@@ -35,26 +35,26 @@ func (p *Printer) Replay(r *replay.Result) error {
 		t.add(plainCells(fmt.Sprint(i+1), p.dateTime(a.Start), Short(a.End.Sub(a.Start)), a.Customer, target, a.Vector,
 			format.Rate(a.PeakBits), verdict, fmt.Sprint(len(a.Rules)), incident.StatusText(a.Status))...)
 	}
-	p.table(t)
+	p.printTable(t)
 	for i, a := range r.Attacks {
 		p.Sentence("\n%d. %s", i+1, a.Explanation)
 		if len(a.Rules) == 0 {
 			p.Sentence("   No rule: %s", a.Text)
 		}
-		p.replayedRules("", a.Rules)
-		p.replayedRules("suggested: ", a.Suggested)
+		p.printReplayedRules("", a.Rules)
+		p.printReplayedRules("suggested: ", a.Suggested)
 		if text := estimateText(a.Estimate); text != "" {
 			p.Sentence("   Estimate: %s.", text)
 		}
 	}
-	p.replayedPages(&r.Paging)
+	p.printReplayedPages(&r.Paging)
 	p.Sentence("\nReplayed %s from %s to %s. Nothing was announced.", format.Plural(int(r.Flows), "flow"), p.dateTime(r.From), p.dateTime(r.To))
 	return nil
 }
 
 // printReplayedPages prints the pages that on-call staff would have received for the replayed
 // traffic.
-func (p *Printer) replayedPages(r *replay.Paging) {
+func (p *Printer) printReplayedPages(r *replay.Paging) {
 	period := Short(time.Duration(r.Seconds) * time.Second)
 	if r.PageCount == 0 {
 		p.Sentence("\nNobody would have been paged for this traffic in %s.", period)
@@ -84,9 +84,9 @@ func (p *Printer) dateTime(t time.Time) string {
 	return t.Format(time.DateTime)
 }
 
-func (p *Printer) replayedRules(label string, rules []string) {
+func (p *Printer) printReplayedRules(label string, rules []string) {
 	for i, rule := range rules {
-		if i == shownReplayRules && !p.Wide {
+		if i == maxShownReplayRules && !p.Wide {
 			p.Sentence("   and %d more: see -o wide", len(rules)-i)
 			return
 		}

@@ -13,11 +13,11 @@ import (
 
 // RuleStateName returns the lowercase name of a rule's state on a BGP session, such as "over
 // budget".
-func RuleState(s pb.RuleState) string {
+func RuleStateName(s pb.RuleState) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(s.String(), "RULE_STATE_")), "_", " ")
 }
 
-func stateTone(s pb.RuleState) tone {
+func ruleStateStyle(s pb.RuleState) cellStyle {
 	switch s {
 	case pb.RuleState_RULE_STATE_SENT:
 		return green
@@ -30,20 +30,20 @@ func stateTone(s pb.RuleState) tone {
 
 // Rules prints the announced rules and their state.
 func (p *Printer) Rules(r *pb.ListRulesResponse) error {
-	return p.RulePages(whole(r))
+	return p.RulePages(singlePage(r))
 }
 
 // RulePages prints a paginated list of rules as one response. It prints one row per rule or, if
 // p.Wide is set, each rule's state on every session.
 func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error {
 	if p.Format == JSON || p.Format == YAML {
-		return encodedPages(p, pages, together)
+		return printEncodedPages(p, pages, mergeRuleListMetadata)
 	}
 	var last *pb.ListRulesResponse
 	evidence := ""
-	some := false
+	anyRules := false
 	list := newRuleList()
-	tell := func() {
+	printSharedEvidence := func() {
 		if evidence != "" && p.Wide {
 			p.Sentence("Accepted, installed, hitting: %s.", evidence)
 		}
@@ -53,40 +53,40 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 			return err
 		}
 		rules := r.GetRules()
-		if same := sameEvidence(rules); len(rules) > 0 && same != evidence {
-			tell()
-			if evidence = same; slices.ContainsFunc(rules[0].GetEvidence(), given) {
+		if same := commonEvidence(rules); len(rules) > 0 && same != evidence {
+			printSharedEvidence()
+			if evidence = same; slices.ContainsFunc(rules[0].GetEvidence(), hasEvidence) {
 				evidence = ""
 			}
 		}
-		called := throughReflectors(r)
+		routerLabel := routerLabeler(r)
 		for _, rule := range rules {
 			if p.Wide {
-				p.rule(rule, called, evidence == "")
+				p.printRuleDetails(rule, routerLabel, evidence == "")
 			} else {
-				p.ruleRow(list, rule, called)
+				p.addRuleRow(list, rule, routerLabel)
 			}
 		}
-		p.rows(&list.table)
-		some = some || len(rules) > 0
-		last = together(last, r)
+		p.flushRows(&list.table)
+		anyRules = anyRules || len(rules) > 0
+		last = mergeRuleListMetadata(last, r)
 	}
-	if !some && len(last.GetStillCarried()) > 0 {
+	if !anyRules && len(last.GetStillCarried()) > 0 {
 		p.Sentence("No rules are active, but routers may still hold withdrawn ones.")
-	} else if !some {
-		p.Sentence("%s", nothing(last.GetRead(), "No rules are announced.", "No rules are known here."))
+	} else if !anyRules {
+		p.Sentence("%s", emptyResultText(last.GetRead(), "No rules are announced.", "No rules are known here."))
 	}
-	tell()
-	p.ruleProblems(list)
-	p.silent(last.GetSilent())
-	p.stillAnnouncing(last.GetStillCarried())
-	p.stale(last.GetRead())
+	printSharedEvidence()
+	p.printRuleProblems(list)
+	p.warnSilentNodes(last.GetSilent())
+	p.warnStillAnnouncing(last.GetStillCarried())
+	p.warnIfStale(last.GetRead())
 	return nil
 }
 
 // mergeRuleListMetadata returns the metadata of the page now, without its rules. It adds the nodes
 // that did not respond for earlier pages.
-func together(before, now *pb.ListRulesResponse) *pb.ListRulesResponse {
+func mergeRuleListMetadata(before, now *pb.ListRulesResponse) *pb.ListRulesResponse {
 	out := &pb.ListRulesResponse{Silent: slices.Clone(now.GetSilent()), Read: now.GetRead(), StillCarried: now.GetStillCarried(), Reflectors: now.GetReflectors()}
 	for _, n := range before.GetSilent() {
 		if !slices.ContainsFunc(out.GetSilent(), func(o *pb.SilentNode) bool { return o.GetNode() == n.GetNode() }) {
@@ -98,7 +98,7 @@ func together(before, now *pb.ListRulesResponse) *pb.ListRulesResponse {
 
 // routerLabeler returns a function that formats the name of a router in r for display. For a route
 // reflector, the label includes the number of clients.
-func throughReflectors(r *pb.ListRulesResponse) func(router string) string {
+func routerLabeler(r *pb.ListRulesResponse) func(router string) string {
 	clients := map[string]uint32{}
 	for _, reflector := range r.GetReflectors() {
 		clients[reflector.GetRouter()] = reflector.GetClients()
@@ -113,25 +113,25 @@ func throughReflectors(r *pb.ListRulesResponse) func(router string) string {
 
 // printRuleDetails prints one rule with its sessions and the routers' reports. The argument
 // withEvidenceSummary is false if the caller prints a common evidence summary below several rules.
-func (p *Printer) rule(rule *pb.Rule, called func(router string) string, apart bool) {
-	p.Sentence("%s", p.paint(cell{withShare(rule.GetRule(), p.limiter(rule)), bold}))
+func (p *Printer) printRuleDetails(rule *pb.Rule, routerLabel func(router string) string, withEvidenceSummary bool) {
+	p.Sentence("%s", p.colourize(cell{withLimitAndShare(rule.GetRule(), p.rateLimitOwner(rule)), bold}))
 	p.Sentence("    %s, %s of %s, ends %s, MED %d", orDash(rule.GetKind()), strings.Join(rule.GetMitigations(), ", "), orDash(rule.GetCustomer()),
-		p.when(rule.GetExpires()), rule.GetMed())
-	for _, g := range sessionsOf(rule, called) {
-		p.Sentence("    %s", g.text(p.paint(cell{RuleState(g.state), stateTone(g.state)})))
+		p.formatTimeAndDistance(rule.GetExpires()), rule.GetMed())
+	for _, g := range sessionGroupsFor(rule, routerLabel) {
+		p.Sentence("    %s", g.text(p.colourize(cell{RuleStateName(g.state), ruleStateStyle(g.state)})))
 	}
 	for _, k := range rule.GetKeptOff() {
-		p.Sentence("    %s", p.paint(cell{p.keptOff(k), red}))
+		p.Sentence("    %s", p.colourize(cell{p.describeRuleQuarantine(k), red}))
 	}
 	if len(rule.GetSessions())+len(rule.GetSummaries()) == 0 {
-		p.Sentence("    %s, on no session", p.paint(cell{"committed", yellow}))
+		p.Sentence("    %s, on no session", p.colourize(cell{"committed", yellow}))
 	}
 	for _, e := range rule.GetEvidence() {
-		if given(e) {
-			p.Sentence("    %s says: %s", e.GetRouter(), p.said(e))
+		if hasEvidence(e) {
+			p.Sentence("    %s says: %s", e.GetRouter(), p.describeEvidence(e))
 		}
 	}
-	if e := rule.GetRouterEvidence(); e != "" && apart && !slices.ContainsFunc(rule.GetEvidence(), given) {
+	if e := rule.GetRouterEvidence(); e != "" && withEvidenceSummary && !slices.ContainsFunc(rule.GetEvidence(), hasEvidence) {
 		p.Sentence("    accepted, installed, hitting: %s", e)
 	}
 }
@@ -139,16 +139,16 @@ func (p *Printer) rule(rule *pb.Rule, called func(router string) string, apart b
 // emptyResultText returns the text for an empty list. It returns localText if the node has had no
 // contact with a leader since it started, and thus cannot know the cluster's state. Otherwise it
 // returns clusterText.
-func nothing(r *pb.ReadInfo, there, here string) string {
+func emptyResultText(r *pb.ReadInfo, clusterText, localText string) string {
 	if r.GetNoLeaderSinceStart() {
-		return here
+		return localText
 	}
-	return there
+	return clusterText
 }
 
 // commonEvidence returns the summary of router evidence that all rules share, or "" if their
 // summaries differ or there are no rules.
-func sameEvidence(rules []*pb.Rule) string {
+func commonEvidence(rules []*pb.Rule) string {
 	for _, r := range rules {
 		if r.GetRouterEvidence() != rules[0].GetRouterEvidence() {
 			return ""
@@ -181,17 +181,17 @@ func (g sessionGroup) text(state string) string {
 
 // sessionGroupsFor returns the session groups of a rule, both from the individual sessions and from
 // the summaries in the response.
-func sessionsOf(rule *pb.Rule, called func(router string) string) []sessionGroup {
+func sessionGroupsFor(rule *pb.Rule, routerLabel func(router string) string) []sessionGroup {
 	out := groupSessions(rule.GetSessions())
 	for i, g := range out {
-		out[i].router = called(g.router)
+		out[i].router = routerLabel(g.router)
 		out[i].names = []string{g.router}
 		out[i].count = 1
 	}
 	for _, s := range rule.GetSummaries() {
 		var names []string
 		for _, router := range s.GetRouters() {
-			names = append(names, called(router))
+			names = append(names, routerLabel(router))
 		}
 		routers, n := strings.Join(names, ", "), int(s.GetRouterCount())
 		if n > len(names) {
@@ -205,9 +205,9 @@ func sessionsOf(rule *pb.Rule, called func(router string) string) []sessionGroup
 	return out
 }
 
-func (p *Printer) keptOff(k *pb.KeptOff) string {
+func (p *Printer) describeRuleQuarantine(k *pb.KeptOff) string {
 	return fmt.Sprintf("%s does not accept it: quarantined by all nodes since %s, until %s or tidegate rules release %s",
-		k.GetRouter(), p.when(k.GetSince()), p.clock(k.GetUntil()), k.GetRouter())
+		k.GetRouter(), p.formatTimeAndDistance(k.GetSince()), p.formatTime(k.GetUntil()), k.GetRouter())
 }
 
 // groupSessions groups the sessions that have the same router, state and detail. The groups are in
@@ -229,36 +229,36 @@ func groupSessions(in []*pb.RuleOnSession) []sessionGroup {
 
 // Peers prints the BGP sessions of all nodes, followed by warnings about their problems.
 func (p *Printer) Peers(r *pb.ListPeersResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	t := &table{
-		head: []string{"NODE", "ROUTER", "ADDRESS", "AS", "STATE", "SINCE", "CARRIES", "FAMILIES", "SENT"}, empty: nothing(r.GetRead(), "No routers are configured.", "No routers are known here."),
+		head: []string{"NODE", "ROUTER", "ADDRESS", "AS", "STATE", "SINCE", "CARRIES", "FAMILIES", "SENT"}, emptyText: emptyResultText(r.GetRead(), "No routers are configured.", "No routers are known here."),
 		optional: []string{"AS", "FAMILIES", "CARRIES", "ADDRESS"},
 	}
-	p.out(r.GetOut())
+	p.warnDrainedNodes(r.GetOut())
 	for _, s := range r.GetPeers() {
 		state := cell{s.GetState(), yellow}
 		if s.GetState() == "established" {
-			state.tone = green
+			state.style = green
 		}
 		if s.GetOut() {
 			state = cell{state.text + ", OUT", red}
 		}
 		t.add(cell{text: s.GetNode()}, cell{text: s.GetRouter()}, cell{text: s.GetAddress()}, cell{text: fmt.Sprint(s.GetAsn())}, state,
-			cell{text: p.ago(s.GetSince())}, cell{text: orDash(s.GetCarries())}, cell{text: strings.Join(s.GetFamilies(), ",")},
+			cell{text: p.formatAge(s.GetSince())}, cell{text: orDash(s.GetCarries())}, cell{text: strings.Join(s.GetFamilies(), ",")},
 			cell{text: fmt.Sprintf("%d/%d", s.GetRulesSent(), s.GetRulesWanted())})
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, s := range r.GetPeers() {
-		if text := trouble(s); text != "" {
-			p.warn(red, "%s with %s: %s.", s.GetNode(), s.GetRouter(), text)
+		if text := describePeerProblems(s); text != "" {
+			p.printWrapped(red, "%s with %s: %s.", s.GetNode(), s.GetRouter(), text)
 		}
 	}
 	p.Unpolled(r.GetCounterSources())
-	p.silent(r.GetSilent())
-	p.stillAnnouncing(r.GetStillCarried())
-	p.stale(r.GetRead())
+	p.warnSilentNodes(r.GetSilent())
+	p.warnStillAnnouncing(r.GetStillCarried())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
@@ -274,22 +274,22 @@ func (p *Printer) Lacking(peers []*pb.Peer) {
 
 // warnDrainedNodes prints a warning for each node that is drained ("out") and therefore announces
 // nothing.
-func (p *Printer) out(nodes []*pb.SpeakerOut) {
+func (p *Printer) warnDrainedNodes(nodes []*pb.SpeakerOut) {
 	for _, o := range nodes {
 		text := fmt.Sprintf("%s is OUT and announces nothing", o.GetNode())
 		if o.GetBy() != "" {
-			text += fmt.Sprintf(", requested by %s at %s: %s", o.GetBy(), p.clock(o.GetSince()), o.GetReason())
+			text += fmt.Sprintf(", requested by %s at %s: %s", o.GetBy(), p.formatTime(o.GetSince()), o.GetReason())
 		}
 		if o.GetTrouble() != "" {
 			text += "; " + o.GetTrouble()
 		}
-		p.warn(red, "%s. To announce again, run on %s: tidegate speaker resume", text, o.GetNode())
+		p.printWrapped(red, "%s. To announce again, run on %s: tidegate speaker resume", text, o.GetNode())
 	}
 }
 
 // describePeerProblems returns a comma-separated list of the problems of a BGP session, or "" if it
 // has none.
-func trouble(s *pb.Peer) string {
+func describePeerProblems(s *pb.Peer) string {
 	var out []string
 	if n := s.GetOverBudget(); n > 0 {
 		out = append(out, fmt.Sprintf("%d over budget", n))
@@ -307,51 +307,51 @@ func trouble(s *pb.Peer) string {
 }
 
 // warnStillAnnouncing warns of nodes whose sessions may still carry withdrawn rules.
-func (p *Printer) stillAnnouncing(nodes []*pb.Carrier) {
+func (p *Printer) warnStillAnnouncing(nodes []*pb.Carrier) {
 	for _, c := range nodes {
-		p.warn(red, "Node %s %s: its sessions with %s may carry rules until %s. If a withdrawn rule does harm, shut these sessions down on the routers.",
-			c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), p.when(c.GetUntil()))
+		p.printWrapped(red, "Node %s %s: its sessions with %s may carry rules until %s. If a withdrawn rule does harm, shut these sessions down on the routers.",
+			c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), p.formatTimeAndDistance(c.GetUntil()))
 	}
 }
 
 // warnSilentNodes prints a warning for each node that did not respond, and whose sessions are
 // therefore unknown.
-func (p *Printer) silent(nodes []*pb.SilentNode) {
+func (p *Printer) warnSilentNodes(nodes []*pb.SilentNode) {
 	for _, n := range nodes {
 		text := fmt.Sprintf("Node %s does not answer", n.GetNode())
 		if n.GetDetail() != "" {
 			text += " (" + n.GetDetail() + ")"
 		}
 		if n.GetSince() != nil {
-			text += "; it last answered at " + p.clock(n.GetSince())
+			text += "; it last answered at " + p.formatTime(n.GetSince())
 		} else {
 			text += ", and has not answered since the node that was asked started"
 		}
-		p.warn(yellow, "%s: its sessions are unknown.", text)
+		p.printWrapped(yellow, "%s: its sessions are unknown.", text)
 	}
 }
 
 // Cluster prints the status of the cluster: a summary, tables of its nodes and routers, and
 // warnings.
 func (p *Printer) Cluster(r *pb.StatusResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	leader := cell{r.GetLeader(), green}
 	if leader.text == "" {
 		leader = cell{"none: nothing can be changed until a majority of the nodes agrees on one", red}
 	}
-	p.line("cluster", r.GetCluster())
-	p.toned("leader", leader)
-	p.frozen(r.GetFreeze())
+	p.printField("cluster", r.GetCluster())
+	p.printStyledField("leader", leader)
+	p.warnFrozen(r.GetFreeze())
 	if p.Wide {
-		p.line("raft term", fmt.Sprint(r.GetTerm()))
+		p.printField("raft term", fmt.Sprint(r.GetTerm()))
 	}
-	p.level(r)
-	p.line("active", fmt.Sprintf("%s, %s", format.Plural(int(r.GetActiveMitigations()), "mitigation"), format.Plural(int(r.GetRules()), "rule")))
-	p.pending(r)
-	p.detectionLine(r.GetDetection())
-	p.line("inventory", fmt.Sprintf("%s, %s", format.Plural(int(r.GetCustomers()), "customer"), format.Plural(int(r.GetLinks()), "link")))
+	p.printClusterLevel(r)
+	p.printField("active", fmt.Sprintf("%s, %s", format.Plural(int(r.GetActiveMitigations()), "mitigation"), format.Plural(int(r.GetRules()), "rule")))
+	p.printApprovalCounts(r)
+	p.printDetectionSummary(r.GetDetection())
+	p.printField("inventory", fmt.Sprintf("%s, %s", format.Plural(int(r.GetCustomers()), "customer"), format.Plural(int(r.GetLinks()), "link")))
 	p.Sentence("")
 	var outs []*pb.SpeakerOut
 	for _, n := range r.GetNodes() {
@@ -359,33 +359,33 @@ func (p *Printer) Cluster(r *pb.StatusResponse) error {
 			outs = append(outs, o)
 		}
 	}
-	p.out(outs)
+	p.warnDrainedNodes(outs)
 	t := &table{
-		head: []string{"NODE", "ROLE", "API", "APPLIED", "COMMIT", "LEASE", "SESSIONS", "UP", "VERSION", "STATE"}, empty: "No nodes.",
-		wide: []string{"COMMIT", "LEASE"}, optional: []string{"APPLIED", "UP", "API"}, elastic: []string{"VERSION"},
+		head: []string{"NODE", "ROLE", "API", "APPLIED", "COMMIT", "LEASE", "SESSIONS", "UP", "VERSION", "STATE"}, emptyText: "No nodes.",
+		wideOnly: []string{"COMMIT", "LEASE"}, optional: []string{"APPLIED", "UP", "API"}, truncatable: []string{"VERSION"},
 	}
 	for _, n := range r.GetNodes() {
 		t.add(p.nodeCells(n)...)
 	}
-	p.table(t)
-	p.routersOfCluster(r.GetQualifications())
-	p.quarantined(r.GetQuarantines())
-	p.detectionProblems(r.GetDetection())
-	p.advice(r.GetAdvice())
-	p.stillAnnouncing(r.GetStillCarried())
+	p.printTable(t)
+	p.printClusterRouters(r.GetQualifications())
+	p.warnQuarantined(r.GetQuarantines())
+	p.printDetectionProblems(r.GetDetection())
+	p.printAdvice(r.GetAdvice())
+	p.warnStillAnnouncing(r.GetStillCarried())
 	for _, n := range r.GetNodes() {
-		p.troubles(n)
+		p.warnNodeProblems(n)
 	}
 	if r.GetLeader() == "" {
-		p.warn(red, "Rules stay on the routers, until they expire. If this lasts, tidegate speaker withdraw-all takes them off, on each node.")
+		p.printWrapped(red, "Rules stay on the routers, until they expire. If this lasts, tidegate speaker withdraw-all takes them off, on each node.")
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // printClusterLevel prints the cluster level, which is the version of the raft log format, and the
 // nodes that support a different level. If no node differs, it prints the level only with -o wide.
-func (p *Printer) level(r *pb.StatusResponse) {
+func (p *Printer) printClusterLevel(r *pb.StatusResponse) {
 	if r.GetLevel() == 0 {
 		return
 	}
@@ -404,12 +404,12 @@ func (p *Printer) level(r *pb.StatusResponse) {
 		text += "; tidegate cluster finalize raises it"
 	}
 	if p.Wide || others != nil {
-		p.line("log level", text)
+		p.printField("log level", text)
 	}
 }
 
 // warnNodeProblems prints warnings about a node's health, certificates and audit files.
-func (p *Printer) troubles(n *pb.Node) {
+func (p *Printer) warnNodeProblems(n *pb.Node) {
 	detail, tone := n.GetDetail(), red
 	switch {
 	case detail != "" && n.GetAnswered() && n.GetServing():
@@ -419,33 +419,33 @@ func (p *Printer) troubles(n *pb.Node) {
 		detail = n.GetUnready()
 	}
 	if detail != "" {
-		p.warn(tone, "%s: %s.", n.GetId(), detail)
+		p.printWrapped(tone, "%s: %s.", n.GetId(), detail)
 	}
-	p.certificate(n)
+	p.warnCertificateProblems(n)
 	if n.GetAuditFile() != "" {
-		p.warn(red, "%s: the audit files failed verification: %s.", n.GetId(), n.GetAuditFile())
+		p.printWrapped(red, "%s: the audit files failed verification: %s.", n.GetId(), n.GetAuditFile())
 	}
 }
 
 // warnCertificateProblems warns of certificates that expire soon or were rejected, and of
 // certificate files that the node cannot use.
-func (p *Printer) certificate(n *pb.Node) {
+func (p *Printer) warnCertificateProblems(n *pb.Node) {
 	for _, text := range n.GetCertificateWarnings() {
-		p.warn(yellow, "%s: %s.", n.GetId(), text)
+		p.printWrapped(yellow, "%s: %s.", n.GetId(), text)
 	}
 	if n.GetCertificateProblem() != "" {
-		p.warn(red, "%s: the certificate files cannot be used, and the node keeps its old certificate: %s.", n.GetId(), n.GetCertificateProblem())
+		p.printWrapped(red, "%s: the certificate files cannot be used, and the node keeps its old certificate: %s.", n.GetId(), n.GetCertificateProblem())
 	}
 	if ends := n.GetCertificateEnds(); ends != nil && ends.AsTime().Sub(p.Now) < auth.RenewalWarning {
-		p.warn(red, "%s: the certificate expires %s; put a new one into its files; the node loads it without a restart.", n.GetId(), p.when(ends))
+		p.printWrapped(red, "%s: the certificate expires %s; put a new one into its files; the node loads it without a restart.", n.GetId(), p.formatTimeAndDistance(ends))
 	}
 }
 
 // printWrapped prints formatted text in style t, wrapped to the output width. It converts UTC times
 // in the text to the printer's time zone.
-func (p *Printer) warn(t tone, format string, args ...any) {
-	for _, l := range wrap(p.local(fmt.Sprintf(format, args...)), p.width()) {
-		p.Sentence("%s", p.paint(cell{l, t}))
+func (p *Printer) printWrapped(t cellStyle, format string, args ...any) {
+	for _, l := range wrap(p.localizeTimes(fmt.Sprintf(format, args...)), p.width()) {
+		p.Sentence("%s", p.colourize(cell{l, t}))
 	}
 }
 
@@ -471,6 +471,6 @@ func (p *Printer) nodeCells(n *pb.Node) []cell {
 		state = cell{"not ready", yellow}
 	}
 	return append(plainCells(n.GetId(), role, n.GetApiAddress(), fmt.Sprint(n.GetAppliedIndex()), fmt.Sprint(n.GetCommitIndex()),
-		orDash(short(n.GetLeaseRemaining())), fmt.Sprintf("%d/%d", n.GetSessionsEstablished(), n.GetSessionsWanted()),
-		p.ago(n.GetStarted()), orDash(n.GetVersion())), state)
+		orDash(formatProtoDuration(n.GetLeaseRemaining())), fmt.Sprintf("%d/%d", n.GetSessionsEstablished(), n.GetSessionsWanted()),
+		p.formatAge(n.GetStarted()), orDash(n.GetVersion())), state)
 }

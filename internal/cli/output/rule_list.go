@@ -19,14 +19,14 @@ type ruleList struct {
 
 func newRuleList() *ruleList {
 	return &ruleList{
-		table:    table{head: []string{"ID", "MATCH", "ACTION", "STATE"}, elastic: []string{"STATE", "MATCH", "ACTION"}},
+		table:    table{head: []string{"ID", "MATCH", "ACTION", "STATE"}, truncatable: []string{"STATE", "MATCH", "ACTION"}},
 		affected: map[string]int{},
 	}
 }
 
 // addProblem counts one more rule with the given problem, and records the problem's text if it is
 // new.
-func (l *ruleList) problem(format string, args ...any) {
+func (l *ruleList) addProblem(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if l.affected[text]++; l.affected[text] == 1 {
 		l.problems = append(l.problems, text)
@@ -35,14 +35,14 @@ func (l *ruleList) problem(format string, args ...any) {
 
 // addRuleRow adds a row for rule to l, and records the rule's problems. The STATE column shows the
 // worst problem. If there is none, it shows the routers' reports, or else where the rule was sent.
-func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string) string) {
+func (p *Printer) addRuleRow(l *ruleList, rule *pb.Rule, routerLabel func(router string) string) {
 	state := cell{"on no session", yellow}
 	var sent []string
 	var unsent []sessionGroup
 	most := 0
-	for _, g := range sessionsOf(rule, called) {
+	for _, g := range sessionGroupsFor(rule, routerLabel) {
 		if g.state != pb.RuleState_RULE_STATE_SENT {
-			l.problem("%s", g.text(RuleState(g.state)))
+			l.addProblem("%s", g.text(RuleStateName(g.state)))
 			unsent = append(unsent, g)
 			continue
 		}
@@ -51,7 +51,7 @@ func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string)
 	}
 	slices.Sort(sent)
 	if sent = slices.Compact(sent); len(sent) > 0 {
-		state = cell{"sent to " + someRouters(sent, most), green}
+		state = cell{"sent to " + routerNameOrCount(sent, most), green}
 	}
 	var hitting, installed []string
 	var rejected cell
@@ -63,19 +63,19 @@ func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string)
 			installed = append(installed, e.GetRouter())
 		case pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT:
 			rejected = cell{"missing on " + e.GetRouter(), red}
-			l.problem("%s says: %s", e.GetRouter(), p.said(&pb.RouterEvidence{State: e.GetState(), Detail: e.GetDetail()}))
+			l.addProblem("%s says: %s", e.GetRouter(), p.describeEvidence(&pb.RouterEvidence{State: e.GetState(), Detail: e.GetDetail()}))
 		default:
 		}
 	}
 	if len(hitting) > 0 {
-		state = cell{"hitting on " + someRouters(hitting, 0), green}
+		state = cell{"hitting on " + routerNameOrCount(hitting, 0), green}
 	} else if len(installed) > 0 {
-		state = cell{"installed on " + someRouters(installed, 0), green}
+		state = cell{"installed on " + routerNameOrCount(installed, 0), green}
 	}
 	for _, g := range unsent { // A router has the rule if at least one node has sent it.
 		lacks := slices.ContainsFunc(g.names, func(name string) bool { return !slices.Contains(sent, name) })
-		if lacks && state.tone != red {
-			state = cell{RuleState(g.state) + ": " + someRouters(g.names, g.count), stateTone(g.state)}
+		if lacks && state.style != red {
+			state = cell{RuleStateName(g.state) + ": " + routerNameOrCount(g.names, g.count), ruleStateStyle(g.state)}
 		}
 	}
 	if rejected.text != "" {
@@ -83,31 +83,31 @@ func (p *Printer) ruleRow(l *ruleList, rule *pb.Rule, called func(router string)
 	}
 	for _, k := range rule.GetKeptOff() {
 		state = cell{"quarantined: " + k.GetRouter(), red}
-		l.problem("%s", p.keptOff(k))
+		l.addProblem("%s", p.describeRuleQuarantine(k))
 	}
-	text, share := withLimit(rule.GetRule(), p.limiter(rule))
+	text, share := withRequestedLimit(rule.GetRule(), p.rateLimitOwner(rule))
 	match, action, _ := strings.Cut(text, " => ")
 	if share != "" {
 		action += " (shared)"
 	}
-	l.add(cell{first(rule.GetMitigations()), bold}, cell{text: match}, cell{text: action}, state)
+	l.add(cell{firstAndCount(rule.GetMitigations()), bold}, cell{text: match}, cell{text: action}, state)
 }
 
 // routerNameOrCount returns the name of a single router, or a count such as "3 routers". The number
 // of routers is the larger of count and len(names).
-func someRouters(names []string, count int) string {
+func routerNameOrCount(names []string, count int) string {
 	if count = max(count, len(names)); count == 1 && len(names) == 1 {
 		return names[0]
 	}
 	return format.Plural(count, "router")
 }
 
-func (p *Printer) ruleProblems(l *ruleList) {
+func (p *Printer) printRuleProblems(l *ruleList) {
 	for i, text := range l.problems {
-		if i == shownRules {
-			p.warn(yellow, "And %d more problems (-o wide prints all).", len(l.problems)-i)
+		if i == maxShownRules {
+			p.printWrapped(yellow, "And %d more problems (-o wide prints all).", len(l.problems)-i)
 			return
 		}
-		p.warn(yellow, "%s: %s.", format.Plural(l.affected[text], "rule"), text)
+		p.printWrapped(yellow, "%s: %s.", format.Plural(l.affected[text], "rule"), text)
 	}
 }

@@ -29,7 +29,7 @@ func TestRulePages(t *testing.T) {
 			one, two := answer(0, min(rules, 2)), answer(min(rules, 2), rules)
 			one.NextPageToken, two.Silent = "02", nil
 			if f != Table { // whose form is that of a message, and nobody's own
-				if _, err := (&Printer{W: &whole, Format: f}).message(answer(0, rules)); err != nil {
+				if _, err := (&Printer{W: &whole, Format: f}).printIfStructured(answer(0, rules)); err != nil {
 					t.Fatal(err)
 				}
 			} else if err := (&Printer{W: &whole, Format: f}).Rules(answer(0, rules)); err != nil {

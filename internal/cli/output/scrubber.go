@@ -9,12 +9,12 @@ import (
 // Scrubbers prints a table of the scrubbers, followed by the reasons why some of them cannot be
 // used.
 func (p *Printer) Scrubbers(r *pb.ListScrubbersResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	t := &table{
-		head:  []string{"SCRUBBER", "STATE", "LOAD", "CAPACITY", "DIVERTED", "FALLEN BACK"},
-		empty: "No scrubbers. Declare one with a Scrubber document: docs/guide/providers.md#divert-traffic-to-a-scrubber",
+		head:      []string{"SCRUBBER", "STATE", "LOAD", "CAPACITY", "DIVERTED", "FALLEN BACK"},
+		emptyText: "No scrubbers. Declare one with a Scrubber document: docs/guide/providers.md#divert-traffic-to-a-scrubber",
 	}
 	for _, s := range r.GetScrubbers() {
 		state, load := cell{s.GetState(), red}, "unknown"
@@ -25,19 +25,19 @@ func (p *Printer) Scrubbers(r *pb.ListScrubbersResponse) error {
 			state = cell{s.GetState(), yellow}
 		}
 		if s.BitsPerSecond != nil {
-			if load = bitRate(s.GetBitsPerSecond()); s.GetUnmeasured() > 0 {
+			if load = formatBitRate(s.GetBitsPerSecond()); s.GetUnmeasured() > 0 {
 				load = fmt.Sprintf("%s + %d unknown", load, s.GetUnmeasured())
 			}
 		}
-		t.add(cell{s.GetName(), bold}, state, cell{text: load}, cell{text: bitRate(s.GetCapacityBitsPerSecond())},
-			cell{text: orDash(first(s.GetDiverted()))}, cell{text: orDash(first(s.GetFallenBack()))})
+		t.add(cell{s.GetName(), bold}, state, cell{text: load}, cell{text: formatBitRate(s.GetCapacityBitsPerSecond())},
+			cell{text: orDash(firstAndCount(s.GetDiverted()))}, cell{text: orDash(firstAndCount(s.GetFallenBack()))})
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, s := range r.GetScrubbers() {
 		if s.GetProblem() != "" && s.GetState() != "disabled" {
 			p.Caution(s.GetProblem() + ".")
 		}
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }

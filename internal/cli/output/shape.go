@@ -10,7 +10,7 @@ import (
 
 // printConfidence prints the combined confidence of m's detectors and their names. It prints
 // nothing if m has no confidence and fewer than two detectors.
-func (p *Printer) confidence(m *pb.Mitigation) {
+func (p *Printer) printConfidence(m *pb.Mitigation) {
 	var sources []string
 	for _, c := range m.GetCauses() {
 		if !slices.Contains(sources, c.GetSource()) {
@@ -24,12 +24,12 @@ func (p *Printer) confidence(m *pb.Mitigation) {
 	if c := m.GetConfidence(); c > 0 {
 		text = fmt.Sprint(c)
 	}
-	p.line("confidence", fmt.Sprintf("%s, of %s", text, strings.Join(sources, ", ")))
+	p.printField("confidence", fmt.Sprintf("%s, of %s", text, strings.Join(sources, ", ")))
 }
 
 // printCollateral prints how many addresses m affects that were not reported as attacked.
-func (p *Printer) collateral(m *pb.Mitigation) {
+func (p *Printer) printCollateral(m *pb.Mitigation) {
 	if c := m.GetCollateral(); c != nil {
-		p.toned("collateral", cell{fmt.Sprintf("%.10g addresses that were not reported (%.1f %% of all that are acted on)", c.GetAddresses(), c.GetPercent()), yellow})
+		p.printStyledField("collateral", cell{fmt.Sprintf("%.10g addresses that were not reported (%.1f %% of all that are acted on)", c.GetAddresses(), c.GetPercent()), yellow})
 	}
 }

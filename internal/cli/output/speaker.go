@@ -8,141 +8,141 @@ import (
 )
 
 // maxShownRoutes is the number of withdrawn routes that are listed without -o wide.
-const fewRoutes = 10
+const maxShownRoutes = 10
 
 // SpeakerWithdrawn prints the result of draining a speaker, which withdraws all of its routes.
 func (p *Printer) SpeakerWithdrawn(r *speakerv1.WithdrawAllResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	s := r.GetSpeaker()
 	if r.GetAlready() {
-		p.warn(yellow, "%s was already out before this request.", s.GetNode())
+		p.printWrapped(yellow, "%s was already out before this request.", s.GetNode())
 	}
 	switch n := len(r.GetWithdrawn()); {
 	case r.GetComplete() && n == 0:
-		p.warn(green, "%s announces nothing, and announced nothing before the request.", s.GetNode())
+		p.printWrapped(green, "%s announces nothing, and announced nothing before the request.", s.GetNode())
 	case r.GetComplete():
-		p.warn(green, "%s has withdrawn everything: %s.", s.GetNode(), format.Plural(n, "route"))
+		p.printWrapped(green, "%s has withdrawn everything: %s.", s.GetNode(), format.Plural(n, "route"))
 	default:
-		p.warn(red, "%s is withdrawing everything, %s, and some is still announced:", s.GetNode(), format.Plural(n, "route"))
+		p.printWrapped(red, "%s is withdrawing everything, %s, and some is still announced:", s.GetNode(), format.Plural(n, "route"))
 	}
-	p.lines("withdrawn", r.GetWithdrawn(), fewRoutes)
-	p.speaker(s)
+	p.printListField("withdrawn", r.GetWithdrawn(), maxShownRoutes)
+	p.printSpeaker(s)
 	if !r.GetComplete() {
-		p.warn(red, "Look again with tidegate speaker status. What a session still announces after a minute goes when the session ends: shut it down on the router.")
+		p.printWrapped(red, "Look again with tidegate speaker status. What a session still announces after a minute goes when the session ends: shut it down on the router.")
 	}
-	p.others(s)
+	p.warnOtherNodes(s)
 	return nil
 }
 
 // SpeakerResumed prints the result of resuming a drained speaker.
 func (p *Printer) SpeakerResumed(r *speakerv1.ResumeResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	s := r.GetSpeaker()
 	if o := r.GetEnded(); o == nil {
 		p.Sentence("%s was not out: nothing was changed.", s.GetNode())
 	} else {
-		p.warn(green, "%s advertises the active rules again.", s.GetNode())
-		p.line("was out", p.request(o))
+		p.printWrapped(green, "%s advertises the active rules again.", s.GetNode())
+		p.printField("was out", p.describeDrainRequest(o))
 	}
-	p.speaker(s)
+	p.printSpeaker(s)
 	return nil
 }
 
 // SpeakerUnquarantined prints the result of releasing a router from a speaker's quarantine, so that
 // the speaker dials it again.
 func (p *Printer) SpeakerUnquarantined(router string, r *speakerv1.UnquarantineResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if r.GetKnown() == "" {
 		p.Sentence("%s is not quarantined on %s, has no quarantined rules there, and its messages caused no crash: nothing was changed.", router, r.GetSpeaker().GetNode())
 	} else {
-		p.warn(green, "%s is dialled again by %s, and receives all of its rules.", router, r.GetSpeaker().GetNode())
-		p.line("forgotten", r.GetKnown())
+		p.printWrapped(green, "%s is dialled again by %s, and receives all of its rules.", router, r.GetSpeaker().GetNode())
+		p.printField("forgotten", r.GetKnown())
 	}
-	p.speaker(r.GetSpeaker())
+	p.printSpeaker(r.GetSpeaker())
 	return nil
 }
 
 // SpeakerStatus prints the state and the BGP sessions of one node's speaker.
 func (p *Printer) SpeakerStatus(r *speakerv1.StatusResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.line("node", r.GetSpeaker().GetNode())
-	p.speaker(r.GetSpeaker())
+	p.printField("node", r.GetSpeaker().GetNode())
+	p.printSpeaker(r.GetSpeaker())
 	if r.GetSpeaker().GetOut() != nil {
-		p.others(r.GetSpeaker())
+		p.warnOtherNodes(r.GetSpeaker())
 	}
 	return nil
 }
 
 // printSpeaker prints whether the speaker is drained or has a valid lease, and a table of its
 // sessions.
-func (p *Printer) speaker(s *speakerv1.Speaker) {
+func (p *Printer) printSpeaker(s *speakerv1.Speaker) {
 	switch o := s.GetOut(); {
 	case o != nil:
-		p.toned("OUT", cell{p.request(o), red})
-		p.toned("trouble", cell{o.GetTrouble(), red})
+		p.printStyledField("OUT", cell{p.describeDrainRequest(o), red})
+		p.printStyledField("trouble", cell{o.GetTrouble(), red})
 		until := "tidegate speaker resume is run on this node"
 		if o.GetTrouble() == "" {
 			until += "; a restart does not end it"
 		}
-		p.line("until", until)
+		p.printField("until", until)
 	case s.GetRevision() == 0:
-		p.toned("state", cell{"had no contact with a leader since it started, so it opens no session", yellow})
+		p.printStyledField("state", cell{"had no contact with a leader since it started, so it opens no session", yellow})
 	case s.GetLeaseRemaining().AsDuration() <= 0:
-		p.toned("state", cell{"the lease is over: nothing is announced until the node has contact with a leader again", red})
+		p.printStyledField("state", cell{"the lease is over: nothing is announced until the node has contact with a leader again", red})
 	default:
-		p.line("state", "advertises the active rules, for "+short(s.GetLeaseRemaining())+" more without contact with a leader")
+		p.printField("state", "advertises the active rules, for "+formatProtoDuration(s.GetLeaseRemaining())+" more without contact with a leader")
 	}
 	p.Sentence("")
 	t := &table{
-		head: []string{"ROUTER", "ADDRESS", "CARRIES", "STATE", "ANNOUNCED", "WANTED"}, empty: "No sessions.",
+		head: []string{"ROUTER", "ADDRESS", "CARRIES", "STATE", "ANNOUNCED", "WANTED"}, emptyText: "No sessions.",
 		optional: []string{"CARRIES", "ADDRESS"},
 	}
 	for _, c := range s.GetSessions() {
 		state := cell{c.GetState(), yellow}
 		if c.GetState() == "established" {
-			state.tone = green
+			state.style = green
 		}
 		announced := cell{text: fmt.Sprint(c.GetAnnounced())}
 		if s.GetOut() != nil {
-			announced.tone = green
+			announced.style = green
 			if c.GetAnnounced() > 0 {
-				announced.tone = red
+				announced.style = red
 			}
 		}
 		t.add(cell{text: c.GetRouter()}, cell{text: c.GetAddress()}, cell{text: c.GetCarries()}, state, announced, cell{text: fmt.Sprint(c.GetWanted())})
 	}
-	p.table(t)
+	p.printTable(t)
 	for _, c := range s.GetSessions() {
 		if c.GetDetail() != "" {
-			p.warn(yellow, "%s: %s.", c.GetRouter(), c.GetDetail())
+			p.printWrapped(yellow, "%s: %s.", c.GetRouter(), c.GetDetail())
 		}
 	}
 }
 
 // describeDrainRequest returns a clause that states who drained a speaker, when and why.
-func (p *Printer) request(o *speakerv1.Out) string {
+func (p *Printer) describeDrainRequest(o *speakerv1.Out) string {
 	if o.GetBy() == "" {
 		return o.GetReason()
 	}
-	return fmt.Sprintf("by %s, %s (%s ago): %s", o.GetBy(), p.clock(o.GetSince()), p.ago(o.GetSince()), o.GetReason())
+	return fmt.Sprintf("by %s, %s (%s ago): %s", o.GetBy(), p.formatTime(o.GetSince()), p.formatAge(o.GetSince()), o.GetReason())
 }
 
 // warnOtherNodes warns that the other nodes did not receive the drain request and may still
 // announce rules. It prints the command to run on each of them.
-func (p *Printer) others(s *speakerv1.Speaker) {
+func (p *Printer) warnOtherNodes(s *speakerv1.Speaker) {
 	if len(s.GetOthers()) == 0 {
 		return
 	}
 	p.Sentence("")
-	p.warn(red, "The other nodes did not get this request, and still announce unless they are OUT too. A router drops a rule only when every node has withdrawn it. Run there, with each node's own file or socket:")
+	p.printWrapped(red, "The other nodes did not get this request, and still announce unless they are OUT too. A router drops a rule only when every node has withdrawn it. Run there, with each node's own file or socket:")
 	for _, o := range s.GetOthers() {
 		p.Sentence("  %s (%s)", o.GetNode(), o.GetApiAddress())
 		if c := o.GetCommand(); c != "" {

@@ -8,19 +8,19 @@ import (
 )
 
 // maxExplainedAttacks is the number of attacks whose assessment is printed below a list of attacks.
-const explainedAttacks = 5
+const maxExplainedAttacks = 5
 
 func statusCell(status string) cell {
-	tones := map[string]tone{incident.NeedsYou: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
+	tones := map[string]cellStyle{incident.NeedsYou: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
 	return cell{incident.StatusText(status), tones[status]}
 }
 
 // attackStatusCell returns the STATUS cell of a current attack, with the ID of its mitigation in
 // parentheses.
-func attackStatus(a *pb.Attack) cell {
+func attackStatusCell(a *pb.Attack) cell {
 	out := statusCell(incident.StatusOf(a))
 	if ids := a.GetMitigations(); len(ids) > 0 {
-		out.text += " (" + first(ids) + ")"
+		out.text += " (" + firstAndCount(ids) + ")"
 	} else if id := a.GetMitigation(); id != "" {
 		out.text += " (" + id + ")"
 	}
@@ -29,26 +29,26 @@ func attackStatus(a *pb.Attack) cell {
 
 // printAssessment prints the status of an attack or incident with its explanation, evidence and
 // next action. It prints why only if the explanation does not already contain it.
-func (p *Printer) assessment(status cell, a *pb.Assessment, why string) {
+func (p *Printer) printAssessment(status cell, a *pb.Assessment, why string) {
 	if status.text != "" {
-		p.toned("Status", status)
+		p.printStyledField("Status", status)
 	}
-	p.line(" ", oneLine(a.GetSentence()))
+	p.printField(" ", oneLine(a.GetSentence()))
 	if !strings.Contains(a.GetSentence(), why) {
-		p.line("State", oneLine(why))
+		p.printField("State", oneLine(why))
 	}
-	p.line("Evidence", a.GetEvidence())
-	p.line("Next", oneLine(a.GetAdvice()))
+	p.printField("Evidence", a.GetEvidence())
+	p.printField("Next", oneLine(a.GetAdvice()))
 }
 
 // printAttackAssessments prints the assessment sentence of up to maxExplainedAttacks attacks, the
 // most urgent first. It skips attacks with the status Protected.
-func (p *Printer) explain(attacks []*pb.Attack) {
+func (p *Printer) printAttackAssessments(attacks []*pb.Attack) {
 	shown := 0
 	for _, status := range []string{incident.NeedsYou, incident.Checking, incident.Over} {
 		for _, a := range attacks {
-			if why := a.GetAssessment(); why != nil && a.GetStatus() == status && shown < explainedAttacks {
-				p.warn(statusCell(status).tone, "%s, %s: %s", orDash(a.GetCustomer()), firstTarget(a), oneLine(why.GetSentence()))
+			if why := a.GetAssessment(); why != nil && a.GetStatus() == status && shown < maxExplainedAttacks {
+				p.printWrapped(statusCell(status).style, "%s, %s: %s", orDash(a.GetCustomer()), summarizeTargets(a), oneLine(why.GetSentence()))
 				shown++
 			}
 		}

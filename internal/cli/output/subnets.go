@@ -12,8 +12,8 @@ func (p *Printer) Subnets(all []routers.Subnet) error {
 		return err
 	}
 	t := &table{
-		head: []string{"SUBNET", "KIND", "CUSTOMER", "PROTECTED", "ROUTER", "INTERFACE", "VRF", "FAR END", "WHY", "DESCRIPTION"}, empty: "All subnets are protected.",
-		optional: []string{"DESCRIPTION", "VRF", "FAR END"}, elastic: []string{"DESCRIPTION", "WHY", "CUSTOMER", "ROUTER"},
+		head: []string{"SUBNET", "KIND", "CUSTOMER", "PROTECTED", "ROUTER", "INTERFACE", "VRF", "FAR END", "WHY", "DESCRIPTION"}, emptyText: "All subnets are protected.",
+		optional: []string{"DESCRIPTION", "VRF", "FAR END"}, truncatable: []string{"DESCRIPTION", "WHY", "CUSTOMER", "ROUTER"},
 	}
 	for _, s := range all {
 		protected := cell{"no", red}
@@ -27,6 +27,6 @@ func (p *Printer) Subnets(all []routers.Subnet) error {
 		t.add(cell{text: s.Prefix.String()}, cell{text: string(s.Kind)}, cell{text: orDash(s.Customer)}, protected, cell{text: s.Router}, cell{text: orDash(s.Interface)},
 			cell{text: orDash(s.VRF)}, cell{text: far}, cell{text: orDash(s.Why)}, cell{text: s.Description})
 	}
-	p.table(t)
+	p.printTable(t)
 	return nil
 }

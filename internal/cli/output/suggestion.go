@@ -13,34 +13,34 @@ import (
 // Suggested prints the rules that were derived from flow data, and the commands that start them.
 // For links it prints access lists instead of commands.
 func (p *Printer) Suggested(r *pb.SuggestResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if len(r.GetLinks()) > 1 {
-		p.accessLists(r)
-		p.stale(r.GetRead())
+		p.printAccessLists(r)
+		p.warnIfStale(r.GetRead())
 		return nil
 	}
 	s := r.GetSuggestion()
-	p.line("target", strings.Join(r.GetTargets(), ", "))
-	p.line("verdict", strings.ReplaceAll(s.GetVerdict(), "_", " "))
-	p.line("traffic", s.GetExplanation())
-	p.line("period", p.clock(s.GetFrom())+" to "+p.clock(s.GetTo()))
+	p.printField("target", strings.Join(r.GetTargets(), ", "))
+	p.printField("verdict", strings.ReplaceAll(s.GetVerdict(), "_", " "))
+	p.printField("traffic", s.GetExplanation())
+	p.printField("period", p.formatTime(s.GetFrom())+" to "+p.formatTime(s.GetTo()))
 	if s.GetBaselineFrom() != nil {
-		p.line("baseline", fmt.Sprintf("%s to %s, %s", p.clock(s.GetBaselineFrom()), p.clock(s.GetBaselineTo()), format.Rate(s.GetBaselineBitsPerSecond())))
+		p.printField("baseline", fmt.Sprintf("%s to %s, %s", p.formatTime(s.GetBaselineFrom()), p.formatTime(s.GetBaselineTo()), format.Rate(s.GetBaselineBitsPerSecond())))
 	}
-	p.lines("in use", servicesInUse(s), 0)
-	p.lines("exempt", r.GetExempt(), shownRules)
-	p.lines("note", s.GetNotes(), len(s.GetNotes()))
+	p.printListField("in use", servicesInUse(s), 0)
+	p.printListField("exempt", r.GetExempt(), maxShownRules)
+	p.printListField("note", s.GetNotes(), len(s.GetNotes()))
 	for i, rule := range s.GetRules() {
 		p.Sentence("")
-		p.lines(fmt.Sprintf("rule %d", i+1), rule.GetMatches(), len(rule.GetMatches()))
-		p.line("stops", fmt.Sprintf("%.1f %% of the attack, %s", 100*rule.GetAttackShare(), format.Rate(rule.GetAttackBitsPerSecond())))
+		p.printListField(fmt.Sprintf("rule %d", i+1), rule.GetMatches(), len(rule.GetMatches()))
+		p.printField("stops", fmt.Sprintf("%.1f %% of the attack, %s", 100*rule.GetAttackShare(), format.Rate(rule.GetAttackBitsPerSecond())))
 		if s.GetBaselineFrom() == nil {
-			p.line("hits", "legitimate traffic is unknown without a baseline")
+			p.printField("hits", "legitimate traffic is unknown without a baseline")
 			continue
 		}
-		p.line("hits", fmt.Sprintf("%s of legitimate traffic, %.1f %% of the worst-hit service", format.Rate(rule.GetLegitimateBitsPerSecond()), 100*rule.GetLegitimateShare()))
+		p.printField("hits", fmt.Sprintf("%s of legitimate traffic, %.1f %% of the worst-hit service", format.Rate(rule.GetLegitimateBitsPerSecond()), 100*rule.GetLegitimateShare()))
 	}
 	var optional []string
 	for _, option := range s.GetOptions() {
@@ -49,15 +49,15 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 			action = "limit to " + format.Rate(limit) + " on all routers together"
 		}
 		p.Sentence("")
-		p.lines("option", option.GetMatches(), shownRules)
-		p.line("action", action)
-		p.line("hits", format.Percent(option.GetLegitimateShare())+" of the worst-hit service")
-		p.line("estimate", format.ProposalOutcome(option.GetDeliveredWith(), option.GetDeliveredWithout()))
+		p.printListField("option", option.GetMatches(), maxShownRules)
+		p.printField("action", action)
+		p.printField("hits", format.Percent(option.GetLegitimateShare())+" of the worst-hit service")
+		p.printField("estimate", format.ProposalOutcome(option.GetDeliveredWith(), option.GetDeliveredWithout()))
 		optional = append(optional, option.GetCommands()...)
 	}
 	switch {
 	case len(r.GetAccessLists()) > 0:
-		p.accessLists(r)
+		p.printAccessLists(r)
 	case len(s.GetCommands()) > 0:
 		p.Sentence("\nNothing was changed. To start the rules:\n  %s", strings.Join(s.GetCommands(), "\n  "))
 	case len(optional) == 0:
@@ -66,7 +66,7 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	if len(optional) > 0 {
 		p.Sentence("\nThe options cost legitimate traffic, and each router passes the rate of a limit. To start them:\n  %s", strings.Join(optional, "\n  "))
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
@@ -97,28 +97,28 @@ func (p *Printer) AttackedLink(r *pb.SuggestResponse) {
 		used = []string{"no legitimate traffic was sampled before the attack"}
 	}
 	p.Sentence("")
-	p.lines("Signature", signature, 0)
-	p.lines("In use", used, 0)
-	p.lines("Note", s.GetNotes(), 0)
+	p.printListField("Signature", signature, 0)
+	p.printListField("In use", used, 0)
+	p.printListField("Note", s.GetNotes(), 0)
 	if len(r.GetAccessLists()) == 0 {
 		p.Sentence("\nThere is no access list for this attack. Limit it by hand: docs/guide/on-call.md#a-link-is-attacked")
 		return
 	}
-	p.accessLists(r)
+	p.printAccessLists(r)
 }
 
 // profileAcceptsFormat reports whether routers with the given profile accept access lists in the
 // given format. The routing daemons run on Linux, so they accept nftables.
-func takesFormat(profile, format string) bool {
+func profileAcceptsFormat(profile, format string) bool {
 	onLinux := slices.Contains([]string{"linux-edge", "frr", "bird", "gobgp"}, profile)
 	return strings.HasPrefix(profile, format) || (onLinux && format == "nftables")
 }
 
 // printAccessLists prints the access lists against an attack on one or more links. If r has several
 // formats, it prints those that fit the routers' profiles.
-func (p *Printer) accessLists(r *pb.SuggestResponse) {
+func (p *Printer) printAccessLists(r *pb.SuggestResponse) {
 	if len(r.GetLinks()) > 1 {
-		p.coveredLinks(r.GetLinks())
+		p.printCoveredLinks(r.GetLinks())
 	} else {
 		p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
 	}
@@ -126,7 +126,7 @@ func (p *Printer) accessLists(r *pb.SuggestResponse) {
 	var formats []string
 	for _, l := range r.GetAccessLists() {
 		formats = append(formats, l.GetFormat())
-		ours := slices.ContainsFunc(r.GetProfiles(), func(profile string) bool { return takesFormat(profile, l.GetFormat()) })
+		ours := slices.ContainsFunc(r.GetProfiles(), func(profile string) bool { return profileAcceptsFormat(profile, l.GetFormat()) })
 		if ours || len(r.GetAccessLists()) == 1 {
 			fmt.Fprint(p.W, "\n"+l.GetText())
 			printed = true
@@ -139,16 +139,16 @@ func (p *Printer) accessLists(r *pb.SuggestResponse) {
 
 // printCoveredLinks prints the details of each link in a combined access list: its signatures, its
 // legitimate services, and why it is left out, if it is.
-func (p *Printer) coveredLinks(all []*pb.LinkSuggestion) {
+func (p *Printer) printCoveredLinks(all []*pb.LinkSuggestion) {
 	for _, l := range all {
 		p.Sentence("")
-		p.line("link", l.GetLink()+" of "+l.GetCustomer())
-		p.line("left out", l.GetNotCovered())
+		p.printField("link", l.GetLink()+" of "+l.GetCustomer())
+		p.printField("left out", l.GetNotCovered())
 		for _, rule := range l.GetSuggestion().GetRules() {
-			p.lines("signature", rule.GetMatches(), 0)
+			p.printListField("signature", rule.GetMatches(), 0)
 		}
-		p.lines("in use", servicesInUse(l.GetSuggestion()), 0)
-		p.lines("note", l.GetSuggestion().GetNotes(), 0)
+		p.printListField("in use", servicesInUse(l.GetSuggestion()), 0)
+		p.printListField("note", l.GetSuggestion().GetNotes(), 0)
 	}
 	p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all by hand.")
 }

@@ -16,21 +16,21 @@ import (
 )
 
 // cellStyle is the ANSI SGR parameter that sets the colour or weight of a cell on a terminal.
-type tone string
+type cellStyle string
 
 const (
-	normal tone = ""
-	bold   tone = "1"
-	dim    tone = "2"
-	red    tone = "31"
-	green  tone = "32"
-	yellow tone = "33"
+	normal cellStyle = ""
+	bold   cellStyle = "1"
+	dim    cellStyle = "2"
+	red    cellStyle = "31"
+	green  cellStyle = "32"
+	yellow cellStyle = "33"
 )
 
 // cell is a text together with its terminal style.
 type cell struct {
-	text string
-	tone tone
+	text  string
+	style cellStyle
 }
 
 func plainCells(texts ...string) []cell {
@@ -43,27 +43,27 @@ func plainCells(texts ...string) []cell {
 
 // colourize returns the text of c, wrapped in the ANSI escape sequences for its style if colour is
 // enabled.
-func (p *Printer) paint(c cell) string {
-	if !p.Colour || c.tone == normal || c.text == "" {
+func (p *Printer) colourize(c cell) string {
+	if !p.Colour || c.style == normal || c.text == "" {
 		return c.text
 	}
-	return "\x1b[" + string(c.tone) + "m" + c.text + "\x1b[0m"
+	return "\x1b[" + string(c.style) + "m" + c.text + "\x1b[0m"
 }
 
 // table holds the heading, pending rows and layout of a text table. Columns are separated by two
 // spaces, and the last column is not padded.
 type table struct {
-	head  []string
-	rows  [][]cell
-	empty string // emptyText is printed instead of the heading if the table has no rows.
+	head      []string
+	rows      [][]cell
+	emptyText string // emptyText is printed instead of the heading if the table has no rows.
 
 	// The next three fields name columns by their heading. They have no effect if Printer.Wide is
 	// set, which prints all columns in full.
-	wide []string // columns shown only with -o wide
+	wideOnly []string // columns shown only with -o wide
 	// optional lists the columns that are omitted, in this order, until the table fits.
 	optional []string
 	// truncatable lists the columns that are truncated, in this order, until the table fits.
-	elastic []string
+	truncatable []string
 
 	shown []int // indexes of the printed columns
 	// widths holds the untruncated width of each column over the rows printed so far. It is nil
@@ -74,16 +74,16 @@ type table struct {
 func (t *table) add(cells ...cell) { t.rows = append(t.rows, cells) }
 
 // printTable prints the remaining rows of t, or t.emptyText if the table has had no rows at all.
-func (p *Printer) table(t *table) {
-	p.rows(t)
+func (p *Printer) printTable(t *table) {
+	p.flushRows(t)
 	if t.widths == nil {
-		fmt.Fprintln(p.W, t.empty)
+		fmt.Fprintln(p.W, t.emptyText)
 	}
 }
 
 // flushRows prints the rows that were added since the last call, and the heading before the first
 // row. If a column needs more space than before, it is wider from these rows on.
-func (p *Printer) rows(t *table) {
+func (p *Printer) flushRows(t *table) {
 	rows := t.rows
 	if t.rows = nil; len(rows) == 0 {
 		return
@@ -102,46 +102,46 @@ func (p *Printer) rows(t *table) {
 			t.widths[i] = max(t.widths[i], utf8.RuneCountInString(r[i].text))
 		}
 	}
-	widths := p.fit(t)
+	widths := p.fitColumns(t)
 	for _, r := range rows {
 		var b strings.Builder
 		for _, i := range t.shown {
-			c := cell{cut(r[i].text, widths[i]), r[i].tone}
-			b.WriteString(p.paint(c) + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c.text)+gap))
+			c := cell{truncate(r[i].text, widths[i]), r[i].style}
+			b.WriteString(p.colourize(c) + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c.text)+columnGap))
 		}
 		fmt.Fprintln(p.W, strings.TrimRight(b.String(), " "))
 	}
 }
 
 const (
-	gap = 2 // spaces between columns
+	columnGap = 2 // spaces between columns
 	// A column is truncated to readableWidth before an optional column is omitted. It is never
 	// truncated below minColumnWidth.
-	readable, narrowest = 20, 10
+	readableWidth, minColumnWidth = 20, 10
 )
 
 // fitColumns returns the column widths with which t best fits the output. On the first call for a
 // table, it also chooses which columns are shown.
-func (p *Printer) fit(t *table) []int {
+func (p *Printer) fitColumns(t *table) []int {
 	room := cmp.Or(p.Width, p.width())
 	if p.Wide {
 		room = math.MaxInt
 	}
 	if t.shown == nil {
 		for i, h := range t.head {
-			if p.Wide || !slices.Contains(t.wide, h) {
+			if p.Wide || !slices.Contains(t.wideOnly, h) {
 				t.shown = append(t.shown, i)
 			}
 		}
 		for _, h := range t.optional {
-			if !t.shrink(slices.Clone(t.widths), room, readable) {
+			if !t.shrink(slices.Clone(t.widths), room, readableWidth) {
 				t.shown = slices.DeleteFunc(t.shown, func(i int) bool { return t.head[i] == h })
 			}
 		}
 	}
 	widths := slices.Clone(t.widths)
-	if !t.shrink(widths, room, readable) {
-		t.shrink(widths, room, narrowest)
+	if !t.shrink(widths, room, readableWidth) {
+		t.shrink(widths, room, minColumnWidth)
 	}
 	return widths
 }
@@ -149,11 +149,11 @@ func (p *Printer) fit(t *table) []int {
 // shrink reduces the widths of the truncatable columns until the table fits into room, but not
 // below floor. It reports whether the table then fits.
 func (t *table) shrink(widths []int, room, floor int) bool {
-	total := -gap
+	total := -columnGap
 	for _, i := range t.shown {
-		total += widths[i] + gap
+		total += widths[i] + columnGap
 	}
-	for _, h := range t.elastic {
+	for _, h := range t.truncatable {
 		if i := slices.Index(t.head, h); slices.Contains(t.shown, i) {
 			by := max(0, min(total-room, widths[i]-floor))
 			widths[i] -= by
@@ -174,39 +174,39 @@ func oneLine(text string) string {
 }
 
 // labelWidth is the width of the label column in output that consists of labelled values.
-const label = 13
+const labelWidth = 13
 
 // printField prints a label and its value, and wraps the value to the output width. It prints
 // nothing if the value is empty.
-func (p *Printer) line(name string, value string) { p.toned(name, cell{text: value}) }
+func (p *Printer) printField(name string, value string) { p.printStyledField(name, cell{text: value}) }
 
 // printStyledField is like printField for a value with a style.
-func (p *Printer) toned(name string, c cell) {
+func (p *Printer) printStyledField(name string, c cell) {
 	if c.text == "" {
 		return
 	}
-	room := p.width() - label
-	for i, part := range wrap(p.local(c.text), room) {
+	room := p.width() - labelWidth
+	for i, part := range wrap(p.localizeTimes(c.text), room) {
 		if i > 0 {
 			name = ""
 		}
-		fmt.Fprintf(p.W, "%s%s%s\n", p.paint(cell{name, bold}), strings.Repeat(" ", max(1, label-len(name))), p.paint(cell{part, c.tone}))
+		fmt.Fprintf(p.W, "%s%s%s\n", p.colourize(cell{name, bold}), strings.Repeat(" ", max(1, labelWidth-len(name))), p.colourize(cell{part, c.style}))
 	}
 }
 
 // printListField prints one value per line under a single label. If limit is positive and p.Wide is
 // not set, a count replaces the values beyond limit, provided that there are at least two of them.
-func (p *Printer) lines(name string, values []string, limit int) {
+func (p *Printer) printListField(name string, values []string, limit int) {
 	for i, v := range values {
 		truncated := !p.Wide && limit > 0 && len(values) > limit+1
 		if truncated && i == limit {
-			p.line(" ", fmt.Sprintf("and %d more (-o wide prints all)", len(values)-limit))
+			p.printField(" ", fmt.Sprintf("and %d more (-o wide prints all)", len(values)-limit))
 			return
 		}
 		if i > 0 {
 			name = " "
 		}
-		p.line(name, v)
+		p.printField(name, v)
 	}
 }
 
@@ -250,11 +250,11 @@ func Short(d time.Duration) string {
 	case d < time.Second:
 		return d.Round(time.Millisecond).String()
 	case d < 10*time.Second:
-		return trimUnits(d.Round(100 * time.Millisecond).String())
+		return trimZeroUnits(d.Round(100 * time.Millisecond).String())
 	case d < time.Hour:
-		return trimUnits(d.Round(time.Second).String())
+		return trimZeroUnits(d.Round(time.Second).String())
 	case d < 48*time.Hour:
-		return trimUnits(d.Round(time.Minute).String())
+		return trimZeroUnits(d.Round(time.Minute).String())
 	default:
 		hours := d.Round(time.Hour) / time.Hour
 		return strings.Replace(fmt.Sprintf("%dd%dh", hours/24, hours%24), "d0h", "d", 1)
@@ -263,7 +263,7 @@ func Short(d time.Duration) string {
 
 // trimZeroUnits removes trailing zero units from a duration, so that 1h0m0s becomes 1h and 10m0s
 // becomes 10m.
-func trimUnits(s string) string {
+func trimZeroUnits(s string) string {
 	if t, ok := strings.CutSuffix(s, "m0s"); ok {
 		s = t + "m"
 	}
@@ -273,7 +273,7 @@ func trimUnits(s string) string {
 	return s
 }
 
-func short(d *durationpb.Duration) string {
+func formatProtoDuration(d *durationpb.Duration) string {
 	if d == nil {
 		return ""
 	}
@@ -282,14 +282,14 @@ func short(d *durationpb.Duration) string {
 
 // formatTime formats t as a time of day with its zone, and adds the date if it differs from that of
 // p.Now. It returns "" if t is nil.
-func (p *Printer) clock(t *timestamppb.Timestamp) string {
+func (p *Printer) formatTime(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return ""
 	}
-	return clock(t.AsTime(), p.Now, p.Location)
+	return formatTimeIn(t.AsTime(), p.Now, p.Location)
 }
 
-func clock(t, now time.Time, loc *time.Location) string {
+func formatTimeIn(t, now time.Time, loc *time.Location) string {
 	if loc == nil {
 		loc = time.UTC
 	}
@@ -302,7 +302,7 @@ func clock(t, now time.Time, loc *time.Location) string {
 
 // formatShortTime formats t to the minute for a narrow column. It adds the date and the year if
 // they differ from those of p.Now, and returns "-" if t is nil.
-func (p *Printer) minute(t *timestamppb.Timestamp) string {
+func (p *Printer) formatShortTime(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
@@ -322,18 +322,18 @@ func (p *Printer) minute(t *timestamppb.Timestamp) string {
 
 // formatTimeAndDistance formats t followed by its distance from p.Now, such as "12:00:00 UTC (in
 // 9m)". It returns "" if t is nil.
-func (p *Printer) when(t *timestamppb.Timestamp) string {
+func (p *Printer) formatTimeAndDistance(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return ""
 	}
 	if d := t.AsTime().Sub(p.Now); d >= 0 {
-		return fmt.Sprintf("%s (in %s)", p.clock(t), Short(d))
+		return fmt.Sprintf("%s (in %s)", p.formatTime(t), Short(d))
 	}
-	return fmt.Sprintf("%s (%s ago)", p.clock(t), p.ago(t))
+	return fmt.Sprintf("%s (%s ago)", p.formatTime(t), p.formatAge(t))
 }
 
 // formatAge formats the time that has elapsed since t, or returns "-" if t is nil.
-func (p *Printer) ago(t *timestamppb.Timestamp) string {
+func (p *Printer) formatAge(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
@@ -342,7 +342,7 @@ func (p *Printer) ago(t *timestamppb.Timestamp) string {
 
 // firstAndCount returns the first value and the number of further values, such as "a +2". It
 // returns "-" for an empty list.
-func first(values []string) string {
+func firstAndCount(values []string) string {
 	switch len(values) {
 	case 0:
 		return "-"
@@ -361,7 +361,7 @@ func orDash(s string) string {
 }
 
 // truncate shortens text to at most n runes, and ends it with an ellipsis if it was longer.
-func cut(text string, n int) string {
+func truncate(text string, n int) string {
 	r := []rune(text)
 	if len(r) <= n {
 		return text

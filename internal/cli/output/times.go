@@ -14,18 +14,18 @@ import (
 // LocalTimes rewrites the UTC times in a message from the cluster in the zone and format of all
 // other displayed times. Mixing two zones in one history would mislead readers.
 func LocalTimes(text string, now time.Time, loc *time.Location) string {
-	return (&Printer{Now: now, Location: loc}).local(text)
+	return (&Printer{Now: now, Location: loc}).localizeTimes(text)
 }
 
 // localizeTimes is like LocalTimes, but does not change times inside texts that a user wrote.
-func (p *Printer) local(text string) string {
+func (p *Printer) localizeTimes(text string) string {
 	return utcTime().ReplaceAllStringFunc(text, func(s string) string {
 		t, err := time.Parse(time.RFC3339Nano, s)
 		quotes := func(own string) bool { return strings.Contains(own, s) && strings.Contains(text, own) }
 		if err != nil || p.userTexts != nil && slices.ContainsFunc(p.userTexts(), quotes) {
 			return s
 		}
-		return clock(t, p.Now, p.Location)
+		return formatTimeIn(t, p.Now, p.Location)
 	})
 }
 

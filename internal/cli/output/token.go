@@ -10,10 +10,10 @@ func (p *Printer) TokenMade(r *pb.CreateTokenResponse, token, dir string) error 
 		if done, err := p.Value(map[string]any{"name": t.GetName(), "principal": t.GetPrincipal(), "expires": t.GetExpires().AsTime(), "token": token}); done {
 			return err
 		}
-	} else if done, err := p.message(r); done {
+	} else if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.Sentence("Token %s is valid until %s; its requests count as those of %s.", t.GetName(), p.clock(t.GetExpires()), t.GetPrincipal())
+	p.Sentence("Token %s is valid until %s; its requests count as those of %s.", t.GetName(), p.formatTime(t.GetExpires()), t.GetPrincipal())
 	if token == "" {
 		p.Sentence("It is in %s, a --tls-dir, and nowhere else.", dir)
 		return nil
@@ -25,12 +25,12 @@ func (p *Printer) TokenMade(r *pb.CreateTokenResponse, token, dir string) error 
 
 // Tokens prints a table of the stored tokens, including revoked and expired ones.
 func (p *Printer) Tokens(r *pb.ListTokensResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	t := &table{
-		head: []string{"TOKEN", "PRINCIPAL", "STATE", "UNTIL", "BY", "REASON"}, empty: "There are no tokens.",
-		optional: []string{"BY", "REASON"}, elastic: []string{"REASON", "BY", "STATE", "PRINCIPAL"},
+		head: []string{"TOKEN", "PRINCIPAL", "STATE", "UNTIL", "BY", "REASON"}, emptyText: "There are no tokens.",
+		optional: []string{"BY", "REASON"}, truncatable: []string{"REASON", "BY", "STATE", "PRINCIPAL"},
 	}
 	for _, k := range r.GetTokens() {
 		state, until := cell{k.GetState(), green}, k.GetExpires()
@@ -40,18 +40,18 @@ func (p *Printer) Tokens(r *pb.ListTokensResponse) error {
 		case "expired":
 			state = cell{"expired", yellow}
 		}
-		t.add(cell{k.GetName(), bold}, cell{text: k.GetPrincipal()}, state, cell{text: p.clock(until)}, cell{text: k.GetBy()}, cell{text: orDash(k.GetReason())})
+		t.add(cell{k.GetName(), bold}, cell{text: k.GetPrincipal()}, state, cell{text: p.formatTime(until)}, cell{text: k.GetBy()}, cell{text: orDash(k.GetReason())})
 	}
-	p.table(t)
-	p.stale(r.GetRead())
+	p.printTable(t)
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // TokenRevoked prints the result of revoking a token.
 func (p *Printer) TokenRevoked(r *pb.RevokeTokenResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.warn(normal, "%s.", r.GetText())
+	p.printWrapped(normal, "%s.", r.GetText())
 	return nil
 }

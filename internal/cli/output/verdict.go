@@ -13,7 +13,7 @@ func VerdictWord(k pb.VerdictKind) string {
 	return strings.ToLower(strings.TrimPrefix(k.String(), "VERDICT_KIND_"))
 }
 
-func verdictTone(k pb.VerdictKind) tone {
+func verdictStyle(k pb.VerdictKind) cellStyle {
 	switch k {
 	case pb.VerdictKind_VERDICT_KIND_MITIGATED, pb.VerdictKind_VERDICT_KIND_MERGED, pb.VerdictKind_VERDICT_KIND_ENDED:
 		return green
@@ -28,7 +28,7 @@ func verdictTone(k pb.VerdictKind) tone {
 
 // showsReasonCode reports whether verdicts of kind k are printed with their reason code. These
 // kinds mean that no action was taken, or none yet, so the user may want to look up the code.
-func explained(k pb.VerdictKind) bool {
+func showsReasonCode(k pb.VerdictKind) bool {
 	switch k {
 	case pb.VerdictKind_VERDICT_KIND_REFUSED, pb.VerdictKind_VERDICT_KIND_OBSERVED, pb.VerdictKind_VERDICT_KIND_RETRY, pb.VerdictKind_VERDICT_KIND_PENDING:
 		return true
@@ -38,19 +38,19 @@ func explained(k pb.VerdictKind) bool {
 }
 
 // printVerdict prints a verdict's kind, text, field violations and caution as labelled lines.
-func (p *Printer) verdict(v *pb.Verdict) {
+func (p *Printer) printVerdict(v *pb.Verdict) {
 	if v == nil || v.GetKind() == pb.VerdictKind_VERDICT_KIND_UNSPECIFIED {
 		return
 	}
 	word := VerdictWord(v.GetKind())
-	if v.GetCode() != "" && explained(v.GetKind()) {
+	if v.GetCode() != "" && showsReasonCode(v.GetKind()) {
 		word += " (" + v.GetCode() + ")"
 	}
-	p.toned("verdict", cell{word, verdictTone(v.GetKind())})
-	p.line(" ", v.GetText())
+	p.printStyledField("verdict", cell{word, verdictStyle(v.GetKind())})
+	p.printField(" ", v.GetText())
 	for _, f := range v.GetViolations() {
 		if !strings.Contains(v.GetText(), f.GetProblem()) {
-			p.line(" ", Violation(f))
+			p.printField(" ", Violation(f))
 		}
 	}
 	if v.GetCaution() != "" {
@@ -65,16 +65,16 @@ func Violation(f *pb.FieldViolation) string {
 
 // Reported prints the verdicts on a batch of reported signals.
 func (p *Printer) Reported(r *pb.ReportResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	for _, v := range r.GetVerdicts() {
-		p.verdict(v)
+		p.printVerdict(v)
 		if v.GetMitigation() != "" {
-			p.line("mitigation", v.GetMitigation())
+			p.printField("mitigation", v.GetMitigation())
 		}
 		if v.GetRetryAfter() != nil {
-			p.line("retry after", short(v.GetRetryAfter()))
+			p.printField("retry after", formatProtoDuration(v.GetRetryAfter()))
 		}
 	}
 	return nil
@@ -92,11 +92,11 @@ func (p *Printer) Vectors(vs []Vector) error {
 	if done, err := p.Value(vs); done {
 		return err
 	}
-	t := &table{head: []string{"VECTOR", "FAMILIES", "DESCRIPTION"}, empty: "No vectors.", elastic: []string{"DESCRIPTION"}}
+	t := &table{head: []string{"VECTOR", "FAMILIES", "DESCRIPTION"}, emptyText: "No vectors.", truncatable: []string{"DESCRIPTION"}}
 	for _, v := range vs {
 		t.add(cell{v.Name, bold}, cell{text: v.Families}, cell{text: v.Description})
 	}
-	p.table(t)
+	p.printTable(t)
 	return nil
 }
 
@@ -118,19 +118,19 @@ func (p *Printer) Version(v Version) error {
 
 // SignalPreviewed prints the verdict and the mitigations that a signal would produce.
 func (p *Printer) SignalPreviewed(r *pb.SignalServicePreviewResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	p.Sentence("Preview: nothing was changed.")
-	p.verdict(r.GetVerdict())
+	p.printVerdict(r.GetVerdict())
 	for _, m := range r.GetMitigations() {
 		// Pass the verdict's caution as its text, so that printCautions does not repeat it.
-		notes := p.cautions(&pb.Verdict{Text: r.GetVerdict().GetCaution()}, m)
+		notes := p.printCautions(&pb.Verdict{Text: r.GetVerdict().GetCaution()}, m)
 		if !p.Wide {
-			p.line("action", gist(m))
+			p.printField("action", summarizeMitigation(m))
 		}
-		p.brief(m, notes, shownRules)
+		p.printBriefCard(m, notes, maxShownRules)
 	}
-	p.stale(r.GetRead())
+	p.warnIfStale(r.GetRead())
 	return nil
 }

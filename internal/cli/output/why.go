@@ -14,48 +14,48 @@ import (
 // Why prints a mitigation's details, the policies that nearly matched, and the history of its
 // events.
 func (p *Printer) Why(r *pb.GetResponse) error {
-	if done, err := p.message(r); done {
+	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	m := r.GetMitigation()
-	p.line("mitigation", m.GetId()+", "+p.span(m))
-	notes := p.cautions(nil, m)
-	p.line("customer", m.GetCustomer())
-	p.lines("target", m.GetTargets(), shownRules)
-	p.line("by", origin(m))
+	p.printField("mitigation", m.GetId()+", "+p.describeLifetime(m))
+	notes := p.printCautions(nil, m)
+	p.printField("customer", m.GetCustomer())
+	p.printListField("target", m.GetTargets(), maxShownRules)
+	p.printField("by", describeOrigin(m))
 	for _, n := range m.GetNearMisses() {
-		p.line("not chosen", fmt.Sprintf("policy %s: %s", n.GetPolicy(), n.GetWhy()))
+		p.printField("not chosen", fmt.Sprintf("policy %s: %s", n.GetPolicy(), n.GetWhy()))
 	}
-	p.confidence(m)
-	p.collateral(m)
-	p.approvals(m)
-	p.steps(m)
-	p.lines("rules", rulesOf(m, true), shownRules)
-	p.line("rate", rateLine(m))
-	p.lines("exempt", exemptions(m), shownRules)
-	p.lines("keeps", m.GetSpared(), shownRules)
-	p.omitted(m)
+	p.printConfidence(m)
+	p.printCollateral(m)
+	p.printApprovalState(m)
+	p.printEscalation(m)
+	p.printListField("rules", ruleLines(m, true), maxShownRules)
+	p.printField("rate", rateLine(m))
+	p.printListField("exempt", describeExemptions(m), maxShownRules)
+	p.printListField("keeps", m.GetSpared(), maxShownRules)
+	p.printUnprotected(m)
 	// The history below already shows the extensions.
-	p.notes(slices.DeleteFunc(notes, isExtensionNote))
-	p.history(m)
-	p.stale(r.GetRead())
+	p.printNotes(slices.DeleteFunc(notes, isExtensionNote))
+	p.printHistory(m)
+	p.warnIfStale(r.GetRead())
 	return nil
 }
 
 // describeLifetime returns m's phase and start time or, if m has ended, how and when it ended and
 // how long it lasted.
-func (p *Printer) span(m *pb.Mitigation) string {
+func (p *Printer) describeLifetime(m *pb.Mitigation) string {
 	began := m.GetCreated()
 	if m.GetPhase() != "over" {
-		return fmt.Sprintf("%s; it began %s", m.GetPhase(), p.when(began))
+		return fmt.Sprintf("%s; it began %s", m.GetPhase(), p.formatTimeAndDistance(began))
 	}
 	lasted := m.GetEndedAt().AsTime().Sub(began.AsTime())
-	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), Short(lasted), p.when(m.GetEndedAt()))
+	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), Short(lasted), p.formatTimeAndDistance(m.GetEndedAt()))
 }
 
 // printHistory prints m's events in time order, grouped by day, each with the time elapsed since
 // the first event.
-func (p *Printer) history(m *pb.Mitigation) {
+func (p *Printer) printHistory(m *pb.Mitigation) {
 	loc := p.Location
 	if loc == nil {
 		loc = time.UTC
@@ -67,14 +67,14 @@ func (p *Printer) history(m *pb.Mitigation) {
 		at := ev.GetAt().AsTime().In(loc)
 		if today := at.Format("Monday, 2006-01-02, MST"); today != day {
 			day = today
-			p.Sentence("\n%s", p.paint(cell{day, bold}))
+			p.Sentence("\n%s", p.colourize(cell{day, bold}))
 		}
 		passed := ""
 		if i > 0 {
 			passed = "+" + Short(at.Sub(events[0].GetAt().AsTime()).Truncate(time.Second))
 		}
 		head := fmt.Sprintf("%s %s", at.Format(time.TimeOnly), passed)
-		for _, part := range wrap(p.local(told(ev)), p.width()-indent) {
+		for _, part := range wrap(p.localizeTimes(describeEvent(ev)), p.width()-indent) {
 			p.Sentence("%s%s%s", head, strings.Repeat(" ", max(1, indent-len(head))), part)
 			head = ""
 		}
@@ -83,9 +83,9 @@ func (p *Printer) history(m *pb.Mitigation) {
 
 // describeEvent returns the text of a history event: its kind, its reason, who caused it, and its
 // log index.
-func told(ev *pb.Event) string {
+func describeEvent(ev *pb.Event) string {
 	text, why := format.Event(ev.GetWhat(), ev.GetText())
-	if tellsCode(ev) {
+	if showsEventCode(ev) {
 		text += " (" + ev.GetCode() + ")"
 	}
 	if why != "" {
@@ -105,7 +105,7 @@ func told(ev *pb.Event) string {
 // showsEventCode reports whether the event's reason code adds information to its text. This is the
 // case for the end of a mitigation, for low confidence, and for refusals, whose codes can be looked
 // up.
-func tellsCode(ev *pb.Event) bool {
+func showsEventCode(ev *pb.Event) bool {
 	code := reason.Code(ev.GetCode())
 	return ev.GetWhat() == "ended" || code == reason.LowConfidence ||
 		slices.ContainsFunc(reason.All(), func(r reason.Info) bool { return r.Code == code && r.Refusal })

@@ -55,8 +55,8 @@ type Expectation struct {
 	Step int
 	// Rules lists the mitigation's rules in any order. An explicit empty list, written as [],
 	// expects no rules.
-	Rules []string
-	rules bool // true if the file specifies Rules
+	Rules    []string
+	hasRules bool // true if the file specifies Rules
 }
 
 // Result is the outcome of running one Case.
@@ -93,7 +93,7 @@ func Parse(name string, text []byte) ([]Case, error) {
 	for _, list := range p.Documents(text) {
 		for _, n := range strict.Items(list) {
 			if s, ok := p.Section(n, ""); ok && len(out) <= maxCases {
-				out = append(out, p.read(s))
+				out = append(out, p.parseCase(s))
 				s.Done()
 			}
 		}
@@ -116,14 +116,14 @@ type parser struct {
 	names map[string]bool
 }
 
-func (p *parser) read(s *strict.Section) Case {
+func (p *parser) parseCase(s *strict.Section) Case {
 	c := Case{Name: s.Text("name"), Place: s.Place()}
 	if c.Name == "" || p.names[c.Name] {
 		s.Bad("name", "give each case a name of its own")
 	}
 	p.names[c.Name] = true
 	for i, step := range s.List("signals") {
-		c.Steps = append(c.Steps, p.step(step, i))
+		c.Steps = append(c.Steps, p.parseStep(step, i))
 	}
 	switch {
 	case len(c.Steps) == 0:
@@ -132,22 +132,22 @@ func (p *parser) read(s *strict.Section) Case {
 		s.Bad("signals", "it says only how much time passes or which transit circuits are full: begin with a signal")
 	}
 	if e, ok := s.Sub("expect"); ok {
-		c.Expects = expectation(e)
+		c.Expects = parseExpectation(e)
 		e.Done()
 	}
-	if e := c.Expects; e.Verdict == "" && e.Code == "" && e.Text == "" && e.Policy == "" && e.Step == 0 && !e.rules {
+	if e := c.Expects; e.Verdict == "" && e.Code == "" && e.Text == "" && e.Policy == "" && e.Step == 0 && !e.hasRules {
 		s.Bad("expect", "it expects nothing: write at least a verdict")
 	}
 	return c
 }
 
-func expectation(s *strict.Section) Expectation {
+func parseExpectation(s *strict.Section) Expectation {
 	e := Expectation{Verdict: s.Text("verdict"), Code: s.Text("code"), Text: s.Text("text"), Policy: s.Text("policy")}
 	s.Into("step", &e.Step)
 	s.Into("rules", &e.Rules)
-	e.rules = e.Rules != nil
-	if e.Verdict != "" && !slices.Contains(verdicts(), e.Verdict) {
-		s.Bad("verdict", "%q is not a verdict: write one of %s", e.Verdict, strings.Join(verdicts(), ", "))
+	e.hasRules = e.Rules != nil
+	if e.Verdict != "" && !slices.Contains(verdictNames(), e.Verdict) {
+		s.Bad("verdict", "%q is not a verdict: write one of %s", e.Verdict, strings.Join(verdictNames(), ", "))
 	}
 	for _, rule := range s.Texts("rules") {
 		// Reject texts that are neither a rule nor a blackhole route, because no mitigation could
@@ -166,7 +166,7 @@ func expectation(s *strict.Section) Expectation {
 // parseStep parses step n of a case, counted from 0. A step has the fields of the API's Signal, and
 // also after, source, collateral and full. The attack ID, sequence number and kind have defaults,
 // because most cases have one signal for one attack.
-func (p *parser) step(s *strict.Section, n int) Step {
+func (p *parser) parseStep(s *strict.Section, n int) Step {
 	out := Step{Source: cmp.Or(s.Text("source"), "detector")}
 	s.Into("after", &out.After)
 	if out.After < 0 {
@@ -194,27 +194,27 @@ func (p *parser) step(s *strict.Section, n int) Step {
 }
 
 // verdictNames returns the lowercase names of all verdict kinds except the unspecified one.
-func verdicts() []string {
+func verdictNames() []string {
 	var out []string
 	for n := int32(1); n < int32(len(pb.VerdictKind_name)); n++ {
-		out = append(out, verdictWord(pb.VerdictKind(n)))
+		out = append(out, verdictName(pb.VerdictKind(n)))
 	}
 	return out
 }
 
-func verdictWord(k pb.VerdictKind) string {
+func verdictName(k pb.VerdictKind) string {
 	return strings.ToLower(strings.TrimPrefix(k.String(), "VERDICT_KIND_"))
 }
 
 // Run evaluates each case in a fresh simulation from newRehearsal. It returns an error if
 // newRehearsal rejects the inventory documents.
-func Run(cases []Case, begin func() (*api.Rehearsal, []*pb.FieldViolation, string)) ([]Result, error) {
+func Run(cases []Case, newRehearsal func() (*api.Rehearsal, []*pb.FieldViolation, string)) ([]Result, error) {
 	out := make([]Result, 0, len(cases))
 	for i := range cases {
-		r, wrong, text := begin()
-		if len(wrong) > 0 {
-			v := wrong[0]
-			return nil, fmt.Errorf("cannot use the inventory: %s: %s: %s (%s), and %d more", v.GetDocument(), v.GetField(), v.GetProblem(), v.GetFix(), len(wrong)-1)
+		r, violations, text := newRehearsal()
+		if len(violations) > 0 {
+			v := violations[0]
+			return nil, fmt.Errorf("cannot use the inventory: %s: %s: %s (%s), and %d more", v.GetDocument(), v.GetField(), v.GetProblem(), v.GetFix(), len(violations)-1)
 		}
 		if text != "" {
 			return nil, fmt.Errorf("cannot use the inventory: %s", text)
@@ -229,12 +229,12 @@ func Run(cases []Case, begin func() (*api.Rehearsal, []*pb.FieldViolation, strin
 func (c *Case) run(r *api.Rehearsal) Result {
 	var v *pb.Verdict
 	var m *pb.Mitigation
-	var wrong []string
+	var stepErrors []string
 	for _, s := range c.Steps {
 		r.Pass(s.After)
 		if s.Full != nil {
 			if err := r.Fill(s.Full); err != nil {
-				wrong = append(wrong, "full: "+err.Error())
+				stepErrors = append(stepErrors, "full: "+err.Error())
 			}
 		}
 		if s.Signal != nil {
@@ -246,12 +246,12 @@ func (c *Case) run(r *api.Rehearsal) Result {
 		m = r.Mitigation(m.GetId())
 	}
 	out := Result{
-		Mitigation: m, Now: r.Now(), Differences: wrong, Next: upstreamStep(m),
-		Name: c.Name, Place: c.Place, Verdict: verdictWord(v.GetKind()), Code: v.GetCode(), Text: v.GetText(), Policy: m.GetPolicy(), Step: int(m.GetStep()), Rules: m.GetRules(),
+		Mitigation: m, Now: r.Now(), Differences: stepErrors, Next: describeUpstreamStep(m),
+		Name: c.Name, Place: c.Place, Verdict: verdictName(v.GetKind()), Code: v.GetCode(), Text: v.GetText(), Policy: m.GetPolicy(), Step: int(m.GetStep()), Rules: m.GetRules(),
 	}
 	e := &c.Expects
-	differ := func(what, want, got string) {
-		out.Differences = append(out.Differences, fmt.Sprintf("%s: expected %q, got %q", what, want, got))
+	differ := func(field, want, got string) {
+		out.Differences = append(out.Differences, fmt.Sprintf("%s: expected %q, got %q", field, want, got))
 	}
 	if e.Verdict != "" && e.Verdict != out.Verdict {
 		differ("verdict", e.Verdict, out.Verdict)
@@ -268,7 +268,7 @@ func (c *Case) run(r *api.Rehearsal) Result {
 	if e.Step != 0 && e.Step != out.Step {
 		out.Differences = append(out.Differences, fmt.Sprintf("step: expected %d, got %d", e.Step, out.Step))
 	}
-	if e.rules {
+	if e.hasRules {
 		out.Differences = append(out.Differences, compareRules(e.Rules, out.Rules)...)
 	}
 	return out
@@ -276,7 +276,7 @@ func (c *Case) run(r *api.Rehearsal) Result {
 
 // describeUpstreamStep describes m's next escalation step and its earliest time, if that step waits
 // for a full transit circuit. Otherwise it returns "".
-func upstreamStep(m *pb.Mitigation) string {
+func describeUpstreamStep(m *pb.Mitigation) string {
 	if m.GetBlockedCode() != string(reason.LinkNotFull) {
 		return ""
 	}
