@@ -27,7 +27,7 @@ type Need int
 // These are the values of Need.
 const (
 	Must     Need = iota // must be answered
-	Offer                // Optional questions are asked only if a required answer is missing too.
+	Offer                // asked along with required questions
 	FlagOnly             // accepted as a flag, never asked
 )
 

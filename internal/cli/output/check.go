@@ -13,7 +13,7 @@ func (p *Printer) Findings(fs []Finding) error {
 		return err
 	}
 	t := &table{head: []string{"", "WHAT", "FOUND"}, emptyText: "Nothing was checked."}
-	tones := map[string]cellStyle{"ok": green, "caution": yellow, "bad": red}
+	styles := map[string]cellStyle{"ok": green, "caution": yellow, "bad": red}
 	room := p.width()
 	for _, f := range fs {
 		room = min(room, p.width()-len("caution")-max(len(f.What), len("WHAT"))-2*columnGap)
@@ -21,7 +21,7 @@ func (p *Printer) Findings(fs []Finding) error {
 	for _, f := range fs {
 		for _, part := range wrap(f.Text, room) {
 			// Wrap the text instead of truncating it, because it contains advice.
-			t.add(cell{f.Grade, tones[f.Grade]}, cell{text: f.What}, cell{text: part})
+			t.add(cell{f.Grade, styles[f.Grade]}, cell{text: f.What}, cell{text: part})
 			f = Finding{}
 		}
 	}

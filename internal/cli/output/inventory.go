@@ -97,16 +97,16 @@ func (p *Printer) printPlan(pl *pb.Plan, dryRun bool, carriers ...*pb.Carrier) {
 
 func (p *Printer) printPlanDocuments(pl *pb.Plan) {
 	for _, part := range []struct {
-		word string
-		tone cellStyle
-		refs []*pb.DocumentRef
+		word  string
+		style cellStyle
+		refs  []*pb.DocumentRef
 	}{{"add", green, pl.GetAdded()}, {"change", yellow, pl.GetChanged()}, {"remove", red, pl.GetRemoved()}} {
 		for i, ref := range part.refs {
 			if !p.Wide && i == maxShownRemovals && len(part.refs) > maxShownRemovals+1 {
 				p.Sentence("  %s  and %d more (-o wide prints all)", part.word, len(part.refs)-i)
 				break
 			}
-			p.Sentence("  %s%s %s %s", p.colourize(cell{part.word, part.tone}), strings.Repeat(" ", 6-len(part.word)), ref.GetKind(), ref.GetName())
+			p.Sentence("  %s%s %s %s", p.colourize(cell{part.word, part.style}), strings.Repeat(" ", 6-len(part.word)), ref.GetKind(), ref.GetName())
 			if part.word == "change" {
 				p.printFieldChanges(pl, ref)
 			}

@@ -42,11 +42,11 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 		p.printWrapped(bold, "%s.", text)
 	}
 	if d := nextDueBlock(r.GetBlocks()); d != nil {
-		tone := normal
+		style := normal
 		if isDue(d.GetDue(), p.Now) {
-			tone = red
+			style = red
 		}
-		p.printWrapped(tone, "%s is due %s%s.", d.GetName(), p.describeDay(d.GetDue()), blockedByClause(d))
+		p.printWrapped(style, "%s is due %s%s.", d.GetName(), p.describeDay(d.GetDue()), blockedByClause(d))
 	}
 	if r.GetProblem() != "" {
 		p.Caution(strings.TrimSuffix(r.GetProblem(), ".") + ".")

@@ -410,16 +410,16 @@ func (p *Printer) printClusterLevel(r *pb.StatusResponse) {
 
 // warnNodeProblems prints warnings about a node's health, certificates and audit files.
 func (p *Printer) warnNodeProblems(n *pb.Node) {
-	detail, tone := n.GetDetail(), red
+	detail, style := n.GetDetail(), red
 	switch {
 	case detail != "" && n.GetAnswered() && n.GetServing():
-		tone = yellow
+		style = yellow
 	case detail == "" && n.GetUnready() != "" && n.GetOut() == nil:
 		// warnDrainedNodes has already reported a drained node.
 		detail = n.GetUnready()
 	}
 	if detail != "" {
-		p.printWrapped(tone, "%s: %s.", n.GetId(), detail)
+		p.printWrapped(style, "%s: %s.", n.GetId(), detail)
 	}
 	p.warnCertificateProblems(n)
 	if n.GetAuditFile() != "" {

@@ -11,8 +11,8 @@ import (
 const maxExplainedAttacks = 5
 
 func statusCell(status string) cell {
-	tones := map[string]cellStyle{incident.NeedsYou: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
-	return cell{incident.StatusText(status), tones[status]}
+	styles := map[string]cellStyle{incident.NeedsYou: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
+	return cell{incident.StatusText(status), styles[status]}
 }
 
 // attackStatusCell returns the STATUS cell of a current attack, with the ID of its mitigation in

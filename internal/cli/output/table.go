@@ -55,7 +55,7 @@ func (p *Printer) colourize(c cell) string {
 type table struct {
 	head      []string
 	rows      [][]cell
-	emptyText string // emptyText is printed instead of the heading if the table has no rows.
+	emptyText string // printed if the table has no rows
 
 	// The next three fields name columns by their heading. They have no effect if Printer.Wide is
 	// set, which prints all columns in full.
