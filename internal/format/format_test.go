@@ -11,7 +11,7 @@ func TestRate(t *testing.T) {
 		}
 	}
 	if got := KnownRate(0); got != "" {
-		t.Errorf("KnownRate(0) = %q", got)
+		t.Errorf("KnownRate(0) = %q, want \"\"", got)
 	}
 }
 
@@ -20,7 +20,7 @@ func TestPlural(t *testing.T) {
 		"rule": "rules", "prefix": "prefixes", "match": "matches", "address": "addresses", "table entry": "table entries", "day": "days", "key": "keys",
 	} {
 		if got, want := Plural(1, one)+", "+Plural(0, one), "1 "+one+", 0 "+many; got != want {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("Plural of 1 and 0 %q = %q, want %q", one, got, want)
 		}
 	}
 }
@@ -35,7 +35,7 @@ func TestRoundRates(t *testing.T) {
 		"=> rate 333.33334kbps":                                 "=> rate 333kbps",
 	} {
 		if got := RoundRates(in); got != want {
-			t.Errorf("%q became %q, want %q", in, got, want)
+			t.Errorf("RoundRates(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestWordsOfPeopleStay(t *testing.T) {
 		"detector/flows": "1.54Mbps", "member/n1": "1.54Mbps",
 	} {
 		if got := Words(by, text); got != want {
-			t.Errorf("by %s: %q, want %q", by, got, want)
+			t.Errorf("RoundRatesUnlessQuoted(%q, %q) = %q, want %q", by, text, got, want)
 		}
 	}
 }

@@ -16,7 +16,7 @@ func TestAlertsInDocs(t *testing.T) {
 	var rows [][]string
 	for _, entry := range catalog() {
 		if !strings.Contains(entry.runbook, ".md#") {
-			t.Errorf("%s links to no section: %q", entry.name, entry.runbook)
+			t.Errorf("runbook of %s = %q, want a link to a section (containing \".md#\")", entry.name, entry.runbook)
 		}
 		rows = append(rows, []string{fmt.Sprintf("[`%s`](../guide/%s)", entry.name, entry.runbook), entry.severities, entry.meaning})
 	}
@@ -46,13 +46,13 @@ func TestCatalogIsComplete(t *testing.T) {
 		for _, m := range use.FindAllStringSubmatch(string(source), -1) {
 			sent[m[1]] = true
 			if listed, ok := severities[m[1]]; !ok || !strings.Contains(listed, m[2]) {
-				t.Errorf("%s sends %s, which the catalog lacks", file, m[0])
+				t.Errorf("%s contains the alert %s, want a matching entry in the catalog", file, m[0])
 			}
 		}
 	}
 	for name := range severities {
 		if !sent[name] {
-			t.Errorf("the catalog lists %s, which is never sent", name)
+			t.Errorf("the catalog lists %s, but no source file contains that alert name", name)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestMailedPageHasItsRunbook(t *testing.T) {
 		news := &threadChanges{firing: []Alert{a}}
 		body := news.body(Config{}, nil, 0)
 		if linked := strings.Contains(body, guideURL+"on-call.md#a-link-is-attacked"); linked != a.IsPage() {
-			t.Errorf("with severity %s, the mail is:\n%s", severity, body)
+			t.Errorf("severity %s: mail links to the runbook = %t, want %t; body:\n%s", severity, linked, a.IsPage(), body)
 		}
 	}
 }

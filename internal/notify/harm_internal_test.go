@@ -29,7 +29,7 @@ func TestAHarmedCustomerPagesWithoutAReport(t *testing.T) {
 		"TidegateCustomerUnverified: uni-b may be offline: nothing is measured.",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("pages (-want +got):\n%s", diff)
 	}
 }
 
@@ -39,7 +39,7 @@ func TestAFailingHarmCheckWarns(t *testing.T) {
 		store.SetUnchecked(why)
 		warns := func(a Alert) bool { return a.Labels["alertname"] == "TidegateHarmCheckFailing" }
 		if got := slices.ContainsFunc(conditionAlerts(policy.NewState(), store, time.Now()), warns); got != want {
-			t.Errorf("with %q: %v", why, got)
+			t.Errorf("with harm check failure %q: TidegateHarmCheckFailing fires = %t, want %t", why, got, want)
 		}
 	}
 }

@@ -14,15 +14,15 @@ func TestTransfersAreNotAnnounced(t *testing.T) {
 		change func(*pb.Incident)
 		alerts int
 	}{
-		"only transfers":          {func(*pb.Incident) {}, 0},
-		"UDP":                     {func(in *pb.Incident) { in.Vectors = []string{"udp_flood"} }, 1},
-		"a harm":                  {func(in *pb.Incident) { in.Harm = &pb.Harm{} }, 1},
-		"a long lack of evidence": {func(in *pb.Incident) { in.UnknownFor = durationpb.New(time.Minute) }, 1},
+		"likely TCP transfer":         {func(*pb.Incident) {}, 0},
+		"UDP":                         {func(in *pb.Incident) { in.Vectors = []string{"udp_flood"} }, 1},
+		"customer is harmed":          {func(in *pb.Incident) { in.Harm = &pb.Harm{} }, 1},
+		"health unknown for a minute": {func(in *pb.Incident) { in.UnknownFor = durationpb.New(time.Minute) }, 1},
 	} {
 		in := &pb.Incident{Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK, Customer: "a", WhyCode: "doubtful", Vectors: []string{"ack_flood"}}
 		c.change(in)
 		if got := incidentAlerts([]*pb.Incident{in}, time.Now()); len(got) != c.alerts {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: incidentAlerts() = %v, want %d alerts", name, got, c.alerts)
 		}
 	}
 }

@@ -14,6 +14,6 @@ func TestMailFailureAlert(t *testing.T) {
 	const said = "noc@uni-a.example: 554 5.7.1 relay access denied"
 	n := New(Config{}, Deps{MailFailures: func() map[inventory.CustomerID][]string { return map[inventory.CustomerID][]string{"uni-a": {said}} }})
 	if got := n.customerMailAlerts(policy.NewState()); len(got) != 1 || !strings.Contains(got[0].Annotations["description"], said) {
-		t.Errorf("alerts: %v", got)
+		t.Errorf("customerMailAlerts() = %v, want one alert whose description contains %q", got, said)
 	}
 }

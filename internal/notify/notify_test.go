@@ -76,7 +76,7 @@ func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		w.t.Fatalf("%v %+v", err, out.Decision)
+		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision, err)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestAlertQuotesAReasonUnchanged(t *testing.T) {
 	}
 	alerts := conditionAlerts(w.State(), w.book, w.State().At())
 	if !slices.ContainsFunc(alerts, func(a Alert) bool { return strings.Contains(a.Annotations["description"], typed) }) {
-		t.Errorf("no alert quotes %q: %+v", typed, alerts)
+		t.Errorf("alerts = %+v, want one whose description contains %q", alerts, typed)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestAlerts(t *testing.T) {
 		{"approval is awaited", func(w *world) { w.report("a", "dns_amplification", 42, start, "203.0.113.0/28") }, []string{
 			"page customer uni-a: University A: DNS amplification 42Gbps, 100 % gets through. Approve discard by 03:17 UTC.",
 		}},
-		{"too much gets through", func(w *world) {
+		{"too much of the attack passes for three steps", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.count(1, 0.08, 3)
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, 8 % gets through M1."}},
@@ -135,7 +135,7 @@ func TestAlerts(t *testing.T) {
 			s := attack.Signal{Source: "flowmon", AttackID: "a", Vector: "udp_flood", Targets: prefixes("203.0.113.10/32"), BitsPerSecond: 40e9}
 			w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
 		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, only observed."}},
-		{"flows show a leak and harm", func(w *world) {
+		{"flow analysis estimates a leak and collateral damage", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
 				Bits: 9e9, Passed: 0.4, PassedVector: "syn_flood", Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 0.98,
@@ -144,7 +144,7 @@ func TestAlerts(t *testing.T) {
 			"page customer uni-a: University A: DNS amplification 9Gbps, M1 lets 40 % through (estimate), mostly SYN flood.",
 			"page customer uni-a: University A: M1 drops 98 % of legitimate udp/53 replies (estimate).",
 		}},
-		{"a manual rule without a report leaks, and blocks a service", func(w *world) {
+		{"a manual rule without a signal leaks and blocks a service", func(w *world) {
 			w.write(&decide.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
 			w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
 				Passed: incident.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
@@ -157,19 +157,19 @@ func TestAlerts(t *testing.T) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
 		}, []string{"info customer uni-a: University A: M1 drops 200Mbps of new traffic that may be legitimate (estimate)."}},
-		{"too much got through for a moment", func(w *world) {
+		{"too much of the attack passes for only two steps", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.count(1, 0.08, 2)
 		}, nil},
-		{"little gets through", func(w *world) {
+		{"only a small share of the attack passes", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.count(1, 0.04, 5)
 		}, nil},
-		{"nothing holds it", func(w *world) {
+		{"no policy matches the attack", func(w *world) {
 			w.report("a", "gre_flood", 1, start, "203.0.113.10/32")
 			w.report("b", "udp_flood", 3, start, "203.0.113.11/32")
 		}, []string{"page customer uni-a: University A: UDP flood 3Gbps, not mitigated."}},
-		{"no router receives what would hold it", func(w *world) {
+		{"no router receives the rules", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated: no router has a session (M1 is for edge1)."}},
@@ -181,7 +181,7 @@ func TestAlerts(t *testing.T) {
 		{"a link is attacked", func(w *world) { w.report("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
 			"page customer uni-a: University A: its link 100.64.0.0/30 is attacked, UDP flood 2Gbps. Filter it on the routers.",
 		}},
-		{"one customer waits, and is hit by something else", func(w *world) {
+		{"one attack awaits approval and another is unmitigated", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
 			w.report("b", "udp_flood", 3, start, "203.0.113.77/32")
 		}, []string{
@@ -195,7 +195,7 @@ func TestAlerts(t *testing.T) {
 			"page customer uni-a: University A: GRE flood 1Gbps, not mitigated.",
 			"page customer uni-b: University B: GRE flood 1Gbps, not mitigated.",
 		}},
-		{"the attack is over", func(w *world) {
+		{"the attack has ended", func(w *world) {
 			w.report("a", "gre_flood", 1, start, "203.0.113.10/32")
 			w.report("a", "", 0, attack.SignalEnd)
 		}, nil},
@@ -204,33 +204,33 @@ func TestAlerts(t *testing.T) {
 			w.write(&decide.WithdrawRequest{ID: 1})
 			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
 		}, nil},
-		{"nobody approved in time", func(w *world) {
+		{"the approval request expired", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
 			w.Advance(16 * time.Minute)
 			w.write(&decide.ExpireRequest{})
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated."}},
-		{"it expired, and nobody reports it any more", func(w *world) {
+		{"the mitigation expired without further signals", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.Advance(61 * time.Minute)
 			w.write(&decide.ExpireRequest{})
 		}, nil},
-		{"somebody rejected it", func(w *world) {
+		{"an operator rejected the mitigation", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
 			w.write(&decide.RejectRequest{Mitigation: 1})
 			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.0/28")
 		}, nil},
-		{"the detector of a held attack is quarantined", func(w *world) {
+		{"the detector of a mitigated attack is quarantined", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.write(&decide.QuarantineRequest{Source: "flowmon"})
 			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
 		}, nil},
-		{"a contact could not be told by mail", func(w *world) {
+		{"mail to a customer contact failed", func(w *world) {
 			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			for n := range w.State().Notices() {
 				w.write(&decide.MailedRequest{Mails: []policy.Mailed{{Notices: []policy.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: policy.EventNotTold, Text: "why"}}})
 			}
 		}, []string{"info customer uni-a: University A: not everybody could be told by mail. Call them."}},
-		{"frozen", func(w *world) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
+		{"the cluster is frozen", func(w *world) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -243,7 +243,7 @@ func TestAlerts(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("alerts (-want +got)\n%s", diff)
 			}
 		})
 	}
@@ -265,12 +265,12 @@ func TestFullLinks(t *testing.T) {
 		asks     string // an address whose traffic the provider is asked to discard from then on
 		want     string
 	}{
-		{"nobody measures it", 0, 0, 0, "", ""},
+		{"no load is reported", 0, 0, 0, "", ""},
 		{"not full", time.Second, 80, 0, "", ""},
 		{"full for a moment", time.Second, 97, 0, "", ""},
 		{"full for half a minute", 30 * time.Second, 95.5, 0, "", "page upstream transit-a: The transit circuit to transit-a is full: 95.5Gbps of 100Gbps, and the provider has not been asked to discard anything."},
 		{"the provider is asked", 5 * time.Second, 95, 0, "203.0.113.9/32", ""},
-		{"full on average of a minute that began before", 40 * time.Second, 92, time.Minute, "", ""},
+		{"full in a one-minute average that began before the request", 40 * time.Second, 92, time.Minute, "", ""},
 		{"still full", time.Minute, 95, 0, "", "page upstream transit-a: The transit circuit to transit-a is full: 95Gbps of 100Gbps, although the provider has been asked to discard traffic to 1 target."},
 		{"it recovers", 5 * time.Second, 20, 0, "", ""},
 		{"full again for a moment", 5 * time.Second, 97, 0, "", ""},
@@ -295,7 +295,7 @@ func TestFullLinks(t *testing.T) {
 			got += a.Labels["severity"] + " " + a.Labels["incident"] + ": " + a.Annotations["summary"]
 		}
 		if got != step.want {
-			t.Errorf("%s: got %q, want %q", step.name, got, step.want)
+			t.Errorf("%s: fullUpstreamAlerts() = %q, want %q", step.name, got, step.want)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func TestFullLinkOfLaterTerm(t *testing.T) {
 		n.evaluateAndSend(t.Context(), now)
 		pages := slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(a Alert) bool { return a.Labels["alertname"] == "TidegateUpstreamFull" })
 		if pages != step.pages {
-			t.Errorf("%s after the start, while %s leads: pages somebody: %v, want %v", step.after, step.leader, pages, step.pages)
+			t.Errorf("%s after the start, with leader %s: TidegateUpstreamFull fires = %v, want %v", step.after, step.leader, pages, step.pages)
 		}
 	}
 }
@@ -371,18 +371,18 @@ func TestNotifier(t *testing.T) {
 			time.Sleep(d)
 			synctest.Wait()
 			if diff := cmp.Diff(want, r.take()); diff != "" {
-				t.Errorf("%s (-want +got)\n%s", name, diff)
+				t.Errorf("%s: received alerts (-want +got)\n%s", name, diff)
 			}
 		}
-		step("the first look", time.Second, "  0s heartbeat until +60s")
-		step("sent again while true", 16*time.Second, " 16s heartbeat until +60s")
+		step("first evaluation", time.Second, "  0s heartbeat until +60s")
+		step("a firing alert is resent", 16*time.Second, " 16s heartbeat until +60s")
 		w.write(&decide.FreezeRequest{})
-		step("something new is sent at once", 2*time.Second, " 18s freeze until +300s", " 18s heartbeat until +60s")
+		step("a new alert is sent at once", 2*time.Second, " 18s freeze until +300s", " 18s heartbeat until +60s")
 		w.write(&decide.UnfreezeRequest{})
-		step("its end, too", 2*time.Second, " 20s freeze until +0s", " 20s heartbeat until +60s")
+		step("a resolved alert is sent at once", 2*time.Second, " 20s freeze until +0s", " 20s heartbeat until +60s")
 		w.report("a", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
 		w.Lead("n2")
-		step("another node leads, and sends what is true", 20*time.Second)
+		step("a follower sends nothing", 20*time.Second)
 		w.Lead("")
 		step("no leader for 15 s", 24*time.Second, " 54s no leader until +300s")
 	})
@@ -413,7 +413,7 @@ func TestPages(t *testing.T) {
 		}
 		slices.Sort(got)
 		if diff := cmp.Diff(want, slices.Compact(got)); diff != "" {
-			t.Errorf("(-want +got)\n%s", diff)
+			t.Errorf("with Pages %q: alert links (-want +got)\n%s", pages, diff)
 		}
 	}
 }
@@ -422,7 +422,7 @@ func TestPages(t *testing.T) {
 func TestRedirectIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	var token string
-	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect was followed") }))
+	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect target received a request, want none") }))
 	defer elsewhere.Close()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token = r.Header.Get("Authorization")
@@ -431,7 +431,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	defer s.Close()
 	err := New(Config{}, Deps{}).post(t.Context(), Alertmanager(s.URL, "secret"), []byte("[]"))
 	if err == nil || !strings.Contains(err.Error(), "307") || token != "Bearer secret" {
-		t.Errorf("error %v, token %q", err, token)
+		t.Errorf("post() = %v with Authorization %q, want an error containing 307 and \"Bearer secret\"", err, token)
 	}
 }
 
@@ -460,7 +460,7 @@ func TestSigned(t *testing.T) {
 	defer s.Close()
 	for key, good := range map[string]bool{"key": true, "another": false} {
 		if err := New(Config{}, Deps{}).post(t.Context(), Receiver{URL: s.URL, Key: key}, []byte("[]")); (err == nil) != good {
-			t.Errorf("with %q: %v", key, err)
+			t.Errorf("post() with key %q = %v, want success = %t", key, err, good)
 		}
 	}
 }

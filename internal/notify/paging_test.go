@@ -28,7 +28,7 @@ func (w *world) wantPages(when string, want ...string) {
 		}
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		w.t.Errorf("%s (-want +got):\n%s", when, diff)
+		w.t.Errorf("%s: names of paging alerts (-want +got):\n%s", when, diff)
 	}
 }
 
@@ -43,17 +43,17 @@ func TestIncidentPagesOnce(t *testing.T) {
 	w := newWorld(t)
 	w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
 	w.estimate(incident.Effect{Leaks: true, Health: incident.Online})
-	w.wantPages("a leak, and the customer is online")
+	w.wantPages("the attack leaks, but the customer is online")
 	w.estimate(incident.Effect{Leaks: true})
-	w.wantPages("the evidence is gone", leak)
+	w.wantPages("the attack leaks, and the customer's health is unknown", leak)
 	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
-	w.wantPages("harm is found too", leak)
+	w.wantPages("the attack leaks, and the customer is harmed", leak)
 	w.estimate(incident.Effect{})
-	w.wantPages("only the harm is left", leak)
+	w.wantPages("the leak has ended, but the customer is harmed", leak)
 	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Recovering: true}})
 	w.wantPages("the recovery is not confirmed", leak)
 	w.estimate(incident.Effect{Health: incident.Online})
-	w.wantPages("the customer is back")
+	w.wantPages("the customer is online again")
 }
 
 func TestLosingAllRoutersPages(t *testing.T) {
@@ -61,14 +61,14 @@ func TestLosingAllRoutersPages(t *testing.T) {
 	w := newWorld(t)
 	now := w.State().At()
 	w.book.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now)
-	w.wantPages("it may reconnect")
+	w.wantPages("the only router has just lost its session")
 	w.book.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
-	w.wantPages("it has not", "TidegateRouterWithoutSession")
+	w.wantPages("no session for 30 s", "TidegateRouterWithoutSession")
 	if router := noRouterAlerts(w.book)[0].Labels["router"]; router != "edge1" {
-		t.Errorf("the label router is %q", router)
+		t.Errorf("label router = %q, want \"edge1\"", router)
 	}
 	w.book.SetLacking(nil, now.Add(time.Minute))
-	w.wantPages("it is back")
+	w.wantPages("the session is restored")
 }
 
 func TestNextLeaderKeepsThePage(t *testing.T) {
@@ -106,13 +106,13 @@ func TestNothingPagesBesideTheIncident(t *testing.T) {
 	}
 	w.wantPages("limits are partly enforced", leak)
 	w.estimate(incident.Effect{Health: incident.Online})
-	w.wantPages("only the operator's limits need a person", alertPartlyEnforced)
+	w.wantPages("the leak has ended, and the limits are still partly enforced", alertPartlyEnforced)
 	w.estimate(incident.Effect{Leaks: true})
 	w.wantPages("the leak is back", leak)
 	w.report("b", "dns_amplification", 1, attack.SignalStart, "203.0.113.128/27")
 	w.report("c", "dns_amplification", 1, attack.SignalStart, "203.0.113.192/27")
 	if n := len(slices.Collect(w.State().Awaiting())); n != 2 {
-		t.Fatalf("%d approvals are awaited", n)
+		t.Fatalf("got %d mitigations awaiting approval, want 2", n)
 	}
 	w.wantPages("approvals are due", leak)
 }
@@ -127,9 +127,9 @@ func TestHeldRuleThatHarmsKeepsItsIncidentOpen(t *testing.T) {
 		w.wantPages("the rule is harmless")
 	}
 	w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
-	w.wantPages("it harms", "TidegateMitigationHarms")
+	w.wantPages("the rule drops legitimate traffic", "TidegateMitigationHarms")
 	if status := incident.Shown(w.book.Snapshot()[0]).GetStatus(); status != incident.NeedsYou {
-		t.Errorf("it pages with the status %s", status)
+		t.Errorf("displayed incident status = %s, want %s", status, incident.NeedsYou)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
 		return labels
 	}
 	if diff := cmp.Diff(firing(incident.Online), firing(incident.HealthUnknown)); diff != "" {
-		t.Error(diff)
+		t.Errorf("alert labels differ (-online +unknown health):\n%s", diff)
 	}
 }
 
@@ -156,12 +156,12 @@ func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 	congested := congestion.Assessment{State: congestion.Congested, Source: congestion.ByProbes}
 	for name, c := range map[string]struct {
 		gigabits float64 // on the link
-		blamed   string
-		want     string
+		blamed   string  // target that the harm names
+		want     string  // recommended action
 	}{
-		"a decoy on the link":           {0.001, "", "suggest_rule"},
-		"a larger attack on the link":   {50, "", "filter_on_routers"},
-		"the larger attack is filtered": {2, link, "filter_on_routers"},
+		"a decoy on the link":         {0.001, "", "suggest_rule"},
+		"a larger attack on the link": {50, "", "filter_on_routers"},
+		"the harm names the link":     {2, link, "filter_on_routers"},
 	} {
 		w := newWorld(t)
 		w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
@@ -176,7 +176,7 @@ func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 		w.wantPages(name, alertCustomerHarmed)
 		for _, in := range w.book.Snapshot() {
 			if paged := in.GetStatus() == incident.NeedsYou; paged && in.GetAssessment().GetAction() != c.want {
-				t.Errorf("%s: %v", name, in.GetAssessment())
+				t.Errorf("%s: assessment = %v, want action %q", name, in.GetAssessment(), c.want)
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func TestScrubberAlerts(t *testing.T) {
 			got = append(got, a.Labels["alertname"])
 		}
 		if strings.Join(got, " ") != row.want {
-			t.Errorf("%s: %v, want %q", name, got, row.want)
+			t.Errorf("%s: scrubberAlerts() = %v, want %q", name, got, row.want)
 		}
 	}
 }

@@ -20,10 +20,10 @@ func TestPartlyEnforced(t *testing.T) {
 		w.write(&decide.StartRequest{Targets: prefixes("203.0.113.9/32"), Action: action})
 	}
 	if got := alerts(); len(got) != 1 || got[0].Labels["severity"] != severityPage || !strings.HasPrefix(got[0].Annotations["description"], "M1: ") {
-		t.Errorf("alerts: %+v", got)
+		t.Errorf("alerts = %+v, want one page whose description begins with \"M1: \"", got)
 	}
 	w.write(&decide.WithdrawRequest{ID: 2})
 	if got := alerts(); len(got) > 0 {
-		t.Errorf("alerts after the withdrawal: %+v", got)
+		t.Errorf("after withdrawing M2: alerts = %+v, want none", got)
 	}
 }

@@ -68,7 +68,7 @@ func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 		s.book.Tick(s.State(), true, time.Now()) // last: an alert may fire before its incident is opened
 	}
 	if !slices.EqualFunc(s.mailbox, subjects, func(m mail.Message, want string) bool { return strings.HasPrefix(m.Subject, want) }) {
-		s.t.Fatalf("want %q, got %+v", subjects, s.mailbox)
+		s.t.Fatalf("mails sent within %s = %+v, want subjects beginning with %q", d, s.mailbox, subjects)
 	}
 	return s.mailbox
 }
@@ -88,7 +88,7 @@ func TestThirtyVictimsAreOneThread(t *testing.T) {
 		}
 		first := s.expect(15*time.Second, "[tidegate info] 30 DDoS incidents: College 0 and 29 more")[0]
 		if n := strings.Count(first.Body, "https://desk/incidents/I"); n != 30 {
-			t.Errorf("%d links in %s", n, first.Body)
+			t.Errorf("first mail has %d incident links, want 30:\n%s", n, first.Body)
 		}
 		s.flood(7, "gre_flood", attack.SignalStart)
 		urgent := s.expect(15*time.Second, "[tidegate page] 30 DDoS incidents")[0]
@@ -102,10 +102,10 @@ func TestThirtyVictimsAreOneThread(t *testing.T) {
 		}
 		last := s.expect(3*time.Minute, "[tidegate resolved] 30 DDoS incidents")[0]
 		if !strings.Contains(urgent.References, first.ID) || last.References != urgent.References || strings.Count(last.Body, "It lasted") != 30 {
-			t.Errorf("%+v\n%+v", urgent, last)
+			t.Errorf("page = %+v\nresolved mail = %+v\nwant equal References containing %s, and \"It lasted\" 30 times in the resolved mail", urgent, last, first.ID)
 		}
 		if left := slices.Collect(s.State().MailedAlerts()); len(left) > 0 {
-			t.Errorf("the log still has %v", left)
+			t.Errorf("after all incidents ended: MailedAlerts() = %v, want none", left)
 		}
 	})
 }
@@ -152,8 +152,8 @@ func TestStaffMail(t *testing.T) {
 			s.failure = errors.New("451 try again")
 			s.flood(1, "dns_amplification", attack.SignalStart)
 			s.expect(20 * time.Second)
-			if len(s.nodes[0].staffMailAlerts()) != 1 {
-				s.t.Error("no alert says that mail fails")
+			if got := len(s.nodes[0].staffMailAlerts()); got != 1 {
+				s.t.Errorf("while the mail server fails: got %d staff mail alerts, want 1", got)
 			}
 			s.flood(1, "dns_amplification", attack.SignalEnd)
 			s.expect(2 * time.Minute)

@@ -119,7 +119,7 @@ func TestManyMitigations(t *testing.T) {
 		brief       int
 	}{
 		{"a few", 3, false, 0},
-		{"as many as are told in full", maxDetailed, false, 0},
+		{"exactly maxDetailed", maxDetailed, false, 0},
 		{"a mass attack", 20_000, false, 20_000 - maxDetailed},
 		{"an older node", 2500, true, 2500 - maxDetailed},
 	} {
@@ -131,11 +131,11 @@ func TestManyMitigations(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(r.Mitigations) != row.mitigations || len(r.InBrief()) != row.brief {
-				t.Fatalf("%d mitigations, %d in brief", len(r.Mitigations), len(r.InBrief()))
+				t.Fatalf("got %d mitigations, %d of them in brief; want %d and %d", len(r.Mitigations), len(r.InBrief()), row.mitigations, row.brief)
 			}
 			for i, m := range r.Mitigations {
 				if id := fmt.Sprint(i + 1); m.ID != "M"+id || m.Customer != "Institute c"+id || (len(m.Effect) > 0) != (i >= row.brief) {
-					t.Fatalf("mitigation %s is %+v", id, m)
+					t.Fatalf("Mitigations[%d] = %+v, want ID M%s, customer \"Institute c%s\", and an effect = %t", i, m, id, id, i >= row.brief)
 				}
 			}
 			for _, f := range []Format{HTML, Markdown} {
@@ -143,14 +143,15 @@ func TestManyMitigations(t *testing.T) {
 				if err := r.Write(&b, f); err != nil {
 					t.Fatal(err)
 				}
-				if got := strings.Count(b.String(), "Institute c"); got != row.mitigations+len(r.InFull()) { // those have a row and a section
-					t.Errorf("%s: %d mitigations", f, got)
+				// A detailed mitigation has both a table row and a section.
+				if got := strings.Count(b.String(), "Institute c"); got != row.mitigations+len(r.InFull()) {
+					t.Errorf("%s: got %d customer names, want %d", f, got, row.mitigations+len(r.InFull()))
 				}
 				if said := strings.Contains(b.String(), "Peaks and losses cover only the newest 500 mitigations."); said != (row.brief > 0) {
-					t.Errorf("%s: the summary says that it is partial: %v", f, said)
+					t.Errorf("%s: summary notes that it covers only the newest mitigations = %v, want %v", f, said, row.brief > 0)
 				}
 				if said := strings.Contains(b.String(), "in full"); said != (row.brief > 0) {
-					t.Errorf("%s: says that some are in brief: %v", f, said)
+					t.Errorf("%s: output contains \"in full\" = %v, want %v", f, said, row.brief > 0)
 				}
 			}
 		})

@@ -50,7 +50,7 @@ func written(t *testing.T, r *Report, f Format) string {
 func TestMatchedShareOfWholeLife(t *testing.T) {
 	traffic := &pb.GetTrafficResponse{Effect: &pb.Effect{MatchedShare: new(1.0)}, Summary: &pb.TrafficSummary{MatchedShare: new(0.4)}}
 	if got := percentText(outcomeOf(Source{Traffic: traffic}, nil).Matched); got != "40 %" {
-		t.Errorf("matched %q", got)
+		t.Errorf("matched share = %q, want \"40 %%\" from the summary instead of the latest effect", got)
 	}
 }
 
@@ -66,24 +66,24 @@ func TestSummary(t *testing.T) {
 		"How much traffic passed is unknown: M2.",
 	}
 	if diff := cmp.Diff(want, night().Summary()); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("Summary() (-want +got):\n%s", diff)
 	}
 	for _, f := range []Format{HTML, Markdown} {
 		got := written(t, night(), f)
 		top, _, _ := strings.Cut(got, "M1: =")
 		for _, text := range append(want, "203.0.113.252/31") {
 			if !strings.Contains(top, text) {
-				t.Errorf("%s does not open with %q:\n%s", f, text, got)
+				t.Errorf("%s report lacks %q before the section of M1:\n%s", f, text, got)
 			}
 		}
 		for _, text := range []string{"rate 800Mbps", "proto udp sport 53", "over 99 % (estimate)", "2027-12-01 03:00:00"} {
 			if !strings.Contains(got, text) {
-				t.Errorf("%s lacks %q:\n%s", f, text, got)
+				t.Errorf("%s report lacks %q:\n%s", f, text, got)
 			}
 		}
 		for _, text := range []string{"403.1", " 0 %", ">0 %", "mitigate the attack"} {
 			if strings.Contains(got, text) {
-				t.Errorf("%s has %q:\n%s", f, text, got)
+				t.Errorf("%s report contains %q, want it omitted:\n%s", f, text, got)
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func TestCSV(t *testing.T) {
 		{"", "uni-a", "udp flood", "203.0.113.252/31", "no rule: link address", at, "", "", "", "", "", "", "", "", ""},
 	}
 	if diff := cmp.Diff(want, rows[1:]); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("CSV rows after the header (-want +got):\n%s", diff)
 	}
 }
 
@@ -116,11 +116,11 @@ func TestStoredWordsAreTranslated(t *testing.T) {
 		got := written(t, r, f)
 		for stored, shown := range map[string]string{"borne": "Canary passed", "begun: ": "Customer notified by mail (start)"} {
 			if strings.Contains(got, stored) != (f == JSON) || strings.Contains(got, shown) == (f == JSON) {
-				t.Errorf("%s: %q or %q is wrong in\n%s", f, stored, shown, got)
+				t.Errorf("%s report: want stored name %q present = %t and title %q present = %t, got:\n%s", f, stored, f == JSON, shown, f != JSON, got)
 			}
 		}
 		if f != JSON && (!strings.Contains(got, "awaits approval") || strings.Count(got, "still active") != 1) { // the summary counts 0
-			t.Errorf("%s: a request reads as active:\n%s", f, got)
+			t.Errorf("%s report: want \"awaits approval\", and \"still active\" exactly once, got:\n%s", f, got)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func TestOverview(t *testing.T) {
 		Largest:    r.Overview.Largest, Chart: r.Overview.Chart, // both are checked in the text
 	}
 	if diff := cmp.Diff(want, r.Overview, cmp.AllowUnexported(Incident{})); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("Overview (-want +got)\n%s", diff)
 	}
 	for f, parts := range map[Format][]string{
 		Markdown: {"\n▄·█" + strings.Repeat("·", 26) + "▄\n", `\<b\>\|`, "Highest peak: **5Gbps**", "incomplete: the disk was full"},
@@ -80,7 +80,7 @@ func TestOverview(t *testing.T) {
 		err := errors.Join(r.Write(&b, f), overviewFor(t).Write(io.Discard, f))
 		for _, part := range parts {
 			if err != nil || !strings.Contains(b.String(), part) {
-				t.Errorf("%s lacks %q: %v\n%s", f, part, err, &b)
+				t.Errorf("%s report: want %q and no error, got error %v and:\n%s", f, part, err, &b)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func TestHistogramFitsAnyPeriod(t *testing.T) {
 	} {
 		h := histogramOf([]Incident{{Began: end.Add(-time.Second)}}, from, end)
 		if got := fmt.Sprint(len(h.Bars), " ", h.Unit); got != want || h.Last().Incidents != 1 {
-			t.Errorf("from %s: got %s, want %s; the last bar is %v", from, got, want, h.Last())
+			t.Errorf("histogramOf(from %s) has %s bars and the last bar %v, want %s bars and 1 incident in the last", from, got, h.Last(), want)
 		}
 	}
 }
@@ -125,11 +125,11 @@ func TestEvidence(t *testing.T) {
 		"",
 	}
 	if diff := cmp.Diff(want, strings.Split(b.String(), "\r\n")[1:]); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("CSV lines after the header (-want +got)\n%s", diff)
 	}
 	in.Sources = &pb.SampledSources{Expired: true}
 	if _, err := CollectEvidence(t.Context(), h, "I1"); err == nil || !strings.Contains(err.Error(), "retention") {
-		t.Errorf("expired sources give %v", err)
+		t.Errorf("CollectEvidence() with expired sources: error = %v, want one containing \"retention\"", err)
 	}
 }
 
@@ -140,11 +140,11 @@ func TestEvidenceSaysWhatItLacks(t *testing.T) {
 	var b strings.Builder
 	err := e.Write(&b, CSV)
 	if err != nil || !strings.Contains(b.String(), ",incomplete: n2 is silent\r\n") || !strings.HasSuffix(b.String(), "largest sources are listed,\r\n") {
-		t.Errorf("%v\n%s", err, &b)
+		t.Errorf("Write(CSV): want notes on the missing node and, at the end, on the truncated list; got error %v and:\n%s", err, &b)
 	}
 	in.Mark = &pb.IncidentMark{NotAnAttack: true}
 	if _, err := CollectEvidence(t.Context(), history{all: []*pb.Incident{in}}, "I1"); err == nil || !strings.Contains(err.Error(), "legitimate") {
-		t.Errorf("a false alarm gives %v", err)
+		t.Errorf("CollectEvidence() of a false alarm: error = %v, want one containing \"legitimate\"", err)
 	}
 }
 
@@ -160,11 +160,11 @@ func TestOverviewOfMigratedAndExceptedIncidents(t *testing.T) {
 	)
 	o := r.Overview
 	if o.Incidents != 3 || o.Mitigated != 1 || o.Excepted != 1 || o.FalseAlarmsWithRules != 1 {
-		t.Errorf("%+v", o)
+		t.Errorf("Overview = %+v, want Incidents 3, Mitigated 1, Excepted 1 and FalseAlarmsWithRules 1", o)
 	}
 	var b strings.Builder
 	err := r.Write(&b, Markdown)
 	if err != nil || strings.Contains(b.String(), "Time to mitigate:") || !strings.Contains(b.String(), "1 event under an exception") {
-		t.Errorf("%v\n%s", err, &b)
+		t.Errorf("Write(Markdown): want \"1 event under an exception\" and no \"Time to mitigate:\", got error %v and:\n%s", err, &b)
 	}
 }

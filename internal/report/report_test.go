@@ -65,19 +65,19 @@ func TestReport(t *testing.T) {
 				got := b.String()
 				for _, text := range version.has {
 					if !strings.Contains(got, text) {
-						t.Errorf("%q is missing in\n%s", text, got)
+						t.Errorf("report lacks %q:\n%s", text, got)
 					}
 				}
 				for _, text := range version.lacks {
 					if strings.Contains(got, text) {
-						t.Errorf("%q is named in\n%s", text, got)
+						t.Errorf("report contains %q, want it omitted:\n%s", text, got)
 					}
 				}
 				if f != JSON && strings.Contains(got, "<script>") {
-					t.Errorf("a name is taken as HTML in\n%s", got)
+					t.Errorf("report contains \"<script>\", want it escaped:\n%s", got)
 				}
 				if f == JSON && !json.Valid([]byte(got)) {
-					t.Errorf("not JSON:\n%s", got)
+					t.Errorf("report is not valid JSON:\n%s", got)
 				}
 			})
 		}
@@ -94,7 +94,7 @@ func TestUpstream(t *testing.T) {
 	} {
 		m := &pb.Mitigation{Customer: "uni-a", Phase: "active", Action: &pb.Action{Upstream: upstream}, Rules: []string{"dst 203.0.113.9/32 => upstream transit-a"}}
 		if got := ForCustomer("backbone", Customer{ID: "uni-a"}, time.Time{}, []Source{{Mitigation: m}}).Mitigations[0].Done; got != want {
-			t.Errorf("%s: done %q, want %q", upstream, got, want)
+			t.Errorf("upstream %s: Done = %q, want %q", upstream, got, want)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestNeverBegun(t *testing.T) {
 			told = append(told, e.What)
 		}
 		if got.Done != row.done || !slices.Equal(told, row.told) {
-			t.Errorf("%s: done %q, told %q", row.name, got.Done, told)
+			t.Errorf("%s: got Done %q and timeline %q, want %q and %q", row.name, got.Done, told, row.done, row.told)
 		}
 	}
 }

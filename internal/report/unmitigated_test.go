@@ -58,7 +58,7 @@ func TestUnmitigatedAttacks(t *testing.T) {
 		err := api.addUnmitigated(t.Context(), collected, Question{Customer: customer}, uni, 0)
 		got := collected.Unmitigated
 		if err != nil || len(got) != 1 || *got[0].Peak != 2e9 || got[0].Ended == nil {
-			t.Fatalf("for %q: %+v, %v", customer, got, err)
+			t.Fatalf("addUnmitigated(customer %q) = %+v, %v; want one ended attack with a peak of 2 Gbit/s", customer, got, err)
 		}
 		r := &Report{Made: time.Now(), Customer: customer, Unmitigated: got}
 		for _, f := range []Format{HTML, Markdown, JSON, CSV} {
@@ -75,7 +75,7 @@ func TestUnmitigatedAttacks(t *testing.T) {
 				hostile:       f == JSON || f == CSV,
 			} {
 				if strings.Contains(b.String(), word) != want {
-					t.Errorf("%s for %q has %q: %t\n%s", f, customer, word, !want, &b)
+					t.Errorf("%s report for customer %q contains %q = %t, want %t:\n%s", f, customer, word, !want, want, &b)
 				}
 			}
 		}
@@ -99,6 +99,6 @@ func TestUnmitigatedAttacksOfAPastPeriod(t *testing.T) {
 	until := november(31, 0).AsTime()
 	err := API{Traffic: n}.addUnmitigated(t.Context(), r, Question{Until: until}, Customer{}, 0)
 	if err != nil || !n.asked.GetUntil().AsTime().Equal(until) || len(r.Overview.Missing) != 1 {
-		t.Errorf("asked %v, missing %q, error %v", n.asked, r.Overview.Missing, err)
+		t.Errorf("got request %v, Missing %q and error %v; want Until %v, one note and no error", n.asked, r.Overview.Missing, err, until)
 	}
 }

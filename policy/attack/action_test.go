@@ -41,15 +41,15 @@ func TestActionProperties(t *testing.T) {
 		a := row.action
 		got := properties{a.Holds(), a.RouteKind(), a.SparesServices(), a.GivesUp()}
 		if diff := cmp.Diff(row.want, got); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", row.name, diff)
+			t.Errorf("%s: properties (-want +got):\n%s", row.name, diff)
 		}
 		if !a.MoreSevere(milder) || milder.MoreSevere(a) {
-			t.Errorf("%s is not more severe than the row above", row.name)
+			t.Errorf("%s: MoreSevere(previous row) = %t and the reverse = %t, want true and false", row.name, a.MoreSevere(milder), milder.MoreSevere(a))
 		}
 		milder = a
 	}
 	if attack.AskUpstream("transit-a/ntp").GivesUp() {
-		t.Error("a provider that discards one class of packets takes the address offline")
+		t.Error("AskUpstream(\"transit-a/ntp\").GivesUp() = true, want false, because the provider discards only one class of packets")
 	}
 }
 
@@ -66,7 +66,7 @@ func TestActionWire(t *testing.T) {
 		{"a rate is shared", attack.Action{Kind: attack.RateLimit, Rate: 1000}, 4, []flowspec.Action{flowspec.RateLimit(250)}, ""},
 		{"a share of one byte", attack.Action{Kind: attack.RateLimit, Rate: 4}, 4, []flowspec.Action{flowspec.RateLimit(1)}, ""},
 		{"a share that a router may round to 0", attack.Action{Kind: attack.RateLimit, Rate: 3}, 4, nil, reason.RateTooLow},
-		{"the same in packets", attack.Action{Kind: attack.RateLimitPackets, Packets: 3}, 4, nil, reason.RateTooLow},
+		{"a packet rate share below 1", attack.Action{Kind: attack.RateLimitPackets, Packets: 3}, 4, nil, reason.RateTooLow},
 		{"sample after a discard", attack.Action{Kind: attack.Discard, Sample: true}, 1, []flowspec.Action{flowspec.Discard(), sample}, ""},
 		{
 			"sample before a mark",
@@ -75,11 +75,11 @@ func TestActionWire(t *testing.T) {
 			[]flowspec.Action{sample, {Type: flowspec.TrafficMarking, DSCP: 8}},
 			"",
 		},
-		{"a blackhole is no rule", attack.Action{Kind: attack.RTBH}, 1, nil, ""},
+		{"a blackhole has no FlowSpec action", attack.Action{Kind: attack.RTBH}, 1, nil, ""},
 	} {
 		got, why := row.action.Wire(row.parts)
 		if !slices.Equal(got, row.want) || why.Code != row.code {
-			t.Errorf("%s: got %v and code %q, want %v and %q", row.name, got, why.Code, row.want, row.code)
+			t.Errorf("%s: Wire() = %v with code %q, want %v with code %q", row.name, got, why.Code, row.want, row.code)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestSharesNeverExceedTheRate(t *testing.T) {
 		for _, parts := range []float64{1, 3, 7, 31} {
 			sum := parts * float64(attack.ShareOf(total, parts))
 			if sum > total || sum < 0.999999*total {
-				t.Errorf("%v shares of %v add up to %v", parts, total, sum)
+				t.Errorf("%v shares of %v add up to %v, want between 0.999999 times the total and the total", parts, total, sum)
 			}
 		}
 	}

@@ -30,7 +30,7 @@ func TestHasCleanSignatures(t *testing.T) {
 		{"the smaller part", []attack.Signature{measured(0.3, 0.01), measured(0.7, 0.4)}, false},
 	} {
 		if got := (&attack.Signal{Signatures: row.signatures}).HasCleanSignatures(); got != row.want {
-			t.Errorf("%s: got %v, want %v", row.name, got, row.want)
+			t.Errorf("%s: HasCleanSignatures() = %v, want %v", row.name, got, row.want)
 		}
 	}
 }
@@ -43,14 +43,14 @@ func TestMeanLength(t *testing.T) {
 	}{
 		{"from both rates", attack.Signal{BitsPerSecond: 8e9, PacketsPerSecond: 1e6}, 1000},
 		{"rates that give less than an IP header", attack.Signal{BitsPerSecond: 8, PacketsPerSecond: 1e6}, 20},
-		{"rates that give more than a packet", attack.Signal{BitsPerSecond: 8e9, PacketsPerSecond: 1}, 65535},
+		{"rates that give more than the maximum packet size", attack.Signal{BitsPerSecond: 8e9, PacketsPerSecond: 1}, 65535},
 		{"from a range", attack.Signal{PacketLengths: []flowspec.Range{{Lo: 400, Hi: 600}}}, 500},
 		{"an open range ends at the usual MTU", attack.Signal{PacketLengths: []flowspec.Range{{Lo: 500, Hi: 65535}}}, 1000},
 		{"from the vector", attack.Signal{Vector: attack.VectorSYNFlood}, 40},
 		{"unknown", attack.Signal{Vector: attack.VectorUDPFlood, BitsPerSecond: 8e9}, 0},
 	} {
 		if got := row.signal.MeanLength(); got != row.want {
-			t.Errorf("%s: got %v, want %v", row.name, got, row.want)
+			t.Errorf("%s: MeanLength() = %v, want %v", row.name, got, row.want)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func TestAmplificationFrom(t *testing.T) {
 		0: "", 443: "", 53: "dns_amplification", 11211: "memcached_amplification", 32410: "plex_amplification", 32414: "plex_amplification",
 	} {
 		if got, known := attack.AmplificationFrom(port); got != want || known != (want != "") {
-			t.Errorf("port %d: got %q and %v, want %q", port, got, known, want)
+			t.Errorf("AmplificationFrom(%d) = %q, %v; want %q, %v", port, got, known, want, want != "")
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestLeaveServices(t *testing.T) {
 		{"a port on one host", []attack.Service{dns}, 32, []string{
 			"203.0.113.52/32 proto udp", "203.0.113.53/32 proto udp dport <=52|>=54", "203.0.113.53/32 proto udp frag any:is-fragment",
 		}},
-		{"no room to divide the target", []attack.Service{dns}, 1, []string{
+		{"the limit on destinations prevents a split", []attack.Service{dns}, 1, []string{
 			"203.0.113.52/31 proto udp dport <=52|>=54", "203.0.113.52/31 proto udp frag any:is-fragment",
 		}},
 	} {
@@ -102,7 +102,7 @@ func TestLeaveServices(t *testing.T) {
 		}
 		slices.Sort(got)
 		if diff := cmp.Diff(row.want, got); diff != "" || why.Code != "" {
-			t.Errorf("%s: code %q (-want +got):\n%s", row.name, why.Code, diff)
+			t.Errorf("%s: LeaveServices() code = %q, want none; matches (-want +got):\n%s", row.name, why.Code, diff)
 		}
 	}
 }

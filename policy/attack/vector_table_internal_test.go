@@ -6,12 +6,12 @@ import "testing"
 func TestKnownVectors(t *testing.T) {
 	for _, info := range Vectors() {
 		if !info.Name.Known() || info.Description == "" {
-			t.Errorf("%q: known %v, description %q", info.Name, info.Name.Known(), info.Description)
+			t.Errorf("vector %q: Known() = %v, Description = %q; want true and a description", info.Name, info.Name.Known(), info.Description)
 		}
 	}
 	for _, v := range []Vector{"", "udp", "UDP_FLOOD", "dns_amplification "} {
 		if _, ok := InfoOf(v); ok || v.Known() {
-			t.Errorf("%q is known", v)
+			t.Errorf("vector %q: InfoOf ok = %t, Known() = %t; want both false", v, ok, v.Known())
 		}
 	}
 }

@@ -61,7 +61,9 @@ func TestPropertyTruncation(t *testing.T) {
 					protected, passes := importAndCheck(text[:cut])
 					missing := slices.ContainsFunc(far, func(a netip.Addr) bool { return !protected.Contains(a) })
 					if passes && missing || cut == len(text) && !passes || protected.Contains(netip.MustParseAddr("203.0.113.31")) {
-						t.Fatalf("seed %d: passes is %t with %v protected, of the far ends %v:\n%s", seed, passes, protected.Prefixes(), far, text[:cut])
+						t.Fatalf("seed %d, first %d of %d bytes: check passes = %t, protected = %v; "+
+							"want a pass for the full text, a pass only if all of %v are protected, and 203.0.113.31 unprotected:\n%s",
+							seed, cut, len(text), passes, protected.Prefixes(), far, text[:cut])
 					}
 				}
 			}
@@ -106,7 +108,7 @@ func TestFarEnds(t *testing.T) {
 			official := newCustomerIndex(known()).official
 			got := slices.DeleteFunc(protected.Prefixes(), func(p netip.Prefix) bool { return !official.OverlapsPrefix(p) })
 			if fmt.Sprint(got) != tt.want || !passes {
-				t.Errorf("protected %v, want %s; the check passes: %t", got, tt.want, passes)
+				t.Errorf("protected = %v, check passes = %t; want %s and true", got, passes, tt.want)
 			}
 		})
 	}

@@ -31,7 +31,7 @@ func TestFind(t *testing.T) {
 		text, want string
 	}{
 		{
-			"what points to a customer", `hostname pe1
+			"each kind of evidence for a customer", `hostname pe1
 interface et1
  ip address 198.51.100.1/30
 interface et2
@@ -61,7 +61,7 @@ router bgp 64500
 `,
 		},
 		{
-			"what speaks for two customers", `hostname pe1
+			"conflicting evidence for two customers", `hostname pe1
 interface et1
  description Museum
  ip address 198.51.100.5/30
@@ -216,7 +216,7 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 				fmt.Fprintf(&got, "%s %s %s%s%s\n", s.Prefix, s.Kind, customer, protected, strings.TrimPrefix(s.String(), s.Prefix.String()))
 			}
 			if diff := cmp.Diff(tt.want, got.String()); diff != "" {
-				t.Error(diff)
+				t.Errorf("Find() (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -257,15 +257,15 @@ ip route 203.0.113.0/24 198.51.100.2
 		"uni-a 2001:db8:ffff::/126 pe1 et1",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("imported blocks and links (-want +got):\n%s", diff)
 	}
 	docs = append(result.Documents, docs[1:]...)
 	if open := Open(Find(routers, docs)); len(open) > 0 {
-		t.Errorf("not protected after the import: %v", open)
+		t.Errorf("after the import: Unresolved() = %v, want none", open)
 	}
 	for _, d := range Collect("routers", Find(routers, docs), docs).Documents(docs).Documents {
 		if d.GetCustomer() != nil {
-			t.Errorf("a second import changes %v", d)
+			t.Errorf("second import returned the customer document %v, want none", d)
 		}
 	}
 }

@@ -118,10 +118,10 @@ cust-a [198.51.100.67/31]
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.want, describe(got)); diff != "" {
-				t.Error(diff)
+				t.Errorf("Read() routers (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(tt.findings, fmt.Sprint(findings)); diff != "" && len(findings)+len(tt.findings) > 0 {
-				t.Error(diff)
+				t.Errorf("Read() findings (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -63,7 +63,7 @@ func TestSaved(t *testing.T) {
 			return everyTenth(s, "Press any key to continue (Q to quit)\r\x1b[K")
 		}},
 		{"a pager whose control characters are lost", nil, func(s string) string { return everyTenth(s, "--More--        ") }},
-		{"a line for each page", nil, func(s string) string { return everyTenth(s, "---(more)---\n") }},
+		{"a pager prompt on its own line", nil, func(s string) string { return everyTenth(s, "---(more)---\n") }},
 		{"display set", []string{junosText}, set},
 		{"without a header", []string{xrText, eosText}, func(s string) string { return s[strings.Index(s, "hostname "):] }},
 		{"one file for all", []string{junosText + "\n" + xrText + "\n" + eosText + frrText + srosText + srosMDText}, func(s string) string { return s }},
@@ -88,7 +88,7 @@ func TestSaved(t *testing.T) {
 					t.Fatal(err)
 				}
 				if diff := cmp.Diff(describe(want), describe(got)); diff != "" || len(findings) > 0 {
-					t.Errorf("%v\n%s", findings, diff)
+					t.Errorf("Read() findings = %v, want none; routers (-want +got):\n%s", findings, diff)
 				}
 			}
 		})
@@ -97,10 +97,10 @@ func TestSaved(t *testing.T) {
 
 func TestNames(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
-		{"of the host", "hostname pe1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe1]"},
-		{"of the prompt", "pe2#show running-config interface et1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe2]"},
-		{"of the prompt of Junos", "{master}\nadmin@pe3> show configuration interfaces\nxe-0/0/0 {\n unit 0 {\n  family inet {\n   address 192.0.2.1/30;\n  }\n }\n}\n", "[pe3]"},
-		{"of the file", "interface et1\n ip address 192.0.2.1/30\n", "[pe9.example]"},
+		{"from the hostname statement", "hostname pe1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe1]"},
+		{"from the prompt", "pe2#show running-config interface et1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe2]"},
+		{"from the Junos prompt", "{master}\nadmin@pe3> show configuration interfaces\nxe-0/0/0 {\n unit 0 {\n  family inet {\n   address 192.0.2.1/30;\n  }\n }\n}\n", "[pe3]"},
+		{"from the file name", "interface et1\n ip address 192.0.2.1/30\n", "[pe9.example]"},
 		{"two hosts without a header", "hostname a\ninterface et1\n ip address 192.0.2.1/30\nhostname b\ninterface et1\n ip address 192.0.2.2/30\n", "[a b]"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestNames(t *testing.T) {
 				got = append(got, r.Name)
 			}
 			if diff := cmp.Diff(tt.want, fmt.Sprint(got)); diff != "" {
-				t.Error(diff)
+				t.Errorf("router names (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -122,12 +122,12 @@ func TestNames(t *testing.T) {
 // TestNotUnderstood has lines that are no address of the interface, and those that may be one.
 func TestNotUnderstood(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
-		{"a new word", "interface et1\n ip address 192.0.2.1/30\n ip anycast-address 198.51.100.1/30\n ip anycast-address 198.51.100.5/30\n", `x:3: address on et1 not understood: ip anycast-address 198.51.100.1/30 x:4: `},
-		{"one with a wrong mask", "interface et1\n ip address 192.0.2.1 255.0.255.0\n", "address on et1 not understood"},
+		{"an unknown keyword", "interface et1\n ip address 192.0.2.1/30\n ip anycast-address 198.51.100.1/30\n ip anycast-address 198.51.100.5/30\n", `x:3: address on et1 not understood: ip anycast-address 198.51.100.1/30 x:4: `},
+		{"an invalid netmask", "interface et1\n ip address 192.0.2.1 255.0.255.0\n", "address on et1 not understood"},
 		{"a virtual address in the subnet", "interface et1\n ip address 192.0.2.1/30\n vrrp 1 ipv4 192.0.2.2\n", ""},
 		{"a virtual address elsewhere", "interface et1\n ip address 192.0.2.1/30\n vrrp 1 ipv4 198.51.100.2\n", "address on et1 not understood"},
 		{"a relay and a tunnel", "interface et1\n ip address 192.0.2.1/30\n ip helper-address 198.51.100.2\n tunnel destination 198.51.100.2\n", ""},
-		{"a length without an address", "configure {\n router \"Base\" {\n  interface \"a\" {\n   ipv4 {\n    primary {\n     address 192.0.2.1\n    }\n   }\n  }\n }\n}\n", "without a prefix length"},
+		{"an address without a prefix length", "configure {\n router \"Base\" {\n  interface \"a\" {\n   ipv4 {\n    primary {\n     address 192.0.2.1\n    }\n   }\n  }\n }\n}\n", "without a prefix length"},
 		{"lines without indentation", "interface et1\nip address 192.0.2.1/30\n", "lost their indentation"},
 		{"the end is missing", junosText[:len(junosText)/2], "braces are missing"},
 		{"the beginning is missing", junosText[len(junosText)/2:], "braces are missing"},
@@ -161,7 +161,7 @@ func TestNotUnderstood(t *testing.T) {
 				got = err.Error()
 			}
 			if !regexp.MustCompile(tt.want).MatchString(got) || tt.want == "" && got != "[]" {
-				t.Errorf("got %s, want %s", got, tt.want)
+				t.Errorf("Read() findings or error = %s, want a match for %q (none if empty)", got, tt.want)
 			}
 		})
 	}
@@ -177,7 +177,7 @@ func fuzz(f *testing.F, seeds ...string) {
 		subnets := map[netip.Prefix]bool{}
 		for _, s := range Find(all, nil) {
 			if !s.Prefix.IsValid() || s.Prefix != s.Prefix.Masked() {
-				t.Errorf("%v is no subnet", s.Prefix)
+				t.Errorf("Find() returned the subnet %v, want a valid, masked prefix", s.Prefix)
 			}
 			subnets[s.Prefix] = true
 		}
@@ -185,7 +185,7 @@ func fuzz(f *testing.F, seeds ...string) {
 			for _, i := range r.Interfaces {
 				for _, p := range i.Addresses {
 					if !subnets[p.Masked()] && !isPrivate(p.Addr()) {
-						t.Errorf("%s of %s is not listed", p, i.Name)
+						t.Errorf("Find() omits the subnet of %s on interface %s, want it listed", p, i.Name)
 					}
 				}
 			}

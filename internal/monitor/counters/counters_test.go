@@ -17,17 +17,17 @@ func TestLiveRates(t *testing.T) {
 		bits, dropped      float64 // 0: unknown
 	}{
 		{"the first report", 100, 50, 50, 0, 0},
-		{"at once after a change", 101, 60, 50, 0, 0},
-		{"the next one", 105, 60, 55, 16e6, 8e6},
+		{"too soon after the previous report", 101, 60, 50, 0, 0},
+		{"five seconds after the first report", 105, 60, 55, 16e6, 8e6},
 		{"unchanged", 110, 60, 55, 0, 0},
-		{"a change of an unknown time", 115, 70, 65, 0, 0},
-		{"moving again", 120, 75, 70, 8e6, 8e6},
+		{"first change after a stall", 115, 70, 65, 0, 0},
+		{"second change after a stall", 120, 75, 70, 8e6, 8e6},
 		{"reset", 125, 5, 5, 0, 0},
 		{"after the reset", 130, 10, 5, 8e6, 0},
 	} {
 		h.addLive(sample{at: row.seconds * time.Second, bytes: row.matched * bytes, droppedBytes: row.discarded * bytes})
 		if (h.rates == nil) != (row.bits == 0) || h.rates.GetBitsPerSecond() != row.bits || h.rates.GetDiscardedBitsPerSecond() != row.dropped {
-			t.Errorf("%s: %v", row.name, h.rates)
+			t.Errorf("%s: rates = %v, want %g bit/s, %g of them discarded (nil if both are 0)", row.name, h.rates, row.bits, row.dropped)
 		}
 	}
 }
@@ -45,11 +45,11 @@ func TestCachedRates(t *testing.T) {
 				known, settled := h.rates != nil, now >= 4*poll+3*refresh+poll
 				if now <= stop && known && (math.Abs(h.rates.GetBitsPerSecond()/8000-1) > 0.25 || math.Abs(h.rates.GetDiscardedBitsPerSecond()/h.rates.GetBitsPerSecond()-0.9) > 1e-9) ||
 					now <= stop && settled && !known {
-					t.Fatalf("refresh %d s, phase %d s: after %d s the rates are %v", refresh, phase, now, h.rates)
+					t.Fatalf("refresh %d s, phase %d s: after %d s rates = %v, want 8000 bit/s ±25 %% with 90 %% discarded (nil allowed = %t)", refresh, phase, now, h.rates, !settled)
 				}
 			}
 			if h.rates != nil {
-				t.Fatalf("refresh %d s, phase %d s: the rate outlasts the traffic", refresh, phase)
+				t.Fatalf("refresh %d s, phase %d s: after the traffic stopped rates = %v, want nil", refresh, phase, h.rates)
 			}
 		}
 	}
@@ -66,7 +66,7 @@ func TestRatesByPackets(t *testing.T) {
 	} {
 		row.sample.at = time.Second
 		if got := ratesBetween(sample{}, row.sample); got.GetBitsPerSecond() != row.bits || got.GetDiscardedBitsPerSecond() != row.dropped || (got == nil) != (row.bits == 0) {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: ratesBetween() = %v, want %g bit/s, %g of them discarded (nil if both are 0)", name, got, row.bits, row.dropped)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		w.t.Fatalf("%v %+v", err, out.Decision.Verdict)
+		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision.Verdict, err)
 	}
 }
 
@@ -149,15 +149,15 @@ func TestPolledStates(t *testing.T) {
 		{"listed", discard, rows(w.row(ours, 0)), "accepted", "no packet"},
 		{"counted earlier", discard, rows(w.row(ours, 5)), "installed", ""},
 		{"rewritten", discard, rows(w.row("dst 2001:db8::7/128 src ::/0 proto udp sport 53-54 len 1000-65535", 5)), "installed", ""},
-		{"listed in half a walk", discard, telemetry.Table{Rules: []telemetry.Rule{w.row(ours, 5)}, Incomplete: "half"}, "installed", ""},
+		{"listed in an incomplete table", discard, telemetry.Table{Rules: []telemetry.Rule{w.row(ours, 5)}, Incomplete: "half"}, "installed", ""},
 		{"disabled", discard, rows(with(w.row(ours, 0), func(r *telemetry.Rule) { r.Disabled = "off" })), "refused", "off"},
 		{"missing", discard, rows(w.row("dst 2001:db8::8/128", 5)), "absent", ""},
-		{"half a walk", discard, telemetry.Table{Incomplete: "half"}, "unknown", "half"},
+		{"missing from an incomplete table", discard, telemetry.Table{Incomplete: "half"}, "unknown", "half"},
 		{"omitted", discard, telemetry.Table{Omits: func(flowspec.Match) string { return "too long" }}, "unknown", "too long"},
-		{"a cut name", discard, rows(cut), "unknown", "truncated"},
-		{"a cut name that is valid", discard, rows(w.row("dst 2001:db8::7/128 proto udp sport 5", 5)), "unknown", "truncated"},
+		{"a truncated name", discard, rows(cut), "unknown", "truncated"},
+		{"a truncated name that still parses", discard, rows(w.row("dst 2001:db8::7/128 proto udp sport 5", 5)), "unknown", "truncated"},
 		{"an unreadable name", discard, rows(telemetry.Named("?", flowspec.IPv6, nil, errors.New("no"))), "unknown", "cannot be parsed"},
-		{"twice", discard, rows(w.row(ours, 5), w.row(ours, 6)), "unknown", "told apart"},
+		{"listed twice", discard, rows(w.row(ours, 5), w.row(ours, 6)), "unknown", "told apart"},
 		{"no policer", limit, rows(w.row(ours, 5)), "unknown", "no policer"},
 		{"an old policer", discard, rows(with(w.row(ours, 5), func(r *telemetry.Rule) { r.Policers, r.HasDropped = 1, true })), "unknown", "lists a policer"},
 	} {
@@ -167,11 +167,11 @@ func TestPolledStates(t *testing.T) {
 			var e *pb.RuleEvidence
 			for i := range 8 {
 				if e = w.poll(row.table); i < 3 && word(e) == "absent" {
-					t.Errorf("absent after %d polls, when the router may still be installing it", i+1)
+					t.Errorf("state after %d polls = absent, want another state while the router may still be installing the rule", i+1)
 				}
 			}
 			if word(e) != row.want || !strings.Contains(e.GetDetail(), row.detail) || e.GetRates() != nil || row.want == "unknown" && e.GetPackets() > 0 {
-				t.Errorf("%v, want %s (%s)", e, row.want, row.detail)
+				t.Errorf("evidence = %v, want state %s, detail containing %q, no rates, and no packets if the state is unknown", e, row.want, row.detail)
 			}
 		})
 	}
@@ -195,12 +195,13 @@ func TestPolledRates(t *testing.T) {
 			e := w.poll(rows(w.row(ours, packets)))
 			got := w.rate()
 			if known := got.Known(); known != (i >= 5) || known && (got.Met != 800_000 || got.Passed != 0) || (word(e) == "hitting") != (i > 0) || e.GetDiscardedPackets() != packets {
-				t.Errorf("%s, poll %d: %+v from %v", event, i, got, e)
+				t.Errorf("%s, poll %d: got rate %+v and evidence %v; want known = %t (800000 bit/s, none passed), hitting = %t and %d discarded packets",
+					event, i, got, e, i >= 5, i > 0, packets)
 			}
 		}
 	}
 	if got := w.store.Rates(w.State(), w.now+10*interval)[1]; got.Met > 0 {
-		t.Errorf("an expired report counts: %v", got)
+		t.Errorf("10 intervals after the last poll: rate = %v, want Met 0", got)
 	}
 }
 
@@ -215,7 +216,7 @@ func TestPartlyUnknown(t *testing.T) {
 	for i, incomplete := range []string{"half", "", "", "", "", ""} { // unknown, then absent
 		w.poll(telemetry.Table{Rules: []telemetry.Rule{w.row("dst 198.18.0.1/32 proto udp", uint64(8+i))}, Incomplete: incomplete})
 		if after := w.rate(); before != (incident.Count{Met: 160}) || after.Known() {
-			t.Errorf("poll %d: rates %v, then %v", i, before, after)
+			t.Errorf("poll %d: rate = %v with both rules and %v with one, want Met 160 and then an unknown rate", i, before, after)
 		}
 	}
 }
@@ -270,7 +271,7 @@ func TestSecondRouter(t *testing.T) {
 			row.second(w, i)
 		}
 		if got := w.rate(); got != row.want {
-			t.Errorf("it %s: %+v, want %+v", name, got, row.want)
+			t.Errorf("second router %s: rate = %+v, want %+v", name, got, row.want)
 		}
 	}
 }
@@ -284,7 +285,7 @@ func TestIdleRuleIsCounted(t *testing.T) {
 		w.poll(rows(w.row(match, 0)))
 	}
 	if got := w.store.Rates(w.State(), w.now)[1]; got != (incident.Count{Routers: 1}) {
-		t.Errorf("%+v", got)
+		t.Errorf("rate = %+v, want zero rates from 1 router", got)
 	}
 }
 
@@ -300,7 +301,7 @@ func TestReportedRates(t *testing.T) {
 			req.Rules = append(req.Rules, &pb.RuleEvidence{Key: key, State: pb.EvidenceState_EVIDENCE_STATE_HITTING, Bytes: 1e9 + 1000*uint64(i), Rates: &pb.CounterRates{BitsPerSecond: 1}})
 		}
 		if w.now += interval; w.store.Put("edge1", req, w.now) != nil || w.store.Rates(w.State(), w.now)[1].Met != row.want {
-			t.Errorf("report %d: %v, want %v", i, w.store.Rates(w.State(), w.now), row.want)
+			t.Errorf("after report %d: Rates() = %v, want Met %v for M1 and no error from Put", i, w.store.Rates(w.State(), w.now), row.want)
 		}
 	}
 }
@@ -323,7 +324,7 @@ func TestDeadRouters(t *testing.T) {
 				mu.Unlock()
 				defer hanging.Add(-1)
 				if end, ok := ctx.Deadline(); !ok || time.Until(end) > TimeoutIntervals*interval {
-					t.Error("a poll has no timeout")
+					t.Errorf("poll deadline = %v (set: %t), want one within %v", end, ok, TimeoutIntervals*interval)
 				}
 				<-ctx.Done()
 				return nil, errors.New("no answer")
@@ -344,33 +345,36 @@ func TestDeadRouters(t *testing.T) {
 		before := answers.Load()
 		pass(10 * interval)
 		if n := answers.Load() - before; n != 10 || most.Load() > maxPolls+maxRetries || hanging.Load() != maxRetries {
-			t.Errorf("the live router was polled %d times in 10 intervals; %d polls hung at once, and %d do now", n, most.Load(), hanging.Load())
+			t.Errorf("got %d polls of the live router in 10 intervals, a peak of %d hanging polls and %d now; want 10, at most %d, and %d",
+				n, most.Load(), hanging.Load(), maxPolls+maxRetries, maxRetries)
 		}
 		if !p.matchMu.TryLock() || !w.store.mu.TryLock() {
-			t.Fatal("a lock is held while routers are polled")
+			t.Fatal("Poller.matchMu or Store.mu is locked while polls hang, want both unlocked")
 		}
 		p.matchMu.Unlock()
 		w.store.mu.Unlock()
 		complete, incomplete := w.store.Reports(deps.Elapsed(), wanted.AllRoutes())
 		if rate := w.store.Rates(w.State(), deps.Elapsed())[1]; len(complete) > 0 || len(incomplete) == 0 || rate.Met == 0 || rate.Known() {
-			t.Errorf("%d complete and %d incomplete reports, rate %v", len(complete), len(incomplete), rate)
+			t.Errorf("got %d complete and %d incomplete reports and rate %v; want 0, at least 1, and Met > 0 with an unknown passed rate", len(complete), len(incomplete), rate)
 		}
 		sources := w.store.Sources("n1", deps.Elapsed(), time.Now())
 		if live, dead, typo := sources[0], sources[1], sources[routers+1]; live.GetState() != OK || live.GetLastAnswer() == nil ||
 			dead.GetState() != Failing || dead.GetProblem() != "no answer" || dead.GetLastAnswer() != nil || !strings.Contains(typo.GetProblem(), "no Router document") {
-			t.Errorf("sources %v; %v; %v", live, dead, typo)
+			t.Errorf("live source = %v, want OK with a last answer\n"+
+				"hanging source = %v, want Failing with \"no answer\" and no last answer\n"+
+				"misspelt source = %v, want a problem containing \"no Router document\"", live, dead, typo)
 		}
 		if n := testutil.CollectAndCount(p, "tidegate_counters_up"); n != len(targets) {
-			t.Errorf("%d routers have a metric", n)
+			t.Errorf("got %d tidegate_counters_up series, want %d", n, len(targets))
 		}
 		if err := w.store.Put("edge1", &pb.ReportEvidenceRequest{}, deps.Elapsed()); !errors.Is(err, ErrPolled) {
-			t.Errorf("a polled router may report too: %v", err)
+			t.Errorf("Put() for a polled router = %v, want ErrPolled", err)
 		}
 
 		follows.Store(true) // the next leader polls, and nothing may count twice
 		pass(time.Second)
 		if rates := w.store.Rates(w.State(), deps.Elapsed()); hanging.Load() > 0 || len(rates) > 0 || testutil.CollectAndCount(p) > 0 {
-			t.Errorf("a follower has %d polls and the rates %v", hanging.Load(), rates)
+			t.Errorf("as follower: got %d running polls, rates %v and %d metrics, want none of each", hanging.Load(), rates, testutil.CollectAndCount(p))
 		}
 	})
 }
@@ -405,7 +409,7 @@ func BenchmarkRound(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if n := round(); n != 2000 {
-			b.Fatalf("%d mitigations have a rate", n)
+			b.Fatalf("got %d mitigations with a known rate, want 2000", n)
 		}
 	}
 }

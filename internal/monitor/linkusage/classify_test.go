@@ -36,16 +36,16 @@ func TestJudge(t *testing.T) {
 	clean := ledger.Report{}
 	tests := []struct {
 		name      string
-		links     []inventory.Link // beside the first; nil: none
-		hour      func(hour int, h *hourResults)
-		blind     bool // only the border is sampled
-		elsewhere bool // it sent by another interface lately
-		seen      int  // days before on which sampling may have missed something
+		links     []inventory.Link               // beside the first; nil: none
+		hour      func(hour int, h *hourResults) // modifies the query results of each hour
+		blind     bool                           // only the border is sampled
+		elsewhere bool                           // it sent by another interface lately
+		seen      int                            // days before on which sampling may have missed something
 		want      ledger.Report
 	}{
 		{name: "nothing from the link", want: clean},
 		{
-			name: "hidden by a router",
+			name: "web and DNS clients behind the link address",
 			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{row(tcp, 0, 443, mbit, 150), row(udp, 0, 53, mbit/10, 80), row(tcp, 0, 179, mbit, 80)}
 			},
@@ -76,7 +76,7 @@ func TestJudge(t *testing.T) {
 			want: clean,
 		},
 		{
-			name: "a little",
+			name: "too little traffic to count as use",
 			hour: func(hour int, h *hourResults) {
 				if hour == 3 {
 					h.sent = []flow.Row{row(tcp, 0, 443, 500_000, 500)}
@@ -85,7 +85,7 @@ func TestJudge(t *testing.T) {
 			want: unknown(LittleTraffic),
 		},
 		{
-			name: "forged by others, whose victims answer",
+			name: "spoofed link address that receives replies",
 			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{forged(row(tcp, 0, 443, 100*mbit, 60)), forged(row(udp, 0, 53, 100*mbit, 60))}
 				h.answers = []flow.Row{forged(row(udp, 53, 0, 1000*mbit, 1300))}
@@ -93,20 +93,20 @@ func TestJudge(t *testing.T) {
 			want: unknown(OtherInterface + ": interface ae0 of border"),
 		},
 		{
-			name: "by an interface that the inventory does not know",
+			name: "traffic enters through another interface",
 			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{forged(row(tcp, 0, 443, mbit, 150))}
 			},
 			want: unknown(OtherInterface + ": interface ae0 of border"),
 		},
-		{name: "by another interface lately, and silent now", elsewhere: true, want: unknown(WrongInterface)},
+		{name: "recently on another interface, and no traffic now", elsewhere: true, want: unknown(WrongInterface)},
 		{
-			name: "forged lately, and its BFD comes in where it should", elsewhere: true,
+			name: "recently on another interface, but BFD confirms the interface", elsewhere: true,
 			hour: func(_ int, h *hourResults) { h.sent = []flow.Row{row(udp, 0, 3784, mbit/100, 66)} },
 			want: clean,
 		},
 		{
-			name: "an address of the block that no link has",
+			name: "sender in the link block that belongs to no link",
 			hour: func(_ int, h *hourResults) {
 				stray := forged(row(tcp, 0, 443, mbit, 150))
 				stray.Source = netip.MustParseAddr("198.18.0.9")
@@ -115,7 +115,7 @@ func TestJudge(t *testing.T) {
 			want: ledger.Report{Strays: []netip.Prefix{netip.MustParsePrefix("198.18.0.9/32")}},
 		},
 		{
-			name: "flooded",
+			name: "the link address is flooded",
 			hour: func(_ int, h *hourResults) {
 				h.sent = []flow.Row{row(icmp, 0, 0, mbit/100, 70)}
 				h.answers = []flow.Row{forged(row(udp, 0, 0, 1000*mbit, 800)), forged(row(udp, 4500, 0, mbit, 800)), forged(row(tcp, 0, 443, mbit, 800))}
@@ -123,7 +123,7 @@ func TestJudge(t *testing.T) {
 			want: unknown(ledger.Receiving),
 		},
 		{
-			name: "a holiday",
+			name: "a third of the baseline traffic",
 			hour: func(_ int, h *hourResults) { h.volume[0].Bytes /= 3 },
 			want: unknown(QuietCustomer),
 		},
@@ -136,7 +136,7 @@ func TestJudge(t *testing.T) {
 			want: unknown(QuietCustomer),
 		},
 		{
-			name: "the router was silent for an hour",
+			name: "the router exported no flows for an hour",
 			hour: func(hour int, h *hourResults) {
 				if hour == 12 {
 					h.volume = h.volume[1:]
@@ -145,12 +145,12 @@ func TestJudge(t *testing.T) {
 			want: unknown(ExporterSilent),
 		},
 		{
-			name: "1:50000",
+			name: "sampling 1:50000",
 			hour: func(_ int, h *hourResults) { h.volume[0].Rate = 50_000 },
 			want: unknown(LowSampling),
 		},
 		{
-			name: "1:50000 for days",
+			name: "sampling 1:50000 after two days without use",
 			hour: func(_ int, h *hourResults) { h.volume[0].Rate = 50_000 }, seen: 2,
 			want: clean,
 		},
@@ -160,23 +160,23 @@ func TestJudge(t *testing.T) {
 			want: unknown(UnknownSampling),
 		},
 		{
-			name: "more flows than are read",
+			name: "query result is truncated",
 			hour: func(_ int, h *hourResults) { h.answers = make([]flow.Row, maxRows) },
 			want: unknown(TooManyFlows),
 		},
-		{name: "from outside: nothing", blind: true, want: clean},
+		{name: "border only: no traffic", blind: true, want: clean},
 		{
-			name: "from outside: answers", blind: true,
+			name: "border only: inbound replies", blind: true,
 			hour: func(_ int, h *hourResults) { h.answers = []flow.Row{forged(row(tcp, 443, 0, mbit, 1000))} },
 			want: ledger.Report{Sending: []ledger.Use{{Prefix: prefix, Bytes: 24 * mbit, Services: []string{"tcp/443"}, Basis: ledger.Inbound}}},
 		},
 		{
-			name: "from outside: an upload, of which only acknowledgements come in", blind: true,
+			name: "border only: acknowledgements of an upload", blind: true,
 			hour: func(_ int, h *hourResults) { h.arrived = []flow.Row{forged(row(tcp, 0, 0, mbit, 52))} },
 			want: unknown(OneWay),
 		},
 		{
-			name: "from outside: an attack that looks like answers", blind: true,
+			name: "border only: a short attack that looks like replies", blind: true,
 			hour: func(hour int, h *hourResults) {
 				if hour == 20 {
 					h.answers = []flow.Row{forged(row(tcp, 80, 0, 1000*mbit, 1000))}
@@ -185,14 +185,14 @@ func TestJudge(t *testing.T) {
 			want: unknown(OneWay),
 		},
 		{
-			name: "from outside: a flood that may hide answers", blind: true,
+			name: "border only: a flood that may hide replies", blind: true,
 			hour: func(_ int, h *hourResults) {
 				h.answers = []flow.Row{forged(row(udp, 0, 0, 1000*mbit, 800)), forged(row(tcp, 443, 0, mbit, 1000))}
 			},
 			want: unknown(OneWay),
 		},
 		{
-			name: "from outside: several links", blind: true, links: []inventory.Link{{Prefix: other, PE: "pe2", Interface: "Gi0/0/1"}},
+			name: "border only: several links", blind: true, links: []inventory.Link{{Prefix: other, PE: "pe2", Interface: "Gi0/0/1"}},
 			want: ledger.Report{Unknown: []ledger.Unknown{{Prefix: prefix, Why: SeveralLinks}, {Prefix: other, Why: SeveralLinks}}},
 		},
 	}
@@ -233,7 +233,7 @@ func TestJudge(t *testing.T) {
 			got := classifyDay(n, d, u, func(*link) linkHistory { return linkHistory{unseen: tt.seen, elsewhere: tt.elsewhere} })
 			tt.want.Day, tt.want.Over, got.Note = firstDay, true, ""
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateComparable(netip.Prefix{})); diff != "" {
-				t.Errorf("report (-want +got):\n%s", diff)
+				t.Errorf("classifyDay() (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -248,7 +248,7 @@ func TestPlace(t *testing.T) {
 		"TwoHundredGigE0/0/0/1": "TH0/0/0/1", "HundredGigE0/0/0/1.20": "Hu0/0/0/1.20", "et-0/0/3": "et-0/0/3.0",
 	} {
 		if a, b := n.interfaceOf("pe1", inventoried), n.interfaceOf("PE1.example.net", flow); a != b {
-			t.Errorf("%s is %v, and %s is %v", inventoried, a, flow, b)
+			t.Errorf("interfaceOf(%q) = %v and interfaceOf(%q) = %v, want them equal", inventoried, a, flow, b)
 		}
 	}
 }

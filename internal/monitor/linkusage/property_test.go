@@ -47,7 +47,7 @@ func TestPropertyJudge(t *testing.T) {
 			}
 			links[l.prefix].clean++
 			if l.inUse(day) {
-				t.Errorf("%s of %s is called clean on day %d, though it is in use: %+v", l.prefix, l.customer.id, day, *l)
+				t.Errorf("link %s of %s is in use, but was classified as clean on day %d, want sending or unknown: %+v", l.prefix, l.customer.id, day, *l)
 			}
 		}
 	}
@@ -59,14 +59,14 @@ func TestPropertyJudge(t *testing.T) {
 			if l.speed > 0 {
 				right++
 			} else {
-				t.Logf("wrongly %+v %+v", *l, *j)
+				t.Logf("false positive: %+v %+v", *l, *j)
 			}
 		}
 		if l.speed >= 1e4 && l.enters == l.iface {
 			wanted++
 			if j.sending == 0 {
 				missed++
-				t.Logf("missed %+v", *l)
+				t.Logf("false negative: %+v", *l)
 			}
 		}
 		if l.speed == 0 && l.other > 0 && (!l.outside || len(l.customer.interfaces) == 1) {
@@ -76,11 +76,11 @@ func TestPropertyJudge(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d links, %d in use at 10 kbit/s or more, %d found, %d of them rightly, %d missed, %d unused of which %d are clean; %v", len(g.links), wanted, found, right, missed, unused, clean, why)
+	t.Logf("%d links, %d in use at 10 kbit/s or more, %d detected, %d of them correctly, %d missed, %d unused of which %d are clean; unknown days by reason: %v", len(g.links), wanted, found, right, missed, unused, clean, why)
 	if right*100 < found*99 || missed*100 > wanted {
-		t.Error("precision or recall is below 99 %")
+		t.Errorf("%d of %d detected links are in use, and %d of %d links in use were missed; want precision and recall of at least 99 %%", right, found, missed, wanted)
 	}
 	if clean*100 < unused*80 {
-		t.Error("too few unused links are called clean")
+		t.Errorf("%d of %d unused links were classified as clean, want at least 80 %%", clean, unused)
 	}
 }

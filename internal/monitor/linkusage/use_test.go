@@ -25,14 +25,14 @@ type scenario struct {
 	protocol    uint8
 	port, far   uint16
 	out, in     stream
-	hours       int  // 0: all day
-	ipv6        bool // the link's family
-	otherFamily bool // only the other family is exported
-	named       bool // the inventory names the interface, and flows number it
-	borderOnly  bool // interface 7 is not sampled
-	forged      bool // its packets enter from outside
-	unrated     bool
-	lacks       []flow.Column
+	hours       int           // 0: all day
+	ipv6        bool          // the link's family
+	otherFamily bool          // only the other family is exported
+	named       bool          // the inventory names the interface, and flows number it
+	borderOnly  bool          // interface 7 is not sampled
+	forged      bool          // its packets enter from outside
+	unrated     bool          // the sampling rate is unknown
+	lacks       []flow.Column // fields that the store does not record
 }
 
 func (s scenario) rows(at time.Time, here netip.Addr) (rows []flow.Row) {
@@ -135,7 +135,7 @@ func TestVerdicts(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := tt.verdict(t); got != tt.want {
-				t.Errorf("got %q, want %q", got, tt.want)
+				t.Errorf("verdict = %q, want %q", got, tt.want)
 			}
 		})
 	}
@@ -160,7 +160,7 @@ func TestPropertyNeverClean(t *testing.T) {
 		s.protocol = []uint8{tcp, tcp, tcp, udp, udp, icmp, icmp6, ospf, uint8(r.Uint32())}[r.IntN(9)]
 		s.lacks = [][]flow.Column{nil, {flow.TCPFlags}, {flow.Output}}[r.IntN(3)]
 		if got := s.verdict(t); got != "clean" {
-			t.Fatalf("idle link is %s: %+v", got, s)
+			t.Fatalf("verdict of an idle link = %q, want \"clean\"; scenario %+v", got, s)
 		}
 		random := func() stream { // 65 kbit/s to 650 Mbit/s
 			return stream{uint64(65e3 * math.Pow(1e4, r.Float64())), 40 + r.Uint64N([]uint64{60, 1460}[r.IntN(2)]), uint8(r.IntN(64))}
@@ -172,7 +172,7 @@ func TestPropertyNeverClean(t *testing.T) {
 			s.out = random()
 		}
 		if s.verdict(t) == "clean" {
-			t.Errorf("clean: %+v", s)
+			t.Errorf("verdict of a link with traffic = \"clean\", want any other; scenario %+v", s)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		w.t.Fatalf("%v %+v", err, out.Decision)
+		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision, err)
 	}
 }
 
@@ -140,7 +140,7 @@ func (w *world) want(judged int, school, library ledger.Stage) {
 		days += int(s.To-s.From) + 1
 	}
 	if days != judged {
-		w.t.Errorf("%d days are judged, want %d", days, judged)
+		w.t.Errorf("ledger has %d classified days, want %d", days, judged)
 	}
 	if diff := cmp.Diff([2]ledger.Stage{school, library}, w.stages()); diff != "" {
 		w.t.Errorf("stages of the school and the library (-want +got):\n%s", diff)
@@ -166,7 +166,7 @@ func testWatcher(t *testing.T, numbers bool) {
 	w.pass(12)
 	w.want(maxCatchUpDays+1, ledger.StageSending, ledger.StageSending)
 	if p := w.watcher.Problem(); p != "" {
-		t.Errorf("there is a problem: %s", p)
+		t.Errorf("Problem() = %q, want none", p)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestWatcherStore(t *testing.T) {
 				w.pass(3)
 				w.want(0, "", "")
 				if p := w.watcher.Problem(); !strings.Contains(p, tt.want) {
-					t.Errorf("the problem is %q, want one with %q", p, tt.want)
+					t.Errorf("Problem() = %q, want it to contain %q", p, tt.want)
 				}
 				w.store.Fail(nil)
 				w.store.Hang(false)
@@ -200,7 +200,7 @@ func TestWatcherStore(t *testing.T) {
 				w.pass(2)
 				w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 				if p := w.watcher.Problem(); p != "" {
-					t.Errorf("there still is a problem: %s", p)
+					t.Errorf("after the store recovered: Problem() = %q, want none", p)
 				}
 			})
 		})
@@ -215,13 +215,13 @@ func TestWatcherFollows(t *testing.T) {
 		w.run()
 		w.pass(2)
 		if n := len(w.store.Asked()); n > 0 {
-			t.Errorf("a follower asked %d questions", n)
+			t.Errorf("follower sent %d queries, want 0", n)
 		}
 		w.node.Cut.Store(true)
 		w.Lead("n1")
 		w.pass(2)
 		if len(w.store.Asked()) == 0 {
-			t.Error("a leader asked nothing")
+			t.Error("leader sent 0 queries, want at least 1")
 		}
 		w.want(0, "", "")
 	})
@@ -252,7 +252,7 @@ func TestOneBadHourHoldsUpNothing(t *testing.T) {
 			synctest.Wait()
 			w.want(judged, ledger.StageSending, ledger.StageClean)
 			if p := w.watcher.Problem(); !strings.Contains(p, err.Error()) {
-				t.Errorf("the problem is %q, want %q", p, err)
+				t.Errorf("Problem() = %q, want it to contain %q", p, err)
 			}
 		})
 	}
@@ -267,10 +267,10 @@ func TestNewStore(t *testing.T) {
 		w.run()
 		synctest.Wait()
 		if !slices.ContainsFunc(w.store.Asked(), func(q flow.SumQuery) bool { return slices.Contains(q.By, flow.Source) }) {
-			t.Error("the query about links is not registered at once")
+			t.Error("after the start: got no query grouped by source address, want one")
 		}
 		if p := w.watcher.Problem(); !strings.Contains(p, "due on 2000-01-02 at 00:10 UTC") {
-			t.Errorf("the problem is %q", p)
+			t.Errorf("Problem() = %q, want it to contain \"due on 2000-01-02 at 00:10 UTC\"", p)
 		}
 		w.pass(2)
 		w.want(0, ledger.StageSending, "")
@@ -288,7 +288,7 @@ func TestAddedLinkGetsHistory(t *testing.T) {
 			w.pass(1)
 			w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 			if r, _ := w.State().Ledger().Record(school); len(r.Sent) < maxCatchUpDays || len(r.Gaps) > 0 {
-				t.Errorf("incomplete history: %+v", r)
+				t.Errorf("after adding %s: record of the school's link = %+v, want at least %d entries in Sent and no gaps", id, r, maxCatchUpDays)
 			}
 		})
 	}

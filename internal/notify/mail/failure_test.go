@@ -41,19 +41,19 @@ func TestRefusalIsReported(t *testing.T) {
 		withSender(t, s, func(t *testing.T, w *world, sender *Sender) {
 			w.pass(policy.NoticeFirst)
 			if got := sender.Failures(); (len(got) > 0) != (reply[0] == '5') {
-				t.Errorf("%s, first attempt: %v", reply, got)
+				t.Errorf("reply %q, after the first attempt: Failures() = %v, want a failure exactly if the reply is 5xx", reply, got)
 			}
 			w.pass(4 * time.Minute)
 			if diff := cmp.Diff([]string{noc + ": " + reply}, sender.Failures()["uni-a"]); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Failures() after 4 minutes (-want +got):\n%s", diff)
 			}
 			if m, _ := w.State().Mitigation(1); len(m.History) != 2 || !strings.Contains(m.History[1].Text, reply) {
-				t.Errorf("%s: history %v", reply, m.History)
+				t.Errorf("reply %q: history of M1 = %v, want 2 events, the second quoting the reply", reply, m.History)
 			}
 			s.set("", false)
 			w.pass(maxBackoff)
 			if mails, left := s.take(), sender.Failures(); len(mails) != 1 || len(left) > 0 {
-				t.Errorf("%s, repaired: mail to %v, failures %v", reply, mails, left)
+				t.Errorf("reply %q, after the server recovered: got mail to %v and failures %v, want one mail and no failures", reply, mails, left)
 			}
 		})
 	}
@@ -67,7 +67,7 @@ func TestUnknownRecipientIsReported(t *testing.T) {
 		w.pass(policy.NoticeFirst)
 		m, _ := w.State().Mitigation(1)
 		if diff := cmp.Diff([]string{noc + ": " + reply}, sender.Failures()["uni-a"]); diff != "" || !strings.Contains(m.NotTold(), reply) {
-			t.Errorf("history %v; failures (-want +got):\n%s", m.History, diff)
+			t.Errorf("NotTold() = %q, want it to contain %q; Failures() (-want +got):\n%s", m.NotTold(), reply, diff)
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestShortMitigationIsMailed(t *testing.T) {
 			w.pass(policy.NoticeNext)
 			w.pass(time.Minute)
 			if m, _ := w.State().Mitigation(2); !m.Has(policy.EventTold) {
-				t.Errorf("after %s: history %v", lasts, m.History)
+				t.Errorf("mitigation lasting %s: history = %v, want a %q event", lasts, m.History, policy.EventTold)
 			}
 		})
 	}
@@ -100,7 +100,7 @@ func TestEndIsMailedOnce(t *testing.T) {
 		w.pass(time.Minute)
 		w.pass(policy.NoticeNext)
 		if got := s.take(); len(got) != 1 {
-			t.Errorf("mail to %v", got)
+			t.Errorf("got mail to %v, want exactly one mail", got)
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestXOAUTH2AndEHLO(t *testing.T) {
 	login := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		const want = "client_id=app&client_secret=hush&grant_type=client_credentials&scope=https%3A%2F%2Foutlook.office365.com%2F.default"
 		if err := r.ParseForm(); err != nil || r.PostForm.Encode() != want {
-			t.Errorf("token request %v: %v", r.PostForm, err)
+			t.Errorf("token request form = %q (error %v), want %q", r.PostForm.Encode(), err, want)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = io.WriteString(w, `{"access_token": "t0", "token_type": "Bearer", "expires_in": 3599}`)
@@ -125,10 +125,10 @@ func TestXOAUTH2AndEHLO(t *testing.T) {
 	sender.cfg.OAuth = &OAuth{TokenURL: login.URL, ClientID: "app"}
 	sender.processDueMails(t.Context())
 	if got := s.take(); len(got) != 2 {
-		t.Fatalf("mail to %v: %v", got, sender.serverBackoff.err)
+		t.Fatalf("got mail to %v, want 2 mails; last server error: %v", got, sender.serverBackoff.err)
 	}
 	want := []string{"EHLO n1.example.net", "AUTH XOAUTH2 " + base64.StdEncoding.EncodeToString([]byte("user=noc@example.net\x01auth=Bearer t0\x01\x01"))}
 	if diff := cmp.Diff(want, s.lines[:2]); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("first two SMTP commands (-want +got):\n%s", diff)
 	}
 }

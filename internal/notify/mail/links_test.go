@@ -62,16 +62,16 @@ func TestLinkLettersOnce(t *testing.T) {
 		slices.Sort(got)
 		slices.Sort(row.want)
 		if diff := cmp.Diff(row.want, got); diff != "" {
-			t.Errorf("%s (-want +got)\n%s", row.node, diff)
+			t.Errorf("with leader %s: recipients (-want +got)\n%s", row.node, diff)
 		}
 	}
 	for to, pair := range ids {
 		if len(pair) != 2 || pair[0] != pair[1] || pair[0] == "" {
-			t.Errorf("%s: Message-IDs %q", to, pair)
+			t.Errorf("Message-IDs of the mails to %s = %q, want the same non-empty ID twice", to, pair)
 		}
 	}
 	if len(ids) != 2 {
-		t.Errorf("mail to %v", ids)
+		t.Errorf("Message-IDs by recipient = %v, want 2 recipients", ids)
 	}
 }
 
@@ -82,11 +82,11 @@ func TestLinkLettersWait(t *testing.T) {
 		name, quiet, address string
 		do                   func(*world, *server)
 		mails                []string
-		failed               string
+		failed               string // recorded cause of failure, or "waits" if the mail is still queued
 	}{
 		{"sent", "", "127.0.0.1:25", func(w *world, _ *server) { w.pass(time.Minute) }, []string{noc}, ""},
 		{"in quiet hours", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) { w.pass(7 * time.Hour) }, nil, "waits"},
-		{"after them", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) { w.pass(9 * time.Hour) }, []string{noc}, ""},
+		{"after quiet hours", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) { w.pass(9 * time.Hour) }, []string{noc}, ""},
 		{"no such address", "", "127.0.0.1:25", func(w *world, s *server) {
 			s.set("550 5.1.1 user unknown", false)
 			w.pass(time.Minute)
@@ -105,7 +105,7 @@ func TestLinkLettersWait(t *testing.T) {
 				row.do(w, s)
 				sender.processDueMails(t.Context())
 				if diff := cmp.Diff(row.mails, s.take()); diff != "" {
-					t.Errorf("mails (-want +got)\n%s", diff)
+					t.Errorf("recipients (-want +got)\n%s", diff)
 				}
 				for l := range w.State().Letters("uni-a") {
 					got := l.Failed
@@ -113,7 +113,7 @@ func TestLinkLettersWait(t *testing.T) {
 						got = "waits"
 					}
 					if got != row.failed {
-						t.Errorf("%s: %q, want %q", l.Address, got, row.failed)
+						t.Errorf("failure or queue state of the mail to %s = %q, want %q", l.Address, got, row.failed)
 					}
 				}
 			})
@@ -147,7 +147,7 @@ func TestLinkLetterText(t *testing.T) {
 				t.Errorf("subject %q, want %q", got.Subject, row.subject)
 			}
 			if !strings.Contains(got.Body, row.body) || strings.Contains(got.Body, "<no value>") || strings.Contains(got.Body, "\n\n\n") {
-				t.Errorf("want %q in\n%s", row.body, got.Body)
+				t.Errorf("body:\n%s\nwant it to contain %q, and neither \"<no value>\" nor two consecutive blank lines", got.Body, row.body)
 			}
 		})
 	}
@@ -167,6 +167,6 @@ func TestLinkEmailClaimsOnlyWhatIsKnown(t *testing.T) {
 	l, _ := w.State().Link(link)
 	body := texts.LinkLetter(w.State(), l.Customer, policy.LetterFirst, slog.New(slog.DiscardHandler)).Body
 	if !strings.Contains(body, "at least 20kbps") || !strings.Contains(body, "its link on "+day.String()) || strings.Contains(body, "sends") {
-		t.Errorf("want a lower bound and the past tense:\n%s", body)
+		t.Errorf("body:\n%s\nwant it to contain \"at least 20kbps\" and \"its link on %s\", but not \"sends\"", body, day)
 	}
 }

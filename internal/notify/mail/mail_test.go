@@ -64,7 +64,7 @@ func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "asked by the school", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		w.t.Fatalf("%v %+v", err, out.Decision)
+		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision, err)
 	}
 }
 
@@ -92,7 +92,7 @@ func (w *world) story() []string {
 	w.t.Helper()
 	m, ok := w.State().Mitigation(1)
 	if !ok {
-		w.t.Fatal("there is no M1")
+		w.t.Fatal("mitigation M1 not found in the state")
 	}
 	var out []string
 	for _, ev := range m.History {
@@ -248,10 +248,10 @@ func TestAuthentication(t *testing.T) {
 		sender.cfg.User, sender.cfg.Password = "tidegate", password
 		sender.processDueMails(t.Context())
 		if diff := cmp.Diff(want, s.take()); diff != "" {
-			t.Errorf("with %q (-want +got)\n%s", password, diff)
+			t.Errorf("with password %q: recipients (-want +got)\n%s", password, diff)
 		}
 		if waits := len(slices.Collect(w.State().Notices())); (waits > 0) != (want == nil) {
-			t.Errorf("with %q: %d notices wait", password, waits)
+			t.Errorf("with password %q: got %d queued notices, want some = %t", password, waits, want == nil)
 		}
 	}
 }
@@ -259,7 +259,8 @@ func TestAuthentication(t *testing.T) {
 // TestManyMails: a leader that dies leaves few mails unrecorded, however many are due.
 func TestManyMails(t *testing.T) {
 	t.Parallel()
-	faketime.Test(t, testManyMails) // on the real clock a slow machine adds a record after each batchTime
+	// On the real clock, a slow machine would add a log entry after each batchTime.
+	faketime.Test(t, testManyMails)
 }
 
 func testManyMails(t *testing.T) {
@@ -279,10 +280,10 @@ func testManyMails(t *testing.T) {
 	w.write(&decide.LeaseRequest{})
 	before := w.State().Index()
 	if !w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) {
-		t.Error("nothing was done")
+		t.Error("processDueMails() = false, want true")
 	}
 	if mails, entries := len(s.take()), w.State().Index()-before; mails != len(docs) || entries != 5 {
-		t.Errorf("%d mails and %d records, want %d mails in 5 records", mails, entries, len(docs))
+		t.Errorf("got %d mails in %d log entries, want %d mails in 5 entries", mails, entries, len(docs))
 	}
 }
 
@@ -299,8 +300,8 @@ func TestSender(t *testing.T) {
 		mails         []string
 		story         []string
 	}{
-		{"told", local, func(w *world, _ *server) { w.pass(2 * time.Minute) }, []string{noc, it}, []string{took(noc), took(it)}},
-		{"not yet", local, func(w *world, _ *server) { w.pass(time.Minute) }, nil, nil},
+		{"delivered", local, func(w *world, _ *server) { w.pass(2 * time.Minute) }, []string{noc, it}, []string{took(noc), took(it)}},
+		{"not due yet", local, func(w *world, _ *server) { w.pass(time.Minute) }, nil, nil},
 		{"refused for an hour", local, func(w *world, s *server) {
 			s.set("450 4.2.0 later", false)
 			w.pass(2 * time.Minute)
@@ -337,30 +338,30 @@ func TestSender(t *testing.T) {
 			w.pass(2 * time.Minute)
 			w.pass(time.Minute)
 		}, []string{it}, []string{took(it)}},
-		{"no STARTTLS beyond this machine", "mail.example.net:25", func(w *world, _ *server) { w.pass(2 * time.Minute) }, nil, nil},
+		{"remote server without STARTTLS", "mail.example.net:25", func(w *world, _ *server) { w.pass(2 * time.Minute) }, nil, nil},
 		{"the contact's mail server is attacked", local, func(w *world, _ *server) {
 			w.limit("203.0.113.24/31")
 			w.pass(2 * time.Minute)
 		}, []string{noc, it}, []string{
 			"not-told begun: " + noc + ": its mail server mx.uni-a.example (203.0.113.25) is attacked, so that mail may arrive late", took(it),
 		}},
-		{"no router receives it, and then one does", local, func(w *world, s *server) {
+		{"the rules reach a router late", local, func(w *world, s *server) {
 			w.down.Store(true)
 			w.pass(2 * time.Minute)
 			if got := s.take(); got != nil {
-				w.t.Errorf("mail to %v says that it is filtered", got)
+				w.t.Errorf("while no router has the rules: got mail to %v, want none", got)
 			}
 			w.down.Store(false)
 			w.pass(maxCheckInterval)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
-		{"no router received it before it was over", local, func(w *world, _ *server) {
+		{"the mitigation ends before its rules reach a router", local, func(w *world, _ *server) {
 			w.down.Store(true)
 			w.pass(2 * time.Minute)
 			w.write(&decide.WithdrawRequest{ID: 1})
 			w.pass(maxCheckInterval)
 			w.pass(policy.NoticeNext)
 		}, nil, []string{never("begun", noc), never("begun", it), never("over", noc), never("over", it)}},
-		{"no router receives it any more", local, func(w *world, _ *server) {
+		{"the routers go down after the first mail", local, func(w *world, _ *server) {
 			w.pass(2 * time.Minute)
 			w.down.Store(true)
 			w.write(&decide.WithdrawRequest{ID: 1})
@@ -372,10 +373,10 @@ func TestSender(t *testing.T) {
 			w.pass(2 * time.Hour)
 			w.pass(2 * time.Minute)
 			if n := w.State().Index() - before; n != 3 { // two leases, and one record for both addresses
-				w.t.Errorf("%d entries", n)
+				w.t.Errorf("got %d new log entries, want 3", n)
 			}
 			if n := len(slices.Collect(w.State().Notices())); n > 0 {
-				w.t.Errorf("%d notices wait for ever", n)
+				w.t.Errorf("got %d queued notices, want 0", n)
 			}
 		}, nil, nil},
 	} {
@@ -389,10 +390,10 @@ func TestSender(t *testing.T) {
 				w.limit("203.0.113.10/32")
 				row.do(w, s)
 				if diff := cmp.Diff(row.mails, s.take()); diff != "" {
-					t.Errorf("mails (-want +got)\n%s", diff)
+					t.Errorf("recipients (-want +got)\n%s", diff)
 				}
 				if diff := cmp.Diff(row.story, w.story()); diff != "" {
-					t.Errorf("story (-want +got)\n%s", diff)
+					t.Errorf("mail events in the history of M1 (-want +got)\n%s", diff)
 				}
 				stop()
 				if err := <-ended; err != nil {
@@ -409,7 +410,7 @@ func TestNewLeader(t *testing.T) {
 	for name, row := range map[string]struct {
 		down  bool
 		mails []string
-	}{"a router received the rules": {false, []string{noc, it}}, "none did": {true, nil}} {
+	}{"a router received the rules": {false, []string{noc, it}}, "no router received the rules": {true, nil}} {
 		w, s := newWorld(t, nil), &server{}
 		w.down.Store(row.down)
 		w.limit("203.0.113.10/32")
@@ -420,10 +421,10 @@ func TestNewLeader(t *testing.T) {
 		w.write(&decide.LeaseRequest{})
 		w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) // it remembers nothing
 		if diff := cmp.Diff(row.mails, s.take()); diff != "" {
-			t.Errorf("%s (-want +got)\n%s", name, diff)
+			t.Errorf("%s: recipients (-want +got)\n%s", name, diff)
 		}
 		if n := len(slices.Collect(w.State().Notices())); n > 0 {
-			t.Errorf("%s: %d notices wait on", name, n)
+			t.Errorf("%s: got %d queued notices, want 0", name, n)
 		}
 	}
 }
@@ -445,11 +446,11 @@ func TestSentAgain(t *testing.T) {
 		}
 	}
 	if len(ids) != 2 {
-		t.Fatalf("mail to %v", ids)
+		t.Fatalf("Message-IDs by recipient = %v, want 2 recipients", ids)
 	}
 	for to, pair := range ids {
 		if len(pair) != 2 || pair[0] != pair[1] || pair[0] == "" {
-			t.Errorf("%s: Message-IDs %q", to, pair)
+			t.Errorf("Message-IDs of the mails to %s = %q, want the same non-empty ID twice", to, pair)
 		}
 	}
 }
@@ -485,7 +486,7 @@ func TestQuietHours(t *testing.T) {
 		{time.Hour, "20:00 M1 begun, 20:00 M1 over, 14:02 M2 cut-off"},
 	} {
 		if got := look(step.pass); got != step.want {
-			t.Errorf("after %s more: %s, want %s", step.pass, got, step.want)
+			t.Errorf("after another %s: due notices = %q, want %q", step.pass, got, step.want)
 		}
 	}
 }
@@ -504,7 +505,7 @@ func TestMorningMail(t *testing.T) {
 		sender := w.sender("n1", &server{}, "")
 		sender.cfg.Zone = nil
 		if ended, open := sender.partitionDueMails(w.State()); len(ended) != row.want || len(open) != 0 {
-			t.Errorf("after %s more: %d dropped, want %d; %d to send", row.pass, len(ended), row.want, len(open))
+			t.Errorf("after another %s: got %d dropped mails and %d to send, want %d and 0", row.pass, len(ended), len(open), row.want)
 		}
 	}
 }
@@ -532,7 +533,7 @@ func TestDeadDNS(t *testing.T) {
 		sender.deps.Resolver = dns
 		sender.processDueMails(t.Context())
 		if diff := cmp.Diff([]string{noc, it}, s.take()); diff != "" || dns.asked != 1 {
-			t.Errorf("asked %d times, mails (-want +got)\n%s", dns.asked, diff)
+			t.Errorf("got %d MX lookups, want 1; recipients (-want +got)\n%s", dns.asked, diff)
 		}
 	})
 }
@@ -552,11 +553,11 @@ func TestStillFiltered(t *testing.T) {
 		w.write(&decide.LeaseRequest{})
 		letters := w.sender("n1", &server{}, "").cfg.dueMails(w.State())
 		if len(letters) == 0 {
-			t.Fatal("no letter is due")
+			t.Fatalf("after withdrawing M%d: dueMails() is empty, want at least one mail", row.ends)
 		}
 		for _, l := range letters {
 			if m := mitigationMailData(l, time.UTC); m.Over != row.over {
-				t.Errorf("after the end of M%d: over %v", row.ends, m.Over)
+				t.Errorf("after withdrawing M%d: Over = %v, want %v", row.ends, m.Over, row.over)
 			}
 		}
 	}
@@ -589,9 +590,9 @@ func TestThreadOfAnIncident(t *testing.T) {
 		threads = append(threads, m.Header.Get("In-Reply-To"))
 	}
 	if len(threads) != 3 || threads[0] != threads[1] || threads[1] == threads[2] {
-		t.Fatalf("the threads are %q", threads)
+		t.Fatalf("In-Reply-To headers = %q, want 3, of which only the first two are equal", threads)
 	}
 	if body, err := io.ReadAll(s.mails[0].Body); err != nil || !strings.Contains(string(body), "ntp amplification, syn flood") {
-		t.Errorf("%s, %v", body, err)
+		t.Errorf("body of the first mail = %q (error %v), want it to contain \"ntp amplification, syn flood\"", body, err)
 	}
 }

@@ -46,12 +46,12 @@ func TestText(t *testing.T) {
 			}
 			for _, text := range []string{"203.0.113.10/32", "2026-12-01 12:00 UTC", "rate 8Mbps", "M1"} {
 				if !strings.Contains(got.Body, text) {
-					t.Errorf("%q is missing in\n%s", text, got.Body)
+					t.Errorf("body lacks %q:\n%s", text, got.Body)
 				}
 			}
 			for _, text := range []string{"ann", "school", "edge1", "<no value>"} {
 				if strings.Contains(got.Body, text) {
-					t.Errorf("%q is named in\n%s", text, got.Body)
+					t.Errorf("body contains %q, want it omitted:\n%s", text, got.Body)
 				}
 			}
 		})
@@ -82,7 +82,7 @@ func TestTemplateOfEarlierVersion(t *testing.T) {
 		Body:    "false false false 0\nM1;203.0.113.10/32;0;2026-12-01 12:00 UTC;;;;rate;rate 8Mbps;false;\n",
 	}
 	if got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("renderMail() = %q, want %q", got, want)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestOver(t *testing.T) {
 	c, _ := w.State().Customer("uni-a")
 	m := mitigationMailData(&customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
 	if !m.Over || m.AttackOver || len(m.Attacks) != 1 || m.Attacks[0].Why != "it was withdrawn" {
-		t.Errorf("%+v", m)
+		t.Errorf("mitigationMailData() = %+v, want Over, not AttackOver, and one attack with Why \"it was withdrawn\"", m)
 	}
 }
 
@@ -117,7 +117,7 @@ func TestFalseAlarm(t *testing.T) {
 		reader.Mail.Language = language
 		got := texts.renderMail(w.State(), &customerMail{customer: &reader, notices: slices.Collect(w.State().Notices())}, time.UTC, slog.New(slog.DiscardHandler))
 		if !strings.Contains(strings.ToLower(got.Subject), words) || !strings.Contains(got.Body, words) || strings.Contains(got.Body, "amplification") {
-			t.Errorf("%s: %+v", language, got)
+			t.Errorf("language %s: renderMail() = %+v, want %q in the subject and the body, and no \"amplification\" in the body", language, got, words)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestUpstream(t *testing.T) {
 		got := texts.renderMail(w.State(), &customerMail{customer: c, notices: slices.Collect(w.State().Notices()), hasActiveMitigation: true}, time.UTC, slog.New(slog.DiscardHandler))
 		for _, text := range want {
 			if !strings.Contains(got.Subject+"\n"+got.Body, text) {
-				t.Errorf("%s: %q is missing in\n%s\n%s", language, text, got.Subject, got.Body)
+				t.Errorf("language %s: mail lacks %q:\n%s\n%s", language, text, got.Subject, got.Body)
 			}
 		}
 	}
@@ -157,7 +157,7 @@ func TestOperatorsTemplates(t *testing.T) {
 	for _, row := range []struct{ name, file, text, language, want string }{
 		{"good", "de.tmpl", "Subject: Angriff auf {{.Customer}}\n\n{{range .Attacks}}{{list .Targets}}\n{{end}}", "de", ""},
 		{"saved on Windows", "de.tmpl", "\ufeffSubject: Angriff\r\n\r\nText\r\n", "de", ""},
-		{"none there", "README", "", "", "there is no template such as en.tmpl"},
+		{"no template file", "README", "", "", "there is no template such as en.tmpl"},
 		{"syntax", "fr.tmpl", "Subject: {{.Customer\n\nx", "", "fr.tmpl"},
 		{"an unknown field", "fr.tmpl", "Subject: x\n\n{{.Operator}}", "", "can't evaluate field Operator"},
 		{"a field that only some mails reach", "fr.tmpl", "Subject: x\n\n{{if .Over}}{{.Operator}}{{end}}x", "", "can't evaluate field Operator"},
@@ -172,7 +172,7 @@ func TestOperatorsTemplates(t *testing.T) {
 			}
 			_, err := ReadTexts(dir, row.language)
 			if row.want == "" && err != nil || row.want != "" && (err == nil || !strings.Contains(err.Error(), row.want)) {
-				t.Errorf("error %v, want %q", err, row.want)
+				t.Errorf("ReadTexts() error = %v, want one containing %q (no error if empty)", err, row.want)
 			}
 		})
 	}

@@ -46,7 +46,7 @@ func (w *world) blockScanner(by policy.Principal) {
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}, Match: match, Action: attack.Action{Kind: attack.Discard}, Lifetime: 24 * time.Hour,
 	}})
 	if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
-		w.t.Fatalf("%v %+v", err, out.Decision.Verdict)
+		w.t.Fatalf("starting the mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 	}
 }
 
@@ -55,9 +55,9 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		do     func(*world)
-		last   bool // only the notices of the last mitigation
-		en, fr []string
-		lacks  []string
+		last   bool     // only the notices of the last mitigation
+		en, fr []string // phrases that the mail must contain in each language
+		lacks  []string // phrases that it must not contain
 	}{
 		{
 			name: "an operator's rule", do: func(w *world) { w.blockScanner("operator/ann") },
@@ -69,11 +69,11 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 			en: []string{"Your filter rule is active"}, fr: []string{"Votre règle de filtrage est active"}, lacks: []string{"Attack", "an attack", "Attaque", "une attaque"},
 		},
 		{
-			name: "a limit around a link", do: func(w *world) { w.attack("203.0.113.0/24") },
+			name: "a rate limit that is split around a link", do: func(w *world) { w.attack("203.0.113.0/24") },
 			en: []string{"(rate 8Mbps per", "proto udp sport 53"}, fr: []string{"(rate 8Mbps par"}, lacks: []string{"kbps"},
 		},
 		{
-			name: "an end beside a standing rule", last: true, do: func(w *world) {
+			name: "a mitigation ends while another rule remains", last: true, do: func(w *world) {
 				w.blockScanner("operator/ann")
 				w.attack("203.0.113.10/32")
 				w.write(&decide.WithdrawRequest{ID: 2})
@@ -98,12 +98,12 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 				got := text.Subject + "\n" + text.Body
 				for _, want := range has {
 					if !strings.Contains(got, want) {
-						t.Errorf("%q is missing in\n%s", want, got)
+						t.Errorf("mail lacks %q:\n%s", want, got)
 					}
 				}
 				for _, wrong := range row.lacks {
 					if strings.Contains(got, wrong) {
-						t.Errorf("%q is in\n%s", wrong, got)
+						t.Errorf("mail contains %q, want it omitted:\n%s", wrong, got)
 					}
 				}
 			})
@@ -137,7 +137,7 @@ func TestAttackedLink(t *testing.T) {
 		w.pass(time.Minute)
 		s.mu.Lock()
 		if len(s.mails) != 2 || s.mails[0].Header.Get("Subject") != "Attack on the link of University A: not mitigated" {
-			t.Errorf("mails %v", s.mails)
+			t.Errorf("mails = %v, want 2, the first with the subject \"Attack on the link of University A: not mitigated\"", s.mails)
 		}
 		s.mu.Unlock()
 		s.take()
@@ -147,10 +147,10 @@ func TestAttackedLink(t *testing.T) {
 		}
 		records := slices.Collect(w.State().LinkAttacks("uni-a"))
 		if again := s.take(); len(again) > 0 || len(records) != 1 || records[0].Attack.BitsPerSecond != 42e9 {
-			t.Errorf("mailed again to %v; records %v", again, records)
+			t.Errorf("got further mail to %v and records %v, want no mail and one record with 42 Gbit/s", again, records)
 		}
 		if others := slices.Collect(w.State().Letters("uni-a")); len(others) > 0 {
-			t.Errorf("they count as letters about the use of the link: %v", others)
+			t.Errorf("Letters() = %v, want none, because mails about an attack are not about link usage", others)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestMailStatesTheStatus(t *testing.T) {
 			}
 			l := &customerMail{customer: c, notices: slices.Collect(w.State().Notices()), incident: in}
 			if body := texts.renderMail(w.State(), l, time.UTC, slog.New(slog.DiscardHandler)).Body; strings.Contains(body, want) != stated {
-				t.Errorf("%s, in the incident of %s:\n%s", status, id, body)
+				t.Errorf("status %s, incident of %s: body contains %q = %t, want %t:\n%s", status, id, want, !stated, stated, body)
 			}
 		}
 	}
@@ -191,7 +191,7 @@ func TestClosingMailWaitsOnlyForOtherRules(t *testing.T) {
 		w.Advance(policy.NoticeFirst + time.Second)
 		w.write(&decide.LeaseRequest{})
 		if got := slices.ContainsFunc((&Config{From: "noc@example.net"}).dueMails(w.State()), closes); got != want {
-			t.Errorf("after %d withdrawals, the closing mail is due: %v", i+1, got)
+			t.Errorf("after %d withdrawals: closing mail is due = %v, want %v", i+1, got, want)
 		}
 	}
 }

@@ -16,13 +16,13 @@ func TestPaths(t *testing.T) {
 	}{
 		{"nothing known", []float64{gap, gap}, "", ""},
 		{"all known", []float64{0, 5, 10}, "M0,100L0,100 1,50 2,0 2,100Z", "M0,100 1,50 2,0 "},
-		{"a gap is no zero", []float64{10, 10, gap, 5, 5}, "M0,100L0,0 1,0 1,100ZM3,100L3,50 4,50 4,100Z", "M0,0 1,0 M3,50 4,50 "},
-		{"one alone", []float64{gap, 5, gap}, "M1,100L1,50 2,50 2,100Z", "M1,50 2,50 "},
-		{"the last alone", []float64{gap, gap, 5}, "M1,100L1,50 2,50 2,100Z", "M1,50 2,50 "},
+		{"a gap is not drawn as zero", []float64{10, 10, gap, 5, 5}, "M0,100L0,0 1,0 1,100ZM3,100L3,50 4,50 4,100Z", "M0,0 1,0 M3,50 4,50 "},
+		{"isolated value", []float64{gap, 5, gap}, "M1,100L1,50 2,50 2,100Z", "M1,50 2,50 "},
+		{"isolated last value", []float64{gap, gap, 5}, "M1,100L1,50 2,50 2,100Z", "M1,50 2,50 "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if area, line := svgPaths(c.values, 10); area != c.area || line != c.line {
-				t.Errorf("%q, %q\nwant %q, %q", area, line, c.area, c.line)
+				t.Errorf("svgPaths(%v, 10) = %q, %q\nwant %q, %q", c.values, area, line, c.area, c.line)
 			}
 		})
 	}
@@ -32,7 +32,7 @@ func TestPaths(t *testing.T) {
 func TestDrawEscapes(t *testing.T) {
 	c := Curve{Arrives: []float64{1, 2}, Step: time.Second, Start: time.Unix(0, 0), Alt: `"<script>`, Marks: []Mark{{At: time.Unix(0, 0), Text: "<script>"}}}
 	if got := string(c.Draw() + c.Small()); strings.Contains(got, "<script") {
-		t.Error(got)
+		t.Errorf("SVG contains \"<script\", want it escaped:\n%s", got)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestUnknownIsNotFilled(t *testing.T) {
 	} {
 		c := Curve{Arrives: []float64{5, 5, 5}, Through: row.through, Step: time.Second, Start: time.Unix(0, 0)}
 		if got := string(c.Draw()); !strings.Contains(got, row.fill) || !strings.Contains(c.Legend(), row.legend) {
-			t.Errorf("%s: %s\n%s", row.name, c.Legend(), got)
+			t.Errorf("%s: want %q in the legend and %q in the SVG, got legend %q and:\n%s", row.name, row.legend, row.fill, c.Legend(), got)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestAxes(t *testing.T) {
 	got := string(c.Recent(time.Minute).Draw())
 	for _, label := range []string{"0bps", "25Gbps", "50Gbps", "00:20", "00:30", "00:40"} {
 		if !strings.Contains(got, ">"+label+"<") {
-			t.Errorf("no label %s in %s", label, got)
+			t.Errorf("SVG lacks the axis label %q:\n%s", label, got)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestGapIsMarked(t *testing.T) {
 	for want, value := range map[bool]float64{true: math.NaN(), false: 0} {
 		c := Curve{Arrives: []float64{5, 5, value, value, 5, 5}, Step: time.Second, Start: time.Unix(0, 0)}
 		if got := string(c.Draw()); strings.Contains(got, "M1,0H4M1,10H4") != want || strings.Contains(c.Legend(), "Dotted: no data") != want {
-			t.Errorf("%g: %s\n%s", value, c.Legend(), got)
+			t.Errorf("value %g: want gap marker and legend entry present = %t, got legend %q and:\n%s", value, want, c.Legend(), got)
 		}
 	}
 }
