@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
-// TestAlertsInDocs generates the table. TestLinksInDocs in package integration follows its links.
+// TestAlertsInDocs checks that each alert has a runbook section, and generates the table of alerts
+// in the manual from the catalog. TestLinksInDocs in package integration verifies the table's
+// links.
 func TestAlertsInDocs(t *testing.T) {
 	var rows [][]string
 	for _, entry := range catalog() {
@@ -23,7 +25,8 @@ func TestAlertsInDocs(t *testing.T) {
 	docstest.Table(t, "reference/alerts.md", "node alerts", []string{"Alert", "Severity", "Meaning"}, rows)
 }
 
-// TestCatalogIsComplete compares the catalog with the alert names in the source, and with the severities that are written beside them.
+// TestCatalogIsComplete checks that the catalog lists exactly the alert names that occur in the
+// package's source files.
 func TestCatalogIsComplete(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestCustomerHarmPagesWithoutDetectorSignal checks that a customer who is harmed or may be offline
+// causes a page, although no detector has reported an attack.
 func TestAHarmedCustomerPagesWithoutAReport(t *testing.T) {
 	store := incident.New(incident.Config{})
 	store.SetHarms([]*pb.Harm{

@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestMailFailureAlert: the alert quotes the mail server, even if no mitigation is active.
+// TestMailFailureAlert checks that the alert about failed customer mail quotes the mail server's
+// reply, even if no mitigation is active.
 func TestMailFailureAlert(t *testing.T) {
 	t.Parallel()
 	const said = "noc@uni-a.example: 554 5.7.1 relay access denied"

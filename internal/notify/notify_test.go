@@ -38,7 +38,8 @@ func prefixes(texts ...string) (out []netip.Prefix) {
 	return out
 }
 
-// world is a cluster with a customer, whose first node tells people.
+// fixture is a fake two-node cluster with two customers, one router and a policy that discards DNS
+// amplification, together with an incident store. Node n1 is the initial leader.
 type world struct {
 	*apitest.Cluster
 	t    *testing.T
@@ -80,7 +81,8 @@ func (w *world) write(r decide.Request) {
 	}
 }
 
-// report has a detector report an attack.
+// sendSignal sends a detector's attack signal to the leader, and adds it with its verdict to the
+// incident store.
 func (w *world) report(id string, v attack.Vector, gigabits float64, kind attack.SignalKind, targets ...string) {
 	w.t.Helper()
 	w.seq++
@@ -93,7 +95,8 @@ func (w *world) report(id string, v attack.Vector, gigabits float64, kind attack
 	w.book.Add(w.State(), &s, verdicts[0], w.State().At(), incident.Facts{})
 }
 
-// count has routers count packets of a mitigation for so many steps, and let a share of them pass.
+// recordCounters records router counters for a mitigation for the given number of steps. In each
+// step 1 Gbit/s matches the rules, of which the fraction passed gets through.
 func (w *world) count(id policy.MitigationID, passed float64, steps int) {
 	for i := range steps {
 		w.book.Step(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
@@ -114,6 +117,8 @@ func TestAlertQuotesAReasonUnchanged(t *testing.T) {
 	}
 }
 
+// TestConditionAlerts checks the severity, incident label and summary of the alerts that fire after
+// each scenario. It ignores the heartbeat.
 func TestAlerts(t *testing.T) {
 	t.Parallel()
 	const start = attack.SignalStart
@@ -249,7 +254,8 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// TestFullLinks: a link that stays full pages somebody, unless its provider was asked to discard a moment ago.
+// TestFullUpstreamAlerts checks that a transit circuit that stays full for 30 seconds causes a
+// page, unless its provider was recently asked to discard traffic.
 func TestFullLinks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -262,8 +268,9 @@ func TestFullLinks(t *testing.T) {
 		after    time.Duration
 		gigabits float64
 		over     time.Duration
-		asks     string // an address whose traffic the provider is asked to discard from then on
-		want     string
+		// If set, the provider is asked to discard traffic to this prefix from this step on.
+		asks string
+		want string
 	}{
 		{"no load is reported", 0, 0, 0, "", ""},
 		{"not full", time.Second, 80, 0, "", ""},
@@ -300,7 +307,9 @@ func TestFullLinks(t *testing.T) {
 	}
 }
 
-// TestFullLinkOfLaterTerm: a node that leads again does not know how long a link was full before, and pages nobody for a moment.
+// TestFullUpstreamTimerRestartsWithLeadership checks that a node that becomes leader again does not
+// count the time for which a circuit was full in its earlier term. It pages only after the circuit
+// has been full for another 30 seconds.
 func TestFullLinkOfLaterTerm(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -327,7 +336,8 @@ func TestFullLinkOfLaterTerm(t *testing.T) {
 	}
 }
 
-// receiver is an Alertmanager that remembers what it was told, without a network.
+// fakeAlertmanager is an http.RoundTripper that records the alerts posted to it, each with its
+// arrival time, its incident label and the time until it expires.
 type receiver struct {
 	mu    sync.Mutex
 	heard []string
@@ -347,7 +357,7 @@ func (r *receiver) RoundTrip(req *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 }
 
-// take returns what was heard since it was asked last.
+// drain returns the alerts received since the previous call, in sorted order.
 func (r *receiver) take() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -357,6 +367,9 @@ func (r *receiver) take() []string {
 	return out
 }
 
+// TestNotifierSendsResendsAndResolvesAlerts checks when a running Notifier posts alerts to
+// Alertmanager. The leader posts changes at once and repeats firing alerts periodically. A follower
+// posts only the alert that there is no leader.
 func TestNotifier(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
@@ -388,7 +401,8 @@ func TestNotifier(t *testing.T) {
 	})
 }
 
-// TestPages: each alert leads to the web page that says what to do.
+// TestAlertsLinkToWebUI checks that an alert links to its incident in the web UI, or else to the
+// start page. Alerts have no link if Config.Pages is empty.
 func TestPages(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -418,7 +432,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestRedirectIsNotFollowed: alerts and the token go to whom the file names, and to nobody else.
+// TestPostDoesNotFollowRedirects checks that alerts and the bearer token are sent only to the
+// configured URL, and that a redirect is an error.
 func TestRedirectIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	var token string
@@ -448,7 +463,8 @@ func TestBasicAuthentication(t *testing.T) {
 	}
 }
 
-// TestSigned: a webhook can tell that the alerts are ours.
+// TestPostSignsBodyWithReceiverKey checks that a webhook can verify the signature of a request if
+// and only if it has the same key as the sender.
 func TestSigned(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

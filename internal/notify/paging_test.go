@@ -16,10 +16,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// wantPages updates the incident store as the leader does, and checks the names of the alerts that
+// page. when describes the step in failure messages.
 func (w *world) wantPages(when string, want ...string) {
 	w.t.Helper()
 	now := w.State().At()
-	w.book.Tick(w.State(), true, now.Add(-10*time.Second)) // a new leader first catches up
+	w.book.Tick(w.State(), true, now.Add(-10*time.Second)) // A new leader first has to catch up.
 	w.book.Tick(w.State(), true, now)
 	var got []string
 	for _, a := range TrafficAlerts(w.State(), w.book, now) {
@@ -34,10 +36,14 @@ func (w *world) wantPages(when string, want ...string) {
 
 const leak = "TidegateAttackGetsThrough"
 
+// publishEffect sets the estimated effect of the mitigation on attack "a".
 func (w *world) estimate(e incident.Effect) {
 	w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: &e}})
 }
 
+// TestIncidentPagesOnce checks that an incident keeps the alert name of its first page while the
+// cause changes, so that it pages only once. The page ends when the customer is confirmed to be
+// online.
 func TestIncidentPagesOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -71,6 +77,8 @@ func TestLosingAllRoutersPages(t *testing.T) {
 	w.wantPages("the session is restored")
 }
 
+// TestPageNameSurvivesRestartAndFailover checks that an incident that pages again after a restart
+// or a failover uses the alert name of its first page, although the cause is different.
 func TestNextLeaderKeepsThePage(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"restart", "failover"} {
@@ -95,6 +103,8 @@ func TestNextLeaderKeepsThePage(t *testing.T) {
 	}
 }
 
+// TestIncidentPageSuppressesOtherPages checks that, while a customer's incident pages, partly
+// enforced rate limits and pending approvals of that customer cause no further page.
 func TestNothingPagesBesideTheIncident(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -117,6 +127,8 @@ func TestNothingPagesBesideTheIncident(t *testing.T) {
 	w.wantPages("approvals are due", leak)
 }
 
+// TestHarmfulRulePagesAfterAttackEnds checks that a rule that remains during the policy's quiet
+// period pages if it drops legitimate traffic, and that its incident then has the status NeedsYou.
 func TestHeldRuleThatHarmsKeepsItsIncidentOpen(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -133,6 +145,9 @@ func TestHeldRuleThatHarmsKeepsItsIncidentOpen(t *testing.T) {
 	}
 }
 
+// TestUnknownHealthWhileSettlingKeepsAlertLabels checks that, during the wait for evidence about a
+// leak, the same alerts fire whether the customer is online or its health is unknown, and that none
+// of them pages.
 func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -150,12 +165,15 @@ func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
 	}
 }
 
+// TestHarmPagesForTheAttackThatCausesIt checks that a harmed customer with one attack on a host and
+// another on its link address causes one page. The recommended action must be for the attack that
+// the harm names or, if it names none, for the larger attack.
 func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 	t.Parallel()
 	const link = "100.64.0.2/32"
 	congested := congestion.Assessment{State: congestion.Congested, Source: congestion.ByProbes}
 	for name, c := range map[string]struct {
-		gigabits float64 // on the link
+		gigabits float64 // rate of the attack on the link address
 		blamed   string  // target that the harm names
 		want     string  // recommended action
 	}{

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// TestPartlyEnforced: the alert fires for as long as two limits cannot both be enforced.
+// TestPartlyEnforcedAlertFiresWhileLimitsConflict checks that a byte rate limit and a packet rate
+// limit on the same target cause a page until one of them is withdrawn.
 func TestPartlyEnforced(t *testing.T) {
 	w := newWorld(t)
 	alerts := func() []Alert {

@@ -18,12 +18,13 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// staff is a cluster of two nodes with thirty more customers, and the mailbox that both nodes write to.
+// staffMailFixture extends fixture with 30 more customers, a Notifier for each of the two nodes,
+// and a mailbox that receives the staff mail of both.
 type staff struct {
 	*world
 	nodes   []*Notifier
 	mailbox []mail.Message
-	failure error // of the mail server
+	failure error // if set, sending mail fails with this error
 }
 
 func newStaff(t *testing.T, severity string) *staff {
@@ -54,7 +55,8 @@ func newStaff(t *testing.T, severity string) *staff {
 	return s
 }
 
-// expect lets time pass, and returns the mails of that time, whose subjects must begin as given.
+// expectMails runs both notifiers for d, and returns the mails that they sent in that time. It
+// fails the test unless there is exactly one mail for each of the subject prefixes, in order.
 func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 	s.t.Helper()
 	s.mailbox = nil
@@ -65,7 +67,8 @@ func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 			n.evaluateAndSend(s.t.Context(), time.Now())
 			n.mailers[0].sendDueMails(s.t.Context(), n.firing.Load())
 		}
-		s.book.Tick(s.State(), true, time.Now()) // last: an alert may fire before its incident is opened
+		// Tick comes last, because an alert may fire before its incident is opened.
+		s.book.Tick(s.State(), true, time.Now())
 	}
 	if !slices.EqualFunc(s.mailbox, subjects, func(m mail.Message, want string) bool { return strings.HasPrefix(m.Subject, want) }) {
 		s.t.Fatalf("mails sent within %s = %+v, want subjects beginning with %q", d, s.mailbox, subjects)
@@ -73,11 +76,15 @@ func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 	return s.mailbox
 }
 
-// flood reports an attack on a college. DNS amplification is discarded, and other vectors have no policy.
+// flood sends a signal about an attack on the customer with the given number. DNS amplification is
+// discarded, and other vectors have no policy.
 func (s *staff) flood(college int, v attack.Vector, kind attack.SignalKind) {
 	s.report(fmt.Sprint(college, v), v, 2, kind, fmt.Sprintf("198.18.%d.1/32", college))
 }
 
+// TestStaffMailGroupsThirtyVictimsInOneThread checks that simultaneous attacks on 30 customers
+// result in one thread of three mails: the start, an escalation to a page, and the end. A new
+// leader does not repeat any of them.
 func TestThirtyVictimsAreOneThread(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
@@ -123,7 +130,8 @@ func TestSubjectCountsAVictimThatJoinsLater(t *testing.T) {
 	})
 }
 
-// unfinalized is a cluster whose log cannot hold mailed alerts yet.
+// unfinalizedCluster simulates a cluster whose level is too low to record mailed alerts in the raft
+// log.
 type unfinalized struct{ Cluster }
 
 func (unfinalized) State() *policy.State { return policy.NewState() }

@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// node holds mitigations, one for each customer, and takes as many calls as a node does from a person at once.
+// fakeNode is a fake API client with the given number of mitigations, each for a different
+// customer. It rejects calls after the first 2,000, to simulate a node's limit for one user.
 type node struct {
 	pb.MitigationServiceClient
 	pb.InventoryServiceClient
@@ -23,7 +24,7 @@ type node struct {
 	pb.AuditServiceClient
 	pb.TrafficServiceClient
 	mitigations int
-	old         bool // it knows no page tokens
+	old         bool // simulates an older node, which supports only page numbers
 	calls       int
 }
 
@@ -38,13 +39,14 @@ func (n *node) Status(context.Context, *pb.StatusRequest, ...grpc.CallOption) (*
 	return &pb.StatusResponse{Cluster: "backbone"}, n.call()
 }
 
-// page returns the numbers of a page, from the highest, and the token of the next one.
+// pageRange returns the item numbers of a page, counting down from from to to (exclusive), and the
+// token of the next page.
 func (n *node) page(size, page uint32, token string) (from, to int, next string) {
 	from = n.mitigations
 	if n.old {
 		from -= int(size * (page - 1))
 	} else if token != "" {
-		_, _ = fmt.Sscanf(token, "M%d", &from) // made below
+		_, _ = fmt.Sscanf(token, "M%d", &from) // The token was formatted below, so it parses.
 	}
 	if to = max(0, from-int(size)); to > 0 && !n.old {
 		next = fmt.Sprintf("M%d", to)
@@ -99,7 +101,8 @@ func (*node) customer(id string) *pb.Document {
 	return &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: id, Name: "Institute " + id}}}
 }
 
-// audit is the node's audit service, whose List is another one.
+// fakeAudit is the audit client of a fakeNode. It is a separate type because the mitigation service
+// also has a method List.
 type audit struct {
 	pb.AuditServiceClient
 	*node
@@ -109,7 +112,9 @@ func (a audit) List(context.Context, *pb.AuditServiceListRequest, ...grpc.CallOp
 	return &pb.AuditServiceListResponse{}, a.call()
 }
 
-// TestManyMitigations: a report of 20,000 mitigations has all of them, the newest in full, and takes no more calls than a node permits.
+// TestCollectListsAllMitigationsWithinCallLimit checks that a report lists all of up to 20,000
+// mitigations, has details only for the newest maxDetailed, and needs no more API calls than a node
+// permits.
 func TestManyMitigations(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

@@ -13,7 +13,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// night is a measured attack with a limit that is split around a link, and a customer's own rule of which nothing is known.
+// sampleCustomerReport returns a customer's report with two mitigations and an attack on a link. M1
+// has traffic statistics, and a rate limit that is split over two rules. M2 is the customer's own
+// rule, and has no statistics.
 func night() *Report {
 	at := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	r := ForCustomer("backbone", Customer{ID: "uni-a"}, at, []Source{{
@@ -54,6 +56,9 @@ func TestMatchedShareOfWholeLife(t *testing.T) {
 	}
 }
 
+// TestSummary checks the sentences of Report.Summary, and that the HTML and Markdown reports begin
+// with them. The reports must show the total rate limit instead of each rule's share, and must not
+// show a small or unknown share as 0 %.
 func TestSummary(t *testing.T) {
 	t.Parallel()
 	want := []string{
@@ -89,6 +94,8 @@ func TestSummary(t *testing.T) {
 	}
 }
 
+// TestCSV checks that the CSV report has one row for each mitigation and link attack, and escapes a
+// customer name that a spreadsheet would evaluate as a formula.
 func TestCSV(t *testing.T) {
 	t.Parallel()
 	rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(written(t, night(), CSV), "\ufeff"))).ReadAll()
@@ -106,7 +113,9 @@ func TestCSV(t *testing.T) {
 	}
 }
 
-// TestStoredWordsAreTranslated: pages use standard terms for events, and JSON keeps the stored ones.
+// TestEventNamesAreTranslatedExceptInJSON checks that HTML and Markdown reports show readable
+// titles for history events, while JSON keeps the stored names. It also checks that a pending
+// mitigation is not shown as active.
 func TestStoredWordsAreTranslated(t *testing.T) {
 	t.Parallel()
 	r := New("backbone", time.Time{}, []Source{{Mitigation: &pb.Mitigation{
@@ -119,7 +128,8 @@ func TestStoredWordsAreTranslated(t *testing.T) {
 				t.Errorf("%s report: want stored name %q present = %t and title %q present = %t, got:\n%s", f, stored, f == JSON, shown, f != JSON, got)
 			}
 		}
-		if f != JSON && (!strings.Contains(got, "awaits approval") || strings.Count(got, "still active") != 1) { // the summary counts 0
+		if f != JSON && (!strings.Contains(got, "awaits approval") || strings.Count(got, "still active") != 1) {
+			// The summary has "0 still active".
 			t.Errorf("%s report: want \"awaits approval\", and \"still active\" exactly once, got:\n%s", f, got)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// history answers with one incident on each page.
+// fakeIncidentClient serves a list of incidents, one per page.
 type history struct {
 	pb.IncidentServiceClient
 	all []*pb.Incident
@@ -49,6 +49,8 @@ func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
 	return r
 }
 
+// TestOverview checks the statistics of an overview, in which false alarms and manual rules do not
+// count as incidents, and that each output format escapes the customer's name.
 func TestOverview(t *testing.T) {
 	const name = "=1+1 <b>|"
 	ntp := []string{"ntp_amplification"}
@@ -66,7 +68,8 @@ func TestOverview(t *testing.T) {
 		ByCustomer: Groups{{name, 2, 2, new(5e9)}, {"1st", 2, 0, nil}},
 		ByVector:   Groups{{"NTP amplification", 3, 2, new(5e9)}, {"SYN flood", 1, 1, new(5e9)}},
 		Missing:    []string{"the disk was full"},
-		Largest:    r.Overview.Largest, Chart: r.Overview.Chart, // both are checked in the text
+		// Both are checked in the rendered output below.
+		Largest: r.Overview.Largest, Chart: r.Overview.Chart,
 	}
 	if diff := cmp.Diff(want, r.Overview, cmp.AllowUnexported(Incident{})); diff != "" {
 		t.Errorf("Overview (-want +got)\n%s", diff)
@@ -102,6 +105,9 @@ func TestHistogramFitsAnyPeriod(t *testing.T) {
 	}
 }
 
+// TestEvidence checks that the CSV evidence of an incident lists each sampled source with its rates
+// and a warning about reflection or spoofing, and that CollectEvidence fails once the sources have
+// expired.
 func TestEvidence(t *testing.T) {
 	in := &pb.Incident{Id: "I1", Vectors: []string{"ntp_amplification"}, Sources: &pb.SampledSources{Sources: []*pb.SampledSource{
 		{
@@ -133,6 +139,9 @@ func TestEvidence(t *testing.T) {
 	}
 }
 
+// TestEvidenceNotesGapsAndRejectsFalseAlarm checks that the CSV evidence mentions missing data and
+// a truncated list of sources, and that CollectEvidence fails for an incident marked as a false
+// alarm.
 func TestEvidenceSaysWhatItLacks(t *testing.T) {
 	in := &pb.Incident{Id: "I1", Sources: &pb.SampledSources{Truncated: true, Sources: []*pb.SampledSource{{Address: "192.0.2.1"}}}}
 	e := evidenceOf(in)
@@ -148,7 +157,9 @@ func TestEvidenceSaysWhatItLacks(t *testing.T) {
 	}
 }
 
-// A migrated incident has a state, but no time of its first rule.
+// TestOverviewOfMigratedAndExceptedIncidents checks that a migrated incident, which has a state but
+// no time of its first rule, counts as mitigated without a time to mitigate. Traffic under an
+// exception is not counted as an incident, unless it has several vectors or targets.
 func TestOverviewOfMigratedAndExceptedIncidents(t *testing.T) {
 	const held = pb.AttackState_ATTACK_STATE_HELD
 	r := overviewFor(t,

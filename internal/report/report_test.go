@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// told is a mitigation in whose record many are named.
+// sourcesWithInternalNames returns one mitigation whose records name operators, a detector, routers
+// and another customer. These names are in upper case.
 func told() []Source {
 	at := func(minute int) *timestamppb.Timestamp {
 		return timestamppb.New(time.Date(2026, 12, 1, 3, minute, 0, 0, time.UTC))
@@ -40,6 +41,9 @@ func told() []Source {
 	}}
 }
 
+// TestCustomerReportHidesInternalNames checks that the operator's report has all names, audit
+// records and prefixes, while a customer's report has only that customer's own data. Names must be
+// escaped in HTML and Markdown.
 func TestReport(t *testing.T) {
 	t.Parallel()
 	made := time.Date(2026, 12, 1, 8, 0, 0, 0, time.UTC)
@@ -84,7 +88,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// TestUpstream: a customer is told who discards, and that nothing reaches it.
+// TestCustomerReportNamesUpstreamProvider checks that a customer's report names the providers that
+// discard its traffic and, for a full blackhole, states that nothing reaches the targets.
 func TestUpstream(t *testing.T) {
 	t.Parallel()
 	for upstream, want := range map[string]string{
@@ -99,7 +104,8 @@ func TestUpstream(t *testing.T) {
 	}
 }
 
-// TestNeverBegun: what nobody approved is not told as done.
+// TestUnapprovedMitigationIsNotReportedAsApplied checks that a customer's report shows no action
+// and no timeline for a rejected or pending mitigation, unlike for an approved one.
 func TestNeverBegun(t *testing.T) {
 	t.Parallel()
 	at := timestamppb.New(time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC))

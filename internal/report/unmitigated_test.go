@@ -13,7 +13,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// recorder is a node that has recorded attacks, each on a target of its own.
+// fakeTrafficClient serves recorded attacks, each of which has a different target.
 type recorder struct {
 	pb.TrafficServiceClient
 	all []*pb.AttackSummary
@@ -32,6 +32,9 @@ func (r recorder) GetAttack(_ context.Context, req *pb.GetAttackRequest, _ ...gr
 	return nil, nil
 }
 
+// TestUnmitigatedAttacks checks that addUnmitigated omits attacks that were mitigated, are already
+// listed as link attacks, or fall under an exception. A customer's report must not show the policy,
+// the routers or the signatures of the remaining attack.
 func TestUnmitigatedAttacks(t *testing.T) {
 	const hostile = "<script>x</script>"
 	now := timestamppb.Now()
@@ -82,7 +85,8 @@ func TestUnmitigatedAttacks(t *testing.T) {
 	}
 }
 
-// crowded is a node with more attacks than it lists.
+// truncatingTrafficClient reports that its list of attacks is incomplete, and records the last
+// request.
 type crowded struct {
 	pb.TrafficServiceClient
 	asked *pb.ListAttacksRequest
@@ -93,6 +97,8 @@ func (c *crowded) ListAttacks(_ context.Context, req *pb.ListAttacksRequest, _ .
 	return &pb.ListAttacksResponse{Missing: []string{"only the latest are listed"}}, nil
 }
 
+// TestUnmitigatedAttacksOfAPastPeriod checks that addUnmitigated passes the end of the period to
+// the node, and adds the node's note about an incomplete list to the overview.
 func TestUnmitigatedAttacksOfAPastPeriod(t *testing.T) {
 	n := &crowded{}
 	r := &Report{Overview: &Overview{}}

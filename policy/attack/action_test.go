@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestActionProperties lists the actions from the mildest to the most severe.
+// TestActionProperties checks the properties of each kind of action. The table is ordered from the
+// mildest action to the most severe, and MoreSevere must agree with that order.
 func TestActionProperties(t *testing.T) {
 	nextHop := netip.MustParseAddr("192.0.2.1")
 	type properties struct {
@@ -53,6 +54,8 @@ func TestActionProperties(t *testing.T) {
 	}
 }
 
+// TestActionWire checks the FlowSpec actions that Wire returns when an action is divided among
+// several rules.
 func TestActionWire(t *testing.T) {
 	sample := flowspec.Action{Type: flowspec.TrafficAction, Sample: true}
 	for _, row := range []struct {
@@ -95,8 +98,8 @@ func TestSharesNeverExceedTheRate(t *testing.T) {
 	}
 }
 
-// TestRedirectIPProblemOmitsAdvice checks that the advice of package flowspec, which is cut from
-// the text of its error, does not appear beside the fix of the violation.
+// TestRedirectIPProblemOmitsAdvice checks that the violation's Problem omits the advice in the
+// error from package flowspec, because the violation has its own fix.
 func TestRedirectIPProblemOmitsAdvice(t *testing.T) {
 	a := attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("::ffff:192.0.2.1")}
 	const want = `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is IPv4 in IPv6 form`

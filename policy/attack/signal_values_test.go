@@ -12,6 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
+// TestHasCleanSignatures checks that a signature is clean if it was measured to match at most 5 %
+// of legitimate traffic, and that clean signatures must cover at least as much of the attack as the
+// others.
 func TestHasCleanSignatures(t *testing.T) {
 	measured := func(ofAttack, ofService float64) attack.Signature {
 		return attack.Signature{AttackShare: ofAttack, LegitimateShare: ofService, Measured: true}
@@ -65,6 +68,8 @@ func TestAmplificationFrom(t *testing.T) {
 	}
 }
 
+// TestLeaveServices checks how LeaveServices excludes a customer's services from a match for all
+// UDP traffic to a /31.
 func TestLeaveServices(t *testing.T) {
 	const udp = 17
 	allUDP, err := flowspec.ParseRule("dst 203.0.113.52/31 proto udp => discard")

@@ -2,7 +2,8 @@ package attack
 
 import "testing"
 
-// TestKnownVectors checks that Vector.Known agrees with InfoOf.
+// TestKnownVectors checks that every listed vector is known and has a description, and that both
+// Vector.Known and InfoOf reject other names.
 func TestKnownVectors(t *testing.T) {
 	for _, info := range Vectors() {
 		if !info.Name.Known() || info.Description == "" {

@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// importAndCheck imports a text and returns what is protected afterwards, and whether --check then passes.
+// importAndCheck imports a router configuration into testInventory. It returns the addresses that
+// are then protected, and whether the import's --check would pass.
 func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 	all, findings, err := Read("x", text)
 	docs := known()
@@ -22,7 +23,9 @@ func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 	return importer.Protected(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(Open(Find(all, docs))) == 0
 }
 
-// TestPropertyTruncation cuts random configurations after each byte. The check must not pass with a far end unprotected.
+// TestPropertyTruncation truncates random configurations after each byte. It checks that --check
+// never passes while the far end of a link is unprotected, that it passes for the complete
+// configuration, and that 203.0.113.31, which is not a far end, is never protected.
 func TestPropertyTruncation(t *testing.T) {
 	const (
 		eosLink = "interface Ethernet%d\n   ip address %s/%d\n!\n"
@@ -71,7 +74,8 @@ func TestPropertyTruncation(t *testing.T) {
 	}
 }
 
-// TestFarEnds lists what an import protects in official space.
+// TestImportProtectsFarEnds checks which parts of customers' official prefixes an import protects,
+// for each way in which a configuration can identify the far end of a link.
 func TestFarEnds(t *testing.T) {
 	const (
 		lan    = "interface Ethernet1\n ip address 203.0.113.1/28\n ipv6 address 2001:db8:a::1/64\n"

@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// known is an inventory.
+// testInventory returns the documents of three customers, one nested in another, and of a protected
+// infrastructure block.
 func known() []*pb.Document {
 	customer := func(c *pb.Customer) *pb.Document { return &pb.Document{Document: &pb.Document_Customer{Customer: c}} }
 	return []*pb.Document{
@@ -24,10 +25,13 @@ func known() []*pb.Document {
 	}
 }
 
+// TestFind checks how Find classifies each subnet in router configurations: its kind, its customer,
+// its far ends and the evidence for them.
 func TestFind(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		// files are separated by lines of ====.
+		// text holds one or more configuration files, separated by a line "====". want has one line
+		// per subnet, with "?" for an unknown customer.
 		text, want string
 	}{
 		{
@@ -222,7 +226,8 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 	}
 }
 
-// An import adds to what is there, and a second one finds nothing more to add.
+// TestCollect checks that an import adds links and protected blocks to the inventory and leaves no
+// subnet unresolved, and that a second import changes no customer.
 func TestCollect(t *testing.T) {
 	routers, _, err := Read("x", `hostname pe1
 interface Loopback0

@@ -8,7 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// describe prints what was read, a line for each thing.
+// describe formats routers with one line for each router, interface, BGP neighbour and static
+// route.
 func describe(all []*Router) string {
 	var b strings.Builder
 	for _, r := range all {
@@ -41,6 +42,8 @@ func describe(all []*Router) string {
 	return b.String()
 }
 
+// TestRead checks the interfaces, BGP neighbours and static routes that Read extracts from a sample
+// configuration in each supported syntax.
 func TestRead(t *testing.T) {
 	for _, tt := range []struct{ name, text, want, findings string }{
 		{name: "Junos in braces", text: junosText, want: `router pe1 as 64500

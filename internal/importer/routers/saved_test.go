@@ -10,12 +10,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// set is the text as `display set` prints it: all statements with what they stand in.
+// displaySet converts a Junos configuration with braces to the format of `display set`, in which
+// each statement is prefixed by its full hierarchy.
 func set(text string) string {
 	var out strings.Builder
 	out.WriteString("set version 23.4R2.13\n")
 	var all []configLine
-	parts, _ := splitConfigurations(text) // the samples are intact
+	parts, _ := splitConfigurations(text) // The samples are intact.
 	for _, c := range parts {
 		all = append(all, c.lines...)
 	}
@@ -37,7 +38,9 @@ func set(text string) string {
 	return out.String()
 }
 
-// TestSaved reads configurations as programs and people leave them, which changes nothing of what they say.
+// TestReadIgnoresCaptureArtifacts checks that Read returns the same routers regardless of how a
+// configuration was saved: with other line endings, with pager prompts, as set commands, without
+// its header, or concatenated with others.
 func TestSaved(t *testing.T) {
 	everyTenth := func(text, with string) string {
 		lines := strings.Split(text, "\n")
@@ -119,7 +122,10 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestNotUnderstood has lines that are no address of the interface, and those that may be one.
+// TestReadReportsUnparsedAndIncompleteInput checks that Read returns a finding or an error for a
+// line that may hold an interface address but cannot be parsed, and for truncated or oversized
+// input. Harmless lines yield neither. want is a regular expression, and is empty if no finding or
+// error is expected.
 func TestNotUnderstood(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"an unknown keyword", "interface et1\n ip address 192.0.2.1/30\n ip anycast-address 198.51.100.1/30\n ip anycast-address 198.51.100.5/30\n", `x:3: address on et1 not understood: ip anycast-address 198.51.100.1/30 x:4: `},
@@ -167,13 +173,14 @@ func TestNotUnderstood(t *testing.T) {
 	}
 }
 
-// fuzz has a reader take any text of its syntax, without a panic, and with subnets that exist.
+// fuzzRead checks that Read and Find do not panic on any text, that Find returns only valid, masked
+// prefixes, and that it lists the subnet of every interface address that is not private.
 func fuzz(f *testing.F, seeds ...string) {
 	for _, s := range seeds {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		all, _, _ := Read("x", text) // what a damaged file yields is used, too
+		all, _, _ := Read("x", text) // The partial result of a damaged file is used too.
 		subnets := map[netip.Prefix]bool{}
 		for _, s := range Find(all, nil) {
 			if !s.Prefix.IsValid() || s.Prefix != s.Prefix.Masked() {
@@ -181,7 +188,7 @@ func fuzz(f *testing.F, seeds ...string) {
 			}
 			subnets[s.Prefix] = true
 		}
-		for _, r := range all { // none is lost
+		for _, r := range all {
 			for _, i := range r.Interfaces {
 				for _, p := range i.Addresses {
 					if !subnets[p.Masked()] && !isPrivate(p.Addr()) {

@@ -1,6 +1,6 @@
 package routers
 
-// The configurations below are written as the vendors' systems print them.
+// The sample configurations below are formatted as the vendors' systems print them.
 
 const junosText = `admin@pe1> show configuration | no-more
 ## Last commit: 2026-12-01 10:00:00 UTC by admin

@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// TestLiveRates: differences of counters over time, and when there are none.
+// TestLiveRates checks that addLive computes rates from consecutive samples, and gives none for the
+// first sample, after a counter reset, or during and directly after a stall.
 func TestLiveRates(t *testing.T) {
-	const bytes = 1_000_000 // a second: 8 Mbit/s
+	const bytes = 1_000_000 // 1 MB per second is 8 Mbit/s.
 	var h series
 	for _, row := range []struct {
 		name               string
 		seconds            time.Duration
 		matched, discarded uint64
-		bits, dropped      float64 // 0: unknown
+		bits, dropped      float64 // expected rates; bits is 0 if they are unknown
 	}{
 		{"the first report", 100, 50, 50, 0, 0},
 		{"too soon after the previous report", 101, 60, 50, 0, 0},
@@ -32,8 +33,9 @@ func TestLiveRates(t *testing.T) {
 	}
 }
 
-// TestCachedRates: at whatever pace a router refreshes its counters, a rate is unknown or within a quarter. It is known
-// after a few refreshes, stays known, and ends when the traffic does.
+// TestCachedRates checks addCached for routers that refresh their counters every 1 to 90 seconds. A
+// rate must be unknown or within 25 % of the real one. It must become known after a few refreshes,
+// stay known while the traffic lasts, and be cleared after the traffic stops.
 func TestCachedRates(t *testing.T) {
 	const poll, stop = 10, 600
 	for refresh := 1; refresh <= 90; refresh++ {

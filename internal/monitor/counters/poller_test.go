@@ -39,7 +39,8 @@ var (
 	limit   = attack.Action{Kind: attack.RateLimit, Rate: 10e6}
 )
 
-// world is a leader with a customer and routers, and a clock that the test sets.
+// fixture is a fake one-node cluster with a customer and three routers, together with a Poller
+// whose clock the test advances.
 type world struct {
 	*apitest.Cluster
 	t       testing.TB
@@ -87,7 +88,7 @@ func (w *world) match(text string) flowspec.Match {
 	return m
 }
 
-// start starts a mitigation of one rule.
+// start starts a mitigation with one rule, whose match is given as text.
 func (w *world) start(text string, a attack.Action) {
 	w.t.Helper()
 	m := w.match(text)
@@ -96,7 +97,8 @@ func (w *world) start(text string, a attack.Action) {
 	w.write(&decide.StartRequest{Targets: []netip.Prefix{dst}, Match: m, Action: a, AtOnce: "test"})
 }
 
-// row is a rule with one counter.
+// rule returns an entry of a router's rule table that has matched the given number of 100-byte
+// packets.
 func (w *world) row(text string, packets uint64) telemetry.Rule {
 	m := w.match(text)
 	r := telemetry.Named(text, m.Family, m.Components, nil)
@@ -109,7 +111,8 @@ type readerFunc func(context.Context) (*telemetry.Table, error)
 func (f readerFunc) Read(ctx context.Context, _ io.Writer) (*telemetry.Table, error) { return f(ctx) }
 func (readerFunc) Close()                                                            {}
 
-// poll lets an interval pass, and returns the evidence for the first rule.
+// poll advances the clock by one interval and polls edge1, which returns table t. It returns the
+// evidence for the first announced rule.
 func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
 	w.now += interval
 	r := w.poller.poll(w.t.Context(), &Target{Router: "edge1", Reader: readerFunc(func(context.Context) (*telemetry.Table, error) { return &t, nil })}, &w.history)
@@ -120,8 +123,7 @@ func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
 	return nil
 }
 
-// rate is that of the first mitigation.
-// rate leaves out how many routers count.
+// rate returns the rates of mitigation M1, with the number of routers set to zero.
 func (w *world) rate() incident.Count {
 	c := w.store.Rates(w.State(), w.now)[1]
 	c.Routers = 0
@@ -134,7 +136,9 @@ func word(e *pb.RuleEvidence) string {
 	return strings.ToLower(strings.TrimPrefix(e.GetState().String(), "EVIDENCE_STATE_"))
 }
 
-// TestPolledStates: what a table proves when the router keeps giving it.
+// TestPollDerivesRuleStateFromTable checks the state and detail of a rule's evidence after the
+// router has returned the same table in eight polls. A rule must not be reported as absent in the
+// first three.
 func TestPolledStates(t *testing.T) {
 	const ours = "dst 2001:db8::7/128 proto udp sport 53|54 len >=1000"
 	w := newWorld(t)
@@ -177,7 +181,9 @@ func TestPolledStates(t *testing.T) {
 	}
 }
 
-// TestPolledRates: a counter that is first seen, missed once or reset gives no rate until it has moved for long enough.
+// TestPolledRateNeedsSixConsecutiveReadings checks that a counter that is new, was missed in one
+// poll or was reset yields a rate only from its sixth reading on. It also checks that an expired
+// reading yields no rate.
 func TestPolledRates(t *testing.T) {
 	const ours = "dst 198.18.0.7/32 proto udp"
 	w := newWorld(t)
@@ -205,7 +211,8 @@ func TestPolledRates(t *testing.T) {
 	}
 }
 
-// TestPartlyUnknown: a mitigation has no rate while one of its rules is unknown or absent, since that one may leak.
+// TestRateIsUnknownWhileOneRuleIsUnlisted checks that a mitigation's rate is not known while one of
+// its rules is unknown or absent, because the attack may pass there.
 func TestPartlyUnknown(t *testing.T) {
 	w := newWorld(t)
 	w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("198.18.0.1/32"), netip.MustParsePrefix("198.18.0.9/32")}, Match: w.match("ipv4 proto udp"), Action: discard})
@@ -213,7 +220,8 @@ func TestPartlyUnknown(t *testing.T) {
 		w.poll(rows(w.row("dst 198.18.0.1/32 proto udp", i), w.row("dst 198.18.0.9/32 proto udp", i)))
 	}
 	before := w.rate()
-	for i, incomplete := range []string{"half", "", "", "", "", ""} { // unknown, then absent
+	for i, incomplete := range []string{"half", "", "", "", "", ""} {
+		// The rule is first unknown, then absent.
 		w.poll(telemetry.Table{Rules: []telemetry.Rule{w.row("dst 198.18.0.1/32 proto udp", uint64(8+i))}, Incomplete: incomplete})
 		if after := w.rate(); before != (incident.Count{Met: 160}) || after.Known() {
 			t.Errorf("poll %d: rate = %v with both rules and %v with one, want Met 160 and then an unknown rate", i, before, after)
@@ -221,7 +229,9 @@ func TestPartlyUnknown(t *testing.T) {
 	}
 }
 
-// TestSecondRouter: what one router discards says nothing about the attack while the rates of another are unknown.
+// TestRateDependsOnSecondRoutersCounters checks a mitigation's rate while edge1 discards 80 bit/s
+// and a second router behaves in various ways. The passed rate is unknown if the second router
+// should have the rule but provides no rate for it.
 func TestSecondRouter(t *testing.T) {
 	const match = "dst 198.18.0.7/32 proto udp"
 	type event func(w *world, poll uint64)
@@ -276,7 +286,8 @@ func TestSecondRouter(t *testing.T) {
 	}
 }
 
-// A rule that counts nothing is a measurement too: it may contradict an estimate.
+// TestIdleRuleCountsAsZeroRate checks that a rule that matches no packets counts as a measured rate
+// of zero, because that may contradict an estimate from flows.
 func TestIdleRuleIsCounted(t *testing.T) {
 	const match = "dst 198.18.0.7/32 proto udp"
 	w := newWorld(t)
@@ -289,6 +300,8 @@ func TestIdleRuleIsCounted(t *testing.T) {
 	}
 }
 
+// TestPutComputesRatesFromPushedCounters checks that Put ignores the rates that a router reports,
+// and computes them from two consecutive reports that list the rule.
 func TestReportedRates(t *testing.T) {
 	w := newWorld(t)
 	w.start("dst 198.18.0.7/32 proto udp", discard)
@@ -306,7 +319,9 @@ func TestReportedRates(t *testing.T) {
 	}
 }
 
-// TestDeadRouters: routers that hang are bounded in number and time, hold no lock, and do not starve the others.
+// TestHangingRoutersDoNotStarvePoller checks that polls of 200 unresponsive routers are limited in
+// number and duration, hold no lock, and do not delay the polls of a working router. It also checks
+// the reported status, and that polling stops when the node is no longer the leader.
 func TestDeadRouters(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const routers, ours = 200, "dst 198.18.0.7/32 proto udp"
@@ -341,7 +356,7 @@ func TestDeadRouters(t *testing.T) {
 		defer stop()
 		pass := func(d time.Duration) { _ = sleep.For(ctx, d); synctest.Wait() }
 
-		pass(3 * time.Minute) // each has failed once
+		pass(3 * time.Minute) // By now each hanging router has failed once.
 		before := answers.Load()
 		pass(10 * interval)
 		if n := answers.Load() - before; n != 10 || most.Load() > maxPolls+maxRetries || hanging.Load() != maxRetries {
@@ -371,7 +386,7 @@ func TestDeadRouters(t *testing.T) {
 			t.Errorf("Put() for a polled router = %v, want ErrPolled", err)
 		}
 
-		follows.Store(true) // the next leader polls, and nothing may count twice
+		follows.Store(true) // The next leader polls, and no rate may be counted twice.
 		pass(time.Second)
 		if rates := w.store.Rates(w.State(), deps.Elapsed()); hanging.Load() > 0 || len(rates) > 0 || testutil.CollectAndCount(p) > 0 {
 			t.Errorf("as follower: got %d running polls, rates %v and %d metrics, want none of each", hanging.Load(), rates, testutil.CollectAndCount(p))
@@ -379,8 +394,9 @@ func TestDeadRouters(t *testing.T) {
 	})
 }
 
-// BenchmarkRound is the work of the leader in one interval, without transport: 50 routers with 2,000 moving rules each, rewritten
-// as Junos does, and the sum of their rates.
+// BenchmarkRound measures the leader's work in one polling interval, without network I/O. It polls
+// 50 routers and sums their rates. Each router has 2,000 rules with increasing counters, whose
+// matches are rewritten as Junos does.
 func BenchmarkRound(b *testing.B) {
 	w := newWorld(b)
 	var table telemetry.Table

@@ -12,9 +12,11 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// TestJudge judges the link of a university on a day on which its own space sends 1 Mbit/s, as usual.
+// TestJudge checks how classifyDay classifies a customer's link as sending, clean or unknown.
+// Unless a case changes it, the customer sends 1 Mbit/s from its official prefix, as on the five
+// preceding days.
 func TestJudge(t *testing.T) {
-	const mbit = 1e6 / 8 * 3600 // octets in an hour
+	const mbit = 1e6 / 8 * 3600 // bytes per hour at 1 Mbit/s
 	prefix, other := netip.MustParsePrefix("198.18.0.0/31"), netip.MustParsePrefix("198.18.0.2/31")
 	address := netip.MustParseAddr("198.18.0.1")
 	row := func(protocol uint8, from, to uint16, bytes, length uint64) flow.Row {
@@ -23,6 +25,7 @@ func TestJudge(t *testing.T) {
 			Bytes: bytes, Packets: bytes / length, Samples: max(1, bytes/length/1000), Rate: 1000,
 		}
 	}
+	// forged makes a row enter through the border router instead of the link's interface.
 	forged := func(r flow.Row) flow.Row {
 		r.Exporter, r.Input = "border", "ae0"
 		return r
@@ -36,11 +39,11 @@ func TestJudge(t *testing.T) {
 	clean := ledger.Report{}
 	tests := []struct {
 		name      string
-		links     []inventory.Link               // beside the first; nil: none
+		links     []inventory.Link               // further links of the customer
 		hour      func(hour int, h *hourResults) // modifies the query results of each hour
-		blind     bool                           // only the border is sampled
-		elsewhere bool                           // it sent by another interface lately
-		seen      int                            // days before on which sampling may have missed something
+		blind     bool                           // only the border router is sampled
+		elsewhere bool                           // the link's traffic recently entered through another interface
+		seen      int                            // number of preceding days on which no use was seen
 		want      ledger.Report
 	}{
 		{name: "nothing from the link", want: clean},
@@ -216,7 +219,7 @@ func TestJudge(t *testing.T) {
 					if change != nil {
 						change(hour, h)
 					}
-					for _, r := range h.sent { // which are among all flows
+					for _, r := range h.sent { // The total volume includes these flows.
 						h.volume = append(h.volume, flow.Row{Exporter: r.Exporter, Input: r.Input, Bytes: r.Bytes, Samples: r.Samples, Rate: r.Rate})
 					}
 					h.family[ipv4], h.arrived = h.volume, append(h.arrived, h.answers...)
@@ -239,7 +242,8 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestPlace: inventories and flows write the names of interfaces differently.
+// TestInterfaceOfNormalizesNames checks that the different spellings of router and interface names
+// in the inventory and in flows identify the same interface.
 func TestPlace(t *testing.T) {
 	inv := inventory.New()
 	n := networkOf(&inv)

@@ -11,28 +11,29 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// generated is a network whose links are known to be in use or not, and what its routers sample of it.
+// simulatedNetwork is a random network in which the real use of each link is known. It generates
+// the flows that its routers sample.
 type generated struct {
 	*rand.Rand
 	rate    uint64 // packets are sampled 1:rate
 	net     *network
 	links   []*truth
 	holiday map[inventory.CustomerID]bool
-	silent  map[string]func(day, hour int) bool // routers that do not report
+	silent  map[string]func(day, hour int) bool // reports when a router exports no flows
 }
 
-// truth is how a link is really used.
+// simulatedLink describes how a link is really used.
 type truth struct {
 	*link
 	address  netip.Addr
-	official netip.Addr      // first of its customer's own space
-	enters   routerInterface // where its traffic comes in: not always where the inventory has it
-	outside  bool            // its router samples only what enters from outside
-	other    float64         // bit/s that the customer sends from its own space over it, on average
-	speed    float64         // bit/s that it sends for its customer, on average over a week; 0: it is not in use
-	port     uint16          // of a service on the link; 0: it opens connections
+	official netip.Addr      // first address of the customer's official prefix
+	enters   routerInterface // real ingress interface, which may differ from the inventory
+	outside  bool            // its router samples only traffic that enters from outside
+	other    float64         // mean bit/s sent over the link from the official prefix
+	speed    float64         // weekly mean bit/s sent from the link address; 0 if unused
+	port     uint16          // port of a server on the link address; 0 for a client
 	protocol uint8
-	until    int // the day on which it stops; 0: it does not
+	until    int // day on which the use stops; 0 if it never does
 }
 
 const (
@@ -42,7 +43,7 @@ const (
 	week                          = 7
 )
 
-// generate makes customers with 2.5 links on average.
+// generate returns a network with the given number of customers, which have 2.5 links on average.
 func generate(seed uint64, customers int) *generated {
 	g := &generated{Rand: rand.New(rand.NewPCG(seed, 16)), rate: 1000, holiday: map[inventory.CustomerID]bool{}, silent: map[string]func(int, int) bool{}}
 	inv := inventory.New()
@@ -59,11 +60,11 @@ func generate(seed uint64, customers int) *generated {
 			t := &truth{official: c.Official[0].Addr(), address: netip.AddrFrom4([4]byte{198, 18 + byte(n>>15), byte(n >> 7), byte(n<<1) | 1}), outside: pe >= routersInside}
 			l := inventory.Link{Prefix: netip.PrefixFrom(t.address, 31).Masked(), PE: fmt.Sprintf("pe%d", pe), Interface: fmt.Sprintf("et-0/0/%d", interfaces)}
 			interfaces++
-			if len(c.Links) == 0 || g.IntN(3) > 0 { // else an idle backup
+			if len(c.Links) == 0 || g.IntN(3) > 0 { // Otherwise the link is an idle backup.
 				t.other = other
 				g.use(t)
 			} else if g.IntN(4) == 0 {
-				t.speed = math.SmallestNonzeroFloat64 // it will be used when the other link fails
+				t.speed = math.SmallestNonzeroFloat64 // It will be used when the other link fails.
 			}
 			c.Links = append(c.Links, l)
 			used[l.Prefix] = t
@@ -81,7 +82,7 @@ func generate(seed uint64, customers int) *generated {
 		t.link, t.enters = l, l.iface
 		g.links = append(g.links, t)
 	}
-	for i, t := range g.links[1:] { // some are mixed up
+	for i, t := range g.links[1:] { // Swap some links' real interfaces.
 		if other := g.links[i]; !t.outside && !other.outside && t.other > 0 && other.other > 0 && t.customer != other.customer && g.IntN(20) == 0 {
 			t.enters, other.enters = other.enters, t.enters
 		}
@@ -92,11 +93,11 @@ func generate(seed uint64, customers int) *generated {
 	return g
 }
 
-// use says what an active link is used for.
+// assignUse randomly decides whether and how the address of an active link is used.
 func (g *generated) use(t *truth) {
 	t.protocol = tcp
 	switch k := g.IntN(100); {
-	case k < 10: // everything of the customer leaves by its address
+	case k < 10: // All traffic of the customer leaves from the link address.
 		t.speed = g.logUniform(1e4, 1e7)
 	case k < 13:
 		t.speed = g.logUniform(1.5e3, 1e4)
@@ -116,7 +117,7 @@ func (g *generated) logUniform(low, high float64) float64 {
 	return low * math.Pow(high/low, g.Float64())
 }
 
-// poisson returns how many packets are sampled if mean are expected.
+// poisson returns a random number of sampled packets with the given mean.
 func (g *generated) poisson(mean float64) uint64 {
 	if mean > 50 {
 		return uint64(max(0, math.Round(mean+math.Sqrt(mean)*g.NormFloat64())))
@@ -129,7 +130,8 @@ func (g *generated) poisson(mean float64) uint64 {
 	return n
 }
 
-// sample is what is sampled in an hour of traffic of that speed, in bit/s, and mean length. False: nothing.
+// sample fills row with one hour of sampled traffic, given its rate in bit/s and its mean packet
+// length. It returns false if no packet is sampled.
 func (g *generated) sample(row flow.Row, speed, length float64) (flow.Row, bool) {
 	row.Samples = g.poisson(speed / 8 * 3600 / length / float64(g.rate))
 	if row.Samples == 0 {
@@ -141,7 +143,8 @@ func (g *generated) sample(row flow.Row, speed, length float64) (flow.Row, bool)
 	return row, true
 }
 
-// busy is how much more or less than on average a customer sends in an hour: little at night and at weekends, hardly anything on holidays.
+// activityFactor returns the ratio of a customer's traffic in an hour to its average. It is low at
+// night and at weekends, and close to zero on holidays.
 func (g *generated) busy(c *customer, day, hour int) float64 {
 	f := 0.2
 	if hour >= 7 && hour < 19 {
@@ -156,10 +159,11 @@ func (g *generated) busy(c *customer, day, hour int) float64 {
 	return f
 }
 
-// inUse reports whether a link is used on a day of the week, be it that nobody is there or that another one is preferred.
+// inUse reports whether the link is in use on a day of the simulated week. This includes links that
+// are idle because of a holiday or because another link is preferred.
 func (t *truth) inUse(day int) bool { return t.speed > 0 && (t.until == 0 || day < t.until) }
 
-// hour is what stores say about an hour.
+// resultsForHour returns the results that a flow store's queries would give for an hour.
 func (g *generated) hour(day, hour int) *hourResults {
 	h := &hourResults{}
 	add := func(to *[]flow.Row, row flow.Row, speed, length float64) {
@@ -183,7 +187,8 @@ func (g *generated) hour(day, hour int) *hourResults {
 			row := own
 			row.Source, row.Protocol, row.SourcePort, row.DestinationPort = t.address, protocol, here, there
 			n := len(h.sent)
-			if add(&h.sent, row, speed, length); len(h.sent) > n { // the same packets, seen by another question
+			if add(&h.sent, row, speed, length); len(h.sent) > n {
+				// The volume query sees the same packets.
 				row = h.sent[n]
 				row.Source, row.Protocol, row.SourcePort, row.DestinationPort = netip.Addr{}, 0, 0, 0
 				h.volume = append(h.volume, row)
@@ -231,7 +236,7 @@ func (g *generated) hour(day, hour int) *hourResults {
 	return h
 }
 
-// router sends what each router at the end of a link sends for itself.
+// addRouterTraffic generates the traffic that the customer's router on any link sends for itself.
 func (g *generated) router(sent func(protocol uint8, here, there uint16, speed, length float64)) {
 	sent(tcp, 0, 179, 20, 70)
 	sent(udp, 0, 3784, 2000, 66)
@@ -239,17 +244,17 @@ func (g *generated) router(sent func(protocol uint8, here, there uint16, speed, 
 	sent(udp, 123, 123, 40, 90)
 	sent(udp, 0, 53, 30, 80)
 	sent(udp, 161, 0, 1500, 300)
-	sent(tcp, 23, 0, 40, 54) // RSTs to those who scan
+	sent(tcp, 23, 0, 40, 54) // RSTs in reply to scans
 	sent(tcp, 0, 0, 60, 54)
 }
 
-// attacks floods some links, and forges the addresses of others.
+// addAttacks generates floods against some link addresses, and traffic that spoofs others.
 func (g *generated) attacks(t *truth, day, hour int, sent func(uint8, uint16, uint16, float64, float64), answer func(uint8, uint16, uint16, float64, float64),
 	forged func(protocol uint8, there uint16, speed, length float64),
 ) {
 	address := t.address.As4()
 	switch victim := (int(address[3]) + int(address[2])*7 + day) % 100; {
-	case victim == 0 && hour >= 10 && hour < 15: // from all ports to all ports; some of them are known ones
+	case victim == 0 && hour >= 10 && hour < 15: // Random ports, some of them service ports.
 		answer(udp, 0, 0, 1e9, 800)
 		answer(udp, 4500, 0, 1e6, 800)
 		answer(udp, 0, 443, 1e6, 800)
@@ -259,16 +264,16 @@ func (g *generated) attacks(t *truth, day, hour int, sent func(uint8, uint16, ui
 	case victim == 1 && hour >= 1 && hour < 20: // amplification
 		answer(udp, 53, 0, 1e8, 1300)
 		answer(udp, 123, 0, 1e8, 480)
-	case victim == 2 && hour >= 20 && hour < 22: // reflected by machines that filter the web
+	case victim == 2 && hour >= 20 && hour < 22: // Reflection by web-filtering middleboxes.
 		forged(tcp, 80, 1e7, 60)
 		answer(tcp, 80, 0, 1e8, 1000)
-	case victim < 10: // others are flooded from the forged address; what they answer is short
+	case victim < 10: // The link address is spoofed in floods against other hosts.
 		forged(tcp, 443, 1e6, 60)
 		forged(udp, 53, 1e5, 70)
 	}
 }
 
-// earlier is what was usual in the two weeks before.
+// history returns the baseline traffic of the queriedHistoryDays days before firstDay.
 func (g *generated) earlier() *trafficHistory {
 	u := newTrafficHistory()
 	for back := queriedHistoryDays; back > 0; back-- {

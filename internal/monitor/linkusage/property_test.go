@@ -7,7 +7,10 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// TestPropertyJudge judges a week of a network whose links are known to be in use or not.
+// TestPropertyClassifyDayAccuracy classifies one week of a simulated network. It checks that no
+// link in use is classified as clean, that links in use are detected with at least 99 % precision
+// and recall, and that at least 80 % of the unused links that can be assessed are clean on some
+// day.
 func TestPropertyJudge(t *testing.T) {
 	customers := 2000
 	if testing.Short() {
@@ -16,8 +19,8 @@ func TestPropertyJudge(t *testing.T) {
 	g := generate(1, customers)
 	u := g.earlier()
 	type judged struct {
-		sending, clean int  // days
-		elsewhere      bool // it sent by another interface than the inventory has
+		sending, clean int  // numbers of days
+		elsewhere      bool // its traffic entered through another interface than the inventory's
 	}
 	links := make(map[netip.Prefix]*judged)
 	for _, l := range g.links {

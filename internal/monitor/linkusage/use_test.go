@@ -20,17 +20,18 @@ type stream struct {
 	flags       uint8
 }
 
-// scenario is a day of a link on interface 7 of pe1, beside its customer's usual traffic.
+// scenario describes one day of traffic of a link on interface 7 of pe1, in addition to its
+// customer's baseline traffic.
 type scenario struct {
 	protocol    uint8
 	port, far   uint16
 	out, in     stream
-	hours       int           // 0: all day
-	ipv6        bool          // the link's family
+	hours       int           // duration of the traffic; 0 means all day
+	ipv6        bool          // the link is IPv6
 	otherFamily bool          // only the other family is exported
-	named       bool          // the inventory names the interface, and flows number it
+	named       bool          // the inventory has the interface's name, but flows have its number
 	borderOnly  bool          // interface 7 is not sampled
-	forged      bool          // its packets enter from outside
+	forged      bool          // packets from the link address enter from outside
 	unrated     bool          // the sampling rate is unknown
 	lacks       []flow.Column // fields that the store does not record
 }
@@ -57,7 +58,8 @@ func (s scenario) rows(at time.Time, here netip.Addr) (rows []flow.Row) {
 	return rows
 }
 
-// verdict queries a store with the scenario's flows. It returns "clean", "sending" with the basis, or the reason for an unknown day.
+// verdict stores the scenario's flows and classifies the link's day. It returns "clean", "sending"
+// followed by the basis if there is one, or the reason why the use is unknown.
 func (s scenario) verdict(t *testing.T) string {
 	t.Helper()
 	official := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:a::/48")}
@@ -141,7 +143,9 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-// TestPropertyNeverClean checks that a link with sustained traffic of any protocol, port or direction is not clean, while the same link without it is.
+// TestPropertyLinkWithTrafficIsNeverClean checks that a link with sustained traffic of any
+// protocol, port or direction is not classified as clean, while the same link without that traffic
+// is.
 func TestPropertyNeverClean(t *testing.T) {
 	cases := 5000
 	if testing.Short() {

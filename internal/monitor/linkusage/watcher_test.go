@@ -25,16 +25,17 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// world is a cluster whose customers have a link each: that of the school sends, that of the library does not.
+// fixture is a fake cluster with a flow store, a Watcher on node n1, and two customers with one
+// link each. The school sends traffic from its link address, and the library does not.
 type world struct {
 	t *testing.T
 	*apitest.Cluster
 	node    *apitest.Controller
 	store   flowstest.Store
 	watcher *Watcher
-	until   time.Time // up to when the store has flows
-	relapse time.Time // from then on the library sends as well; zero: never
-	numbers bool      // the router does not tell the names of its interfaces
+	until   time.Time // time up to which the store has flows
+	relapse time.Time // if not zero, the library also sends from this time on
+	numbers bool      // flows have interface numbers instead of names
 }
 
 var school, library = netip.MustParsePrefix("198.18.0.0/31"), netip.MustParsePrefix("198.18.0.2/31")
@@ -73,7 +74,7 @@ func (w *world) write(r decide.Request) {
 	}
 }
 
-// run starts the watcher, until the test ends.
+// run runs the watcher in the background until the test ends.
 func (w *world) run() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error)
@@ -86,7 +87,7 @@ func (w *world) run() {
 	})
 }
 
-// record has the routers report what there was up to now.
+// storeFlows adds the flows of each complete hour up to now to the store.
 func (w *world) record() {
 	for ; w.until.Before(time.Now().Add(-time.Hour + time.Second)); w.until = w.until.Add(time.Hour) {
 		row := flow.Row{
@@ -110,7 +111,8 @@ func (w *world) record() {
 	}
 }
 
-// pass lets time pass, an hour after the other.
+// advanceHours advances the time hour by hour, storing flows before each step, and then waits until
+// the watcher is idle.
 func (w *world) pass(hours int) {
 	w.t.Helper()
 	for range hours {
@@ -121,7 +123,7 @@ func (w *world) pass(hours int) {
 	synctest.Wait()
 }
 
-// stages are those of the school and the library.
+// stages returns the ledger stages of the school's link and the library's link.
 func (w *world) stages() [2]ledger.Stage {
 	w.t.Helper()
 	var out [2]ledger.Stage
@@ -133,6 +135,7 @@ func (w *world) stages() [2]ledger.Stage {
 	return out
 }
 
+// wantLedger checks the number of classified days in the ledger, and the stages of the two links.
 func (w *world) want(judged int, school, library ledger.Stage) {
 	w.t.Helper()
 	days := 0
@@ -147,7 +150,9 @@ func (w *world) want(judged int, school, library ledger.Stage) {
 	}
 }
 
-// TestWatcher judges the days before it led, then each day, and notices within the hour that a link sends again.
+// TestWatcherCatchesUpAndDetectsRelapse checks that the watcher first classifies the maxCatchUpDays
+// days before it started, and then each new day. It must detect that a clean link sends again
+// without waiting for the end of the day.
 func TestWatcher(t *testing.T) {
 	t.Run("names", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, false) }) })
 	t.Run("numbers", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
@@ -161,7 +166,7 @@ func testWatcher(t *testing.T, numbers bool) {
 	w.pass(12)
 	w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 	w.relapse = time.Now()
-	w.pass(2) // the hour, and the time until it is asked about
+	w.pass(2) // one hour of traffic, and the delay until that hour is queried
 	w.want(maxCatchUpDays, ledger.StageSending, ledger.StageSending)
 	w.pass(12)
 	w.want(maxCatchUpDays+1, ledger.StageSending, ledger.StageSending)
@@ -170,12 +175,13 @@ func testWatcher(t *testing.T, numbers bool) {
 	}
 }
 
-// TestWatcherStore has stores that answer badly. The days are judged when they answer again.
+// TestWatcherRecoversFromStoreFailure checks that the watcher reports a problem and classifies no
+// day while the flow store fails, and catches up once the store works again.
 func TestWatcherStore(t *testing.T) {
 	tests := []struct {
 		name  string
 		spoil func(w *world)
-		want  string // part of the problem
+		want  string // substring of Problem()
 	}{
 		{"refuses", func(w *world) { w.store.Fail(errors.New("wrong password")) }, "wrong password"},
 		{"hangs", func(w *world) { w.store.Hang(true) }, "deadline exceeded"},
@@ -207,7 +213,8 @@ func TestWatcherStore(t *testing.T) {
 	}
 }
 
-// TestWatcherFollows: a node that does not lead asks nothing, and one that only believes that it does writes nothing.
+// TestWatcherRecordsNothingUnlessLeader checks that a follower sends no queries, and that a leader
+// that is cut off from the other nodes queries the store but writes nothing to the ledger.
 func TestWatcherFollows(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -227,7 +234,7 @@ func TestWatcherFollows(t *testing.T) {
 	})
 }
 
-// faultyStore fails every query that covers one moment.
+// faultyStore fails with err for every query whose period includes the time at.
 type faultyStore struct {
 	flow.Store
 	at  time.Time
@@ -241,6 +248,9 @@ func (s faultyStore) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult,
 	return s.Store.Sum(ctx, q)
 }
 
+// TestFailingHourDoesNotBlockOtherDays checks that the watcher reports an hour whose queries fail,
+// and still classifies the other days. The affected day is recorded too if its file is damaged, but
+// not after another error.
 func TestOneBadHourHoldsUpNothing(t *testing.T) {
 	for err, judged := range map[error]int{flow.ErrDamaged: maxCatchUpDays, errors.New("out of memory"): maxCatchUpDays - 1} {
 		faketime.Test(t, func(t *testing.T) {
@@ -258,6 +268,9 @@ func TestOneBadHourHoldsUpNothing(t *testing.T) {
 	}
 }
 
+// TestWatcherWithEmptyStore checks that, with a store that has no earlier flows, the watcher
+// registers its queries at once, reports when the first verdict is due, and detects a sending link
+// before the first day has ended.
 func TestNewStore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -277,6 +290,8 @@ func TestNewStore(t *testing.T) {
 	})
 }
 
+// TestAddedLinkGetsHistory checks that a link that is added to the inventory later is also
+// classified for the preceding days.
 func TestAddedLinkGetsHistory(t *testing.T) {
 	for _, id := range []inventory.CustomerID{"school", "library"} {
 		faketime.Test(t, func(t *testing.T) {

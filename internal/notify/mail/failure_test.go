@@ -18,14 +18,15 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// withSender runs f beside a running Sender, on the fake clock.
+// withSender runs f on the fake clock, with a running Sender and one active mitigation for a
+// customer whose only contact is noc.
 func withSender(t *testing.T, s *server, f func(*testing.T, *world, *Sender)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
 		sender := w.sender("n1", s, "127.0.0.1:25")
 		var running sync.WaitGroup
-		running.Go(func() { _ = sender.Run(t.Context()) }) // never fails
+		running.Go(func() { _ = sender.Run(t.Context()) }) // Run never returns an error.
 		t.Cleanup(running.Wait)
 		w.limit("203.0.113.10/32")
 		w.pass(0)
@@ -33,7 +34,8 @@ func withSender(t *testing.T, s *server, f func(*testing.T, *world, *Sender)) {
 	})
 }
 
-// TestRefusalIsReported: a 5xx reply at once, a 4xx reply after minutes. The mail is sent when the server is repaired.
+// TestSMTPRejectionIsReportedAndRetried checks that Failures reports a 5xx reply at once and a 4xx
+// reply after some minutes, and that the mail is sent once the server accepts it.
 func TestRefusalIsReported(t *testing.T) {
 	t.Parallel()
 	for _, reply := range []string{"554 5.7.1 relay denied", "504 5.5.2 need full name", "550 5.1.0 unknown sender", "450 4.2.0 later"} {
@@ -59,7 +61,9 @@ func TestRefusalIsReported(t *testing.T) {
 	}
 }
 
-// TestUnknownRecipientIsReported: the server does not advertise ENHANCEDSTATUSCODES. The alert is made of Failures and Untold.
+// TestUnknownRecipientIsReported checks that a rejected recipient appears both in Failures and in
+// the mitigation's NotTold, from which the alert is built. The server does not advertise
+// ENHANCEDSTATUSCODES.
 func TestUnknownRecipientIsReported(t *testing.T) {
 	t.Parallel()
 	const reply = "550 5.1.1 no such user"
@@ -72,7 +76,8 @@ func TestUnknownRecipientIsReported(t *testing.T) {
 	})
 }
 
-// TestShortMitigationIsMailed: also if it begins and ends while a slow server holds another mail.
+// TestShortMitigationIsMailed checks that a mitigation is mailed even if it begins and ends while
+// the Sender waits for a slow server to accept another mail.
 func TestShortMitigationIsMailed(t *testing.T) {
 	t.Parallel()
 	for _, lasts := range []time.Duration{0, 8 * time.Second} {
@@ -90,7 +95,8 @@ func TestShortMitigationIsMailed(t *testing.T) {
 	}
 }
 
-// TestEndIsMailedOnce: a first mail that already reports the end is not repeated.
+// TestEndIsMailedOnce checks that no second mail is sent if the first one already reports the end
+// of the mitigation.
 func TestEndIsMailedOnce(t *testing.T) {
 	t.Parallel()
 	s := &server{}
@@ -105,6 +111,8 @@ func TestEndIsMailedOnce(t *testing.T) {
 	})
 }
 
+// TestXOAUTH2AndEHLO checks that the Sender greets with the configured EHLO name, and authenticates
+// by XOAUTH2 with a token obtained through the client credentials grant.
 func TestXOAUTH2AndEHLO(t *testing.T) {
 	t.Parallel()
 	login := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -17,7 +17,8 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// sending is a world whose customer sends from the address of its link, and the letters about that wait.
+// newSendingLinkFixture returns a fixture whose customer sends traffic from its link address, with
+// the mails about that already queued. If change is not nil, it modifies the customer.
 func sending(t *testing.T, change func(*inventory.Customer)) *world {
 	t.Helper()
 	link := netip.MustParsePrefix("198.51.100.48/31")
@@ -34,8 +35,9 @@ func sending(t *testing.T, change func(*inventory.Customer)) *world {
 	return w
 }
 
-// TestLinkLettersOnce: each letter goes out once, whoever leads. One that was sent by a leader that died before it recorded that is sent
-// again, with the same Message-ID.
+// TestLinkMailIsResentOnlyUntilRecorded checks that a mail about link usage is sent again, with the
+// same Message-ID, if the leader failed before recording it. Once it is recorded, the next leader
+// does not send it.
 func TestLinkLettersOnce(t *testing.T) {
 	t.Parallel()
 	w := sending(t, nil)
@@ -48,7 +50,7 @@ func TestLinkLettersOnce(t *testing.T) {
 	}
 	s := &server{}
 	dies := w.sender("n1", s, "127.0.0.1:25")
-	dies.send(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // and nothing is recorded
+	dies.send(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // The outcome is not recorded.
 	for _, row := range []struct {
 		node string
 		want []string
@@ -75,7 +77,8 @@ func TestLinkLettersOnce(t *testing.T) {
 	}
 }
 
-// TestLinkLettersWait: they wait for the end of quiet hours and for a mail server that works, and it is recorded what became of them.
+// TestLinkMailDeliveryOutcomes checks that a mail about link usage stays queued during quiet hours,
+// and that the cause is recorded if the mail is abandoned.
 func TestLinkLettersWait(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -121,7 +124,9 @@ func TestLinkLettersWait(t *testing.T) {
 	}
 }
 
-// TestLinkLetterText: a letter has the customer's own figures in its language, and no name gets into its headers or beyond its line.
+// TestLinkMailSubjectAndBody checks that a mail about link usage shows the customer's traffic
+// statistics in its language. The customer's name is reduced to one line and truncated, so that it
+// cannot inject headers.
 func TestLinkLetterText(t *testing.T) {
 	t.Parallel()
 	texts, err := ReadTexts("", "")
@@ -153,6 +158,8 @@ func TestLinkLetterText(t *testing.T) {
 	}
 }
 
+// TestLinkMailUsesLowerBoundAndPastTense checks that the mail gives the rate as a lower bound if
+// the sampling rate is unknown, and uses the past tense if the link did not send on the latest day.
 func TestLinkEmailClaimsOnlyWhatIsKnown(t *testing.T) {
 	t.Parallel()
 	link := netip.MustParsePrefix("198.51.100.48/31")

@@ -38,11 +38,12 @@ const (
 	it  = "it@school.example"
 )
 
-// world is a cluster with a customer that has two contacts.
+// fixture is a fake two-node cluster with one router and one customer. By default the customer has
+// two email contacts, noc and it.
 type world struct {
 	*apitest.Cluster
 	t    *testing.T
-	down atomic.Bool // no router has a session
+	down atomic.Bool // if true, no router has a BGP session
 }
 
 func newWorld(t *testing.T, change func(*inventory.Customer)) *world {
@@ -68,7 +69,7 @@ func (w *world) write(r decide.Request) {
 	}
 }
 
-// limit acts on a host.
+// startRateLimit starts a manual mitigation that limits all traffic to the prefix host to 8 Mbit/s.
 func (w *world) limit(host string) {
 	w.t.Helper()
 	w.write(&decide.StartRequest{
@@ -77,7 +78,8 @@ func (w *world) limit(host string) {
 	})
 }
 
-// pass lets time pass, in the log too.
+// advanceTime advances both the fake clock and the time in the raft log by d. It then gives a
+// running Sender three seconds to react.
 func (w *world) pass(d time.Duration) {
 	w.t.Helper()
 	time.Sleep(d)
@@ -87,7 +89,7 @@ func (w *world) pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// story is what the history of M1 says of mail.
+// mailHistory returns the events in the history of M1 that record a sent or failed mail.
 func (w *world) story() []string {
 	w.t.Helper()
 	m, ok := w.State().Mitigation(1)
@@ -103,15 +105,15 @@ func (w *world) story() []string {
 	return out
 }
 
-// server is a mail server without a network.
+// fakeSMTPServer is an SMTP server on in-memory connections.
 type server struct {
 	mu    sync.Mutex // guards the fields below
-	rcpt  string     // the answer to RCPT; empty: it takes everything
-	hangs bool       // it takes connections and says nothing
-	drops string     // it hangs up at this address
+	rcpt  string     // reply to RCPT; if empty, every recipient is accepted
+	hangs bool       // if true, connections are accepted but never answered
+	drops string     // recipient at which the server closes the connection
 	mails []*netmail.Message
-	lines []string      // commands
-	slow  time.Duration // before the greeting
+	lines []string // command lines received
+	slow  time.Duration
 }
 
 func (s *server) set(rcpt string, hangs bool) {
@@ -187,7 +189,7 @@ func (s *server) serve(c net.Conn) {
 	}
 }
 
-// take returns to whom mail came since it was asked last.
+// drainRecipients returns the recipients of the mails received since the previous call.
 func (s *server) take() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,7 +201,8 @@ func (s *server) take() []string {
 	return out
 }
 
-// resolver knows where the mail of one domain goes.
+// fakeResolver resolves the mail server of uni-a.example to 203.0.113.25, and fails for other
+// names.
 type resolver struct{}
 
 func (resolver) LookupMX(_ context.Context, name string) ([]*net.MX, error) {
@@ -236,7 +239,8 @@ func (w *world) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitig
 	return out
 }
 
-// TestAuthentication: a wrong password is mended by people, so mail waits for that.
+// TestMailStaysQueuedAfterWrongSMTPPassword checks that mail is sent with the right password. With
+// a wrong one the notices stay queued, because an operator can correct the password.
 func TestAuthentication(t *testing.T) {
 	t.Parallel()
 	for password, want := range map[string][]string{"secret": {noc, it}, "wrong": nil} {
@@ -256,7 +260,8 @@ func TestAuthentication(t *testing.T) {
 	}
 }
 
-// TestManyMails: a leader that dies leaves few mails unrecorded, however many are due.
+// TestMailOutcomesAreRecordedInBatches checks that 45 mails are recorded in 5 log entries of at
+// most maxBatch mails, so that a leader that fails leaves only a few mails unrecorded.
 func TestManyMails(t *testing.T) {
 	t.Parallel()
 	// On the real clock, a slow machine would add a log entry after each batchTime.
@@ -287,6 +292,9 @@ func testManyMails(t *testing.T) {
 	}
 }
 
+// TestSenderDeliversAndRecordsOutcomes starts a mitigation with a running Sender. For various
+// failures of the mail server and the routers, it checks who receives mail and which events the
+// mitigation's history records.
 func TestSender(t *testing.T) {
 	t.Parallel()
 	const local = "127.0.0.1:25"
@@ -404,7 +412,8 @@ func TestSender(t *testing.T) {
 	}
 }
 
-// TestNewLeader: a leader tells of what is over only if a router received its rules under the leader before.
+// TestNewLeaderMailsOnlyIfRulesReachedRouter checks that a new leader sends mail about an ended
+// mitigation only if the previous leader recorded that a router received the rules.
 func TestNewLeader(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -419,7 +428,8 @@ func TestNewLeader(t *testing.T) {
 		w.down.Store(false)
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})
-		w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) // it remembers nothing
+		// A new Sender has no local state.
+		w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context())
 		if diff := cmp.Diff(row.mails, s.take()); diff != "" {
 			t.Errorf("%s: recipients (-want +got)\n%s", name, diff)
 		}
@@ -429,7 +439,8 @@ func TestNewLeader(t *testing.T) {
 	}
 }
 
-// TestSentAgain: a leader that dies before it recorded what it sent leaves a mail that is sent twice, with the same Message-ID.
+// TestResentMailKeepsMessageID checks that a mail has the same Message-ID if a second node sends it
+// again because the first did not record it.
 func TestSentAgain(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil)
@@ -440,7 +451,8 @@ func TestSentAgain(t *testing.T) {
 	for _, node := range []string{"n1", "n2"} {
 		s := &server{}
 		sender := w.sender(node, s, "127.0.0.1:25")
-		sender.send(t.Context(), w.State(), sender.cfg.dueMails(w.State())) // and nothing is recorded
+		// The outcome is not recorded.
+		sender.send(t.Context(), w.State(), sender.cfg.dueMails(w.State()))
 		for _, m := range s.mails {
 			ids[m.Header.Get("To")] = append(ids[m.Header.Get("To")], m.Header.Get("Message-ID"))
 		}
@@ -455,7 +467,8 @@ func TestSentAgain(t *testing.T) {
 	}
 }
 
-// TestQuietHours: what is not urgent makes one mail in the morning.
+// TestQuietHoursDelayNonUrgentNotices checks that the notices about a rate limit become due at the
+// end of quiet hours, while the notice that all traffic is discarded is not delayed.
 func TestQuietHours(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: "12:00-20:00"} })
@@ -491,14 +504,16 @@ func TestQuietHours(t *testing.T) {
 	}
 }
 
-// TestMorningMail: a leader without a mail server leaves what waits for the end of quiet hours to one that has one.
+// TestQuietHoursMailOutlastsLeaderWithoutServer checks that a leader without a mail server keeps
+// the mail of a customer with quiet hours for a day before dropping it, so that a leader with a
+// mail server can still send it.
 func TestMorningMail(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc, it}, QuietHours: "12:00-20:00"} })
 	w.limit("203.0.113.10/32")
 	for _, row := range []struct {
 		pass time.Duration
-		want int // mails that are dropped
+		want int // number of dropped mails
 	}{{8 * time.Hour, 0}, {17 * time.Hour, 1}} {
 		w.Advance(row.pass)
 		w.write(&decide.LeaseRequest{})
@@ -510,7 +525,7 @@ func TestMorningMail(t *testing.T) {
 	}
 }
 
-// deadDNS never answers, and counts what it is asked.
+// deadDNS is a resolver that never answers. It counts the MX lookups.
 type deadDNS struct{ asked int }
 
 func (d *deadDNS) LookupMX(ctx context.Context, _ string) ([]*net.MX, error) {
@@ -521,7 +536,8 @@ func (d *deadDNS) LookupMX(ctx context.Context, _ string) ([]*net.MX, error) {
 
 func (d *deadDNS) LookupHost(ctx context.Context, _ string) ([]string, error) { return nil, ctx.Err() }
 
-// TestDeadDNS: a resolver that does not answer is waited for once, however many mails are sent.
+// TestUnresponsiveResolverIsQueriedOnce checks that the Sender skips DNS after one lookup has timed
+// out, and still sends all mails.
 func TestDeadDNS(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
@@ -538,7 +554,8 @@ func TestDeadDNS(t *testing.T) {
 	})
 }
 
-// TestStillFiltered: no mail says that we filter no longer while another mitigation acts on an attack on the customer.
+// TestMailIsOverOnlyAfterLastMitigationEnds checks that Mail.Over is false while the customer has
+// another active mitigation, so that no mail claims that filtering has stopped.
 func TestStillFiltered(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil)
@@ -563,7 +580,9 @@ func TestStillFiltered(t *testing.T) {
 	}
 }
 
-// The mails about an incident are one thread, whichever leader sends them, and name all its vectors.
+// TestMailsAboutOneIncidentShareThread checks that the mails about one incident have the same
+// In-Reply-To header even if different Senders send them, and that another incident starts a new
+// thread. The body names all vectors of the incident.
 func TestThreadOfAnIncident(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })

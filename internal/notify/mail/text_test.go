@@ -17,7 +17,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestText: a mail names nobody but the customer, and no name gets into its headers or beyond its line.
+// TestRenderMailSanitizesNameAndHidesInternals checks that a mail describes the mitigation without
+// naming the operator, the operator's reason or the router. The customer's name is reduced to one
+// line and truncated, so that it cannot inject headers.
 func TestText(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, customer, language, subject string }{
@@ -58,7 +60,8 @@ func TestText(t *testing.T) {
 	}
 }
 
-// TestTemplateOfEarlierVersion: a template with only the first fields is still used, and gives the same text.
+// TestTemplateOfEarlierVersionStillRenders checks that a custom template that uses only the
+// original template fields is still accepted, and yields the same text.
 func TestTemplateOfEarlierVersion(t *testing.T) {
 	t.Parallel()
 	const text = "Subject: Attack on {{.Customer}}\n\n{{.Over}} {{.AttackOver}} {{.CutOff}} {{.More}}\n" +
@@ -86,7 +89,8 @@ func TestTemplateOfEarlierVersion(t *testing.T) {
 	}
 }
 
-// TestOver: what is said when nothing goes on any more depends on why.
+// TestMailDataOfWithdrawnMitigation checks that a withdrawal sets Mail.Over but not
+// Mail.AttackOver, because the attack may continue.
 func TestOver(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil)
@@ -99,6 +103,8 @@ func TestOver(t *testing.T) {
 	}
 }
 
+// TestFalseAlarmMailOmitsVector checks that the mail about a mitigation that was withdrawn as
+// legitimate traffic calls it a false alarm, and does not name the attack vector.
 func TestFalseAlarm(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil)
@@ -122,7 +128,8 @@ func TestFalseAlarm(t *testing.T) {
 	}
 }
 
-// TestUpstream: who discards is named, and that the address cannot be reached.
+// TestUpstreamBlackholeMailNamesProvider checks that the mail about an upstream blackhole names the
+// provider, and states that the addresses are unreachable.
 func TestUpstream(t *testing.T) {
 	t.Parallel()
 	for language, want := range map[string][]string{

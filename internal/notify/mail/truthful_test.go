@@ -26,7 +26,8 @@ import (
 
 var link = netip.MustParsePrefix("203.0.113.252/31")
 
-// attack limits a named attack to 8Mbps.
+// startAttackMitigation starts a manual mitigation that limits DNS amplification traffic to target
+// to 8 Mbit/s.
 func (w *world) attack(target string) {
 	w.t.Helper()
 	w.write(&decide.StartRequest{
@@ -35,7 +36,8 @@ func (w *world) attack(target string) {
 	})
 }
 
-// blockScanner discards one source.
+// blockScanner starts a mitigation without a vector that discards the traffic from one source
+// address, on behalf of the principal by.
 func (w *world) blockScanner(by policy.Principal) {
 	w.t.Helper()
 	match, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Source(netip.MustParsePrefix("198.51.100.200/32")))
@@ -50,12 +52,15 @@ func (w *world) blockScanner(by policy.Principal) {
 	}
 }
 
+// TestMailWordingMatchesKindOfMitigation checks the English and French mails for misleading
+// statements. A plain filter rule is not called an attack, a split rate limit shows the total rate,
+// and the end of one mitigation does not imply that all rules have ended.
 func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
 		do     func(*world)
-		last   bool     // only the notices of the last mitigation
+		last   bool     // if true, the notices of M1 are omitted
 		en, fr []string // phrases that the mail must contain in each language
 		lacks  []string // phrases that it must not contain
 	}{
@@ -111,7 +116,8 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 	}
 }
 
-// linkFlood is a refused attack on the link that goes on.
+// linkFlood is a source of attacks that always reports one ongoing attack on the link, whose
+// mitigation was refused because the link is protected.
 type linkFlood struct{ bits atomic.Uint64 }
 
 func (*linkFlood) Changed() <-chan struct{} { return nil }
@@ -123,7 +129,8 @@ func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*incident.SignalRe
 	}}
 }
 
-// TestAttackedLink: each contact gets one mail a day, and the record keeps the peak.
+// TestLinkAttackIsMailedOnceAndPeakIsRecorded checks that each contact gets one mail about an
+// ongoing attack on a link address, and that the attack's record keeps the peak rate.
 func TestAttackedLink(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
@@ -132,7 +139,7 @@ func TestAttackedLink(t *testing.T) {
 		sender := w.sender("n1", s, "127.0.0.1:25")
 		sender.deps.Attacks = flood
 		var running sync.WaitGroup
-		running.Go(func() { _ = sender.Run(t.Context()) }) // never fails
+		running.Go(func() { _ = sender.Run(t.Context()) }) // Run never returns an error.
 		t.Cleanup(running.Wait)
 		w.pass(time.Minute)
 		s.mu.Lock()
@@ -155,6 +162,8 @@ func TestAttackedLink(t *testing.T) {
 	})
 }
 
+// TestMailStatesStatusOfItsOwnIncident checks that a mail describes the incident's status only if
+// the mail's mitigation, M1, belongs to that incident.
 func TestMailStatesTheStatus(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(*inventory.Customer) {})
@@ -179,6 +188,8 @@ func TestMailStatesTheStatus(t *testing.T) {
 	}
 }
 
+// TestClosingMailIsDueAfterLastWithdrawal checks that the mail about the end of a mitigation is due
+// after NoticeFirst only if the customer has no other active mitigation.
 func TestClosingMailWaitsOnlyForOtherRules(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(*inventory.Customer) {})

@@ -28,7 +28,8 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// What people named is text, and not markup.
+// TestDrawEscapesText checks that Draw and Sparkline escape markup in the alternative text and in
+// marks.
 func TestDrawEscapes(t *testing.T) {
 	c := Curve{Arrives: []float64{1, 2}, Step: time.Second, Start: time.Unix(0, 0), Alt: `"<script>`, Marks: []Mark{{At: time.Unix(0, 0), Text: "<script>"}}}
 	if got := string(c.Draw() + c.Small()); strings.Contains(got, "<script") {
@@ -36,7 +37,8 @@ func TestDrawEscapes(t *testing.T) {
 	}
 }
 
-// Unknown passed traffic is neither filled nor explained as dropped.
+// TestUnknownPassedTrafficIsNotFilled checks that the area under the curve is filled only where the
+// passed traffic is known, and that the legend explains this.
 func TestUnknownIsNotFilled(t *testing.T) {
 	gap := math.NaN()
 	for _, row := range []struct {
@@ -66,6 +68,8 @@ func TestAxes(t *testing.T) {
 	}
 }
 
+// TestGapIsMarked checks that steps without data are marked in the plot and explained in the
+// legend, while steps with zero traffic are not.
 func TestGapIsMarked(t *testing.T) {
 	for want, value := range map[bool]float64{true: math.NaN(), false: 0} {
 		c := Curve{Arrives: []float64{5, 5, value, value, 5, 5}, Step: time.Second, Start: time.Unix(0, 0)}
