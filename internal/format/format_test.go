@@ -42,7 +42,7 @@ func TestRoundRates(t *testing.T) {
 
 // TestRoundRatesUnlessQuoted checks that rates are rounded in a text from a detector or a node, but
 // not in a text that a person may have typed.
-func TestWordsOfPeopleStay(t *testing.T) {
+func TestRoundRatesUnlessQuoted(t *testing.T) {
 	const text = "1.544Mbps"
 	for by, want := range map[string]string{
 		"operator/alice": text, "customer/uni-a": text, "approver/bob": text,

@@ -60,7 +60,7 @@ func TestCatalogIsComplete(t *testing.T) {
 	}
 }
 
-func TestMailedPageHasItsRunbook(t *testing.T) {
+func TestStaffMailLinksRunbookOnlyForPages(t *testing.T) {
 	for _, severity := range []string{severityPage, severityInfo} {
 		a := newAlert(alertLinkAttacked, severity, "link", "A link is attacked.", "")
 		a.addRunbook()

@@ -14,7 +14,7 @@ import (
 
 // TestCustomerHarmPagesWithoutDetectorSignal checks that a customer who is harmed or may be offline
 // causes a page, although no detector has reported an attack.
-func TestAHarmedCustomerPagesWithoutAReport(t *testing.T) {
+func TestCustomerHarmPagesWithoutDetectorSignal(t *testing.T) {
 	store := incident.New(incident.Config{})
 	store.SetHarms([]*pb.Harm{
 		{Customer: "uni-a", Text: "its line is full", Target: "203.0.113.9/32"},
@@ -35,7 +35,7 @@ func TestAHarmedCustomerPagesWithoutAReport(t *testing.T) {
 	}
 }
 
-func TestAFailingHarmCheckWarns(t *testing.T) {
+func TestFailingHarmCheckRaisesAlert(t *testing.T) {
 	store := incident.New(incident.Config{})
 	for why, want := range map[string]bool{"": false, "the flow store does not answer": true} {
 		store.SetUnchecked(why)

@@ -12,7 +12,7 @@ import (
 // TestLikelyTransferRaisesNoIncidentAlert checks that an ACK flood that may be a legitimate
 // transfer raises no alert, unless the customer is harmed or harm cannot be ruled out for a minute.
 // Other vectors raise an alert.
-func TestTransfersAreNotAnnounced(t *testing.T) {
+func TestLikelyTransferRaisesNoIncidentAlert(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*pb.Incident)
 		alerts int

@@ -40,19 +40,19 @@ func prefixes(texts ...string) (out []netip.Prefix) {
 
 // fixture is a fake two-node cluster with two customers, one router and a policy that discards DNS
 // amplification, together with an incident store. Node n1 is the initial leader.
-type world struct {
+type fixture struct {
 	*apitest.Cluster
-	t    *testing.T
-	book *incident.Store
-	seq  uint64
+	t     *testing.T
+	store *incident.Store
+	seq   uint64
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &world{
+	w := &fixture{
 		Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 3, 2, 0, 0, time.UTC), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}),
 		t:       t,
-		book:    incident.New(incident.Config{}),
+		store:   incident.New(incident.Config{}),
 	}
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{
@@ -73,7 +73,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) write(r decide.Request) {
+func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -83,7 +83,7 @@ func (w *world) write(r decide.Request) {
 
 // sendSignal sends a detector's attack signal to the leader, and adds it with its verdict to the
 // incident store.
-func (w *world) report(id string, v attack.Vector, gigabits float64, kind attack.SignalKind, targets ...string) {
+func (w *fixture) sendSignal(id string, v attack.Vector, gigabits float64, kind attack.SignalKind, targets ...string) {
 	w.t.Helper()
 	w.seq++
 	s := attack.Signal{Source: "flowmon", AttackID: id, Seq: w.seq, Kind: kind, Vector: v, Targets: prefixes(targets...), BitsPerSecond: gigabits * 1e9, Confidence: 1}
@@ -92,26 +92,26 @@ func (w *world) report(id string, v attack.Vector, gigabits float64, kind attack
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.book.Add(w.State(), &s, verdicts[0], w.State().At(), incident.Facts{})
+	w.store.Add(w.State(), &s, verdicts[0], w.State().At(), incident.Facts{})
 }
 
 // recordCounters records router counters for a mitigation for the given number of steps. In each
 // step 1 Gbit/s matches the rules, of which the fraction passed gets through.
-func (w *world) count(id policy.MitigationID, passed float64, steps int) {
+func (w *fixture) recordCounters(id policy.MitigationID, passed float64, steps int) {
 	for i := range steps {
-		w.book.Step(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
+		w.store.Step(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
 	}
 }
 
-func TestAlertQuotesAReasonUnchanged(t *testing.T) {
+func TestAlertQuotesOperatorReasonVerbatim(t *testing.T) {
 	t.Parallel()
 	const typed = "work on the 2.048Mbps line"
-	w := newWorld(t)
+	w := newFixture(t)
 	_, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: typed, Request: &decide.FreezeRequest{}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	alerts := conditionAlerts(w.State(), w.book, w.State().At())
+	alerts := conditionAlerts(w.State(), w.store, w.State().At())
 	if !slices.ContainsFunc(alerts, func(a Alert) bool { return strings.Contains(a.Annotations["description"], typed) }) {
 		t.Errorf("alerts = %+v, want one whose description contains %q", alerts, typed)
 	}
@@ -119,130 +119,130 @@ func TestAlertQuotesAReasonUnchanged(t *testing.T) {
 
 // TestConditionAlerts checks the severity, incident label and summary of the alerts that fire after
 // each scenario. It ignores the heartbeat.
-func TestAlerts(t *testing.T) {
+func TestConditionAlerts(t *testing.T) {
 	t.Parallel()
 	const start = attack.SignalStart
 	for _, row := range []struct {
 		name string
-		do   func(*world)
+		do   func(*fixture)
 		want []string
 	}{
-		{"nothing happens", func(*world) {}, nil},
-		{"an attack is mitigated", func(w *world) { w.report("a", "dns_amplification", 42, start, "203.0.113.10/32") }, nil},
-		{"approval is awaited", func(w *world) { w.report("a", "dns_amplification", 42, start, "203.0.113.0/28") }, []string{
+		{"nothing happens", func(*fixture) {}, nil},
+		{"an attack is mitigated", func(w *fixture) { w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32") }, nil},
+		{"approval is awaited", func(w *fixture) { w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.0/28") }, []string{
 			"page customer uni-a: University A: DNS amplification 42Gbps, 100 % gets through. Approve discard by 03:17 UTC.",
 		}},
-		{"too much of the attack passes for three steps", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.count(1, 0.08, 3)
+		{"too much of the attack passes for three steps", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.recordCounters(1, 0.08, 3)
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, 8 % gets through M1."}},
-		{"a large attack is only observed", func(w *world) {
+		{"a large attack is only observed", func(w *fixture) {
 			s := attack.Signal{Source: "flowmon", AttackID: "a", Vector: "udp_flood", Targets: prefixes("203.0.113.10/32"), BitsPerSecond: 40e9}
-			w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
+			w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
 		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, only observed."}},
-		{"flow analysis estimates a leak and collateral damage", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
+		{"flow analysis estimates a leak and collateral damage", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
 				Bits: 9e9, Passed: 0.4, PassedVector: "syn_flood", Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 0.98,
 			}}})
 		}, []string{
 			"page customer uni-a: University A: DNS amplification 9Gbps, M1 lets 40 % through (estimate), mostly SYN flood.",
 			"page customer uni-a: University A: M1 drops 98 % of legitimate udp/53 replies (estimate).",
 		}},
-		{"a manual rule without a signal leaks and blocks a service", func(w *world) {
+		{"a manual rule without a signal leaks and blocks a service", func(w *fixture) {
 			w.write(&decide.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
-			w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
+			w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
 				Passed: incident.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
 			}}})
 		}, []string{
 			"page customer uni-a: University A: M1 lets 2Gbps through (estimate).",
 			"info customer uni-a: University A: M1 drops 100 % of legitimate udp/53 replies (estimate).",
 		}},
-		{"the rules drop traffic that may be legitimate", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
+		{"the rules drop traffic that may be legitimate", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
 		}, []string{"info customer uni-a: University A: M1 drops 200Mbps of new traffic that may be legitimate (estimate)."}},
-		{"too much of the attack passes for only two steps", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.count(1, 0.08, 2)
+		{"too much of the attack passes for only two steps", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.recordCounters(1, 0.08, 2)
 		}, nil},
-		{"only a small share of the attack passes", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.count(1, 0.04, 5)
+		{"only a small share of the attack passes", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.recordCounters(1, 0.04, 5)
 		}, nil},
-		{"no policy matches the attack", func(w *world) {
-			w.report("a", "gre_flood", 1, start, "203.0.113.10/32")
-			w.report("b", "udp_flood", 3, start, "203.0.113.11/32")
+		{"no policy matches the attack", func(w *fixture) {
+			w.sendSignal("a", "gre_flood", 1, start, "203.0.113.10/32")
+			w.sendSignal("b", "udp_flood", 3, start, "203.0.113.11/32")
 		}, []string{"page customer uni-a: University A: UDP flood 3Gbps, not mitigated."}},
-		{"no router receives the rules", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
+		{"no router receives the rules", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
+			w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated: no router has a session (M1 is for edge1)."}},
-		{"a session is lost for a moment", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
+		{"a session is lost for a moment", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			now := w.State().At()
-			w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
+			w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
 		}, nil},
-		{"a link is attacked", func(w *world) { w.report("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
+		{"a link is attacked", func(w *fixture) { w.sendSignal("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
 			"page customer uni-a: University A: its link 100.64.0.0/30 is attacked, UDP flood 2Gbps. Filter it on the routers.",
 		}},
-		{"one attack awaits approval and another is unmitigated", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
-			w.report("b", "udp_flood", 3, start, "203.0.113.77/32")
+		{"one attack awaits approval and another is unmitigated", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.0/28")
+			w.sendSignal("b", "udp_flood", 3, start, "203.0.113.77/32")
 		}, []string{
 			"page customer uni-a: University A: DNS amplification 42Gbps, 100 % gets through. Approve discard by 03:17 UTC.",
 			"page customer uni-a: University A: UDP flood 3Gbps, not mitigated.",
 		}},
-		{"two customers", func(w *world) {
-			w.report("a", "gre_flood", 1, start, "203.0.113.10/32")
-			w.report("b", "gre_flood", 1, start, "198.51.100.10/32")
+		{"two customers", func(w *fixture) {
+			w.sendSignal("a", "gre_flood", 1, start, "203.0.113.10/32")
+			w.sendSignal("b", "gre_flood", 1, start, "198.51.100.10/32")
 		}, []string{
 			"page customer uni-a: University A: GRE flood 1Gbps, not mitigated.",
 			"page customer uni-b: University B: GRE flood 1Gbps, not mitigated.",
 		}},
-		{"the attack has ended", func(w *world) {
-			w.report("a", "gre_flood", 1, start, "203.0.113.10/32")
-			w.report("a", "", 0, attack.SignalEnd)
+		{"the attack has ended", func(w *fixture) {
+			w.sendSignal("a", "gre_flood", 1, start, "203.0.113.10/32")
+			w.sendSignal("a", "", 0, attack.SignalEnd)
 		}, nil},
-		{"an operator withdrew the mitigation", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
+		{"an operator withdrew the mitigation", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.write(&decide.WithdrawRequest{ID: 1})
-			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
+			w.sendSignal("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
 		}, nil},
-		{"the approval request expired", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
+		{"the approval request expired", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.0/28")
 			w.Advance(16 * time.Minute)
 			w.write(&decide.ExpireRequest{})
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated."}},
-		{"the mitigation expired without further signals", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
+		{"the mitigation expired without further signals", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.Advance(61 * time.Minute)
 			w.write(&decide.ExpireRequest{})
 		}, nil},
-		{"an operator rejected the mitigation", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.0/28")
+		{"an operator rejected the mitigation", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.0/28")
 			w.write(&decide.RejectRequest{Mitigation: 1})
-			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.0/28")
+			w.sendSignal("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.0/28")
 		}, nil},
-		{"the detector of a mitigated attack is quarantined", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
+		{"the detector of a mitigated attack is quarantined", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.write(&decide.QuarantineRequest{Source: "flowmon"})
-			w.report("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
+			w.sendSignal("a", "dns_amplification", 43, attack.SignalUpdate, "203.0.113.10/32")
 		}, nil},
-		{"mail to a customer contact failed", func(w *world) {
-			w.report("a", "dns_amplification", 42, start, "203.0.113.10/32")
+		{"mail to a customer contact failed", func(w *fixture) {
+			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			for n := range w.State().Notices() {
 				w.write(&decide.MailedRequest{Mails: []policy.Mailed{{Notices: []policy.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: policy.EventNotTold, Text: "why"}}})
 			}
 		}, []string{"info customer uni-a: University A: not everybody could be told by mail. Call them."}},
-		{"the cluster is frozen", func(w *world) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
+		{"the cluster is frozen", func(w *fixture) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newFixture(t)
 			row.do(w)
 			var got []string
-			for _, a := range append(conditionAlerts(w.State(), w.book, w.State().At()), New(Config{}, Deps{}).customerMailAlerts(w.State())...) {
+			for _, a := range append(conditionAlerts(w.State(), w.store, w.State().At()), New(Config{}, Deps{}).customerMailAlerts(w.State())...) {
 				if a.Labels["alertname"] != Heartbeat {
 					got = append(got, a.Labels["severity"]+" "+a.Labels["incident"]+": "+a.Annotations["summary"])
 				}
@@ -256,9 +256,9 @@ func TestAlerts(t *testing.T) {
 
 // TestFullUpstreamAlerts checks that a transit circuit that stays full for 30 seconds causes a
 // page, unless its provider was recently asked to discard traffic.
-func TestFullLinks(t *testing.T) {
+func TestFullUpstreamAlerts(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	if err := w.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8}}); err != nil {
 		t.Fatal(err)
 	}
@@ -310,13 +310,13 @@ func TestFullLinks(t *testing.T) {
 // TestFullUpstreamTimerRestartsWithLeadership checks that a node that becomes leader again does not
 // count the time for which a circuit was full in its earlier term. It pages only after the circuit
 // has been full for another 30 seconds.
-func TestFullLinkOfLaterTerm(t *testing.T) {
+func TestFullUpstreamTimerRestartsWithLeadership(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	if err := w.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8}}); err != nil {
 		t.Fatal(err)
 	}
-	n := New(Config{Cluster: "lab", Node: "n1"}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.book, Logger: slog.New(slog.DiscardHandler)})
+	n := New(Config{Cluster: "lab", Node: "n1"}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.store, Logger: slog.New(slog.DiscardHandler)})
 	begin := w.State().At()
 	for _, step := range []struct {
 		leader string
@@ -338,13 +338,13 @@ func TestFullLinkOfLaterTerm(t *testing.T) {
 
 // fakeAlertmanager is an http.RoundTripper that records the alerts posted to it, each with its
 // arrival time, its incident label and the time until it expires.
-type receiver struct {
-	mu    sync.Mutex
-	heard []string
-	began time.Time
+type fakeAlertmanager struct {
+	mu       sync.Mutex
+	received []string
+	began    time.Time
 }
 
-func (r *receiver) RoundTrip(req *http.Request) (*http.Response, error) {
+func (r *fakeAlertmanager) RoundTrip(req *http.Request) (*http.Response, error) {
 	var all []Alert
 	if err := json.NewDecoder(req.Body).Decode(&all); err != nil {
 		return nil, err
@@ -352,17 +352,17 @@ func (r *receiver) RoundTrip(req *http.Request) (*http.Response, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, a := range all {
-		r.heard = append(r.heard, fmt.Sprintf("%3.0fs %s until %+.0fs", time.Since(r.began).Seconds(), a.Labels["incident"], time.Until(a.EndsAt).Seconds()))
+		r.received = append(r.received, fmt.Sprintf("%3.0fs %s until %+.0fs", time.Since(r.began).Seconds(), a.Labels["incident"], time.Until(a.EndsAt).Seconds()))
 	}
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 }
 
 // drain returns the alerts received since the previous call, in sorted order.
-func (r *receiver) take() []string {
+func (r *fakeAlertmanager) drain() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := r.heard
-	r.heard = nil
+	out := r.received
+	r.received = nil
 	slices.Sort(out)
 	return out
 }
@@ -370,12 +370,12 @@ func (r *receiver) take() []string {
 // TestNotifierSendsResendsAndResolvesAlerts checks when a running Notifier posts alerts to
 // Alertmanager. The leader posts changes at once and repeats firing alerts periodically. A follower
 // posts only the alert that there is no leader.
-func TestNotifier(t *testing.T) {
+func TestNotifierSendsResendsAndResolvesAlerts(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
-		w, r := newWorld(t), &receiver{began: time.Now()}
+		w, r := newFixture(t), &fakeAlertmanager{began: time.Now()}
 		n := New(Config{Cluster: "lab", Node: "n1", Receivers: []Receiver{Alertmanager("http://127.0.0.1:9093", "")}}, Deps{
-			Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.book, Logger: slog.New(slog.DiscardHandler), Client: &http.Client{Transport: r},
+			Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.store, Logger: slog.New(slog.DiscardHandler), Client: &http.Client{Transport: r},
 		})
 		ended := make(chan error, 1)
 		go func() { ended <- n.Run(t.Context()) }()
@@ -383,7 +383,7 @@ func TestNotifier(t *testing.T) {
 			t.Helper()
 			time.Sleep(d)
 			synctest.Wait()
-			if diff := cmp.Diff(want, r.take()); diff != "" {
+			if diff := cmp.Diff(want, r.drain()); diff != "" {
 				t.Errorf("%s: received alerts (-want +got)\n%s", name, diff)
 			}
 		}
@@ -393,7 +393,7 @@ func TestNotifier(t *testing.T) {
 		step("a new alert is sent at once", 2*time.Second, " 18s freeze until +300s", " 18s heartbeat until +60s")
 		w.write(&decide.UnfreezeRequest{})
 		step("a resolved alert is sent at once", 2*time.Second, " 20s freeze until +0s", " 20s heartbeat until +60s")
-		w.report("a", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
+		w.sendSignal("a", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
 		w.Lead("n2")
 		step("a follower sends nothing", 20*time.Second)
 		w.Lead("")
@@ -403,13 +403,13 @@ func TestNotifier(t *testing.T) {
 
 // TestAlertsLinkToWebUI checks that an alert links to its incident in the web UI, or else to the
 // start page. Alerts have no link if Config.Pages is empty.
-func TestPages(t *testing.T) {
+func TestAlertsLinkToWebUI(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.0/28")
-	w.report("b", "gre_flood", 1, attack.SignalStart, "198.51.100.10/32")
-	w.book.Tick(w.State(), true, w.State().At())
-	incidents := groupByVictim(w.book.Snapshot())
+	w := newFixture(t)
+	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.0/28")
+	w.sendSignal("b", "gre_flood", 1, attack.SignalStart, "198.51.100.10/32")
+	w.store.Tick(w.State(), true, w.State().At())
+	incidents := groupByVictim(w.store.Snapshot())
 	const site = "https://tidegate.example.net"
 	for pages, want := range map[string][]string{
 		site + "/": {
@@ -418,7 +418,7 @@ func TestPages(t *testing.T) {
 		},
 		"": {""},
 	} {
-		n := New(Config{Cluster: "lab", Node: "n1", Pages: pages}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.book, Logger: slog.New(slog.DiscardHandler)})
+		n := New(Config{Cluster: "lab", Node: "n1", Pages: pages}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.store, Logger: slog.New(slog.DiscardHandler)})
 		n.evaluateAndSend(t.Context(), w.State().At())
 		slices.Sort(want)
 		var got []string
@@ -434,7 +434,7 @@ func TestPages(t *testing.T) {
 
 // TestPostDoesNotFollowRedirects checks that alerts and the bearer token are sent only to the
 // configured URL, and that a redirect is an error.
-func TestRedirectIsNotFollowed(t *testing.T) {
+func TestPostDoesNotFollowRedirects(t *testing.T) {
 	t.Parallel()
 	var token string
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect target received a request, want none") }))
@@ -450,7 +450,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	}
 }
 
-func TestBasicAuthentication(t *testing.T) {
+func TestPostUsesBasicAuthentication(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "tidegate" || password != "p:w" {
@@ -465,7 +465,7 @@ func TestBasicAuthentication(t *testing.T) {
 
 // TestPostSignsBodyWithReceiverKey checks that a webhook can verify the signature of a request if
 // and only if it has the same key as the sender.
-func TestSigned(t *testing.T) {
+func TestPostSignsBodyWithReceiverKey(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)

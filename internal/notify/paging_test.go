@@ -18,13 +18,13 @@ import (
 
 // wantPages updates the incident store as the leader does, and checks the names of the alerts that
 // page. when describes the step in failure messages.
-func (w *world) wantPages(when string, want ...string) {
+func (w *fixture) wantPages(when string, want ...string) {
 	w.t.Helper()
 	now := w.State().At()
-	w.book.Tick(w.State(), true, now.Add(-10*time.Second)) // A new leader first has to catch up.
-	w.book.Tick(w.State(), true, now)
+	w.store.Tick(w.State(), true, now.Add(-10*time.Second)) // A new leader first has to catch up.
+	w.store.Tick(w.State(), true, now)
 	var got []string
-	for _, a := range TrafficAlerts(w.State(), w.book, now) {
+	for _, a := range TrafficAlerts(w.State(), w.store, now) {
 		if a.IsPage() {
 			got = append(got, a.Labels["alertname"])
 		}
@@ -34,11 +34,11 @@ func (w *world) wantPages(when string, want ...string) {
 	}
 }
 
-const leak = "TidegateAttackGetsThrough"
+const alertGetsThrough = "TidegateAttackGetsThrough"
 
 // publishEffect sets the estimated effect of the mitigation on attack "a".
-func (w *world) estimate(e incident.Effect) {
-	w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: &e}})
+func (w *fixture) publishEffect(e incident.Effect) {
+	w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: &e}})
 }
 
 // TestIncidentPagesOnce checks that an incident keeps the alert name of its first page while the
@@ -46,101 +46,101 @@ func (w *world) estimate(e incident.Effect) {
 // online.
 func TestIncidentPagesOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
-	w.estimate(incident.Effect{Leaks: true, Health: incident.Online})
+	w := newFixture(t)
+	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
+	w.publishEffect(incident.Effect{Leaks: true, Health: incident.Online})
 	w.wantPages("the attack leaks, but the customer is online")
-	w.estimate(incident.Effect{Leaks: true})
-	w.wantPages("the attack leaks, and the customer's health is unknown", leak)
-	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
-	w.wantPages("the attack leaks, and the customer is harmed", leak)
-	w.estimate(incident.Effect{})
-	w.wantPages("the leak has ended, but the customer is harmed", leak)
-	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Recovering: true}})
-	w.wantPages("the recovery is not confirmed", leak)
-	w.estimate(incident.Effect{Health: incident.Online})
+	w.publishEffect(incident.Effect{Leaks: true})
+	w.wantPages("the attack leaks, and the customer's health is unknown", alertGetsThrough)
+	w.store.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
+	w.wantPages("the attack leaks, and the customer is harmed", alertGetsThrough)
+	w.publishEffect(incident.Effect{})
+	w.wantPages("the leak has ended, but the customer is harmed", alertGetsThrough)
+	w.store.SetHarms([]*pb.Harm{{Customer: "uni-a", Recovering: true}})
+	w.wantPages("the recovery is not confirmed", alertGetsThrough)
+	w.publishEffect(incident.Effect{Health: incident.Online})
 	w.wantPages("the customer is online again")
 }
 
 func TestLosingAllRoutersPages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	now := w.State().At()
-	w.book.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now)
+	w.store.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now)
 	w.wantPages("the only router has just lost its session")
-	w.book.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
+	w.store.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
 	w.wantPages("no session for 30 s", "TidegateRouterWithoutSession")
-	if router := noRouterAlerts(w.book)[0].Labels["router"]; router != "edge1" {
+	if router := noRouterAlerts(w.store)[0].Labels["router"]; router != "edge1" {
 		t.Errorf("label router = %q, want \"edge1\"", router)
 	}
-	w.book.SetLacking(nil, now.Add(time.Minute))
+	w.store.SetLacking(nil, now.Add(time.Minute))
 	w.wantPages("the session is restored")
 }
 
 // TestPageNameSurvivesRestartAndFailover checks that an incident that pages again after a restart
 // or a failover uses the alert name of its first page, although the cause is different.
-func TestNextLeaderKeepsThePage(t *testing.T) {
+func TestPageNameSurvivesRestartAndFailover(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"restart", "failover"} {
-		w := newWorld(t)
-		w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
-		w.estimate(incident.Effect{Leaks: true})
-		w.wantPages("before the "+how, leak)
-		w.estimate(incident.Effect{})
+		w := newFixture(t)
+		w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
+		w.publishEffect(incident.Effect{Leaks: true})
+		w.wantPages("before the "+how, alertGetsThrough)
+		w.publishEffect(incident.Effect{})
 		now := w.State().At()
 		next := incident.New(incident.Config{})
 		if how == "restart" {
-			next.Resume(w.book.Unsaved(false)[0], now)
+			next.Resume(w.store.Unsaved(false)[0], now)
 		} else {
-			next.Apply(w.State(), w.book.Step(w.State(), nil, now))
+			next.Apply(w.State(), w.store.Step(w.State(), nil, now))
 			next.Tick(w.State(), false, now)
 		}
-		w.book = next
-		w.report("a", "dns_amplification", 42, attack.SignalUpdate, "203.0.113.10/32")
+		w.store = next
+		w.sendSignal("a", "dns_amplification", 42, attack.SignalUpdate, "203.0.113.10/32")
 		w.wantPages("without evidence after the " + how)
-		w.book.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
-		w.wantPages("with another cause after the "+how, leak)
+		w.store.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
+		w.wantPages("with another cause after the "+how, alertGetsThrough)
 	}
 }
 
 // TestIncidentPageSuppressesOtherPages checks that, while a customer's incident pages, partly
 // enforced rate limits and pending approvals of that customer cause no further page.
-func TestNothingPagesBesideTheIncident(t *testing.T) {
+func TestIncidentPageSuppressesOtherPages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
-	w.estimate(incident.Effect{Leaks: true})
-	w.wantPages("a leak", leak)
+	w := newFixture(t)
+	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
+	w.publishEffect(incident.Effect{Leaks: true})
+	w.wantPages("a leak", alertGetsThrough)
 	for _, action := range []attack.Action{{Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.RateLimitPackets, Packets: 1000}} {
 		w.write(&decide.StartRequest{Targets: prefixes("203.0.113.99/32"), Action: action})
 	}
-	w.wantPages("limits are partly enforced", leak)
-	w.estimate(incident.Effect{Health: incident.Online})
+	w.wantPages("limits are partly enforced", alertGetsThrough)
+	w.publishEffect(incident.Effect{Health: incident.Online})
 	w.wantPages("the leak has ended, and the limits are still partly enforced", alertPartlyEnforced)
-	w.estimate(incident.Effect{Leaks: true})
-	w.wantPages("the leak is back", leak)
-	w.report("b", "dns_amplification", 1, attack.SignalStart, "203.0.113.128/27")
-	w.report("c", "dns_amplification", 1, attack.SignalStart, "203.0.113.192/27")
+	w.publishEffect(incident.Effect{Leaks: true})
+	w.wantPages("the leak is back", alertGetsThrough)
+	w.sendSignal("b", "dns_amplification", 1, attack.SignalStart, "203.0.113.128/27")
+	w.sendSignal("c", "dns_amplification", 1, attack.SignalStart, "203.0.113.192/27")
 	if n := len(slices.Collect(w.State().Awaiting())); n != 2 {
 		t.Fatalf("got %d mitigations awaiting approval, want 2", n)
 	}
-	w.wantPages("approvals are due", leak)
+	w.wantPages("approvals are due", alertGetsThrough)
 }
 
 // TestHarmfulRulePagesAfterAttackEnds checks that a rule that remains during the policy's quiet
 // period pages if it drops legitimate traffic, and that its incident then has the status NeedsYou.
-func TestHeldRuleThatHarmsKeepsItsIncidentOpen(t *testing.T) {
+func TestHarmfulRulePagesAfterAttackEnds(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	holds := &inventory.Policy{Name: "dns", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour, Quiet: time.Minute}
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{holds}})
 	for _, kind := range []attack.SignalKind{attack.SignalStart, attack.SignalEnd} {
-		w.report("a", "dns_amplification", 42, kind, "203.0.113.10/32")
+		w.sendSignal("a", "dns_amplification", 42, kind, "203.0.113.10/32")
 		w.wantPages("the rule is harmless")
 	}
-	w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
+	w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
 	w.wantPages("the rule drops legitimate traffic", "TidegateMitigationHarms")
-	if status := incident.Shown(w.book.Snapshot()[0]).GetStatus(); status != incident.NeedsYou {
+	if status := incident.Shown(w.store.Snapshot()[0]).GetStatus(); status != incident.NeedsYou {
 		t.Errorf("displayed incident status = %s, want %s", status, incident.NeedsYou)
 	}
 }
@@ -148,14 +148,14 @@ func TestHeldRuleThatHarmsKeepsItsIncidentOpen(t *testing.T) {
 // TestUnknownHealthWhileSettlingKeepsAlertLabels checks that, during the wait for evidence about a
 // leak, the same alerts fire whether the customer is online or its health is unknown, and that none
 // of them pages.
-func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
+func TestUnknownHealthWhileSettlingKeepsAlertLabels(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
+	w := newFixture(t)
+	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
 	firing := func(health incident.Health) (labels []map[string]string) {
-		w.estimate(incident.Effect{Leaks: true, Settling: true, Health: health})
+		w.publishEffect(incident.Effect{Leaks: true, Settling: true, Health: health})
 		w.wantPages(string(health))
-		for _, a := range TrafficAlerts(w.State(), w.book, w.State().At()) {
+		for _, a := range TrafficAlerts(w.State(), w.store, w.State().At()) {
 			labels = append(labels, a.Labels)
 		}
 		return labels
@@ -181,18 +181,18 @@ func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 		"a larger attack on the link": {50, "", "filter_on_routers"},
 		"the harm names the link":     {2, link, "filter_on_routers"},
 	} {
-		w := newWorld(t)
-		w.report("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
-		w.report("b", "udp_flood", c.gigabits, attack.SignalStart, link)
+		w := newFixture(t)
+		w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
+		w.sendSignal("b", "udp_flood", c.gigabits, attack.SignalStart, link)
 		e := incident.NoEffect("none")
 		e.Health = incident.Harmed
 		e.Line = incident.LineProto(congested)
 		e.Line.ProbeLossShare = new(0.8)
 		e.At = w.State().At()
-		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: e, {Source: "flowmon", ID: "b"}: e}})
-		w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: c.blamed}})
+		w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: e, {Source: "flowmon", ID: "b"}: e}})
+		w.store.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: c.blamed}})
 		w.wantPages(name, alertCustomerHarmed)
-		for _, in := range w.book.Snapshot() {
+		for _, in := range w.store.Snapshot() {
 			if paged := in.GetStatus() == incident.NeedsYou; paged && in.GetAssessment().GetAction() != c.want {
 				t.Errorf("%s: assessment = %v, want action %q", name, in.GetAssessment(), c.want)
 			}

@@ -11,11 +11,11 @@ import (
 
 // TestPartlyEnforcedAlertFiresWhileLimitsConflict checks that a byte rate limit and a packet rate
 // limit on the same target cause a page until one of them is withdrawn.
-func TestPartlyEnforced(t *testing.T) {
-	w := newWorld(t)
+func TestPartlyEnforcedAlertFiresWhileLimitsConflict(t *testing.T) {
+	w := newFixture(t)
 	alerts := func() []Alert {
 		s := w.Node("n1").State()
-		return slices.DeleteFunc(conditionAlerts(s, w.book, s.At()), func(a Alert) bool { return a.Labels["alertname"] != "TidegateMitigationPartlyEnforced" })
+		return slices.DeleteFunc(conditionAlerts(s, w.store, s.At()), func(a Alert) bool { return a.Labels["alertname"] != "TidegateMitigationPartlyEnforced" })
 	}
 	for _, action := range []attack.Action{{Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.RateLimitPackets, Packets: 1000}} {
 		w.write(&decide.StartRequest{Targets: prefixes("203.0.113.9/32"), Action: action})

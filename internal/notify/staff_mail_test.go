@@ -20,16 +20,16 @@ import (
 
 // staffMailFixture extends fixture with 30 more customers, a Notifier for each of the two nodes,
 // and a mailbox that receives the staff mail of both.
-type staff struct {
-	*world
+type staffMailFixture struct {
+	*fixture
 	nodes   []*Notifier
 	mailbox []mail.Message
 	failure error // if set, sending mail fails with this error
 }
 
-func newStaff(t *testing.T, severity string) *staff {
+func newStaffMailFixture(t *testing.T, severity string) *staffMailFixture {
 	t.Helper()
-	s := &staff{world: newWorld(t)}
+	s := &staffMailFixture{fixture: newFixture(t)}
 	time.Sleep(time.Until(s.State().At()))
 	var changes []policy.Change
 	for i := range 30 {
@@ -49,7 +49,7 @@ func newStaff(t *testing.T, severity string) *staff {
 	for _, node := range []string{"n1", "n2"} {
 		cfg := Config{Cluster: "lab", Node: node, Pages: "https://desk", MailTo: []string{"soc@example.net"}, MailSeverity: severity}
 		s.nodes = append(s.nodes, New(cfg, Deps{
-			Cluster: s.Node(node), Unready: func() []string { return nil }, Traffic: s.book, Logger: slog.New(slog.DiscardHandler), SendMail: send,
+			Cluster: s.Node(node), Unready: func() []string { return nil }, Traffic: s.store, Logger: slog.New(slog.DiscardHandler), SendMail: send,
 		}))
 	}
 	return s
@@ -57,7 +57,7 @@ func newStaff(t *testing.T, severity string) *staff {
 
 // expectMails runs both notifiers for d, and returns the mails that they sent in that time. It
 // fails the test unless there is exactly one mail for each of the subject prefixes, in order.
-func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
+func (s *staffMailFixture) expectMails(d time.Duration, subjects ...string) []mail.Message {
 	s.t.Helper()
 	s.mailbox = nil
 	for range d / time.Second {
@@ -68,7 +68,7 @@ func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 			n.mailers[0].sendDueMails(s.t.Context(), n.firing.Load())
 		}
 		// Tick comes last, because an alert may fire before its incident is opened.
-		s.book.Tick(s.State(), true, time.Now())
+		s.store.Tick(s.State(), true, time.Now())
 	}
 	if !slices.EqualFunc(s.mailbox, subjects, func(m mail.Message, want string) bool { return strings.HasPrefix(m.Subject, want) }) {
 		s.t.Fatalf("mails sent within %s = %+v, want subjects beginning with %q", d, s.mailbox, subjects)
@@ -78,36 +78,36 @@ func (s *staff) expect(d time.Duration, subjects ...string) []mail.Message {
 
 // flood sends a signal about an attack on the customer with the given number. DNS amplification is
 // discarded, and other vectors have no policy.
-func (s *staff) flood(college int, v attack.Vector, kind attack.SignalKind) {
-	s.report(fmt.Sprint(college, v), v, 2, kind, fmt.Sprintf("198.18.%d.1/32", college))
+func (s *staffMailFixture) flood(college int, v attack.Vector, kind attack.SignalKind) {
+	s.sendSignal(fmt.Sprint(college, v), v, 2, kind, fmt.Sprintf("198.18.%d.1/32", college))
 }
 
 // TestStaffMailGroupsThirtyVictimsInOneThread checks that simultaneous attacks on 30 customers
 // result in one thread of three mails: the start, an escalation to a page, and the end. A new
 // leader does not repeat any of them.
-func TestThirtyVictimsAreOneThread(t *testing.T) {
+func TestStaffMailGroupsThirtyVictimsInOneThread(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
-		s := newStaff(t, "")
+		s := newStaffMailFixture(t, "")
 		for i := range 30 {
 			s.flood(i, "dns_amplification", attack.SignalStart)
-			s.expect(time.Duration(i%2) * time.Second)
+			s.expectMails(time.Duration(i%2) * time.Second)
 		}
-		first := s.expect(15*time.Second, "[tidegate info] 30 DDoS incidents: College 0 and 29 more")[0]
+		first := s.expectMails(15*time.Second, "[tidegate info] 30 DDoS incidents: College 0 and 29 more")[0]
 		if n := strings.Count(first.Body, "https://desk/incidents/I"); n != 30 {
 			t.Errorf("first mail has %d incident links, want 30:\n%s", n, first.Body)
 		}
 		s.flood(7, "gre_flood", attack.SignalStart)
-		urgent := s.expect(15*time.Second, "[tidegate page] 30 DDoS incidents")[0]
+		urgent := s.expectMails(15*time.Second, "[tidegate page] 30 DDoS incidents")[0]
 
 		s.Lead("n2")
-		s.expect(time.Minute)
+		s.expectMails(time.Minute)
 
 		s.flood(7, "gre_flood", attack.SignalEnd)
 		for i := range 30 {
 			s.flood(i, "dns_amplification", attack.SignalEnd)
 		}
-		last := s.expect(3*time.Minute, "[tidegate resolved] 30 DDoS incidents")[0]
+		last := s.expectMails(3*time.Minute, "[tidegate resolved] 30 DDoS incidents")[0]
 		if !strings.Contains(urgent.References, first.ID) || last.References != urgent.References || strings.Count(last.Body, "It lasted") != 30 {
 			t.Errorf("page = %+v\nresolved mail = %+v\nwant equal References containing %s, and \"It lasted\" 30 times in the resolved mail", urgent, last, first.ID)
 		}
@@ -117,93 +117,93 @@ func TestThirtyVictimsAreOneThread(t *testing.T) {
 	})
 }
 
-func TestSubjectCountsAVictimThatJoinsLater(t *testing.T) {
+func TestStaffMailSubjectCountsLaterVictims(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
-		s := newStaff(t, "")
+		s := newStaffMailFixture(t, "")
 		s.flood(1, "dns_amplification", attack.SignalStart)
-		s.expect(20*time.Second, "[tidegate info] DDoS incident: College 1")
+		s.expectMails(20*time.Second, "[tidegate info] DDoS incident: College 1")
 		s.flood(2, "dns_amplification", attack.SignalStart)
-		s.expect(70*time.Second, "[tidegate info] 2 DDoS incidents: College 2 and 1 more")
+		s.expectMails(70*time.Second, "[tidegate info] 2 DDoS incidents: College 2 and 1 more")
 		s.flood(2, "gre_flood", attack.SignalStart)
-		s.expect(15*time.Second, "[tidegate page] 2 DDoS incidents")
+		s.expectMails(15*time.Second, "[tidegate page] 2 DDoS incidents")
 	})
 }
 
 // unfinalizedCluster simulates a cluster whose level is too low to record mailed alerts in the raft
 // log.
-type unfinalized struct{ Cluster }
+type unfinalizedCluster struct{ Cluster }
 
-func (unfinalized) State() *policy.State { return policy.NewState() }
+func (unfinalizedCluster) State() *policy.State { return policy.NewState() }
 
 func TestStaffMail(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name     string
 		severity string
-		run      func(*staff)
+		run      func(*staffMailFixture)
 	}{
-		{"only pages, of two victims at once", severityPage, func(s *staff) {
+		{"only pages, of two victims at once", severityPage, func(s *staffMailFixture) {
 			s.flood(1, "dns_amplification", attack.SignalStart)
-			s.expect(20 * time.Second)
+			s.expectMails(20 * time.Second)
 			s.flood(2, "gre_flood", attack.SignalStart)
 			s.flood(3, "gre_flood", attack.SignalStart)
-			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
+			s.expectMails(20*time.Second, "[tidegate page] College 2: GRE flood")
 		}},
-		{"only pages, of one victim after the other", severityPage, func(s *staff) {
+		{"only pages, of one victim after the other", severityPage, func(s *staffMailFixture) {
 			s.flood(2, "gre_flood", attack.SignalStart)
-			s.expect(20*time.Second, "[tidegate page] College 2: GRE flood")
+			s.expectMails(20*time.Second, "[tidegate page] College 2: GRE flood")
 			s.flood(3, "gre_flood", attack.SignalStart)
-			s.expect(20*time.Second, "[tidegate page] College 3: GRE flood")
+			s.expectMails(20*time.Second, "[tidegate page] College 3: GRE flood")
 		}},
-		{"the mail server fails for a while", "", func(s *staff) {
+		{"the mail server fails for a while", "", func(s *staffMailFixture) {
 			s.failure = errors.New("451 try again")
 			s.flood(1, "dns_amplification", attack.SignalStart)
-			s.expect(20 * time.Second)
+			s.expectMails(20 * time.Second)
 			if got := len(s.nodes[0].staffMailAlerts()); got != 1 {
 				s.t.Errorf("while the mail server fails: got %d staff mail alerts, want 1", got)
 			}
 			s.flood(1, "dns_amplification", attack.SignalEnd)
-			s.expect(2 * time.Minute)
+			s.expectMails(2 * time.Minute)
 			s.failure = nil
-			s.expect(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved]")
+			s.expectMails(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved]")
 		}},
-		{"an incident ends before its mail is sent", "", func(s *staff) {
+		{"an incident ends before its mail is sent", "", func(s *staffMailFixture) {
 			s.flood(1, "dns_amplification", attack.SignalStart)
-			s.expect(3 * time.Second)
+			s.expectMails(3 * time.Second)
 			s.flood(1, "dns_amplification", attack.SignalEnd)
-			s.expect(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved] DDoS incident: College 1")
+			s.expectMails(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved] DDoS incident: College 1")
 		}},
-		{"an alert flaps", "", func(s *staff) {
+		{"an alert flaps", "", func(s *staffMailFixture) {
 			s.write(&decide.FreezeRequest{})
-			s.expect(6 * time.Second)
+			s.expectMails(6 * time.Second)
 			s.write(&decide.UnfreezeRequest{})
-			s.expect(2 * time.Second)
+			s.expectMails(2 * time.Second)
 			s.write(&decide.FreezeRequest{})
-			s.expect(4*time.Second, "[tidegate info] Policies start nothing")
+			s.expectMails(4*time.Second, "[tidegate info] Policies start nothing")
 			s.write(&decide.UnfreezeRequest{})
-			s.expect(15 * time.Second)
+			s.expectMails(15 * time.Second)
 			s.write(&decide.FreezeRequest{})
-			s.expect(2 * time.Minute)
+			s.expectMails(2 * time.Minute)
 		}},
-		{"before an upgrade is finalized, a new leader mails again", "", func(s *staff) {
+		{"before an upgrade is finalized, a new leader mails again", "", func(s *staffMailFixture) {
 			for _, n := range s.nodes {
-				n.mailers[0].deps.Cluster = unfinalized{n.deps.Cluster}
+				n.mailers[0].deps.Cluster = unfinalizedCluster{n.deps.Cluster}
 			}
 			s.write(&decide.FreezeRequest{})
-			s.expect(time.Minute, "[tidegate info]")
+			s.expectMails(time.Minute, "[tidegate info]")
 			s.Lead("n2")
-			s.expect(time.Minute, "[tidegate info]")
+			s.expectMails(time.Minute, "[tidegate info]")
 		}},
-		{"each node reports that there is no leader", "", func(s *staff) {
-			s.expect(time.Second)
+		{"each node reports that there is no leader", "", func(s *staffMailFixture) {
+			s.expectMails(time.Second)
 			s.Lead("")
-			s.expect(time.Minute, "[tidegate page] A node finds no leader", "[tidegate page] A node finds no leader")
+			s.expectMails(time.Minute, "[tidegate page] A node finds no leader", "[tidegate page] A node finds no leader")
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			faketime.Test(t, func(t *testing.T) { row.run(newStaff(t, row.severity)) })
+			faketime.Test(t, func(t *testing.T) { row.run(newStaffMailFixture(t, row.severity)) })
 		})
 	}
 }

@@ -17,105 +17,105 @@ import (
 
 // fakeNode is a fake API client with the given number of mitigations, each for a different
 // customer. It rejects calls after the first 2,000, to simulate a node's limit for one user.
-type node struct {
+type fakeNode struct {
 	pb.MitigationServiceClient
 	pb.InventoryServiceClient
 	pb.ClusterServiceClient
 	pb.AuditServiceClient
 	pb.TrafficServiceClient
-	mitigations int
-	old         bool // simulates an older node, which supports only page numbers
-	calls       int
+	mitigations  int
+	noPageTokens bool // simulates an older node, which supports only page numbers
+	calls        int
 }
 
-func (n *node) call() error {
+func (n *fakeNode) countCall() error {
 	if n.calls++; n.calls > 2000 {
 		return status.Error(codes.ResourceExhausted, "too many calls")
 	}
 	return nil
 }
 
-func (n *node) Status(context.Context, *pb.StatusRequest, ...grpc.CallOption) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{Cluster: "backbone"}, n.call()
+func (n *fakeNode) Status(context.Context, *pb.StatusRequest, ...grpc.CallOption) (*pb.StatusResponse, error) {
+	return &pb.StatusResponse{Cluster: "backbone"}, n.countCall()
 }
 
 // pageRange returns the item numbers of a page, counting down from from to to (exclusive), and the
 // token of the next page.
-func (n *node) page(size, page uint32, token string) (from, to int, next string) {
+func (n *fakeNode) pageRange(size, page uint32, token string) (from, to int, next string) {
 	from = n.mitigations
-	if n.old {
+	if n.noPageTokens {
 		from -= int(size * (page - 1))
 	} else if token != "" {
 		_, _ = fmt.Sscanf(token, "M%d", &from) // The token was formatted below, so it parses.
 	}
-	if to = max(0, from-int(size)); to > 0 && !n.old {
+	if to = max(0, from-int(size)); to > 0 && !n.noPageTokens {
 		next = fmt.Sprintf("M%d", to)
 	}
 	return from, to, next
 }
 
-func (n *node) List(_ context.Context, req *pb.ListRequest, _ ...grpc.CallOption) (*pb.ListResponse, error) {
+func (n *fakeNode) List(_ context.Context, req *pb.ListRequest, _ ...grpc.CallOption) (*pb.ListResponse, error) {
 	out := &pb.ListResponse{Total: uint32(n.mitigations)}
-	from, to, next := n.page(1000, req.GetPage(), req.GetPageToken())
+	from, to, next := n.pageRange(1000, req.GetPage(), req.GetPageToken())
 	for i := from; i > to; i-- {
 		out.Mitigations = append(out.Mitigations, &pb.Mitigation{Id: fmt.Sprintf("M%d", i), Customer: fmt.Sprintf("c%d", i), Phase: "active", Created: timestamppb.Now()})
 	}
 	out.NextPageToken = next
-	return out, n.call()
+	return out, n.countCall()
 }
 
-func (n *node) Get(context.Context, *pb.GetRequest, ...grpc.CallOption) (*pb.GetResponse, error) {
-	return &pb.GetResponse{Evidence: []*pb.RuleOnRouters{{Routers: []*pb.RouterEvidence{{Router: "edge1", Reported: timestamppb.Now(), Packets: 7}}}}}, n.call()
+func (n *fakeNode) Get(context.Context, *pb.GetRequest, ...grpc.CallOption) (*pb.GetResponse, error) {
+	return &pb.GetResponse{Evidence: []*pb.RuleOnRouters{{Routers: []*pb.RouterEvidence{{Router: "edge1", Reported: timestamppb.Now(), Packets: 7}}}}}, n.countCall()
 }
 
-func (n *node) GetTraffic(context.Context, *pb.GetTrafficRequest, ...grpc.CallOption) (*pb.GetTrafficResponse, error) {
-	return nil, n.call()
+func (n *fakeNode) GetTraffic(context.Context, *pb.GetTrafficRequest, ...grpc.CallOption) (*pb.GetTrafficResponse, error) {
+	return nil, n.countCall()
 }
 
-func (n *node) GetAttack(context.Context, *pb.GetAttackRequest, ...grpc.CallOption) (*pb.GetAttackResponse, error) {
-	return nil, n.call()
+func (n *fakeNode) GetAttack(context.Context, *pb.GetAttackRequest, ...grpc.CallOption) (*pb.GetAttackResponse, error) {
+	return nil, n.countCall()
 }
 
-func (n *node) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
-	return nil, n.call()
+func (n *fakeNode) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+	return nil, n.countCall()
 }
 
-func (n *node) GetDocument(_ context.Context, req *pb.GetDocumentRequest, _ ...grpc.CallOption) (*pb.GetDocumentResponse, error) {
-	return &pb.GetDocumentResponse{Document: n.customer(req.GetRef().GetName())}, n.call()
+func (n *fakeNode) GetDocument(_ context.Context, req *pb.GetDocumentRequest, _ ...grpc.CallOption) (*pb.GetDocumentResponse, error) {
+	return &pb.GetDocumentResponse{Document: n.customer(req.GetRef().GetName())}, n.countCall()
 }
 
-func (n *node) ListDocuments(_ context.Context, req *pb.ListDocumentsRequest, _ ...grpc.CallOption) (*pb.ListDocumentsResponse, error) {
+func (n *fakeNode) ListDocuments(_ context.Context, req *pb.ListDocumentsRequest, _ ...grpc.CallOption) (*pb.ListDocumentsResponse, error) {
 	out := &pb.ListDocumentsResponse{}
-	from, to, next := n.page(req.GetPageSize(), 1, req.GetPageToken())
-	if n.old {
+	from, to, next := n.pageRange(req.GetPageSize(), 1, req.GetPageToken())
+	if n.noPageTokens {
 		to = 0
 	}
 	for i := from; i > to; i-- {
 		out.Documents = append(out.Documents, n.customer(fmt.Sprintf("c%d", i)))
 	}
 	out.NextPageToken = next
-	return out, n.call()
+	return out, n.countCall()
 }
 
-func (*node) customer(id string) *pb.Document {
+func (*fakeNode) customer(id string) *pb.Document {
 	return &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: id, Name: "Institute " + id}}}
 }
 
 // fakeAudit is the audit client of a fakeNode. It is a separate type because the mitigation service
 // also has a method List.
-type audit struct {
+type fakeAudit struct {
 	pb.AuditServiceClient
-	*node
+	*fakeNode
 }
 
-func (a audit) List(context.Context, *pb.AuditServiceListRequest, ...grpc.CallOption) (*pb.AuditServiceListResponse, error) {
-	return &pb.AuditServiceListResponse{}, a.call()
+func (a fakeAudit) List(context.Context, *pb.AuditServiceListRequest, ...grpc.CallOption) (*pb.AuditServiceListResponse, error) {
+	return &pb.AuditServiceListResponse{}, a.countCall()
 }
 
 // TestCollectListsAllMitigationsWithinCallLimit checks that a report lists all of up to 20,000
 // mitigations, has details only for the newest maxDetailed, and needs no more API calls than a node
 // permits.
-func TestManyMitigations(t *testing.T) {
+func TestCollectListsAllMitigationsWithinCallLimit(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name        string
@@ -130,8 +130,8 @@ func TestManyMitigations(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			n := &node{mitigations: row.mitigations, old: row.old}
-			r, err := Collect(t.Context(), API{Mitigations: n, Inventory: n, Cluster: n, Audit: audit{node: n}, Traffic: n}, Question{Since: time.Now().Add(-time.Hour)}, time.Now())
+			n := &fakeNode{mitigations: row.mitigations, noPageTokens: row.old}
+			r, err := Collect(t.Context(), API{Mitigations: n, Inventory: n, Cluster: n, Audit: fakeAudit{fakeNode: n}, Traffic: n}, Question{Since: time.Now().Add(-time.Hour)}, time.Now())
 			if err != nil {
 				t.Fatal(err)
 			}

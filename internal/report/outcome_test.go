@@ -16,7 +16,7 @@ import (
 // sampleCustomerReport returns a customer's report with two mitigations and an attack on a link. M1
 // has traffic statistics, and a rate limit that is split over two rules. M2 is the customer's own
 // rule, and has no statistics.
-func night() *Report {
+func sampleCustomerReport() *Report {
 	at := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	r := ForCustomer("backbone", Customer{ID: "uni-a"}, at, []Source{{
 		Customer: "=HYPERLINK(\"x\"),\nA",
@@ -40,7 +40,7 @@ func night() *Report {
 	return r
 }
 
-func written(t *testing.T, r *Report, f Format) string {
+func render(t *testing.T, r *Report, f Format) string {
 	t.Helper()
 	var b strings.Builder
 	if err := r.Write(&b, f); err != nil {
@@ -49,7 +49,7 @@ func written(t *testing.T, r *Report, f Format) string {
 	return b.String()
 }
 
-func TestMatchedShareOfWholeLife(t *testing.T) {
+func TestOutcomeUsesLifetimeMatchedShare(t *testing.T) {
 	traffic := &pb.GetTrafficResponse{Effect: &pb.Effect{MatchedShare: new(1.0)}, Summary: &pb.TrafficSummary{MatchedShare: new(0.4)}}
 	if got := percentText(outcomeOf(Source{Traffic: traffic}, nil).Matched); got != "40 %" {
 		t.Errorf("matched share = %q, want \"40 %%\" from the summary instead of the latest effect", got)
@@ -70,11 +70,11 @@ func TestSummary(t *testing.T) {
 		"Highest peak: 42Gbps (M1). Passed: 7 % (estimate).",
 		"How much traffic passed is unknown: M2.",
 	}
-	if diff := cmp.Diff(want, night().Summary()); diff != "" {
+	if diff := cmp.Diff(want, sampleCustomerReport().Summary()); diff != "" {
 		t.Errorf("Summary() (-want +got):\n%s", diff)
 	}
 	for _, f := range []Format{HTML, Markdown} {
-		got := written(t, night(), f)
+		got := render(t, sampleCustomerReport(), f)
 		top, _, _ := strings.Cut(got, "M1: =")
 		for _, text := range append(want, "203.0.113.252/31") {
 			if !strings.Contains(top, text) {
@@ -98,7 +98,7 @@ func TestSummary(t *testing.T) {
 // customer name that a spreadsheet would evaluate as a formula.
 func TestCSV(t *testing.T) {
 	t.Parallel()
-	rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(written(t, night(), CSV), "\ufeff"))).ReadAll()
+	rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(render(t, sampleCustomerReport(), CSV), "\ufeff"))).ReadAll()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,13 +116,13 @@ func TestCSV(t *testing.T) {
 // TestEventNamesAreTranslatedExceptInJSON checks that HTML and Markdown reports show readable
 // titles for history events, while JSON keeps the stored names. It also checks that a pending
 // mitigation is not shown as active.
-func TestStoredWordsAreTranslated(t *testing.T) {
+func TestEventNamesAreTranslatedExceptInJSON(t *testing.T) {
 	t.Parallel()
 	r := New("backbone", time.Time{}, []Source{{Mitigation: &pb.Mitigation{
 		Id: "M1", Phase: "pending", History: []*pb.Event{{What: "borne"}, {What: "told", Text: "begun: noc@uni-a.example"}},
 	}}})
 	for _, f := range []Format{HTML, Markdown, JSON} {
-		got := written(t, r, f)
+		got := render(t, r, f)
 		for stored, shown := range map[string]string{"borne": "Canary passed", "begun: ": "Customer notified by mail (start)"} {
 			if strings.Contains(got, stored) != (f == JSON) || strings.Contains(got, shown) == (f == JSON) {
 				t.Errorf("%s report: want stored name %q present = %t and title %q present = %t, got:\n%s", f, stored, f == JSON, shown, f != JSON, got)

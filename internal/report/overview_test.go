@@ -17,12 +17,12 @@ import (
 )
 
 // fakeIncidentClient serves a list of incidents, one per page.
-type history struct {
+type fakeIncidentClient struct {
 	pb.IncidentServiceClient
 	all []*pb.Incident
 }
 
-func (h history) ListIncidents(_ context.Context, req *pb.ListIncidentsRequest, _ ...grpc.CallOption) (*pb.ListIncidentsResponse, error) {
+func (h fakeIncidentClient) ListIncidents(_ context.Context, req *pb.ListIncidentsRequest, _ ...grpc.CallOption) (*pb.ListIncidentsResponse, error) {
 	i := len(req.GetPageToken())
 	out := &pb.ListIncidentsResponse{Incidents: h.all[i:min(i+1, len(h.all))], Missing: []string{"the disk was full"}}
 	if i+1 < len(h.all) {
@@ -31,7 +31,7 @@ func (h history) ListIncidents(_ context.Context, req *pb.ListIncidentsRequest, 
 	return out, nil
 }
 
-func (h history) GetIncident(context.Context, *pb.GetIncidentRequest, ...grpc.CallOption) (*pb.GetIncidentResponse, error) {
+func (h fakeIncidentClient) GetIncident(context.Context, *pb.GetIncidentRequest, ...grpc.CallOption) (*pb.GetIncidentResponse, error) {
 	return &pb.GetIncidentResponse{Incident: h.all[0]}, nil
 }
 
@@ -42,7 +42,7 @@ func november(day, second int) *timestamppb.Timestamp {
 func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
 	t.Helper()
 	q := Question{Since: november(1, 0).AsTime(), Until: november(31, 0).AsTime(), OverviewOnly: true}
-	r, err := Collect(t.Context(), API{Cluster: &node{}, Incidents: history{all: all}}, q, november(40, 0).AsTime())
+	r, err := Collect(t.Context(), API{Cluster: &fakeNode{}, Incidents: fakeIncidentClient{all: all}}, q, november(40, 0).AsTime())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestEvidence(t *testing.T) {
 			FirstSeen: november(1, 40), LastSeen: november(1, 40), Samples: 1, SamplingRate: 1000, Packets: 1000, Bytes: 1e6,
 		},
 	}}}
-	h := history{all: []*pb.Incident{in}}
+	h := fakeIncidentClient{all: []*pb.Incident{in}}
 	e, err := CollectEvidence(t.Context(), h, "I1")
 	var b strings.Builder
 	if err != nil || e.Write(&b, CSV) != nil {
@@ -142,7 +142,7 @@ func TestEvidence(t *testing.T) {
 // TestEvidenceNotesGapsAndRejectsFalseAlarm checks that the CSV evidence mentions missing data and
 // a truncated list of sources, and that CollectEvidence fails for an incident marked as a false
 // alarm.
-func TestEvidenceSaysWhatItLacks(t *testing.T) {
+func TestEvidenceNotesGapsAndRejectsFalseAlarm(t *testing.T) {
 	in := &pb.Incident{Id: "I1", Sources: &pb.SampledSources{Truncated: true, Sources: []*pb.SampledSource{{Address: "192.0.2.1"}}}}
 	e := evidenceOf(in)
 	e.Missing = []string{"n2 is silent"}
@@ -152,7 +152,7 @@ func TestEvidenceSaysWhatItLacks(t *testing.T) {
 		t.Errorf("Write(CSV): want notes on the missing node and, at the end, on the truncated list; got error %v and:\n%s", err, &b)
 	}
 	in.Mark = &pb.IncidentMark{NotAnAttack: true}
-	if _, err := CollectEvidence(t.Context(), history{all: []*pb.Incident{in}}, "I1"); err == nil || !strings.Contains(err.Error(), "legitimate") {
+	if _, err := CollectEvidence(t.Context(), fakeIncidentClient{all: []*pb.Incident{in}}, "I1"); err == nil || !strings.Contains(err.Error(), "legitimate") {
 		t.Errorf("CollectEvidence() of a false alarm: error = %v, want one containing \"legitimate\"", err)
 	}
 }

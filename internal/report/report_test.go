@@ -15,7 +15,7 @@ import (
 
 // sourcesWithInternalNames returns one mitigation whose records name operators, a detector, routers
 // and another customer. These names are in upper case.
-func told() []Source {
+func sourcesWithInternalNames() []Source {
 	at := func(minute int) *timestamppb.Timestamp {
 		return timestamppb.New(time.Date(2026, 12, 1, 3, minute, 0, 0, time.UTC))
 	}
@@ -44,7 +44,7 @@ func told() []Source {
 // TestCustomerReportHidesInternalNames checks that the operator's report has all names, audit
 // records and prefixes, while a customer's report has only that customer's own data. Names must be
 // escaped in HTML and Markdown.
-func TestReport(t *testing.T) {
+func TestCustomerReportHidesInternalNames(t *testing.T) {
 	t.Parallel()
 	made := time.Date(2026, 12, 1, 8, 0, 0, 0, time.UTC)
 	names := []string{"ZOE", "BOB", "SCHOOL", "FLOWMON", "EDGE1", "EDGE2", "4711", "c0ffee", "100.64.0.2", "203.0.113.8/31"}
@@ -55,9 +55,9 @@ func TestReport(t *testing.T) {
 		has   []string
 		lacks []string
 	}{
-		{"the operator's", New("backbone", made, told()), append([]string{"M17", "2026-12-01", "203.0.113.4/30"}, names...), []string{"EDGE3"}},
-		{"the customer's", ForCustomer("backbone", Customer{"uni-a", "University <script>|A", own}, made, told()), []string{"M17", "203.0.113.4/30 (your link)", "The mitigation ended", "15"}, names},
-		{"another customer's", ForCustomer("backbone", Customer{"uni-b", "University B", own}, made, told()), []string{"University B"}, append([]string{"M17", "203.0.113"}, names...)},
+		{"the operator's", New("backbone", made, sourcesWithInternalNames()), append([]string{"M17", "2026-12-01", "203.0.113.4/30"}, names...), []string{"EDGE3"}},
+		{"the customer's", ForCustomer("backbone", Customer{"uni-a", "University <script>|A", own}, made, sourcesWithInternalNames()), []string{"M17", "203.0.113.4/30 (your link)", "The mitigation ended", "15"}, names},
+		{"another customer's", ForCustomer("backbone", Customer{"uni-b", "University B", own}, made, sourcesWithInternalNames()), []string{"University B"}, append([]string{"M17", "203.0.113"}, names...)},
 	} {
 		for _, f := range []Format{HTML, Markdown, JSON} {
 			t.Run(version.name+" as "+string(f), func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestReport(t *testing.T) {
 
 // TestCustomerReportNamesUpstreamProvider checks that a customer's report names the providers that
 // discard its traffic and, for a full blackhole, states that nothing reaches the targets.
-func TestUpstream(t *testing.T) {
+func TestCustomerReportNamesUpstreamProvider(t *testing.T) {
 	t.Parallel()
 	for upstream, want := range map[string]string{
 		"transit-a":               "nothing reaches the targets: blackhole by transit-a",
@@ -106,7 +106,7 @@ func TestUpstream(t *testing.T) {
 
 // TestUnapprovedMitigationIsNotReportedAsApplied checks that a customer's report shows no action
 // and no timeline for a rejected or pending mitigation, unlike for an approved one.
-func TestNeverBegun(t *testing.T) {
+func TestUnapprovedMitigationIsNotReportedAsApplied(t *testing.T) {
 	t.Parallel()
 	at := timestamppb.New(time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC))
 	event := func(what string) *pb.Event { return &pb.Event{At: at, What: what} }

@@ -14,16 +14,16 @@ import (
 )
 
 // fakeTrafficClient serves recorded attacks, each of which has a different target.
-type recorder struct {
+type fakeTrafficClient struct {
 	pb.TrafficServiceClient
 	all []*pb.AttackSummary
 }
 
-func (r recorder) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+func (r fakeTrafficClient) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
 	return &pb.ListAttacksResponse{Recorded: r.all}, nil
 }
 
-func (r recorder) GetAttack(_ context.Context, req *pb.GetAttackRequest, _ ...grpc.CallOption) (*pb.GetAttackResponse, error) {
+func (r fakeTrafficClient) GetAttack(_ context.Context, req *pb.GetAttackRequest, _ ...grpc.CallOption) (*pb.GetAttackResponse, error) {
 	for _, s := range r.all {
 		if s.GetAttack().GetTargets()[0] == req.GetTarget() {
 			return &pb.GetAttackResponse{Summary: s}, nil
@@ -49,7 +49,7 @@ func TestUnmitigatedAttacks(t *testing.T) {
 			{Dimension: "router", Parts: []*pb.TrafficPart{{Value: "edge1", Share: 1}}},
 		},
 	}
-	api := API{Traffic: recorder{all: []*pb.AttackSummary{
+	api := API{Traffic: fakeTrafficClient{all: []*pb.AttackSummary{
 		{Attack: &pb.Attack{Targets: []string{"203.0.113.1/32"}, Mitigations: []string{"M1"}}},
 		{Attack: &pb.Attack{Targets: []string{"203.0.113.2/32"}, Link: "203.0.113.2/31"}},
 		{Attack: &pb.Attack{Targets: []string{"203.0.113.3/32"}, WhyCode: "excepted"}},
@@ -87,24 +87,24 @@ func TestUnmitigatedAttacks(t *testing.T) {
 
 // truncatingTrafficClient reports that its list of attacks is incomplete, and records the last
 // request.
-type crowded struct {
+type truncatingTrafficClient struct {
 	pb.TrafficServiceClient
-	asked *pb.ListAttacksRequest
+	request *pb.ListAttacksRequest
 }
 
-func (c *crowded) ListAttacks(_ context.Context, req *pb.ListAttacksRequest, _ ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
-	c.asked = req
+func (c *truncatingTrafficClient) ListAttacks(_ context.Context, req *pb.ListAttacksRequest, _ ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+	c.request = req
 	return &pb.ListAttacksResponse{Missing: []string{"only the latest are listed"}}, nil
 }
 
 // TestUnmitigatedAttacksOfAPastPeriod checks that addUnmitigated passes the end of the period to
 // the node, and adds the node's note about an incomplete list to the overview.
 func TestUnmitigatedAttacksOfAPastPeriod(t *testing.T) {
-	n := &crowded{}
+	n := &truncatingTrafficClient{}
 	r := &Report{Overview: &Overview{}}
 	until := november(31, 0).AsTime()
 	err := API{Traffic: n}.addUnmitigated(t.Context(), r, Question{Until: until}, Customer{}, 0)
-	if err != nil || !n.asked.GetUntil().AsTime().Equal(until) || len(r.Overview.Missing) != 1 {
-		t.Errorf("got request %v, Missing %q and error %v; want Until %v, one note and no error", n.asked, r.Overview.Missing, err, until)
+	if err != nil || !n.request.GetUntil().AsTime().Equal(until) || len(r.Overview.Missing) != 1 {
+		t.Errorf("got request %v, Missing %q and error %v; want Until %v, one note and no error", n.request, r.Overview.Missing, err, until)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // are then protected, and whether the import's --check would pass.
 func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 	all, findings, err := Read("x", text)
-	docs := known()
+	docs := testInventory()
 	docs = append(docs, Collect("routers", Find(all, docs), docs).Documents(docs).Documents...)
 	return importer.Protected(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(Open(Find(all, docs))) == 0
 }
@@ -76,7 +76,7 @@ func TestPropertyTruncation(t *testing.T) {
 
 // TestImportProtectsFarEnds checks which parts of customers' official prefixes an import protects,
 // for each way in which a configuration can identify the far end of a link.
-func TestFarEnds(t *testing.T) {
+func TestImportProtectsFarEnds(t *testing.T) {
 	const (
 		lan    = "interface Ethernet1\n ip address 203.0.113.1/28\n ipv6 address 2001:db8:a::1/64\n"
 		junos  = "set interfaces xe-0/0/1 unit 0 family inet address 203.0.113.1/29\nset interfaces xe-0/0/1 unit 0 family inet6 address 2001:db8:a::1/64\n"
@@ -109,7 +109,7 @@ func TestFarEnds(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			protected, passes := importAndCheck(tt.text)
-			official := newCustomerIndex(known()).official
+			official := newCustomerIndex(testInventory()).official
 			got := slices.DeleteFunc(protected.Prefixes(), func(p netip.Prefix) bool { return !official.OverlapsPrefix(p) })
 			if fmt.Sprint(got) != tt.want || !passes {
 				t.Errorf("protected = %v, check passes = %t; want %s and true", got, passes, tt.want)

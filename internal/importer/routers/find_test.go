@@ -12,7 +12,7 @@ import (
 
 // testInventory returns the documents of three customers, one nested in another, and of a protected
 // infrastructure block.
-func known() []*pb.Document {
+func testInventory() []*pb.Document {
 	customer := func(c *pb.Customer) *pb.Document { return &pb.Document{Document: &pb.Document_Customer{Customer: c}} }
 	return []*pb.Document{
 		customer(&pb.Customer{
@@ -208,7 +208,7 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 				all = append(all, one...)
 			}
 			var got strings.Builder
-			for _, s := range Find(all, known()) {
+			for _, s := range Find(all, testInventory()) {
 				s.Description = ""
 				customer, protected := s.Customer, ""
 				if customer == "" {
@@ -244,7 +244,7 @@ ip route 203.0.113.0/24 198.51.100.2
 	if err != nil {
 		t.Fatal(err)
 	}
-	docs := known()
+	docs := testInventory()
 	result := Collect("routers", Find(routers, docs), docs).Documents(docs)
 	var got []string
 	for _, d := range result.Documents {

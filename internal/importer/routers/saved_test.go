@@ -12,7 +12,7 @@ import (
 
 // displaySet converts a Junos configuration with braces to the format of `display set`, in which
 // each statement is prefixed by its full hierarchy.
-func set(text string) string {
+func displaySet(text string) string {
 	var out strings.Builder
 	out.WriteString("set version 23.4R2.13\n")
 	var all []configLine
@@ -41,7 +41,7 @@ func set(text string) string {
 // TestReadIgnoresCaptureArtifacts checks that Read returns the same routers regardless of how a
 // configuration was saved: with other line endings, with pager prompts, as set commands, without
 // its header, or concatenated with others.
-func TestSaved(t *testing.T) {
+func TestReadIgnoresCaptureArtifacts(t *testing.T) {
 	everyTenth := func(text, with string) string {
 		lines := strings.Split(text, "\n")
 		for n := 10; n < len(lines); n += 10 {
@@ -67,7 +67,7 @@ func TestSaved(t *testing.T) {
 		}},
 		{"a pager whose control characters are lost", nil, func(s string) string { return everyTenth(s, "--More--        ") }},
 		{"a pager prompt on its own line", nil, func(s string) string { return everyTenth(s, "---(more)---\n") }},
-		{"display set", []string{junosText}, set},
+		{"display set", []string{junosText}, displaySet},
 		{"without a header", []string{xrText, eosText}, func(s string) string { return s[strings.Index(s, "hostname "):] }},
 		{"one file for all", []string{junosText + "\n" + xrText + "\n" + eosText + frrText + srosText + srosMDText}, func(s string) string { return s }},
 	} {
@@ -98,7 +98,7 @@ func TestSaved(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestReadDerivesRouterName(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"from the hostname statement", "hostname pe1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe1]"},
 		{"from the prompt", "pe2#show running-config interface et1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe2]"},
@@ -126,7 +126,7 @@ func TestNames(t *testing.T) {
 // line that may hold an interface address but cannot be parsed, and for truncated or oversized
 // input. Harmless lines yield neither. want is a regular expression, and is empty if no finding or
 // error is expected.
-func TestNotUnderstood(t *testing.T) {
+func TestReadReportsUnparsedAndIncompleteInput(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"an unknown keyword", "interface et1\n ip address 192.0.2.1/30\n ip anycast-address 198.51.100.1/30\n ip anycast-address 198.51.100.5/30\n", `x:3: address on et1 not understood: ip anycast-address 198.51.100.1/30 x:4: `},
 		{"an invalid netmask", "interface et1\n ip address 192.0.2.1 255.0.255.0\n", "address on et1 not understood"},
@@ -149,10 +149,10 @@ func TestNotUnderstood(t *testing.T) {
 		{"a truncated router before a whole one", strings.TrimSuffix(eosText, "end\n") + xrText, "truncated"},
 		{"a header alone before a whole router", "! Command: show running-config\n" + eosText, "truncated"},
 		{"IOS XR by Oxidized, truncated", "! Node              Type\nhostname pe1\ninterface Bundle-Ether1\n ipv4 address 192.0.2.1/30\n!\n", "truncated"},
-		{"a log that ends in the pager", set(junosText) + "---(more 45%)---\n", "last pager prompt"},
-		{"a log that ends after the pager", set(junosText) + "---(more 100%)---\r                 \r\n", ""},
-		{"a refused command after a whole router", set(junosText) + "ann@pe2> show configuration | display set\nerror: permission denied\n", "truncated"},
-		{"a whole router after its command", "ann@pe1> show configuration | display set | no-more\nDec 21 12:00:00\n" + set(junosText), ""},
+		{"a log that ends in the pager", displaySet(junosText) + "---(more 45%)---\n", "last pager prompt"},
+		{"a log that ends after the pager", displaySet(junosText) + "---(more 100%)---\r                 \r\n", ""},
+		{"a refused command after a whole router", displaySet(junosText) + "ann@pe2> show configuration | display set\nerror: permission denied\n", "truncated"},
+		{"a whole router after its command", "ann@pe1> show configuration | display set | no-more\nDec 21 12:00:00\n" + displaySet(junosText), ""},
 		{"the shortest abbreviations", "hostname pe1\nin eth1\n ip a 192.0.2.1/30\n", "x:3: address of an unknown interface"},
 		{"many lines", strings.Repeat("!\n", maxLines+1), "more than 3000000 lines"},
 		{"a long line", strings.Repeat("a ", maxLineBytes), "bytes in line 1"},
@@ -175,7 +175,7 @@ func TestNotUnderstood(t *testing.T) {
 
 // fuzzRead checks that Read and Find do not panic on any text, that Find returns only valid, masked
 // prefixes, and that it lists the subnet of every interface address that is not private.
-func fuzz(f *testing.F, seeds ...string) {
+func fuzzRead(f *testing.F, seeds ...string) {
 	for _, s := range seeds {
 		f.Add(s)
 	}
@@ -200,9 +200,9 @@ func fuzz(f *testing.F, seeds ...string) {
 	})
 }
 
-func FuzzJunos(f *testing.F) { fuzz(f, junosText, set(junosText)) }
-func FuzzCisco(f *testing.F) { fuzz(f, xrText, eosText, frrText, linuxText) }
-func FuzzSROS(f *testing.F)  { fuzz(f, srosText, srosMDText, groupsText) }
+func FuzzJunos(f *testing.F) { fuzzRead(f, junosText, displaySet(junosText)) }
+func FuzzCisco(f *testing.F) { fuzzRead(f, xrText, eosText, frrText, linuxText) }
+func FuzzSROS(f *testing.F)  { fuzzRead(f, srosText, srosMDText, groupsText) }
 
 func BenchmarkRead(b *testing.B) {
 	for _, tt := range []struct{ name, text string }{{"Junos", junosText}, {"IOS XR", xrText}, {"SR OS", srosText}} {

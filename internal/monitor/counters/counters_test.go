@@ -57,7 +57,7 @@ func TestCachedRates(t *testing.T) {
 	}
 }
 
-func TestRatesByPackets(t *testing.T) {
+func TestRatesBetweenEstimatesBytesFromPackets(t *testing.T) {
 	for name, row := range map[string]struct {
 		sample        sample
 		bits, dropped float64

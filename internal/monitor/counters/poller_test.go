@@ -41,7 +41,7 @@ var (
 
 // fixture is a fake one-node cluster with a customer and three routers, together with a Poller
 // whose clock the test advances.
-type world struct {
+type fixture struct {
 	*apitest.Cluster
 	t       testing.TB
 	now     time.Duration
@@ -57,8 +57,8 @@ func router(name string, host byte, families ...flowspec.Family) *inventory.Rout
 	}
 }
 
-func newWorld(t testing.TB) *world {
-	w := &world{Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC), controller.Member{ID: "n1"}), t: t}
+func newFixture(t testing.TB) *fixture {
+	w := &fixture{Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC), controller.Member{ID: "n1"}), t: t}
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		router("edge1", 1, flowspec.IPv4, flowspec.IPv6), router("edge2", 2, flowspec.IPv4), router("ipv6", 3, flowspec.IPv6),
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16"), netip.MustParsePrefix("2001:db8::/48")}},
@@ -67,11 +67,11 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-func (w *world) deps(elapsed func() time.Duration) Deps {
+func (w *fixture) deps(elapsed func() time.Duration) Deps {
 	return Deps{Store: &w.store, State: w.State, Leads: func() bool { return true }, Elapsed: elapsed, Logger: slog.New(slog.DiscardHandler)}
 }
 
-func (w *world) write(r decide.Request) {
+func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -79,7 +79,7 @@ func (w *world) write(r decide.Request) {
 	}
 }
 
-func (w *world) match(text string) flowspec.Match {
+func (w *fixture) match(text string) flowspec.Match {
 	w.t.Helper()
 	m, err := flowspec.ParseMatch(text)
 	if err != nil {
@@ -89,7 +89,7 @@ func (w *world) match(text string) flowspec.Match {
 }
 
 // start starts a mitigation with one rule, whose match is given as text.
-func (w *world) start(text string, a attack.Action) {
+func (w *fixture) start(text string, a attack.Action) {
 	w.t.Helper()
 	m := w.match(text)
 	dst, _ := m.Destination()
@@ -99,7 +99,7 @@ func (w *world) start(text string, a attack.Action) {
 
 // rule returns an entry of a router's rule table that has matched the given number of 100-byte
 // packets.
-func (w *world) row(text string, packets uint64) telemetry.Rule {
+func (w *fixture) rule(text string, packets uint64) telemetry.Rule {
 	m := w.match(text)
 	r := telemetry.Named(text, m.Family, m.Components, nil)
 	r.Matched = telemetry.Count{Packets: packets, Bytes: 100 * packets}
@@ -113,7 +113,7 @@ func (readerFunc) Close()                                                       
 
 // poll advances the clock by one interval and polls edge1, which returns table t. It returns the
 // evidence for the first announced rule.
-func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
+func (w *fixture) poll(t telemetry.Table) *pb.RuleEvidence {
 	w.now += interval
 	r := w.poller.poll(w.t.Context(), &Target{Router: "edge1", Reader: readerFunc(func(context.Context) (*telemetry.Table, error) { return &t, nil })}, &w.history)
 	w.store.set(r)
@@ -124,24 +124,24 @@ func (w *world) poll(t telemetry.Table) *pb.RuleEvidence {
 }
 
 // rate returns the rates of mitigation M1, with the number of routers set to zero.
-func (w *world) rate() incident.Count {
+func (w *fixture) rate() incident.Count {
 	c := w.store.Rates(w.State(), w.now)[1]
 	c.Routers = 0
 	return c
 }
 
-func rows(rules ...telemetry.Rule) telemetry.Table { return telemetry.Table{Rules: rules} }
+func tableOf(rules ...telemetry.Rule) telemetry.Table { return telemetry.Table{Rules: rules} }
 
-func word(e *pb.RuleEvidence) string {
+func stateName(e *pb.RuleEvidence) string {
 	return strings.ToLower(strings.TrimPrefix(e.GetState().String(), "EVIDENCE_STATE_"))
 }
 
 // TestPollDerivesRuleStateFromTable checks the state and detail of a rule's evidence after the
 // router has returned the same table in eight polls. A rule must not be reported as absent in the
 // first three.
-func TestPolledStates(t *testing.T) {
+func TestPollDerivesRuleStateFromTable(t *testing.T) {
 	const ours = "dst 2001:db8::7/128 proto udp sport 53|54 len >=1000"
-	w := newWorld(t)
+	w := newFixture(t)
 	with := func(r telemetry.Rule, change func(*telemetry.Rule)) telemetry.Rule { change(&r); return r }
 	cut := telemetry.Named("cut", flowspec.IPv6, w.match(ours).Components[:1], errors.New("cut"))
 	for _, row := range []struct {
@@ -150,31 +150,31 @@ func TestPolledStates(t *testing.T) {
 		table        telemetry.Table
 		want, detail string
 	}{
-		{"listed", discard, rows(w.row(ours, 0)), "accepted", "no packet"},
-		{"counted earlier", discard, rows(w.row(ours, 5)), "installed", ""},
-		{"rewritten", discard, rows(w.row("dst 2001:db8::7/128 src ::/0 proto udp sport 53-54 len 1000-65535", 5)), "installed", ""},
-		{"listed in an incomplete table", discard, telemetry.Table{Rules: []telemetry.Rule{w.row(ours, 5)}, Incomplete: "half"}, "installed", ""},
-		{"disabled", discard, rows(with(w.row(ours, 0), func(r *telemetry.Rule) { r.Disabled = "off" })), "refused", "off"},
-		{"missing", discard, rows(w.row("dst 2001:db8::8/128", 5)), "absent", ""},
+		{"listed", discard, tableOf(w.rule(ours, 0)), "accepted", "no packet"},
+		{"counted earlier", discard, tableOf(w.rule(ours, 5)), "installed", ""},
+		{"rewritten", discard, tableOf(w.rule("dst 2001:db8::7/128 src ::/0 proto udp sport 53-54 len 1000-65535", 5)), "installed", ""},
+		{"listed in an incomplete table", discard, telemetry.Table{Rules: []telemetry.Rule{w.rule(ours, 5)}, Incomplete: "half"}, "installed", ""},
+		{"disabled", discard, tableOf(with(w.rule(ours, 0), func(r *telemetry.Rule) { r.Disabled = "off" })), "refused", "off"},
+		{"missing", discard, tableOf(w.rule("dst 2001:db8::8/128", 5)), "absent", ""},
 		{"missing from an incomplete table", discard, telemetry.Table{Incomplete: "half"}, "unknown", "half"},
 		{"omitted", discard, telemetry.Table{Omits: func(flowspec.Match) string { return "too long" }}, "unknown", "too long"},
-		{"a truncated name", discard, rows(cut), "unknown", "truncated"},
-		{"a truncated name that still parses", discard, rows(w.row("dst 2001:db8::7/128 proto udp sport 5", 5)), "unknown", "truncated"},
-		{"an unreadable name", discard, rows(telemetry.Named("?", flowspec.IPv6, nil, errors.New("no"))), "unknown", "cannot be parsed"},
-		{"listed twice", discard, rows(w.row(ours, 5), w.row(ours, 6)), "unknown", "told apart"},
-		{"no policer", limit, rows(w.row(ours, 5)), "unknown", "no policer"},
-		{"an old policer", discard, rows(with(w.row(ours, 5), func(r *telemetry.Rule) { r.Policers, r.HasDropped = 1, true })), "unknown", "lists a policer"},
+		{"a truncated name", discard, tableOf(cut), "unknown", "truncated"},
+		{"a truncated name that still parses", discard, tableOf(w.rule("dst 2001:db8::7/128 proto udp sport 5", 5)), "unknown", "truncated"},
+		{"an unreadable name", discard, tableOf(telemetry.Named("?", flowspec.IPv6, nil, errors.New("no"))), "unknown", "cannot be parsed"},
+		{"listed twice", discard, tableOf(w.rule(ours, 5), w.rule(ours, 6)), "unknown", "told apart"},
+		{"no policer", limit, tableOf(w.rule(ours, 5)), "unknown", "no policer"},
+		{"an old policer", discard, tableOf(with(w.rule(ours, 5), func(r *telemetry.Rule) { r.Policers, r.HasDropped = 1, true })), "unknown", "lists a policer"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.start(ours, row.action)
 			var e *pb.RuleEvidence
 			for i := range 8 {
-				if e = w.poll(row.table); i < 3 && word(e) == "absent" {
+				if e = w.poll(row.table); i < 3 && stateName(e) == "absent" {
 					t.Errorf("state after %d polls = absent, want another state while the router may still be installing the rule", i+1)
 				}
 			}
-			if word(e) != row.want || !strings.Contains(e.GetDetail(), row.detail) || e.GetRates() != nil || row.want == "unknown" && e.GetPackets() > 0 {
+			if stateName(e) != row.want || !strings.Contains(e.GetDetail(), row.detail) || e.GetRates() != nil || row.want == "unknown" && e.GetPackets() > 0 {
 				t.Errorf("evidence = %v, want state %s, detail containing %q, no rates, and no packets if the state is unknown", e, row.want, row.detail)
 			}
 		})
@@ -184,9 +184,9 @@ func TestPolledStates(t *testing.T) {
 // TestPolledRateNeedsSixConsecutiveReadings checks that a counter that is new, was missed in one
 // poll or was reset yields a rate only from its sixth reading on. It also checks that an expired
 // reading yields no rate.
-func TestPolledRates(t *testing.T) {
+func TestPolledRateNeedsSixConsecutiveReadings(t *testing.T) {
 	const ours = "dst 198.18.0.7/32 proto udp"
-	w := newWorld(t)
+	w := newFixture(t)
 	w.start(ours, discard)
 	packets := uint64(1e9)
 	for _, event := range []string{"first seen", "missed once", "reset"} {
@@ -198,9 +198,9 @@ func TestPolledRates(t *testing.T) {
 		}
 		for i := range 8 {
 			packets += 10_000
-			e := w.poll(rows(w.row(ours, packets)))
+			e := w.poll(tableOf(w.rule(ours, packets)))
 			got := w.rate()
-			if known := got.Known(); known != (i >= 5) || known && (got.Met != 800_000 || got.Passed != 0) || (word(e) == "hitting") != (i > 0) || e.GetDiscardedPackets() != packets {
+			if known := got.Known(); known != (i >= 5) || known && (got.Met != 800_000 || got.Passed != 0) || (stateName(e) == "hitting") != (i > 0) || e.GetDiscardedPackets() != packets {
 				t.Errorf("%s, poll %d: got rate %+v and evidence %v; want known = %t (800000 bit/s, none passed), hitting = %t and %d discarded packets",
 					event, i, got, e, i >= 5, i > 0, packets)
 			}
@@ -213,16 +213,16 @@ func TestPolledRates(t *testing.T) {
 
 // TestRateIsUnknownWhileOneRuleIsUnlisted checks that a mitigation's rate is not known while one of
 // its rules is unknown or absent, because the attack may pass there.
-func TestPartlyUnknown(t *testing.T) {
-	w := newWorld(t)
+func TestRateIsUnknownWhileOneRuleIsUnlisted(t *testing.T) {
+	w := newFixture(t)
 	w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix("198.18.0.1/32"), netip.MustParsePrefix("198.18.0.9/32")}, Match: w.match("ipv4 proto udp"), Action: discard})
 	for i := range uint64(8) {
-		w.poll(rows(w.row("dst 198.18.0.1/32 proto udp", i), w.row("dst 198.18.0.9/32 proto udp", i)))
+		w.poll(tableOf(w.rule("dst 198.18.0.1/32 proto udp", i), w.rule("dst 198.18.0.9/32 proto udp", i)))
 	}
 	before := w.rate()
 	for i, incomplete := range []string{"half", "", "", "", "", ""} {
 		// The rule is first unknown, then absent.
-		w.poll(telemetry.Table{Rules: []telemetry.Rule{w.row("dst 198.18.0.1/32 proto udp", uint64(8+i))}, Incomplete: incomplete})
+		w.poll(telemetry.Table{Rules: []telemetry.Rule{w.rule("dst 198.18.0.1/32 proto udp", uint64(8+i))}, Incomplete: incomplete})
 		if after := w.rate(); before != (incident.Count{Met: 160}) || after.Known() {
 			t.Errorf("poll %d: rate = %v with both rules and %v with one, want Met 160 and then an unknown rate", i, before, after)
 		}
@@ -232,11 +232,11 @@ func TestPartlyUnknown(t *testing.T) {
 // TestRateDependsOnSecondRoutersCounters checks a mitigation's rate while edge1 discards 80 bit/s
 // and a second router behaves in various ways. The passed rate is unknown if the second router
 // should have the rule but provides no rate for it.
-func TestSecondRouter(t *testing.T) {
+func TestRateDependsOnSecondRoutersCounters(t *testing.T) {
 	const match = "dst 198.18.0.7/32 proto udp"
-	type event func(w *world, poll uint64)
+	type event func(w *fixture, poll uint64)
 	push := func(name string, state pb.EvidenceState, bytes func(poll uint64) uint64) event {
-		return func(w *world, poll uint64) {
+		return func(w *fixture, poll uint64) {
 			req := &pb.ReportEvidenceRequest{}
 			if bytes != nil {
 				req.Rules = append(req.Rules, &pb.RuleEvidence{Key: w.match(match).Key().String(), State: state, Bytes: bytes(poll)})
@@ -248,9 +248,9 @@ func TestSecondRouter(t *testing.T) {
 	}
 	poll := func(name string, first, last uint64, packets uint64, err error) event {
 		var history tracker
-		return func(w *world, poll uint64) {
+		return func(w *fixture, poll uint64) {
 			if first <= poll && poll <= last {
-				reader := readerFunc(func(context.Context) (*telemetry.Table, error) { return new(rows(w.row(match, packets))), err })
+				reader := readerFunc(func(context.Context) (*telemetry.Table, error) { return new(tableOf(w.rule(match, packets))), err })
 				w.store.set(w.poller.poll(w.t.Context(), &Target{Router: name, Reader: reader}, &history))
 			}
 		}
@@ -272,12 +272,12 @@ func TestSecondRouter(t *testing.T) {
 		"fails":                      {poll("edge2", 0, last, 0, errors.New("no answer")), unknown},
 		"fails, with another family": {poll("ipv6", 0, last, 0, errors.New("no answer")), incident.Count{Met: 80}},
 		"is stale":                   {poll("edge2", 0, 1, 0, nil), unknown},
-		"is polled by another node":  {func(w *world, _ uint64) { NewPoller([]Target{{Router: "edge2"}}, interval, w.poller.deps) }, incident.Count{Met: 80}},
+		"is polled by another node":  {func(w *fixture, _ uint64) { NewPoller([]Target{{Router: "edge2"}}, interval, w.poller.deps) }, incident.Count{Met: 80}},
 	} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.start(match, discard)
 		for i := range uint64(last + 1) {
-			w.poll(rows(w.row(match, i)))
+			w.poll(tableOf(w.rule(match, i)))
 			row.second(w, i)
 		}
 		if got := w.rate(); got != row.want {
@@ -288,12 +288,12 @@ func TestSecondRouter(t *testing.T) {
 
 // TestIdleRuleCountsAsZeroRate checks that a rule that matches no packets counts as a measured rate
 // of zero, because that may contradict an estimate from flows.
-func TestIdleRuleIsCounted(t *testing.T) {
+func TestIdleRuleCountsAsZeroRate(t *testing.T) {
 	const match = "dst 198.18.0.7/32 proto udp"
-	w := newWorld(t)
+	w := newFixture(t)
 	w.start(match, discard)
 	for range 5 {
-		w.poll(rows(w.row(match, 0)))
+		w.poll(tableOf(w.rule(match, 0)))
 	}
 	if got := w.store.Rates(w.State(), w.now)[1]; got != (incident.Count{Routers: 1}) {
 		t.Errorf("rate = %+v, want zero rates from 1 router", got)
@@ -302,8 +302,8 @@ func TestIdleRuleIsCounted(t *testing.T) {
 
 // TestPutComputesRatesFromPushedCounters checks that Put ignores the rates that a router reports,
 // and computes them from two consecutive reports that list the rule.
-func TestReportedRates(t *testing.T) {
-	w := newWorld(t)
+func TestPutComputesRatesFromPushedCounters(t *testing.T) {
+	w := newFixture(t)
 	w.start("dst 198.18.0.7/32 proto udp", discard)
 	for i, row := range []struct {
 		listed bool
@@ -322,15 +322,15 @@ func TestReportedRates(t *testing.T) {
 // TestHangingRoutersDoNotStarvePoller checks that polls of 200 unresponsive routers are limited in
 // number and duration, hold no lock, and do not delay the polls of a working router. It also checks
 // the reported status, and that polling stops when the node is no longer the leader.
-func TestDeadRouters(t *testing.T) {
+func TestHangingRoutersDoNotStarvePoller(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const routers, ours = 200, "dst 198.18.0.7/32 proto udp"
-		w, start := newWorld(t), time.Now()
+		w, start := newFixture(t), time.Now()
 		w.start(ours, discard)
 		var hanging, most, answers atomic.Int64
 		var mu sync.Mutex
 		targets := []Target{{Router: "edge1", Kind: "test", Reader: readerFunc(func(context.Context) (*telemetry.Table, error) {
-			return new(rows(w.row(ours, uint64(answers.Add(1))))), nil
+			return new(tableOf(w.rule(ours, uint64(answers.Add(1))))), nil
 		})}, {Router: "typo", Kind: "test", Reader: readerFunc(nil)}}
 		for i := range routers {
 			targets = append(targets, Target{Router: fmt.Sprint("hangs", i), Via: "edge1", Kind: "test", Reader: readerFunc(func(ctx context.Context) (*telemetry.Table, error) {
@@ -398,12 +398,12 @@ func TestDeadRouters(t *testing.T) {
 // 50 routers and sums their rates. Each router has 2,000 rules with increasing counters, whose
 // matches are rewritten as Junos does.
 func BenchmarkRound(b *testing.B) {
-	w := newWorld(b)
+	w := newFixture(b)
 	var table telemetry.Table
 	for i := range 2000 {
 		dst := fmt.Sprintf("dst 198.18.%d.%d/32", i/250, i%250)
 		w.start(dst+" proto udp dport >=1024 sport 53", discard)
-		table.Rules = append(table.Rules, w.row(dst+" proto udp dport 1024-65535 sport 53", 0))
+		table.Rules = append(table.Rules, w.rule(dst+" proto udp dport 1024-65535 sport 53", 0))
 	}
 	var histories [50]tracker
 	reader := readerFunc(func(context.Context) (*telemetry.Table, error) { return &table, nil })

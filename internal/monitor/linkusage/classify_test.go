@@ -244,7 +244,7 @@ func TestJudge(t *testing.T) {
 
 // TestInterfaceOfNormalizesNames checks that the different spellings of router and interface names
 // in the inventory and in flows identify the same interface.
-func TestPlace(t *testing.T) {
+func TestInterfaceOfNormalizesNames(t *testing.T) {
 	inv := inventory.New()
 	n := networkOf(&inv)
 	for inventoried, flow := range map[string]string{

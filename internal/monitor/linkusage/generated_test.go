@@ -13,17 +13,17 @@ import (
 
 // simulatedNetwork is a random network in which the real use of each link is known. It generates
 // the flows that its routers sample.
-type generated struct {
+type simulatedNetwork struct {
 	*rand.Rand
 	rate    uint64 // packets are sampled 1:rate
 	net     *network
-	links   []*truth
+	links   []*simulatedLink
 	holiday map[inventory.CustomerID]bool
 	silent  map[string]func(day, hour int) bool // reports when a router exports no flows
 }
 
 // simulatedLink describes how a link is really used.
-type truth struct {
+type simulatedLink struct {
 	*link
 	address  netip.Addr
 	official netip.Addr      // first address of the customer's official prefix
@@ -44,10 +44,10 @@ const (
 )
 
 // generate returns a network with the given number of customers, which have 2.5 links on average.
-func generate(seed uint64, customers int) *generated {
-	g := &generated{Rand: rand.New(rand.NewPCG(seed, 16)), rate: 1000, holiday: map[inventory.CustomerID]bool{}, silent: map[string]func(int, int) bool{}}
+func generate(seed uint64, customers int) *simulatedNetwork {
+	g := &simulatedNetwork{Rand: rand.New(rand.NewPCG(seed, 16)), rate: 1000, holiday: map[inventory.CustomerID]bool{}, silent: map[string]func(int, int) bool{}}
 	inv := inventory.New()
-	used := map[netip.Prefix]*truth{}
+	used := map[netip.Prefix]*simulatedLink{}
 	interfaces := 0
 	for i := range customers {
 		c := &inventory.Customer{ID: inventory.CustomerID(fmt.Sprintf("c%04d", i)), Name: "x", Official: []netip.Prefix{
@@ -57,12 +57,12 @@ func generate(seed uint64, customers int) *generated {
 		other := g.logUniform(5e4, 5e7)
 		for range 1 + g.IntN(4) {
 			n := len(used)
-			t := &truth{official: c.Official[0].Addr(), address: netip.AddrFrom4([4]byte{198, 18 + byte(n>>15), byte(n >> 7), byte(n<<1) | 1}), outside: pe >= routersInside}
+			t := &simulatedLink{official: c.Official[0].Addr(), address: netip.AddrFrom4([4]byte{198, 18 + byte(n>>15), byte(n >> 7), byte(n<<1) | 1}), outside: pe >= routersInside}
 			l := inventory.Link{Prefix: netip.PrefixFrom(t.address, 31).Masked(), PE: fmt.Sprintf("pe%d", pe), Interface: fmt.Sprintf("et-0/0/%d", interfaces)}
 			interfaces++
 			if len(c.Links) == 0 || g.IntN(3) > 0 { // Otherwise the link is an idle backup.
 				t.other = other
-				g.use(t)
+				g.assignUse(t)
 			} else if g.IntN(4) == 0 {
 				t.speed = math.SmallestNonzeroFloat64 // It will be used when the other link fails.
 			}
@@ -94,7 +94,7 @@ func generate(seed uint64, customers int) *generated {
 }
 
 // assignUse randomly decides whether and how the address of an active link is used.
-func (g *generated) use(t *truth) {
+func (g *simulatedNetwork) assignUse(t *simulatedLink) {
 	t.protocol = tcp
 	switch k := g.IntN(100); {
 	case k < 10: // All traffic of the customer leaves from the link address.
@@ -113,12 +113,12 @@ func (g *generated) use(t *truth) {
 	}
 }
 
-func (g *generated) logUniform(low, high float64) float64 {
+func (g *simulatedNetwork) logUniform(low, high float64) float64 {
 	return low * math.Pow(high/low, g.Float64())
 }
 
 // poisson returns a random number of sampled packets with the given mean.
-func (g *generated) poisson(mean float64) uint64 {
+func (g *simulatedNetwork) poisson(mean float64) uint64 {
 	if mean > 50 {
 		return uint64(max(0, math.Round(mean+math.Sqrt(mean)*g.NormFloat64())))
 	}
@@ -132,7 +132,7 @@ func (g *generated) poisson(mean float64) uint64 {
 
 // sample fills row with one hour of sampled traffic, given its rate in bit/s and its mean packet
 // length. It returns false if no packet is sampled.
-func (g *generated) sample(row flow.Row, speed, length float64) (flow.Row, bool) {
+func (g *simulatedNetwork) sample(row flow.Row, speed, length float64) (flow.Row, bool) {
 	row.Samples = g.poisson(speed / 8 * 3600 / length / float64(g.rate))
 	if row.Samples == 0 {
 		return row, false
@@ -145,7 +145,7 @@ func (g *generated) sample(row flow.Row, speed, length float64) (flow.Row, bool)
 
 // activityFactor returns the ratio of a customer's traffic in an hour to its average. It is low at
 // night and at weekends, and close to zero on holidays.
-func (g *generated) busy(c *customer, day, hour int) float64 {
+func (g *simulatedNetwork) activityFactor(c *customer, day, hour int) float64 {
 	f := 0.2
 	if hour >= 7 && hour < 19 {
 		f = 2.4
@@ -161,10 +161,10 @@ func (g *generated) busy(c *customer, day, hour int) float64 {
 
 // inUse reports whether the link is in use on a day of the simulated week. This includes links that
 // are idle because of a holiday or because another link is preferred.
-func (t *truth) inUse(day int) bool { return t.speed > 0 && (t.until == 0 || day < t.until) }
+func (t *simulatedLink) inUse(day int) bool { return t.speed > 0 && (t.until == 0 || day < t.until) }
 
 // resultsForHour returns the results that a flow store's queries would give for an hour.
-func (g *generated) hour(day, hour int) *hourResults {
+func (g *simulatedNetwork) resultsForHour(day, hour int) *hourResults {
 	h := &hourResults{}
 	add := func(to *[]flow.Row, row flow.Row, speed, length float64) {
 		silent := g.silent[row.Exporter]
@@ -176,7 +176,7 @@ func (g *generated) hour(day, hour int) *hourResults {
 		}
 	}
 	for _, t := range g.links {
-		busy := g.busy(t.customer, day, hour)
+		busy := g.activityFactor(t.customer, day, hour)
 		own := flow.Row{Exporter: t.enters.Router, Input: t.enters.Interface}
 		border := flow.Row{Exporter: fmt.Sprintf("border%d", g.IntN(borders)), Input: "ae0"}
 		speed := 0.0
@@ -200,7 +200,7 @@ func (g *generated) hour(day, hour int) *hourResults {
 			add(&h.answers, row, speed, length)
 		}
 		if !t.outside {
-			g.router(sent)
+			g.addRouterTraffic(sent)
 			if speed > 0 {
 				if t.port == 0 && t.protocol == tcp {
 					sent(tcp, 0, 443, speed*0.7, 150)
@@ -223,7 +223,7 @@ func (g *generated) hour(day, hour int) *hourResults {
 				answer(t.protocol, 0, t.port, speed, 300)
 			}
 		}
-		g.attacks(t, day, hour, sent, answer, func(protocol uint8, there uint16, speed, length float64) {
+		g.addAttacks(t, day, hour, sent, answer, func(protocol uint8, there uint16, speed, length float64) {
 			row := border
 			row.Source, row.Protocol, row.DestinationPort = t.address, protocol, there
 			add(&h.sent, row, speed, length)
@@ -237,7 +237,7 @@ func (g *generated) hour(day, hour int) *hourResults {
 }
 
 // addRouterTraffic generates the traffic that the customer's router on any link sends for itself.
-func (g *generated) router(sent func(protocol uint8, here, there uint16, speed, length float64)) {
+func (g *simulatedNetwork) addRouterTraffic(sent func(protocol uint8, here, there uint16, speed, length float64)) {
 	sent(tcp, 0, 179, 20, 70)
 	sent(udp, 0, 3784, 2000, 66)
 	sent(icmp, 0, 0, 200, 70)
@@ -249,7 +249,7 @@ func (g *generated) router(sent func(protocol uint8, here, there uint16, speed, 
 }
 
 // addAttacks generates floods against some link addresses, and traffic that spoofs others.
-func (g *generated) attacks(t *truth, day, hour int, sent func(uint8, uint16, uint16, float64, float64), answer func(uint8, uint16, uint16, float64, float64),
+func (g *simulatedNetwork) addAttacks(t *simulatedLink, day, hour int, sent func(uint8, uint16, uint16, float64, float64), answer func(uint8, uint16, uint16, float64, float64),
 	forged func(protocol uint8, there uint16, speed, length float64),
 ) {
 	address := t.address.As4()
@@ -274,14 +274,14 @@ func (g *generated) attacks(t *truth, day, hour int, sent func(uint8, uint16, ui
 }
 
 // history returns the baseline traffic of the queriedHistoryDays days before firstDay.
-func (g *generated) earlier() *trafficHistory {
+func (g *simulatedNetwork) history() *trafficHistory {
 	u := newTrafficHistory()
 	for back := queriedHistoryDays; back > 0; back-- {
 		d := newDayStats(firstDay - ledger.Day(back))
 		for _, t := range g.links {
 			octets := 0.0
 			for hour := range hoursOfDay {
-				octets += g.busy(t.customer, -back, hour) * 3600 / 8
+				octets += g.activityFactor(t.customer, -back, hour) * 3600 / 8
 			}
 			if t.outside {
 				d.received[t.customer.id] += uint64(3 * t.other * octets)

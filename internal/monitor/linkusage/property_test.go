@@ -11,13 +11,13 @@ import (
 // link in use is classified as clean, that links in use are detected with at least 99 % precision
 // and recall, and that at least 80 % of the unused links that can be assessed are clean on some
 // day.
-func TestPropertyJudge(t *testing.T) {
+func TestPropertyClassifyDayAccuracy(t *testing.T) {
 	customers := 2000
 	if testing.Short() {
 		customers = 150
 	}
 	g := generate(1, customers)
-	u := g.earlier()
+	u := g.history()
 	type judged struct {
 		sending, clean int  // numbers of days
 		elsewhere      bool // its traffic entered through another interface than the inventory's
@@ -30,7 +30,7 @@ func TestPropertyJudge(t *testing.T) {
 	for day := range week {
 		d := newDayStats(firstDay + ledger.Day(day))
 		for hour := range hoursOfDay {
-			d.addHour(g.net, hour, g.hour(day, hour))
+			d.addHour(g.net, hour, g.resultsForHour(day, hour))
 		}
 		r := classifyDay(g.net, d, u, func(l *link) linkHistory { return linkHistory{elsewhere: links[l.prefix].elsewhere} })
 		u.add(d)

@@ -102,7 +102,7 @@ func (s scenario) verdict(t *testing.T) string {
 	return "clean"
 }
 
-func TestVerdicts(t *testing.T) {
+func TestLinkVerdictsFromStoredFlows(t *testing.T) {
 	noFlags, noOutput := []flow.Column{flow.TCPFlags}, []flow.Column{flow.Output}
 	acks, data, flood := stream{5e4, 52, ack}, stream{1e6, 1400, psh | ack}, stream{2e8, 1200, ack}
 	resets, synACKs := stream{64e3, 40, rst}, stream{1e6, 44, syn | ack}
@@ -146,7 +146,7 @@ func TestVerdicts(t *testing.T) {
 // TestPropertyLinkWithTrafficIsNeverClean checks that a link with sustained traffic of any
 // protocol, port or direction is not classified as clean, while the same link without that traffic
 // is.
-func TestPropertyNeverClean(t *testing.T) {
+func TestPropertyLinkWithTrafficIsNeverClean(t *testing.T) {
 	cases := 5000
 	if testing.Short() {
 		cases = 300

@@ -27,15 +27,15 @@ import (
 
 // fixture is a fake cluster with a flow store, a Watcher on node n1, and two customers with one
 // link each. The school sends traffic from its link address, and the library does not.
-type world struct {
+type fixture struct {
 	t *testing.T
 	*apitest.Cluster
-	node    *apitest.Controller
-	store   flowstest.Store
-	watcher *Watcher
-	until   time.Time // time up to which the store has flows
-	relapse time.Time // if not zero, the library also sends from this time on
-	numbers bool      // flows have interface numbers instead of names
+	node               *apitest.Controller
+	store              flowstest.Store
+	watcher            *Watcher
+	until              time.Time // time up to which the store has flows
+	relapse            time.Time // if not zero, the library also sends from this time on
+	numberedInterfaces bool      // flows have interface numbers instead of names
 }
 
 var school, library = netip.MustParsePrefix("198.18.0.0/31"), netip.MustParsePrefix("198.18.0.2/31")
@@ -52,10 +52,10 @@ func customers(without ...inventory.CustomerID) []inventory.Document {
 	return docs
 }
 
-func newWorld(t *testing.T, without ...inventory.CustomerID) *world {
+func newFixture(t *testing.T, without ...inventory.CustomerID) *fixture {
 	t.Helper()
 	now := time.Now().UTC()
-	w := &world{t: t, Cluster: apitest.NewCluster(now, controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), until: now.Add(-20 * 24 * time.Hour)}
+	w := &fixture{t: t, Cluster: apitest.NewCluster(now, controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), until: now.Add(-20 * 24 * time.Hour)}
 	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
 	w.write(&decide.ApplyRequest{Documents: customers(without...)})
 	var err error
@@ -66,7 +66,7 @@ func newWorld(t *testing.T, without ...inventory.CustomerID) *world {
 	return w
 }
 
-func (w *world) write(r decide.Request) {
+func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -75,7 +75,7 @@ func (w *world) write(r decide.Request) {
 }
 
 // run runs the watcher in the background until the test ends.
-func (w *world) run() {
+func (w *fixture) run() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error)
 	go func() { ended <- w.watcher.Run(ctx) }()
@@ -88,7 +88,7 @@ func (w *world) run() {
 }
 
 // storeFlows adds the flows of each complete hour up to now to the store.
-func (w *world) record() {
+func (w *fixture) storeFlows() {
 	for ; w.until.Before(time.Now().Add(-time.Hour + time.Second)); w.until = w.until.Add(time.Hour) {
 		row := flow.Row{
 			Time: w.until, Destination: netip.MustParseAddr("192.0.2.1"), Protocol: tcp, SourcePort: 50000, DestinationPort: 443,
@@ -96,7 +96,7 @@ func (w *world) record() {
 		}
 		for i, id := range []string{"school", "library"} {
 			row.Input, row.Source = id, netip.AddrFrom4([4]byte{203, 0, 113, byte(i<<7) + 1})
-			if w.numbers {
+			if w.numberedInterfaces {
 				row.Input = []string{"512", "513"}[i]
 			}
 			w.store.Add(row)
@@ -113,10 +113,10 @@ func (w *world) record() {
 
 // advanceHours advances the time hour by hour, storing flows before each step, and then waits until
 // the watcher is idle.
-func (w *world) pass(hours int) {
+func (w *fixture) advanceHours(hours int) {
 	w.t.Helper()
 	for range hours {
-		w.record()
+		w.storeFlows()
 		time.Sleep(time.Hour)
 		w.Advance(time.Hour)
 	}
@@ -124,7 +124,7 @@ func (w *world) pass(hours int) {
 }
 
 // stages returns the ledger stages of the school's link and the library's link.
-func (w *world) stages() [2]ledger.Stage {
+func (w *fixture) stages() [2]ledger.Stage {
 	w.t.Helper()
 	var out [2]ledger.Stage
 	for i, p := range []netip.Prefix{school, library} {
@@ -136,7 +136,7 @@ func (w *world) stages() [2]ledger.Stage {
 }
 
 // wantLedger checks the number of classified days in the ledger, and the stages of the two links.
-func (w *world) want(judged int, school, library ledger.Stage) {
+func (w *fixture) wantLedger(judged int, school, library ledger.Stage) {
 	w.t.Helper()
 	days := 0
 	for _, s := range w.State().Ledger().Judged() {
@@ -153,23 +153,23 @@ func (w *world) want(judged int, school, library ledger.Stage) {
 // TestWatcherCatchesUpAndDetectsRelapse checks that the watcher first classifies the maxCatchUpDays
 // days before it started, and then each new day. It must detect that a clean link sends again
 // without waiting for the end of the day.
-func TestWatcher(t *testing.T) {
+func TestWatcherCatchesUpAndDetectsRelapse(t *testing.T) {
 	t.Run("names", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, false) }) })
 	t.Run("numbers", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
 }
 
 func testWatcher(t *testing.T, numbers bool) {
-	w := newWorld(t)
-	w.numbers = numbers
-	w.record()
+	w := newFixture(t)
+	w.numberedInterfaces = numbers
+	w.storeFlows()
 	w.run()
-	w.pass(12)
-	w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
+	w.advanceHours(12)
+	w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 	w.relapse = time.Now()
-	w.pass(2) // one hour of traffic, and the delay until that hour is queried
-	w.want(maxCatchUpDays, ledger.StageSending, ledger.StageSending)
-	w.pass(12)
-	w.want(maxCatchUpDays+1, ledger.StageSending, ledger.StageSending)
+	w.advanceHours(2) // one hour of traffic, and the delay until that hour is queried
+	w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageSending)
+	w.advanceHours(12)
+	w.wantLedger(maxCatchUpDays+1, ledger.StageSending, ledger.StageSending)
 	if p := w.watcher.Problem(); p != "" {
 		t.Errorf("Problem() = %q, want none", p)
 	}
@@ -177,34 +177,34 @@ func testWatcher(t *testing.T, numbers bool) {
 
 // TestWatcherRecoversFromStoreFailure checks that the watcher reports a problem and classifies no
 // day while the flow store fails, and catches up once the store works again.
-func TestWatcherStore(t *testing.T) {
+func TestWatcherRecoversFromStoreFailure(t *testing.T) {
 	tests := []struct {
 		name  string
-		spoil func(w *world)
+		spoil func(w *fixture)
 		want  string // substring of Problem()
 	}{
-		{"refuses", func(w *world) { w.store.Fail(errors.New("wrong password")) }, "wrong password"},
-		{"hangs", func(w *world) { w.store.Hang(true) }, "deadline exceeded"},
-		{"does not record addresses", func(w *world) { w.store.Lack(flow.Source) }, "does not record addresses"},
-		{"has no flows", func(w *world) { w.store.Fail(flow.ErrNoFlows) }, "no flows"},
+		{"refuses", func(w *fixture) { w.store.Fail(errors.New("wrong password")) }, "wrong password"},
+		{"hangs", func(w *fixture) { w.store.Hang(true) }, "deadline exceeded"},
+		{"does not record addresses", func(w *fixture) { w.store.Lack(flow.Source) }, "does not record addresses"},
+		{"has no flows", func(w *fixture) { w.store.Fail(flow.ErrNoFlows) }, "no flows"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				w.record()
+				w := newFixture(t)
+				w.storeFlows()
 				tt.spoil(w)
 				w.run()
-				w.pass(3)
-				w.want(0, "", "")
+				w.advanceHours(3)
+				w.wantLedger(0, "", "")
 				if p := w.watcher.Problem(); !strings.Contains(p, tt.want) {
 					t.Errorf("Problem() = %q, want it to contain %q", p, tt.want)
 				}
 				w.store.Fail(nil)
 				w.store.Hang(false)
 				w.store.Lack()
-				w.pass(2)
-				w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
+				w.advanceHours(2)
+				w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 				if p := w.watcher.Problem(); p != "" {
 					t.Errorf("after the store recovered: Problem() = %q, want none", p)
 				}
@@ -215,22 +215,22 @@ func TestWatcherStore(t *testing.T) {
 
 // TestWatcherRecordsNothingUnlessLeader checks that a follower sends no queries, and that a leader
 // that is cut off from the other nodes queries the store but writes nothing to the ledger.
-func TestWatcherFollows(t *testing.T) {
+func TestWatcherRecordsNothingUnlessLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.Lead("n2")
 		w.run()
-		w.pass(2)
+		w.advanceHours(2)
 		if n := len(w.store.Asked()); n > 0 {
 			t.Errorf("follower sent %d queries, want 0", n)
 		}
 		w.node.Cut.Store(true)
 		w.Lead("n1")
-		w.pass(2)
+		w.advanceHours(2)
 		if len(w.store.Asked()) == 0 {
 			t.Error("leader sent 0 queries, want at least 1")
 		}
-		w.want(0, "", "")
+		w.wantLedger(0, "", "")
 	})
 }
 
@@ -251,16 +251,16 @@ func (s faultyStore) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult,
 // TestFailingHourDoesNotBlockOtherDays checks that the watcher reports an hour whose queries fail,
 // and still classifies the other days. The affected day is recorded too if its file is damaged, but
 // not after another error.
-func TestOneBadHourHoldsUpNothing(t *testing.T) {
+func TestFailingHourDoesNotBlockOtherDays(t *testing.T) {
 	for err, judged := range map[error]int{flow.ErrDamaged: maxCatchUpDays, errors.New("out of memory"): maxCatchUpDays - 1} {
 		faketime.Test(t, func(t *testing.T) {
-			w := newWorld(t)
-			w.pass(5)
-			w.record()
+			w := newFixture(t)
+			w.advanceHours(5)
+			w.storeFlows()
 			w.watcher.querier.store = faultyStore{&w.store, time.Now().AddDate(0, 0, -10), err}
 			w.run()
 			synctest.Wait()
-			w.want(judged, ledger.StageSending, ledger.StageClean)
+			w.wantLedger(judged, ledger.StageSending, ledger.StageClean)
 			if p := w.watcher.Problem(); !strings.Contains(p, err.Error()) {
 				t.Errorf("Problem() = %q, want it to contain %q", p, err)
 			}
@@ -271,9 +271,9 @@ func TestOneBadHourHoldsUpNothing(t *testing.T) {
 // TestWatcherWithEmptyStore checks that, with a store that has no earlier flows, the watcher
 // registers its queries at once, reports when the first verdict is due, and detects a sending link
 // before the first day has ended.
-func TestNewStore(t *testing.T) {
+func TestWatcherWithEmptyStore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.Advance(5 * time.Hour)
 		time.Sleep(5 * time.Hour)
 		w.until = time.Now()
@@ -285,8 +285,8 @@ func TestNewStore(t *testing.T) {
 		if p := w.watcher.Problem(); !strings.Contains(p, "due on 2000-01-02 at 00:10 UTC") {
 			t.Errorf("Problem() = %q, want it to contain \"due on 2000-01-02 at 00:10 UTC\"", p)
 		}
-		w.pass(2)
-		w.want(0, ledger.StageSending, "")
+		w.advanceHours(2)
+		w.wantLedger(0, ledger.StageSending, "")
 	})
 }
 
@@ -295,13 +295,13 @@ func TestNewStore(t *testing.T) {
 func TestAddedLinkGetsHistory(t *testing.T) {
 	for _, id := range []inventory.CustomerID{"school", "library"} {
 		faketime.Test(t, func(t *testing.T) {
-			w := newWorld(t, id)
-			w.record()
+			w := newFixture(t, id)
+			w.storeFlows()
 			w.run()
-			w.pass(3)
+			w.advanceHours(3)
 			w.write(&decide.ApplyRequest{Documents: customers()})
-			w.pass(1)
-			w.want(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
+			w.advanceHours(1)
+			w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 			if r, _ := w.State().Ledger().Record(school); len(r.Sent) < maxCatchUpDays || len(r.Gaps) > 0 {
 				t.Errorf("after adding %s: record of the school's link = %+v, want at least %d entries in Sent and no gaps", id, r, maxCatchUpDays)
 			}

@@ -20,32 +20,32 @@ import (
 
 // withSender runs f on the fake clock, with a running Sender and one active mitigation for a
 // customer whose only contact is noc.
-func withSender(t *testing.T, s *server, f func(*testing.T, *world, *Sender)) {
+func withSender(t *testing.T, s *fakeSMTPServer, f func(*testing.T, *fixture, *Sender)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
-		sender := w.sender("n1", s, "127.0.0.1:25")
+		w := newFixture(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
+		sender := w.newSender("n1", s, "127.0.0.1:25")
 		var running sync.WaitGroup
 		running.Go(func() { _ = sender.Run(t.Context()) }) // Run never returns an error.
 		t.Cleanup(running.Wait)
-		w.limit("203.0.113.10/32")
-		w.pass(0)
+		w.startRateLimit("203.0.113.10/32")
+		w.advanceTime(0)
 		f(t, w, sender)
 	})
 }
 
 // TestSMTPRejectionIsReportedAndRetried checks that Failures reports a 5xx reply at once and a 4xx
 // reply after some minutes, and that the mail is sent once the server accepts it.
-func TestRefusalIsReported(t *testing.T) {
+func TestSMTPRejectionIsReportedAndRetried(t *testing.T) {
 	t.Parallel()
 	for _, reply := range []string{"554 5.7.1 relay denied", "504 5.5.2 need full name", "550 5.1.0 unknown sender", "450 4.2.0 later"} {
-		s := &server{rcpt: reply}
-		withSender(t, s, func(t *testing.T, w *world, sender *Sender) {
-			w.pass(policy.NoticeFirst)
+		s := &fakeSMTPServer{rcptReply: reply}
+		withSender(t, s, func(t *testing.T, w *fixture, sender *Sender) {
+			w.advanceTime(policy.NoticeFirst)
 			if got := sender.Failures(); (len(got) > 0) != (reply[0] == '5') {
 				t.Errorf("reply %q, after the first attempt: Failures() = %v, want a failure exactly if the reply is 5xx", reply, got)
 			}
-			w.pass(4 * time.Minute)
+			w.advanceTime(4 * time.Minute)
 			if diff := cmp.Diff([]string{noc + ": " + reply}, sender.Failures()["uni-a"]); diff != "" {
 				t.Errorf("Failures() after 4 minutes (-want +got):\n%s", diff)
 			}
@@ -53,8 +53,8 @@ func TestRefusalIsReported(t *testing.T) {
 				t.Errorf("reply %q: history of M1 = %v, want 2 events, the second quoting the reply", reply, m.History)
 			}
 			s.set("", false)
-			w.pass(maxBackoff)
-			if mails, left := s.take(), sender.Failures(); len(mails) != 1 || len(left) > 0 {
+			w.advanceTime(maxBackoff)
+			if mails, left := s.drainRecipients(), sender.Failures(); len(mails) != 1 || len(left) > 0 {
 				t.Errorf("reply %q, after the server recovered: got mail to %v and failures %v, want one mail and no failures", reply, mails, left)
 			}
 		})
@@ -67,8 +67,8 @@ func TestRefusalIsReported(t *testing.T) {
 func TestUnknownRecipientIsReported(t *testing.T) {
 	t.Parallel()
 	const reply = "550 5.1.1 no such user"
-	withSender(t, &server{rcpt: reply}, func(t *testing.T, w *world, sender *Sender) {
-		w.pass(policy.NoticeFirst)
+	withSender(t, &fakeSMTPServer{rcptReply: reply}, func(t *testing.T, w *fixture, sender *Sender) {
+		w.advanceTime(policy.NoticeFirst)
 		m, _ := w.State().Mitigation(1)
 		if diff := cmp.Diff([]string{noc + ": " + reply}, sender.Failures()["uni-a"]); diff != "" || !strings.Contains(m.NotTold(), reply) {
 			t.Errorf("NotTold() = %q, want it to contain %q; Failures() (-want +got):\n%s", m.NotTold(), reply, diff)
@@ -81,13 +81,13 @@ func TestUnknownRecipientIsReported(t *testing.T) {
 func TestShortMitigationIsMailed(t *testing.T) {
 	t.Parallel()
 	for _, lasts := range []time.Duration{0, 8 * time.Second} {
-		withSender(t, &server{slow: 45 * time.Second}, func(t *testing.T, w *world, _ *Sender) {
-			w.pass(policy.NoticeFirst)
-			w.limit("203.0.113.11/32")
+		withSender(t, &fakeSMTPServer{greetingDelay: 45 * time.Second}, func(t *testing.T, w *fixture, _ *Sender) {
+			w.advanceTime(policy.NoticeFirst)
+			w.startRateLimit("203.0.113.11/32")
 			time.Sleep(lasts)
 			w.write(&decide.WithdrawRequest{ID: 2})
-			w.pass(policy.NoticeNext)
-			w.pass(time.Minute)
+			w.advanceTime(policy.NoticeNext)
+			w.advanceTime(time.Minute)
 			if m, _ := w.State().Mitigation(2); !m.Has(policy.EventTold) {
 				t.Errorf("mitigation lasting %s: history = %v, want a %q event", lasts, m.History, policy.EventTold)
 			}
@@ -99,13 +99,13 @@ func TestShortMitigationIsMailed(t *testing.T) {
 // of the mitigation.
 func TestEndIsMailedOnce(t *testing.T) {
 	t.Parallel()
-	s := &server{}
-	withSender(t, s, func(t *testing.T, w *world, _ *Sender) {
+	s := &fakeSMTPServer{}
+	withSender(t, s, func(t *testing.T, w *fixture, _ *Sender) {
 		w.Advance(policy.NoticeFirst)
 		w.write(&decide.WithdrawRequest{ID: 1})
-		w.pass(time.Minute)
-		w.pass(policy.NoticeNext)
-		if got := s.take(); len(got) != 1 {
+		w.advanceTime(time.Minute)
+		w.advanceTime(policy.NoticeNext)
+		if got := s.drainRecipients(); len(got) != 1 {
 			t.Errorf("got mail to %v, want exactly one mail", got)
 		}
 	})
@@ -124,19 +124,19 @@ func TestXOAUTH2AndEHLO(t *testing.T) {
 		_, _ = io.WriteString(w, `{"access_token": "t0", "token_type": "Bearer", "expires_in": 3599}`)
 	}))
 	defer login.Close()
-	w, s := newWorld(t, nil), &server{}
-	w.limit("203.0.113.10/32")
+	w, s := newFixture(t, nil), &fakeSMTPServer{}
+	w.startRateLimit("203.0.113.10/32")
 	w.Advance(policy.NoticeFirst)
 	w.write(&decide.LeaseRequest{})
-	sender := w.sender("n1", s, "127.0.0.1:25")
+	sender := w.newSender("n1", s, "127.0.0.1:25")
 	sender.cfg.User, sender.cfg.Password, sender.cfg.EHLO = "noc@example.net", "hush", "n1.example.net"
 	sender.cfg.OAuth = &OAuth{TokenURL: login.URL, ClientID: "app"}
 	sender.processDueMails(t.Context())
-	if got := s.take(); len(got) != 2 {
+	if got := s.drainRecipients(); len(got) != 2 {
 		t.Fatalf("got mail to %v, want 2 mails; last server error: %v", got, sender.serverBackoff.err)
 	}
 	want := []string{"EHLO n1.example.net", "AUTH XOAUTH2 " + base64.StdEncoding.EncodeToString([]byte("user=noc@example.net\x01auth=Bearer t0\x01\x01"))}
-	if diff := cmp.Diff(want, s.lines[:2]); diff != "" {
+	if diff := cmp.Diff(want, s.commands[:2]); diff != "" {
 		t.Errorf("first two SMTP commands (-want +got):\n%s", diff)
 	}
 }

@@ -19,10 +19,10 @@ import (
 
 // newSendingLinkFixture returns a fixture whose customer sends traffic from its link address, with
 // the mails about that already queued. If change is not nil, it modifies the customer.
-func sending(t *testing.T, change func(*inventory.Customer)) *world {
+func newSendingLinkFixture(t *testing.T, change func(*inventory.Customer)) *fixture {
 	t.Helper()
 	link := netip.MustParsePrefix("198.51.100.48/31")
-	w := newWorld(t, func(c *inventory.Customer) {
+	w := newFixture(t, func(c *inventory.Customer) {
 		c.Links = []inventory.Link{{Prefix: link, PE: "pe2", Interface: "xe-0/0/8"}}
 		if change != nil {
 			change(c)
@@ -38,18 +38,18 @@ func sending(t *testing.T, change func(*inventory.Customer)) *world {
 // TestLinkMailIsResentOnlyUntilRecorded checks that a mail about link usage is sent again, with the
 // same Message-ID, if the leader failed before recording it. Once it is recorded, the next leader
 // does not send it.
-func TestLinkLettersOnce(t *testing.T) {
+func TestLinkMailIsResentOnlyUntilRecorded(t *testing.T) {
 	t.Parallel()
-	w := sending(t, nil)
+	w := newSendingLinkFixture(t, nil)
 	ids := make(map[string][]string)
-	take := func(s *server) (to []string) {
+	take := func(s *fakeSMTPServer) (to []string) {
 		for _, m := range s.mails {
 			ids[m.Header.Get("To")] = append(ids[m.Header.Get("To")], m.Header.Get("Message-ID"))
 		}
-		return s.take()
+		return s.drainRecipients()
 	}
-	s := &server{}
-	dies := w.sender("n1", s, "127.0.0.1:25")
+	s := &fakeSMTPServer{}
+	dies := w.newSender("n1", s, "127.0.0.1:25")
 	dies.send(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // The outcome is not recorded.
 	for _, row := range []struct {
 		node string
@@ -59,7 +59,7 @@ func TestLinkLettersOnce(t *testing.T) {
 			take(s)
 		}
 		w.Lead(row.node)
-		w.sender(row.node, s, "127.0.0.1:25").processDueMails(t.Context())
+		w.newSender(row.node, s, "127.0.0.1:25").processDueMails(t.Context())
 		got := take(s)
 		slices.Sort(got)
 		slices.Sort(row.want)
@@ -79,35 +79,35 @@ func TestLinkLettersOnce(t *testing.T) {
 
 // TestLinkMailDeliveryOutcomes checks that a mail about link usage stays queued during quiet hours,
 // and that the cause is recorded if the mail is abandoned.
-func TestLinkLettersWait(t *testing.T) {
+func TestLinkMailDeliveryOutcomes(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, quiet, address string
-		do                   func(*world, *server)
+		do                   func(*fixture, *fakeSMTPServer)
 		mails                []string
 		failed               string // recorded cause of failure, or "waits" if the mail is still queued
 	}{
-		{"sent", "", "127.0.0.1:25", func(w *world, _ *server) { w.pass(time.Minute) }, []string{noc}, ""},
-		{"in quiet hours", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) { w.pass(7 * time.Hour) }, nil, "waits"},
-		{"after quiet hours", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) { w.pass(9 * time.Hour) }, []string{noc}, ""},
-		{"no such address", "", "127.0.0.1:25", func(w *world, s *server) {
+		{"sent", "", "127.0.0.1:25", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(time.Minute) }, []string{noc}, ""},
+		{"in quiet hours", "12:00-20:00", "127.0.0.1:25", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(7 * time.Hour) }, nil, "waits"},
+		{"after quiet hours", "12:00-20:00", "127.0.0.1:25", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(9 * time.Hour) }, []string{noc}, ""},
+		{"no such address", "", "127.0.0.1:25", func(w *fixture, s *fakeSMTPServer) {
 			s.set("550 5.1.1 user unknown", false)
-			w.pass(time.Minute)
+			w.advanceTime(time.Minute)
 		}, nil, "550 5.1.1 user unknown"},
-		{"the link stopped meanwhile", "12:00-20:00", "127.0.0.1:25", func(w *world, _ *server) {
+		{"the link stopped meanwhile", "12:00-20:00", "127.0.0.1:25", func(w *fixture, _ *fakeSMTPServer) {
 			w.write(&decide.ReportLinksRequest{Report: links.Report{Day: links.DayOf(w.State().At()) - 1, Over: true}})
-			w.pass(9 * time.Hour)
+			w.advanceTime(9 * time.Hour)
 		}, nil, "it was not true any more when it was due"},
-		{"no mail server", "", "", func(w *world, _ *server) { w.pass(2 * time.Hour) }, nil, "the leader has no mail server"},
+		{"no mail server", "", "", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(2 * time.Hour) }, nil, "the leader has no mail server"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			faketime.Test(t, func(t *testing.T) {
-				w, s := sending(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: row.quiet} }), &server{}
-				sender := w.sender("n1", s, row.address)
+				w, s := newSendingLinkFixture(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: row.quiet} }), &fakeSMTPServer{}
+				sender := w.newSender("n1", s, row.address)
 				row.do(w, s)
 				sender.processDueMails(t.Context())
-				if diff := cmp.Diff(row.mails, s.take()); diff != "" {
+				if diff := cmp.Diff(row.mails, s.drainRecipients()); diff != "" {
 					t.Errorf("recipients (-want +got)\n%s", diff)
 				}
 				for l := range w.State().Letters("uni-a") {
@@ -127,13 +127,13 @@ func TestLinkLettersWait(t *testing.T) {
 // TestLinkMailSubjectAndBody checks that a mail about link usage shows the customer's traffic
 // statistics in its language. The customer's name is reduced to one line and truncated, so that it
 // cannot inject headers.
-func TestLinkLetterText(t *testing.T) {
+func TestLinkMailSubjectAndBody(t *testing.T) {
 	t.Parallel()
 	texts, err := ReadTexts("", "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := sending(t, nil)
+	w := newSendingLinkFixture(t, nil)
 	c, _ := w.State().Customer("uni-a")
 	for _, row := range []struct{ name, customer, language, kind, subject, body string }{
 		{"English", "University A", "", policy.LetterFirst, "University A sends traffic from the address of its link", "Sends:           412Mbps (mean of 2026-11-30)"},
@@ -160,10 +160,10 @@ func TestLinkLetterText(t *testing.T) {
 
 // TestLinkMailUsesLowerBoundAndPastTense checks that the mail gives the rate as a lower bound if
 // the sampling rate is unknown, and uses the past tense if the link did not send on the latest day.
-func TestLinkEmailClaimsOnlyWhatIsKnown(t *testing.T) {
+func TestLinkMailUsesLowerBoundAndPastTense(t *testing.T) {
 	t.Parallel()
 	link := netip.MustParsePrefix("198.51.100.48/31")
-	w := newWorld(t, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: link}} })
+	w := newFixture(t, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: link}} })
 	day := links.DayOf(w.State().At()) - 2
 	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day, Over: true, Sending: []links.Use{{Prefix: link, Bytes: 216e6, Basis: links.Unscaled}}}})
 	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day + 1, Over: true}})

@@ -40,15 +40,15 @@ const (
 
 // fixture is a fake two-node cluster with one router and one customer. By default the customer has
 // two email contacts, noc and it.
-type world struct {
+type fixture struct {
 	*apitest.Cluster
-	t    *testing.T
-	down atomic.Bool // if true, no router has a BGP session
+	t           *testing.T
+	routersDown atomic.Bool // if true, no router has a BGP session
 }
 
-func newWorld(t *testing.T, change func(*inventory.Customer)) *world {
+func newFixture(t *testing.T, change func(*inventory.Customer)) *fixture {
 	t.Helper()
-	w := &world{Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), t: t}
+	w := &fixture{Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), t: t}
 	c := &inventory.Customer{ID: "uni-a", Name: "University A", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Contacts: []string{noc, "+49 30 1234567", it}}
 	if change != nil {
 		change(c)
@@ -61,7 +61,7 @@ func newWorld(t *testing.T, change func(*inventory.Customer)) *world {
 	return w
 }
 
-func (w *world) write(r decide.Request) {
+func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "asked by the school", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -70,7 +70,7 @@ func (w *world) write(r decide.Request) {
 }
 
 // startRateLimit starts a manual mitigation that limits all traffic to the prefix host to 8 Mbit/s.
-func (w *world) limit(host string) {
+func (w *fixture) startRateLimit(host string) {
 	w.t.Helper()
 	w.write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Match: flowspec.Match{Family: flowspec.IPv4},
@@ -80,7 +80,7 @@ func (w *world) limit(host string) {
 
 // advanceTime advances both the fake clock and the time in the raft log by d. It then gives a
 // running Sender three seconds to react.
-func (w *world) pass(d time.Duration) {
+func (w *fixture) advanceTime(d time.Duration) {
 	w.t.Helper()
 	time.Sleep(d)
 	w.Advance(d)
@@ -90,7 +90,7 @@ func (w *world) pass(d time.Duration) {
 }
 
 // mailHistory returns the events in the history of M1 that record a sent or failed mail.
-func (w *world) story() []string {
+func (w *fixture) mailHistory() []string {
 	w.t.Helper()
 	m, ok := w.State().Mitigation(1)
 	if !ok {
@@ -106,23 +106,23 @@ func (w *world) story() []string {
 }
 
 // fakeSMTPServer is an SMTP server on in-memory connections.
-type server struct {
-	mu    sync.Mutex // guards the fields below
-	rcpt  string     // reply to RCPT; if empty, every recipient is accepted
-	hangs bool       // if true, connections are accepted but never answered
-	drops string     // recipient at which the server closes the connection
-	mails []*netmail.Message
-	lines []string // command lines received
-	slow  time.Duration
+type fakeSMTPServer struct {
+	mu            sync.Mutex // guards the fields below
+	rcptReply     string     // reply to RCPT; if empty, every recipient is accepted
+	hangs         bool       // if true, connections are accepted but never answered
+	hangUpOn      string     // recipient at which the server closes the connection
+	mails         []*netmail.Message
+	commands      []string // command lines received
+	greetingDelay time.Duration
 }
 
-func (s *server) set(rcpt string, hangs bool) {
+func (s *fakeSMTPServer) set(rcpt string, hangs bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.rcpt, s.hangs = rcpt, hangs
+	s.rcptReply, s.hangs = rcpt, hangs
 }
 
-func (s *server) dial(context.Context, string, string) (net.Conn, error) {
+func (s *fakeSMTPServer) dial(context.Context, string, string) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ours, theirs := net.Pipe()
@@ -132,11 +132,11 @@ func (s *server) dial(context.Context, string, string) (net.Conn, error) {
 	return ours, nil
 }
 
-func (s *server) serve(c net.Conn) {
+func (s *fakeSMTPServer) serve(c net.Conn) {
 	defer c.Close()
 	r := bufio.NewReader(c)
 	say := func(text string) { _, _ = io.WriteString(c, text+"\r\n") }
-	time.Sleep(s.slow)
+	time.Sleep(s.greetingDelay)
 	say("220 mail.example.net")
 	for {
 		line, err := r.ReadString('\n')
@@ -144,8 +144,8 @@ func (s *server) serve(c net.Conn) {
 			return
 		}
 		s.mu.Lock()
-		s.lines = append(s.lines, strings.TrimSpace(line))
-		rcpt, drops := s.rcpt, s.drops
+		s.commands = append(s.commands, strings.TrimSpace(line))
+		rcpt, drops := s.rcptReply, s.hangUpOn
 		s.mu.Unlock()
 		switch command, _, _ := strings.Cut(strings.TrimSpace(line), " "); command {
 		case "EHLO":
@@ -190,7 +190,7 @@ func (s *server) serve(c net.Conn) {
 }
 
 // drainRecipients returns the recipients of the mails received since the previous call.
-func (s *server) take() []string {
+func (s *fakeSMTPServer) drainRecipients() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []string
@@ -203,36 +203,36 @@ func (s *server) take() []string {
 
 // fakeResolver resolves the mail server of uni-a.example to 203.0.113.25, and fails for other
 // names.
-type resolver struct{}
+type fakeResolver struct{}
 
-func (resolver) LookupMX(_ context.Context, name string) ([]*net.MX, error) {
+func (fakeResolver) LookupMX(_ context.Context, name string) ([]*net.MX, error) {
 	if name == "uni-a.example" {
 		return []*net.MX{{Host: "mx.uni-a.example."}}, nil
 	}
 	return nil, errors.New("no answer")
 }
 
-func (resolver) LookupHost(_ context.Context, host string) ([]string, error) {
+func (fakeResolver) LookupHost(_ context.Context, host string) ([]string, error) {
 	if host == "mx.uni-a.example" {
 		return []string{"203.0.113.25"}, nil
 	}
 	return nil, errors.New("no answer")
 }
 
-func (w *world) sender(node string, s *server, address string) *Sender {
+func (w *fixture) newSender(node string, s *fakeSMTPServer, address string) *Sender {
 	w.t.Helper()
 	texts, err := ReadTexts("", "")
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return New(Config{Cluster: "lab", Node: node, Server: address, From: "noc@example.net", Texts: texts, Zone: time.UTC},
-		Deps{Cluster: w.Node(node), Resolver: resolver{}, Logger: slog.New(slog.DiscardHandler), Dial: s.dial, Unreached: w.unreached})
+		Deps{Cluster: w.Node(node), Resolver: fakeResolver{}, Logger: slog.New(slog.DiscardHandler), Dial: s.dial, Unreached: w.unreached})
 }
 
-func (w *world) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
+func (w *fixture) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
 	out := make(map[policy.MitigationID]incident.Unreached)
 	for _, m := range ms {
-		if w.down.Load() {
+		if w.routersDown.Load() {
 			out[m.ID] = incident.Unreached{Why: "no router has a session"}
 		}
 	}
@@ -241,17 +241,17 @@ func (w *world) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitig
 
 // TestMailStaysQueuedAfterWrongSMTPPassword checks that mail is sent with the right password. With
 // a wrong one the notices stay queued, because an operator can correct the password.
-func TestAuthentication(t *testing.T) {
+func TestMailStaysQueuedAfterWrongSMTPPassword(t *testing.T) {
 	t.Parallel()
 	for password, want := range map[string][]string{"secret": {noc, it}, "wrong": nil} {
-		w, s := newWorld(t, nil), &server{}
-		w.limit("203.0.113.10/32")
+		w, s := newFixture(t, nil), &fakeSMTPServer{}
+		w.startRateLimit("203.0.113.10/32")
 		w.Advance(2 * time.Minute)
 		w.write(&decide.LeaseRequest{})
-		sender := w.sender("n1", s, "127.0.0.1:25")
+		sender := w.newSender("n1", s, "127.0.0.1:25")
 		sender.cfg.User, sender.cfg.Password = "tidegate", password
 		sender.processDueMails(t.Context())
-		if diff := cmp.Diff(want, s.take()); diff != "" {
+		if diff := cmp.Diff(want, s.drainRecipients()); diff != "" {
 			t.Errorf("with password %q: recipients (-want +got)\n%s", password, diff)
 		}
 		if waits := len(slices.Collect(w.State().Notices())); (waits > 0) != (want == nil) {
@@ -262,14 +262,14 @@ func TestAuthentication(t *testing.T) {
 
 // TestMailOutcomesAreRecordedInBatches checks that 45 mails are recorded in 5 log entries of at
 // most maxBatch mails, so that a leader that fails leaves only a few mails unrecorded.
-func TestManyMails(t *testing.T) {
+func TestMailOutcomesAreRecordedInBatches(t *testing.T) {
 	t.Parallel()
 	// On the real clock, a slow machine would add a log entry after each batchTime.
-	faketime.Test(t, testManyMails)
+	faketime.Test(t, testMailOutcomesAreRecordedInBatches)
 }
 
-func testManyMails(t *testing.T) {
-	w, s := newWorld(t, nil), &server{}
+func testMailOutcomesAreRecordedInBatches(t *testing.T) {
+	w, s := newFixture(t, nil), &fakeSMTPServer{}
 	docs := make([]inventory.Document, 45)
 	for i := range docs {
 		docs[i] = &inventory.Customer{
@@ -279,15 +279,15 @@ func testManyMails(t *testing.T) {
 	}
 	w.write(&decide.ApplyRequest{Documents: docs})
 	for i := range docs {
-		w.limit(fmt.Sprintf("20.0.%d.1/32", i))
+		w.startRateLimit(fmt.Sprintf("20.0.%d.1/32", i))
 	}
 	w.Advance(2 * time.Minute)
 	w.write(&decide.LeaseRequest{})
 	before := w.State().Index()
-	if !w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) {
+	if !w.newSender("n1", s, "127.0.0.1:25").processDueMails(t.Context()) {
 		t.Error("processDueMails() = false, want true")
 	}
-	if mails, entries := len(s.take()), w.State().Index()-before; mails != len(docs) || entries != 5 {
+	if mails, entries := len(s.drainRecipients()), w.State().Index()-before; mails != len(docs) || entries != 5 {
 		t.Errorf("got %d mails in %d log entries, want %d mails in 5 entries", mails, entries, len(docs))
 	}
 }
@@ -295,7 +295,7 @@ func testManyMails(t *testing.T) {
 // TestSenderDeliversAndRecordsOutcomes starts a mitigation with a running Sender. For various
 // failures of the mail server and the routers, it checks who receives mail and which events the
 // mitigation's history records.
-func TestSender(t *testing.T) {
+func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 	t.Parallel()
 	const local = "127.0.0.1:25"
 	took := func(to string) string { return "told begun: " + to + ": mail server 127.0.0.1:25 took the mail" }
@@ -304,82 +304,82 @@ func TestSender(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name, address string
-		do            func(*world, *server)
+		do            func(*fixture, *fakeSMTPServer)
 		mails         []string
 		story         []string
 	}{
-		{"delivered", local, func(w *world, _ *server) { w.pass(2 * time.Minute) }, []string{noc, it}, []string{took(noc), took(it)}},
-		{"not due yet", local, func(w *world, _ *server) { w.pass(time.Minute) }, nil, nil},
-		{"refused for an hour", local, func(w *world, s *server) {
+		{"delivered", local, func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(2 * time.Minute) }, []string{noc, it}, []string{took(noc), took(it)}},
+		{"not due yet", local, func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(time.Minute) }, nil, nil},
+		{"refused for an hour", local, func(w *fixture, s *fakeSMTPServer) {
 			s.set("450 4.2.0 later", false)
-			w.pass(2 * time.Minute)
-			w.pass(time.Hour)
+			w.advanceTime(2 * time.Minute)
+			w.advanceTime(time.Hour)
 			s.set("", false)
-			w.pass(maxBackoff)
+			w.advanceTime(maxBackoff)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
-		{"refused for a day", local, func(w *world, s *server) {
+		{"refused for a day", local, func(w *fixture, s *fakeSMTPServer) {
 			s.set("554 5.7.1 relay access denied", false)
-			w.pass(2 * time.Minute)
-			w.pass(25 * time.Hour)
+			w.advanceTime(2 * time.Minute)
+			w.advanceTime(25 * time.Hour)
 		}, nil, []string{
 			"not-told begun: " + noc + ": given up after a day: 554 5.7.1 relay access denied",
 			"not-told begun: " + it + ": given up after a day: 554 5.7.1 relay access denied",
 		}},
-		{"no such address", local, func(w *world, s *server) {
+		{"no such address", local, func(w *fixture, s *fakeSMTPServer) {
 			s.set("550 5.1.1 user unknown", false)
-			w.pass(2 * time.Minute)
+			w.advanceTime(2 * time.Minute)
 		}, nil, []string{
 			"not-told begun: " + noc + ": 550 5.1.1 user unknown",
 			"not-told begun: " + it + ": 550 5.1.1 user unknown",
 		}},
-		{"the server hangs, and recovers", local, func(w *world, s *server) {
+		{"the server hangs, and recovers", local, func(w *fixture, s *fakeSMTPServer) {
 			s.set("", true)
-			w.pass(2 * time.Minute)
-			w.pass(time.Hour)
+			w.advanceTime(2 * time.Minute)
+			w.advanceTime(time.Hour)
 			s.set("", false)
-			w.pass(2 * maxBackoff)
+			w.advanceTime(2 * maxBackoff)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
-		{"the server hangs up at one address", local, func(w *world, s *server) {
+		{"the server hangs up at one address", local, func(w *fixture, s *fakeSMTPServer) {
 			s.mu.Lock()
-			s.drops = noc
+			s.hangUpOn = noc
 			s.mu.Unlock()
-			w.pass(2 * time.Minute)
-			w.pass(time.Minute)
+			w.advanceTime(2 * time.Minute)
+			w.advanceTime(time.Minute)
 		}, []string{it}, []string{took(it)}},
-		{"remote server without STARTTLS", "mail.example.net:25", func(w *world, _ *server) { w.pass(2 * time.Minute) }, nil, nil},
-		{"the contact's mail server is attacked", local, func(w *world, _ *server) {
-			w.limit("203.0.113.24/31")
-			w.pass(2 * time.Minute)
+		{"remote server without STARTTLS", "mail.example.net:25", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(2 * time.Minute) }, nil, nil},
+		{"the contact's mail server is attacked", local, func(w *fixture, _ *fakeSMTPServer) {
+			w.startRateLimit("203.0.113.24/31")
+			w.advanceTime(2 * time.Minute)
 		}, []string{noc, it}, []string{
 			"not-told begun: " + noc + ": its mail server mx.uni-a.example (203.0.113.25) is attacked, so that mail may arrive late", took(it),
 		}},
-		{"the rules reach a router late", local, func(w *world, s *server) {
-			w.down.Store(true)
-			w.pass(2 * time.Minute)
-			if got := s.take(); got != nil {
+		{"the rules reach a router late", local, func(w *fixture, s *fakeSMTPServer) {
+			w.routersDown.Store(true)
+			w.advanceTime(2 * time.Minute)
+			if got := s.drainRecipients(); got != nil {
 				w.t.Errorf("while no router has the rules: got mail to %v, want none", got)
 			}
-			w.down.Store(false)
-			w.pass(maxCheckInterval)
+			w.routersDown.Store(false)
+			w.advanceTime(maxCheckInterval)
 		}, []string{noc, it}, []string{took(noc), took(it)}},
-		{"the mitigation ends before its rules reach a router", local, func(w *world, _ *server) {
-			w.down.Store(true)
-			w.pass(2 * time.Minute)
+		{"the mitigation ends before its rules reach a router", local, func(w *fixture, _ *fakeSMTPServer) {
+			w.routersDown.Store(true)
+			w.advanceTime(2 * time.Minute)
 			w.write(&decide.WithdrawRequest{ID: 1})
-			w.pass(maxCheckInterval)
-			w.pass(policy.NoticeNext)
+			w.advanceTime(maxCheckInterval)
+			w.advanceTime(policy.NoticeNext)
 		}, nil, []string{never("begun", noc), never("begun", it), never("over", noc), never("over", it)}},
-		{"the routers go down after the first mail", local, func(w *world, _ *server) {
-			w.pass(2 * time.Minute)
-			w.down.Store(true)
+		{"the routers go down after the first mail", local, func(w *fixture, _ *fakeSMTPServer) {
+			w.advanceTime(2 * time.Minute)
+			w.routersDown.Store(true)
 			w.write(&decide.WithdrawRequest{ID: 1})
-			w.pass(policy.NoticeNext)
+			w.advanceTime(policy.NoticeNext)
 		}, []string{noc, it, noc, it}, []string{took(noc), took(it), strings.Replace(took(noc), "begun", "over", 1), strings.Replace(took(it), "begun", "over", 1)}},
-		{"no mail server", "", func(w *world, _ *server) {
-			w.pass(2 * time.Minute)
+		{"no mail server", "", func(w *fixture, _ *fakeSMTPServer) {
+			w.advanceTime(2 * time.Minute)
 			before := w.State().Index()
-			w.pass(2 * time.Hour)
-			w.pass(2 * time.Minute)
+			w.advanceTime(2 * time.Hour)
+			w.advanceTime(2 * time.Minute)
 			if n := w.State().Index() - before; n != 3 { // two leases, and one record for both addresses
 				w.t.Errorf("got %d new log entries, want 3", n)
 			}
@@ -391,16 +391,16 @@ func TestSender(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			faketime.Test(t, func(t *testing.T) {
-				w, s := newWorld(t, nil), &server{}
+				w, s := newFixture(t, nil), &fakeSMTPServer{}
 				ctx, stop := context.WithCancel(t.Context())
 				ended := make(chan error, 1)
-				go func() { ended <- w.sender("n1", s, row.address).Run(ctx) }()
-				w.limit("203.0.113.10/32")
+				go func() { ended <- w.newSender("n1", s, row.address).Run(ctx) }()
+				w.startRateLimit("203.0.113.10/32")
 				row.do(w, s)
-				if diff := cmp.Diff(row.mails, s.take()); diff != "" {
+				if diff := cmp.Diff(row.mails, s.drainRecipients()); diff != "" {
 					t.Errorf("recipients (-want +got)\n%s", diff)
 				}
-				if diff := cmp.Diff(row.story, w.story()); diff != "" {
+				if diff := cmp.Diff(row.story, w.mailHistory()); diff != "" {
 					t.Errorf("mail events in the history of M1 (-want +got)\n%s", diff)
 				}
 				stop()
@@ -414,23 +414,23 @@ func TestSender(t *testing.T) {
 
 // TestNewLeaderMailsOnlyIfRulesReachedRouter checks that a new leader sends mail about an ended
 // mitigation only if the previous leader recorded that a router received the rules.
-func TestNewLeader(t *testing.T) {
+func TestNewLeaderMailsOnlyIfRulesReachedRouter(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		down  bool
 		mails []string
 	}{"a router received the rules": {false, []string{noc, it}}, "no router received the rules": {true, nil}} {
-		w, s := newWorld(t, nil), &server{}
-		w.down.Store(row.down)
-		w.limit("203.0.113.10/32")
-		w.sender("n1", s, "127.0.0.1:25").recordRuleDelivery(t.Context())
+		w, s := newFixture(t, nil), &fakeSMTPServer{}
+		w.routersDown.Store(row.down)
+		w.startRateLimit("203.0.113.10/32")
+		w.newSender("n1", s, "127.0.0.1:25").recordRuleDelivery(t.Context())
 		w.write(&decide.WithdrawRequest{ID: 1})
-		w.down.Store(false)
+		w.routersDown.Store(false)
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})
 		// A new Sender has no local state.
-		w.sender("n1", s, "127.0.0.1:25").processDueMails(t.Context())
-		if diff := cmp.Diff(row.mails, s.take()); diff != "" {
+		w.newSender("n1", s, "127.0.0.1:25").processDueMails(t.Context())
+		if diff := cmp.Diff(row.mails, s.drainRecipients()); diff != "" {
 			t.Errorf("%s: recipients (-want +got)\n%s", name, diff)
 		}
 		if n := len(slices.Collect(w.State().Notices())); n > 0 {
@@ -441,16 +441,16 @@ func TestNewLeader(t *testing.T) {
 
 // TestResentMailKeepsMessageID checks that a mail has the same Message-ID if a second node sends it
 // again because the first did not record it.
-func TestSentAgain(t *testing.T) {
+func TestResentMailKeepsMessageID(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	w.limit("203.0.113.10/32")
+	w := newFixture(t, nil)
+	w.startRateLimit("203.0.113.10/32")
 	w.Advance(2 * time.Minute)
 	w.write(&decide.LeaseRequest{})
 	ids := make(map[string][]string)
 	for _, node := range []string{"n1", "n2"} {
-		s := &server{}
-		sender := w.sender(node, s, "127.0.0.1:25")
+		s := &fakeSMTPServer{}
+		sender := w.newSender(node, s, "127.0.0.1:25")
 		// The outcome is not recorded.
 		sender.send(t.Context(), w.State(), sender.cfg.dueMails(w.State()))
 		for _, m := range s.mails {
@@ -469,10 +469,10 @@ func TestSentAgain(t *testing.T) {
 
 // TestQuietHoursDelayNonUrgentNotices checks that the notices about a rate limit become due at the
 // end of quiet hours, while the notice that all traffic is discarded is not delayed.
-func TestQuietHours(t *testing.T) {
+func TestQuietHoursDelayNonUrgentNotices(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: "12:00-20:00"} })
-	cfg := w.sender("n1", &server{}, "").cfg
+	w := newFixture(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: "12:00-20:00"} })
+	cfg := w.newSender("n1", &fakeSMTPServer{}, "").cfg
 	look := func(d time.Duration) string {
 		w.Advance(d)
 		w.write(&decide.LeaseRequest{})
@@ -484,7 +484,7 @@ func TestQuietHours(t *testing.T) {
 		}
 		return strings.Join(out, ", ")
 	}
-	w.limit("203.0.113.10/32")
+	w.startRateLimit("203.0.113.10/32")
 	w.Advance(time.Hour)
 	w.write(&decide.WithdrawRequest{ID: 1})
 	w.Advance(time.Hour)
@@ -507,17 +507,17 @@ func TestQuietHours(t *testing.T) {
 // TestQuietHoursMailOutlastsLeaderWithoutServer checks that a leader without a mail server keeps
 // the mail of a customer with quiet hours for a day before dropping it, so that a leader with a
 // mail server can still send it.
-func TestMorningMail(t *testing.T) {
+func TestQuietHoursMailOutlastsLeaderWithoutServer(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc, it}, QuietHours: "12:00-20:00"} })
-	w.limit("203.0.113.10/32")
+	w := newFixture(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc, it}, QuietHours: "12:00-20:00"} })
+	w.startRateLimit("203.0.113.10/32")
 	for _, row := range []struct {
 		pass time.Duration
 		want int // number of dropped mails
 	}{{8 * time.Hour, 0}, {17 * time.Hour, 1}} {
 		w.Advance(row.pass)
 		w.write(&decide.LeaseRequest{})
-		sender := w.sender("n1", &server{}, "")
+		sender := w.newSender("n1", &fakeSMTPServer{}, "")
 		sender.cfg.Zone = nil
 		if ended, open := sender.partitionDueMails(w.State()); len(ended) != row.want || len(open) != 0 {
 			t.Errorf("after another %s: got %d dropped mails and %d to send, want %d and 0", row.pass, len(ended), len(open), row.want)
@@ -526,10 +526,10 @@ func TestMorningMail(t *testing.T) {
 }
 
 // deadDNS is a resolver that never answers. It counts the MX lookups.
-type deadDNS struct{ asked int }
+type deadDNS struct{ lookups int }
 
 func (d *deadDNS) LookupMX(ctx context.Context, _ string) ([]*net.MX, error) {
-	d.asked++
+	d.lookups++
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
@@ -538,29 +538,29 @@ func (d *deadDNS) LookupHost(ctx context.Context, _ string) ([]string, error) { 
 
 // TestUnresponsiveResolverIsQueriedOnce checks that the Sender skips DNS after one lookup has timed
 // out, and still sends all mails.
-func TestDeadDNS(t *testing.T) {
+func TestUnresponsiveResolverIsQueriedOnce(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
-		w, s, dns := newWorld(t, nil), &server{}, &deadDNS{}
-		w.limit("203.0.113.10/32")
+		w, s, dns := newFixture(t, nil), &fakeSMTPServer{}, &deadDNS{}
+		w.startRateLimit("203.0.113.10/32")
 		w.Advance(2 * time.Minute)
 		w.write(&decide.LeaseRequest{})
-		sender := w.sender("n1", s, "127.0.0.1:25")
+		sender := w.newSender("n1", s, "127.0.0.1:25")
 		sender.deps.Resolver = dns
 		sender.processDueMails(t.Context())
-		if diff := cmp.Diff([]string{noc, it}, s.take()); diff != "" || dns.asked != 1 {
-			t.Errorf("got %d MX lookups, want 1; recipients (-want +got)\n%s", dns.asked, diff)
+		if diff := cmp.Diff([]string{noc, it}, s.drainRecipients()); diff != "" || dns.lookups != 1 {
+			t.Errorf("got %d MX lookups, want 1; recipients (-want +got)\n%s", dns.lookups, diff)
 		}
 	})
 }
 
 // TestMailIsOverOnlyAfterLastMitigationEnds checks that Mail.Over is false while the customer has
 // another active mitigation, so that no mail claims that filtering has stopped.
-func TestStillFiltered(t *testing.T) {
+func TestMailIsOverOnlyAfterLastMitigationEnds(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	w.limit("203.0.113.10/32")
-	w.limit("203.0.113.99/32")
+	w := newFixture(t, nil)
+	w.startRateLimit("203.0.113.10/32")
+	w.startRateLimit("203.0.113.99/32")
 	for _, row := range []struct {
 		ends policy.MitigationID
 		over bool
@@ -568,7 +568,7 @@ func TestStillFiltered(t *testing.T) {
 		w.write(&decide.WithdrawRequest{ID: row.ends})
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})
-		letters := w.sender("n1", &server{}, "").cfg.dueMails(w.State())
+		letters := w.newSender("n1", &fakeSMTPServer{}, "").cfg.dueMails(w.State())
 		if len(letters) == 0 {
 			t.Fatalf("after withdrawing M%d: dueMails() is empty, want at least one mail", row.ends)
 		}
@@ -583,14 +583,14 @@ func TestStillFiltered(t *testing.T) {
 // TestMailsAboutOneIncidentShareThread checks that the mails about one incident have the same
 // In-Reply-To header even if different Senders send them, and that another incident starts a new
 // thread. The body names all vectors of the incident.
-func TestThreadOfAnIncident(t *testing.T) {
+func TestMailsAboutOneIncidentShareThread(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
-	s := &server{}
+	w := newFixture(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
+	s := &fakeSMTPServer{}
 	deliver := func(id string) {
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})
-		sender := w.sender("n1", s, "127.0.0.1:25")
+		sender := w.newSender("n1", s, "127.0.0.1:25")
 		sender.deps.IncidentOf = func(*policy.Mitigation) *pb.Incident {
 			return &pb.Incident{Id: id, Mitigations: []string{"M1"}, Vectors: []string{"ntp_amplification", "syn_flood"}}
 		}
@@ -602,7 +602,7 @@ func TestThreadOfAnIncident(t *testing.T) {
 	deliver("I1")
 	w.write(&decide.WithdrawRequest{ID: 1})
 	deliver("I1")
-	w.limit("203.0.113.11/32")
+	w.startRateLimit("203.0.113.11/32")
 	deliver("I2")
 	var threads []string
 	for _, m := range s.mails {

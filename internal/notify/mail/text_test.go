@@ -20,7 +20,7 @@ import (
 // TestRenderMailSanitizesNameAndHidesInternals checks that a mail describes the mitigation without
 // naming the operator, the operator's reason or the router. The customer's name is reduced to one
 // line and truncated, so that it cannot inject headers.
-func TestText(t *testing.T) {
+func TestRenderMailSanitizesNameAndHidesInternals(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, customer, language, subject string }{
 		{"English", "University A", "", "Attack on University A: mitigation active"},
@@ -32,8 +32,8 @@ func TestText(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(c *inventory.Customer) { c.Mail.Language = row.language })
-			w.attack("203.0.113.10/32")
+			w := newFixture(t, func(c *inventory.Customer) { c.Mail.Language = row.language })
+			w.startAttackMitigation("203.0.113.10/32")
 			notices := slices.Collect(w.State().Notices())
 			c, _ := w.State().Customer("uni-a")
 			named := *c
@@ -62,7 +62,7 @@ func TestText(t *testing.T) {
 
 // TestTemplateOfEarlierVersionStillRenders checks that a custom template that uses only the
 // original template fields is still accepted, and yields the same text.
-func TestTemplateOfEarlierVersion(t *testing.T) {
+func TestTemplateOfEarlierVersionStillRenders(t *testing.T) {
 	t.Parallel()
 	const text = "Subject: Attack on {{.Customer}}\n\n{{.Over}} {{.AttackOver}} {{.CutOff}} {{.More}}\n" +
 		"{{range .Attacks}}{{.ID}};{{list .Targets}};{{.More}};{{.Began}};{{.Ended}};{{.End}};{{.Why}};{{.Action}};{{.Rules}};" +
@@ -75,8 +75,8 @@ func TestTemplateOfEarlierVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, func(*inventory.Customer) {})
-	w.attack("203.0.113.10/32")
+	w := newFixture(t, func(*inventory.Customer) {})
+	w.startAttackMitigation("203.0.113.10/32")
 	customer, _ := w.State().Customer("uni-a")
 	l := &customerMail{customer: customer, notices: slices.Collect(w.State().Notices())}
 	got := texts.renderMail(w.State(), l, time.UTC, slog.New(slog.DiscardHandler))
@@ -91,10 +91,10 @@ func TestTemplateOfEarlierVersion(t *testing.T) {
 
 // TestMailDataOfWithdrawnMitigation checks that a withdrawal sets Mail.Over but not
 // Mail.AttackOver, because the attack may continue.
-func TestOver(t *testing.T) {
+func TestMailDataOfWithdrawnMitigation(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	w.limit("203.0.113.10/32")
+	w := newFixture(t, nil)
+	w.startRateLimit("203.0.113.10/32")
 	w.write(&decide.WithdrawRequest{ID: 1})
 	c, _ := w.State().Customer("uni-a")
 	m := mitigationMailData(&customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
@@ -105,13 +105,13 @@ func TestOver(t *testing.T) {
 
 // TestFalseAlarmMailOmitsVector checks that the mail about a mitigation that was withdrawn as
 // legitimate traffic calls it a false alarm, and does not name the attack vector.
-func TestFalseAlarm(t *testing.T) {
+func TestFalseAlarmMailOmitsVector(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
+	w := newFixture(t, nil)
 	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
-	w.attack("203.0.113.10/32")
+	w.startAttackMitigation("203.0.113.10/32")
 	w.write(&decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 	texts, err := ReadTexts("", "")
 	if err != nil {
@@ -130,13 +130,13 @@ func TestFalseAlarm(t *testing.T) {
 
 // TestUpstreamBlackholeMailNamesProvider checks that the mail about an upstream blackhole names the
 // provider, and states that the addresses are unreachable.
-func TestUpstream(t *testing.T) {
+func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 	t.Parallel()
 	for language, want := range map[string][]string{
 		"en": {"Attack: addresses of University A cannot be reached", "have our provider transit-a discard all traffic to these addresses", "these addresses cannot be reached from other networks"},
 		"fr": {"des adresses de University A sont injoignables", "notre fournisseur transit-a rejette tout", "ces adresses sont injoignables depuis les autres réseaux"},
 	} {
-		w := newWorld(t, func(c *inventory.Customer) { c.Mail.Language = language })
+		w := newFixture(t, func(c *inventory.Customer) { c.Mail.Language = language })
 		p, now := netip.MustParsePrefix("203.0.113.10/32"), w.State().At()
 		if err := w.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
 			ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
@@ -159,7 +159,7 @@ func TestUpstream(t *testing.T) {
 	}
 }
 
-func TestOperatorsTemplates(t *testing.T) {
+func TestReadTextsValidatesCustomTemplates(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, language, want string }{
 		{"good", "de.tmpl", "Subject: Angriff auf {{.Customer}}\n\n{{range .Attacks}}{{list .Targets}}\n{{end}}", "de", ""},

@@ -28,7 +28,7 @@ var link = netip.MustParsePrefix("203.0.113.252/31")
 
 // startAttackMitigation starts a manual mitigation that limits DNS amplification traffic to target
 // to 8 Mbit/s.
-func (w *world) attack(target string) {
+func (w *fixture) startAttackMitigation(target string) {
 	w.t.Helper()
 	w.write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Vector: "dns_amplification", Match: flowspec.Match{Family: flowspec.IPv4},
@@ -38,7 +38,7 @@ func (w *world) attack(target string) {
 
 // blockScanner starts a mitigation without a vector that discards the traffic from one source
 // address, on behalf of the principal by.
-func (w *world) blockScanner(by policy.Principal) {
+func (w *fixture) blockScanner(by policy.Principal) {
 	w.t.Helper()
 	match, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Source(netip.MustParsePrefix("198.51.100.200/32")))
 	if err != nil {
@@ -55,32 +55,32 @@ func (w *world) blockScanner(by policy.Principal) {
 // TestMailWordingMatchesKindOfMitigation checks the English and French mails for misleading
 // statements. A plain filter rule is not called an attack, a split rate limit shows the total rate,
 // and the end of one mitigation does not imply that all rules have ended.
-func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
+func TestMailWordingMatchesKindOfMitigation(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
-		do     func(*world)
+		do     func(*fixture)
 		last   bool     // if true, the notices of M1 are omitted
 		en, fr []string // phrases that the mail must contain in each language
 		lacks  []string // phrases that it must not contain
 	}{
 		{
-			name: "an operator's rule", do: func(w *world) { w.blockScanner("operator/ann") },
+			name: "an operator's rule", do: func(w *fixture) { w.blockScanner("operator/ann") },
 			en: []string{"Filter rule active", "src 198.51.100.200/32", "2026-12-02 12:00 UTC"}, fr: []string{"Règle de filtrage active", "src 198.51.100.200/32"},
 			lacks: []string{"Attack", "an attack", "Attaque", "une attaque"},
 		},
 		{
-			name: "the customer's rule", do: func(w *world) { w.blockScanner("customer/uni-a/bob") },
+			name: "the customer's rule", do: func(w *fixture) { w.blockScanner("customer/uni-a/bob") },
 			en: []string{"Your filter rule is active"}, fr: []string{"Votre règle de filtrage est active"}, lacks: []string{"Attack", "an attack", "Attaque", "une attaque"},
 		},
 		{
-			name: "a rate limit that is split around a link", do: func(w *world) { w.attack("203.0.113.0/24") },
+			name: "a rate limit that is split around a link", do: func(w *fixture) { w.startAttackMitigation("203.0.113.0/24") },
 			en: []string{"(rate 8Mbps per", "proto udp sport 53"}, fr: []string{"(rate 8Mbps par"}, lacks: []string{"kbps"},
 		},
 		{
-			name: "a mitigation ends while another rule remains", last: true, do: func(w *world) {
+			name: "a mitigation ends while another rule remains", last: true, do: func(w *fixture) {
 				w.blockScanner("operator/ann")
-				w.attack("203.0.113.10/32")
+				w.startAttackMitigation("203.0.113.10/32")
 				w.write(&decide.WithdrawRequest{ID: 2})
 			},
 			en: []string{"Mitigation ended", "Other rules remain active"}, fr: []string{"D'autres règles restent actives"}, lacks: []string{"We are mitigating", "no longer", "plus votre"},
@@ -89,7 +89,7 @@ func TestMailClaimsOnlyWhatIsDone(t *testing.T) {
 		for language, has := range map[string][]string{"en": row.en, "fr": row.fr} {
 			t.Run(row.name+"/"+language, func(t *testing.T) {
 				t.Parallel()
-				w := newWorld(t, func(c *inventory.Customer) {
+				w := newFixture(t, func(c *inventory.Customer) {
 					c.Mail.Language, c.Links, c.SelfService = language, []inventory.Link{{Prefix: link}}, []inventory.SelfService{"start"}
 				})
 				row.do(w)
@@ -131,29 +131,29 @@ func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*incident.SignalRe
 
 // TestLinkAttackIsMailedOnceAndPeakIsRecorded checks that each contact gets one mail about an
 // ongoing attack on a link address, and that the attack's record keeps the peak rate.
-func TestAttackedLink(t *testing.T) {
+func TestLinkAttackIsMailedOnceAndPeakIsRecorded(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
-		w, s, flood := newWorld(t, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: link}} }), &server{}, &linkFlood{}
+		w, s, flood := newFixture(t, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: link}} }), &fakeSMTPServer{}, &linkFlood{}
 		flood.bits.Store(2e9)
-		sender := w.sender("n1", s, "127.0.0.1:25")
+		sender := w.newSender("n1", s, "127.0.0.1:25")
 		sender.deps.Attacks = flood
 		var running sync.WaitGroup
 		running.Go(func() { _ = sender.Run(t.Context()) }) // Run never returns an error.
 		t.Cleanup(running.Wait)
-		w.pass(time.Minute)
+		w.advanceTime(time.Minute)
 		s.mu.Lock()
 		if len(s.mails) != 2 || s.mails[0].Header.Get("Subject") != "Attack on the link of University A: not mitigated" {
 			t.Errorf("mails = %v, want 2, the first with the subject \"Attack on the link of University A: not mitigated\"", s.mails)
 		}
 		s.mu.Unlock()
-		s.take()
+		s.drainRecipients()
 		for _, bits := range []uint64{42e9, 1e9} {
 			flood.bits.Store(bits)
-			w.pass(time.Minute)
+			w.advanceTime(time.Minute)
 		}
 		records := slices.Collect(w.State().LinkAttacks("uni-a"))
-		if again := s.take(); len(again) > 0 || len(records) != 1 || records[0].Attack.BitsPerSecond != 42e9 {
+		if again := s.drainRecipients(); len(again) > 0 || len(records) != 1 || records[0].Attack.BitsPerSecond != 42e9 {
 			t.Errorf("got further mail to %v and records %v, want no mail and one record with 42 Gbit/s", again, records)
 		}
 		if others := slices.Collect(w.State().Letters("uni-a")); len(others) > 0 {
@@ -164,10 +164,10 @@ func TestAttackedLink(t *testing.T) {
 
 // TestMailStatesStatusOfItsOwnIncident checks that a mail describes the incident's status only if
 // the mail's mitigation, M1, belongs to that incident.
-func TestMailStatesTheStatus(t *testing.T) {
+func TestMailStatesStatusOfItsOwnIncident(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(*inventory.Customer) {})
-	w.attack("203.0.113.10/32")
+	w := newFixture(t, func(*inventory.Customer) {})
+	w.startAttackMitigation("203.0.113.10/32")
 	c, _ := w.State().Customer("uni-a")
 	texts, err := ReadTexts("", "")
 	if err != nil {
@@ -190,11 +190,11 @@ func TestMailStatesTheStatus(t *testing.T) {
 
 // TestClosingMailIsDueAfterLastWithdrawal checks that the mail about the end of a mitigation is due
 // after NoticeFirst only if the customer has no other active mitigation.
-func TestClosingMailWaitsOnlyForOtherRules(t *testing.T) {
+func TestClosingMailIsDueAfterLastWithdrawal(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(*inventory.Customer) {})
-	w.attack("203.0.113.10/32")
-	w.attack("203.0.113.20/32")
+	w := newFixture(t, func(*inventory.Customer) {})
+	w.startAttackMitigation("203.0.113.10/32")
+	w.startAttackMitigation("203.0.113.20/32")
 	w.Advance(time.Hour)
 	closes := func(l *customerMail) bool { return l.notices[0].Kind == policy.NoticeOver }
 	for i, want := range []bool{false, true} {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestPaths(t *testing.T) {
+func TestSVGPaths(t *testing.T) {
 	gap := math.NaN()
 	for _, c := range []struct {
 		name       string
@@ -30,7 +30,7 @@ func TestPaths(t *testing.T) {
 
 // TestDrawEscapesText checks that Draw and Sparkline escape markup in the alternative text and in
 // marks.
-func TestDrawEscapes(t *testing.T) {
+func TestDrawEscapesText(t *testing.T) {
 	c := Curve{Arrives: []float64{1, 2}, Step: time.Second, Start: time.Unix(0, 0), Alt: `"<script>`, Marks: []Mark{{At: time.Unix(0, 0), Text: "<script>"}}}
 	if got := string(c.Draw() + c.Small()); strings.Contains(got, "<script") {
 		t.Errorf("SVG contains \"<script\", want it escaped:\n%s", got)
@@ -39,7 +39,7 @@ func TestDrawEscapes(t *testing.T) {
 
 // TestUnknownPassedTrafficIsNotFilled checks that the area under the curve is filled only where the
 // passed traffic is known, and that the legend explains this.
-func TestUnknownIsNotFilled(t *testing.T) {
+func TestUnknownPassedTrafficIsNotFilled(t *testing.T) {
 	gap := math.NaN()
 	for _, row := range []struct {
 		name         string
@@ -57,7 +57,7 @@ func TestUnknownIsNotFilled(t *testing.T) {
 	}
 }
 
-func TestAxes(t *testing.T) {
+func TestDrawLabelsAxes(t *testing.T) {
 	gap := math.NaN()
 	c := Curve{Arrives: []float64{gap, gap, gap, 2e9, 42e9}, Through: make([]float64, 5), Step: 10 * time.Minute, Start: time.Unix(0, 0)}
 	got := string(c.Recent(time.Minute).Draw())
