@@ -26,7 +26,7 @@ func TestAlertsInDocs(t *testing.T) {
 }
 
 // TestCatalogIsComplete checks that the catalog lists exactly the alert names that occur in the
-// package's source files.
+// package's source files, with the severities that they have there.
 func TestCatalogIsComplete(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {
@@ -36,8 +36,9 @@ func TestCatalogIsComplete(t *testing.T) {
 	for _, entry := range catalog() {
 		severities[entry.name] = entry.severities
 	}
-	use := regexp.MustCompile(`"(Tidegate[A-Z]\w+)"(?:, (page|warning|info)\b)?`)
+	use := regexp.MustCompile(`"(Tidegate[A-Z]\w+)"(?:, severity(Page|Warning|Info)\b)?`)
 	sent := map[string]bool{}
+	withSeverity := 0
 	for _, file := range files {
 		if file == "catalog.go" || strings.HasSuffix(file, "_test.go") {
 			continue
@@ -48,10 +49,17 @@ func TestCatalogIsComplete(t *testing.T) {
 		}
 		for _, m := range use.FindAllStringSubmatch(string(source), -1) {
 			sent[m[1]] = true
-			if listed, ok := severities[m[1]]; !ok || !strings.Contains(listed, m[2]) {
+			severity := strings.ToLower(m[2])
+			if severity != "" {
+				withSeverity++
+			}
+			if listed, ok := severities[m[1]]; !ok || !strings.Contains(listed, severity) {
 				t.Errorf("%s contains the alert %s, want a matching entry in the catalog", file, m[0])
 			}
 		}
+	}
+	if withSeverity == 0 {
+		t.Errorf("%s matches no alert with a severity, want at least one", use)
 	}
 	for name := range severities {
 		if !sent[name] {
