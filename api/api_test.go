@@ -53,7 +53,7 @@ func TestByHandThroughFollower(t *testing.T) {
 		t.Fatal(err)
 	}
 	if k := preview.GetVerdict().GetKind(); k != pb.VerdictKind_VERDICT_KIND_MITIGATED {
-		t.Errorf("preview: %v", preview.GetVerdict())
+		t.Errorf("Preview() verdict = %v, want kind MITIGATED", preview.GetVerdict())
 	}
 	var exempt []string
 	for _, e := range preview.GetMitigation().GetExempt() {
@@ -63,7 +63,7 @@ func TestByHandThroughFollower(t *testing.T) {
 		t.Errorf("exempt (-want +got):\n%s", diff)
 	}
 	if got := l.fake.State().ActiveCount(); got != 0 {
-		t.Errorf("%d mitigations after a preview", got)
+		t.Errorf("after Preview: got %d active mitigations, want 0", got)
 	}
 
 	m := startMitigation(t, conn, "203.0.113.77")
@@ -87,7 +87,7 @@ func TestByHandThroughFollower(t *testing.T) {
 		Action: &pb.Action{Rate: "8Mbps"}, Lifetime: durationpb.New(30 * time.Minute),
 	})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() || again.GetMitigation().GetId() != "M1" || l.fake.State().ActiveCount() != 1 {
-		t.Errorf("repeated Start() = %v, %v", again, err)
+		t.Errorf("repeated Start() = %v, %v; want M1 marked as a repeated request, and 1 active mitigation", again, err)
 	}
 
 	ext, err := client.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(3 * time.Hour)})
@@ -95,11 +95,11 @@ func TestByHandThroughFollower(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := ext.GetMitigation().GetExpires().AsTime(); !got.Equal(start0.Add(3 * time.Hour)) {
-		t.Errorf("expires %v", got)
+		t.Errorf("Extend() expiry = %v, want %v", got, start0.Add(3*time.Hour))
 	}
 	got, err := client.Get(ctx, &pb.GetRequest{Id: "M1"})
 	if err != nil || got.GetRead().GetNode() != "n2" || got.GetRead().GetAge().AsDuration() != 50*time.Millisecond || got.GetRead().GetIndex() == 0 {
-		t.Errorf("Get() = %v, %v", got.GetRead(), err)
+		t.Errorf("Get() read info = %v, %v; want node n2, age 50ms and a non-zero index", got.GetRead(), err)
 	}
 	wd, err := client.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M1"})
 	if err != nil {
@@ -107,25 +107,25 @@ func TestByHandThroughFollower(t *testing.T) {
 	}
 	// The lease of an hour is shorter than the three that were left.
 	if !wd.GetGoneAtLatest().AsTime().Equal(start0.Add(time.Hour)) || wd.GetMitigation().GetPhase() != "over" || wd.GetMitigation().GetEnd() != "withdrawn" {
-		t.Errorf("Withdraw() = %v", wd)
+		t.Errorf("Withdraw() = %v, want phase over, end withdrawn and gone_at_latest in 1h", wd)
 	}
 	list, err := client.List(ctx, &pb.ListRequest{})
 	if err != nil || len(list.GetMitigations()) != 0 {
-		t.Errorf("List() = %v, %v", list, err)
+		t.Errorf("List() after Withdraw = %v, %v; want no mitigations", list, err)
 	}
 	startMitigation(t, conn, "203.0.113.8")
 	startMitigation(t, conn, "203.0.113.9")
 	list, err = client.List(ctx, &pb.ListRequest{IncludeOver: true, Limit: 2})
 	if err != nil || len(list.GetMitigations()) != 2 || list.GetMitigations()[0].GetId() != "M3" || list.GetMitigations()[1].GetId() != "M2" {
-		t.Errorf("List(2) = %v, %v", list, err)
+		t.Errorf("List(limit 2) = %v, %v; want M3 and M2", list, err)
 	}
 	all, err := client.WithdrawAll(ctx, &pb.WithdrawAllRequest{RequestId: "wa", Reason: "over", Customer: "uni-a"})
 	if err != nil || !cmp.Equal([]string{"M2", "M3"}, all.GetIds()) || !all.GetGoneAtLatest().AsTime().Equal(start0.Add(30*time.Minute)) {
-		t.Errorf("WithdrawAll() = %v, %v", all, err)
+		t.Errorf("WithdrawAll() = %v, %v; want M2 and M3, and gone_at_latest in 30m", all, err)
 	}
 	for _, want := range []string{"method=tidegate.v1.MitigationService/Start", "by=operator/alice", "via=n2", "request_id=wa", "code=OK"} {
 		if !strings.Contains(l.logs.String(), want) {
-			t.Errorf("the log has no %s:\n%s", want, l.logs.String())
+			t.Errorf("log does not contain %q:\n%s", want, l.logs.String())
 		}
 	}
 }
@@ -139,11 +139,11 @@ func TestOneHop(t *testing.T) {
 	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice"))
 	_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "x", Reason: "y"})
 	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {
-		t.Errorf("got %v", err)
+		t.Errorf("WithdrawAll() error = %v, want Unavailable with reason no_leader", err)
 	}
 	_, err = client.Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{Targets: []string{"203.0.113.77"}, Action: &pb.Action{Discard: true}}})
 	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {
-		t.Errorf("preview: got %v", err)
+		t.Errorf("Preview() error = %v, want Unavailable with reason no_leader", err)
 	}
 }
 
@@ -177,12 +177,12 @@ func TestUnavailable(t *testing.T) {
 				t.Errorf("got %v %q, want %v %q", err, api.ErrorReason(err), row.code, row.want)
 			}
 			if strings.Contains(fmt.Sprint(err), "secret-7") {
-				t.Errorf("the answer tells %v", err)
+				t.Errorf("error = %v, want it not to contain the internal text secret-7", err)
 			}
 		})
 	}
 	if !strings.Contains(l.logs.String(), "secret-7: disk on fire") {
-		t.Error("the unknown error is not in the log")
+		t.Error("log does not contain the unexpected error \"secret-7: disk on fire\"")
 	}
 }
 
@@ -210,7 +210,7 @@ func TestStreamLives(t *testing.T) {
 			t.Fatal(err)
 		}
 		if resp.GetBatchId() != batch {
-			t.Errorf("batch %d was answered as %d", batch, resp.GetBatchId())
+			t.Errorf("response batch ID = %d, want %d", resp.GetBatchId(), batch)
 		}
 		var out []string
 		for _, v := range resp.GetVerdicts() {
@@ -260,11 +260,11 @@ func TestStreamLives(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := stream.Recv(); !errors.Is(err, io.EOF) {
-		t.Errorf("the stream ended with %v", err)
+		t.Errorf("Recv() after CloseSend: error = %v, want EOF", err)
 	}
 	// The source of an attack is the detector's name, although another node asked the leader.
 	if _, ok := l.fake.State().Attack("fnm", "c"); !ok {
-		t.Error("the attack is not known by its source")
+		t.Error("State.Attack(fnm, c) found nothing, want the attack stored under the detector's name")
 	}
 }
 
@@ -283,14 +283,14 @@ func TestStreamEndsOnTooLongBatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := stream.Recv(); status.Code(err) != codes.InvalidArgument || len(api.FieldViolations(err)) != 1 {
-		t.Errorf("stream: got %v", err)
+		t.Errorf("StreamSignals with MaxBatch+1 signals: error = %v, want InvalidArgument with 1 violation", err)
 	}
 	if _, err := client.Report(t.Context(), &pb.ReportRequest{Signals: long}); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("report: got %v", err)
+		t.Errorf("Report with MaxBatch+1 signals: error = %v, want InvalidArgument", err)
 	}
 	resp, err := client.Report(t.Context(), &pb.ReportRequest{Signals: long[:api.MaxBatch]})
 	if err != nil || len(resp.GetVerdicts()) != api.MaxBatch {
-		t.Errorf("a batch of %d: %d verdicts, %v", api.MaxBatch, len(resp.GetVerdicts()), err)
+		t.Errorf("Report with %d signals: got %d verdicts, %v; want one verdict per signal", api.MaxBatch, len(resp.GetVerdicts()), err)
 	}
 }
 
@@ -317,10 +317,10 @@ func TestStreamsEndWithServer(t *testing.T) {
 	}
 	l.nodes["n1"].stop()
 	if _, err := stream.Recv(); status.Code(err) != codes.Unavailable {
-		t.Errorf("stream: got %v", err)
+		t.Errorf("StreamSignals after stop: error = %v, want Unavailable", err)
 	}
 	if _, err := watch.Recv(); status.Code(err) != codes.Unavailable {
-		t.Errorf("watch: got %v", err)
+		t.Errorf("Watch after stop: error = %v, want Unavailable", err)
 	}
 }
 
@@ -343,22 +343,22 @@ func TestWatch(t *testing.T) {
 		return resp.GetMitigation().GetId() + " " + resp.GetMitigation().GetPhase()
 	}
 	if got := next(); got != "M1 active" {
-		t.Errorf("first: %s", got)
+		t.Errorf("first event = %q, want \"M1 active\"", got)
 	}
 	startMitigation(t, op, "203.0.113.8")
 	if got := next(); got != "M2 active" {
-		t.Errorf("started: %s", got)
+		t.Errorf("event after Start = %q, want \"M2 active\"", got)
 	}
 	startMitigation(t, op, "203.0.113.130") // another customer's
 	if _, err := pb.NewMitigationServiceClient(op).Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "r", Id: "M1"}); err != nil {
 		t.Fatal(err)
 	}
 	if got := next(); got != "M1 over" {
-		t.Errorf("withdrawn: %s", got)
+		t.Errorf("event after Withdraw = %q, want \"M1 over\"", got)
 	}
 	cancel()
 	if _, err := watch.Recv(); status.Code(err) != codes.Canceled {
-		t.Errorf("cancelled: %v", err)
+		t.Errorf("Recv() after cancel: error = %v, want Canceled", err)
 	}
 }
 
@@ -384,7 +384,7 @@ func TestLookup(t *testing.T) {
 	}
 	link, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.5"})
 	if err != nil || link.GetLink().GetInterface() != "xe-0/0/1" || link.GetLinkCustomer() != "uni-a" || !link.GetProtected() {
-		t.Errorf("link: %v, %v", link, err)
+		t.Errorf("Lookup(203.0.113.5) = %v, %v; want the protected link of uni-a on xe-0/0/1", link, err)
 	}
 }
 
@@ -415,7 +415,7 @@ func TestDocuments(t *testing.T) {
 	}
 	list, err := client.ListDocuments(t.Context(), &pb.ListDocumentsRequest{Kind: "Customer"})
 	if err != nil || len(list.GetDocuments()) != 2 {
-		t.Errorf("ListDocuments() = %v, %v", list, err)
+		t.Errorf("ListDocuments(Customer) = %v, %v; want 2 documents", list, err)
 	}
 	var b strings.Builder
 	all, err := client.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})
@@ -431,10 +431,10 @@ func TestDocuments(t *testing.T) {
 	}
 	plan, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: manifest.Protos(docs), Prune: true})
 	if err != nil || plan.GetPlan().GetUnchanged() != uint32(len(docs)) || len(plan.GetPlan().GetChanged())+len(plan.GetPlan().GetAdded())+len(plan.GetPlan().GetRemoved()) != 0 {
-		t.Errorf("applying what was listed changes something: %v, %v", plan, err)
+		t.Errorf("Plan(exported documents) = %v, %v; want all documents unchanged", plan, err)
 	}
 	if _, err := client.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "none"}}); status.Code(err) != codes.NotFound {
-		t.Errorf("missing document: %v", err)
+		t.Errorf("GetDocument(Customer/none) error = %v, want NotFound", err)
 	}
 }
 
@@ -448,11 +448,11 @@ func TestBrake(t *testing.T) {
 	before := l.fake.State().Index()
 	plan, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: half, Prune: true})
 	if err != nil || plan.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED || plan.GetPlan().GetRemovalsToAllow() == 0 {
-		t.Errorf("Plan() = %v, %v", plan, err)
+		t.Errorf("Plan() = %v, %v; want verdict REFUSED and removals_to_allow > 0", plan, err)
 	}
 	_, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "half", Reason: "oops", Documents: half, Prune: true})
 	if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != "removals_need_number" {
-		t.Errorf("Apply() = %v %q", err, api.ErrorReason(err))
+		t.Errorf("Apply() error = %v, reason %q; want FailedPrecondition, removals_need_number", err, api.ErrorReason(err))
 	}
 	var told *pb.Plan
 	for _, d := range status.Convert(err).Details() {
@@ -461,10 +461,10 @@ func TestBrake(t *testing.T) {
 		}
 	}
 	if told.GetRemovalsToAllow() != plan.GetPlan().GetRemovalsToAllow() {
-		t.Errorf("the refusal carries %v", told)
+		t.Errorf("plan in the error details = %v, want removals_to_allow %d", told, plan.GetPlan().GetRemovalsToAllow())
 	}
 	if after := l.fake.State().Index(); after != before {
-		t.Errorf("index went from %d to %d", before, after)
+		t.Errorf("log index changed from %d to %d, want no change", before, after)
 	}
 }
 
@@ -489,7 +489,7 @@ func TestMessageLimit(t *testing.T) {
 	doc := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 10<<20)}}}
 	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{doc}})
 	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("got %v", err)
+		t.Errorf("Apply(10 MiB) error = %v, want ResourceExhausted", err)
 	}
 }
 

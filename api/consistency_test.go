@@ -26,31 +26,31 @@ func TestConsistentReads(t *testing.T) {
 		return r.GetRead().GetNode(), err
 	}
 	if r, err := client.List(t.Context(), &pb.ListRequest{}); err != nil || r.GetRead().GetNode() != "n2" {
-		t.Errorf("without asking: %v, %v", r, err)
+		t.Errorf("default List() = %v, %v; want a response from n2", r, err)
 	}
 	if node, err := list(); err != nil || node != "n1" {
-		t.Errorf("a follower answered as %q, %v", node, err)
+		t.Errorf("linearizable List() was served by %q, %v; want n1", node, err)
 	}
 	url, web := l.rest("n2", gateway.Config{}), l.web(auth.Viewer, "v")
 	if got := ask(t, web, http.MethodGet, url+"/v1/mitigations", "", "Tidegate-Consistency", "linearizable"); got.code != http.StatusOK || !strings.Contains(got.body, `"n1"`) {
-		t.Errorf("REST: %d %s", got.code, got.body)
+		t.Errorf("linearizable GET = %d %s, want 200 from n1", got.code, got.body)
 	}
 	l.nodes["n1"].ctrl.Cut.Store(true)
 	if node, err := list(); status.Code(err) != codes.Unavailable {
-		t.Errorf("a leader that was cut off answered as %q, %v", node, err)
+		t.Errorf("linearizable List() with a partitioned leader: node %q, error %v; want Unavailable", node, err)
 	}
 	if _, err := client.List(t.Context(), &pb.ListRequest{}); err != nil {
-		t.Errorf("without asking: %v", err)
+		t.Errorf("default List() with a partitioned leader: error = %v, want nil", err)
 	}
 	wrong := metadata.AppendToOutgoingContext(t.Context(), auth.Consistency, "eventually")
 	if _, err := client.List(wrong, &pb.ListRequest{}); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("an unknown word: %v", err)
+		t.Errorf("List() with consistency \"eventually\": error = %v, want InvalidArgument", err)
 	}
 	w, err := client.Watch(ctx, &pb.WatchRequest{})
 	if err == nil {
 		_, err = w.Recv()
 	}
 	if api.ErrorReason(err) != api.ReasonStreamed {
-		t.Errorf("a stream: %v", err)
+		t.Errorf("linearizable Watch() error = %v, want reason %s", err, api.ReasonStreamed)
 	}
 }

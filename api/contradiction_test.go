@@ -35,7 +35,7 @@ func TestVerdictNamesContradictedMatches(t *testing.T) {
 					t.Fatal(err)
 				}
 				if diff := cmp.Diff(want, r.GetVerdicts()[0].GetContradictedSignatures()); diff != "" {
-					t.Errorf("%v (-want +got):\n%s", r, diff)
+					t.Errorf("contradicted signatures in %v (-want +got):\n%s", r, diff)
 				}
 			}
 			expect(nil)

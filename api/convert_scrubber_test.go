@@ -36,11 +36,11 @@ func TestScrubberOverTheAPI(t *testing.T) {
 	}
 	list, err := pb.NewScrubberServiceClient(l.dial("n1", auth.Viewer, "vic")).ListScrubbers(t.Context(), &pb.ListScrubbersRequest{})
 	if all := list.GetScrubbers(); err != nil || len(all) != 1 || all[0].GetState() != "unknown" || all[0].GetCapacityBitsPerSecond() != 40e9 {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("ListScrubbers() = %v, %v; want one scrubber with state unknown and capacity 40e9", list, err)
 	}
 	want.Ipv4.RouteTarget = "666"
 	if _, err := putDocument(t, l, "bad", doc); err == nil || !strings.Contains(err.Error(), `ipv4.route_target: "666" is no route target`) {
-		t.Errorf("a bad route target: %v", err)
+		t.Errorf("Apply with route target \"666\": error = %v, want a violation of ipv4.route_target", err)
 	}
 }
 
@@ -86,10 +86,10 @@ func TestCustomerSeesNoScrubber(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			viewer, customer := diverted(t, row.m, row.rule)
 			if got := customer.String(); !strings.Contains(got, row.want) || strings.Contains(got, "dc1") || strings.Contains(got, "192.0.2.9") {
-				t.Errorf("the customer sees %s", got)
+				t.Errorf("customer view = %s, want %q and neither dc1 nor 192.0.2.9", got, row.want)
 			}
 			if got := viewer.GetLadder()[1].GetAction().GetScrubber(); got != "dc1" {
-				t.Errorf("the viewer sees scrubber %q", got)
+				t.Errorf("scrubber in the viewer's ladder = %q, want dc1", got)
 			}
 		})
 	}
@@ -99,10 +99,10 @@ func TestFallbackKeepsTheStartInTheHistory(t *testing.T) {
 	standby := policy.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
 	viewer, customer := diverted(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
 	if got := viewer.GetHistory()[0].GetText(); got != "scrubber dc1" {
-		t.Errorf("it started with %q", got)
+		t.Errorf("first history event = %q, want \"scrubber dc1\"", got)
 	}
 	if customer.GetScrubberFallback() == "" || strings.Contains(customer.String(), "dc1") {
-		t.Errorf("the customer sees %s", customer)
+		t.Errorf("customer view = %s, want scrubber_fallback set and no mention of dc1", customer)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestSafeguardsInEffect(t *testing.T) {
 	l := newLab(t, "n1")
 	doc := getDocument(t, l, "Safeguards", "default")
 	if got := doc.GetSafeguards().GetMaxLifetime().AsDuration(); got != 24*time.Hour {
-		t.Errorf("without a document max_lifetime is %s", got)
+		t.Errorf("default max_lifetime = %s, want 24h", got)
 	}
 	l.load()
 	doc.GetSafeguards().MaxOperatorLifetime = durationpb.New(720 * time.Hour)
@@ -147,7 +147,7 @@ func TestPendingApprovalHidesScrubberName(t *testing.T) {
 			}
 			_, customer := diverted(t, m, "=> redirect 65001:666")
 			if got := customer.String(); strings.Contains(got, "dc1") || strings.Contains(got, "east") {
-				t.Errorf("the customer sees the name of a scrubber: %s", got)
+				t.Errorf("customer view = %s, want no scrubber name", got)
 			}
 			if got := customer.GetAwaits().GetWhat(); got == "" || got == string(awaits.Kind) {
 				t.Errorf("awaits.what = %q, want a description of the request", got)

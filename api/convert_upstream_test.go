@@ -39,7 +39,7 @@ func TestUpstreamOverTheAPI(t *testing.T) {
 		return &pb.Document{Document: &pb.Document_Upstream{Upstream: u}}
 	}
 	if r, err := putDocument(t, l, "upstream", document(want)); err != nil || len(r.GetPlan().GetCautions()) > 0 {
-		t.Fatalf("%v, %v", r, err)
+		t.Fatalf("Apply(upstream) = %v, %v; want no cautions", r, err)
 	}
 	if diff := cmp.Diff(edgeRouter(), getDocument(t, l, "Router", "edge1-upstream"), protocmp.Transform()); diff != "" {
 		t.Errorf("router (-want +got):\n%s", diff)
@@ -52,14 +52,14 @@ func TestUpstreamOverTheAPI(t *testing.T) {
 	other.Capacity, other.Tag, other.Communities = "100 Gbit/s", " 65001:9001 ", []string{"BLACKHOLE", "target:64510:666"}
 	other.Routers[0].Snmp, other.Routers[0].Neighbour, other.Classes[0].Protocol, other.Classes[0].SourcePorts[0], other.Effect, other.Rpki = "192.0.2.31:161", "2001:DB8:0::1", "17", "ntp", "full", "exempt"
 	if r, err := putDocument(t, l, "other words", document(other)); err != nil || r.GetPlan().GetUnchanged() != 1 {
-		t.Errorf("the same in other words: %v, %v", r, err)
+		t.Errorf("Apply(equivalent spellings) = %v, %v; want 1 unchanged document", r, err)
 	}
 
 	full := transitA()
 	full.Capacity, full.Rpki = "", "origin"
 	plan, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).Plan(t.Context(), &pb.PlanRequest{Documents: []*pb.Document{document(full)}})
 	if err != nil || len(plan.GetPlan().GetCautions()) != 2 || !strings.Contains(plan.GetPlan().GetCautions()[0], "capacity: 100Gbps") {
-		t.Errorf("%v, %v; want cautions about the capacity and RPKI", plan, err)
+		t.Errorf("Plan() = %v, %v; want 2 cautions, about the capacity and RPKI", plan, err)
 	}
 
 	for _, row := range []struct {
@@ -83,7 +83,7 @@ func TestUpstreamOverTheAPI(t *testing.T) {
 			got = append(got, f.GetField()+": "+f.GetProblem())
 		}
 		if len(got) != 1 || !strings.HasPrefix(got[0], row.want) {
-			t.Errorf("%s: %q, want %q", row.name, got, row.want)
+			t.Errorf("%s: violations = %q, want one that starts with %q", row.name, got, row.want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestReasons(t *testing.T) {
 	explained := map[string]int{}
 	for _, r := range append(reason.All(), api.Reasons()...) {
 		if explained[string(r.Code)]++; explained[string(r.Code)] > 1 || r.Meaning == "" {
-			t.Errorf("%s is there twice, or has no meaning", r.Code)
+			t.Errorf("reason %s is listed twice or has an empty Meaning", r.Code)
 		}
 	}
 	files, err := filepath.Glob("*.go")
@@ -31,11 +31,11 @@ func TestReasons(t *testing.T) {
 		for _, m := range regexp.MustCompile(`\bReason\w+ += "(\w+)"`).FindAllSubmatch(text, -1) {
 			found++
 			if explained[string(m[1])] == 0 {
-				t.Errorf("%s in %s is not explained", m[1], file)
+				t.Errorf("reason %s in %s is missing from Reasons()", m[1], file)
 			}
 		}
 	}
 	if found < len(api.Reasons()) {
-		t.Errorf("%d constants found: the search is broken", found)
+		t.Errorf("found %d Reason constants in the source, want at least %d; check the regular expression", found, len(api.Reasons()))
 	}
 }

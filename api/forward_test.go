@@ -44,7 +44,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 		req    any
 	}{
 		{"another node leads", "n3", 3 * time.Second, apply, &pb.ApplyRequest{}},
-		{"nobody leads", "", 10 * time.Second, apply, &pb.ApplyRequest{}},
+		{"no node leads", "", 10 * time.Second, apply, &pb.ApplyRequest{}},
 		{"very many documents", "", time.Minute, apply, many},
 		{"very many documents, and another node leads", "n3", 3 * time.Second, apply, many},
 		{"signals, and another node leads", "n3", 2050 * time.Millisecond, report, &pb.ReportRequest{}},
@@ -65,7 +65,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 				leader, _, known := s.ctrl.Leader()
 				err = s.forward(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, row.method, row.req, &pb.ApplyResponse{})
 				if took := time.Since(start); ErrorReason(err) != ReasonNoLeader || took < row.within/2 || took > row.within {
-					t.Errorf("after %s: %v", took, err)
+					t.Errorf("forward() = %v after %s, want reason %s after %s to %s", err, took, ReasonNoLeader, row.within/2, row.within)
 				}
 			})
 		})

@@ -58,31 +58,31 @@ func TestImpact(t *testing.T) {
 		return p
 	}
 	if p := preview("203.0.113.8/31", false); p.GetImpact() != nil {
-		t.Errorf("nobody asked for it: %v", p.GetImpact())
+		t.Errorf("Preview() without with_impact: impact = %v, want nil", p.GetImpact())
 	}
 	p := preview("203.0.113.8/31", true)
 	if got := strings.Join(impact.Lines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "takes ") || !strings.Contains(got, " to 100 % of University A's") {
-		t.Errorf("%s\n%v", got, p.GetImpact())
+		t.Errorf("impact text = %q, want the prefix %q and %q; impact: %v", got, "takes ", " to 100 % of University A's", p.GetImpact())
 	}
 	if _, err := m.Start(t.Context(), wide("s", false)); err != nil {
 		t.Fatal(err)
 	}
 	shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1", WithImpact: true})
 	if err != nil || shown.GetImpact().GetTaken().GetHigh() == 0 {
-		t.Errorf("%v, %v", shown.GetImpact(), err)
+		t.Errorf("GetApproval() impact = %v, %v; want taken.high > 0", shown.GetImpact(), err)
 	}
 
 	hangs.Store(true)
 	for range 3 { // the first waits, the others know
 		p := preview("203.0.113.16/31", true)
 		if len(p.GetMitigation().GetRules()) == 0 || p.GetImpact().GetUnknown() != "the flow store did not answer" {
-			t.Errorf("%v", p)
+			t.Errorf("Preview() with a hung store = %v, want rules and an impact that is unknown because the store did not answer", p)
 		}
 	}
 	hangs.Store(false)
 	l.wall.Add(int64(time.Minute))
 	if p := preview("203.0.113.16/31", true); p.GetImpact().GetUnknown() != "" {
-		t.Errorf("after a minute: %v", p.GetImpact())
+		t.Errorf("impact a minute after the store recovered = %v, want a known impact", p.GetImpact())
 	}
 }
 
@@ -112,11 +112,11 @@ func TestImpactIsCached(t *testing.T) {
 	}
 	before := queries.Load()
 	if got := refresh(); got != want || queries.Load() != before {
-		t.Errorf("a refresh says %q after %d further queries", got, queries.Load()-before)
+		t.Errorf("refresh: got %q after %d further queries, want %q after 0", got, queries.Load()-before, want)
 	}
 	l.wall.Add(int64(time.Minute))
 	if refresh() == want && queries.Load() == before {
-		t.Error("the answer is still used after a minute")
+		t.Error("cached result is still used after a minute, want a new query")
 	}
 }
 
@@ -177,10 +177,10 @@ func TestMaxCollateral(t *testing.T) {
 		return nil, ctx.Err()
 	})
 	if got := report(signal("a", "dns_amplification", "203.0.113.77")); got != "MITIGATED" || len(asked) > 0 {
-		t.Errorf("another policy: %s, the store was asked %d times", got, len(asked))
+		t.Errorf("policy without max_collateral: got %q after %d store queries, want MITIGATED after 0", got, len(asked))
 	}
 	if got := report(signal("b", "ack_flood", "203.0.113.78"), signal("c", "dns_amplification", "203.0.113.79")); !strings.Contains(got, "the flow store did not answer") || !strings.HasSuffix(got, " MITIGATED") {
-		t.Errorf("no answer: %s", got)
+		t.Errorf("hung store: verdicts = %q, want \"the flow store did not answer\" and then MITIGATED", got)
 	}
 	l.wall.Add(int64(time.Minute))
 	var part atomic.Uint64
@@ -192,10 +192,10 @@ func TestMaxCollateral(t *testing.T) {
 		return steady(q, netip.MustParseAddr("203.0.113.1"), 6, float64(part.Load()-1)), nil
 	})
 	if got := flood("d", 80); got != "MITIGATED" {
-		t.Errorf("a thousandth: %s", got)
+		t.Errorf("collateral of a thousandth: verdict = %q, want MITIGATED", got)
 	}
 	part.Store(10)
 	if got := flood("e", 100); !strings.HasPrefix(got, "PENDING") || !strings.Contains(got, "% of the legitimate traffic of customer uni-a (max_collateral of policy careful is 1 %)") {
-		t.Errorf("a tenth: %s", got)
+		t.Errorf("collateral of a tenth: verdict = %q, want PENDING because of max_collateral", got)
 	}
 }

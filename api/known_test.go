@@ -31,7 +31,7 @@ func crowd(t *testing.T, at string, conns, stay int) {
 		all = append(all, c)
 	}
 	if _, err := all[conns-stay-1].Read(make([]byte, 1)); err == nil { // the last one that has to give way
-		t.Fatal("a server speaks first")
+		t.Fatal("Read() on an idle connection succeeded, want the server to close it")
 	}
 }
 
@@ -74,14 +74,14 @@ func TestTokenKeepsItsConnection(t *testing.T) {
 	defer conn.Close()
 	for range 2 {
 		if err := list(t, conn); err != nil || made.count != 1 {
-			t.Fatalf("%v, after %d connections", err, made.count)
+			t.Fatalf("List() error = %v after %d connections, want nil after 1", err, made.count)
 		}
 		crowd(t, ln.Addr().String(), 20, 7)
 	}
 	l.revoke("eyes")
 	crowd(t, ln.Addr().String(), 20, 8)
 	if err := list(t, conn); status.Code(err) != codes.Unauthenticated || made.count != 2 {
-		t.Errorf("after the token's end: %v, after %d connections", err, made.count)
+		t.Errorf("List() with the revoked token: error = %v after %d connections, want Unauthenticated after 2", err, made.count)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestKnownOverHTTP(t *testing.T) {
 			for range 2 {
 				got := ask(t, web, row.method, url+row.path, row.body, "Authorization", "Bearer "+row.bearer)
 				if got.code != http.StatusOK || made.count != 1 {
-					t.Fatalf("%d %s, after %d connections", got.code, got.body, made.count)
+					t.Fatalf("got %d %s after %d connections, want 200 after 1", got.code, got.body, made.count)
 				}
 				crowd(t, strings.TrimPrefix(url, "https://"), 600, 511)
 			}

@@ -44,7 +44,7 @@ func TestLadder(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(climbing(), got.GetDocument().GetPolicy(), protocmp.Transform()); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("policy (-want +got):\n%s", diff)
 	}
 	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for i, id := range []string{"a", "b"} {
@@ -52,7 +52,7 @@ func TestLadder(t *testing.T) {
 			AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification",
 		}}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() != "M1" {
-			t.Fatalf("signal %d: %v, %v", i, r, err)
+			t.Fatalf("Report(signal %d) = %v, %v; want mitigation M1", i, r, err)
 		}
 	}
 	m, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &pb.GetRequest{Id: "M1"})
@@ -64,15 +64,15 @@ func TestLadder(t *testing.T) {
 		t.Errorf("ladder (-want +got):\n%s", diff)
 	}
 	if x.GetStep() != 1 || x.GetNext() != 2 || x.GetNextStep().AsTime().Sub(x.GetCreated().AsTime()) != 3*time.Minute {
-		t.Errorf("step %d since %v, next %v", x.GetStep(), x.GetStepSince(), x.GetNextStep())
+		t.Errorf("got step %d, next step %d at %v; want step 1, next step 2 at 3m after %v", x.GetStep(), x.GetNext(), x.GetNextStep(), x.GetCreated())
 	}
 	if x.GetQuietTime().AsDuration() != 2*time.Minute || x.GetPhase() != "active" {
-		t.Errorf("phase %s, hold-down time %v", x.GetPhase(), x.GetQuietTime())
+		t.Errorf("got phase %s, hold-down time %v; want active, 2m", x.GetPhase(), x.GetQuietTime())
 	}
 	h := x.GetHistory()
 	if len(h) != 2 || h[0].GetWhat() != "started" || h[0].GetBy() != "detector/fnm" || !strings.HasPrefix(h[0].GetText(), "step 1 of 2, rate 8Mbps: ") ||
 		h[1].GetWhat() != "merged" || h[1].GetIndex() == 0 || !strings.Contains(h[1].GetText(), `"b" of fnm became cause 2`) {
-		t.Errorf("history: %v", h)
+		t.Errorf("history = %v, want a start at step 1 of 2 by detector/fnm, then the merge of attack b", h)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestNoStepByHandOnly(t *testing.T) {
 	}
 	before := shown()
 	if before.GetNextStep() == nil || before.GetBlocked() != "" {
-		t.Fatalf("next step %v, blocked by %q", before.GetNextStep(), before.GetBlocked())
+		t.Fatalf("before the opt-out: next step %v, blocked by %q; want a next step that is not blocked", before.GetNextStep(), before.GetBlocked())
 	}
 	owner, err := inventory.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: before.GetCustomer()}})
 	if err != nil {
@@ -110,7 +110,7 @@ func TestNoStepByHandOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m := shown(); m.GetNextStep() != nil || m.GetNext() != 0 || m.GetBlockedCode() != string(reason.CustomerOptedOut) || !strings.Contains(m.GetBlocked(), "manually only") {
-		t.Errorf("next step %v, blocked by %s: %q", m.GetNextStep(), m.GetBlockedCode(), m.GetBlocked())
+		t.Errorf("after the opt-out: next step %v, blocked by %s: %q; want no next step, blocked by %s", m.GetNextStep(), m.GetBlockedCode(), m.GetBlocked(), reason.CustomerOptedOut)
 	}
 }
 
@@ -133,14 +133,14 @@ func TestEndingIsShown(t *testing.T) {
 	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	list, err := client.List(t.Context(), &pb.ListRequest{})
 	if err != nil || len(list.GetMitigations()) != 1 {
-		t.Fatalf("%v, %v", list, err)
+		t.Fatalf("List() = %v, %v; want 1 mitigation", list, err)
 	}
 	if m := list.GetMitigations()[0]; m.GetPhase() != "ending" || m.GetEndsAt() == nil || len(m.GetRouters()) == 0 {
-		t.Errorf("phase %s until %v, routers %v", m.GetPhase(), m.GetEndsAt(), m.GetRouters())
+		t.Errorf("got phase %s, ends_at %v, routers %v; want phase ending with an end time and routers", m.GetPhase(), m.GetEndsAt(), m.GetRouters())
 	}
 	r, err := client.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "quiet enough", Id: "M1"})
 	if err != nil || r.GetMitigation().GetPhase() != "over" {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("Withdraw() = %v, %v; want phase over", r, err)
 	}
 }
 
@@ -157,6 +157,6 @@ func TestLadderIsReadWhole(t *testing.T) {
 		fields = append(fields, f.GetField())
 	}
 	if diff := cmp.Diff([]string{"ladder[1].action.rate", "ladder[2].action", "ladder[2].after"}, fields); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("fields with violations (-want +got):\n%s", diff)
 	}
 }

@@ -32,8 +32,8 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 		grpc codes.Code
 		http int
 	}{
-		{"a stranger", "", codes.Unauthenticated, http.StatusUnauthorized},
-		{"a role that may not", auth.Viewer, codes.PermissionDenied, http.StatusForbidden},
+		{"unauthenticated", "", codes.Unauthenticated, http.StatusUnauthorized},
+		{"role without permission", auth.Viewer, codes.PermissionDenied, http.StatusForbidden},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			body, _ := io.Pipe() // nothing ever comes
@@ -58,7 +58,7 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 				err = stream.RecvMsg(&pb.ApplyResponse{})
 			}
 			if status.Code(err) != row.grpc {
-				t.Errorf("gRPC answered %v, want %v", err, row.grpc)
+				t.Errorf("gRPC error = %v, want %v", err, row.grpc)
 			}
 		})
 	}
@@ -75,7 +75,7 @@ func TestRefusalArrives(t *testing.T) {
 		want string
 	}{
 		{"too long", cfg, "413 Request Entity Too Large"},
-		{"of a stranger", &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS13}, "401 Unauthorized"},
+		{"unauthenticated", &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS13}, "401 Unauthorized"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			conn, err := tls.Dial("tcp", strings.TrimPrefix(url, "https://"), row.tls)
@@ -86,7 +86,7 @@ func TestRefusalArrives(t *testing.T) {
 			const size = 3 * gateway.MaxBody
 			fmt.Fprintf(conn, "POST /v1/documents:plan HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size)
 			if _, err := conn.Write(make([]byte, size)); err != nil {
-				t.Fatalf("cannot write all: %v", err)
+				t.Fatalf("writing the body: %v", err)
 			}
 			head := make([]byte, 40)
 			if _, err := io.ReadFull(conn, head); err != nil || !strings.Contains(string(head), row.want) {

@@ -82,7 +82,7 @@ func TestGreedyPrincipal(t *testing.T) {
 		}
 	}
 	if took > most || answered == 0 {
-		t.Errorf("%d requests took %d MB, %d were answered", len(calls), took>>20, answered)
+		t.Errorf("%d requests used %d MiB and %d succeeded, want at most %d MiB and at least 1 success", len(calls), took>>20, answered, most>>20)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestLongRequestsByEachWay(t *testing.T) {
 			func() error {
 				r, err := pb.NewInventoryServiceClient(conn).Plan(t.Context(), long)
 				if n := len(r.GetPlan().GetAdded()); err == nil && n != 1 {
-					err = fmt.Errorf("planned are %d documents", n)
+					err = fmt.Errorf("plan adds %d documents, want 1", n)
 				}
 				return err
 			},
@@ -131,7 +131,7 @@ func TestLongRequestsByEachWay(t *testing.T) {
 		return err
 	})...)
 	if err != nil {
-		t.Errorf("short requests beside a long one: %v", err)
+		t.Errorf("small requests during a multipart request: error = %v, want nil", err)
 	}
 	if _, err := idle.CloseAndRecv(); err != nil {
 		t.Error(err)

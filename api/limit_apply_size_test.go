@@ -40,11 +40,11 @@ func TestEstimate(t *testing.T) {
 			}
 			size := api.NewApplySize()
 			if err := size.Add(text); err != nil {
-				t.Fatalf("the text of %d documents: %v", i, err)
+				t.Fatalf("Add(%d documents) = %v, want nil", i, err)
 			}
 			err := size.Estimate(manifest.ParseSample([]strict.File{{Data: text}}, 256<<10))
 			if refused := err != nil && strings.Contains(err.Error(), row.limit); i == row.fits && err != nil || i == row.fails && !refused {
-				t.Errorf("%s, %d documents: %v", row.limit, i, err)
+				t.Errorf("Estimate(%d documents) = %v, want nil for %d documents and the limit %q for %d", i, err, row.fits, row.limit, row.fails)
 			}
 		}
 	}

@@ -32,8 +32,8 @@ func TestLimiter(t *testing.T) {
 		who   auth.Caller
 		want  int
 	}{
-		{"at once", 0, by(auth.Viewer, "v"), 20},
-		{"and no more", 0, by(auth.Viewer, "v"), 0},
+		{"initial burst", 0, by(auth.Viewer, "v"), 20},
+		{"burst used up", 0, by(auth.Viewer, "v"), 0},
 		{"of the same name in another role", 0, by(auth.Operator, "v"), 20},
 		{"a detector", 0, by(auth.Detector, "d"), 40},
 		{"half a second later", 500 * time.Millisecond, by(auth.Viewer, "v"), 5},
@@ -43,12 +43,12 @@ func TestLimiter(t *testing.T) {
 	} {
 		now += row.after
 		if got := taken(row.who); got != row.want {
-			t.Errorf("%s: %d calls, want %d", row.name, got, row.want)
+			t.Errorf("%s: %d calls allowed, want %d", row.name, got, row.want)
 		}
 	}
 	err := l.consumeToken(by(auth.Viewer, "v"))
 	if status.Code(err) != codes.ResourceExhausted || ErrorReason(err) != ReasonRateLimited || !strings.Contains(err.Error(), "viewer/v makes more than 10 calls a second on this node; try again in 100ms") {
-		t.Errorf("refused with %v", err)
+		t.Errorf("consumeToken() = %v, want ResourceExhausted with reason rate_limited, the limit of 10 calls and a retry in 100ms", err)
 	}
 }
 
@@ -64,14 +64,14 @@ func TestLimiterStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := l.admitStream(d); ErrorReason(err) != ReasonTooManyStreams {
-		t.Errorf("a third stream: %v", err)
+		t.Errorf("third stream: admitStream() = %v, want reason %s", err, ReasonTooManyStreams)
 	}
 	if _, err := l.admitStream(by(auth.Detector, "e")); err != nil {
-		t.Errorf("another detector: %v", err)
+		t.Errorf("another detector: admitStream() = %v, want nil", err)
 	}
 	first()
 	if _, err := l.admitStream(d); err != nil {
-		t.Errorf("after one was closed: %v", err)
+		t.Errorf("after closing a stream: admitStream() = %v, want nil", err)
 	}
 }
 
@@ -88,10 +88,10 @@ func TestLimiterIsBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(l.buckets) > 3*maxBuckets {
-			t.Fatalf("%d principals are remembered", len(l.buckets))
+			t.Fatalf("limiter has %d buckets, want at most %d", len(l.buckets), 3*maxBuckets)
 		}
 	}
 	if l.consumeToken(busy) == nil {
-		t.Error("who was held back was forgotten")
+		t.Error("consumeToken(busy) = nil, want the throttled principal to stay throttled")
 	}
 }

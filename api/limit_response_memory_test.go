@@ -33,24 +33,24 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := count(greedy, 600_000); ErrorReason(err) != ReasonRateLimited || !strings.Contains(err.Error(), "viewer/greedy has too many long requests or answers under way") {
-			t.Errorf("a second long answer: %v", err)
+			t.Errorf("second large response: error = %v, want reason rate_limited for viewer/greedy", err)
 		}
 		if _, err := count(greedy, 1000); err != nil {
-			t.Errorf("a short answer: %v", err)
+			t.Errorf("small response: error = %v, want nil", err)
 		}
 		if _, err := count(other, 600_000); err != nil {
-			t.Errorf("an answer to somebody else: %v", err)
+			t.Errorf("large response to another principal: error = %v, want nil", err)
 		}
 		data, err := newCodec().Marshal(first)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if want, err := proto.Marshal(longAnswer(600_000)); err != nil || string(data.Materialize()) != string(want) {
-			t.Errorf("the answer is sent as %d octets, want %d (%v)", data.Len(), len(want), err)
+			t.Errorf("encoded response (%d bytes) differs from proto.Marshal (%d bytes, error %v)", data.Len(), len(want), err)
 		}
 		data.Free()
 		if _, err := count(greedy, 2<<20); err != nil {
-			t.Errorf("after the first was read: %v", err)
+			t.Errorf("large response after the first was released: error = %v, want nil", err)
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestAnswersLeave(t *testing.T) {
 	}
 	select {
 	case <-left:
-		t.Error("an answer that nobody reads does not count")
+		t.Error("unread response was released, want it to stay reserved")
 	default:
 	}
 	gone()
@@ -129,7 +129,7 @@ func awaitCollected(t *testing.T, happens <-chan struct{}) {
 		case <-tick.C:
 			runtime.GC()
 		case <-late:
-			t.Fatal("the answer counts for ever")
+			t.Fatal("response was not released within 30s")
 		}
 	}
 }

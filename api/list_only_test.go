@@ -30,7 +30,7 @@ func TestNoPolicyActsOnAListOnlySignal(t *testing.T) {
 		}
 		rows := l.nodes["n1"].attacks.Rows(l.fake.State(), "", start0)
 		if len(rows) != 1 || (rows[0].Mitigation == 0) != listOnly {
-			t.Errorf("list_only %v gives %v, and %d attacks", listOnly, got, len(rows))
+			t.Errorf("list_only = %v: got %d attacks and response %v, want 1 attack that has a mitigation only without list_only", listOnly, len(rows), got)
 		}
 	}
 }

@@ -101,14 +101,14 @@ func TestNoValuesInLogs(t *testing.T) {
 	}
 	log := l.logs.String()[before:]
 	if !strings.Contains(log, "InvalidArgument") {
-		t.Errorf("no refusal is in the log, so this test shows nothing: %s", log)
+		t.Errorf("log has no InvalidArgument entry, so the test proves nothing: %s", log)
 	}
 	if !strings.Contains(log, "…") {
-		t.Errorf("no value was removed from a logged answer, so this test shows nothing: %s", log)
+		t.Errorf("log has no redacted value, so the test proves nothing: %s", log)
 	}
 	for line := range strings.Lines(log) {
 		if strings.Contains(line, "hunter2") {
-			t.Errorf("the log says %s", line)
+			t.Errorf("log line contains the password: %s", line)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
 		quoted := convert.Quote(secret)
 		for _, text := range []string{quoted, fmt.Sprintf("%q", secret), quoted[:len(quoted)-1]} {
 			if got, want := api.WithoutValues("no router "+text), `no router "…"`; got != want {
-				t.Errorf("WithoutValues of %s = %s, want %s", text, got, want)
+				t.Errorf("WithoutValues(%s) = %s, want %s", text, got, want)
 			}
 		}
 	}
@@ -139,7 +139,7 @@ func TestForeignPages(t *testing.T) {
 		{"an old browser on another site", "Origin", "https://example.net", 403},
 	} {
 		if a := ask(t, web, "GET", url+"/v1/documents", "", row.key, row.value); a.code != row.code {
-			t.Errorf("%s: %d %s", row.name, a.code, a.body)
+			t.Errorf("%s: GET /v1/documents = %d %s, want %d", row.name, a.code, a.body, row.code)
 		}
 	}
 }

@@ -78,9 +78,9 @@ func TestBadStart(t *testing.T) {
 		{"rate 0", func(r *pb.StartRequest) { r.Action = &pb.Action{Rate: "0bps"} }, `action.rate: "0bps" lets nothing through; write discard: true if that is meant`},
 		{"negative lifetime", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(-time.Hour) }, "lifetime: the lifetime -1h is negative; send a positive duration"},
 		{"lifetime 0", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(0) }, "lifetime: it is zero; write a duration such as 30m or 2h, or leave it out for the default"},
-		{"lifetime beyond all", func(r *pb.StartRequest) { r.Lifetime = &durationpb.Duration{Seconds: math.MaxInt64} }, "lifetime: it is not a valid duration; write a duration such as 30m or 2h"},
+		{"lifetime overflows", func(r *pb.StartRequest) { r.Lifetime = &durationpb.Duration{Seconds: math.MaxInt64} }, "lifetime: it is not a valid duration; write a duration such as 30m or 2h"},
 
-		{"nobody's", func(r *pb.StartRequest) { r.Targets = []string{"8.8.8.8"} }, "target_not_official"},
+		{"no customer's address", func(r *pb.StartRequest) { r.Targets = []string{"8.8.8.8"} }, "target_not_official"},
 		{"link", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.5"} }, "target_protected"},
 		{"multicast", func(r *pb.StartRequest) { r.Targets = []string{"224.0.0.1"} }, "target_built_in"},
 		{"everything", func(r *pb.StartRequest) { r.Targets = []string{"0.0.0.0/0"} }, "target_everything"},
@@ -95,12 +95,12 @@ func TestBadStart(t *testing.T) {
 				_, err := pb.NewMitigationServiceClient(l.dial(at, auth.Operator, "alice")).Start(t.Context(), req)
 				if strings.Contains(row.want, "; ") {
 					if got := strings.Join(lines(api.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
-						t.Errorf("got %v:\n%s\nwant\n%s", err, got, row.want)
+						t.Errorf("Start() error = %v with violations:\n%s\nwant InvalidArgument with:\n%s", err, got, row.want)
 					}
 					return
 				}
 				if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != row.want || len(status.Convert(err).Message()) < 20 {
-					t.Errorf("got %v %q, want %q", err, api.ErrorReason(err), row.want)
+					t.Errorf("Start() error = %v, reason %q; want FailedPrecondition, reason %q and a message of at least 20 bytes", err, api.ErrorReason(err), row.want)
 				}
 			})
 		}
@@ -111,15 +111,15 @@ func TestBadStart(t *testing.T) {
 		req.Action = &pb.Action{Rate: rate}
 		_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), req)
 		if list := api.FieldViolations(err); status.Code(err) != codes.InvalidArgument || len(list) != 1 || list[0].GetField() != "action.rate" {
-			t.Errorf("rate %q: got %v", rate, err)
+			t.Errorf("Start(rate %q) error = %v, want InvalidArgument with one violation of action.rate", rate, err)
 		}
 	}
 	if after := l.fake.State().Index(); after != before {
-		t.Errorf("index went from %d to %d", before, after)
+		t.Errorf("log index changed from %d to %d, want no change", before, after)
 	}
 	req := good()
 	if _, err := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice")).Start(t.Context(), req); err != nil {
-		t.Errorf("the good request: %v", err)
+		t.Errorf("Start(valid request) error = %v, want nil", err)
 	}
 }
 
@@ -169,22 +169,22 @@ func TestBadSignals(t *testing.T) {
 			}
 			v := resp.GetVerdicts()
 			if v[0].GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED || v[2].GetCode() != "repetition" {
-				t.Errorf("the neighbours were answered %v and %v", v[0], v[2])
+				t.Errorf("verdicts of the valid signals = %v and %v, want no refusal and then a repetition", v[0], v[2])
 			}
 			if v[1].GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED || v[1].GetText() == "" {
-				t.Errorf("answered %v", v[1])
+				t.Errorf("verdict = %v, want REFUSED with a text", v[1])
 			}
 			if strings.Contains(row.want, "; ") {
 				if got := strings.Join(lines(v[1].GetViolations()), "\n"); v[1].GetCode() != "malformed" || !strings.HasPrefix(got, row.want) {
-					t.Errorf("got %s:\n%s\nwant\n%s", v[1].GetCode(), got, row.want)
+					t.Errorf("got code %s with violations:\n%s\nwant code malformed with the prefix:\n%s", v[1].GetCode(), got, row.want)
 				}
 			} else if v[1].GetCode() != row.want {
-				t.Errorf("got %v, want %s", v[1], row.want)
+				t.Errorf("verdict = %v, want code %s", v[1], row.want)
 			}
 		})
 	}
 	if got := l.fake.State().ActiveCount(); got != 1 {
-		t.Errorf("%d mitigations are active, want that of the good signal", got)
+		t.Errorf("got %d active mitigations, want 1 for the valid signal", got)
 	}
 }
 
@@ -224,7 +224,7 @@ func TestBadDocuments(t *testing.T) {
 		for _, f := range api.FieldViolations(err) {
 			got = append(got, f.GetDocument()+" "+f.GetField())
 			if f.GetProblem() == "" || f.GetFix() == "" {
-				t.Errorf("%v says too little", f)
+				t.Errorf("violation = %v, want both a problem and a fix", f)
 			}
 		}
 		want := []string{
@@ -236,11 +236,11 @@ func TestBadDocuments(t *testing.T) {
 			" documents[6]", "Customer/c ",
 		}
 		if diff := cmp.Diff(want, got); diff != "" || status.Code(err) != codes.InvalidArgument {
-			t.Errorf("%v (-want +got):\n%s", err, diff)
+			t.Errorf("error = %v, want InvalidArgument; violations (-want +got):\n%s", err, diff)
 		}
 	}
 	if got := l.fake.State().Index(); got != 0 {
-		t.Errorf("the index is %d", got)
+		t.Errorf("log index = %d, want 0", got)
 	}
 }
 
@@ -258,7 +258,7 @@ func TestManyViolations(t *testing.T) {
 		{Document: &pb.Document_Customer{Customer: customer}},
 	}})
 	if n := len(api.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
-		t.Errorf("%d violations, %.300v", n, err)
+		t.Errorf("got %d violations and error %.300v, want 100 and InvalidArgument with \"(and 4999 more)\"", n, err)
 	}
 }
 
@@ -348,12 +348,12 @@ func TestSignalPreview(t *testing.T) {
 				t.Errorf("got %v, want %v", err, row.want)
 			}
 			if err == nil && (len(resp.GetMitigations()) != 1 || resp.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED) {
-				t.Errorf("got %v", resp)
+				t.Errorf("Preview() = %v, want verdict MITIGATED with 1 mitigation", resp)
 			}
 		})
 	}
 	if got := l.fake.State().ActiveCount(); got != 0 {
-		t.Errorf("%d mitigations after previews", got)
+		t.Errorf("after the previews: got %d active mitigations, want 0", got)
 	}
 }
 
@@ -370,17 +370,17 @@ func TestDrill(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code := preview.GetVerdict().GetCode(); code != string(reason.Drill) {
-		t.Errorf("the verdict on the drill is %s", code)
+		t.Errorf("Preview(drill) code = %s, want %s", code, reason.Drill)
 	}
 	if preview.GetWould().GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED || len(preview.GetMitigations()) != 1 {
-		t.Errorf("a real signal would get %v", preview)
+		t.Errorf("Preview(drill) = %v, want would = MITIGATED with 1 mitigation", preview)
 	}
 	report, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{drill}})
 	if err != nil || len(report.GetVerdicts()) != 1 || report.GetVerdicts()[0].GetCode() != string(reason.Drill) {
-		t.Errorf("the report of the drill: %v, %v", report, err)
+		t.Errorf("Report(drill) = %v, %v; want one verdict with code %s", report, err, reason.Drill)
 	}
 	if s := l.fake.State(); s.ActiveCount() != 0 || s.Index() != before {
-		t.Errorf("%d mitigations after the drill, and the log went from %d to %d", s.ActiveCount(), before, s.Index())
+		t.Errorf("after the drill: %d active mitigations, log index %d -> %d; want 0 and no change", s.ActiveCount(), before, s.Index())
 	}
 }
 
@@ -392,7 +392,7 @@ func TestMatchText(t *testing.T) {
 	for _, row := range []struct{ name, target, match, want string }{
 		{"empty", "203.0.113.77", "", "dst 203.0.113.77/32 => discard"},
 		{"conditions", "203.0.113.77", "proto udp sport 53", "dst 203.0.113.77/32 proto udp sport 53 => discard"},
-		{"family said", "203.0.113.77", "ipv4 proto udp", "dst 203.0.113.77/32 proto udp => discard"},
+		{"explicit family", "203.0.113.77", "ipv4 proto udp", "dst 203.0.113.77/32 proto udp => discard"},
 		{"source", "203.0.113.77", "src 192.0.2.0/24 proto udp", "dst 203.0.113.77/32 src 192.0.2.0/24 proto udp => discard"},
 		{"source last", "203.0.113.77", "proto udp src 192.0.2.0/24", "dst 203.0.113.77/32 src 192.0.2.0/24 proto udp => discard"},
 		{"IPv6", "2001:db8:a::1", "proto tcp dport 443", "dst 2001:db8:a::1/128 proto tcp dport 443 => discard"},

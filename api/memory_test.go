@@ -183,11 +183,11 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 			var err error
 			took := heapPeak(func() { err = row.send(body) })
 			if took > most || tooMuch(err) {
-				t.Errorf("%d octets took %d MB: %v", len(body), took>>20, err)
+				t.Errorf("request of %d bytes used %d MiB with error %v, want at most %d MiB and no size error", len(body), took>>20, err, most>>20)
 			}
-			t.Logf("%d octets took %d MB", len(body), took>>20)
+			t.Logf("request of %d bytes used %d MiB", len(body), took>>20)
 			if err := row.send(row.body(row.n * 11 / 10)); !tooMuch(err) {
-				t.Errorf("a tenth more is read too: %v", err)
+				t.Errorf("request that is a tenth larger: error = %v, want a size error", err)
 			}
 		})
 	}

@@ -51,14 +51,14 @@ func TestNextStep(t *testing.T) {
 			got := convert.MitigationProto(s, m)
 			told := (&customerScope{id: "uni-a", state: s}).filterMitigation(got)
 			if got.GetNext() != row.want || told.GetNext() != row.want || (got.GetNextStep() == nil) != (row.want == 0) {
-				t.Errorf("next is %d at %v, the customer is told %d, want %d", got.GetNext(), got.GetNextStep(), told.GetNext(), row.want)
+				t.Errorf("next = %d at %v, and %d for the customer; want %d", got.GetNext(), got.GetNextStep(), told.GetNext(), row.want)
 			}
 			var held *timestamppb.Timestamp
 			if row.held != 0 {
 				held = timestamppb.New(now.Add(row.held))
 			}
 			if !proto.Equal(got.GetHeldUntil(), held) || !proto.Equal(told.GetHeldUntil(), held) {
-				t.Errorf("held until %v, the customer is told %v, want %v", got.GetHeldUntil(), told.GetHeldUntil(), held)
+				t.Errorf("held_until = %v, and %v for the customer; want %v", got.GetHeldUntil(), told.GetHeldUntil(), held)
 			}
 		})
 	}

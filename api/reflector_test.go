@@ -41,7 +41,7 @@ func TestReflectorClients(t *testing.T) {
 	active, _ := s.Mitigation(1)
 	got := mitigationProtoWithCost(s, active)
 	if got.GetRouterCount() != 31 || got.GetRateTotal() != "248Mbps" {
-		t.Errorf("%d routers let %s pass, want 31 and 248Mbps", got.GetRouterCount(), got.GetRateTotal())
+		t.Errorf("got %d routers and total rate %s, want 31 and 248Mbps", got.GetRouterCount(), got.GetRateTotal())
 	}
 	behind := map[string]uint32{}
 	for _, p := range got.GetPrices() {
@@ -49,7 +49,7 @@ func TestReflectorClients(t *testing.T) {
 			if p.GetProfile() == "iosxr-ncs5500" {
 				behind[r.GetRouter()] = r.GetClients()
 			} else if r.GetClients() != 0 {
-				t.Errorf("the price on %s itself is said to be that of %d clients", r.GetRouter(), r.GetClients())
+				t.Errorf("cost on %s itself has clients = %d, want 0", r.GetRouter(), r.GetClients())
 			}
 		}
 	}
@@ -61,7 +61,7 @@ func TestReflectorClients(t *testing.T) {
 		sessions = append(sessions, &pb.RuleOnSession{Node: "n1", Router: r})
 	}
 	if all := summariseSessions(s, sessions); len(all) != 1 || all[0].GetRouterCount() != 4 || all[0].GetClientCount() != 30 {
-		t.Errorf("summaries: %v, want one of 4 routers with 30 clients", all)
+		t.Errorf("summariseSessions() = %v, want one summary with 4 routers and 30 clients", all)
 	}
 	want := []*pb.Reflector{{Router: "rr1", Clients: 20}, {Router: "rr2", Clients: 18}, {Router: "rr3", Clients: 10}}
 	if diff := cmp.Diff(want, routeReflectors(s), protocmp.Transform()); diff != "" {

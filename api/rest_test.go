@@ -98,20 +98,20 @@ func (a answer) field(t *testing.T, path string) any {
 	t.Helper()
 	var v any
 	if err := json.Unmarshal([]byte(a.body), &v); err != nil {
-		t.Fatalf("%v in %q", err, a.body)
+		t.Fatalf("invalid JSON: %v; body: %q", err, a.body)
 	}
 	for part := range strings.SplitSeq(path, ".") {
 		if list, ok := v.([]any); ok {
 			var i int
 			if _, err := fmt.Sscan(part, &i); err != nil || i >= len(list) {
-				t.Fatalf("no %s in %s", path, a.body)
+				t.Fatalf("path %s not found in %s", path, a.body)
 			}
 			v = list[i]
 			continue
 		}
 		m, ok := v.(map[string]any)
 		if !ok {
-			t.Fatalf("no %s in %s", path, a.body)
+			t.Fatalf("path %s not found in %s", path, a.body)
 		}
 		v = m[part]
 	}
@@ -165,7 +165,7 @@ func mapping(t *testing.T) map[string]route {
 		if r.Post != "" {
 			out[m] = route{http.MethodPost, r.Post}
 			if r.Body != "*" {
-				t.Errorf("%s takes body %q, want all of it", m, r.Body)
+				t.Errorf("%s: body mapping = %q, want \"*\"", m, r.Body)
 			}
 		}
 	}
@@ -209,23 +209,23 @@ func TestRolesOverREST(t *testing.T) {
 				path := strings.NewReplacer("{id}", "M99", "{name}", "nobody", "{ref.kind}", "Customer", "{ref.name}", "nobody").Replace(r.path)
 				code, text := truncateList(t, client, r.method, url+path, streams[method])
 				if allowed := golden[method][i] != '.'; (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
-					t.Errorf("%s may %s %s: got %d (%s), want %v", role, r.method, path, code, text, allowed)
+					t.Errorf("%s: %s %s = %d (%s), want allowed = %v", role, r.method, path, code, text, allowed)
 				}
 				if code == http.StatusForbidden && !strings.Contains(text, string(role)+"/"+nameOf(role)+" may not call "+strings.TrimSuffix(method, "Parts")) {
-					t.Errorf("denied with %s", text)
+					t.Errorf("403 body = %s, want it to name the caller and the method", text)
 				}
 				if code == http.StatusNotImplemented || code == http.StatusInternalServerError {
-					t.Errorf("%s %s: %d %s", r.method, path, code, text)
+					t.Errorf("%s %s = %d %s, want neither 500 nor 501", r.method, path, code, text)
 				}
 			})
 		}
 	}
-	t.Run("nobody", func(t *testing.T) {
+	t.Run("no certificate", func(t *testing.T) {
 		client := l.web("", "x")
 		for _, method := range want {
 			r := routes[method]
 			if code, text := truncateList(t, client, r.method, url+r.path, streams[method]); code != http.StatusUnauthorized || !strings.Contains(text, "no verified client certificate") {
-				t.Errorf("%s without a certificate: %d %s", method, code, text)
+				t.Errorf("%s without a certificate = %d %s, want 401 with \"no verified client certificate\"", method, code, text)
 			}
 		}
 	})
@@ -283,7 +283,7 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 		}
 	}
 	if n := l.fake.State().ActiveCount(); n != 0 {
-		t.Errorf("%d mitigations were started", n)
+		t.Errorf("got %d active mitigations, want 0", n)
 	}
 }
 
@@ -296,14 +296,14 @@ func TestRESTMitigation(t *testing.T) {
 	start := `{"request_id":"r1","reason":"flood","targets":["203.0.113.9"],"match":"proto udp sport 53","action":{"rate":"8Mbps"},"lifetime":"600s"}`
 	a := ask(t, c, http.MethodPost, url+"/v1/mitigations", start)
 	if a.code != http.StatusOK || a.field(t, "mitigation.id") != "M1" || a.field(t, "mitigation.by") != "operator/alice" || a.field(t, "mitigation.rate_per_rule") != "8Mbps" {
-		t.Fatalf("start: %d %s", a.code, a.body)
+		t.Fatalf("start = %d %s, want 200 with M1 by operator/alice at 8Mbps per rule", a.code, a.body)
 	}
 	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations", start); a.field(t, "write.repeated_request") != true {
-		t.Errorf("a repetition: %s", a.body)
+		t.Errorf("repeated start = %s, want write.repeated_request = true", a.body)
 	}
 	for _, want := range []string{"method=tidegate.v1.MitigationService/Start", "by=operator/alice", "via=n2", "request_id=r1"} {
 		if !strings.Contains(l.logs.String(), want) {
-			t.Errorf("the log has no %s:\n%s", want, l.logs.String())
+			t.Errorf("log does not contain %q:\n%s", want, l.logs.String())
 		}
 	}
 	for _, get := range []struct{ path, field, want string }{
@@ -321,16 +321,16 @@ func TestRESTMitigation(t *testing.T) {
 		}
 	}
 	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations/M1:extend", `{"request_id":"r2","reason":"goes on","lifetime":"1200s"}`); a.code != http.StatusOK {
-		t.Errorf("extend: %d %s", a.code, a.body)
+		t.Errorf("extend = %d %s, want 200", a.code, a.body)
 	}
 	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations/M1:withdraw", `{"request_id":"r3","reason":"over"}`); a.code != http.StatusOK || a.field(t, "mitigation.end") != "withdrawn" {
-		t.Errorf("withdraw: %d %s", a.code, a.body)
+		t.Errorf("withdraw = %d %s, want 200 with end = withdrawn", a.code, a.body)
 	}
 	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"r4","reason":"over"}`); a.code != http.StatusOK {
-		t.Errorf("withdraw all: %d %s", a.code, a.body)
+		t.Errorf("withdraw_all = %d %s, want 200", a.code, a.body)
 	}
 	if n := l.fake.State().ActiveCount(); n != 0 {
-		t.Errorf("%d mitigations are active", n)
+		t.Errorf("got %d active mitigations, want 0", n)
 	}
 }
 
@@ -378,10 +378,10 @@ func TestRESTRefuses(t *testing.T) {
 			}
 		})
 	}
-	t.Run("from a foreign page", func(t *testing.T) {
+	t.Run("cross-site request", func(t *testing.T) {
 		a := ask(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`, "Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example")
 		if a.code != http.StatusForbidden {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want 403", a.code, a.body)
 		}
 	})
 	t.Run("no leader", func(t *testing.T) {
@@ -389,13 +389,13 @@ func TestRESTRefuses(t *testing.T) {
 		defer l.fake.Lead("n1")
 		a := ask(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`)
 		if a.code != http.StatusServiceUnavailable || a.header.Get("Retry-After") != "1" {
-			t.Errorf("got %d, Retry-After %q, %s", a.code, a.header.Get("Retry-After"), a.body)
+			t.Errorf("got %d, Retry-After %q, body %s; want 503, Retry-After \"1\"", a.code, a.header.Get("Retry-After"), a.body)
 		}
 	})
-	t.Run("the document", func(t *testing.T) {
+	t.Run("OpenAPI document", func(t *testing.T) {
 		a := ask(t, l.web("", "x"), http.MethodGet, url+gateway.OpenAPIPath, "")
 		if a.code != http.StatusOK || a.field(t, "swagger") != "2.0" || a.body != string(gateway.OpenAPI) {
-			t.Errorf("got %d, %d octets", a.code, len(a.body))
+			t.Errorf("got %d with %d bytes, want 200 with the %d bytes of gateway.OpenAPI", a.code, len(a.body), len(gateway.OpenAPI))
 		}
 	})
 }
@@ -432,17 +432,17 @@ func TestRESTStreamSignals(t *testing.T) {
 			}
 			defer resp.Body.Close()
 			if resp.ProtoMajor != version || resp.Header.Get("Content-Type") != "application/x-ndjson" {
-				t.Errorf("HTTP %d, %s", resp.ProtoMajor, resp.Header.Get("Content-Type"))
+				t.Errorf("got HTTP/%d with Content-Type %q, want HTTP/%d with application/x-ndjson", resp.ProtoMajor, resp.Header.Get("Content-Type"), version)
 			}
 			lines := bufio.NewScanner(resp.Body)
 			next := func(want ...string) {
 				t.Helper()
 				if !lines.Scan() {
-					t.Fatalf("the stream ended: %v", lines.Err())
+					t.Fatalf("stream ended with error %v, want another line", lines.Err())
 				}
 				for _, w := range want {
 					if !strings.Contains(lines.Text(), w) {
-						t.Errorf("got %s, want %s", lines.Text(), w)
+						t.Errorf("line = %s, want it to contain %s", lines.Text(), w)
 					}
 				}
 			}
@@ -452,22 +452,22 @@ func TestRESTStreamSignals(t *testing.T) {
 			send(`{"batch_id":3,"sgnals":[]}`)
 			next(`{"error":{"code":3`, `unknown field`, `sgnals`)
 			if lines.Scan() {
-				t.Errorf("after the error: %s", lines.Text())
+				t.Errorf("got line %s after the error, want the end of the stream", lines.Text())
 			}
 		})
 	}
-	t.Run("a line without an end", func(t *testing.T) {
+	t.Run("line too long", func(t *testing.T) {
 		c := l.web(auth.Detector, "fnm3")
 		body := `{"batch_id":1,"signals":[]}` + "\n" + strings.Repeat(" ", gateway.MaxBody) + "{}\n"
 		a := ask(t, c, http.MethodPost, url+"/v1/signals:stream", body)
 		if !strings.Contains(a.body, "a line is longer than") {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want \"a line is longer than\" in the body", a.code, a.body)
 		}
 	})
-	t.Run("a first line that is wrong", func(t *testing.T) {
+	t.Run("invalid first line", func(t *testing.T) {
 		a := ask(t, l.web(auth.Detector, "fnm4"), http.MethodPost, url+"/v1/signals:stream", "{\n")
 		if a.code != http.StatusBadRequest || a.field(t, "code") != float64(codes.InvalidArgument) {
-			t.Errorf("got %d %s", a.code, a.body)
+			t.Errorf("got %d %s, want 400 with code InvalidArgument", a.code, a.body)
 		}
 	})
 }
@@ -499,10 +499,10 @@ func TestRESTWatch(t *testing.T) {
 	}
 	l.nodes["n1"].server.Drain()
 	if !lines.Scan() || !strings.Contains(lines.Text(), "stopping") {
-		t.Errorf("got %q, want that the node is stopping", lines.Text())
+		t.Errorf("line after Drain = %q, want it to contain \"stopping\"", lines.Text())
 	}
 	if lines.Scan() {
-		t.Errorf("after the end: %q", lines.Text())
+		t.Errorf("got line %q after the error, want the end of the stream", lines.Text())
 	}
 }
 
@@ -513,7 +513,7 @@ func TestRESTTimeout(t *testing.T) {
 	url := l.rest("n1", gateway.Config{Timeout: time.Nanosecond})
 	a := ask(t, l.web(auth.Viewer, "v"), http.MethodGet, url+"/v1/cluster", "")
 	if a.code != http.StatusGatewayTimeout {
-		t.Errorf("got %d %s", a.code, a.body)
+		t.Errorf("GET /v1/cluster = %d %s, want 504", a.code, a.body)
 	}
 }
 
@@ -540,25 +540,25 @@ func TestInside(t *testing.T) {
 		return err
 	}
 	if err := report(dial(vouched)); err != nil {
-		t.Errorf("a vouched detector: %v", err)
+		t.Errorf("Report() as a vouched detector: error = %v, want nil", err)
 	}
 	if _, known := l.fake.State().Attack("hook", "a"); !known {
-		t.Error("the signal of the vouched detector is not under its name")
+		t.Error("State.Attack(hook, a) found nothing, want the attack stored under the vouched name")
 	}
 	if _, err := pb.NewMitigationServiceClient(dial(vouched)).List(t.Context(), &pb.ListRequest{}); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("a vouched detector lists: %v", err)
+		t.Errorf("List() as a vouched detector: error = %v, want PermissionDenied", err)
 	}
 	for name, who := range map[string]credentials.AuthInfo{
-		"an unmade voucher": auth.Vouched{}, "TLS without a certificate": credentials.TLSInfo{}, "nobody": nil,
+		"zero Vouched": auth.Vouched{}, "TLS without a certificate": credentials.TLSInfo{}, "nil AuthInfo": nil,
 		"a certificate that was not verified": unverified(l.web(auth.Detector, "x")),
 	} {
 		if err := report(dial(who)); status.Code(err) != codes.Unauthenticated {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: Report() error = %v, want Unauthenticated", name, err)
 		}
 	}
 	for _, name := range []string{"", "a/b", "../x", strings.Repeat("a", 65)} {
 		if _, err := auth.Vouch(name); err == nil {
-			t.Errorf("Vouch(%q) is fine", name)
+			t.Errorf("Vouch(%q) succeeded, want an error", name)
 		}
 	}
 }
@@ -589,6 +589,6 @@ func TestOpenAPIIsOurs(t *testing.T) {
 	slices.Sort(want)
 	slices.Sort(got)
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("paths of the mapping and of the document (-want +got):\n%s", diff)
+		t.Errorf("paths (-rest.yaml +OpenAPI):\n%s", diff)
 	}
 }

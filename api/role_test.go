@@ -139,7 +139,7 @@ func TestRoles(t *testing.T) {
 	slices.Sort(names)
 	slices.Sort(rows)
 	if diff := cmp.Diff(rows, names); diff != "" {
-		t.Fatalf("RPCs with a row and RPCs of the server (-want +got):\n%s", diff)
+		t.Fatalf("RPCs (-rolesByMethod +server):\n%s", diff)
 	}
 	for i, role := range auth.AllRoles() {
 		name := nameOf(role)
@@ -150,10 +150,10 @@ func TestRoles(t *testing.T) {
 				err := callEmpty(t, conn, method, found[method])
 				code := status.Code(err)
 				if got := code != codes.PermissionDenied && code != codes.Unauthenticated; got != want {
-					t.Errorf("%s may call %s: got %v (%v), want %v", role, method, got, err, want)
+					t.Errorf("%s calls %s: allowed = %v (error %v), want %v", role, method, got, err, want)
 				}
 				if !want && !strings.Contains(status.Convert(err).Message(), string(role)+"/"+name+" may not call") {
-					t.Errorf("denied with %q", status.Convert(err).Message())
+					t.Errorf("error message = %q, want it to contain \"%s/%s may not call\"", status.Convert(err).Message(), role, name)
 				}
 			})
 		}
@@ -205,17 +205,17 @@ func TestTableIsGolden(t *testing.T) {
 				}
 			}
 			if want = strings.ReplaceAll(want, "f", "c"); got.String() != want {
-				t.Errorf("table has %q, want %q", got.String(), want)
+				t.Errorf("auth.Table() allows %q, want %q", got.String(), want)
 			}
 		})
 	}
 	for method := range table {
 		if _, ok := golden[method]; !ok {
-			t.Errorf("the table has %s, which nobody asked for", method)
+			t.Errorf("auth.Table() has %s, which is missing from rolesByMethod", method)
 		}
 	}
 	if table.Allows("/tidegate.v1.MitigationService/Unheard", auth.Admin) {
-		t.Error("a method that is not in the table was allowed")
+		t.Error("Allows(unknown method, admin) = true, want false")
 	}
 }
 

@@ -31,11 +31,11 @@ func TestRuleState(t *testing.T) {
 		{"expired", wanted.RouteStatus{State: wanted.RouteExpired}, pb.RuleState_RULE_STATE_COMMITTED, "its lifetime or the lease is over, so it is not announced"},
 		{"no session", wanted.RouteStatus{State: wanted.RouteNoSession}, pb.RuleState_RULE_STATE_NO_SESSION, "the session is not established"},
 		{"no family", wanted.RouteStatus{State: wanted.RouteNoFamily}, pb.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's family"},
-		{"a word from the future", wanted.RouteStatus{State: "glowing"}, pb.RuleState_RULE_STATE_UNKNOWN, `the speaker reports state "glowing"`},
+		{"unknown state", wanted.RouteStatus{State: "glowing"}, pb.RuleState_RULE_STATE_UNKNOWN, `the speaker reports state "glowing"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got, detail := ruleState(&c.in); got != c.want || detail != c.detail {
-				t.Errorf("got %s and %q, want %s and %q", got, detail, c.want, c.detail)
+				t.Errorf("ruleState() = %s, %q; want %s, %q", got, detail, c.want, c.detail)
 			}
 		})
 	}

@@ -25,7 +25,7 @@ func TestUnknownRequestHidesScrubberName(t *testing.T) {
 			Awaits:   &pb.Awaiting{Kind: "step", What: tt.what},
 		}).GetAwaits().GetWhat()
 		if got != tt.want {
-			t.Errorf("%q is shown as %q, want %q", tt.what, got, tt.want)
+			t.Errorf("filterMitigation(awaits.what %q) = %q, want %q", tt.what, got, tt.want)
 		}
 	}
 }

@@ -116,7 +116,7 @@ func newCustomerLab(t *testing.T) (*lab, *grpc.ClientConn) {
 	alice := l.dial("n1", auth.Operator, "alice")
 	startMitigation(t, alice, "203.0.113.9")
 	if m := startMitigation(t, alice, "203.0.113.130"); m.GetCustomer() != "lab-b" {
-		t.Fatalf("the second mitigation is of %s", m.GetCustomer())
+		t.Fatalf("customer of M2 = %s, want lab-b", m.GetCustomer())
 	}
 	bob := l.dial("n2", auth.Customer, "uni-a/bob")
 	startMitigation(t, bob, "203.0.113.10")
@@ -173,19 +173,19 @@ func TestCustomerSees(t *testing.T) {
 			}
 			for _, w := range row.has {
 				if !strings.Contains(got, w) {
-					t.Errorf("%s does not say %q", got, w)
+					t.Errorf("response = %s, want it to contain %q", got, w)
 				}
 			}
 			for _, w := range othersWords() {
 				if asked := text(row.req); strings.Contains(got, w) && !strings.Contains(asked, w) {
-					t.Errorf("%s says %q", got, w)
+					t.Errorf("response = %s, want it not to contain %q", got, w)
 				}
 			}
 		})
 	}
 	for method, row := range golden {
 		if strings.Contains(row, "f") != (rows[method] > 1) {
-			t.Errorf("%s is marked %q and has %d rows", method, row, rows[method])
+			t.Errorf("%s has roles %q and %d cases, want at least 2 cases if and only if it is marked f", method, row, rows[method])
 		}
 	}
 }
@@ -230,10 +230,10 @@ func TestCustomerCannotTell(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m := startMitigation(t, l.dial("n1", auth.Operator, "alice"), "100.99.0.7"); m.GetId() != "M4" {
-		t.Fatalf("started %s", m.GetId())
+		t.Fatalf("ID of the new mitigation = %s, want M4", m.GetId())
 	}
 	if diff := cmp.Diff(without, ask()); diff != "" {
-		t.Errorf("what uni-a is told without far-c and with it (-without +with):\n%s", diff)
+		t.Errorf("responses to uni-a changed when far-c was added (-before +after):\n%s", diff)
 	}
 }
 
@@ -252,22 +252,22 @@ func TestCustomerFindsNoLinks(t *testing.T) {
 	alice := l.dial("n1", auth.Operator, "alice")
 	const link, beside, far = "203.0.113.4/32", "203.0.113.64/32", "11.0.0.1/32"
 	if ask(alice, link) == ask(alice, beside) {
-		t.Fatal("an operator is told the same, so this test shows nothing")
+		t.Fatal("an operator gets the same verdict on and near the link, so the test proves nothing")
 	}
 	if on, near := ask(bob, link), ask(bob, beside); on != near || !strings.Contains(on, api.ReasonAskOperator) {
-		t.Errorf("on the link: %s\nbeside it: %s", on, near)
+		t.Errorf("verdict on the link: %s\nnear it: %s\nwant both equal, with reason ask_operator", on, near)
 	}
 	if on, near := ask(bob, far+"; src "+link), ask(bob, far+"; src "+beside); on != near || !strings.Contains(on, "REFUSED") {
-		t.Errorf("a second match on the link: %s\nbeside it: %s", on, near)
+		t.Errorf("verdict with a second match on the link: %s\nnear it: %s\nwant both equal and REFUSED", on, near)
 	}
 	if got := ask(bob, far); !strings.Contains(got, "MITIGATED") {
-		t.Errorf("far from it: %s", got)
+		t.Errorf("verdict for a source far from the link = %s, want MITIGATED", got)
 	}
 	_, err := pb.NewMitigationServiceClient(bob).Start(t.Context(), &pb.StartRequest{
 		RequestId: "near", Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + beside, Action: &pb.Action{Discard: true},
 	})
 	if api.ErrorReason(err) != api.ReasonAskOperator {
-		t.Errorf("Start() beside the link: %v", err)
+		t.Errorf("Start() with a source near the link: error = %v, want reason ask_operator", err)
 	}
 }
 
@@ -294,18 +294,18 @@ func TestMitigationFieldsAreScoped(t *testing.T) {
 		passes := m.GetMitigation().ProtoReflect().Has(f)
 		if slices.Contains(hidden, string(f.Name())) {
 			if passes {
-				t.Errorf("%s passes", f.Name())
+				t.Errorf("field %s is visible to the customer, want it hidden", f.Name())
 			}
 			continue
 		}
 		if full.GetMitigation().ProtoReflect().Has(f) && !passes {
-			t.Errorf("%s does not pass, and is not among what is hidden", f.Name())
+			t.Errorf("field %s is hidden from the customer, want it visible or listed as hidden", f.Name())
 		}
 		if passes {
 			shown++
 		}
 	}
 	if shown < 10 {
-		t.Errorf("a customer sees %d fields of its own mitigation", shown)
+		t.Errorf("customer sees %d fields of its own mitigation, want at least 10", shown)
 	}
 }

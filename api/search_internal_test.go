@@ -24,7 +24,7 @@ func TestSearchFinds(t *testing.T) {
 		"2001:db8": true, "2001:DB8:a": true, "2001:db8:a0:7": true, "2001:db8:b": false, "2001:db8:a0::1": true,
 	} {
 		if got := parseSearch(query).matches(searched()); got != want {
-			t.Errorf("%q finds it: %t, want %t", query, got, want)
+			t.Errorf("parseSearch(%q).matches() = %t, want %t", query, got, want)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func FuzzSearch(f *testing.F) {
 		c := searched()
 		c.Name = name
 		if !parseSearch(name).matches(c) {
-			t.Errorf("%q is not found", name)
+			t.Errorf("parseSearch(%q).matches(customer of that name) = false, want true", name)
 		}
 	})
 }

@@ -55,41 +55,41 @@ func TestApproval(t *testing.T) {
 	v, got := started.GetVerdict(), started.GetMitigation()
 	if v.GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING || v.GetApproval() != "M1" || got.GetPhase() != "pending" || len(got.GetRules()) != 1 ||
 		len(got.GetRouters()) == 0 || got.GetAwaits().GetKind() != "start" || got.GetHistory()[0].GetWhat() != "requested" {
-		t.Fatalf("%v\n%v", v, got)
+		t.Fatalf("Start() verdict = %v\nmitigation = %v\nwant PENDING approval M1, and a pending start with 1 rule, routers and a \"requested\" event", v, got)
 	}
 	preview, err := m.Preview(t.Context(), &pb.PreviewRequest{Start: wide("", false)})
 	if err != nil || preview.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING {
-		t.Errorf("preview: %v, %v", preview.GetVerdict(), err)
+		t.Errorf("Preview() verdict = %v, %v; want PENDING", preview.GetVerdict(), err)
 	}
 	list, err := a.ListApprovals(t.Context(), &pb.ListApprovalsRequest{})
 	if err != nil || len(list.GetApprovals()) != 1 || list.GetApprovals()[0].GetBy() != "operator/alice" || list.GetApprovals()[0].GetReason() != "flood" {
-		t.Fatalf("%v, %v", list, err)
+		t.Fatalf("ListApprovals() = %v, %v; want 1 approval by operator/alice with reason flood", list, err)
 	}
 	shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1"})
 	if err != nil || len(shown.GetAfter()) != 1 || shown.GetAfter()[0].GetPhase() != "active" {
-		t.Fatalf("%v, %v", shown, err)
+		t.Fatalf("GetApproval() = %v, %v; want 1 active mitigation after the approval", shown, err)
 	}
 	if diff := cmp.Diff(got.GetRules(), shown.GetAfter()[0].GetRules()); diff != "" {
-		t.Errorf("rules asked for, and as they would be (-want +got):\n%s", diff)
+		t.Errorf("rules (-requested +after approval):\n%s", diff)
 	}
 	own := pb.NewApprovalServiceClient(l.dial("n2", auth.Admin, "alice"))
 	if _, err := own.Approve(t.Context(), &pb.ApproveRequest{RequestId: "x", Reason: "r", Id: "M9"}); status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownApproval) {
-		t.Errorf("no such mitigation: %v", err)
+		t.Errorf("Approve(M9) error = %v, want NotFound with reason %s", err, reason.UnknownApproval)
 	}
 	approved, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
 	if err != nil || approved.GetMitigation().GetPhase() != "active" || approved.GetMitigation().GetApprovedBy() != "approver/bob" {
-		t.Fatalf("%v, %v", approved, err)
+		t.Fatalf("Approve(M1) = %v, %v; want an active mitigation approved by approver/bob", approved, err)
 	}
 	again, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() {
-		t.Errorf("repeated: %v, %v", again, err)
+		t.Errorf("Approve(M1) with the same request ID = %v, %v; want repeated_request", again, err)
 	}
 	if _, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "z", Reason: "seen", Id: "M1"}); api.ErrorReason(err) != string(reason.ApprovalOver) {
-		t.Errorf("approved twice: %v", err)
+		t.Errorf("Approve(M1) with a new request ID: error = %v, want reason %s", err, reason.ApprovalOver)
 	}
 	story := approved.GetMitigation().GetHistory()
 	if last := story[len(story)-1]; last.GetWhat() != "approved" || last.GetBy() != "approver/bob" || !strings.Contains(last.GetText(), "asked for by operator/alice") {
-		t.Errorf("%v", last)
+		t.Errorf("last history event = %v, want an approval by approver/bob that names the requester operator/alice", last)
 	}
 }
 
@@ -102,11 +102,11 @@ func TestApprovalOfOneself(t *testing.T) {
 	}
 	_, err := pb.NewApprovalServiceClient(conn).Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "mine", Id: "M1"})
 	if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != string(reason.SecondPerson) {
-		t.Errorf("%v", err)
+		t.Errorf("Approve(own request) error = %v, want FailedPrecondition with reason %s", err, reason.SecondPerson)
 	}
 	rejected, err := a.Reject(t.Context(), &pb.RejectRequest{RequestId: "n", Reason: "too wide", Id: "M1"})
 	if err != nil || rejected.GetMitigation().GetEnd() != "rejected" || rejected.GetMitigation().GetEndNote() != "too wide" {
-		t.Errorf("%v, %v", rejected, err)
+		t.Errorf("Reject() = %v, %v; want end rejected with the note \"too wide\"", rejected, err)
 	}
 }
 
@@ -117,18 +117,18 @@ func TestApprovalOfOrders(t *testing.T) {
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.10")
 	asked, err := m.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "w", Reason: "wrong"})
 	if err != nil || asked.GetVerdict().GetApproval() != "A1" || len(asked.GetIds()) != 0 {
-		t.Fatalf("%v, %v", asked, err)
+		t.Fatalf("WithdrawAll() = %v, %v; want approval A1 and no withdrawn IDs", asked, err)
 	}
 	approved, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "A1"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{"M1", "M2"}, approved.GetIds()); diff != "" {
-		t.Errorf("ended (-want +got):\n%s", diff)
+		t.Errorf("withdrawn mitigations (-want +got):\n%s", diff)
 	}
 	all, err := a.ListApprovals(t.Context(), &pb.ListApprovalsRequest{IncludeDecided: true})
 	if err != nil || len(all.GetApprovals()) != 1 || all.GetApprovals()[0].GetStatus() != "approved" || all.GetApprovals()[0].GetDecidedBy() != "approver/bob" {
-		t.Errorf("%v, %v", all, err)
+		t.Errorf("ListApprovals() = %v, %v; want 1 request approved by approver/bob", all, err)
 	}
 }
 
@@ -137,15 +137,15 @@ func TestBreakGlass(t *testing.T) {
 	l, m, _ := approvals(t)
 	got, err := m.Start(t.Context(), wide("s", true))
 	if err != nil || !got.GetMitigation().GetBreakGlass() || got.GetMitigation().GetLifetime().AsDuration() != 2*time.Minute {
-		t.Fatalf("%v, %v", got, err)
+		t.Fatalf("Start() = %v, %v; want a break-glass mitigation with a lifetime of 2m", got, err)
 	}
 	longer, err := m.Extend(t.Context(), &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(time.Hour)})
 	if err != nil || longer.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING {
-		t.Errorf("%v, %v", longer, err)
+		t.Errorf("Extend() = %v, %v; want verdict PENDING", longer, err)
 	}
 	st, err := pb.NewClusterServiceClient(l.dial("n1", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil || st.GetBreakGlassMitigations() != 1 || st.GetPendingApprovals() != 1 {
-		t.Errorf("%v, %v", st, err)
+		t.Errorf("Status() = %v, %v; want 1 break-glass mitigation and 1 pending approval", st, err)
 	}
 }
 
@@ -164,6 +164,6 @@ func TestSafeguardsOfApprovals(t *testing.T) {
 		ApprovalTimeout: sg.GetApprovalTimeout(), BreakGlassLifetime: sg.GetBreakGlassLifetime(),
 	}
 	if diff := cmp.Diff(want, have, protocmp.Transform()); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("safeguards (-want +got):\n%s", diff)
 	}
 }

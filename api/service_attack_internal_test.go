@@ -27,17 +27,17 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 	own := &customerScope{id: "uni-a", state: cluster.State()}
 	got := own.filterSummary(in)
 	if len(got.GetComposition()) != 1 || got.GetComposition()[0].GetDimension() != "source" {
-		t.Errorf("the customer sees %v", got.GetComposition())
+		t.Errorf("composition = %v, want only the dimension source", got.GetComposition())
 	}
 	if a := got.GetAttack(); a.GetExplanation() != "" || len(a.GetDetectors()) > 0 {
-		t.Errorf("the customer sees the detector: %v", a)
+		t.Errorf("attack = %v, want no explanation and no detectors", a)
 	}
 	if got := (&customerScope{id: "lab-b", state: cluster.State()}).filterSummary(in); got != nil {
-		t.Errorf("another customer sees %v", got)
+		t.Errorf("filterSummary() for another customer = %v, want nil", got)
 	}
 	in.Attack.Targets = append(in.Attack.Targets, "198.51.100.9/32")
 	if got := own.filterSummary(in); got.GetTraffic() != nil || len(got.GetComposition()) > 0 {
-		t.Errorf("the customer sees traffic to others: %v", got)
+		t.Errorf("filterSummary() with a foreign target = %v, want no traffic and no composition", got)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 		row.attack.Customer = "uni-a"
 		got := own.filterSummary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
 		if got == nil || (len(got.GetComposition()) > 0) != row.shown {
-			t.Errorf("%s: the customer sees %v", name, got)
+			t.Errorf("%s: filterSummary() = %v, want a summary with composition shown = %v", name, got, row.shown)
 		}
 	}
 }

@@ -94,18 +94,18 @@ func mutations() []struct {
 // audited without a request id: what cannot be told apart by one, and what needs more than one call.
 func unaudited() map[string]string {
 	return map[string]string{
-		pb.SignalService_StreamSignals_FullMethodName:              "judges as Report does",
-		pb.ClusterService_Join_FullMethodName:                      "needs a node that waits: see TestMembership",
+		pb.SignalService_StreamSignals_FullMethodName:              "evaluates signals as Report does",
+		pb.ClusterService_Join_FullMethodName:                      "needs a joining node: see TestMembership",
 		pb.ClusterService_Remove_FullMethodName:                    "the same",
 		pb.ClusterService_TransferLeader_FullMethodName:            "the same",
 		pb.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
-		pb.LinkService_NotifyLinks_FullMethodName:                  "no role may call it",
+		pb.LinkService_NotifyLinks_FullMethodName:                  "needs contacts and link traffic: see TestNotifyLinks",
 		pb.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestExceptions",
 		pb.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedException",
 		pb.QualificationService_SetTestRules_FullMethodName:        "needs level 6: see TestQualifyCommand",
 		pb.QualificationService_FinishQualification_FullMethodName: "needs level 6: see TestQualifyCommand",
 		pb.RolloutService_SetMode_FullMethodName:                   "needs level 6: see TestGoingLive",
-		pb.RuleService_ReleaseRules_FullMethodName:                 "needs a rule that a router did not bear: see TestConvictions",
+		pb.RuleService_ReleaseRules_FullMethodName:                 "needs a quarantined rule: see TestConvictions",
 	}
 }
 
@@ -137,16 +137,16 @@ func TestEveryMutationIsAudited(t *testing.T) {
 			}
 			head, _ := l.fake.State().AuditHead()
 			if head.Seq != before.Seq+1 {
-				t.Fatalf("the chain went from %d to %d", before.Seq, head.Seq)
+				t.Fatalf("audit sequence number went from %d to %d, want an increase of 1", before.Seq, head.Seq)
 			}
 			if string(head.By) != string(row.role)+"/"+nameIn(row.role) || len(head.Kinds) == 0 {
-				t.Errorf("record %+v", head)
+				t.Errorf("audit record = %+v, want By = %s/%s and at least one change kind", head, row.role, nameIn(row.role))
 			}
 			if w, ok := row.req.(interface {
 				GetRequestId() string
 				GetReason() string
 			}); ok && (string(head.RequestID) != w.GetRequestId() || head.Reason != w.GetReason()) {
-				t.Errorf("record %+v of request %v", head, w)
+				t.Errorf("audit record = %+v, want the request ID and reason of %v", head, w)
 			}
 		})
 	}
@@ -160,7 +160,7 @@ func TestEveryMutationIsAudited(t *testing.T) {
 			m := methods.Get(i)
 			full := fmt.Sprintf("/%s/%s", name, m.Name())
 			if mutates(m) && !covered[full] {
-				t.Errorf("%s changes something, and no test looks for its audit record: add a row to mutations", full)
+				t.Errorf("%s changes the state, but no test checks its audit record: add a row to mutations", full)
 			}
 		}
 	}
@@ -208,7 +208,7 @@ func TestAuditList(t *testing.T) {
 		for _, r := range resp.GetRecords() {
 			rec, err := api.AuditRecordFrom(r)
 			if err != nil || rec.Hash != rec.Sum() {
-				t.Errorf("record %v: %v", r, err)
+				t.Errorf("AuditRecordFrom(%v) error = %v, want a record with a valid hash", r, err)
 			}
 			out = append(out, r.GetSeq())
 		}
@@ -216,7 +216,7 @@ func TestAuditList(t *testing.T) {
 	}
 	all, more := seqs(&pb.AuditServiceListRequest{})
 	if len(all) != len(mutations())+1 || more || all[0] != 1 {
-		t.Fatalf("all: %v", all)
+		t.Fatalf("List() = %v, more = %v; want records 1 to %d, more = false", all, more, len(mutations())+1)
 	}
 	var paged []uint64
 	for after, more := uint64(0), true; more; after = paged[len(paged)-1] {
@@ -225,7 +225,7 @@ func TestAuditList(t *testing.T) {
 		paged = append(paged, page...)
 	}
 	if diff := cmp.Diff(all, paged); diff != "" {
-		t.Errorf("page by page (-want +got):\n%s", diff)
+		t.Errorf("sequence numbers (-unpaged +paged):\n%s", diff)
 	}
 	for _, row := range []struct {
 		name string
@@ -234,17 +234,17 @@ func TestAuditList(t *testing.T) {
 	}{
 		{"of a role", &pb.AuditServiceListRequest{By: "detector"}, []uint64{9}},
 		{"of a principal", &pb.AuditServiceListRequest{By: "operator/someone"}, []uint64{2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 16, 19, 20, 23, 24}},
-		{"of nobody", &pb.AuditServiceListRequest{By: "operator/some"}, nil},
+		{"of a partial name", &pb.AuditServiceListRequest{By: "operator/some"}, nil},
 		{"of a kind", &pb.AuditServiceListRequest{Change: "EndMitigation"}, []uint64{5, 6, 7, 17}},
 		{"of an object", &pb.AuditServiceListRequest{Object: "Mitigation/M1"}, []uint64{2, 4, 6}},
 		{"newest first", &pb.AuditServiceListRequest{NewestFirst: true, Limit: 2}, []uint64{all[len(all)-1], all[len(all)-2]}},
 	} {
 		if got, _ := seqs(row.req); !slices.Equal(got, row.want) {
-			t.Errorf("%s: %v, want %v", row.name, got, row.want)
+			t.Errorf("List() %s = %v, want %v", row.name, got, row.want)
 		}
 	}
 	if _, err := client.List(t.Context(), &pb.AuditServiceListRequest{Limit: 10_001}); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("too many: %v", err)
+		t.Errorf("List(limit 10001) error = %v, want InvalidArgument", err)
 	}
 	head, _ := l.fake.State().AuditHead()
 	for _, row := range []struct {
@@ -259,7 +259,7 @@ func TestAuditList(t *testing.T) {
 	} {
 		resp, err := client.Verify(t.Context(), row.req)
 		if err != nil || resp.GetMatch() != row.want || resp.GetChecked() != head.Seq || resp.GetProblem() != "" {
-			t.Errorf("%s: %v, %v", row.name, resp, err)
+			t.Errorf("Verify(%s) = %v, %v; want %s, %d checked records and no problem", row.name, resp, err, row.want, head.Seq)
 		}
 	}
 }
@@ -300,7 +300,7 @@ func TestRefusalsAreNoted(t *testing.T) {
 		call          func()
 		there, leader string
 	}{
-		{"a role that may not", func() { call(auth.Viewer, mutations()[0].method, mutations()[0].req) }, "viewer/eve PermissionDenied\n", ""},
+		{"role without permission", func() { call(auth.Viewer, mutations()[0].method, mutations()[0].req) }, "viewer/eve PermissionDenied\n", ""},
 		{"malformed", func() { call(auth.Operator, mutations()[0].method, &pb.StartRequest{}) }, "operator/eve InvalidArgument\n", ""},
 		{"refused by policy", func() {
 			req := proto.CloneOf(mutations()[0].req.(*pb.StartRequest))
@@ -317,10 +317,10 @@ func TestRefusalsAreNoted(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			row.call()
 			if got := l.nodes["n2"].refused.take(); got != row.there {
-				t.Errorf("the node that was called noted %q, want %q", got, row.there)
+				t.Errorf("follower counted %q, want %q", got, row.there)
 			}
 			if got := l.nodes["n1"].refused.take(); got != row.leader {
-				t.Errorf("the leader noted %q, want %q", got, row.leader)
+				t.Errorf("leader counted %q, want %q", got, row.leader)
 			}
 		})
 	}

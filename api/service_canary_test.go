@@ -47,28 +47,28 @@ func TestCanaryReports(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := len(r.GetMitigation().GetRouters()); atOnce != (n == 2) {
-			t.Errorf("%s: %d routers are said to hear it", id, n)
+			t.Errorf("%s with at_once = %v: got %d routers, want 2 if and only if at_once is set", id, atOnce, n)
 		}
 		if text := strings.Join(r.GetMitigation().GetNotes(), " "); atOnce != strings.Contains(text, "operator/alice") || atOnce == strings.Contains(text, "first at edge1") {
-			t.Errorf("%s: notes %q", id, text)
+			t.Errorf("%s with at_once = %v: notes = %q, want \"operator/alice\" only with at_once and \"first at edge1\" only without", id, atOnce, text)
 		}
 	}
 	start("s1", "203.0.113.9", true)
 	if n := l.fake.State().CanaryCount(); n != 0 {
-		t.Errorf("%d canaries", n)
+		t.Errorf("after a start with at_once: got %d canaries, want 0", n)
 	}
 	sent.Store(61)
 	start("s2", "203.0.113.10", false)
 	l.until("the end of the trial", func() bool { return l.fake.State().CanaryCount() == 0 })
 	if m, _ := l.fake.State().Mitigation(2); !m.Announced() {
-		t.Errorf("it ended: %s", m.EndNote)
+		t.Errorf("M2 ended with note %q, want it announced", m.EndNote)
 	}
 	sent.Store(1)
 	ends.Store(true)
 	start("s3", "203.0.113.11", false)
 	l.until("the withdrawal", func() bool { m, _ := l.fake.State().Mitigation(3); return !m.Announced() })
 	if m, _ := l.fake.State().Mitigation(3); !strings.Contains(m.EndNote, "it crashed") || m.EndedBy != "member/n2" {
-		t.Errorf("it ended by %s: %s", m.EndedBy, m.EndNote)
+		t.Errorf("M3 was ended by %s with note %q, want member/n2 and \"it crashed\"", m.EndedBy, m.EndNote)
 	}
 }
 
@@ -82,7 +82,7 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 		inOrder bool
 		ends    bool
 	}{
-		{"it is down since", wanted.SessionConnecting, 0, false, true},
+		{"went down after the start", wanted.SessionConnecting, 0, false, true},
 		{"it is up again", wanted.SessionEstablished, 0, false, true},
 		{"it was down before", wanted.SessionConnecting, time.Minute, false, false},
 		{"the router ended it with a Cease", wanted.SessionConnecting, 0, true, false},
@@ -118,7 +118,7 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 				<-looks
 			}
 			if m, _ := l.fake.State().Mitigation(2); !m.Announced() {
-				t.Errorf("it ended: %s", m.EndNote)
+				t.Errorf("M2 ended with note %q, want it announced", m.EndNote)
 			}
 		})
 	}
@@ -150,7 +150,7 @@ func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 		<-looks
 	}
 	if l.fake.State().CanaryCount() != 1 {
-		t.Fatal("the trial is over after 59 s")
+		t.Fatal("59 s after the rule was sent: CanaryCount() != 1, want the trial to be still running")
 	}
 	sent.Store(60)
 	go func() {

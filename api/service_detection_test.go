@@ -36,16 +36,16 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 	before, _ := l.fake.State().AuditHead()
 	for _, want := range []codes.Code{codes.OK, codes.NotFound} {
 		if _, err := operator("n2").ForgetCollector(t.Context(), &pb.ForgetCollectorRequest{Name: "paris"}); status.Code(err) != want {
-			t.Fatalf("got %v, want %s", err, want)
+			t.Fatalf("ForgetCollector(paris) error = %v, want %s", err, want)
 		}
 	}
 	head, _ := l.fake.State().AuditHead()
 	if head.Seq != before.Seq+1 || head.By != "operator/olga" || !strings.Contains(strings.Join(head.Differences, ""), "paris") {
-		t.Errorf("record %+v", head)
+		t.Errorf("audit record = %+v, want record %d by operator/olga that mentions paris", head, before.Seq+1)
 	}
 	for _, node := range nodes {
 		if got, err := operator(node).GetDetection(t.Context(), &pb.GetDetectionRequest{}); err != nil || len(got.GetCollectors()) > 0 {
-			t.Errorf("%s: %v, %v", node, got.GetCollectors(), err)
+			t.Errorf("collectors on %s = %v, %v; want none", node, got.GetCollectors(), err)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestLeaderEnforcesObserveMode(t *testing.T) {
 		request := &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}}
 		answer, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, detector)).Report(t.Context(), request)
 		if err != nil || l.fake.State().ActiveCountOf(owner.ID) != mitigations {
-			t.Errorf("%s: %v, %v", detector, answer, err)
+			t.Errorf("Report() by %s = %v, %v; want %d active mitigations afterwards", detector, answer, err, mitigations)
 		}
 	}
 }

@@ -23,14 +23,14 @@ func TestEvidence(t *testing.T) {
 		t.Helper()
 		r, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{})
 		if err != nil || len(r.GetRules()) != 1 {
-			t.Fatalf("rules %v, %v", r.GetRules(), err)
+			t.Fatalf("ListRules() = %v, %v; want 1 rule", r.GetRules(), err)
 		}
 		return r.GetRules()[0]
 	}
 	words := func(want string) {
 		t.Helper()
 		if got := show().GetRouterEvidence(); got != want {
-			t.Errorf("evidence %q, want %q", got, want)
+			t.Errorf("router_evidence = %q, want %q", got, want)
 		}
 	}
 	const unknown = "unknown: routers give no evidence over FlowSpec sessions"
@@ -49,11 +49,11 @@ func TestEvidence(t *testing.T) {
 	words("edge1 hitting, edge2 unknown")
 	e := show().GetEvidence()
 	if len(e) != 2 || e[0].GetPackets() != 7 || e[0].GetLastHit().AsTime().After(start0.Add(-2*time.Second)) || e[1].GetReported() != nil {
-		t.Errorf("evidence %v", e)
+		t.Errorf("evidence = %v, want 7 packets and a last hit at least 2s ago for edge1, and no report for edge2", e)
 	}
 	got, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "w")).Get(t.Context(), &pb.GetRequest{Id: m.GetId(), WithEvidence: true})
 	if err != nil || len(got.GetEvidence()) != 1 || got.GetEvidence()[0].GetRouters()[0].GetState() != pb.EvidenceState_EVIDENCE_STATE_HITTING {
-		t.Errorf("the mitigation's evidence is %v, %v", got.GetEvidence(), err)
+		t.Errorf("evidence of the mitigation = %v, %v; want one rule with state HITTING", got.GetEvidence(), err)
 	}
 
 	// The younger report counts, whichever node has it, and what it leaves out the router does not have.
@@ -74,11 +74,11 @@ func TestEvidence(t *testing.T) {
 		}
 		words("edge1 unknown, edge2 unknown")
 		if e := show().GetEvidence(); e[0].GetDetail() != detail || e[0].GetReported() == nil || e[0].GetPackets() != 0 || e[1].GetDetail() != "" {
-			t.Errorf("evidence %v, want the detail %q", e, detail)
+			t.Errorf("evidence = %v, want a report from edge1 alone, with no packets and the detail %q", e, detail)
 		}
 		peers, err := rules.ListPeers(t.Context(), &pb.ListPeersRequest{})
 		if s := peers.GetCounterSources(); err != nil || len(s) != 1 || s[0].GetRouter() != "edge1" || s[0].GetNode() != "n2" || s[0].GetState() != "incomplete" {
-			t.Errorf("sources %v, %v", s, err)
+			t.Errorf("counter sources = %v, %v; want edge1 at n2 with state incomplete", s, err)
 		}
 	}
 	l.later.Add(int64(31 * time.Second))
@@ -98,13 +98,13 @@ func TestEvidenceRefused(t *testing.T) {
 		{"a router without a document", "edge9", good, codes.NotFound, `there is no router "edge9"; there is edge1, edge2`},
 		{"no key", "edge1", &pb.RuleEvidence{Key: "dst", State: good.GetState()}, codes.InvalidArgument, "rules[0].key"},
 		{"absent", "edge1", &pb.RuleEvidence{Key: "01", State: pb.EvidenceState_EVIDENCE_STATE_ABSENT}, codes.InvalidArgument, "rules[0].state"},
-		{"a hit to come", "edge1", &pb.RuleEvidence{Key: "01", State: good.GetState(), SinceHit: durationpb.New(-1)}, codes.InvalidArgument, "rules[0].since_hit"},
+		{"negative since_hit", "edge1", &pb.RuleEvidence{Key: "01", State: good.GetState(), SinceHit: durationpb.New(-1)}, codes.InvalidArgument, "rules[0].since_hit"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := pb.NewEvidenceServiceClient(l.dial("n1", auth.Router, tt.router)).ReportEvidence(t.Context(), &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{tt.said}})
 			if status.Code(err) != tt.code || !strings.Contains(status.Convert(err).Message(), tt.text) {
-				t.Errorf("error %v, want %v with %q", err, tt.code, tt.text)
+				t.Errorf("ReportEvidence() error = %v, want %v with %q", err, tt.code, tt.text)
 			}
 		})
 	}

@@ -29,11 +29,11 @@ func TestExceptions(t *testing.T) {
 	id := startMitigation(t, conn, "203.0.113.77").GetId()
 	withdrawn, err := mitigations.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "survey", Id: id, Legitimate: true})
 	if err != nil || withdrawn.GetException().GetId() != id {
-		t.Fatalf("withdrawn: %v, %v", withdrawn, err)
+		t.Fatalf("Withdraw() = %v, %v; want exception %s", withdrawn, err, id)
 	}
 	list, err := mitigations.ListExceptions(t.Context(), &pb.ListExceptionsRequest{})
 	if err != nil || len(list.GetExceptions()) != 1 || list.GetExceptions()[0].GetReason() != "survey" {
-		t.Fatalf("listed: %v, %v", list, err)
+		t.Fatalf("ListExceptions() = %v, %v; want 1 exception with reason survey", list, err)
 	}
 
 	targets, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "flows")).ListTargets(t.Context(), &pb.ListTargetsRequest{})
@@ -42,13 +42,13 @@ func TestExceptions(t *testing.T) {
 		told = append(told, target.GetExceptions()...)
 	}
 	if err != nil || len(told) != 1 || len(told[0].GetMatches()) != 1 || told[0].GetBy()+told[0].GetReason() != "" {
-		t.Errorf("a detector is told %v, %v", told, err)
+		t.Errorf("exceptions sent to a detector = %v, %v; want one with 1 match, no author and no reason", told, err)
 	}
 
 	for i, want := range []codes.Code{codes.OK, codes.NotFound} {
 		_, err := mitigations.RemoveException(t.Context(), &pb.RemoveExceptionRequest{RequestId: want.String(), Reason: "over", Id: id})
 		if status.Code(err) != want {
-			t.Errorf("removal %d: %v, want %s", i+1, err, want)
+			t.Errorf("RemoveException() call %d: error = %v, want %s", i+1, err, want)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestPlannedException(t *testing.T) {
 	_, noAddress := add(0, 1e9, "sender")
 	for _, err := range []error{noRate, otherFamily, noAddress} {
 		if status.Code(err) != codes.InvalidArgument {
-			t.Errorf("got %v, want an invalid argument", err)
+			t.Errorf("AddException() with an invalid rate or source: error = %v, want InvalidArgument", err)
 		}
 	}
 	later, errLater := add(time.Hour, 1e9)

@@ -39,13 +39,13 @@ func incidentLab(t *testing.T) (*lab, map[string]string) {
 	for range 2 {
 		page, err := client.ListIncidents(t.Context(), req)
 		if err != nil || len(page.GetIncidents()) != 1 {
-			t.Fatalf("%v, %v", page, err)
+			t.Fatalf("ListIncidents(limit 1) = %v, %v; want 1 incident", page, err)
 		}
 		ids[page.GetIncidents()[0].GetCustomer()] = page.GetIncidents()[0].GetId()
 		req.PageToken = page.GetNextPageToken()
 	}
 	if len(ids) != 2 || req.GetPageToken() != "" {
-		t.Fatalf("%v, and then %q", ids, req.GetPageToken())
+		t.Fatalf("after two pages: incidents %v, next token %q; want 2 customers and no token", ids, req.GetPageToken())
 	}
 	return l, ids
 }
@@ -55,7 +55,7 @@ func TestGetAttackShowsThatOfTheMitigation(t *testing.T) {
 	r, err := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &pb.GetAttackRequest{Mitigation: "M1"})
 	a := r.GetSummary().GetAttack()
 	if a.GetVector() != "dns_amplification" || a.GetPeakBitsPerSecond() != 1e9 || a.GetIncident() != ids["uni-a"] || r.GetIncident().GetPeakBitsPerSecond() != 3e9 {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("GetAttack(M1) = %v, %v; want dns_amplification with peak 1e9 in incident %s with peak 3e9", r, err, ids["uni-a"])
 	}
 }
 
@@ -69,17 +69,17 @@ func TestMarkIncident(t *testing.T) {
 		{Id: "I20200101-000000-00000000", Reason: "a"}: codes.NotFound,
 	} {
 		if _, err := client.MarkIncident(t.Context(), req); status.Code(err) != want {
-			t.Errorf("%v: %v, want %v", req, err, want)
+			t.Errorf("MarkIncident(%v) error = %v, want %v", req, err, want)
 		}
 	}
 	for _, marked := range []bool{true, false} { // the clock stands still
 		r, err := client.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
 		if err != nil || !slices.Equal(r.GetAnnounced(), []string{"M1"}) {
-			t.Fatalf("%v, %v", r, err)
+			t.Fatalf("MarkIncident() = %v, %v; want announced = [M1]", r, err)
 		}
 		got, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["uni-a"]})
 		if mark := got.GetIncident().GetMark(); mark.GetNotAnAttack() != marked || mark.GetBy() != "operator/alice" {
-			t.Errorf("%v, %v", mark, err)
+			t.Errorf("mark = %v, %v; want not_an_attack = %v by operator/alice", mark, err, marked)
 		}
 	}
 }
@@ -88,19 +88,19 @@ func TestCustomerIncidents(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Customer, "uni-a/bob"))
 	if _, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["lab-b"]}); status.Code(err) != codes.NotFound {
-		t.Errorf("another customer's incident: %v", err)
+		t.Errorf("GetIncident(another customer's) error = %v, want NotFound", err)
 	}
 	list, err := client.ListIncidents(t.Context(), &pb.ListIncidentsRequest{})
 	if err != nil || len(list.GetIncidents()) != 1 {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("ListIncidents() = %v, %v; want 1 incident", list, err)
 	}
 	own, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["uni-a"]})
 	if err != nil || len(own.GetIncident().GetTimeline()) == 0 {
-		t.Fatalf("%v, %v", own, err)
+		t.Fatalf("GetIncident(own) = %v, %v; want a timeline", own, err)
 	}
 	for _, secret := range []string{"fnm", "policy", ids["lab-b"]} {
 		if strings.Contains(own.String(), secret) {
-			t.Errorf("the customer sees %q: %v", secret, own)
+			t.Errorf("customer's incident contains %q, want it hidden: %v", secret, own)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestListAttacksUntil(t *testing.T) {
 		req := &pb.ListAttacksRequest{Since: timestamppb.New(start0.Add(-time.Hour)), Until: timestamppb.New(start0.Add(end))}
 		list, err := client.ListAttacks(t.Context(), req)
 		if err != nil || len(list.GetRecorded()) != want {
-			t.Errorf("until %s after their start: %v, %v", end, list.GetRecorded(), err)
+			t.Errorf("ListAttacks(until start + %s) = %v, %v; want %d recorded attacks", end, list.GetRecorded(), err, want)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func TestIncidentsOfAnUnknownCustomer(t *testing.T) {
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for customer, want := range map[string]codes.Code{"uni-a": codes.OK, "deleted": codes.OK, "uni-x": codes.NotFound} {
 		if _, err := client.ListIncidents(t.Context(), &pb.ListIncidentsRequest{Customer: customer}); status.Code(err) != want {
-			t.Errorf("%s: %v, want %v", customer, err, want)
+			t.Errorf("ListIncidents(%s) error = %v, want %v", customer, err, want)
 		}
 	}
 }

@@ -65,7 +65,7 @@ func TestPartsOfNobody(t *testing.T) {
 		start := time.Now()
 		time.AfterFunc(time.Second, leave)
 		if _, err := next(); !errors.Is(err, context.Canceled) || time.Since(start) != time.Second {
-			t.Errorf("got %v after %s", err, time.Since(start))
+			t.Errorf("next() error = %v after %s, want context.Canceled after 1s", err, time.Since(start))
 		}
 	})
 }

@@ -69,34 +69,34 @@ func TestDocumentsInParts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := len(planned.GetPlan().GetAdded()); n != len(docs) {
-		t.Errorf("planned are %d documents, want %d", n, len(docs))
+		t.Errorf("plan adds %d documents, want %d", n, len(docs))
 	}
 	req := &pb.ApplyRequest{RequestId: "r1", Reason: "test", Documents: docs, Deletes: []*pb.DocumentRef{{Kind: "ProtectedBlock", Name: "nobody"}}}
 	err := api.Invoke(ctx, conn, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{})
 	if v := api.FieldViolations(err); len(v) != 1 || v[0].GetField() != "deletes[0]" {
-		t.Errorf("a document is to be deleted that does not exist: %v", err)
+		t.Errorf("Apply() that deletes an unknown document: error = %v, want one violation of deletes[0]", err)
 	}
 	req.Deletes = nil
 	for _, repeated := range []bool{false, true} {
 		var applied pb.ApplyResponse
 		if err := api.Invoke(ctx, conn, pb.InventoryService_Apply_FullMethodName, req, &applied); err != nil || applied.GetWrite().GetRepeatedRequest() != repeated {
-			t.Fatalf("%v: %v", applied.GetWrite(), err)
+			t.Fatalf("Apply() write = %v, %v; want repeated_request = %v", applied.GetWrite(), err, repeated)
 		}
 	}
 	if _, there := l.fake.State().Customer(inventory.CustomerID(manyID(3999))); !there || l.fake.State().LinkCount() != before {
-		t.Error("the last customer is not there, or links are gone")
+		t.Errorf("after Apply: last customer exists = %v with %d links, want true with %d", there, l.fake.State().LinkCount(), before)
 	}
 	if conn.unary != 0 || conn.streams != 4 {
-		t.Errorf("%d calls, %d streams", conn.unary, conn.streams)
+		t.Errorf("got %d unary calls and %d streams, want 0 and 4", conn.unary, conn.streams)
 	}
 
 	old := &counted{ClientConnInterface: l.dial("n1", auth.Admin, "root"), old: true}
 	if err := api.Invoke(t.Context(), old, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); err != nil || old.unary != 1 {
-		t.Errorf("an older node: %d calls: %v", old.unary, err)
+		t.Errorf("Apply() on an older node: got %d unary calls and error %v, want 1 and nil", old.unary, err)
 	}
 	viewer := l.dial("n1", auth.Viewer, "eve")
 	if err := api.Invoke(t.Context(), viewer, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("a viewer: %v", err)
+		t.Errorf("Apply() as a viewer: error = %v, want PermissionDenied", err)
 	}
 }
 
@@ -119,10 +119,10 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 	} {
 		a := ask(t, web, http.MethodPost, url+row.path, row.body)
 		if a.code != row.code || !strings.Contains(a.body, row.text) {
-			t.Errorf("%s: %d %s", row.name, a.code, a.body)
+			t.Errorf("%s: got %d %s, want %d with %q", row.name, a.code, a.body, row.code, row.text)
 		}
 		if _, there := l.fake.State().Customer("one"); there != (row.name == "applied" || row.name == "too long for one body") {
-			t.Errorf("%s: the first customer is there: %v", row.name, there)
+			t.Errorf("%s: customer \"one\" exists = %v, want %v", row.name, there, !there)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestTooManyDocuments(t *testing.T) {
 		most int // parts that are taken
 		text string
 	}{
-		{"octets", []*pb.Document{long}, 9, "64 MiB uncompressed"},
+		{"uncompressed", []*pb.Document{long}, 9, "64 MiB uncompressed"},
 		{"compressed", []*pb.Document{noisy}, 2, "8 MiB compressed"},
 		{"memory", empty, 3, "more memory than one request may: 80 MiB"},
 	} {
@@ -160,7 +160,7 @@ func TestTooManyDocuments(t *testing.T) {
 			}
 		}
 		if _, err = stream.CloseAndRecv(); api.ErrorReason(err) != api.ReasonTooLarge || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("%s: %v", row.name, err)
+			t.Errorf("%s: PlanParts() error = %v, want reason %s with %q", row.name, err, api.ReasonTooLarge, row.text)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func TestPartsInTurn(t *testing.T) {
 	first := open()
 	short := &pb.PlanRequest{Documents: manyCustomers(1)}
 	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), short); err != nil {
-		t.Errorf("a short plan waits for a long one: %v", err)
+		t.Errorf("small Plan() during a multipart request: error = %v, want nil", err)
 	}
 	var second chan error
 	for late := time.Now().Add(8 * time.Second); second == nil; {
@@ -193,17 +193,17 @@ func TestPartsInTurn(t *testing.T) {
 		select {
 		case err := <-answered: // on a busy machine it may reach the node before the first one
 			if err != nil || time.Now().After(late) {
-				t.Fatalf("the second plan did not wait for the first: %v", err)
+				t.Fatalf("second plan returned with error %v, want it to wait for the first", err)
 			}
 		case <-time.After(300 * time.Millisecond):
 			second = answered
 		}
 	}
 	if _, err := first.CloseAndRecv(); err != nil {
-		t.Errorf("the first plan: %v", err)
+		t.Errorf("first plan: error = %v, want nil", err)
 	}
 	if err := <-second; err != nil {
-		t.Errorf("the second plan: %v", err)
+		t.Errorf("second plan: error = %v, want nil", err)
 	}
 }
 
@@ -220,9 +220,9 @@ func TestIdleParts(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := api.Invoke(ctx, l.dial("n1", auth.Admin, "root"), pb.InventoryService_Plan_FullMethodName, &pb.PlanRequest{Documents: manyCustomers(4000)}, &pb.PlanResponse{}); err != nil {
-		t.Errorf("an administrator's plan: %v", err)
+		t.Errorf("admin's large plan: error = %v, want nil", err)
 	}
 	if _, err := idle.CloseAndRecv(); err != nil {
-		t.Errorf("the plan that was not finished: %v", err)
+		t.Errorf("finishing the stalled plan: error = %v, want nil", err)
 	}
 }

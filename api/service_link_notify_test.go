@@ -40,12 +40,12 @@ func TestNotifyLinks(t *testing.T) {
 	}
 	shown, err := notify(&pb.NotifyLinksRequest{Preview: true, Block: "links-1"})
 	if err != nil || len(shown.GetLetters()) != 1 || !strings.Contains(shown.GetLetters()[0].GetText(), "198.51.100.0/31") || shown.GetWrite() != nil {
-		t.Fatalf("preview: %v, %v", shown, err)
+		t.Fatalf("NotifyLinks(preview) = %v, %v; want 1 email about 198.51.100.0/31 and no write", shown, err)
 	}
 	send := &pb.NotifyLinksRequest{RequestId: "a", Reason: "batch 1"}
 	for range 2 {
 		if out, err := notify(send); err != nil || out.GetWrite().GetIndex() == 0 {
-			t.Errorf("sending: %v, %v", out, err)
+			t.Errorf("NotifyLinks() = %v, %v; want a write with a non-zero index", out, err)
 		}
 	}
 	waiting := 0
@@ -53,7 +53,7 @@ func TestNotifyLinks(t *testing.T) {
 		waiting++
 	}
 	if waiting != len(shown.GetLetters()[0].GetTo()) {
-		t.Errorf("%d letters wait, want one for each of %v", waiting, shown.GetLetters()[0].GetTo())
+		t.Errorf("got %d queued emails, want one for each of %v", waiting, shown.GetLetters()[0].GetTo())
 	}
 	for _, row := range []struct {
 		name string
@@ -61,12 +61,12 @@ func TestNotifyLinks(t *testing.T) {
 		code codes.Code
 		why  string
 	}{
-		{"nobody", &pb.NotifyLinksRequest{Preview: true, Customers: []string{"x"}}, codes.NotFound, string(reason.UnknownCustomer)},
+		{"unknown customer", &pb.NotifyLinksRequest{Preview: true, Customers: []string{"x"}}, codes.NotFound, string(reason.UnknownCustomer)},
 		{"no block", &pb.NotifyLinksRequest{Preview: true, Block: "x"}, codes.NotFound, string(reason.UnknownBlock)},
 		{"no reason", &pb.NotifyLinksRequest{RequestId: "b"}, codes.InvalidArgument, ""},
 	} {
 		if _, err := notify(row.req); status.Code(err) != row.code || api.ErrorReason(err) != row.why {
-			t.Errorf("%s: %v", row.name, err)
+			t.Errorf("%s: NotifyLinks() error = %v, want %v with reason %q", row.name, err, row.code, row.why)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestLinkService(t *testing.T) {
 	plan := &pb.LinkPlan{Customer: "uni-a", Owner: "Kim", Deadline: (today + 10).String(), MovesTo: []string{"203.0.113.9"}}
 	said, err := links.PlanLinks(t.Context(), &pb.PlanLinksRequest{RequestId: "a", Reason: "called", Plan: plan})
 	if err != nil || !strings.Contains(said.GetText(), "moves to 203.0.113.9") {
-		t.Fatalf("PlanLinks() = %v, %v", said, err)
+		t.Fatalf("PlanLinks() = %v, %v; want a text with \"moves to 203.0.113.9\"", said, err)
 	}
 	if _, err := links.PlanLinks(t.Context(), &pb.PlanLinksRequest{RequestId: "b", Reason: "plan", Block: "links-1", Due: (today + 20).String()}); err != nil {
 		t.Fatal(err)
@@ -79,14 +79,14 @@ func TestLinkService(t *testing.T) {
 		"flows it sends; operator/alice the plan was recorded: called; operator/alice block links-1 got the date " + (today + 20).String() + ": plan; operator/alice block links-1 has a counting filter at the edge: ticket 7",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("summary, links, plan, counts and events (-want +got):\n%s", diff)
 	}
 	l.fake.Advance(4 * 24 * time.Hour)
 	if err := l.fake.Put(&policy.PutLease{}); err != nil {
 		t.Fatal(err)
 	}
 	if sum, err = links.GetLinkSummary(t.Context(), &pb.GetLinkSummaryRequest{}); sum.GetProblem() != "no flows have been judged since "+(today-1).String() {
-		t.Errorf("problem %q, %v", sum.GetProblem(), err)
+		t.Errorf("4 days later: problem = %q, %v; want \"no flows have been judged since %s\"", sum.GetProblem(), err, (today - 1).String())
 	}
 }
 
@@ -103,7 +103,7 @@ func TestLinkStrays(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{"198.51.100.9 (no link has it)"}, sum.GetBlocks()[0].GetHeldBackBy()); diff != "" {
-		t.Errorf("what holds the block back (-want +got):\n%s", diff)
+		t.Errorf("held_back_by (-want +got):\n%s", diff)
 	}
 }
 
@@ -132,17 +132,17 @@ func TestLinkServiceRefuses(t *testing.T) {
 		code codes.Code
 		why  string
 	}{
-		{"a day in words", planned(&pb.LinkPlan{Customer: "uni-a", Deadline: "soon"}), codes.InvalidArgument, ""},
-		{"no address", planned(&pb.LinkPlan{Customer: "uni-a", MovesTo: []string{"nat"}}), codes.InvalidArgument, ""},
-		{"a plan for nobody", planned(&pb.LinkPlan{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
-		{"links of nobody", listed(&pb.ListLinksRequest{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
-		{"links in no block", listed(&pb.ListLinksRequest{Block: "x"}), codes.NotFound, string(reason.UnknownBlock)},
-		{"another page token", listed(&pb.ListLinksRequest{PageToken: "x"}), codes.InvalidArgument, ""},
-		{"no filter", filtered("links-1", ""), codes.InvalidArgument, ""},
-		{"another filter", filtered("links-1", "open"), codes.InvalidArgument, ""},
-		{"a filter for no block", filtered("x", "none"), codes.NotFound, string(reason.UnknownBlock)},
-		{"no link", noLink, codes.NotFound, api.ReasonNotFound},
-		{"no prefix", noAddress, codes.InvalidArgument, ""},
+		{"invalid deadline", planned(&pb.LinkPlan{Customer: "uni-a", Deadline: "soon"}), codes.InvalidArgument, ""},
+		{"invalid moves_to", planned(&pb.LinkPlan{Customer: "uni-a", MovesTo: []string{"nat"}}), codes.InvalidArgument, ""},
+		{"plan for an unknown customer", planned(&pb.LinkPlan{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
+		{"links of an unknown customer", listed(&pb.ListLinksRequest{Customer: "x"}), codes.NotFound, string(reason.UnknownCustomer)},
+		{"links of an unknown block", listed(&pb.ListLinksRequest{Block: "x"}), codes.NotFound, string(reason.UnknownBlock)},
+		{"invalid page token", listed(&pb.ListLinksRequest{PageToken: "x"}), codes.InvalidArgument, ""},
+		{"empty filter", filtered("links-1", ""), codes.InvalidArgument, ""},
+		{"unknown filter", filtered("links-1", "open"), codes.InvalidArgument, ""},
+		{"filter for an unknown block", filtered("x", "none"), codes.NotFound, string(reason.UnknownBlock)},
+		{"address in no link", noLink, codes.NotFound, api.ReasonNotFound},
+		{"invalid link address", noAddress, codes.InvalidArgument, ""},
 	} {
 		if status.Code(row.err) != row.code || api.ErrorReason(row.err) != row.why {
 			t.Errorf("%s: %v %s (%v), want %v %s", row.name, status.Code(row.err), api.ErrorReason(row.err), row.err, row.code, row.why)

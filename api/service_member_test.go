@@ -29,7 +29,7 @@ func TestMembership(t *testing.T) {
 	audited := func(object string) {
 		t.Helper()
 		if head, _ := l.fake.State().AuditHead(); head.By != "admin/root" || head.Reason == "" || !slices.Contains(head.Objects, object) {
-			t.Errorf("the audit says %+v, want %s", head, object)
+			t.Errorf("last audit record = %+v, want one by admin/root with a reason and the object %s", head, object)
 		}
 	}
 	n3 := l.nodes["n3"]
@@ -43,7 +43,7 @@ func TestMembership(t *testing.T) {
 	} {
 		n3.ctrl.Joining.Store(row.joining)
 		if err := join(row.name, row.address); api.ErrorReason(err) != api.ReasonNotJoining || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("%s at %s: %v", row.name, row.address, err)
+			t.Errorf("Join(%s at %s) error = %v, want reason %s with %q", row.name, row.address, err, api.ReasonNotJoining, row.text)
 		}
 	}
 	for _, row := range []struct{ address, text string }{
@@ -55,7 +55,7 @@ func TestMembership(t *testing.T) {
 		{"[::]:7400", "nobody can connect to it"},
 	} {
 		if err := join("n3", row.address); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "api_address: ") || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("at %s: %v", row.address, err)
+			t.Errorf("Join(n3 at %s) error = %v, want InvalidArgument for api_address with %q", row.address, err, row.text)
 		}
 	}
 	if err := join("n3", n3.addr); err != nil {
@@ -64,31 +64,31 @@ func TestMembership(t *testing.T) {
 	audited("Member/n3")
 	moved, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded", To: "n3"})
 	if err != nil || moved.GetLeader() != "n3" {
-		t.Fatalf("%v, %v", moved, err)
+		t.Fatalf("TransferLeader(n3) = %v, %v; want leader n3", moved, err)
 	}
 	audited("Member/n3")
 	again, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded", To: "n3"})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() {
-		t.Errorf("a repeated transfer: %v, %v", again, err)
+		t.Errorf("repeated TransferLeader() = %v, %v; want repeated_request", again, err)
 	}
 	l.fake.Lead("n1")
 	removed, err := admin.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r", Reason: "broken", Name: "n3"})
 	if err != nil || removed.GetSilentAtLatest() == nil || !strings.Contains(removed.GetText(), "n1, n2") {
-		t.Fatalf("%v, %v", removed, err)
+		t.Fatalf("Remove(n3) = %v, %v; want silent_at_latest and a text with \"n1, n2\"", removed, err)
 	}
 	audited("Member/n3")
 	if _, err := admin.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r2", Reason: "x", Name: "n9"}); status.Code(err) != codes.NotFound {
-		t.Errorf("nobody was removed: %v", err)
+		t.Errorf("Remove(n9) error = %v, want NotFound", err)
 	}
 	// Its certificate is as good as ever, and no use any more: it could speak for anybody otherwise.
 	_, err = pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3")).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
 	if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "n3 is no member") {
-		t.Errorf("a removed member was heard: %v", err)
+		t.Errorf("LocalStatus() as a removed member: error = %v, want Unauthenticated with \"n3 is no member\"", err)
 	}
 	// Whoever asks it is not the one who is unknown, and has to ask another node.
 	_, err = pb.NewClusterServiceClient(l.dial("n3", auth.Admin, "root")).Freeze(t.Context(), &pb.FreezeRequest{RequestId: "f", Reason: "x"})
 	if status.Code(err) != codes.Unavailable {
-		t.Errorf("a write through a removed member: %v", err)
+		t.Errorf("Freeze() through a removed member: error = %v, want Unavailable", err)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestJoinWithinReach(t *testing.T) {
 			continue
 		}
 		if api.ErrorReason(err) != api.ReasonNotJoining || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("%s: %v", row.name, err)
+			t.Errorf("%s: Join() error = %v, want reason %s with %q (nil if that is empty)", row.name, err, api.ReasonNotJoining, row.text)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func TestLeaderStays(t *testing.T) {
 	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
 	_, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded"})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "nobody is level") {
-		t.Errorf("%v", err)
+		t.Errorf("TransferLeader() error = %v, want FailedPrecondition with \"nobody is level\"", err)
 	}
 }
 
@@ -140,14 +140,14 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 		return client.FinalizeLevel(t.Context(), &pb.FinalizeLevelRequest{RequestId: "f", Reason: "all upgraded"})
 	}
 	if st, err := client.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.GetLevel() != 1 || st.GetNodes()[2].GetLevel() != uint32(policy.LevelMax) {
-		t.Errorf("%v, %v", st, err)
+		t.Errorf("Status() = %v, %v; want cluster level 1, and level %d on n3", st, err, policy.LevelMax)
 	}
 	done, err := finalize()
 	if err != nil || done.GetLevel() != uint32(policy.LevelMax) {
-		t.Fatalf("%v, %v", done, err)
+		t.Fatalf("FinalizeLevel() = %v, %v; want level %d", done, err, policy.LevelMax)
 	}
 	if _, begun := l.fake.State().AuditHead(); !begun {
-		t.Error("the audit chain has not begun")
+		t.Error("after FinalizeLevel: no audit head, want the audit chain to have started")
 	}
 
 	l = newLab(t, "n1", "n2", "n3")
@@ -156,10 +156,10 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l.nodes["n3"].stop()
 	client = pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	if _, err := finalize(); api.ErrorReason(err) != api.ReasonLevelTooEarly || !strings.Contains(err.Error(), "n3 (does not answer)") {
-		t.Errorf("with a silent node: %v", err)
+		t.Errorf("FinalizeLevel() with n3 stopped: error = %v, want reason %s that names n3", err, api.ReasonLevelTooEarly)
 	}
-	if l.fake.State().Level() != policy.LevelFirst {
-		t.Error("it was finalized all the same")
+	if got := l.fake.State().Level(); got != policy.LevelFirst {
+		t.Errorf("cluster level after the failed FinalizeLevel = %d, want %d", got, policy.LevelFirst)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestCanaryTimeAtTheFirstLevel(t *testing.T) {
 			Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", MaxPieces: &pieces, CanaryTime: durationpb.New(row.time)}},
 		}}})
 		if (err == nil) != row.ok || err != nil && api.ErrorReason(err) != string(reason.Level) {
-			t.Errorf("%s: %v", row.time, err)
+			t.Errorf("Apply(canary_time %s) error = %v, want success = %v, and otherwise reason %s", row.time, err, row.ok, reason.Level)
 		}
 	}
 }

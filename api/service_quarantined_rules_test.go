@@ -20,7 +20,7 @@ import (
 // until waits for a State in which cond holds.
 func (l *lab) until(what string, cond func() bool) {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeoutCause(l.t.Context(), time.Minute, errors.New(what+" did not come"))
+	ctx, cancel := context.WithTimeoutCause(l.t.Context(), time.Minute, errors.New("timed out waiting for "+what))
 	defer cancel()
 	for {
 		updated := l.nodes["n1"].ctrl.Updated()
@@ -55,15 +55,15 @@ func TestConvictions(t *testing.T) {
 	}
 	off := rules.GetRules()[0].GetKeptOff()
 	if len(off) != 1 || off[0].GetRouter() != "edge1" || off[0].GetBy() != "member/n2" || off[0].GetSaid() != "code 3(update message error)" {
-		t.Errorf("kept off: %v", off)
+		t.Errorf("kept_off = %v, want one entry for edge1 by member/n2 with the router's error", off)
 	}
 	release := &pb.ReleaseRulesRequest{RequestId: "r1", Reason: "its software is new", Router: "edge1"}
 	r, err := pb.NewRuleServiceClient(alice).ReleaseRules(t.Context(), release)
 	if err != nil || !strings.Contains(r.GetText(), "1 rule") || l.fake.State().QuarantinedRuleCount() != 0 {
-		t.Errorf("released: %v, %v", r, err)
+		t.Errorf("ReleaseRules() = %v, %v; want 1 rule released and none left in quarantine", r, err)
 	}
 	if head, _ := l.fake.State().AuditHead(); head.By != "operator/alice" || head.RequestID != "r1" || !slices.Contains(head.Objects, "Router/edge1") {
-		t.Errorf("the audit's last record is %+v", head)
+		t.Errorf("last audit record = %+v, want request r1 by operator/alice on Router/edge1", head)
 	}
 	got, err := pb.NewMitigationServiceClient(alice).Get(t.Context(), &pb.GetRequest{Id: started.GetId()})
 	if err != nil {
@@ -74,10 +74,10 @@ func TestConvictions(t *testing.T) {
 		told = append(told, ev.GetWhat())
 	}
 	if text := strings.Join(told, " "); !strings.Contains(text, "kept-off let-in") {
-		t.Errorf("the story is %s", text)
+		t.Errorf("history events = %q, want them to contain \"kept-off let-in\"", text)
 	}
 	release.RequestId, release.Key = "r2", "x"
 	if _, err := pb.NewRuleServiceClient(alice).ReleaseRules(t.Context(), release); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("a key that is none: %v", err)
+		t.Errorf("ReleaseRules(key \"x\") error = %v, want InvalidArgument", err)
 	}
 }

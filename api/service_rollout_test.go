@@ -30,17 +30,17 @@ func TestGoingLive(t *testing.T) {
 	} {
 		set, err := rollout.SetMode(t.Context(), &pb.SetModeRequest{RequestId: step.name, Reason: step.name, Mode: step.mode, All: true})
 		if err != nil || len(set.GetRunning()) != step.running {
-			t.Fatalf("%s: %v, %v", step.name, set, err)
+			t.Fatalf("%s: SetMode() = %v, %v; want %d running mitigations", step.name, set, err, step.running)
 		}
 		targets, err := collector.ListTargets(t.Context(), &pb.ListTargetsRequest{})
 		if err != nil || targets.GetDetection().GetMode() != step.mode {
-			t.Errorf("%s: collectors get %v, %v", step.name, targets.GetDetection(), err)
+			t.Errorf("%s: ListTargets() detection = %v, %v; want mode %s", step.name, targets.GetDetection(), err, step.mode)
 		}
 		signals := []*pb.Signal{signal(step.name, 1, pb.SignalKind_SIGNAL_KIND_START)}
 		signals[0].Targets = []string{step.target}
 		answer, err := collector.Report(t.Context(), &pb.ReportRequest{Signals: signals})
 		if err != nil || l.fake.State().ActiveCount() != step.active {
-			t.Errorf("%s: %v, %v", step.name, answer, err)
+			t.Errorf("%s: Report() = %v, %v; want %d active mitigations afterwards", step.name, answer, err, step.active)
 		}
 	}
 }
@@ -52,6 +52,6 @@ func TestModeWithoutACollectorWarns(t *testing.T) {
 	set, err := rollout.SetMode(t.Context(), &pb.SetModeRequest{RequestId: "a", Reason: "test", Mode: "observe", All: true})
 	warnings := set.GetSummary().GetWarnings()
 	if err != nil || len(warnings) != 1 || warnings[0].GetKind() != "no_collector" {
-		t.Errorf("%v, %v", set, err)
+		t.Errorf("SetMode() = %v, %v; want one warning of kind no_collector", set, err)
 	}
 }

@@ -34,13 +34,13 @@ func TestRuleOfRouter(t *testing.T) {
 	}
 	route, ok := s.Route(m.Key())
 	if !ok {
-		t.Fatal("no route")
+		t.Fatal("Route() found nothing, want the route of M1 and M2")
 	}
 	for router, want := range map[string]string{
 		"": "dst 203.0.113.7/32 => discard", "edge1": "dst 203.0.113.7/32 => discard", "core1": "dst 203.0.113.7/32 => rate 8Mbps",
 	} {
 		if got := ruleProto(s, m.Key(), route, []nodeStatus{{}}, nil, router); got.GetRule() != want || want != "dst 203.0.113.7/32 => "+got.GetActions()[0] {
-			t.Errorf("asked for %q: %s, actions %q, want %s", router, got.GetRule(), got.GetActions(), want)
+			t.Errorf("ruleProto(router %q) = %s with actions %q, want %s", router, got.GetRule(), got.GetActions(), want)
 		}
 	}
 }
@@ -66,12 +66,12 @@ func TestUpstreamsOfRouter(t *testing.T) {
 	k := wanted.UpstreamKey(p)
 	route, ok := s.Route(k)
 	if !ok {
-		t.Fatal("no route")
+		t.Fatal("Route() found nothing, want the upstream route")
 	}
 	for router, want := range map[string]string{"": "upstream transit-a, transit-b", "edge1": "upstream transit-a", "edge2": "upstream transit-b"} {
 		got := ruleProto(s, k, route, []nodeStatus{{}}, nil, router)
 		if got.GetRule() != "dst 203.0.113.7/32 => "+want || got.GetActions()[0] != want {
-			t.Errorf("asked for %q: %s, actions %q, want %s", router, got.GetRule(), got.GetActions(), want)
+			t.Errorf("ruleProto(router %q) = %s with actions %q, want the action %s", router, got.GetRule(), got.GetActions(), want)
 		}
 	}
 }

@@ -90,19 +90,19 @@ func TestVouchFor(t *testing.T) {
 	start := &pb.StartRequest{RequestId: "a", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &pb.Action{Discard: true}}
 	r, err := dial(auth.Identity{Role: auth.Operator, Name: "alice", Account: "a1"}).Start(t.Context(), start)
 	if by := r.GetMitigation().GetBy(); err != nil || by != "operator/alice;account=a1" {
-		t.Errorf("started by %q, %v", by, err)
+		t.Errorf("Start() by = %q, %v; want operator/alice;account=a1", by, err)
 	}
 	if _, err := dial(auth.Identity{Role: auth.Viewer, Name: "eve", Account: "a2"}).Start(t.Context(), start); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("a viewer starts: %v", err)
+		t.Errorf("Start() as a viewer: error = %v, want PermissionDenied", err)
 	}
 	l.token("eyes", "viewer")
 	eyes := dial(auth.Identity{Role: auth.Viewer, Name: "eyes", Token: "eyes"})
 	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); err != nil {
-		t.Errorf("with a token: %v", err)
+		t.Errorf("List() with a valid token: error = %v, want nil", err)
 	}
 	l.revoke("eyes")
 	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("with a token that was revoked: %v", err)
+		t.Errorf("List() with a revoked token: error = %v, want Unauthenticated", err)
 	}
 	for _, id := range []auth.Identity{
 		{},
@@ -115,7 +115,7 @@ func TestVouchFor(t *testing.T) {
 		{Role: auth.Operator, Name: "alice", Token: "t", Account: "a"},
 	} {
 		if _, err := auth.VouchFor(id); err == nil {
-			t.Errorf("VouchFor(%v) is fine", id)
+			t.Errorf("VouchFor(%v) succeeded, want an error", id)
 		}
 	}
 }
@@ -127,10 +127,10 @@ func TestRevokeSignIns(t *testing.T) {
 	desk := pb.NewDeskServiceClient(l.dial("n2", auth.Admin, "root"))
 	r, err := desk.RevokeSignIns(t.Context(), &pb.RevokeSignInsRequest{RequestId: "a", Reason: "left", Name: "alice"})
 	if err != nil || l.fake.State().SignInsRevoked("operator/alice;account=x") == 0 || r.GetText() == "" {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("RevokeSignIns(alice) = %v, %v; want a text and a stored revocation", r, err)
 	}
 	_, err = desk.RevokeSignIns(t.Context(), &pb.RevokeSignInsRequest{RequestId: "b", Reason: "left", Name: "a b"})
 	if f := api.FieldViolations(err); len(f) != 1 || f[0].GetField() != "name" {
-		t.Errorf("a name that is none: %v", err)
+		t.Errorf("RevokeSignIns(\"a b\") error = %v, want one violation of name", err)
 	}
 }

@@ -28,7 +28,7 @@ func TestReadAhead(t *testing.T) {
 		{"small ones", []*pb.StreamSignalsRequest{of(1), of(0), of(2)}, [][]int{{1, 0, 2}}},
 		{"more than a batch", []*pb.StreamSignalsRequest{of(600), of(400), of(1)}, [][]int{{600, 400}, {1}}},
 		{"one that is too long is alone", []*pb.StreamSignalsRequest{of(1), of(MaxBatch + 1), of(0)}, [][]int{{1}, {MaxBatch + 1}, {0}}},
-		{"so is one of many octets", []*pb.StreamSignalsRequest{large, large}, [][]int{{1}, {1}}},
+		{"one with many bytes is alone", []*pb.StreamSignalsRequest{large, large}, [][]int{{1}, {1}}},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestReadAhead(t *testing.T) {
 					got = append(got, sizes)
 				}
 				if diff := cmp.Diff(row.want, got); diff != "" {
-					t.Errorf("(-want +got):\n%s", diff)
+					t.Errorf("batch sizes from popAll (-want +got):\n%s", diff)
 				}
 			})
 		})

@@ -26,7 +26,7 @@ func TestDetectionSettings(t *testing.T) {
 	}
 	good := &pb.DetectionSettings{Mode: "observe", MinRate: "200Mbps", MinPackets: "50kpps", Trusted: []string{"198.51.100.0/24"}}
 	if err := apply("early", good); err == nil {
-		t.Error("settings are stored below level 5")
+		t.Error("Apply() of detection settings below cluster level 5 succeeded, want an error")
 	}
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
@@ -35,7 +35,7 @@ func TestDetectionSettings(t *testing.T) {
 		"mode": {Mode: "off"}, "min_rate": {MinRate: "200bps"}, "min_packets": {MinPackets: "5Mbps"}, "trusted": {Trusted: []string{"0.0.0.0/0"}},
 	} {
 		if err := apply(name, bad); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "detection."+name) {
-			t.Errorf("a bad %s: %v", name, err)
+			t.Errorf("Apply() with an invalid %s: error = %v, want InvalidArgument that names the field", name, err)
 		}
 	}
 	asInTheFile := &pb.DetectionSettings{MinPackets: "50000", Trusted: []string{"192.0.2.7"}}
@@ -49,7 +49,7 @@ func TestDetectionSettings(t *testing.T) {
 		signals := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, detector))
 		told, err := signals.ListTargets(t.Context(), &pb.ListTargetsRequest{})
 		if err != nil || !proto.Equal(told.GetDetection(), want) || !proto.Equal(told.GetTargets()[0].GetDetection(), good) {
-			t.Errorf("%s is told %v, %v", detector, told, err)
+			t.Errorf("ListTargets() as %s = %v, %v; want detector settings {%v} and customer settings {%v}", detector, told, err, want, good)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 				}
 				if len(got) != 1 || got[0].GetNode() != "n3" || !slices.Equal(got[0].GetRouters(), []string{"edge1", "edge2"}) ||
 					!strings.HasPrefix(got[0].GetDetail(), tt.detail) || got[0].GetUntil() == nil {
-					t.Errorf("%s names %v, want n3 which %s", what, got, tt.detail)
+					t.Errorf("%s: still_carried = %v, want n3 with edge1, edge2, a deadline and the detail %q", what, got, tt.detail)
 				}
 			}
 			applied, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")})
@@ -61,24 +61,24 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 			found, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.77"})
 			check("lookup", found.GetStillCarried(), err)
 			if !strings.Contains(found.GetText(), "may still be announced by n3") {
-				t.Errorf("lookup says %q", found.GetText())
+				t.Errorf("Lookup() text = %q, want it to contain \"may still be announced by n3\"", found.GetText())
 			}
 
 			// The speaker of n3 asks what is wanted, and says how far it has come.
 			member := pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3"))
 			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true})
 			if err != nil || answer.GetRevision() != uint64(l.fake.State().Index()) || len(answer.GetRoutes()) != 1 {
-				t.Errorf("wanted are %v, %v; want the one route of 203.0.113.78", answer, err)
+				t.Errorf("WantedRoutes() = %v, %v; want the current revision and the one route of 203.0.113.78", answer, err)
 			}
 			if _, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: answer.GetRevision() + 1}); err != nil {
 				t.Fatal(err)
 			}
 			if found, err = client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.77"}); err != nil || len(found.GetStillCarried()) != 0 {
-				t.Errorf("after its speaker has followed: %v, %v", found, err)
+				t.Errorf("Lookup() after the speaker caught up = %v, %v; want no still_carried", found, err)
 			}
 			applied, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "b", Reason: "a link", Documents: withLink(t, "203.0.113.76/30")})
 			if err != nil || len(applied.GetPlan().GetEnded()) != 1 || len(applied.GetStillCarried()) != 0 {
-				t.Errorf("apply after its speaker has followed: %v, %v", applied, err)
+				t.Errorf("Apply() after the speaker caught up = %v, %v; want 1 ended mitigation and no still_carried", applied, err)
 			}
 		})
 	}
@@ -101,11 +101,11 @@ func TestRemovedSpeaker(t *testing.T) {
 		t.Helper()
 		st, err := cluster.Status(t.Context(), &pb.StatusRequest{})
 		if err != nil || len(st.GetStillCarried()) != want {
-			t.Errorf("status: %v, %v; want %d", st.GetStillCarried(), err, want)
+			t.Errorf("Status() still_carried = %v, %v; want %d entries", st.GetStillCarried(), err, want)
 		}
 		list, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{})
 		if err != nil || len(list.GetStillCarried()) != want {
-			t.Errorf("rules: %v, %v; want %d", list.GetStillCarried(), err, want)
+			t.Errorf("ListRules() still_carried = %v, %v; want %d entries", list.GetStillCarried(), err, want)
 		}
 	}
 	shown(1)
@@ -113,7 +113,7 @@ func TestRemovedSpeaker(t *testing.T) {
 	member := pb.NewMemberServiceClient(conn)
 	answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, Announced: 2})
 	if err != nil || !answer.GetRemoved() || len(answer.GetRoutes()) != 0 {
-		t.Errorf("its speaker is told %v, %v", answer, err)
+		t.Errorf("WantedRoutes() = %v, %v; want removed and no routes", answer, err)
 	}
 	shown(1)
 	if _, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: answer.GetRevision()}); err != nil {
@@ -121,7 +121,7 @@ func TestRemovedSpeaker(t *testing.T) {
 	}
 	shown(0)
 	if _, err := member.LocalStatus(t.Context(), &pb.LocalStatusRequest{}); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("it may call other methods: %v", err)
+		t.Errorf("LocalStatus() as a removed member: error = %v, want Unauthenticated", err)
 	}
 }
 
@@ -134,13 +134,13 @@ func TestWantedRules(t *testing.T) {
 		wantRule                             bool
 		wantWithheld                         []string
 	}{
-		{name: "nobody asks for the rules"},
-		{name: "usual", ask: true, wantRule: true},
-		{name: "the canary tries it", ask: true, canary: true},
+		{name: "rules not requested"},
+		{name: "rules requested", ask: true, wantRule: true},
+		{name: "canary trial", ask: true, canary: true},
 		{name: "quarantined at a router", ask: true, quarantine: true},
 		{name: "nothing is withheld", ask: true, askWithheld: true, wantRule: true},
-		{name: "the canary tries it, and the speaker knows", ask: true, askWithheld: true, canary: true, wantRule: true, wantWithheld: []string{"edge2: canary"}},
-		{name: "quarantined at a router, and the speaker knows", ask: true, askWithheld: true, quarantine: true, wantRule: true, wantWithheld: []string{"edge1: quarantined"}},
+		{name: "canary trial, with withheld routers", ask: true, askWithheld: true, canary: true, wantRule: true, wantWithheld: []string{"edge2: canary"}},
+		{name: "quarantined, with withheld routers", ask: true, askWithheld: true, quarantine: true, wantRule: true, wantWithheld: []string{"edge1: quarantined"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := newLab(t, "n1", "n2")
@@ -161,7 +161,7 @@ func TestWantedRules(t *testing.T) {
 			}
 			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, WithRules: tt.ask, WithWithheld: tt.askWithheld})
 			if err != nil || len(answer.GetRoutes()) != 1 {
-				t.Fatalf("%v, %v", answer, err)
+				t.Fatalf("WantedRoutes() = %v, %v; want 1 route", answer, err)
 			}
 			got := answer.GetRoutes()[0]
 			var off []string
@@ -173,7 +173,7 @@ func TestWantedRules(t *testing.T) {
 			}
 			want, ok := l.fake.State().Route(flowspec.Key(got.GetKey()))
 			if !ok {
-				t.Fatalf("nothing has the key of %v", got)
+				t.Fatalf("route = %v, want a key that exists in the state", got)
 			}
 			if !tt.wantRule {
 				if got.GetRule() != "" || got.GetMed() != 0 || got.GetRemaining() != nil {

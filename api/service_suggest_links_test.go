@@ -49,11 +49,11 @@ func TestCombinedAccessList(t *testing.T) {
 			got, err := pb.NewMitigationServiceClient(operator).Suggest(t.Context(), &pb.SuggestRequest{Targets: []string{named}, AllAttackedLinks: true})
 			lists := fmt.Sprint(got.GetAccessLists())
 			if err != nil || !strings.Contains(lists, "tidegate_attacks-v4") || strings.Contains(lists, other) != row.filtered {
-				t.Errorf("%v, %v", got, err)
+				t.Errorf("Suggest() = %v, %v; want the list tidegate_attacks-v4, with %s included = %v", got, err, other, row.filtered)
 			}
 			notes := fmt.Sprint(got.GetSuggestion().GetNotes())
 			if strings.Contains(notes, "leaves out 203.0.113.4/30") == row.filtered {
-				t.Errorf("notes: %s", notes)
+				t.Errorf("notes = %s, want the link reported as left out = %v", notes, !row.filtered)
 			}
 		})
 	}

@@ -81,54 +81,54 @@ func TestTokens(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	if err := list(t, l.bare("n1", "")); err == nil || status.Code(err) != codes.Unavailable {
-		t.Errorf("without any token a certificate is demanded in the handshake: %v", err)
+		t.Errorf("no certificate while no token exists: error = %v, want Unavailable from the TLS handshake", err)
 	}
 	operator, viewer := l.token("bot", "operator"), l.token("eyes", "viewer")
 	detector := l.token("probe", "detector", func(r *pb.CreateTokenRequest) { r.Source = "fnm-1" })
 	customer := l.token("portal", "customer", func(r *pb.CreateTokenRequest) { r.Customer = "uni-a" })
 	if err := list(t, l.bare("n1", "")); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("neither a certificate nor a token: %v", err)
+		t.Errorf("neither a certificate nor a token: error = %v, want Unauthenticated", err)
 	}
 	for _, node := range []string{"n1", "n2"} {
 		m := startMitigation(t, l.bare(node, operator), map[string]string{"n1": "203.0.113.9", "n2": "203.0.113.130"}[node])
 		head, _ := l.fake.State().AuditHead()
 		if m.GetBy() != "operator/bot;token=bot" || string(head.By) != m.GetBy() {
-			t.Errorf("%s: by %s, and the audit says %s", node, m.GetBy(), head.By)
+			t.Errorf("through %s: mitigation by %s, audit record by %s; want both by operator/bot;token=bot", node, m.GetBy(), head.By)
 		}
 	}
 	if err := list(t, l.bare("n2", viewer)); err != nil {
 		t.Error(err)
 	}
 	if _, err := pb.NewTokenServiceClient(l.bare("n1", operator)).ListTokens(t.Context(), &pb.ListTokensRequest{}); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("an operator's token lists tokens: %v", err)
+		t.Errorf("ListTokens() with an operator's token: error = %v, want PermissionDenied", err)
 	}
 	own, err := pb.NewMitigationServiceClient(l.bare("n1", customer)).List(t.Context(), &pb.ListRequest{})
 	if err != nil || len(own.GetMitigations()) != 1 || own.GetMitigations()[0].GetCustomer() != "uni-a" {
-		t.Errorf("a customer's token sees %v, %v", own, err)
+		t.Errorf("List() with a customer's token = %v, %v; want only the mitigation of uni-a", own, err)
 	}
 	reported, err := pb.NewSignalServiceClient(l.bare("n2", detector)).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
 		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
 	}}})
 	if err != nil || reported.GetVerdicts()[0].GetMitigation() == "" {
-		t.Fatalf("a detector's token reports: %v, %v", reported, err)
+		t.Fatalf("Report() with a detector's token = %v, %v; want a mitigation", reported, err)
 	}
 	head, _ := l.fake.State().AuditHead()
 	if head.By != "detector/fnm-1;token=probe" || !strings.Contains(strings.Join(head.Objects, " "), "Attack/fnm-1/a") {
-		t.Errorf("the audit says %s of %v", head.By, head.Objects)
+		t.Errorf("audit record by %s on %v, want detector/fnm-1;token=probe on Attack/fnm-1/a", head.By, head.Objects)
 	}
 
 	url, web := l.rest("n1", gateway.Config{}), l.web("", "x")
 	if got := ask(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", "Bearer "+viewer); got.code != http.StatusOK {
-		t.Errorf("REST: %d %s", got.code, got.body)
+		t.Errorf("GET with a valid token = %d %s, want 200", got.code, got.body)
 	}
 	for name, header := range map[string]string{"none": "", "another": "Bearer " + viewer[:len(viewer)-2] + "AA", "not a bearer": "Basic " + viewer} {
 		if got := ask(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", header); got.code != http.StatusUnauthorized {
-			t.Errorf("REST with %s: %d %s", name, got.code, got.body)
+			t.Errorf("GET with Authorization case %q = %d %s, want 401", name, got.code, got.body)
 		}
 	}
 	for _, secret := range []string{operator, viewer, detector, customer} {
 		if part := secret[strings.LastIndex(secret, "~")+1:]; strings.Contains(l.logs.String(), part) {
-			t.Error("a token is in the log")
+			t.Error("log contains the secret of a token")
 		}
 	}
 }
@@ -168,7 +168,7 @@ func TestTokensRefused(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			err := list(t, l.bare("n1", row.token))
 			if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), row.text) || strings.Contains(err.Error(), row.token) {
-				t.Errorf("%v", err)
+				t.Errorf("List() error = %v, want Unauthenticated with %q and without the token", err, row.text)
 			}
 		})
 	}
@@ -181,17 +181,17 @@ func TestTokensRefused(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+good)
 		_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).List(ctx, &pb.ListRequest{})
 		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "show one of them") {
-			t.Errorf("%v", err)
+			t.Errorf("List() error = %v, want Unauthenticated with \"show one of them\"", err)
 		}
 	})
 	t.Run("beside another one", func(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+revoked)
 		_, err := pb.NewMitigationServiceClient(l.bare("n1", good)).List(ctx, &pb.ListRequest{})
 		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "want one "+auth.Authorization) {
-			t.Errorf("%v", err)
+			t.Errorf("List() error = %v, want Unauthenticated with %q", err, "want one "+auth.Authorization)
 		}
 	})
-	t.Run("forwarded by a node that has not heard of the end", func(t *testing.T) {
+	t.Run("forwarded by a node that missed the revocation", func(t *testing.T) {
 		for behalf, want := range map[string]codes.Code{
 			"viewer/good;token=good": codes.OK, "viewer/revoked;token=revoked": codes.Unauthenticated, "viewer/x;token=nobody": codes.Unauthenticated,
 			"operator/good;token=good": codes.Unauthenticated, "admin/root;token=good": codes.Unauthenticated,
@@ -199,7 +199,7 @@ func TestTokensRefused(t *testing.T) {
 			ctx := metadata.NewOutgoingContext(t.Context(), metadata.Pairs(auth.OnBehalfOf, behalf, auth.Hop, "1"))
 			_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Member, "n2")).List(ctx, &pb.ListRequest{})
 			if status.Code(err) != want {
-				t.Errorf("%s: %v, want %v", behalf, err, want)
+				t.Errorf("List() on behalf of %s: error = %v, want %v", behalf, err, want)
 			}
 		}
 	})
@@ -207,7 +207,7 @@ func TestTokensRefused(t *testing.T) {
 		conn, err := grpc.NewClient("passthrough:///"+l.nodes["n1"].addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithPerRPCCredentials(auth.Bearer(good)))
 		if err == nil {
 			_ = conn.Close()
-			t.Error("a client would send a token without TLS")
+			t.Error("NewClient() with a token but without TLS succeeded, want an error")
 		}
 	})
 }
@@ -227,7 +227,7 @@ func TestTokenEndsStreams(t *testing.T) {
 	}
 	l.revoke("eyes")
 	if _, err := stream.Recv(); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("Recv() after the revocation: error = %v, want Unauthenticated", err)
 	}
 }
 
@@ -243,6 +243,6 @@ func TestTokenLimit(t *testing.T) {
 		}
 	}
 	if status.Code(last) != codes.ResourceExhausted || api.ErrorReason(last) != api.ReasonRateLimited {
-		t.Errorf("%v", last)
+		t.Errorf("last error = %v, want ResourceExhausted with reason rate_limited", last)
 	}
 }

@@ -36,11 +36,11 @@ func TestTrafficIsShared(t *testing.T) {
 	listsUntil(t, l, "n2", held)
 	l.fake.Lead("n2")
 	if all := listAttacks(t, l, "n2"); !held(all) {
-		t.Errorf("the next leader lists %v", all)
+		t.Errorf("attacks on the new leader = %v, want the one reported by fnm and mitigated by M1", all)
 	}
 	report(pb.SignalKind_SIGNAL_KIND_END, 2)
 	if all := listAttacks(t, l, "n2"); len(all) != 0 {
-		t.Errorf("after the end the next leader lists %v", all)
+		t.Errorf("attacks on the new leader after the end signal = %v, want none", all)
 	}
 }
 
@@ -59,7 +59,7 @@ func listsUntil(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool)
 	deadline := time.Now().Add(20 * time.Second)
 	for all := listAttacks(t, l, node); !good(all); all = listAttacks(t, l, node) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%s lists %v", node, all)
+			t.Fatalf("timed out waiting for the expected attacks on %s; last got %v", node, all)
 		}
 		<-time.After(100 * time.Millisecond)
 	}
@@ -88,11 +88,11 @@ func TestGetTraffic(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff([]any{row.points, row.step}, []any{len(r.GetPoints()), r.GetStep().AsDuration()}); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("point count and step (-want +got):\n%s", diff)
 			}
 			for i, p := range r.GetPoints() {
 				if p.Arrives != nil || p.Through != nil {
-					t.Fatalf("point %d says %v", i, p)
+					t.Fatalf("point %d = %v, want no values", i, p)
 				}
 			}
 		})
@@ -121,15 +121,15 @@ func TestOverlappingAttacksAndPeak(t *testing.T) {
 	client := pb.NewTrafficServiceClient(operator)
 	for overlapping, want := range map[bool]uint32{false: 0, true: 1} {
 		if r, err := client.ListAttacks(t.Context(), &pb.ListAttacksRequest{Mitigation: "M1", Overlapping: overlapping}); err != nil || r.GetTotal() != want {
-			t.Errorf("overlapping %v: %v, %v", overlapping, r, err)
+			t.Errorf("ListAttacks(M1, overlapping %v) = %v, %v; want total %d", overlapping, r, err, want)
 		}
 	}
 	r, err := client.GetTraffic(t.Context(), &pb.GetTrafficRequest{Mitigation: "M2", History: true})
 	if err != nil || r.GetSummary().GetPeakBitsPerSecond() != 42e9 || r.GetSummary().LegitimateLostShare != nil || r.GetEffect().GetUnknown() == "" {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("GetTraffic(M2) = %v, %v; want peak 42e9, no legitimate loss figure and an unknown effect", r, err)
 	}
 	if _, err := client.GetTraffic(t.Context(), &pb.GetTrafficRequest{History: true}); err == nil {
-		t.Error("a history without a mitigation is not refused")
+		t.Error("GetTraffic(history without a mitigation) succeeded, want an error")
 	}
 }
 
@@ -157,7 +157,7 @@ func TestCustomerAttacks(t *testing.T) {
 		got = append(got, a.GetSource()+a.GetAttackId()+a.GetCustomer()+" "+strings.Join(a.GetTargets(), ",")+" "+fmt.Sprint(a.GetTargetCount())+" "+a.GetWhyCode())
 	}
 	if diff := cmp.Diff([]string{"uni-a 203.0.113.51/32 1 ask_operator", "uni-a 203.0.113.50/32 1 no_evidence"}, got); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("attacks shown to the customer (-want +got):\n%s", diff)
 	}
 }
 
@@ -217,7 +217,7 @@ func TestTrafficCurve(t *testing.T) {
 				return
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("%s tells %v, want %v", node, got, want)
+				t.Fatalf("traffic series on %s = %v, want %v", node, got, want)
 			}
 		}
 	}

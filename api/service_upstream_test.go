@@ -90,7 +90,7 @@ func TestReportLoad(t *testing.T) {
 				known = known || load.Source == string(row.role)+"/"+row.who && load.Upstream == row.upstream && load.Over == row.over
 			}
 			if known != row.known {
-				t.Errorf("the leader knows of it: %v, want %v", known, row.known)
+				t.Errorf("leader has the report = %v, want %v", known, row.known)
 			}
 		})
 	}
@@ -116,33 +116,33 @@ func TestListUpstreams(t *testing.T) {
 		t.Helper()
 		r, err := pb.NewUpstreamServiceClient(l.dial("n2", auth.Viewer, "v")).ListUpstreams(t.Context(), &pb.ListUpstreamsRequest{})
 		if err != nil || len(r.GetUpstreams()) != 2 || r.GetRead().GetNode() == "" {
-			t.Fatalf("%v, %v", r, err)
+			t.Fatalf("ListUpstreams() = %v, %v; want 2 upstreams and read info", r, err)
 		}
 		return r.GetUpstreams()[0], r.GetUpstreams()[1]
 	}
 	a, b := list()
 	if !a.GetFull() || a.GetBitsPerSecond() != 97e9 || a.GetCapacityBitsPerSecond() != 100e9 || a.GetSource() != "detector/flowmon" || !a.GetReported().AsTime().Equal(start0) ||
 		a.GetEffect() != "full" || a.GetMaxRoutes() != 50 || a.GetRoutes() != 1 || a.GetCaution() != "" {
-		t.Errorf("transit-a: %v", a)
+		t.Errorf("transit-a = %v, want full at 97 of 100 Gbit/s as reported by detector/flowmon, 1 of 50 routes and no caution", a)
 	}
 	if r := a.GetAsked(); len(r) != 1 || r[0].GetPrefix() != "203.0.113.9/32" || r[0].GetCustomer() != "uni-a" || r[0].GetMitigations()[0] != "M7" ||
 		!r[0].GetUntil().AsTime().Equal(start0.Add(time.Hour)) {
-		t.Errorf("transit-a is asked %v", r)
+		t.Errorf("routes of transit-a = %v, want 203.0.113.9/32 of uni-a for M7, for 1h", r)
 	}
 	if s := a.GetSessions(); len(s) != 1 || s[0].GetRouter() != "edge1-transit" || len(s[0].GetNodes()) != 2 {
-		t.Errorf("sessions %v", s)
+		t.Errorf("sessions of transit-a = %v, want edge1-transit with 2 nodes", s)
 	}
 	if b.BitsPerSecond != nil || b.GetFull() || b.GetRoutes() != 0 || !strings.Contains(b.GetCaution(), "no capacity") {
-		t.Errorf("transit-b: %v", b)
+		t.Errorf("transit-b = %v, want no load, no routes and a \"no capacity\" caution", b)
 	}
 
 	l.wall.Add(int64(3 * time.Minute))
 	if a, _ = list(); a.BitsPerSecond != nil || !strings.Contains(a.GetCaution(), "the load of its transit circuits is not reported") {
-		t.Errorf("3 minutes later: %v", a)
+		t.Errorf("transit-a 3 minutes later = %v, want no load and a caution that it is not reported", a)
 	}
 	l.fake.Lead("")
 	if a, _ = list(); a.GetRoutes() != 1 || !strings.Contains(a.GetCaution(), "only the leader knows") {
-		t.Errorf("without a leader: %v", a)
+		t.Errorf("transit-a without a leader = %v, want 1 route and the caution \"only the leader knows\"", a)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestListUpstreamsSaysThatEscalationStopped(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := r.GetUpstreams()[0].GetCaution(); strings.Contains(got, "M7, M8 did not relieve") != (rate == "97Gbps") {
-			t.Errorf("at %s the caution is %q", rate, got)
+			t.Errorf("caution at %s = %q, want \"M7, M8 did not relieve\" at 97Gbps only", rate, got)
 		}
 	}
 }

@@ -79,6 +79,6 @@ func TestWatcherMissesNone(t *testing.T) {
 	apply(active(7, "a"))
 	step("[M6 over M7 active]", "[M7 active]")
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("watch events (-want +got):\n%s", diff)
 	}
 }

@@ -113,7 +113,7 @@ func TestQuorumOverTheAPI(t *testing.T) {
 			AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "ntp_amplification", Confidence: c.confidence,
 		}}})
 		if err != nil || r.GetVerdicts()[0].GetCode() != c.code {
-			t.Fatalf("signal %d: %v, %v, want %s", i, r, err, c.code)
+			t.Fatalf("Report(signal %d) = %v, %v; want code %s", i, r, err, c.code)
 		}
 	}
 	m, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &pb.GetRequest{Id: "M1"})
@@ -125,7 +125,7 @@ func TestQuorumOverTheAPI(t *testing.T) {
 		sources = append(sources, c.GetSource())
 	}
 	if diff := cmp.Diff([]string{"tap", "fnm"}, sources); diff != "" || m.GetMitigation().GetConfidence() != 0.8 {
-		t.Errorf("confidence %v, causes (-want +got):\n%s", m.GetMitigation().GetConfidence(), diff)
+		t.Errorf("confidence = %v, want 0.8; causes (-want +got):\n%s", m.GetMitigation().GetConfidence(), diff)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestAggregateOverTheAPI(t *testing.T) {
 	}
 	a := getDocument(t, l, "Policy", "carpets").GetPolicy().GetAggregate()
 	if a.GetMinTargets() != 8 || a.GetMinShare() != 40 || a.GetWidestIpv4() != 22 || a.GetWidestIpv6() != 48 {
-		t.Errorf("aggregate %v", a)
+		t.Errorf("aggregate = %v, want min_targets 8, min_share 40, widest_ipv4 22 and widest_ipv6 48", a)
 	}
 	sig := &pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood"}
 	for i := range 8 {
@@ -150,13 +150,13 @@ func TestAggregateOverTheAPI(t *testing.T) {
 	}
 	r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 	if err != nil || !strings.Contains(r.GetVerdicts()[0].GetText(), "8 official addresses that were not reported are acted on as well (50.0 %)") {
-		t.Fatalf("%v, %v", r, err)
+		t.Fatalf("Report() = %v, %v; want a verdict that mentions 8 unreported addresses (50.0 percent)", r, err)
 	}
 	m, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "eve")).Get(t.Context(), &pb.GetRequest{Id: "M1"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c := m.GetMitigation().GetCollateral(); c.GetAddresses() != 8 || c.GetPercent() != 50 || len(c.GetReported()) != 8 {
-		t.Errorf("collateral %v", c)
+		t.Errorf("collateral = %v, want 8 addresses, 50 percent and 8 reported targets", c)
 	}
 }

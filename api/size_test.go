@@ -79,13 +79,13 @@ func TestRulePages(t *testing.T) {
 	}
 	whole := ask(&pb.ListRulesRequest{})
 	if n := len(whole.GetRules()); n != 50 || len(whole.GetRules()[0].GetSessions()) != 24 || whole.GetNextPageToken() != "" {
-		t.Fatalf("all rules: %d, the first with %d sessions", n, len(whole.GetRules()[0].GetSessions()))
+		t.Fatalf("unpaged ListRules(): got %d rules, the first with %d sessions; want 50, 24 and no next page", n, len(whole.GetRules()[0].GetSessions()))
 	}
 	var pages []*pb.Rule
 	for req := (&pb.ListRulesRequest{PageSize: 7}); ; {
 		r := ask(req)
 		if len(r.GetRules()) > 7 {
-			t.Errorf("a page of %d rules", len(r.GetRules()))
+			t.Errorf("page has %d rules, want at most 7", len(r.GetRules()))
 		}
 		pages = append(pages, r.GetRules()...)
 		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" {
@@ -97,11 +97,11 @@ func TestRulePages(t *testing.T) {
 	}
 	own := ask(&pb.ListRulesRequest{Customer: "customer00003", PageSize: 2})
 	if len(own.GetRules()) != 2 || own.GetRules()[0].GetCustomer() != "customer00003" || own.GetNextPageToken() == "" {
-		t.Errorf("rules of a customer: %v", own)
+		t.Errorf("first page for a customer = %v, want 2 rules of customer00003 and a next page", own)
 	}
 	own = ask(&pb.ListRulesRequest{Customer: "customer00003", PageToken: own.GetNextPageToken()})
 	if len(own.GetRules()) != 1 || own.GetNextPageToken() != "" {
-		t.Errorf("the last rules of a customer: %v", own)
+		t.Errorf("second page for a customer = %v, want 1 rule and no next page", own)
 	}
 	short := ask(&pb.ListRulesRequest{PageSize: 1, MostRouters: 11}).GetRules()[0]
 	want := []*pb.SessionSummary{{
@@ -109,10 +109,10 @@ func TestRulePages(t *testing.T) {
 		Routers: []string{"edge000", "edge001", "edge002", "edge003", "edge004", "edge005", "edge006", "edge007"},
 	}}
 	if diff := cmp.Diff(want, short.GetSummaries(), protocmp.Transform()); diff != "" || len(short.GetSessions())+len(short.GetEvidence()) > 0 {
-		t.Errorf("summaries (-want +got):\n%s", diff)
+		t.Errorf("want summaries without sessions or evidence; summaries (-want +got):\n%s", diff)
 	}
 	if _, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{PageToken: "x"}); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("with a token that no answer gave: %v", err)
+		t.Errorf("ListRules(page token \"x\") error = %v, want InvalidArgument", err)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestListPages(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(whole.GetMitigations(), pages, protocmp.Transform()); diff != "" || len(pages) != 50 {
-		t.Errorf("%d mitigations in pages (-whole +pages):\n%s", len(pages), diff)
+		t.Errorf("got %d mitigations in pages, want 50 (-whole +pages):\n%s", len(pages), diff)
 	}
 	all, err := documents.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})
 	if err != nil {
@@ -156,7 +156,7 @@ func TestListPages(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(all.GetDocuments(), docs, protocmp.Transform()); diff != "" || len(docs) != 23 {
-		t.Errorf("%d documents in pages (-whole +pages):\n%s", len(docs), diff)
+		t.Errorf("got %d documents in pages, want 23 (-whole +pages):\n%s", len(docs), diff)
 	}
 }
 
@@ -170,19 +170,19 @@ func TestAnswersAtFullSize(t *testing.T) {
 	rules, mitigations := pb.NewRuleServiceClient(conn), pb.NewMitigationServiceClient(conn)
 	st, err := pb.NewClusterServiceClient(conn).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil || proto.Size(st) > 2000 || st.GetRules() != 20_000 {
-		t.Errorf("status has %d octets: %v", proto.Size(st), err)
+		t.Errorf("Status(): got %d bytes, %d rules, error %v; want at most 2000 bytes and 20000 rules", proto.Size(st), st.GetRules(), err)
 	}
 	refused := heapPeak(func() {
 		if _, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{}); api.ErrorReason(err) != api.ReasonAnswerTooLarge {
-			t.Errorf("all rules in one answer: %v", err)
+			t.Errorf("unpaged ListRules() error = %v, want reason %s", err, api.ReasonAnswerTooLarge)
 		}
 	})
 	if refused > 100<<20 {
-		t.Errorf("refusing all rules in one answer took %d MiB", refused>>20)
+		t.Errorf("rejecting an unpaged ListRules() used %d MiB, want at most 100", refused>>20)
 	}
 	page, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{PageSize: 10_000})
 	if err != nil || len(page.GetRules()) == 0 || proto.Size(page) > 4<<20 {
-		t.Errorf("a page of rules has %d octets: %v", proto.Size(page), err)
+		t.Errorf("page of rules: got %d bytes, error %v; want a non-empty page of at most 4 MiB", proto.Size(page), err)
 	}
 	const calls = 100
 	grown := heapPeak(func() {
@@ -191,14 +191,14 @@ func TestAnswersAtFullSize(t *testing.T) {
 			all.Go(func() {
 				_, err := mitigations.List(t.Context(), &pb.ListRequest{Limit: 10_000})
 				if err != nil && api.ErrorReason(err) != api.ReasonRateLimited {
-					t.Errorf("one of many lists: %v", err)
+					t.Errorf("concurrent List() error = %v, want nil or reason rate_limited", err)
 				}
 			})
 		}
 		all.Wait()
 	})
-	t.Logf("%d lists at once took %d MiB, on both sides", calls, grown>>20)
+	t.Logf("%d concurrent lists used %d MiB in client and server", calls, grown>>20)
 	if grown > 1<<30 {
-		t.Errorf("%d lists at once took %d MiB", calls, grown>>20)
+		t.Errorf("%d concurrent lists used %d MiB, want at most 1024", calls, grown>>20)
 	}
 }

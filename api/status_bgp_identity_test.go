@@ -24,13 +24,13 @@ func TestTellApart(t *testing.T) {
 	}{
 		{"they differ", &pb.Node{BgpAddress: "192.0.2.2", RouterId: "192.0.2.2"}, ""},
 		{"the kernel chooses the address", &pb.Node{RouterId: "192.0.2.2"}, ""},
-		{"an older node does not say", &pb.Node{}, ""},
+		{"an older node reports neither", &pb.Node{}, ""},
 		{"one address", &pb.Node{BgpAddress: "192.0.2.1", RouterId: "192.0.2.1"}, fmt.Sprintf(address, "local_address")},
 		{"one address, for blackholes", &pb.Node{BgpAddress: "192.0.2.2", RtbhAddress: "192.0.2.1", RouterId: "192.0.2.2"}, fmt.Sprintf(address, "rtbh_address")},
 		{"one address, for providers", &pb.Node{BgpAddress: "192.0.2.2", UpstreamAddress: "192.0.2.1", RouterId: "192.0.2.2"}, fmt.Sprintf(address, "upstream_address")},
 		{"one IPv6 address, for providers", &pb.Node{UpstreamAddressIpv6: "2001:db8::1"}, strings.Replace(fmt.Sprintf(address, "upstream_address_ipv6"), "192.0.2.1", "2001:db8::1", 1)},
 		{"one router ID", &pb.Node{BgpAddress: "192.0.2.2", RouterId: "192.0.2.1"}, id},
-		{"beside something else", &pb.Node{RouterId: "192.0.2.1", Detail: "disk full"}, "disk full; " + id},
+		{"appended to another detail", &pb.Node{RouterId: "192.0.2.1", Detail: "disk full"}, "disk full; " + id},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			peer := &pb.Peer{}
@@ -41,10 +41,10 @@ func TestTellApart(t *testing.T) {
 			}
 			warnOfDuplicateBGPIdentities(nodes)
 			if diff := cmp.Diff(tt.want, nodes[0].node.GetDetail()); diff != "" {
-				t.Errorf("n1 (-want +got):\n%s", diff)
+				t.Errorf("detail of n1 (-want +got):\n%s", diff)
 			}
 			if (peer.GetCaution() == "") != (tt.want == "") {
-				t.Errorf("its session says %q", peer.GetCaution())
+				t.Errorf("session caution = %q, want non-empty = %v", peer.GetCaution(), tt.want != "")
 			}
 		})
 	}

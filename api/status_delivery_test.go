@@ -30,7 +30,7 @@ func TestUnreached(t *testing.T) {
 		t.Helper()
 		out, err := n1.Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 		if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-			t.Fatalf("%v %+v", err, out.Decision)
+			t.Fatalf("Write() error = %v, decision = %+v; want it accepted", err, out.Decision)
 		}
 	}
 	docs := []inventory.Document{&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}}
@@ -79,7 +79,7 @@ func TestUnreached(t *testing.T) {
 			want: incident.Unreached{Since: began, Why: "no session carries IPv4 rules (M1 is for edge1, edge2)"},
 		},
 		{
-			name: "out", edge1: up, edge2: up, out: &wanted.Out{},
+			name: "drained", edge1: up, edge2: up, out: &wanted.Out{},
 			want: incident.Unreached{Since: began, Why: "everything is withdrawn at an operator's request (M1 is for edge1, edge2)"},
 		},
 		{name: "no room at one", edge1: full, edge2: up},
@@ -113,11 +113,11 @@ func TestUnreached(t *testing.T) {
 		}
 		for i, want := range row.has {
 			if got := s.Deliveries(t.Context(), c.State(), []*policy.Mitigation{m})[1][i]; got.Presence != want {
-				t.Errorf("%s: %+v, want presence %d", row.name, got, want)
+				t.Errorf("%s: Deliveries() = %+v, want presence %d", row.name, got, want)
 			}
 		}
 		if diff := cmp.Diff(row.want, s.Unreached(t.Context(), c.State(), []*policy.Mitigation{m})[1]); diff != "" {
-			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+			t.Errorf("%s: Unreached() (-want +got):\n%s", row.name, diff)
 		}
 	}
 	for _, name := range []string{"edge1", "edge2"} {
@@ -133,7 +133,7 @@ func TestUnreached(t *testing.T) {
 	}
 	for _, both := range [][]*policy.Mitigation{{m, second}, {second, m}} {
 		if got := s.Unreached(t.Context(), c.State(), both); len(got) != 1 || got[1].Why != "the rules of M1 are quarantined at edge1, edge2" {
-			t.Errorf("quarantined: %+v", got)
+			t.Errorf("Unreached() after the quarantine = %+v, want only M1, quarantined at edge1 and edge2", got)
 		}
 	}
 
@@ -154,7 +154,7 @@ func TestUnreached(t *testing.T) {
 			sent := &pb.Signal{Signatures: []*pb.Signature{{Match: match.String()}}}
 			again := s.contradictedMatches(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
 			if len(again) != want {
-				t.Errorf("%s, %s: the detector is told to derive %q again", text, state, again)
+				t.Errorf("contradictedMatches(%s) with evidence %s = %q, want %d matches", text, state, again, want)
 			}
 		}
 	}

@@ -25,7 +25,7 @@ func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 	for {
 		r, err := client.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() == "" {
-			l.t.Fatalf("%s: %v, %v", what, r, err)
+			l.t.Fatalf("%s: Report() = %v, %v; want a mitigation", what, r, err)
 		}
 		if fine(r.GetVerdicts()[0].GetCaution()) {
 			return
@@ -82,7 +82,7 @@ func TestVerdictsCautionAtOnce(t *testing.T) {
 				said = append(said, strings.Contains(v.GetCaution(), "no router receives it"))
 			}
 			if err != nil || !slices.Equal(said, want) {
-				t.Errorf("%s to %s: cautions %v, want %v: %v, %v", how, node, said, want, verdicts, err)
+				t.Errorf("%s to %s: has the caution = %v, want %v; verdicts %v, error %v", how, node, said, want, verdicts, err)
 			}
 		}
 		r, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{start("a")}})
@@ -143,7 +143,7 @@ func TestCautionKnowsWhatPeersShows(t *testing.T) {
 	r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(),
 		&pb.ReportRequest{Signals: []*pb.Signal{signal("seen", 1, pb.SignalKind_SIGNAL_KIND_START)}})
 	if err != nil || r.GetVerdicts()[0].GetCaution() != "" {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("Report() = %v, %v; want no caution", r, err)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestFirstVerdictCautions(t *testing.T) {
 	r, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(),
 		&pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}})
 	if err != nil || !strings.Contains(r.GetVerdicts()[0].GetCaution(), "no router receives it") {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("Report() = %v, %v; want the caution \"no router receives it\"", r, err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestVerdictsWaitForNoSpeaker(t *testing.T) {
 		sig.Targets = []string{fmt.Sprintf("203.0.113.%d", 100+i)}
 		r, err := client.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() == "" || r.GetVerdicts()[0].GetCaution() != "" {
-			t.Fatalf("%v, %v", r, err)
+			t.Fatalf("Report() = %v, %v; want a mitigation and no caution", r, err)
 		}
 	}
 }
@@ -206,7 +206,7 @@ func TestCautionSaysHowOldItIs(t *testing.T) {
 	l.reportUntil("they were known 10 s ago", func(text string) bool {
 		_, since, _ := strings.Cut(text, "no node announces IPv4 rules to edge1, edge2 (as of ")
 		if age, err := time.ParseDuration(strings.TrimSuffix(since, " ago)")); err != nil || age < 10*time.Second {
-			t.Errorf("the caution is %q", text)
+			t.Errorf("caution = %q, want \"no node announces IPv4 rules to edge1, edge2\" with an age of at least 10s", text)
 		}
 		return true
 	})

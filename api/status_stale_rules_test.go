@@ -43,7 +43,7 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 				got := r.GetStillCarried()
 				if len(got) != 1 || got[0].GetNode() != row.node || got[0].GetRouters()[0] != "edge1" || !strings.Contains(got[0].GetDetail(), row.detail) ||
 					got[0].GetUntil().AsTime().Before(start0.Add(time.Minute)) {
-					t.Errorf("%T names %v: %v", r, got, err)
+					t.Errorf("%T: still_carried = %v, %v; want %s with edge1, the detail %q and a deadline at least 1m away", r, got, err, row.node, row.detail)
 				}
 			}
 			documents, mitigations := pb.NewInventoryServiceClient(root), pb.NewMitigationServiceClient(root)
@@ -73,7 +73,7 @@ func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 	l.blackhole(7)
 	r, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Admin, "root")).Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M7"})
 	if got := r.GetStillCarried(); len(got) != 1 || got[0].GetRouters()[0] != "edge1" {
-		t.Errorf("the answer names %v: %v", got, err)
+		t.Errorf("Withdraw() still_carried = %v, %v; want one entry with edge1", got, err)
 	}
 }
 
@@ -83,6 +83,6 @@ func TestStatusFindsTheLeaderOfAnotherNode(t *testing.T) {
 	l.nodes["n1"].stop()
 	got, err := pb.NewClusterServiceClient(l.dial("n3", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
 	if got.GetLeader() != "n1" {
-		t.Errorf("the leader is %q: %v", got.GetLeader(), err)
+		t.Errorf("Status() leader = %q, %v; want n1", got.GetLeader(), err)
 	}
 }

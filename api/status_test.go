@@ -97,28 +97,28 @@ func TestListRules(t *testing.T) {
 	}
 	for _, r := range resp.GetRules() {
 		if !strings.HasPrefix(r.GetRouterEvidence(), "unknown") {
-			t.Errorf("evidence %q", r.GetRouterEvidence())
+			t.Errorf("router_evidence = %q, want the prefix \"unknown\"", r.GetRouterEvidence())
 		}
 	}
 	if s := resp.GetSilent(); len(s) != 1 || s[0].GetNode() != "n3" || s[0].GetSince() != nil {
-		t.Errorf("silent: %v", s)
+		t.Errorf("unreachable nodes = %v, want n3 without a last response time", s)
 	}
 	only, err := client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M2", Router: "edge2"})
 	if err != nil || len(only.GetRules()) != 0 {
-		t.Errorf("rules of M2 on a router without IPv6: %v, %v", only, err)
+		t.Errorf("ListRules(M2, edge2) = %v, %v; want no rules, because edge2 has no IPv6", only, err)
 	}
 	only, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M1", Router: "edge2"})
 	if err != nil || len(only.GetRules()) != 1 || len(only.GetRules()[0].GetSessions()) != 3 {
-		t.Errorf("rules of M1 on edge2: %v, %v", only, err)
+		t.Errorf("ListRules(M1, edge2) = %v, %v; want 1 rule with 3 sessions", only, err)
 	}
 
 	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Router: "nope"})
 	if want := `there is no router "nope"; there is edge1, edge2`; status.Code(err) != codes.NotFound || status.Convert(err).Message() != want {
-		t.Errorf("rules of a router that there is not: %v, want %s", err, want)
+		t.Errorf("ListRules(unknown router) error = %v, want NotFound with %q", err, want)
 	}
 	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M99"})
 	if status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownMitigation) {
-		t.Errorf("rules of a mitigation that there is not: %v", err)
+		t.Errorf("ListRules(M99) error = %v, want NotFound with reason %s", err, reason.UnknownMitigation)
 	}
 	peers, err := client.ListPeers(t.Context(), &pb.ListPeersRequest{})
 	if err != nil {
@@ -170,10 +170,10 @@ func TestClusterStatus(t *testing.T) {
 		t.Errorf("counts (-want +got):\n%s", diff)
 	}
 	if resp.GetCluster() != testCluster || resp.GetLeader() != "n1" || resp.GetRead().GetNode() != "n2" {
-		t.Errorf("got %v", resp)
+		t.Errorf("Status() = %v, want cluster lab with leader n1, read from n2", resp)
 	}
 	if resp.GetNodes()[0].GetLeaseRemaining().AsDuration() != time.Hour {
-		t.Errorf("lease %v", resp.GetNodes()[0].GetLeaseRemaining())
+		t.Errorf("remaining lease of n1 = %v, want 1h", resp.GetNodes()[0].GetLeaseRemaining())
 	}
 }
 
@@ -189,7 +189,7 @@ func TestDialerWantsThatMember(t *testing.T) {
 	conn := l.dialTLS("n2", auth.ForMember(cfg, testCluster, "n3"))
 	_, err = pb.NewMemberServiceClient(conn).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
 	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), `was called`) {
-		t.Errorf("got %v", err)
+		t.Errorf("LocalStatus() error = %v, want Unavailable with \"was called\"", err)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestNodeBehind(t *testing.T) {
 	}
 	const why = "not caught up with a leader since the start"
 	if n := st.GetNodes(); n[0].GetUnready() != "" || n[1].GetUnready() != why || !st.GetRead().GetNoLeaderSinceStart() {
-		t.Errorf("status: %v", st)
+		t.Errorf("Status() = %v, want only n2 unready, and no_leader_since_start", st)
 	}
 	peers, err := pb.NewRuleServiceClient(conn).ListPeers(t.Context(), &pb.ListPeersRequest{})
 	if err != nil {
@@ -225,7 +225,7 @@ func TestNodeBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := rulesAsText(rules.GetRules()); len(got) != 2 || !strings.Contains(got[1], "n2 | edge1 | COMMITTED | not announced: the node waits for a leader") {
-		t.Errorf("rules: %q", got)
+		t.Errorf("rules = %q, want 2 rows, the second COMMITTED on n2 while it waits for a leader", got)
 	}
 }
 
@@ -270,7 +270,7 @@ func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 	client := pb.NewMitigationServiceClient(op)
 	wd, err := client.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w1", Reason: "over", Id: "M1"})
 	if err != nil || wd.GetGoneAtLatest() == nil || len(wd.GetStillCarried()) != 0 {
-		t.Errorf("with every node there: %v, %v", wd, err)
+		t.Errorf("Withdraw() with all nodes up = %v, %v; want gone_at_latest and no still_carried", wd, err)
 	}
 	l.nodes["n3"].stop()
 	wd, err = client.Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w2", Reason: "over", Id: "M2"})
@@ -280,11 +280,11 @@ func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 	check := func(what string, got []*pb.Carrier, routers []string, until *timestamppb.Timestamp) {
 		t.Helper()
 		if len(got) != 1 {
-			t.Fatalf("%s: %v", what, got)
+			t.Fatalf("%s: still_carried = %v, want 1 entry", what, got)
 		}
 		c := got[0]
 		if c.GetNode() != "n3" || !slices.Equal(c.GetRouters(), routers) || !strings.HasPrefix(c.GetDetail(), "does not answer") || !c.GetUntil().AsTime().Equal(until.AsTime()) {
-			t.Errorf("%s: %v, want n3, %v, %v", what, c, routers, until.AsTime())
+			t.Errorf("%s: still_carried = %v, want unreachable n3 with routers %v until %v", what, c, routers, until.AsTime())
 		}
 	}
 	check("one", wd.GetStillCarried(), []string{"edge1", "edge2"}, wd.GetGoneAtLatest())

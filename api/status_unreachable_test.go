@@ -64,13 +64,13 @@ func TestSilentSince(t *testing.T) {
 		time.Sleep(time.Minute)
 		nodes := s.queryAllNodes(ctx, wanted.Part{})
 		if got, want := nodes[1].lastResponse.Sub(start), 4*time.Second; got != want {
-			t.Errorf("n2 is silent since %s after the start, want %s", got, want)
+			t.Errorf("last response of n2 = %s after the start, want %s", got, want)
 		}
 		if got, want := nodes[1].describeUnreachable(), "does not answer (the connection was refused); it last answered at "+start.Add(4*time.Second).UTC().Format(time.RFC3339); got != want {
-			t.Errorf("n2: %q, want %q", got, want)
+			t.Errorf("describeUnreachable() for n2 = %q, want %q", got, want)
 		}
 		if !nodes[2].lastResponse.IsZero() {
-			t.Errorf("n3 never answered, and is silent since %s", nodes[2].lastResponse)
+			t.Errorf("last response of n3 = %s, want zero because it never responded", nodes[2].lastResponse)
 		}
 	})
 }
@@ -85,10 +85,10 @@ func TestSilence(t *testing.T) {
 		"error reading from server: EOF":                   "the connection broke",
 	} {
 		if got := describeCallFailure(t.Context(), status.Error(codes.Unavailable, text)); got != want {
-			t.Errorf("%s: %q, want %q", text, got, want)
+			t.Errorf("describeCallFailure(%q) = %q, want %q", text, got, want)
 		}
 	}
 	if got, want := describeCallFailure(t.Context(), status.Error(codes.Internal, "x")), "the call failed with Internal"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("describeCallFailure(Internal) = %q, want %q", got, want)
 	}
 }

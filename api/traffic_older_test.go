@@ -51,7 +51,7 @@ func TestOlderMember(t *testing.T) {
 				defer cancel()
 				s.runTrafficSharer(ctx)
 				if to.asked != row.asked {
-					t.Errorf("it was asked %d times, want %d", to.asked, row.asked)
+					t.Errorf("got %d ShareTraffic calls, want %d", to.asked, row.asked)
 				}
 			})
 		})

@@ -29,7 +29,7 @@ func decideAndApply(t *testing.T, s *policy.State, r decide.Request) (*policy.St
 	d := decide.Decide(s, r, e)
 	next, err := s.Apply(e, d.Changes)
 	if err != nil || d.Verdict.Kind == policy.Refused {
-		t.Fatalf("%+v: %v %s", r, err, d.Verdict.Reason.Text)
+		t.Fatalf("request %+v: error %v, reason %q; want it accepted", r, err, d.Verdict.Reason.Text)
 	}
 	return next, d.Verdict
 }
@@ -77,7 +77,7 @@ func ratesOf(t *testing.T, s *policy.State, packets []flowspec.Packet) []float64
 		}
 	}
 	if !matched {
-		t.Fatalf("no packet matches %v", rules)
+		t.Fatalf("no packet matches the rules %v, want at least one match", rules)
 	}
 	return out
 }
@@ -119,7 +119,7 @@ func checkVectorPairs(t *testing.T, base *policy.State, host netip.Prefix, ports
 		}
 		next, verdict := decideAndApply(t, s, &decide.SignalRequest{Signal: sig})
 		if verdict.Kind != policy.Mitigated && verdict.Kind != policy.Merged {
-			t.Fatalf("%s: %s", v, verdict.Reason.Text)
+			t.Fatalf("signal for %s: got %q, want it mitigated or merged", v, verdict.Reason.Text)
 		}
 		return next
 	}

@@ -141,10 +141,10 @@ func TestPagesOfEachRole(t *testing.T) {
 			}
 			code, body, _ := s.do(who, http.MethodGet, path, nil)
 			if code != want || !strings.Contains(body, "<h1") {
-				t.Errorf("%s for %s: %d\n%.300s", path, who, code, body)
+				t.Errorf("GET %s as %s = %d, want %d and a heading; body:\n%.300s", path, who, code, want, body)
 			}
 			if strings.Contains(body, hostile) {
-				t.Errorf("%s has markup that somebody wrote", path)
+				t.Errorf("GET %s contains unescaped user input", path)
 			}
 		}
 	}
@@ -162,7 +162,7 @@ func TestAlarmAmongMany(t *testing.T) {
 		s.attacks.Add(s.cluster.State(), sig, refused, time.Now(), incident.Facts{})
 	}
 	if _, body, _ := s.do("viewer/vera", http.MethodGet, "/routers", nil); !strings.Contains(body, "needs you.") {
-		t.Errorf("no alarm:\n%s", body)
+		t.Errorf("page lacks the alarm \"needs you.\":\n%s", body)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestButtonsOfEachRole(t *testing.T) {
 		{"customer/uni-a/carl", "/attacks/M1", `action="/attacks/M1/`, false}, // an admin started it
 	} {
 		if _, body, _ := s.do(row.who, http.MethodGet, row.page, nil); strings.Contains(body, row.button) != row.offered {
-			t.Errorf("%s is offered %s on %s: %v", row.who, row.button, row.page, !row.offered)
+			t.Errorf("GET %s as %s: has %s = %v, want %v", row.page, row.who, row.button, !row.offered, row.offered)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func TestStartOnlyWhatWasShown(t *testing.T) {
 	s := newSite(t)
 	order := url.Values{"target": {"203.0.113.9"}, "match": {"proto udp"}, "do": {"discard"}, "life": {"30m"}, "reason": {"flood"}, "state": {"once"}}
 	if code, _, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || !strings.HasPrefix(to, "/start?") {
-		t.Errorf("without what was shown: %d to %s", code, to)
+		t.Errorf("POST /start without a digest = %d to %s, want 303 back to the form", code, to)
 	}
 	o, _ := parseMitigationForm(t.Context(), s.api, "", order.Get) // a start needs no call
 	p, err := o.preview(t.Context(), s.api, false)
@@ -207,14 +207,14 @@ func TestStartOnlyWhatWasShown(t *testing.T) {
 	order.Set("digest", previewDigest(p.GetMitigation(), p.GetVerdict()))
 	for _, press := range []string{"the first press", "the second press"} {
 		if code, body, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || to != "/attacks/M1" {
-			t.Errorf("%s: %d to %s\n%.200s", press, code, to, body)
+			t.Errorf("%s: got %d to %s, want 303 to /attacks/M1; body:\n%.200s", press, code, to, body)
 		}
 	}
 	if code, _, _ := s.do("viewer/vera", http.MethodPost, "/attacks/M1/withdraw", url.Values{"reason": {"x"}}); code != http.StatusForbidden {
-		t.Errorf("a viewer withdraws: %d", code)
+		t.Errorf("withdraw as a viewer = %d, want 403", code)
 	}
 	if code, _, to := s.do("operator/olga", http.MethodPost, "/attacks/M1/withdraw", url.Values{"reason": {"x"}}); code != http.StatusSeeOther || to != "/attacks/M1" {
-		t.Errorf("an operator withdraws: %d to %s", code, to)
+		t.Errorf("withdraw as an operator = %d to %s, want 303 to /attacks/M1", code, to)
 	}
 }
 
@@ -226,13 +226,13 @@ func TestWithdrawAll(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, body, _ := s.do("operator/olga", http.MethodGet, "/routers", nil); !strings.Contains(body, `name="freeze" value="yes"`) {
-			t.Errorf("nobody can stop policies in the same step:\n%s", body)
+			t.Errorf("page lacks the freeze button:\n%s", body)
 		}
 		if code, body, to := s.do("operator/olga", http.MethodPost, "/withdraw-all", url.Values{"reason": {"x"}, "freeze": {button}}); code != http.StatusSeeOther || to != "/" {
-			t.Errorf("%d to %s\n%.200s", code, to, body)
+			t.Errorf("POST /withdraw-all = %d to %s, want 303 to /; body:\n%.200s", code, to, body)
 		}
 		if _, frozen := s.cluster.State().Frozen(); frozen != (button != "") || s.cluster.State().ActiveCount() != 0 {
-			t.Errorf("button %q: %d mitigations are active, frozen is %t", button, s.cluster.State().ActiveCount(), frozen)
+			t.Errorf("freeze=%q: got %d active mitigations, frozen = %t; want 0, %t", button, s.cluster.State().ActiveCount(), frozen, button != "")
 		}
 	}
 }
@@ -241,14 +241,14 @@ func TestWithdrawAll(t *testing.T) {
 func TestStrangers(t *testing.T) {
 	s := newSite(t)
 	if code, _, to := s.do("", http.MethodGet, "/attacks/M1", nil); code != http.StatusSeeOther || to != signin.Path+"?next=%2Fattacks%2FM1" {
-		t.Errorf("%d to %s", code, to)
+		t.Errorf("GET /attacks/M1 without a user = %d to %s, want 303 to the sign-in page with next=/attacks/M1", code, to)
 	}
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/withdraw-all", nil)
 	r.Header.Set("From", "operator/olga")
 	r.Header.Set("Sec-Fetch-Site", "cross-site")
 	w := httptest.NewRecorder()
 	if s.desk.ServeHTTP(w, r); w.Code != http.StatusForbidden {
-		t.Errorf("from another site: %d", w.Code)
+		t.Errorf("cross-site POST = %d, want 403", w.Code)
 	}
 }
 
@@ -267,7 +267,7 @@ func TestDrills(t *testing.T) {
 	}
 	want := drillSummary{Name: "20261221T202650Z", When: "2026-12-21 20:26", Result: "1 scenario, 1 passed, score 100 of 100", Played: []string{"dns-amplification"}}
 	if diff := cmp.Diff(want, readDrillSummary(dir)); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("readDrillSummary() (-want +got):\n%s", diff)
 	}
 }
 
@@ -290,7 +290,7 @@ func TestContacts(t *testing.T) {
 	want := []contact{{"+49 (30) 1234-5", "tel:+493012345", true}, {"noc@uni-a.example", "mailto:noc@uni-a.example", false}, {"the porter", "", false}}
 	for i := range want {
 		if got[i] != want[i] {
-			t.Errorf("%+v, want %+v", got[i], want[i])
+			t.Errorf("contactsOf()[%d] = %+v, want %+v", i, got[i], want[i])
 		}
 	}
 }
@@ -301,11 +301,11 @@ func TestWithoutLeader(t *testing.T) {
 	s.cluster.Lead("")
 	code, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
 	if code != http.StatusOK || !strings.Contains(body, "n1 knows no leader") || !strings.Contains(body, "The system has problems") {
-		t.Errorf("%d\n%s", code, body)
+		t.Errorf("GET / = %d, want 200 with \"n1 knows no leader\" and \"The system has problems\"; body:\n%s", code, body)
 	}
 	code, body, _ = s.do("operator/olga", http.MethodPost, "/attacks/M1/withdraw", url.Values{"reason": {"x"}})
 	if code != http.StatusServiceUnavailable || !strings.Contains(body, "It may have been done") {
-		t.Errorf("%d\n%s", code, body)
+		t.Errorf("withdraw = %d, want 503 with \"It may have been done\"; body:\n%s", code, body)
 	}
 }
 
@@ -314,7 +314,7 @@ func TestUnreadableForms(t *testing.T) {
 	for text, want := range map[string]int{strings.Repeat("a", maxFormBytes): http.StatusRequestEntityTooLarge, "\xff": http.StatusBadRequest} {
 		for _, path := range []string{"/stop-policies", "/start", "/sign-in/role"} {
 			if code, body, _ := s.do("admin/root", http.MethodPost, path, url.Values{"reason": {text}}); code != want {
-				t.Errorf("%s: %d, want %d: %s", path, code, want, body)
+				t.Errorf("POST %s = %d, want %d; body: %s", path, code, want, body)
 			}
 		}
 	}

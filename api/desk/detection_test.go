@@ -38,17 +38,17 @@ func TestHungCollectorIsOnEveryPage(t *testing.T) {
 	for _, path := range []string{"/", "/routers", "/attacks", "/detection"} {
 		code, body, _ := s.do("viewer/vera", http.MethodGet, path, nil)
 		if code != http.StatusOK || !strings.Contains(body, "Detection is down") || strings.Contains(body, "healthy") || strings.Contains(body, hostile) {
-			t.Errorf("%s: %d\n%s", path, code, body)
+			t.Errorf("GET %s = %d, want 200 with \"Detection is down\", and neither \"healthy\" nor unescaped input; body:\n%s", path, code, body)
 		}
 		if _, body, _ := s.do("customer/uni-a/carl", http.MethodGet, path, nil); strings.Contains(strings.ToLower(body), "collector") {
-			t.Errorf("%s shows a customer the collectors", path)
+			t.Errorf("GET %s as a customer mentions collectors, want them hidden", path)
 		}
 	}
 	if _, err := s.api.Detection.ForgetCollector(t.Context(), &pb.ForgetCollectorRequest{Name: hostile}); err != nil {
 		t.Fatal(err)
 	}
 	if st, err := s.api.Cluster.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.GetDetection() != nil {
-		t.Errorf("after it was forgotten: %v, %v", st.GetDetection(), err)
+		t.Errorf("detection status after ForgetCollector = %v, %v; want nil", st.GetDetection(), err)
 	}
 }
 
@@ -59,6 +59,6 @@ func TestLivePageOutlastsItsFirstViewer(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/policies", nil)
 	f, err := s.desk.renderShared(t.Context(), &liveView{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
 	if err != nil || f.User.Name != "vera" {
-		t.Errorf("%+v, %v", f, err)
+		t.Errorf("renderShared() = %+v, %v; want a frame for vera", f, err)
 	}
 }

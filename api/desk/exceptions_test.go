@@ -40,21 +40,21 @@ func TestNotAnAttack(t *testing.T) {
 	page := s.incidentPath()
 	for _, who := range []string{"viewer/vera", "customer/uni-a/carl"} {
 		if _, body, _ := s.do(who, http.MethodGet, page, nil); strings.Contains(body, "/mark") {
-			t.Errorf("%s has the button", who)
+			t.Errorf("incident page for %s has the false alarm button, want none", who)
 		}
 	}
 	s.press("operator/olga", page, page+"/mark")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.10")
 	list := s.listedAttacks()
 	if list.GetTotal() == 0 || list.GetTotalHit() != 0 || list.GetAttacks()[0].GetWhyCode() != "excepted" {
-		t.Errorf("the excepted traffic is listed as %v", list)
+		t.Errorf("attacks = %v, want the attack listed as excepted and not as a hit", list)
 	}
 	s.shows("operator/olga", "/", "All quiet")
 	s.shows("customer/uni-a/carl", page, "false alarm")
 	s.shows("customer/uni-a/carl", "/attacks/M1/report", "false alarm")
 	s.shows("viewer/vera", "/attacks/M1/report", "false alarm")
 	if code, _, _ := s.do("customer/uni-a/carl", http.MethodGet, "/exceptions", nil); code != http.StatusNotFound {
-		t.Errorf("a customer gets %d for the exceptions", code)
+		t.Errorf("GET /exceptions as a customer = %d, want 404", code)
 	}
 
 	s.press("operator/olga", "/exceptions", "/exceptions/M1/remove", "sport 123", "operator/olga")
@@ -88,23 +88,23 @@ func TestPreparedRuleIsOneMitigation(t *testing.T) {
 			figure := strings.TrimPrefix(tc.action, "rate ")
 			s.shows("operator/olga", "/attacks", figure, "83 %")
 			if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {
-				t.Errorf("there is no button:\n%s", body)
+				t.Errorf("page lacks the link to the prepared rule:\n%s", body)
 			}
 			s.shows("operator/olga", "/", figure)
 			s.shows("viewer/vera", "/", "!Start the prepared rule")
 			s.press("operator/olga", link, "/start", figure, "83 %")
 			m, ok := s.cluster.State().Mitigation(1)
 			if !ok || len(m.Rules) != tc.matches || m.Action.String() != tc.action {
-				t.Fatalf("started %+v", m)
+				t.Fatalf("M1 = %+v, want %d rules with action %s", m, tc.matches, tc.action)
 			}
 			if want := s.cluster.State().Safeguards().DefaultLifetime; m.Lifetime != want {
-				t.Errorf("the lifetime is %s, and on the command line %s", m.Lifetime, want)
+				t.Errorf("lifetime = %s, want the default %s", m.Lifetime, want)
 			}
 			if a := s.listedAttacks().GetAttacks()[0]; a.GetMitigation() != "M1" || a.GetPrepared() != nil {
-				t.Errorf("afterwards the attack is %v", a)
+				t.Errorf("attack after the start = %v, want mitigation M1 and no prepared rule", a)
 			}
 			if code, _, _ := s.do("operator/olga", http.MethodGet, link, nil); code != http.StatusNotFound {
-				t.Errorf("the button of a mitigated attack gives %d", code)
+				t.Errorf("prepared rule of a mitigated attack: status %d, want 404", code)
 			}
 		})
 	}
@@ -118,12 +118,12 @@ func TestPlanATransfer(t *testing.T) {
 		"target": {"203.0.113.10"}, "source": {"198.18.0.0/28"}, "rate": {"fast"}, "end": {end.Format("2006-01-02T15:04")}, "reason": {"backup"},
 	}
 	if code, _, _ := s.do("operator/olga", http.MethodPost, "/exceptions", fields); code != http.StatusConflict {
-		t.Errorf("a rate that is no number gives %d", code)
+		t.Errorf("POST /exceptions with rate \"fast\" = %d, want 409", code)
 	}
 	fields.Set("rate", "8Gbps")
 	for range 2 {
 		if code, body, _ := s.do("operator/olga", http.MethodPost, "/exceptions", fields); code != http.StatusSeeOther {
-			t.Fatalf("%d: %s", code, body)
+			t.Fatalf("POST /exceptions = %d, want 303; body: %s", code, body)
 		}
 	}
 	s.shows("operator/olga", "/exceptions", "1 exception", "src 198.18.0.0/28", "up to 8Gbps", end.Format("2006-01-02 15:04"))

@@ -26,7 +26,7 @@ func TestIncidentPages(t *testing.T) {
 	page := "/incidents/" + s.attacks.Snapshot()[0].GetId()
 	s.press(operator, page, page+"/mark")
 	if mark := s.attacks.Snapshot()[0].GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != operator {
-		t.Errorf("the button has set %v", mark)
+		t.Errorf("mark = %v, want not_an_attack by operator/olga", mark)
 	}
 	s.attacks.Mark(s.attacks.Snapshot()[0].GetId(), &pb.IncidentMark{NotAnAttack: true, Reason: "<i>survey", At: timestamppb.Now()})
 	s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Since: timestamppb.Now()}})
@@ -46,7 +46,7 @@ func TestIncidentPages(t *testing.T) {
 		{"viewer/vera", page, "/mark", false},
 	} {
 		if code, body, _ := s.do(row.who, http.MethodGet, row.path, nil); code != http.StatusOK || strings.Contains(body, row.text) != row.shown {
-			t.Errorf("%s for %s: status %d, want %q shown: %v", row.path, row.who, code, row.text, row.shown)
+			t.Errorf("GET %s as %s = %d, want 200 with %q shown = %v", row.path, row.who, code, row.text, row.shown)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
 		s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Target: target, Since: timestamppb.Now()}})
 		s.attacks.Tick(s.cluster.State(), true, time.Now())
 		if code, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); code != http.StatusOK || !strings.Contains(body, `id="hurt"`) {
-			t.Errorf("with the target %q: status %d\n%s", target, code, body)
+			t.Errorf("harm with target %q: GET / = %d, want 200 with the alarm id=\"hurt\"; body:\n%s", target, code, body)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestUnverifiedCustomerIsNotCalledHit(t *testing.T) {
 	}})
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
 	if !strings.Contains(body, "may be offline") || !strings.Contains(body, "nothing is measured") || strings.Contains(body, "is harmed") {
-		t.Error(body)
+		t.Errorf("GET /: want \"may be offline\" and \"nothing is measured\", but not \"is harmed\"; body:\n%s", body)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
 	s := newSite(t)
 	s.attacks.SetUnchecked("the store is down")
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, "may go unnoticed: the store is down") {
-		t.Error(body)
+		t.Errorf("GET /: want \"may go unnoticed: the store is down\"; body:\n%s", body)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestOneIncidentPage(t *testing.T) {
 	for _, old := range []string{"/attack?target=203.0.113.10", "/attack?mitigation=M2", "/attacks/M1"} {
 		for _, who := range []string{operator, "customer/uni-a/carl"} {
 			if _, _, to := s.do(who, http.MethodGet, old, nil); !strings.HasPrefix(to, page+"?") {
-				t.Errorf("%s leads %s to %q", old, who, to)
+				t.Errorf("GET %s as %s redirects to %q, want %s with a query", old, who, to, page)
 			}
 		}
 	}
@@ -107,16 +107,16 @@ func TestOneIncidentPage(t *testing.T) {
 		_, body, _ := s.do(operator, http.MethodGet, page+query, nil)
 		reads(t, body, "Checking", "Withdraw M1", "Withdraw M2", "Offered: NTP amplification", "no probes measured", "!"+hostile)
 		if n := strings.Count(body, "Not an attack"); n != 1 {
-			t.Errorf("%q has %d buttons for a false alarm", query, n)
+			t.Errorf("query %q: got %d false alarm buttons, want 1", query, n)
 		}
 	}
 
 	if code, _, _ := s.do(operator, http.MethodPost, page+"/mark", url.Values{"withdraw": {"yes"}}); code != http.StatusConflict {
-		t.Errorf("a false alarm without a selected rule gives %d", code)
+		t.Errorf("false alarm without a selected rule: status %d, want 409", code)
 	}
 	s.do(operator, http.MethodPost, page+"/mark", url.Values{"withdraw": {"yes"}, "rule": {"M2"}})
 	if s.mitigation("M1").GetPhase() != "active" || !s.mitigation("M2").GetFalseAlarm() {
-		t.Error("want only the selected rule withdrawn")
+		t.Errorf("M1 phase = %s, M2 false alarm = %v; want active, true", s.mitigation("M1").GetPhase(), s.mitigation("M2").GetFalseAlarm())
 	}
 	s.cluster.Lead("")
 	s.shows(operator, page, "Attack status is unknown", "!Checking")
@@ -141,6 +141,6 @@ func TestNoLossFigureBesideAHarmedCustomer(t *testing.T) {
 	betweenPulses := &pb.Effect{Health: "online", LegitimateLostShare: new(0.0)}
 	a := &pb.Attack{Status: "needs_you", Assessment: &pb.Assessment{Reason: "harmed"}, Effect: betweenPulses}
 	if got := sumAttacks(a).Lost(); got != unknown {
-		t.Errorf("the loss is %s", got)
+		t.Errorf("Lost() = %s, want %s", got, unknown)
 	}
 }

@@ -28,7 +28,7 @@ func (s *site) sends(link string) {
 func TestLetters(t *testing.T) {
 	s := newSite(t)
 	if code, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil); code != http.StatusOK || !strings.Contains(body, "Who sends from a link address is not known") {
-		t.Errorf("before any flows: %d\n%s", code, body)
+		t.Errorf("GET /links before any flow data = %d, want 200 and a note that the senders are not known; body:\n%s", code, body)
 	}
 	s.sends("203.0.113.4/30")
 	for _, row := range []struct{ who, path, want string }{
@@ -42,13 +42,13 @@ func TestLetters(t *testing.T) {
 		{"operator/olga", "/links/192.0.2.1", "Not found"},
 	} {
 		if _, body, _ := s.do(row.who, http.MethodGet, row.path, nil); !strings.Contains(body, row.want) {
-			t.Errorf("%s for %s lacks %q\n%s", row.path, row.who, row.want, body)
+			t.Errorf("GET %s as %s lacks %q; body:\n%s", row.path, row.who, row.want, body)
 		}
 	}
 	form := url.Values{"customer": {"uni-a"}, "reason": {"first batch"}, "state": {"once"}}
 	for _, press := range []string{"the first press", "the second press"} {
 		if code, body, to := s.do("operator/olga", http.MethodPost, "/letters", form); code != http.StatusSeeOther || to != "/links" {
-			t.Errorf("%s: %d to %s\n%.500s", press, code, to, body)
+			t.Errorf("%s: got %d to %s, want 303 to /links; body:\n%.500s", press, code, to, body)
 		}
 	}
 	waiting := 0
@@ -56,10 +56,10 @@ func TestLetters(t *testing.T) {
 		waiting++
 	}
 	if waiting != 1 {
-		t.Errorf("%d letters wait", waiting)
+		t.Errorf("got %d queued emails, want 1", waiting)
 	}
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/letters?customer=uni-a&again=yes", nil); !strings.Contains(body, "an email waits to be sent") {
-		t.Errorf("afterwards\n%s", body)
+		t.Errorf("after sending: page lacks \"an email waits to be sent\":\n%s", body)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestFilteredTooEarly(t *testing.T) {
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil)
 	for _, want := range []string{"A filter cuts customers off", "The filter for links-4 cuts off uni-a, who still sends from there.", "1 block is not free yet"} {
 		if !strings.Contains(body, want) {
-			t.Errorf("%q is missing in\n%s", want, body)
+			t.Errorf("GET /links lacks %q; body:\n%s", want, body)
 		}
 	}
 }
@@ -86,9 +86,9 @@ func TestFilteredTooEarly(t *testing.T) {
 func TestDaysOf(t *testing.T) {
 	c := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
 	if len(c.Arrives) != 4 || c.Arrives[0] != 8 || c.Arrives[1] != 0 || !math.IsNaN(c.Arrives[2]) || c.Arrives[3] != 1 {
-		t.Errorf("%v", c.Arrives)
+		t.Errorf("dailyRateCurve() = %v, want [8 0 NaN 1]", c.Arrives)
 	}
 	if one := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 1}}); one.Arrives != nil {
-		t.Errorf("a curve of one day: %v", one.Arrives)
+		t.Errorf("dailyRateCurve(one day) = %v, want nil", one.Arrives)
 	}
 }

@@ -17,6 +17,6 @@ func TestEventHasChangedRegions(t *testing.T) {
 	}
 	const want = "data: <c>\ndata: \ndata: 1\ndata: 2\ndata: id: 3</c><d>\n\n"
 	if got := w.Body.String(); got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("event = %q, want %q", got, want)
 	}
 }

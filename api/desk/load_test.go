@@ -50,7 +50,7 @@ func TestLoadOfAnAddress(t *testing.T) {
 	s.shows("operator/olga", "/customers?q=203.0.113.200", "udp/19 replies")
 	s.shows("customer/uni-a/carl", "/customers?q=203.0.113.200", "Inbound traffic is unknown", "!udp/19")
 	if more := store.queries.Load() - asked; more > 0 {
-		t.Errorf("a repeated and a refused request made %d queries", more)
+		t.Errorf("a repeated and a denied request made %d flow queries, want 0", more)
 	}
 	s.shows("customer/uni-a/carl", "/customers?q=203.0.113.0/24", "udp/19 replies", "203.0.113.0/25")
 	s.shows("customer/uni-a/carl", "/", "!The fullest lines")
@@ -68,7 +68,7 @@ func TestReportPeriod(t *testing.T) {
 	s.shows("viewer/vera", "/report?from=2026-11-01&to=2026-11-30&as=overview", "Until 2026-12-01 00:00:00", "False alarms", "!in detail")
 	for _, query := range []string{"from=2026-11-02&to=2026-11-01", "from=yesterday&to=2026-11-01", "from=2026-11-01"} {
 		if code, _, _ := s.do("viewer/vera", http.MethodGet, "/report?"+query, nil); code != http.StatusConflict {
-			t.Errorf("%s gives %d", query, code)
+			t.Errorf("GET /report?%s = %d, want 409", query, code)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func reads(t testing.TB, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if not, ok := strings.CutPrefix(w, "!"); strings.Contains(text, not) == ok {
-			t.Errorf("want %q in: %s", w, text)
+			t.Errorf("text contains %q = %v, want %v; text: %s", not, ok, !ok, text)
 		}
 	}
 }
@@ -46,7 +46,7 @@ func (s *site) shows(who, path string, words ...string) {
 	s.t.Helper()
 	code, body, _ := s.do(who, http.MethodGet, path, nil)
 	if code >= http.StatusInternalServerError || body == "" { // words that must be missing would be
-		s.t.Errorf("%s for %s: %d", path, who, code)
+		s.t.Errorf("GET %s as %s = %d, want a status below 500 and a body", path, who, code)
 	}
 	reads(s.t, plain(body), words...)
 }
@@ -180,7 +180,7 @@ func TestEndOfAutomaticMitigation(t *testing.T) {
 	s.shows("operator/olga", "/", "after the attack renewed automatically")
 	m := s.mitigation("M1")
 	if r := (mitigationRow{attackStats: sumAttacks(&pb.Attack{}), M: m}); r.Renewed(expectedEnd(m).Add(-time.Second)) {
-		t.Error("a mitigation that is about to expire reads as renewed")
+		t.Error("Renewed(1s before the expiry) = true, want false")
 	}
 	s.signal(attack.Signal{Source: "flowmon", AttackID: "a", Seq: 2, Kind: attack.SignalEnd})
 	s.shows("operator/olga", "/", "No attack is reported", "M1", "hold-down", "!renewed", "!All quiet")

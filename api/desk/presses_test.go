@@ -49,11 +49,11 @@ func (s *site) press(who, page, action string, shown ...string) string {
 	_, body, _ := s.do(who, http.MethodGet, page, nil)
 	above, form, ok := strings.Cut(body, `method="post" action="`+action+`"`)
 	if !ok {
-		s.t.Fatalf("%s has no button for %s on %s:\n%s", who, action, page, body)
+		s.t.Fatalf("GET %s as %s has no form with action %s; body:\n%s", page, who, action, body)
 	}
 	for _, words := range shown {
 		if !strings.Contains(html.UnescapeString(above), words) {
-			s.t.Errorf("%s on %s is pressed without %q above it", action, page, words)
+			s.t.Errorf("form %s on %s: want %q above it", action, page, words)
 		}
 	}
 	form, _, _ = strings.Cut(form, "</form>")
@@ -63,7 +63,7 @@ func (s *site) press(who, page, action string, shown ...string) string {
 	}
 	code, body, to := s.do(who, http.MethodPost, action, fields)
 	if code != http.StatusSeeOther {
-		s.t.Fatalf("%s on %s: %d\n%s", action, page, code, body)
+		s.t.Fatalf("POST %s from %s = %d, want 303; body:\n%s", action, page, code, body)
 	}
 	return to
 }
@@ -89,16 +89,16 @@ func TestThreePresses(t *testing.T) {
 					_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
 					link := regexp.MustCompile(`<a class="b do" href="(/start[^"]*)"`).FindStringSubmatch(body)
 					if link == nil {
-						t.Fatalf("Now has no way to a mitigation:\n%s", body)
+						t.Fatalf("home page has no link to the start form:\n%s", body)
 					}
 					preview := html.UnescapeString(link[1])                                         // the first press
 					s.press("operator/olga", preview, "/start", "This would act on", "10/31 proto") // the second
 					id := fmt.Sprint("M", i)
 					if to := s.press("approver/amir", begins, "/approvals/"+id+"/approve", "10/31 proto"); to != "/attacks/"+id { // the third
-						t.Errorf("the third press leads to %s", to)
+						t.Errorf("approval redirects to %s, want /attacks/%s", to, id)
 					}
 					if m, err := s.api.Mitigations.Get(t.Context(), &pb.GetRequest{Id: id}); err != nil || m.GetMitigation().GetPhase() != "active" {
-						t.Errorf("after three presses: %v %v", m, err)
+						t.Errorf("Get() after the approval = %v, %v; want phase active", m, err)
 					}
 				}
 			})
@@ -123,7 +123,7 @@ func BenchmarkSearch(b *testing.B) {
 		b.Run(query, func(b *testing.B) {
 			for b.Loop() {
 				if code, body, _ := s.do("viewer/vera", http.MethodGet, "/customers?"+url.Values{"q": {query}}.Encode(), nil); code != http.StatusOK {
-					b.Fatalf("%d %s", code, body)
+					b.Fatalf("search = %d, want 200; body: %s", code, body)
 				}
 			}
 		})

@@ -40,17 +40,17 @@ func TestGoingLive(t *testing.T) {
 	} {
 		fields := url.Values{"mode": {step.mode}, "customer": step.customers, "reason": {"trial"}, "state": {step.name}}
 		if code, body, _ := s.do(step.who, http.MethodPost, rolloutPath, fields); code != step.code {
-			t.Fatalf("%s: %d\n%s", step.name, code, body)
+			t.Fatalf("%s: POST = %d, want %d; body:\n%s", step.name, code, step.code, body)
 		}
 		for _, path := range []string{"/", "/routers", "/detection", rolloutPath} {
 			_, body, _ := s.do("operator/alice", http.MethodGet, path, nil)
 			if !strings.Contains(body, "<b>"+step.live+" of ") || strings.Contains(body, "Observe mode.") != (step.live == "0") {
-				t.Errorf("%s, %s:\n%s", step.name, path, body)
+				t.Errorf("%s: GET %s: want %s live customers, and \"Observe mode.\" only for 0; body:\n%s", step.name, path, step.live, body)
 			}
 		}
 	}
 	if code, _, _ := s.do("customer/uni-a/carl", http.MethodGet, rolloutPath, nil); code != http.StatusNotFound {
-		t.Errorf("a customer gets %d", code)
+		t.Errorf("rollout page as a customer: status %d, want 404", code)
 	}
 }
 
@@ -65,6 +65,6 @@ func TestObservedLinkLeadsToTheAccessList(t *testing.T) {
 	s.attacks.Add(s.cluster.State(), signal, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{ObserveMode: true})
 	_, body, _ := s.do("operator/alice", http.MethodGet, "/", nil)
 	if !strings.Contains(body, "Signature and access list") || strings.Contains(body, "would discard") || strings.Contains(body, "/start?") {
-		t.Error(body)
+		t.Errorf("GET /: want \"Signature and access list\", and neither \"would discard\" nor a start link; body:\n%s", body)
 	}
 }

@@ -41,7 +41,7 @@ func TestOrderActions(t *testing.T) {
 		o, _ := parseMitigationForm(t.Context(), nil, "", q.Get)
 		got, err := o.action()
 		if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
-			t.Errorf("%s: %v (-want +got)\n%s", query, err, diff)
+			t.Errorf("action() for %s: error = %v, want nil; action (-want +got):\n%s", query, err, diff)
 		}
 	}
 }
@@ -63,14 +63,14 @@ func TestOneRate(t *testing.T) {
 	s.shows("customer/uni-a/carl", order, "800Mbps", "for 47 min", "!0 routers", "!Redirect")
 	s.press("operator/olga", order, "/start")
 	if m := s.mitigation("M1"); m.GetLifetime().AsDuration() != 47*time.Minute || len(m.GetRules()) < 2 {
-		t.Fatalf("started %v", m)
+		t.Fatalf("M1 = %v, want a lifetime of 47m and at least 2 rules", m)
 	}
 	for _, path := range []string{order, "/", "/attacks/M1", "/attacks/M1/change", "/customers/uni-a"} {
 		_, body, _ := s.do("customer/uni-a/carl", http.MethodGet, path, nil)
 		reads(t, plain(body), "800Mbps")
 		for _, rate := range regexp.MustCompile(`[0-9.]+[kMG]bps`).FindAllString(plain(body), -1) {
 			if rate != "800Mbps" {
-				t.Errorf("%s names %s", path, rate)
+				t.Errorf("GET %s shows the rate %s, want only 800Mbps", path, rate)
 			}
 		}
 	}
@@ -90,11 +90,11 @@ func TestChange(t *testing.T) {
 	} {
 		path := "/attacks/" + step.id + "/change"
 		if to := s.press("operator/olga", path+"?reason=test&"+step.query, path); to != "/attacks/"+step.next {
-			t.Fatalf("%s leads to %s", step.query, to)
+			t.Fatalf("change %s redirects to %s, want /attacks/%s", step.query, to, step.next)
 		}
 		m := s.mitigation(step.next)
 		if !cmp.Equal(m.GetRules(), []string{step.rule}) || time.Until(utcTime(m.GetExpires())) < 2*time.Hour || s.cluster.State().ActiveCount() != 1 {
-			t.Errorf("after %s: %v", step.query, m)
+			t.Errorf("after %s: got %v, want it to be the only active mitigation, with rule %q and at least 2h left", step.query, m, step.rule)
 		}
 	}
 	s.shows("operator/olga", "/attacks/M1/change?do=rtbh", "This change is not possible")
@@ -120,10 +120,10 @@ func TestApproveOnlyWhatWasShown(t *testing.T) {
 	for _, button := range []string{"approve", "break-glass"} {
 		_, body, _ := s.do("admin/root", http.MethodPost, "/approvals/M1/"+button, url.Values{"state": {"M1@earlier"}, "reason": {"x"}})
 		if reads(t, plain(body), "This was not done", "another request"); s.mitigation("M1").GetPhase() != "pending" {
-			t.Fatalf("%s started it", button)
+			t.Fatalf("after a stale %s form: M1 is not pending, want it pending", button)
 		}
 	}
 	if got := planSentences(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
-		t.Errorf("a long plan ends with %q", got[len(got)-1])
+		t.Errorf("last sentence for 53 differences = %q, want the prefix \"3 more differences\"", got[len(got)-1])
 	}
 }

@@ -41,11 +41,11 @@ func TestStatic(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code != http.StatusOK || w.Header().Get("Content-Encoding") != "gzip" || !strings.HasPrefix(w.Header().Get("Content-Type"), "text/") {
-			t.Errorf("%s: %d, %v", name, w.Code, w.Header())
+			t.Errorf("GET %s = %d with headers %v, want 200, gzip and a text content type", name, w.Code, w.Header())
 		}
 		all += w.Body.Len()
 	}
 	if all > 25_000 {
-		t.Errorf("script and style have %d octets compressed, at most 25,000", all)
+		t.Errorf("scripts and styles have %d bytes compressed, want at most 25,000", all)
 	}
 }

@@ -14,10 +14,10 @@ func TestNextStepTakesOneAddressFamily(t *testing.T) {
 		attacks = append(attacks, &pb.Attack{Targets: []string{target}, TargetCount: 1, Hit: true})
 	}
 	if got := withSameVectorTargets(attacks[0], attacks); !slices.Equal(got.GetTargets(), targets[:2]) || got.GetTargetCount() != 2 {
-		t.Errorf("the preview is for %v", got)
+		t.Errorf("withSameVectorTargets() = %v, want only the 2 IPv4 targets", got)
 	}
 	leaking := &pb.Incident{Targets: targets, Assessment: &pb.Assessment{Action: "suggest_rule", Mitigation: "M1", Target: targets[2]}}
 	if got := nextActionButton(nil, incidentAsAttack(leaking), nil); got.Href != "/suggest?target=2001:db8::1/128" {
-		t.Errorf("the button leads to %s", got.Href)
+		t.Errorf("nextActionButton().Href = %s, want /suggest?target=2001:db8::1/128", got.Href)
 	}
 }

@@ -31,10 +31,10 @@ func TestSuggest(t *testing.T) {
 		_, body, _ = s.do("operator/olga", http.MethodGet, html.UnescapeString(link[1]), nil)
 	}
 	if !regexp.MustCompile(`dst 203.0.113.9/32 proto udp .*sport 19.* discard`).MatchString(body) {
-		t.Errorf("the start form lacks the rule:\n%s", body)
+		t.Errorf("start form lacks the rule that discards UDP from port 19:\n%s", body)
 	}
 	if code, _, _ := s.do("customer/uni-a/carl", http.MethodGet, "/suggest?target=203.0.113.9", nil); code != http.StatusForbidden {
-		t.Errorf("a customer gets %d", code)
+		t.Errorf("GET /suggest as a customer = %d, want 403", code)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestSuggestRefuses(t *testing.T) {
 	} {
 		code, body, _ := s.do("viewer/vera", http.MethodGet, "/suggest?target="+url.QueryEscape(target), nil)
 		if code != http.StatusOK || !strings.Contains(body, want) || strings.Contains(body, hostile) {
-			t.Errorf("%q: %d, want %q\n%s", target, code, want, body)
+			t.Errorf("GET /suggest for target %q = %d, want 200 with %q and escaped input; body:\n%s", target, code, want, body)
 		}
 	}
 }

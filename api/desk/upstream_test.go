@@ -93,17 +93,17 @@ func TestUpstreams(t *testing.T) {
 	} {
 		code, body, _ := s.do(row.who, http.MethodGet, row.page, nil)
 		if code != http.StatusOK {
-			t.Errorf("%s for %s: %d", row.page, row.who, code)
+			t.Errorf("GET %s as %s = %d, want 200", row.page, row.who, code)
 		}
 		body = html.UnescapeString(body)
 		for _, text := range row.has {
 			if !strings.Contains(body, text) {
-				t.Errorf("%s for %s has no %s", row.page, row.who, text)
+				t.Errorf("GET %s as %s lacks %q", row.page, row.who, text)
 			}
 		}
 		for _, text := range row.lacks {
 			if strings.Contains(body, text) {
-				t.Errorf("%s for %s has %s", row.page, row.who, text)
+				t.Errorf("GET %s as %s contains %q, want it absent", row.page, row.who, text)
 			}
 		}
 	}

@@ -12,11 +12,11 @@ func TestAmbiguousInputIsQuestioned(t *testing.T) {
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto 17; sport 123"}, "do": {"rate"}, "rate": {"8.000Mbps"}, "reason": {"test"}}
 	s.shows("operator/olga", "/start?"+fields.Encode(), "I mean separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "semicolon") {
-		t.Errorf("without confirmation: %d %s", code, body)
+		t.Errorf("POST /start without confirmation = %d, want 409 that mentions the semicolon; body: %s", code, body)
 	}
 	fields.Set("separate", "on")
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusSeeOther {
-		t.Errorf("with confirmation: %d %s", code, body)
+		t.Errorf("POST /start with confirmation = %d, want 303; body: %s", code, body)
 	}
 	fields.Set("match", "proto 17; or sport 123")
 	s.shows("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")

@@ -65,7 +65,7 @@ func TestSlowReader(t *testing.T) {
 		most  time.Duration
 	}{
 		{"half a megabit a second", 6 << 20, 64 << 10, time.Second, true, 2 * time.Minute},
-		{"an octet now and then", 6 << 20, 1, 10 * time.Second, false, 2 * time.Minute},
+		{"one byte every 10s", 6 << 20, 1, 10 * time.Second, false, 2 * time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -107,12 +107,12 @@ func TestSlowReader(t *testing.T) {
 				var text strings.Builder
 				for err == nil {
 					if time.Sleep(row.every); row.whole && counted.Err() != nil && text.Len() < row.size {
-						t.Fatalf("after %s the answer counts no more, and %d octets of it were read", time.Since(start), text.Len())
+						t.Fatalf("admission ended after %s with %d bytes read, want it to last until the response is read", time.Since(start), text.Len())
 					}
 					_, err = io.CopyN(&text, resp.Body, int64(row.piece))
 				}
 				if whole := json.Valid([]byte(text.String())); whole != row.whole || time.Since(start) > row.most {
-					t.Errorf("read %d octets in %s, all: %v", text.Len(), time.Since(start), whole)
+					t.Errorf("read %d bytes in %s, complete = %v; want complete = %v within %s", text.Len(), time.Since(start), whole, row.whole, row.most)
 				}
 			})
 		})

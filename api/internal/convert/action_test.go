@@ -39,11 +39,11 @@ func TestActionBothWays(t *testing.T) {
 		p := actionProto(row.action)
 		// The text of a message is not stable: it may have two spaces for one.
 		if got := strings.Join(strings.Fields(p.String()), " "); got != row.want {
-			t.Errorf("%+v is said as %s, want %s", row.action, got, row.want)
+			t.Errorf("actionProto(%+v) = %s, want %s", row.action, got, row.want)
 		}
 		v := &Violations{}
 		if got := v.parseAction(p); got != row.action || len(v.List) > 0 {
-			t.Errorf("%s is read as %+v, %v", p, got, v.List)
+			t.Errorf("parseAction(%s) = %+v with violations %v, want %+v and none", p, got, v.List, row.action)
 		}
 	}
 }
@@ -80,11 +80,11 @@ func TestBadAction(t *testing.T) {
 		v := &Violations{}
 		v.parseAction(row.action)
 		if len(v.List) != 1 {
-			t.Errorf("%s: %d violations", row.name, len(v.List))
+			t.Errorf("%s: got %d violations, want 1", row.name, len(v.List))
 			continue
 		}
 		if got := v.List[0].Field + ": " + v.List[0].Problem; !strings.HasPrefix(got, row.want) || v.List[0].Fix == "" {
-			t.Errorf("%s: %q; %q, want %q and a fix", row.name, got, v.List[0].Fix, row.want)
+			t.Errorf("%s: violation = %q with fix %q, want the prefix %q and a fix", row.name, got, v.List[0].Fix, row.want)
 		}
 	}
 }

@@ -23,10 +23,10 @@ func TestCheckCollector(t *testing.T) {
 		c.Started = timestamppb.Now()
 		err := convert.CheckCollector(&pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.Now()}, 1)
 		if (err == nil) != (name == "good") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: CheckCollector() = %v, want error = %v", name, err, name != "good")
 		}
 	}
 	if convert.CheckCollector(&pb.ReportCollectorRequest{}, 1) == nil {
-		t.Error("an empty report is accepted")
+		t.Error("CheckCollector(empty report) = nil, want an error")
 	}
 }

@@ -81,7 +81,7 @@ func fillDocument(t *testing.T, v reflect.Value, r *rand.Rand) {
 			fillDocument(t, v.Field(i), r)
 		}
 	default:
-		t.Fatalf("no way to fill a %s", v.Type())
+		t.Fatalf("fillDocument does not support type %s", v.Type())
 	}
 }
 
@@ -110,7 +110,7 @@ func TestEveryFieldOfDocuments(t *testing.T) {
 			var found Violations
 			if diff := cmp.Diff(want, documentFrom(&found, message), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 				cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || found.List != nil {
-				t.Fatalf("%v (-want +got):\n%s", found.List, diff)
+				t.Fatalf("round trip: violations = %v, want none; document (-want +got):\n%s", found.List, diff)
 			}
 		}
 	}
@@ -124,7 +124,7 @@ func TestEveryFieldOfDocuments(t *testing.T) {
 		for i := range m.Fields().Len() {
 			f := m.Fields().Get(i)
 			if !told[f.FullName()] {
-				t.Errorf("%s is never set", f.FullName())
+				t.Errorf("DocumentProto never sets %s", f.FullName())
 			}
 			if f.Message() != nil {
 				check(f.Message())
