@@ -38,7 +38,8 @@ func startMitigation(t *testing.T, conn *grpc.ClientConn, target string) *pb.Mit
 	return resp.GetMitigation()
 }
 
-// The life of a mitigation, every step through a follower.
+// TestManualMitigationLifecycleViaFollower previews, starts, extends, lists and withdraws
+// mitigations through a follower, which forwards the writes to the leader.
 func TestByHandThroughFollower(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -81,7 +82,7 @@ func TestByHandThroughFollower(t *testing.T) {
 		t.Errorf("mitigation (-want +got):\n%s", diff)
 	}
 
-	// The same request again is answered and not done again.
+	// A repeated request returns the same mitigation and is not executed again.
 	again, err := client.Start(ctx, &pb.StartRequest{
 		RequestId: "start-203.0.113.77", Reason: "flood", Targets: []string{"203.0.113.77"}, Match: "proto udp sport 53",
 		Action: &pb.Action{Rate: "8Mbps"}, Lifetime: durationpb.New(30 * time.Minute),
@@ -105,7 +106,8 @@ func TestByHandThroughFollower(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The lease of an hour is shorter than the three that were left.
+	// The rules are gone at the latest when the one-hour lease expires, which is before the
+	// remaining lifetime of three hours ends.
 	if !wd.GetGoneAtLatest().AsTime().Equal(start0.Add(time.Hour)) || wd.GetMitigation().GetPhase() != "over" || wd.GetMitigation().GetEnd() != "withdrawn" {
 		t.Errorf("Withdraw() = %v, want phase over, end withdrawn and gone_at_latest in 1h", wd)
 	}
@@ -130,7 +132,8 @@ func TestByHandThroughFollower(t *testing.T) {
 	}
 }
 
-// A forwarded call is never forwarded again, whoever the nodes take for the leader.
+// TestForwardedCallIsNotForwardedAgain checks that a call cannot loop between two nodes that each
+// consider the other one the leader.
 func TestOneHop(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -147,7 +150,9 @@ func TestOneHop(t *testing.T) {
 	}
 }
 
-// What fails for the moment is Unavailable with a reason and a time to try again.
+// TestControllerErrorsMapToStatusCodes checks that temporary failures return Unavailable with a
+// reason code. Unexpected errors return Internal, and their text is logged but not sent to the
+// client.
 func TestUnavailable(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -190,7 +195,8 @@ func signal(attack string, seq uint64, kind pb.SignalKind) *pb.Signal {
 	return &pb.Signal{AttackId: attack, Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification"}
 }
 
-// One stream through a follower lives through malformed signals, overload, the loss of the leader and a new one.
+// TestSignalStreamSurvivesErrorsAndElections checks that one stream through a follower stays open
+// during malformed signals, overload, the loss of the leader and the election of a new one.
 func TestStreamLives(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -262,7 +268,8 @@ func TestStreamLives(t *testing.T) {
 	if _, err := stream.Recv(); !errors.Is(err, io.EOF) {
 		t.Errorf("Recv() after CloseSend: error = %v, want EOF", err)
 	}
-	// The source of an attack is the detector's name, although another node asked the leader.
+	// The attack's source is the detector's name, although another node forwarded the signal to the
+	// leader.
 	if _, ok := l.fake.State().Attack("fnm", "c"); !ok {
 		t.Error("State.Attack(fnm, c) found nothing, want the attack stored under the detector's name")
 	}
@@ -294,7 +301,8 @@ func TestStreamEndsOnTooLongBatch(t *testing.T) {
 	}
 }
 
-// A stream through a node that stops ends with Unavailable, so that the detector goes to another one.
+// TestStreamsEndWhenServerStops checks that streams end with Unavailable when their node stops, so
+// that the client connects to another node.
 func TestStreamsEndWithServer(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -324,6 +332,8 @@ func TestStreamsEndWithServer(t *testing.T) {
 	}
 }
 
+// TestWatch checks that Watch sends the current mitigations of the selected customer and then their
+// changes, and skips those of other customers.
 func TestWatch(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -349,7 +359,7 @@ func TestWatch(t *testing.T) {
 	if got := next(); got != "M2 active" {
 		t.Errorf("event after Start = %q, want \"M2 active\"", got)
 	}
-	startMitigation(t, op, "203.0.113.130") // another customer's
+	startMitigation(t, op, "203.0.113.130") // belongs to another customer
 	if _, err := pb.NewMitigationServiceClient(op).Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "r", Id: "M1"}); err != nil {
 		t.Fatal(err)
 	}
@@ -388,7 +398,8 @@ func TestLookup(t *testing.T) {
 	}
 }
 
-// Documents come back as they were sent, and their YAML is read back the same.
+// TestDocumentsRoundTrip checks that the API returns documents as they were applied, and that
+// exporting them as YAML and planning that YAML changes nothing.
 func TestDocuments(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -438,7 +449,9 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
-// An inventory cut in half is refused with the number to state, by Plan in words and by Apply as an error.
+// TestBrake checks the safeguard against mass removals. If pruning would remove much of the
+// inventory, Plan returns a refusing verdict and Apply returns an error. Both state the number of
+// removals that the caller must allow explicitly.
 func TestBrake(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -482,7 +495,8 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// A request of 10 MB is refused before anything is read from it.
+// TestOversizedMessageIsRejected checks that a request of 10 MiB exceeds the gRPC message size
+// limit.
 func TestMessageLimit(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
@@ -493,7 +507,8 @@ func TestMessageLimit(t *testing.T) {
 	}
 }
 
-// The standard details say the same as ours, for clients that know only those.
+// TestBadRequestDetails checks that field violations are also sent as the standard
+// google.rpc.BadRequest detail, for clients that do not know tidegate's own detail type.
 func TestBadRequestDetails(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))

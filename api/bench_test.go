@@ -8,8 +8,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// BenchmarkStreamSignals measures signals answered on one stream of batches of 100, mutual TLS, with the real
-// judgement of package policy and without raft. The attack is known after the first batch.
+// BenchmarkStreamSignals measures the throughput of one stream with batches of 100 signals. It uses
+// mutual TLS and the real policy evaluation, but no raft. After the first batch, all attacks are
+// already known.
 func BenchmarkStreamSignals(b *testing.B) {
 	for _, at := range []string{"n1", "n2"} {
 		name := map[string]string{"n1": "leader", "n2": "follower"}[at]

@@ -15,7 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestConsistentReads: who asks for it is answered by the leader, whoever was asked, and not by one that was cut off.
+// TestLinearizableReadsAreServedByLeader checks that a follower forwards a linearizable read to the
+// leader, and that the read fails if the leader is partitioned. Unknown consistency values and
+// linearizable streams are rejected.
 func TestConsistentReads(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

@@ -10,6 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestVerdictNamesContradictedMatches checks that, once router counters contradict an attack's
+// estimated effect, the verdict lists the match with a length condition so that the detector
+// derives it again.
 func TestVerdictNamesContradictedMatches(t *testing.T) {
 	const (
 		plain    = "proto udp sport 123"

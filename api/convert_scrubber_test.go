@@ -19,7 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestScrubberOverTheAPI: the document comes back as it was sent, and is not used before its first health check.
+// TestScrubberDocumentRoundTrip checks that a scrubber document is returned as it was applied, that
+// its state is unknown before the first health check, and that an invalid route target is rejected.
 func TestScrubberOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -44,7 +45,8 @@ func TestScrubberOverTheAPI(t *testing.T) {
 	}
 }
 
-// diverted adds a mitigation of customer uni-a that uses scrubber dc1, and returns it as the viewer and the customer see it.
+// addDivertedMitigation stores m in a new lab as a mitigation of customer uni-a that uses scrubber
+// dc1. It returns the mitigation as shown to a viewer and to the customer.
 func diverted(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer *pb.Mitigation) {
 	t.Helper()
 	l := newLab(t, "n1")
@@ -95,6 +97,9 @@ func TestCustomerSeesNoScrubber(t *testing.T) {
 	}
 }
 
+// TestScrubberFallbackKeepsStartEvent checks that the history still names the scrubber as the
+// initial action after a fallback, and that the customer sees the fallback but not the scrubber's
+// name.
 func TestFallbackKeepsTheStartInTheHistory(t *testing.T) {
 	standby := policy.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
 	viewer, customer := diverted(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
@@ -122,8 +127,9 @@ func TestSafeguardsInEffect(t *testing.T) {
 	}
 }
 
-// TestPendingApprovalHidesScrubberName searches the whole response for the name, so it does not
-// depend on how any text is worded. The stored texts stand for those of earlier versions.
+// TestPendingApprovalHidesScrubberName checks that a customer cannot see a scrubber's name in a
+// pending approval. It searches the whole response for the name, so it does not depend on how any
+// text is worded. The stored texts represent those written by earlier versions.
 func TestPendingApprovalHidesScrubberName(t *testing.T) {
 	const stored = "diverted to dc1 (dc1-east is the standby)"
 	ladder := []inventory.Step{

@@ -27,7 +27,9 @@ func transitA() *pb.Upstream {
 	}
 }
 
-// TestUpstreamOverTheAPI: an upstream and its router come back as they were sent, and other spellings of the same change nothing.
+// TestUpstreamDocumentRoundTripAndValidation checks that an upstream and its router are returned as
+// they were applied, that equivalent spellings change nothing, and that risky or invalid values
+// cause cautions or violations.
 func TestUpstreamOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestReasons: `tidegate help reason-codes` explains every reason that this package gives, once.
+// TestEveryReasonCodeIsExplainedOnce checks that `tidegate help reason-codes` has exactly one
+// explanation for each Reason constant of this package.
 func TestReasons(t *testing.T) {
 	explained := map[string]int{}
 	for _, r := range append(reason.All(), api.Reasons()...) {

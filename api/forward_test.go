@@ -17,7 +17,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// frozen is a connection to a node that keeps it and answers nothing.
+// hungConn is a connection to a node that keeps the connection open but never responds.
 type frozen struct{ grpc.ClientConnInterface }
 
 func (frozen) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOption) error {
@@ -30,15 +30,16 @@ func (frozen) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...
 	return nil, status.FromContextError(ctx.Err()).Err()
 }
 
-// TestForwardedToAFrozenLeader: who waits for a leader that stands still is sent away as soon as another one leads. A large network's
-// documents take time at a leader that works, too.
+// TestForwardedToAFrozenLeader checks how long a forwarded call waits for a leader that does not
+// respond. The call fails as soon as another node becomes the leader, and otherwise after a
+// timeout. A large apply has a longer timeout, because even a healthy leader needs time for it.
 func TestForwardedToAFrozenLeader(t *testing.T) {
 	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}
 	const apply, report = pb.InventoryService_Apply_FullMethodName, pb.SignalService_Report_FullMethodName
 	many := &pb.ApplyRequest{Documents: []*pb.Document{long}}
 	for _, row := range []struct {
 		name   string
-		leads  string // after two seconds
+		leads  string // the leader after two seconds
 		within time.Duration
 		method string
 		req    any

@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// steady is a period of unchanging traffic to an address, a multiple of 4 Mbit/s.
+// steadyTraffic returns samples of constant traffic to one address during the period of q. The rate
+// is multiple times 4 Mbit/s.
 func steady(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64) *flow.Samples {
 	const records = 200
 	out := &flow.Samples{From: q.From, To: q.To}
@@ -29,7 +30,9 @@ func steady(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64)
 	return out
 }
 
-// TestImpact: previews and approvals say what the rules would take of real traffic, and are no worse without a store that answers.
+// TestPreviewAndApprovalEstimateImpact checks that previews and approvals estimate how much real
+// traffic the rules would match. If the flow store hangs, a preview still succeeds and reports the
+// impact as unknown.
 func TestImpact(t *testing.T) {
 	l, m, a := approvals(t)
 	var hangs atomic.Bool
@@ -45,7 +48,8 @@ func TestImpact(t *testing.T) {
 		t.Helper()
 		req := wide("", false)
 		req.Targets = strings.Fields(targets)
-		for range 3 { // on a busy machine the store may answer too late: it is asked again a minute later
+		for range 3 {
+			// On a busy machine the store may time out. It is queried again a minute later.
 			var err error
 			if p, err = m.Preview(t.Context(), &pb.PreviewRequest{Start: req, WithImpact: with}); err != nil {
 				t.Fatal(err)
@@ -73,7 +77,7 @@ func TestImpact(t *testing.T) {
 	}
 
 	hangs.Store(true)
-	for range 3 { // the first waits, the others know
+	for range 3 { // The first preview times out, and the others reuse that result.
 		p := preview("203.0.113.16/31", true)
 		if len(p.GetMitigation().GetRules()) == 0 || p.GetImpact().GetUnknown() != "the flow store did not answer" {
 			t.Errorf("Preview() with a hung store = %v, want rules and an impact that is unknown because the store did not answer", p)
@@ -86,7 +90,8 @@ func TestImpact(t *testing.T) {
 	}
 }
 
-// TestImpactIsCached: pages that refresh cause no further query, also if the store has no figures.
+// TestImpactIsCached checks that repeated requests, such as page refreshes, cause no further flow
+// store query for a minute, even if the first query failed.
 func TestImpactIsCached(t *testing.T) {
 	l, m, a := approvals(t)
 	if _, err := m.Start(t.Context(), wide("s", false)); err != nil {
@@ -107,7 +112,7 @@ func TestImpactIsCached(t *testing.T) {
 		return shown.GetImpact().GetUnknown()
 	}
 	const want = "the flow store has too many flows of this traffic"
-	for try := 0; try < 3 && refresh() != want; try++ { // on a busy machine the store may answer too late
+	for try := 0; try < 3 && refresh() != want; try++ { // On a busy machine the store may time out.
 		l.wall.Add(int64(time.Minute))
 	}
 	before := queries.Load()
@@ -120,8 +125,10 @@ func TestImpactIsCached(t *testing.T) {
 	}
 }
 
-// TestMaxCollateral: the leader asks the flow store about signals whose policy bounds the wanted traffic that its rules take, and only about
-// those. If the store does not answer, a person is asked, and the other signals were judged before.
+// TestMaxCollateralRequiresApproval checks that the leader queries the flow store only for signals
+// whose policy sets max_collateral. Such a signal needs approval if its rules would match too much
+// legitimate traffic, or if the store does not respond. Other signals in the batch are still
+// mitigated.
 func TestMaxCollateral(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -159,7 +166,8 @@ func TestMaxCollateral(t *testing.T) {
 	signal := func(id, vector, target string) *pb.Signal {
 		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector}
 	}
-	// flood reports an attack, and others until the store has answered in time: a signal waits for it for 300 ms only.
+	// flood reports new attacks until the store responds in time, because a signal waits only 300
+	// ms for it.
 	flood := func(id string, host int) string {
 		t.Helper()
 		for i := range 20 {
@@ -167,7 +175,7 @@ func TestMaxCollateral(t *testing.T) {
 			if !strings.Contains(got, "the flow store did not answer") {
 				return got
 			}
-			l.wall.Add(int64(time.Minute)) // it is asked again
+			l.wall.Add(int64(time.Minute)) // so that the store is queried again
 		}
 		return "the flow store never answered in time"
 	}

@@ -18,7 +18,8 @@ import (
 	"github.com/tidegate/tidegate/api/webhook"
 )
 
-// crowd opens so many connections to a listener where fewer can stay, says nothing on them, and returns when all were accepted.
+// openIdleConns opens conns connections to the listener at the address at, which has room for only
+// stay of them, and sends nothing. It returns when the listener has accepted all of them.
 func crowd(t *testing.T, at string, conns, stay int) {
 	t.Helper()
 	var all []net.Conn
@@ -30,12 +31,13 @@ func crowd(t *testing.T, at string, conns, stay int) {
 		t.Cleanup(func() { _ = c.Close() })
 		all = append(all, c)
 	}
-	if _, err := all[conns-stay-1].Read(make([]byte, 1)); err == nil { // the last one that has to give way
+	if _, err := all[conns-stay-1].Read(make([]byte, 1)); err == nil {
+		// The last connection to be evicted.
 		t.Fatal("Read() on an idle connection succeeded, want the server to close it")
 	}
 }
 
-// dials counts the connections that are made by it.
+// dialCounter is a dialer that counts its connections.
 type dials struct{ count int }
 
 func (d *dials) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -43,7 +45,8 @@ func (d *dials) dial(ctx context.Context, address string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 }
 
-// TestTokenKeepsItsConnection: strangers take no connection from a caller that is known by a token, until the token ends.
+// TestTokenConnectionIsNotEvicted checks that unauthenticated connections do not evict a connection
+// that was authenticated with a token, until the token is revoked.
 func TestTokenKeepsItsConnection(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -85,7 +88,8 @@ func TestTokenKeepsItsConnection(t *testing.T) {
 	}
 }
 
-// TestKnownOverHTTP is TestTokenKeepsItsConnection for REST, and for a webhook that is known by its secret.
+// TestAuthenticatedHTTPConnIsNotEvicted checks that unauthenticated connections do not evict an
+// HTTP connection that was authenticated with a token or a webhook secret.
 func TestKnownOverHTTP(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// climbing is a policy with a ladder of two steps.
+// ladderPolicy returns a policy with two escalation steps.
 func climbing() *pb.Policy {
 	return &pb.Policy{Name: "climbing", Priority: 9, Vectors: []string{"ntp_amplification"}, Quiet: durationpb.New(2 * time.Minute), Relax: "auto", Ladder: []*pb.Step{
 		{Action: &pb.Action{Rate: "8Mbps"}},
@@ -31,7 +31,8 @@ func putPolicy(t *testing.T, l *lab, id string, p *pb.Policy) error {
 	return err
 }
 
-// TestLadder: a ladder comes back as it was sent, and a mitigation says where on it it stands and what happened to it.
+// TestMitigationShowsLadderStepAndHistory checks that a policy's escalation steps are returned as
+// they were applied, and that a mitigation reports its current step, its next step and its history.
 func TestLadder(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -76,7 +77,8 @@ func TestLadder(t *testing.T) {
 	}
 }
 
-// TestNoStepByHandOnly: once its customer has opted out a mitigation promises no next step, and says why.
+// TestNoNextStepForManualOnlyCustomer checks that a mitigation has no next step, and states why,
+// once its customer has opted out of automatic mitigation.
 func TestNoStepByHandOnly(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -114,7 +116,9 @@ func TestNoStepByHandOnly(t *testing.T) {
 	}
 }
 
-// TestEndingIsShown: after the end of its attack a mitigation says until when it is announced, and who wants to can withdraw it.
+// TestEndingMitigationIsListedAndWithdrawable checks that, after its attack has ended, a mitigation
+// is listed with the time until which it stays announced, and that an operator can withdraw it
+// earlier.
 func TestEndingIsShown(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -144,12 +148,13 @@ func TestEndingIsShown(t *testing.T) {
 	}
 }
 
-// TestLadderIsReadWhole: what is wrong with a step is said at its place.
+// TestLadderViolationsNameEachStep checks that all invalid steps are reported at once, each with
+// its index and field.
 func TestLadderIsReadWhole(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
 	bad := climbing()
-	bad.Ladder[0].After = durationpb.New(0) // may be written
+	bad.Ladder[0].After = durationpb.New(0) // An explicit zero is valid.
 	bad.Ladder[1].Action = &pb.Action{Rate: "0bps"}
 	bad.Ladder = append(bad.Ladder, &pb.Step{After: durationpb.New(-time.Second)})
 	var fields []string

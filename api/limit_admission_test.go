@@ -19,7 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRefusedBeforeTheBody: who may not call is told so while nothing of the message has come, over gRPC and HTTP alike.
+// TestRefusedBeforeTheBody checks that an unauthorized call is rejected before any of its message
+// has arrived, over both gRPC and HTTP.
 func TestRefusedBeforeTheBody(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -36,7 +37,7 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 		{"role without permission", auth.Viewer, codes.PermissionDenied, http.StatusForbidden},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			body, _ := io.Pipe() // nothing ever comes
+			body, _ := io.Pipe() // never written to
 			req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v1/documents:apply", body)
 			if err != nil {
 				t.Fatal(err)
@@ -51,7 +52,7 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 				t.Errorf("HTTP status %d, want %d", resp.StatusCode, row.http)
 			}
 			if row.role == "" {
-				return // the handshake turns it away
+				return // Over gRPC, the TLS handshake already rejects this client.
 			}
 			stream, err := l.dial("n1", row.role, "eve").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.InventoryService_Apply_FullMethodName)
 			if err == nil {
@@ -64,7 +65,8 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 	}
 }
 
-// TestRefusalArrives: a client that reads nothing before it has written all of a body that is too long gets the reason.
+// TestRejectionReachesClientStillWritingBody checks that a client receives the error status even if
+// it writes all of an oversized body before it reads the response.
 func TestRefusalArrives(t *testing.T) {
 	l := newLab(t, "n1")
 	url := l.rest("n1", gateway.Config{})

@@ -18,7 +18,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// atOnce makes calls at the same time and returns their errors.
+// runConcurrently runs all calls at the same time and returns their errors.
 func atOnce(calls ...func() error) []error {
 	errs := make([]error, len(calls))
 	var all sync.WaitGroup
@@ -29,7 +29,8 @@ func atOnce(calls ...func() error) []error {
 	return errs
 }
 
-// planJSON returns a call that plans the documents of a body over REST. Sized is whether it states its length.
+// planJSON returns a function that posts body to the plan endpoint at url. The request has a
+// Content-Length only if sized is true.
 func planJSON(t *testing.T, c *http.Client, url, body string, sized bool) func() error {
 	return func() error {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(body))
@@ -52,11 +53,12 @@ func planJSON(t *testing.T, c *http.Client, url, body string, sized bool) func()
 	}
 }
 
-// TestGreedyPrincipal: the long requests of one principal, over gRPC and REST, take little more memory at once than one does.
+// TestGreedyPrincipal checks that concurrent large requests from one principal, over gRPC and REST,
+// use little more memory than a single request.
 //
 //suite:slow
 func TestGreedyPrincipal(t *testing.T) {
-	const most, open, customers = 80 << 20, 4, 11_000 // one takes 30 MB
+	const most, open, customers = 80 << 20, 4, 11_000 // One request uses 30 MB.
 	l := newLab(t, "n1")
 	l.load()
 	url := l.rest("n1", gateway.Config{Timeout: time.Minute}) + "/v1/documents:plan"
@@ -86,11 +88,14 @@ func TestGreedyPrincipal(t *testing.T) {
 	}
 }
 
-// TestLongRequestsByEachWay: none waits for another one that waits for it, and short ones wait for none.
+// TestConcurrentLargeRequestsDoNotDeadlock sends large requests from one principal concurrently
+// over all transports, to the leader and to a follower. It also checks that small requests do not
+// wait for an unfinished multipart request.
 func TestLongRequestsByEachWay(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	long := &pb.PlanRequest{Documents: manyCustomers(1)} // and a long field that no node knows: that takes no time
+	// An unknown field makes it large but cheap to process.
+	long := &pb.PlanRequest{Documents: manyCustomers(1)}
 	long.ProtoReflect().SetUnknown([]byte(field(1000, strings.Repeat("x", 2*api.PartSize))))
 	const short = `{"documents":[{"customer":{"id":"one","name":"One","official":["10.1.0.0/24"]}}]}`
 	text := short + strings.Repeat(" ", 2*api.PartSize)

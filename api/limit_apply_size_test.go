@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// TestEstimate: files within the limits whose documents are past one are told from a sample, and smaller ones are not refused.
+// TestApplySizeEstimateEnforcesLimits checks that Estimate detects from a sample when files are
+// within the size limits but the resulting request would not be, and that it accepts slightly
+// smaller inputs.
 //
 //suite:norace
 func TestEstimate(t *testing.T) {
@@ -27,7 +29,7 @@ func TestEstimate(t *testing.T) {
 	for _, row := range []struct {
 		limit       string
 		keys        func() string
-		fits, fails int // documents
+		fits, fails int // document counts below and above the limit
 	}{
 		{"64 MiB uncompressed", func() string { return "name: &a " + long + "\ncontacts: [*a, *a, *a, *a]" }, 12_000, 13_500},
 		{"8 MiB compressed", func() string { return fmt.Sprintf("id: %s\nname: %s\ncontacts: [%s]", word(), word(), word()) }, 280_000, 325_000},

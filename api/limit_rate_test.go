@@ -16,7 +16,9 @@ func by(role auth.Role, name string) auth.Caller {
 	return auth.Caller{Identity: auth.Identity{Role: role, Name: name}}
 }
 
-// TestLimiter: a principal has its rate and two seconds of it at once; nobody pays for another; members are not counted.
+// TestLimiter checks the call rate limit. Each principal has its own token bucket, whose burst is
+// two seconds of its rate. Forwarded calls count against the original caller, and members are not
+// limited.
 func TestLimiter(t *testing.T) {
 	var now time.Duration
 	l := newPrincipalLimiter(Limits{Detectors: 20, People: 10, Streams: 2}, func() time.Duration { return now })
@@ -52,7 +54,8 @@ func TestLimiter(t *testing.T) {
 	}
 }
 
-// TestLimiterStreams: streams are counted while they are open.
+// TestLimiterCountsOpenStreams checks that a stream counts against its principal's limit only while
+// it is open.
 func TestLimiterStreams(t *testing.T) {
 	l := newPrincipalLimiter(Limits{Streams: 2}, func() time.Duration { return 0 })
 	d := by(auth.Detector, "d")
@@ -75,7 +78,8 @@ func TestLimiterStreams(t *testing.T) {
 	}
 }
 
-// TestLimiterIsBounded: who asks for nothing is forgotten, and who was held back is not.
+// TestLimiterEvictsOnlyIdleBuckets checks that the number of buckets stays bounded, and that the
+// bucket of a throttled principal is not evicted.
 func TestLimiterIsBounded(t *testing.T) {
 	var now time.Duration
 	l := newPrincipalLimiter(Limits{People: 1}, func() time.Duration { return now })

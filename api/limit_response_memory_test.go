@@ -17,12 +17,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// longAnswer is one of some n octets.
+// responseOfSize returns a response of about n bytes.
 func longAnswer(n int) *pb.ListResponse {
 	return &pb.ListResponse{Mitigations: []*pb.Mitigation{{Reason: strings.Repeat("x", n)}}}
 }
 
-// Who does not read its long answers gets no more of them, and others do.
+// TestUnreadResponsesAreLimitedPerPrincipal checks that a principal with an unread large response
+// gets no further large response until the first one is released. Small responses and other
+// principals are not affected.
 func TestUnreadAnswersAreBounded(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newPrincipalLimiter(Limits{Unread: 1 << 20}, func() time.Duration { return 0 })
@@ -55,7 +57,8 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 	})
 }
 
-// gRPC gives the octets of an answer back when they are read, and when the reader has gone.
+// TestResponseMemoryReleasedOnReadOrCancel checks that a response's reservation is released when
+// the client has read it or cancels the call, but not while it is unread.
 func TestAnswersLeave(t *testing.T) {
 	left := make(chan struct{}, 2)
 	g := grpc.NewServer(grpc.ForceServerCodecV2(newCodec()), grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
@@ -92,7 +95,7 @@ func TestAnswersLeave(t *testing.T) {
 		err = s.CloseSend()
 	}
 	if err == nil {
-		_, err = s.Header() // the answer has begun
+		_, err = s.Header() // The server has started to respond.
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -106,7 +109,8 @@ func TestAnswersLeave(t *testing.T) {
 	awaitCollected(t, left)
 }
 
-// gRPC may drop an answer without giving it back.
+// TestDroppedResponseIsReleasedByGC checks that the garbage collector releases the reservation of a
+// response that gRPC drops without freeing its buffer.
 func TestDroppedAnswerLeaves(t *testing.T) {
 	t.Parallel()
 	left := make(chan struct{}, 2)
@@ -116,7 +120,7 @@ func TestDroppedAnswerLeaves(t *testing.T) {
 	awaitCollected(t, left)
 }
 
-// awaitCollected waits for something that happens at the latest when the garbage collector runs.
+// waitForRelease runs the garbage collector repeatedly until it receives from happens.
 func awaitCollected(t *testing.T, happens <-chan struct{}) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)

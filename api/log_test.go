@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 )
 
-// fillTexts puts s into every text of m.
+// fillStringFields sets every string field of m to s, down to the given nesting depth.
 func fillTexts(m protoreflect.Message, s string, nesting int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -34,9 +34,9 @@ func fillTexts(m protoreflect.Message, s string, nesting int) {
 	}
 }
 
-// fillOneText returns a request for each text field of the message type, with s in that field
-// alone. The common fields have valid values, so that many requests pass validation and are refused
-// with a sentence instead of a list of fields.
+// requestPerStringField returns one request for each string field of the message type, with s in
+// that field alone. The common fields have valid values, so that many requests pass validation and
+// are refused with a sentence instead of a list of fields.
 func fillOneText(in protoreflect.MessageType, s string) []protoreflect.Message {
 	valid := map[protoreflect.Name]string{
 		"reason": "test", "id": "M1", "router": "edge1", "customer": "uni-a", "run": "run-1",
@@ -65,8 +65,9 @@ func fillOneText(in protoreflect.MessageType, s string) []protoreflect.Message {
 	return requests
 }
 
-// TestNoValuesInLogs sends a password in every text of every request: the log holds it nowhere.
-// It fails if an error message repeats a value in a form that WithoutValues does not remove.
+// TestNoValuesInLogs sends a password in every string field of every unary request, and checks that
+// it never appears in the log. It fails if an error message repeats a value in a form that
+// WithoutValues does not remove.
 func TestNoValuesInLogs(t *testing.T) {
 	const secret = "hunter2 \"x"
 	l := newLab(t, "n1")
@@ -93,10 +94,12 @@ func TestNoValuesInLogs(t *testing.T) {
 		fillTexts(req, secret, 5)
 		conn := l.dial("n1", roles[0], "eve")
 		for i, req := range append(fillOneText(in, secret), req) {
-			if f := req.Descriptor().Fields().ByName("request_id"); f != nil { // what was done is found by it
+			if f := req.Descriptor().Fields().ByName("request_id"); f != nil {
+				// Request IDs are logged on purpose.
 				req.Set(f, protoreflect.ValueOfString(fmt.Sprintf("r-%s-%d", name, i)))
 			}
-			_ = conn.Invoke(t.Context(), method, req.Interface(), newReply(t, method)) // most are refused; what counts is the log
+			// Most calls fail. Only the log matters.
+			_ = conn.Invoke(t.Context(), method, req.Interface(), newReply(t, method))
 		}
 	}
 	log := l.logs.String()[before:]
@@ -124,7 +127,8 @@ func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
 	}
 }
 
-// TestForeignPages: a page of another site has a browser send its user's certificate, and gets nothing for it.
+// TestForeignPages checks that the gateway rejects cross-site browser requests, although the
+// browser presents its user's valid client certificate.
 func TestForeignPages(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

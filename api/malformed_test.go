@@ -28,8 +28,9 @@ func lines(list []*pb.FieldViolation) []string {
 	return out
 }
 
-// Every malformed order is INVALID_ARGUMENT, names field, problem and fix, and changes nothing; the refused ones are
-// FAILED_PRECONDITION with their code.
+// TestStartRejectsInvalidRequests checks that a malformed Start request returns InvalidArgument
+// with the field, the problem and a fix, and that a request refused by policy returns
+// FailedPrecondition with a reason code. Neither changes the state.
 func TestBadStart(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -43,7 +44,7 @@ func TestBadStart(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(*pb.StartRequest)
-		want   string // the violations, or the code of the refusal
+		want   string // the violations, or the reason code of the refusal
 	}{
 		{"no request id", func(r *pb.StartRequest) { r.RequestId = "" }, "request_id: it is missing; choose a new one, such as a UUID, and use it again to repeat the same request"},
 		{"long request id", func(r *pb.StartRequest) { r.RequestId = strings.Repeat("x", 129) }, "request_id: it has 129 bytes; use at most 128"},
@@ -105,7 +106,8 @@ func TestBadStart(t *testing.T) {
 			})
 		}
 	}
-	// What rates are refused with are flowspec's own words; that it is the rate, and malformed, is the point here.
+	// The messages for invalid rates come from package flowspec, so only the status code and the
+	// field are checked here.
 	for _, rate := range []string{"0.1bps", "7bps", "-1Mbps", "10", "1e400Gbps", "NaNbps", "fast", "10 apples"} {
 		req := good()
 		req.Action = &pb.Action{Rate: rate}
@@ -123,7 +125,8 @@ func TestBadStart(t *testing.T) {
 	}
 }
 
-// Every malformed signal is a verdict of its own; the batch lives.
+// TestInvalidSignalDoesNotFailItsBatch checks that a malformed or refused signal gets its own
+// REFUSED verdict, and that the other signals in the batch are processed normally.
 func TestBadSignals(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -131,7 +134,7 @@ func TestBadSignals(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(*pb.Signal)
-		want   string // how the violations begin, or the code of the verdict
+		want   string // a prefix of the violations, or the verdict's code
 	}{
 		{"host bits", func(s *pb.Signal) { s.Targets = []string{"203.0.113.1/30"} }, `targets[0]: 203.0.113.1/30 has host bits; write 203.0.113.0/30`},
 		{"two families", func(s *pb.Signal) { s.SourcePrefixes = []string{"2001:db8::/32"} }, `source_prefixes: they are IPv6, the targets are IPv4; send one signal per address family`},
@@ -188,7 +191,8 @@ func TestBadSignals(t *testing.T) {
 	}
 }
 
-// Documents: everything wrong in all of them is said at once, each with document, field and fix.
+// TestAllDocumentViolationsAreReported checks that Plan and Apply report all violations in all
+// documents at once, each with its document, field, problem and fix.
 func TestBadDocuments(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
@@ -244,7 +248,8 @@ func TestBadDocuments(t *testing.T) {
 	}
 }
 
-// More violations than a header can hold are counted.
+// TestViolationListIsTruncatedAndCounted checks that an error lists at most 100 violations, so that
+// it fits into a header, and that its message counts the others.
 //
 //suite:norace
 func TestManyViolations(t *testing.T) {
@@ -262,6 +267,8 @@ func TestManyViolations(t *testing.T) {
 	}
 }
 
+// TestStatusCodesForInvalidArguments checks that malformed arguments return InvalidArgument and
+// that unknown mitigations return NotFound.
 func TestBadReads(t *testing.T) {
 	l := newLab(t, "n1")
 	conn := l.dial("n1", auth.Operator, "alice")
@@ -326,7 +333,8 @@ func TestBadReads(t *testing.T) {
 	}
 }
 
-// Who may ask what a signal of another source would do.
+// TestSignalPreviewAuthorizesSource checks that a detector may preview signals only under its own
+// name, while an operator may preview those of any source.
 func TestSignalPreview(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -357,7 +365,8 @@ func TestSignalPreview(t *testing.T) {
 	}
 }
 
-// An exercise is told what a real signal would do, and does nothing, however it is sent.
+// TestDrillSignalChangesNothing checks that the preview of a drill signal shows the effect of a
+// real signal, and that neither Preview nor Report changes the state.
 func TestDrill(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -384,7 +393,8 @@ func TestDrill(t *testing.T) {
 	}
 }
 
-// The family of a match is that of the targets, whether the text says it or not.
+// TestMatchTakesFamilyFromTargets checks that a match has the address family of the targets,
+// whether or not its text names the family.
 func TestMatchText(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

@@ -23,7 +23,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rawCodec sends octets as they are.
+// rawCodec is a gRPC codec that sends a string as the encoded message and ignores responses.
 type rawCodec struct{}
 
 func (rawCodec) Name() string { return "proto" }
@@ -38,12 +38,12 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
 
 func (rawCodec) Unmarshal(mem.BufferSlice, any) error { return nil }
 
-// field is a field of a message.
+// field returns the protobuf wire encoding of a length-delimited field.
 func field(num protowire.Number, value string) string {
 	return string(protowire.AppendString(protowire.AppendTag(nil, num, protowire.BytesType), value))
 }
 
-// each joins what one makes of the numbers below n.
+// concatN concatenates one(0) through one(n-1).
 func each(n int, one func(i int) string) string {
 	var b strings.Builder
 	for i := range n {
@@ -52,10 +52,11 @@ func each(n int, one func(i int) string) string {
 	return b.String()
 }
 
-// host is the i-th address of 10.0.0.0/8.
+// host returns the i-th address of 10.0.0.0/8.
 func host(i int) string { return fmt.Sprintf("10.%d.%d.%d", i>>16, i>>8&255, i&255) }
 
-// heapPeak returns how much the heap grows at most while f runs, with the collector as a node has it.
+// heapPeak returns the maximum heap growth in bytes while f runs. It sets GOGC to 100, as on a
+// node.
 func heapPeak(f func()) int {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	runtime.GC()
@@ -85,13 +86,14 @@ func heapPeak(f func()) int {
 	return max(peak, read()) - before
 }
 
-// tooMuch reports whether err says that a request is too large to be read.
+// isTooLargeError reports whether err rejects a request because of its size.
 func tooMuch(err error) bool {
 	return err != nil && regexp.MustCompile("too_large|too many parts|larger than max|more than 20000 signals").MatchString(err.Error())
 }
 
-// TestNoRequestTakesMuchMemory sends the largest requests that are read, of each shape and by each way in. A tenth more is refused.
-// With -short it sends the one that takes the most.
+// TestNoRequestTakesMuchMemory checks that the largest accepted request of each shape uses at most
+// 200 MiB, over gRPC, REST and webhooks, and that a request that is 10 % larger is rejected. With
+// -short it sends only the shape that uses the most memory.
 //
 //suite:norace
 func TestNoRequestTakesMuchMemory(t *testing.T) {

@@ -14,8 +14,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestNextStep: while a step is lifted as a probe it is the next one, whatever is between. A step that asks a provider says when it is lifted, and
-// a probe without rules when it is over. Customers are told as well.
+// TestMitigationNextStepAndHeldUntil checks the fields next and held_until, for operators and for
+// customers. While a step is lifted as a probe, it is the next step, even if other steps lie
+// between. For an upstream step, held_until is the time at which the step is lifted. For a probe
+// without rules, it is the end of the probe.
 func TestNextStep(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	lifted := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)}

@@ -30,13 +30,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rest starts the gateway of a node and returns its URL.
+// startGateway starts the REST gateway of a node and returns its URL.
 func (l *lab) rest(name string, cfg gateway.Config) string {
 	l.t.Helper()
 	return l.restWith(name, cfg, nil)
 }
 
-// restWith is rest with webhooks.
+// startGatewayWithWebhooks is like startGateway, but also serves webhooks.
 func (l *lab) restWith(name string, cfg gateway.Config, webhooks http.Handler) string {
 	l.t.Helper()
 	g, err := gateway.New(cfg, gateway.Deps{Inside: l.nodes[name].server.Inside(), Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Webhooks: webhooks})
@@ -63,7 +63,8 @@ func (l *lab) restWith(name string, cfg gateway.Config, webhooks http.Handler) s
 	return "https://" + ln.Addr().String()
 }
 
-// web is a client with the certificate of role/name; an empty role has none.
+// httpClient returns an HTTP client with the certificate of role/name, or without a certificate if
+// role is empty.
 func (l *lab) web(role auth.Role, name string) *http.Client {
 	l.t.Helper()
 	issue := role
@@ -86,14 +87,14 @@ func (l *lab) web(role auth.Role, name string) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-// answer is what came back.
+// httpResult is an HTTP response whose body has been read.
 type answer struct {
 	code   int
 	header http.Header
 	body   string
 }
 
-// field returns a value of the JSON body by its path.
+// field returns the value at a dot-separated path in the JSON body.
 func (a answer) field(t *testing.T, path string) any {
 	t.Helper()
 	var v any
@@ -139,10 +140,10 @@ func ask(t *testing.T, c *http.Client, method, url, body string, headers ...stri
 	return answer{resp.StatusCode, resp.Header, string(data)}
 }
 
-// route is a line of the mapping.
+// route is the HTTP method and path of an RPC.
 type route struct{ method, path string }
 
-// mapping reads which path each RPC has.
+// restRoutes reads rest.yaml and returns the route of each RPC, keyed by its full method name.
 func mapping(t *testing.T) map[string]route {
 	t.Helper()
 	data, err := os.ReadFile("../proto/tidegate/v1/rest.yaml")
@@ -172,8 +173,9 @@ func mapping(t *testing.T) map[string]route {
 	return out
 }
 
-// TestRolesOverREST calls every RPC as every role through the gateway. What it may call there is what it may call over
-// gRPC; an RPC of a public service without a path fails, and so does a path without an RPC.
+// TestRolesOverREST calls every RPC as every role through the gateway, and checks that each role
+// has the same permissions as over gRPC. It also fails if an RPC of a public service has no path,
+// or a path has no RPC.
 func TestRolesOverREST(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -231,7 +233,8 @@ func TestRolesOverREST(t *testing.T) {
 	})
 }
 
-// truncateList makes a request with an empty body and returns its status and what of the answer comes without waiting.
+// truncateList sends a request with an empty body and returns the response's status and body. It
+// does not read the body of a successful stream, which might never end.
 func truncateList(t *testing.T, c *http.Client, method, url string, stream bool) (int, string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -255,7 +258,8 @@ func truncateList(t *testing.T, c *http.Client, method, url string, stream bool)
 	return resp.StatusCode, string(data)
 }
 
-// Nothing that a client writes into a request makes it somebody else.
+// TestRESTIdentityIsTheCertificate checks that no request header lets a client assume another
+// identity.
 func TestRESTIdentityIsTheCertificate(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -273,7 +277,8 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 			t.Run(string(role)+" "+headers[0], func(t *testing.T) {
 				a := ask(t, l.web(role, "eve"), http.MethodPost, url+"/v1/mitigations", start, headers...)
 				want := http.StatusForbidden
-				if role == "" || headers[0] == "Authorization" { // beside a certificate there is no token
+				if role == "" || headers[0] == "Authorization" {
+					// A token is not accepted together with a certificate.
 					want = http.StatusUnauthorized
 				}
 				if a.code != want {
@@ -287,11 +292,13 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 	}
 }
 
-// The life of a mitigation over HTTP: the same interceptors, so the same log lines and the same answers.
+// TestRESTMitigationLifecycle starts, reads, extends and withdraws a mitigation over HTTP. REST
+// calls pass through the same interceptors as gRPC calls, so they produce the same responses and
+// log lines.
 func TestRESTMitigation(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	url := l.rest("n2", gateway.Config{}) // a follower: it forwards
+	url := l.rest("n2", gateway.Config{}) // a follower, which forwards writes
 	c := l.web(auth.Operator, "alice")
 	start := `{"request_id":"r1","reason":"flood","targets":["203.0.113.9"],"match":"proto udp sport 53","action":{"rate":"8Mbps"},"lifetime":"600s"}`
 	a := ask(t, c, http.MethodPost, url+"/v1/mitigations", start)
@@ -334,7 +341,9 @@ func TestRESTMitigation(t *testing.T) {
 	}
 }
 
-// Wrong input is answered with a google.rpc.Status that names the field.
+// TestRESTErrorResponses checks that invalid requests return the right HTTP status and a
+// google.rpc.Status body that names the invalid field, if there is one. It also checks that the
+// OpenAPI document needs no authentication.
 func TestRESTRefuses(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -400,8 +409,8 @@ func TestRESTRefuses(t *testing.T) {
 	})
 }
 
-// A stream of signals: verdicts come while the request is still being sent, over HTTP/1 and HTTP/2, and what is wrong
-// with a line is said.
+// TestRESTStreamSignals checks that verdicts arrive while the request is still being sent, over
+// HTTP/1 and HTTP/2, and that an invalid line ends the stream with an error that describes it.
 func TestRESTStreamSignals(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -472,7 +481,7 @@ func TestRESTStreamSignals(t *testing.T) {
 	})
 }
 
-// Watch sends what changes, and ends when the node stops.
+// TestRESTWatch checks that Watch streams changes over HTTP and ends when the node stops.
 func TestRESTWatch(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -506,7 +515,7 @@ func TestRESTWatch(t *testing.T) {
 	}
 }
 
-// A call that takes too long ends with what is known of its outcome.
+// TestRESTTimeout checks that a call that exceeds the gateway's timeout returns 504.
 func TestRESTTimeout(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -517,7 +526,9 @@ func TestRESTTimeout(t *testing.T) {
 	}
 }
 
-// The way in for the gateway believes what Dial was given, and nothing else.
+// TestInProcessListenerAuthentication checks that the in-process listener, which the gateway uses,
+// takes the caller's identity from the AuthInfo passed to Dial, and rejects missing or unverified
+// credentials.
 func TestInside(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -563,13 +574,15 @@ func TestInside(t *testing.T) {
 	}
 }
 
-// unverified is the TLS state of a client that showed a certificate that nobody checked.
+// unverifiedTLSInfo returns the TLS state of a connection on which the certificate of c was
+// presented but not verified.
 func unverified(c *http.Client) credentials.AuthInfo {
 	cert := c.Transport.(*http.Transport).TLSClientConfig.Certificates[0]
 	return credentials.TLSInfo{State: tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert.Leaf}}}
 }
 
-// The document describes every path of the mapping, and no other.
+// TestOpenAPIMatchesRESTMapping checks that the OpenAPI document describes exactly the paths in
+// rest.yaml.
 func TestOpenAPIIsOurs(t *testing.T) {
 	var doc struct {
 		Paths map[string]map[string]any `json:"paths"`

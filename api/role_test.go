@@ -18,8 +18,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// golden says, for every RPC there is, who may call it: m member, a admin, o operator, v viewer, d detector,
-// p approver, c customer, r router; f is a customer that sees and does there only what is its own: each has rows in TestCustomerSees.
+// rolesByMethod lists the roles that may call each RPC, in the order of auth.AllRoles: m member, a
+// admin, o operator, v viewer, d detector, p approver, c customer, r router. An f in place of the c
+// means that the call is filtered to the customer's own data. Each such RPC has cases in
+// TestCustomerSees.
 var golden = map[string]string{
 	"/tidegate.v1.SignalService/Report":                              "....d...",
 	"/tidegate.v1.SignalService/StreamSignals":                       "....d...",
@@ -116,12 +118,14 @@ var golden = map[string]string{
 	"/tidegate.v1.ClusterService/Backup":                             ".a......",
 }
 
-// TestRoles calls every RPC of the running server as every role. The RPCs are found by reflection over what is
-// registered: one without a row here fails, and so does a row without an RPC.
+// TestRoles calls every RPC of the running server as every role, and compares the outcome with
+// rolesByMethod. It also fails if a registered RPC has no entry in that table, or an entry has no
+// RPC.
 func TestRoles(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
-	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9") // so that Watch has something to send
+	// Gives Watch something to send.
+	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
 	found := make(map[string]grpc.MethodInfo)
 	for service, s := range info {
@@ -160,7 +164,7 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-// nameOf is the name of somebody of a role.
+// callerName returns a valid caller name for role.
 func nameOf(role auth.Role) string {
 	if role == auth.Customer {
 		return "uni-a/someone"
@@ -168,7 +172,7 @@ func nameOf(role auth.Role) string {
 	return "someone"
 }
 
-// callEmpty calls a method with an empty request and returns the error of its first answer.
+// callEmpty calls a method with an empty request and returns the error of the first response.
 func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, m grpc.MethodInfo) error {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -181,9 +185,9 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, m grpc.Method
 		return err
 	}
 	if err := st.SendMsg(&emptypb.Empty{}); err != nil {
-		t.Logf("%s: send: %v", method, err) // what it was refused with stands in the answer
+		t.Logf("%s: send: %v", method, err) // RecvMsg returns the actual status.
 	}
-	if !m.IsServerStream { // it answers when it has all
+	if !m.IsServerStream { // The server responds only after the last message.
 		if err := st.CloseSend(); err != nil {
 			return err
 		}
@@ -191,7 +195,8 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, m grpc.Method
 	return st.RecvMsg(&emptypb.Empty{})
 }
 
-// The table itself, without a server: removing a row, or a role from it, fails here by name.
+// TestAuthTableMatchesExpectedRoles compares auth.Table with rolesByMethod without starting a
+// server, so that a changed entry fails under its method's name.
 func TestTableIsGolden(t *testing.T) {
 	table := auth.Table()
 	for method, want := range golden {
@@ -219,7 +224,9 @@ func TestTableIsGolden(t *testing.T) {
 	}
 }
 
-// Who is believed to speak for whom.
+// TestOnBehalfOf checks that only a member may call on behalf of another principal, with exactly
+// one valid identity and a hop count of 1, and that the call then has that principal's permissions.
+// InvalidArgument means that the empty request passed authorization.
 func TestOnBehalfOf(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

@@ -8,7 +8,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// What the speaker says of a route, in the words of the API. What is still announced is sent, wanted or not.
+// TestRuleState checks the mapping from the speaker's route states to the API's rule states. A
+// route that is still announced counts as sent, even if it is no longer desired.
 func TestRuleState(t *testing.T) {
 	before := time.Unix(1, 0)
 	for _, c := range []struct {

@@ -7,8 +7,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestUnknownRequestHidesScrubberName covers descriptions that this node cannot write again,
-// because they come from a preview or from a leader that is ahead of it.
+// TestUnknownApprovalHidesScrubberName checks that scrubber names are hidden in descriptions of
+// pending approvals that this node cannot regenerate, because they come from a preview or from a
+// leader that is ahead of this node.
 func TestUnknownRequestHidesScrubberName(t *testing.T) {
 	tests := []struct{ scrubber, what, want string }{
 		{"dc1", "step 2 of 2, scrubber dc1", "step"},

@@ -22,17 +22,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// customerCall is one call of somebody of customer uni-a, who must get what is its own and nothing else.
+// customerCall is a call by a user of customer uni-a, with its expected result.
 type customerCall struct {
 	method string
 	req    proto.Message
-	code   codes.Code // OK: it is answered
+	code   codes.Code // OK if the call must succeed
 	reason string
-	has    []string // in the answer, or in the sentence of the refusal
+	has    []string // substrings of the response or the error
 }
 
-// customerCalls has rows for every RPC that a customer may call: one at least that shows what is its own, and one that asks
-// for what is not, or that would show it.
+// customerCalls returns cases for every RPC that is filtered for customers. Each RPC has at least
+// two, which request the customer's own data or might expose the data of others.
 func customerCalls() []customerCall {
 	start := func(id, target string) *pb.StartRequest {
 		return &pb.StartRequest{
@@ -58,7 +58,8 @@ func customerCalls() []customerCall {
 		{method: pb.MitigationService_Start_FullMethodName, req: start("c1", "203.0.113.40"), has: []string{`by:"customer/uni-a/bob"`, `reason:"mine"`}},
 		{method: pb.MitigationService_Start_FullMethodName, req: start("c2", "203.0.113.130"), code: codes.FailedPrecondition, reason: notYours},
 		{method: pb.MitigationService_Start_FullMethodName, req: start("c3", "203.0.113.5"), code: codes.FailedPrecondition, reason: api.ReasonAskOperator},
-		{method: pb.MitigationService_Start_FullMethodName, req: start("start-203.0.113.9", "203.0.113.41"), has: []string{"M"}}, // the fake cluster answers by id alone
+		// The fake cluster detects repeats by request ID alone.
+		{method: pb.MitigationService_Start_FullMethodName, req: start("start-203.0.113.9", "203.0.113.41"), has: []string{"M"}},
 		{method: pb.MitigationService_Extend_FullMethodName, req: &pb.ExtendRequest{RequestId: "c4", Reason: "mine", Id: "M3", Lifetime: durationpb.New(time.Hour)}, has: []string{`id:"M3"`}},
 		{method: pb.MitigationService_Extend_FullMethodName, req: &pb.ExtendRequest{RequestId: "c5", Reason: "mine", Id: "M2", Lifetime: durationpb.New(time.Hour)}, code: codes.NotFound, reason: unknown},
 		{method: pb.MitigationService_Withdraw_FullMethodName, req: &pb.WithdrawRequest{RequestId: "c6", Reason: "mine", Id: "M3"}, has: []string{`id:"M3"`, "withdrawn"}},
@@ -94,12 +95,14 @@ func customerCalls() []customerCall {
 	}
 }
 
-// othersWords are what no answer to somebody of uni-a may hold: names of others, of routers, nodes' neighbours and people.
+// hiddenWords returns strings that no response to a user of uni-a may contain, such as the names of
+// other customers, routers, operators and detectors.
 func othersWords() []string {
 	return []string{"lab-b", "Laboratory", "edge1", "edge2", "alice", "fnm", "secret reason", "resolver"}
 }
 
-// newCustomerLab has two customers with a mitigation each, and one that uni-a started itself.
+// newCustomerLab returns a lab and a connection of the user uni-a/bob. An operator has started M1
+// for uni-a and M2 for lab-b, and bob has started M3.
 func newCustomerLab(t *testing.T) (*lab, *grpc.ClientConn) {
 	t.Helper()
 	l := newLab(t, "n1", "n2")
@@ -123,7 +126,8 @@ func newCustomerLab(t *testing.T) (*lab, *grpc.ClientConn) {
 	return l, bob
 }
 
-// call makes a call of a customer, and returns the answer's text.
+// call performs the call on conn and returns the response as text. For Watch it returns the first
+// message.
 func (c customerCall) call(t *testing.T, conn *grpc.ClientConn) (string, error) {
 	t.Helper()
 	reply := newReply(t, c.method)
@@ -147,15 +151,16 @@ func (c customerCall) call(t *testing.T, conn *grpc.ClientConn) (string, error) 
 	return text(reply), err
 }
 
-// text is a message in one form whatever its library does about spaces.
+// protoText formats m as prototext with normalized whitespace, which the library deliberately
+// varies.
 func text(m proto.Message) string {
 	return strings.Join(strings.Fields(prototext.MarshalOptions{}.Format(m)), " ")
 }
 
-// TestCustomerSees: each RPC that a customer may call shows what is its own, refuses what is not, and says nothing of others
-// either way.
+// TestCustomerSees checks that each RPC that is filtered for customers returns the caller's own
+// data, rejects requests for other data, and reveals nothing about others in responses or errors.
 func TestCustomerSees(t *testing.T) {
-	const callsPerNode = 30 // below the burst that one node permits a customer
+	const callsPerNode = 30 // below one node's burst limit for a customer
 	l, bob := newCustomerLab(t)
 	rows := map[string]int{}
 	for i, row := range customerCalls() {
@@ -190,8 +195,8 @@ func TestCustomerSees(t *testing.T) {
 	}
 }
 
-// TestCustomerCannotTell: what somebody of uni-a is told is the same, to the letter, whether another customer and its
-// mitigation are there or not.
+// TestCustomerCannotTell checks that a customer cannot detect another customer: the responses to
+// uni-a are identical before and after far-c and its mitigation are added.
 func TestCustomerCannotTell(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
@@ -219,7 +224,7 @@ func TestCustomerCannotTell(t *testing.T) {
 		for _, row := range calls {
 			got, err := row.call(t, bob)
 			if i := strings.Index(got, "read:{"); i >= 0 {
-				got = got[:i] // the index of the log
+				got = got[:i] // Drop the log index, which changes.
 			}
 			out = append(out, fmt.Sprintf("%s: %s %v", row.method, got, err))
 		}
@@ -237,7 +242,8 @@ func TestCustomerCannotTell(t *testing.T) {
 	}
 }
 
-// TestCustomerFindsNoLinks: a rule on sources beside a link of others is answered as one on the link.
+// TestCustomerCannotProbeForLinkAddresses checks that a customer gets the same verdict for a source
+// near a link as for a source on the link, so that verdicts do not reveal link addresses.
 func TestCustomerFindsNoLinks(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	ask := func(conn *grpc.ClientConn, source string) string {
@@ -271,8 +277,9 @@ func TestCustomerFindsNoLinks(t *testing.T) {
 	}
 }
 
-// TestMitigationFieldsAreScoped: each field of a mitigation is one that passes to a customer, or one that does not. A new one
-// fails here until somebody has decided, and until then does not pass.
+// TestMitigationFieldsAreScoped checks that each populated field of a mitigation is either visible
+// to its customer or listed here as hidden. A new field is hidden by default, and fails this test
+// until it is exposed or added to the list.
 func TestMitigationFieldsAreScoped(t *testing.T) {
 	hidden := []string{
 		"notes", "groups", "causes", "changed", "routers", "rate_total", "overridden", "blocked_code", "blocked", "approved_by", "capped", "prices",

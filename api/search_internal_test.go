@@ -29,7 +29,7 @@ func TestSearchFinds(t *testing.T) {
 	}
 }
 
-// FuzzSearch: whatever a customer's name is, a search for it finds the customer.
+// FuzzSearch checks that a search for a customer's name finds the customer, for any name.
 func FuzzSearch(f *testing.F) {
 	for _, seed := range []string{"École", "198.51.", "2001:db8:", "::/0", "İ ﬁ ẞ", "\xff"} {
 		f.Add(seed)

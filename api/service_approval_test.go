@@ -17,7 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// twoPersons are safeguards under which a discard of two addresses, or the end of two mitigations, takes two persons.
+// approvalSafeguards returns safeguards under which discarding traffic to two addresses, or
+// withdrawing two mitigations at once, needs approval.
 func twoPersons() *pb.Safeguards {
 	addresses, withdrawals, removals := uint32(2), uint32(1), uint32(7)
 	return &pb.Safeguards{
@@ -26,7 +27,8 @@ func twoPersons() *pb.Safeguards {
 	}
 }
 
-// approvals is a lab of two nodes under these safeguards; calls go to the follower.
+// newApprovalLab returns a two-node lab with approvalSafeguards, and clients for operator alice and
+// approver bob. Both clients call the follower.
 func approvals(t *testing.T) (*lab, pb.MitigationServiceClient, pb.ApprovalServiceClient) {
 	t.Helper()
 	l := newLab(t, "n1", "n2")
@@ -39,13 +41,17 @@ func approvals(t *testing.T) (*lab, pb.MitigationServiceClient, pb.ApprovalServi
 	return l, pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice")), pb.NewApprovalServiceClient(l.dial("n2", auth.Approver, "bob"))
 }
 
+// wideStartRequest returns a request to discard UDP to two addresses, which needs approval under
+// approvalSafeguards.
 func wide(id string, breakGlass bool) *pb.StartRequest {
 	return &pb.StartRequest{
 		RequestId: id, Reason: "flood", Targets: []string{"203.0.113.8/31"}, Match: "proto udp", Action: &pb.Action{Discard: true}, BreakGlass: breakGlass,
 	}
 }
 
-// TestApproval: a start that reaches too far waits, is shown as it would be, and begins when somebody else approves it.
+// TestWideStartWaitsForApproval checks that a start that exceeds the approval threshold stays
+// pending, that the approver sees the resulting rules, and that it becomes active when it is
+// approved.
 func TestApproval(t *testing.T) {
 	l, m, a := approvals(t)
 	started, err := m.Start(t.Context(), wide("s", false))
@@ -93,7 +99,8 @@ func TestApproval(t *testing.T) {
 	}
 }
 
-// TestApprovalOfOneself: an admin may approve, and not what the same admin asked for.
+// TestAdminCannotApproveOwnRequest checks that an admin, whose role may approve, cannot approve
+// their own request, and that an approver can still reject it.
 func TestApprovalOfOneself(t *testing.T) {
 	l, _, a := approvals(t)
 	conn := l.dial("n2", auth.Admin, "root")
@@ -110,7 +117,8 @@ func TestApprovalOfOneself(t *testing.T) {
 	}
 }
 
-// TestApprovalOfOrders: a withdrawal of many waits as an order of its own.
+// TestBulkWithdrawalWaitsForApproval checks that withdrawing several mitigations at once creates a
+// pending request with its own ID, and that approving it ends the mitigations.
 func TestApprovalOfOrders(t *testing.T) {
 	l, m, a := approvals(t)
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
@@ -132,7 +140,8 @@ func TestApprovalOfOrders(t *testing.T) {
 	}
 }
 
-// TestBreakGlass: without a second person it begins, is time-boxed, and the cluster says so.
+// TestBreakGlassStartHasLimitedLifetime checks that a break-glass start needs no approval but has a
+// limited lifetime, that extending it needs approval, and that the cluster status counts both.
 func TestBreakGlass(t *testing.T) {
 	l, m, _ := approvals(t)
 	got, err := m.Start(t.Context(), wide("s", true))
@@ -149,7 +158,8 @@ func TestBreakGlass(t *testing.T) {
 	}
 }
 
-// TestSafeguardsOfApprovals: the bounds come back as they were sent.
+// TestApprovalSafeguardsRoundTrip checks that the approval thresholds and timeouts are returned as
+// they were applied.
 func TestSafeguardsOfApprovals(t *testing.T) {
 	l, _, _ := approvals(t)
 	got, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v")).GetDocument(t.Context(),

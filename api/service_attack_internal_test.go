@@ -41,6 +41,9 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 	}
 }
 
+// TestMigratedSummaryHidesNestedCustomer checks that a customer does not see the traffic
+// composition of a migrated summary, which has no attack IDs, if its targets may include a nested
+// customer.
 func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1"})
 	apply := &decide.ApplyRequest{Documents: []inventory.Document{

@@ -24,7 +24,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// mutations are requests that change something, one for each RPC that can: the first ones make what later ones need.
+// mutations returns requests for the RPCs that change the state. They must be sent in order,
+// because later requests depend on earlier ones.
 func mutations() []struct {
 	method string
 	role   auth.Role
@@ -46,7 +47,8 @@ func mutations() []struct {
 			AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
 		}}}
 	}
-	asks := func(id, target string) *pb.StartRequest { // its source is protected: it awaits a second person
+	// Its source is protected, so it needs approval.
+	asks := func(id, target string) *pb.StartRequest {
 		r := start(id, target)
 		r.Match = "src 198.51.100.9/32"
 		return r
@@ -91,7 +93,8 @@ func mutations() []struct {
 	}
 }
 
-// audited without a request id: what cannot be told apart by one, and what needs more than one call.
+// unaudited returns the mutating RPCs that TestEveryMutationIsAudited does not call, each with the
+// reason.
 func unaudited() map[string]string {
 	return map[string]string{
 		pb.SignalService_StreamSignals_FullMethodName:              "evaluates signals as Report does",
@@ -109,7 +112,8 @@ func unaudited() map[string]string {
 	}
 }
 
-// mutates reports whether a method can change something: its request has a request id, or it takes signals.
+// mutates reports whether a method can change the state, that is, whether its request has a request
+// ID or signals.
 func mutates(m protoreflect.MethodDescriptor) bool {
 	in := m.Input()
 	if in.Fields().ByName("request_id") != nil {
@@ -118,8 +122,9 @@ func mutates(m protoreflect.MethodDescriptor) bool {
 	return in.Fields().ByName("signals") != nil
 }
 
-// TestEveryMutationIsAudited finds the RPCs that can change something by reflection, calls each, and looks for its
-// record: who, why, under which request id. A new RPC without a row here fails.
+// TestEveryMutationIsAudited checks that each mutating RPC appends one audit record with the
+// caller, the reason and the request ID. It finds these RPCs by reflection, so it fails for a new
+// RPC that is listed in neither mutations nor unaudited.
 func TestEveryMutationIsAudited(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -181,7 +186,8 @@ func newReply(t *testing.T, method string) proto.Message {
 	return mt.New().Interface()
 }
 
-// nameIn is who calls in a role: who approves has another name than who asked.
+// auditCallerName returns the caller name for a role. The approver's name differs from the
+// requester's, because a person cannot approve their own request.
 func nameIn(r auth.Role) string {
 	if r == auth.Approver {
 		return "second"
@@ -189,7 +195,8 @@ func nameIn(r auth.Role) string {
 	return "someone"
 }
 
-// TestAuditList: paging, and what can be asked for.
+// TestAuditListPagingFiltersAndVerify checks pagination and the filters of AuditService.List, and
+// how Verify compares a given hash with the audit chain.
 func TestAuditList(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -264,7 +271,7 @@ func TestAuditList(t *testing.T) {
 	}
 }
 
-// noted is what a node counted as refused.
+// refusalLog records the refusals that a node counts.
 type noted struct {
 	mu  sync.Mutex // guards the field below
 	log bytes.Buffer
@@ -283,7 +290,8 @@ func (n *noted) take() string {
 	return n.log.String()
 }
 
-// TestRefusalsAreNoted: the node that refuses counts, and no other.
+// TestOnlyTheRefusingNodeCountsARefusal sends calls to a follower. The follower must count
+// unauthorized and malformed calls, and the leader those that policy refuses.
 func TestRefusalsAreNoted(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

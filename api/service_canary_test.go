@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// unusual is an order on packets of a length.
+// canaryStartRequest returns a request with a packet length condition. Such an unusual rule goes to
+// a canary router first, unless atOnce is set.
 func unusual(id, target string, atOnce bool) *pb.StartRequest {
 	return &pb.StartRequest{
 		RequestId: id, Reason: "test", Targets: []string{target}, Match: "proto udp len 468", Action: &pb.Action{Discard: true},
@@ -21,14 +22,15 @@ func unusual(id, target string, atOnce bool) *pb.StartRequest {
 	}
 }
 
-// TestCanaryReports: a node whose session has accepted an unusual rule for long enough says so, and one whose session ends meanwhile
-// has it withdrawn.
+// TestCanaryResultPromotesOrWithdrawsRule checks that a canary trial ends successfully once the
+// session has carried the rule for long enough, and that the mitigation is withdrawn if the session
+// resets during the trial. A start with at_once has no trial.
 func TestCanaryReports(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	alice := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
-	var sent atomic.Int64 // when the rules were sent, in seconds before now
-	var ends atomic.Bool  // the session does, once the node has seen the third rule on it
+	var sent atomic.Int64 // seconds since the rules were sent
+	var ends atomic.Bool  // whether the session resets once the node has seen M3's rule on it
 	var looks atomic.Int64
 	l.nodes["n2"].ctrl.Speaker = func() wanted.Status {
 		s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: start0.Add(-100 * time.Second), LastError: "it crashed"}
@@ -72,13 +74,14 @@ func TestCanaryReports(t *testing.T) {
 	}
 }
 
-// TestCanaryEndsAtOnce: a session that ends before its node has looked at the trial for the first time counts against the rule, also
-// when it is up again by then; one that was down before does not.
+// TestCanarySessionResetBeforeFirstPoll checks that a session reset counts against a rule even if
+// it happens before the node first polls the trial, and even if the session is up again by then. A
+// session that was already down, or that ended with a Cease notification, does not count.
 func TestCanaryEndsAtOnce(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		state   wanted.SessionState
-		since   time.Duration // before now
+		since   time.Duration // age of the session state
 		inOrder bool
 		ends    bool
 	}{
@@ -108,13 +111,14 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 				if _, err := alice.Start(t.Context(), unusual(id, target, false)); err != nil {
 					t.Fatal(err)
 				}
-				<-looks // the node has looked once before the second order, as it has in every life but for its first moment
+				<-looks // As in production, the node has polled at least once before M2 starts.
 			}
 			if row.ends {
 				l.until("the end", func() bool { m, _ := l.fake.State().Mitigation(2); return !m.Announced() })
 				return
 			}
-			for range 3 { // one may be of before the order, and the next is done when there is another
+			for range 3 {
+				// The first poll may predate M2, and the third shows that the second is complete.
 				<-looks
 			}
 			if m, _ := l.fake.State().Mitigation(2); !m.Announced() {
@@ -124,12 +128,13 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 	}
 }
 
-// TestCanaryOutlastsTheHoldTime: a router that died silently with the rule has a session for the hold time yet, which is as long as the
-// trial was: it has not borne the rule before both are over.
+// TestCanaryOutlastsTheHoldTime checks that a canary trial lasts for the canary time plus the BGP
+// hold time, 60 s in total. If the rule crashes a router silently, its session stays up until the
+// hold timer expires.
 func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	var sent atomic.Int64 // seconds before now
+	var sent atomic.Int64 // seconds since the rule was sent
 	sent.Store(59)
 	looks := make(chan struct{})
 	l.nodes["n2"].ctrl.Speaker = func() wanted.Status {
@@ -146,7 +151,7 @@ func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 	if _, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), unusual("s1", "203.0.113.9", false)); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the first look is done when there is a second one
+	for range 2 { // The second poll shows that the first is complete.
 		<-looks
 	}
 	if l.fake.State().CanaryCount() != 1 {

@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Revoking by name uses this list, so it must have what any node has seen.
+// TestListCertificatesOfAllNodes checks that the list includes the certificates seen by any
+// reachable node, because revocation by name relies on it.
 func TestListCertificatesOfAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	for node, serials := range map[string][]string{"n1": {"a"}, "n2": {"a", "b"}, "n3": {"c", "d"}} {

@@ -30,10 +30,11 @@ import (
 
 const testCluster = "lab"
 
-// start0 is when the clusters of these tests begin.
+// labStart is the time at which each test cluster starts.
 var start0 = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 
-// lab is a cluster of API servers on loopback with real mutual TLS, over the behaving controllers of apitest.
+// lab is a cluster of API servers on loopback. The servers use real mutual TLS and the fake
+// controllers of package apitest.
 type lab struct {
 	t     testing.TB
 	ca    *pki.CA
@@ -41,12 +42,13 @@ type lab struct {
 	nodes map[string]*node
 	logs  *logBuffer
 	waits time.Duration
-	later atomic.Int64 // nanoseconds that the clocks are ahead
-	wall  atomic.Int64 // the same of the clocks that people read
+	later atomic.Int64 // nanoseconds added to the monotonic clocks
+	wall  atomic.Int64 // nanoseconds added to the wall clocks
 	flows flowStore
 }
 
-// flowStore answers as a test says; until then it has no flows.
+// flowStore is a fake flow store. Sample calls answer if a test has set it, and otherwise returns
+// ErrNoFlows.
 type flowStore struct {
 	answer atomic.Pointer[func(context.Context, flow.SampleQuery) (*flow.Samples, error)]
 }
@@ -71,10 +73,10 @@ type node struct {
 
 	clients   *certwatch.Watcher
 	refused   noted
-	convicted atomic.Pointer[[]wanted.Withheld] // what the node's speaker found out
+	convicted atomic.Pointer[[]wanted.Withheld] // rules that the node's speaker has quarantined
 }
 
-// logBuffer keeps what was logged.
+// logBuffer collects log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu sync.Mutex // guards b
 	b  strings.Builder
@@ -92,13 +94,14 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-// newLab starts a server per name; the first one leads.
+// newLab starts one server for each name. The first one is the leader.
 func newLab(t testing.TB, names ...string) *lab {
 	t.Helper()
 	return newLabWaiting(t, 10*time.Second, names...)
 }
 
-// newLabWaiting is newLab with servers that wait so long for what the others say: tests with one that does not follow wait for all of it.
+// newLabWithStatusTimeout is like newLab, but sets how long a server waits for the status of other
+// nodes. Tests with an unresponsive node wait for the whole timeout, so they use a short one.
 func newLabWaiting(t testing.TB, waits time.Duration, names ...string) *lab {
 	t.Helper()
 	ca, err := pki.NewCA(testCluster)
@@ -177,7 +180,7 @@ func (l *lab) startNode(name string, ln net.Listener) {
 	l.nodes[name] = n
 }
 
-// issue makes a certificate and writes it to a directory of the test.
+// issue creates a certificate and writes it to a temporary directory.
 func (l *lab) issue(role auth.Role, name string, hosts ...string) auth.Files {
 	l.t.Helper()
 	b, err := l.ca.Issue(role, name, hosts...)
@@ -215,7 +218,8 @@ func (l *lab) dialTLS(to string, cfg *tls.Config) *grpc.ClientConn {
 	return conn
 }
 
-// sample is an inventory: a customer with a link inside its space, a nested customer, a block, two routers, a policy.
+// sample is an inventory with a link block, a customer with two links (one inside its official
+// prefix), a nested customer, two routers and a policy.
 const sample = `
 kind: ProtectedBlock
 name: links-1
@@ -272,7 +276,7 @@ func sampleDocuments(t testing.TB) []*pb.Document {
 	return manifest.Protos(docs)
 }
 
-// load applies the sample inventory through the API.
+// loadSample applies the sample inventory through the API.
 func (l *lab) load() {
 	l.t.Helper()
 	var at string

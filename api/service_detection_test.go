@@ -16,7 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestForgetCollectorIsAudited goes through a follower.
+// TestForgetCollectorIsAudited checks that ForgetCollector, called on a follower, removes the
+// collector from all nodes and appends one audit record.
 func TestForgetCollectorIsAudited(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -50,7 +51,9 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 	}
 }
 
-// The collector's inventory is from before the customer's observe mode. Other detectors have no such mode.
+// TestLeaderEnforcesObserveMode checks that the leader starts no mitigation for a customer in
+// observe mode, even if a collector with an outdated inventory signals an attack. The mode does not
+// apply to other detectors.
 func TestLeaderEnforcesObserveMode(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

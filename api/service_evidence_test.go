@@ -13,7 +13,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestEvidence: what a router tells one node, every node shows, under the router's own name, and not for long.
+// TestEvidence checks that the rule counters that a router reports to one node are shown by the
+// other nodes under the router's name, that newer reports replace older ones, and that reports
+// expire.
 func TestEvidence(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -56,13 +58,15 @@ func TestEvidence(t *testing.T) {
 		t.Errorf("evidence of the mitigation = %v, %v; want one rule with state HITTING", got.GetEvidence(), err)
 	}
 
-	// The younger report counts, whichever node has it, and what it leaves out the router does not have.
+	// The newest report counts, whichever node received it. A rule that it omits is absent from the
+	// router.
 	if err := report("n1", "edge1"); err != nil {
 		t.Fatal(err)
 	}
 	words("edge1 absent, edge2 unknown")
 
-	// What an incomplete report leaves out is unknown, on every node, and so is what a router cannot tell.
+	// A rule's state is unknown if an incomplete report omits it, or if the router reports it as
+	// unknown.
 	unsure := said(pb.EvidenceState_EVIDENCE_STATE_UNKNOWN)
 	unsure.Detail = "a truncated name"
 	for detail, req := range map[string]*pb.ReportEvidenceRequest{

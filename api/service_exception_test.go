@@ -18,6 +18,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestExceptions checks that withdrawing a mitigation as legitimate traffic creates an exception,
+// that detectors receive it without its author and reason, and that it can be removed once.
 func TestExceptions(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -53,6 +55,9 @@ func TestExceptions(t *testing.T) {
 	}
 }
 
+// TestPlannedException checks that AddException validates the rate and the sources, that collectors
+// receive an exception that starts in a second but not one that starts in an hour, and that the
+// latter can be removed in advance.
 func TestPlannedException(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

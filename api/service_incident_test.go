@@ -16,7 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// incidentLab has an incident of uni-a with two vectors on one host, and one of lab-b. It returns their IDs by customer.
+// incidentLab returns a lab with two incidents, and their IDs by customer. The incident of uni-a
+// has two vectors on one host, and that of lab-b has one.
 func incidentLab(t *testing.T) (*lab, map[string]string) {
 	l := newLab(t, "n1")
 	l.load()
@@ -72,7 +73,7 @@ func TestMarkIncident(t *testing.T) {
 			t.Errorf("MarkIncident(%v) error = %v, want %v", req, err, want)
 		}
 	}
-	for _, marked := range []bool{true, false} { // the clock stands still
+	for _, marked := range []bool{true, false} { // Both marks have the same timestamp.
 		r, err := client.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
 		if err != nil || !slices.Equal(r.GetAnnounced(), []string{"M1"}) {
 			t.Fatalf("MarkIncident() = %v, %v; want announced = [M1]", r, err)
@@ -117,6 +118,8 @@ func TestListAttacksUntil(t *testing.T) {
 	}
 }
 
+// TestIncidentsOfAnUnknownCustomer checks that ListIncidents returns NotFound for an unknown
+// customer, but accepts a deleted customer that still has incidents.
 func TestIncidentsOfAnUnknownCustomer(t *testing.T) {
 	l, _ := incidentLab(t)
 	deleted := &pb.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(start0)}

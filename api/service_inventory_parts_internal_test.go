@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestPartsInTime: on a slow line a request may take minutes, as long as parts come.
+// TestWithPartTimeouts checks that a multipart request may take minutes on a slow connection, as
+// long as each part arrives within 30 s and all arrive within 10 minutes.
 func TestPartsInTime(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -51,7 +52,8 @@ func TestPartsInTime(t *testing.T) {
 	}
 }
 
-// TestPartsOfNobody: when the caller is gone, nothing waits for its next part.
+// TestWithPartTimeoutsStopsOnCancel checks that the wait for the next part ends as soon as the
+// caller's context is cancelled.
 func TestPartsOfNobody(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {

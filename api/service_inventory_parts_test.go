@@ -22,10 +22,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// manyID is the id of one of many customers: long, so that an answer that names them all is, too.
+// longCustomerID returns the ID of the i-th generated customer. The IDs are long, so that a
+// response that lists them all is large too.
 func manyID(i int) string { return fmt.Sprintf("many-%04d-%s", i, strings.Repeat("x", 54)) }
 
-// manyCustomers are more than go into one message.
+// manyCustomers returns n customer documents. A few thousand of them need more than one part.
 func manyCustomers(n int) []*pb.Document {
 	var docs []*pb.Document
 	for i := range n {
@@ -36,7 +37,8 @@ func manyCustomers(n int) []*pb.Document {
 	return docs
 }
 
-// counted is a connection that counts what is asked how, and to an older node if it has no streams.
+// countingConn counts unary calls and streams. If old is set, it simulates an older node that lacks
+// the multipart methods.
 type counted struct {
 	grpc.ClientConnInterface
 	old            bool
@@ -55,7 +57,9 @@ func (c *counted) NewStream(ctx context.Context, desc *grpc.StreamDesc, method s
 	return c.ClientConnInterface.NewStream(ctx, desc, method, opts...)
 }
 
-// TestDocumentsInParts: a request with many documents has the answer that it would have in one message, also through a follower.
+// TestDocumentsInParts checks that api.Invoke sends a large Plan or Apply in parts with the same
+// result as a single message, also through a follower, and that it falls back to a unary call on an
+// older node.
 func TestDocumentsInParts(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -100,7 +104,9 @@ func TestDocumentsInParts(t *testing.T) {
 	}
 }
 
-// TestDocumentsInPartsOverREST: a line that cannot be read leaves nothing of the others.
+// TestDocumentsInPartsOverREST checks multipart requests as JSON lines. If one line is invalid,
+// none of the others is applied. An oversized single body is rejected with a hint at the multipart
+// endpoint.
 func TestDocumentsInPartsOverREST(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -127,7 +133,8 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 	}
 }
 
-// TestTooManyDocuments: what is too much is refused before all of it is there.
+// TestPlanPartsRejectsOversizedRequest checks that a multipart request is rejected once its parts
+// exceed the limit on the uncompressed size, the compressed size or the decoded memory.
 //
 //suite:norace
 func TestTooManyDocuments(t *testing.T) {
@@ -143,7 +150,7 @@ func TestTooManyDocuments(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		part []*pb.Document
-		most int // parts that are taken
+		most int // number of parts within the limit
 		text string
 	}{
 		{"uncompressed", []*pb.Document{long}, 9, "64 MiB uncompressed"},
@@ -165,7 +172,8 @@ func TestTooManyDocuments(t *testing.T) {
 	}
 }
 
-// TestPartsInTurn: a principal sends one request in parts at a time, whatever connections it has.
+// TestOneMultipartRequestPerPrincipal checks that a principal's second multipart request waits for
+// its first, even on another connection, while a small unary request does not wait.
 func TestPartsInTurn(t *testing.T) {
 	l := newLab(t, "n1")
 	open := func() grpc.ClientStreamingClient[pb.PlanPartsRequest, pb.PlanPartsResponse] {
@@ -191,7 +199,7 @@ func TestPartsInTurn(t *testing.T) {
 			answered <- err
 		}()
 		select {
-		case err := <-answered: // on a busy machine it may reach the node before the first one
+		case err := <-answered: // On a busy machine, it may overtake the first request.
 			if err != nil || time.Now().After(late) {
 				t.Fatalf("second plan returned with error %v, want it to wait for the first", err)
 			}
@@ -207,7 +215,8 @@ func TestPartsInTurn(t *testing.T) {
 	}
 }
 
-// TestIdleParts: who sends nothing keeps only itself waiting.
+// TestIdleMultipartStreamDoesNotBlockOthers checks that one principal's stalled multipart request
+// does not block the large request of another principal.
 func TestIdleParts(t *testing.T) {
 	l := newLab(t, "n1")
 	idle, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())

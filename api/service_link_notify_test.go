@@ -17,7 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestNotifyLinks goes through a follower: letters are shown, then queued once, however often that is asked for.
+// TestNotifyLinks checks, through a follower, that customer emails can be previewed, that a
+// repeated request queues them only once, and that invalid requests are rejected.
 func TestNotifyLinks(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

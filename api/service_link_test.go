@@ -21,7 +21,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestLinkService goes through a follower: what flows and people say of links, and what is shown of it.
+// TestLinkService records link traffic, a renumbering plan, a block's due date and an edge filter,
+// and checks how GetLinkSummary, ListLinks and GetLink on a follower show them. It also checks that
+// the summary reports outdated flow data.
 func TestLinkService(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -90,7 +92,8 @@ func TestLinkService(t *testing.T) {
 	}
 }
 
-// TestLinkStrays: an address that sends holds its block back, also if no link of the inventory has it.
+// TestSenderOutsideLinksHoldsBackBlock checks that an address that still sends traffic keeps its
+// link block from being free, even if it belongs to no link in the inventory.
 func TestLinkStrays(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -107,7 +110,8 @@ func TestLinkStrays(t *testing.T) {
 	}
 }
 
-// TestLinkServiceRefuses: bad input, and names of what there is not.
+// TestLinkServiceRejectsInvalidRequests checks the errors for malformed input and for unknown
+// customers, blocks and links.
 func TestLinkServiceRefuses(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

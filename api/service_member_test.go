@@ -17,7 +17,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestMembership goes through a member's life, through a follower: it joins, leads, is removed, and is nobody then.
+// TestMembership checks, through a follower, that a member can join, take over the leadership and
+// be removed, and that each step is audited. Invalid joins are rejected, and so are calls from a
+// removed member.
 func TestMembership(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -38,7 +40,7 @@ func TestMembership(t *testing.T) {
 		joining             bool
 	}{
 		{"n3", n3.addr, "has data of its own", false},
-		{"n4", n3.addr, "one of the two certificates was not accepted", true}, // n3 answers there
+		{"n4", n3.addr, "one of the two certificates was not accepted", true}, // the address of n3
 		{"n3", "127.0.0.1:1", "tidegate://" + testCluster + "/member/n3", true},
 	} {
 		n3.ctrl.Joining.Store(row.joining)
@@ -80,19 +82,22 @@ func TestMembership(t *testing.T) {
 	if _, err := admin.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r2", Reason: "x", Name: "n9"}); status.Code(err) != codes.NotFound {
 		t.Errorf("Remove(n9) error = %v, want NotFound", err)
 	}
-	// Its certificate is as good as ever, and no use any more: it could speak for anybody otherwise.
+	// The removed member's certificate is still valid, but must be rejected, because a member can
+	// call on behalf of any principal.
 	_, err = pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3")).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
 	if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "n3 is no member") {
 		t.Errorf("LocalStatus() as a removed member: error = %v, want Unauthenticated with \"n3 is no member\"", err)
 	}
-	// Whoever asks it is not the one who is unknown, and has to ask another node.
+	// A client of the removed node has valid credentials. It gets Unavailable instead of
+	// Unauthenticated, so that it tries another node.
 	_, err = pb.NewClusterServiceClient(l.dial("n3", auth.Admin, "root")).Freeze(t.Context(), &pb.FreezeRequest{RequestId: "f", Reason: "x"})
 	if status.Code(err) != codes.Unavailable {
 		t.Errorf("Freeze() through a removed member: error = %v, want Unavailable", err)
 	}
 }
 
-// TestJoinWithinReach: a node joins with addresses that the others can call, and when it can call theirs.
+// TestJoinRequiresReachableRaftAddresses checks that a node can join only if it and the existing
+// members have raft addresses at which they can reach each other.
 func TestJoinWithinReach(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -118,7 +123,9 @@ func TestJoinWithinReach(t *testing.T) {
 	}
 }
 
-// TestLeaderStays: who asked for another leader and got none is told so, and not that it is done when the client repeats the call.
+// TestFailedLeaderTransferReturnsError checks that a failed leadership transfer returns
+// FailedPrecondition. With a retryable error, the client would repeat the call and see it reported
+// as already done.
 func TestLeaderStays(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -130,7 +137,8 @@ func TestLeaderStays(t *testing.T) {
 	}
 }
 
-// TestFinalizeWaitsForAllNodes: a node that may not know a level would stop at what it brings.
+// TestFinalizeWaitsForAllNodes checks that the cluster level is raised only if all nodes confirm
+// that they support it. An older node would stop at log entries of the new level.
 func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.fake.Old()
@@ -163,7 +171,8 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	}
 }
 
-// TestCanaryTimeAtTheFirstLevel: safeguards that write the default out, as the reference does, need no level; others wait for it.
+// TestNonDefaultCanaryTimeNeedsHigherLevel checks that at the first cluster level, safeguards may
+// state the default canary time explicitly, as the reference does, but no other value.
 func TestCanaryTimeAtTheFirstLevel(t *testing.T) {
 	l := newLab(t, "n1")
 	l.fake.Old()

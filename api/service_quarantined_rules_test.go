@@ -17,7 +17,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// until waits for a State in which cond holds.
+// waitUntil waits up to a minute for cond to hold. It evaluates cond after each state update.
 func (l *lab) until(what string, cond func() bool) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeoutCause(l.t.Context(), time.Minute, errors.New("timed out waiting for "+what))
@@ -35,8 +35,9 @@ func (l *lab) until(what string, cond func() bool) {
 	}
 }
 
-// TestConvictions: what a follower's speaker finds out stands in the log a moment later, in the follower's name; a rule shows it,
-// and an operator releases it.
+// TestConvictions checks that a rule quarantined by a follower's speaker is recorded in the raft
+// log under that follower's name, that ListRules shows the quarantine, and that an operator can
+// release it.
 func TestConvictions(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()

@@ -9,7 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestGoingLive: a mode that is set through a follower reaches the collectors, and the leader enforces it for one that ignores it.
+// TestGoingLive checks that a detection mode set through a follower is passed on to collectors, and
+// that the leader enforces observe mode for a collector that ignores it.
 func TestGoingLive(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

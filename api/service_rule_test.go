@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestRuleOfRouter: groups may hear different owners of one rule; who asks for a router is told what that one hears. Its
-// answer may be pasted into the router.
+// TestRuleProtoShowsActionForRouter checks that a query for one router returns the action that this
+// router receives. Router groups may receive different actions for the same match, and an operator
+// may paste the result into the router.
 func TestRuleOfRouter(t *testing.T) {
 	m, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(netip.MustParsePrefix("203.0.113.7/32")))
 	if err != nil {
@@ -45,7 +46,8 @@ func TestRuleOfRouter(t *testing.T) {
 	}
 }
 
-// TestUpstreamsOfRouter: who asks for an edge router is told what that one passes on.
+// TestRuleProtoShowsUpstreamsForRouter checks that a query for one edge router names only the
+// upstreams to which that router passes the route.
 func TestUpstreamsOfRouter(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.7/32")
 	var changes []policy.Change

@@ -15,14 +15,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// links says in a link who asked which node, and whether the proof ends by itself.
+// fakeLinkIssuer creates fake sign-in links that name the node and the caller, and state whether
+// the caller's certificate has an expiry time.
 type links string
 
 func (n links) Link(id auth.Identity, cert auth.Certificate) (string, time.Time) {
 	return fmt.Sprintf("%s for %s, ends %t", string(n), id, !cert.Expires.IsZero()), start0
 }
 
-// TestCreateLink: the node that is asked makes the link, for whoever proves there who it is.
+// TestCreateLink checks that the called node itself issues a sign-in link, and only to a caller
+// that presents a certificate or token to that node. Signed-in and forwarded callers get none.
 func TestCreateLink(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -71,7 +73,9 @@ func TestCreateLink(t *testing.T) {
 	}
 }
 
-// TestVouchFor: somebody with an account at the provider acts through a follower, and the mitigation says who it was.
+// TestVouchFor checks in-process connections with a vouched identity, as the web UI uses them.
+// Calls have the identity's permissions and are attributed to it, also through a follower. Revoked
+// tokens and invalid identities are rejected.
 func TestVouchFor(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -120,7 +124,8 @@ func TestVouchFor(t *testing.T) {
 	}
 }
 
-// TestRevokeSignIns goes through a follower.
+// TestRevokeSignIns checks, through a follower, that a user's sign-ins can be revoked and that an
+// invalid name is rejected.
 func TestRevokeSignIns(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()

@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestReadAhead: batches that wait are taken together and in order, as long as they make no more than one batch.
+// TestBatchQueueCombinesWaitingBatches checks that popAll returns waiting batches together and in
+// order, as long as their total does not exceed the size of one full batch.
 func TestReadAhead(t *testing.T) {
 	of := func(signals int) *pb.StreamSignalsRequest {
 		return &pb.StreamSignalsRequest{Signals: slices.Repeat([]*pb.Signal{{}}, signals)}
@@ -23,7 +24,7 @@ func TestReadAhead(t *testing.T) {
 	rows := []struct {
 		name string
 		sent []*pb.StreamSignalsRequest
-		want [][]int // signals of each batch, as they are taken
+		want [][]int // signals per batch, for each call of popAll
 	}{
 		{"small ones", []*pb.StreamSignalsRequest{of(1), of(0), of(2)}, [][]int{{1, 0, 2}}},
 		{"more than a batch", []*pb.StreamSignalsRequest{of(600), of(400), of(1)}, [][]int{{600, 400}, {1}}},

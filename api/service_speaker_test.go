@@ -16,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// withLink is customer uni-a with one more link, inside what startMitigation acts on.
+// protectedBlockDocs returns a document that protects the comma-separated prefixes in link.
 func withLink(t *testing.T, link string) []*pb.Document {
 	t.Helper()
 	docs, err := manifest.Parse("more.yaml", []byte("kind: ProtectedBlock\nname: late\npurpose: infrastructure\nprefixes: ["+link+"]\n"))
@@ -26,8 +26,9 @@ func withLink(t *testing.T, link string) []*pb.Document {
 	return manifest.Protos(docs)
 }
 
-// TestProtectionWhileANodeDoesNotFollow: whatever says that an address is protected names the nodes that may announce rules from
-// before, until their speakers say that they have withdrawn them.
+// TestProtectingAddressNamesLaggingNode checks that Apply, Plan and Lookup name a node that may
+// still announce rules for a newly protected address, until that node's speaker reports that it has
+// caught up.
 func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 	for _, tt := range []struct {
 		name, detail string
@@ -64,7 +65,8 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 				t.Errorf("Lookup() text = %q, want it to contain \"may still be announced by n3\"", found.GetText())
 			}
 
-			// The speaker of n3 asks what is wanted, and says how far it has come.
+			// The speaker of n3 fetches the desired routes, and then reports the revision that it
+			// has reached.
 			member := pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3"))
 			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true})
 			if err != nil || answer.GetRevision() != uint64(l.fake.State().Index()) || len(answer.GetRoutes()) != 1 {
@@ -84,7 +86,9 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 	}
 }
 
-// TestRemovedSpeaker: the speaker of a node that was removed learns that, and nothing else. Until it has withdrawn everything the node is shown.
+// TestRemovedSpeaker checks that the speaker of a removed node learns of the removal, but gets no
+// routes and cannot call other methods. Status and ListRules list the node until it has withdrawn
+// all its routes.
 func TestRemovedSpeaker(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -125,8 +129,9 @@ func TestRemovedSpeaker(t *testing.T) {
 	}
 }
 
-// TestWantedRules: a speaker that asks for the rules hears what each of them does, as text that leads back to it, and for how long. Of a
-// rule that some router must not receive it hears the key only, unless it asks for those routers too.
+// TestWantedRoutesRulesAndWithheldRouters checks that a speaker that requests rules gets each one
+// as parseable text with its remaining lifetime. For a rule that is withheld from some router, the
+// speaker gets only the key, unless it also requests the list of those routers.
 func TestWantedRules(t *testing.T) {
 	for _, tt := range []struct {
 		name                                 string

@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The combined access list has only the links that need it, and the same name for any number of them.
+// TestCombinedAccessList checks that the suggested access list for all attacked links includes a
+// link only if it needs filtering, and has the same name for any number of links. A note names each
+// omitted link.
 func TestCombinedAccessList(t *testing.T) {
 	const named = "198.51.100.1"
 	const other = "203.0.113.5"

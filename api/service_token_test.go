@@ -21,7 +21,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// token makes a token known to the lab and returns it.
+// createToken registers a new token in the lab and returns its secret text.
 func (l *lab) token(name, role string, change ...func(*pb.CreateTokenRequest)) string {
 	l.t.Helper()
 	text, err := auth.NewToken(testCluster, name)
@@ -41,7 +41,7 @@ func (l *lab) token(name, role string, change ...func(*pb.CreateTokenRequest)) s
 	return text
 }
 
-// revoke ends a token.
+// revokeToken revokes the token with the given name.
 func (l *lab) revoke(name string) {
 	l.t.Helper()
 	req := &pb.RevokeTokenRequest{RequestId: "revoke-" + name, Reason: "lost", Name: name}
@@ -50,7 +50,8 @@ func (l *lab) revoke(name string) {
 	}
 }
 
-// bare returns a connection without a certificate; with a token it bears that.
+// dialWithToken returns a connection without a client certificate. It sends token as a bearer
+// token, unless token is empty.
 func (l *lab) bare(to, token string) *grpc.ClientConn {
 	l.t.Helper()
 	cfg, _, _, err := auth.ClientTLS(l.issue(auth.Viewer, "x"))
@@ -76,7 +77,9 @@ func list(t *testing.T, conn grpc.ClientConnInterface) error {
 	return err
 }
 
-// TestTokens: what a token is good for, over gRPC and REST, on the leader and through a follower, and what the audit says.
+// TestTokens checks that a token grants the permissions of its role over gRPC and REST, on the
+// leader and through a follower. Audit records name the token, and its secret never appears in the
+// log.
 func TestTokens(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -133,7 +136,8 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestTokensRefused: what a token is not good for, and that nothing is learned from how it is refused.
+// TestTokensRefused checks that invalid, revoked and ambiguous tokens are rejected. The error does
+// not repeat the token, and is the same for a wrong secret, an unknown name and a revoked token.
 func TestTokensRefused(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -212,7 +216,7 @@ func TestTokensRefused(t *testing.T) {
 	})
 }
 
-// TestTokenEndsStreams: a stream that was opened with a token ends with it.
+// TestTokenEndsStreams checks that revoking a token ends the streams that were opened with it.
 func TestTokenEndsStreams(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -222,7 +226,7 @@ func TestTokenEndsStreams(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := stream.Header(); err != nil { // it is listened to
+	if _, err := stream.Header(); err != nil { // Wait until the server has accepted the stream.
 		t.Fatal(err)
 	}
 	l.revoke("eyes")
@@ -231,13 +235,13 @@ func TestTokenEndsStreams(t *testing.T) {
 	}
 }
 
-// TestTokenLimit: a token has the calls that it was given.
+// TestTokenRateLimit checks that a token's own limit on calls per second is enforced.
 func TestTokenLimit(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
 	slow := l.bare("n1", l.token("slow", "viewer", func(r *pb.CreateTokenRequest) { r.PerSecond = 1 }))
 	var last error
-	for range 200 { // far more than pass in the time that they take
+	for range 200 { // far more calls than the limit allows in that time
 		if last = list(t, slow); last != nil {
 			break
 		}

@@ -16,7 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestTrafficIsShared: every member tells of an attack soon after it was reported, the next leader knows it, and honours its end.
+// TestAttacksAreSharedWithAllMembers checks that a follower lists an attack soon after it is
+// reported, and that after becoming the leader it still lists the attack and processes its end.
 func TestTrafficIsShared(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -53,7 +54,7 @@ func listAttacks(t *testing.T, l *lab, node string) []*pb.Attack {
 	return r.GetAttacks()
 }
 
-// listsUntil waits until a node lists what is wanted.
+// waitForAttacks waits until the attacks that a node lists satisfy good.
 func listsUntil(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -65,7 +66,8 @@ func listsUntil(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool)
 	}
 }
 
-// TestGetTraffic: what is asked for, and what is not known.
+// TestGetTraffic checks the number of points and the step for each requested period, and that the
+// points have no values if no traffic was recorded.
 func TestGetTraffic(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -99,7 +101,9 @@ func TestGetTraffic(t *testing.T) {
 	}
 }
 
-// A standing rule lists the attacks inside it on request, and a mitigation's peak is known at once.
+// TestOverlappingAttacksAndPeak checks that ListAttacks returns the attacks inside a manual
+// mitigation's targets only on request, and that a mitigation's peak rate is available right after
+// the signal.
 func TestOverlappingAttacksAndPeak(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -133,21 +137,23 @@ func TestOverlappingAttacksAndPeak(t *testing.T) {
 	}
 }
 
-// TestCustomerAttacks: a customer sees the attacks on itself, without the detector and its reasons.
+// TestCustomerSeesOnlyOwnAttacks checks that a customer sees only the attacks and targets in its
+// own address space, without the detector's name, the attack ID or internal reason codes.
 func TestCustomerAttacks(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	signal := func(id, target, vector string) *pb.Signal {
 		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector, BitsPerSecond: 1e9}
 	}
 	shared := signal("unanswered", "203.0.113.51", "gre_flood")
-	shared.Targets = append(shared.Targets, "203.0.113.131") // of another customer
+	shared.Targets = append(shared.Targets, "203.0.113.131") // belongs to another customer
 	_, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{
 		signal("own", "203.0.113.50", "dns_amplification"), shared, signal("other", "203.0.113.130", "gre_flood"),
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	listsUntil(t, l, "n2", func(all []*pb.Attack) bool { return len(all) == 3 }) // where bob asks
+	// bob is connected to n2.
+	listsUntil(t, l, "n2", func(all []*pb.Attack) bool { return len(all) == 3 })
 	r, err := pb.NewTrafficServiceClient(bob).ListAttacks(t.Context(), &pb.ListAttacksRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -161,14 +167,17 @@ func TestCustomerAttacks(t *testing.T) {
 	}
 }
 
-// TestTrafficCurve: what routers tell one member, and detectors the leader, every member knows over time, and the next leader goes on.
+// TestTrafficSeriesSurvivesLeaderChange checks that router counters sent to one member and signals
+// sent to the leader form a traffic series on another member, and that a new leader continues the
+// series.
 //
 //suite:slow
 func TestTrafficCurve(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
 	steps := 0
-	// step lets 10 s pass. A router lets a tenth of what meets M1 pass, and a detector reports another attack of 1 Gbit/s.
+	// step advances the clocks by 10 s. A router passes a tenth of the traffic that matches M1, and
+	// a detector reports another attack of 1 Gbit/s.
 	step := func(leader, other, vector string) {
 		t.Helper()
 		steps++
@@ -193,10 +202,10 @@ func TestTrafficCurve(t *testing.T) {
 			t.Fatal(err)
 		}
 		listsUntil(t, l, other, func(all []*pb.Attack) bool { return len(all) == steps })
-		report() // as a router does when it has a new rule: the first counter is only a baseline
+		report() // A router reports again for a new rule. The first count is only a baseline.
 		l.wall.Add(int64(2 * time.Second))
 	}
-	// until waits until a node tells this of the last steps, in Gbit/s.
+	// until waits until a node's last points equal want, each written as arriving/passing Gbit/s.
 	until := func(node string, want ...string) {
 		t.Helper()
 		client := pb.NewTrafficServiceClient(l.dial(node, auth.Viewer, "v"))

@@ -20,7 +20,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// upstreams are two providers behind one edge router.
+// addUpstreams adds two providers behind one edge router.
 func (l *lab) upstreams() {
 	l.t.Helper()
 	one := func(name, tag string, capacity flowspec.BytesPerSecond) *inventory.Upstream {
@@ -41,7 +41,9 @@ func (l *lab) upstreams() {
 	}
 }
 
-// TestReportLoad: what is said to any node is known to the leader. What cannot be meant is refused, with what to write.
+// TestReportLoad checks that a load report sent to a follower reaches the leader, unless its
+// detector is quarantined, and that invalid or implausible reports are rejected with a helpful
+// message.
 func TestReportLoad(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -60,7 +62,7 @@ func TestReportLoad(t *testing.T) {
 		over     time.Duration
 		code     codes.Code
 		text     string
-		known    bool // to the leader
+		known    bool // whether the leader stores the report
 	}{
 		{"full", auth.Detector, "flowmon", "transit-a", "97Gbps", 0, codes.OK, "the transit circuits to transit-a are full: 97Gbps arrives, and they carry 100Gbps", true},
 		{"not full, by a router", auth.Router, "edge1", "transit-a", "40 Gbit/s", 10 * time.Second, codes.OK, "the transit circuits to transit-a are not full: 40Gbps arrives, and they carry 100Gbps", true},
@@ -96,7 +98,8 @@ func TestReportLoad(t *testing.T) {
 	}
 }
 
-// TestListUpstreams: every node shows what the leader knows. Without a leader it says that loads are not known.
+// TestListUpstreams checks that a follower shows each upstream's routes, sessions and load, which
+// it gets from the leader. It adds a caution if the load report has expired or there is no leader.
 func TestListUpstreams(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -146,7 +149,8 @@ func TestListUpstreams(t *testing.T) {
 	}
 }
 
-// blackhole adds a mitigation that has escalated from a discard to transit-a.
+// addEscalatedMitigation adds a mitigation that has escalated from a discard rule to a blackhole at
+// transit-a.
 func (l *lab) blackhole(id policy.MitigationID) {
 	l.t.Helper()
 	host := []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(id)}), 32)}
@@ -165,6 +169,8 @@ func (l *lab) blackhole(id policy.MitigationID) {
 	}
 }
 
+// TestListUpstreamsWarnsOfStoppedEscalation checks that a caution names the blackholes that did not
+// relieve a transit circuit, but only while the circuit is full.
 func TestListUpstreamsSaysThatEscalationStopped(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// A watcher that looks rarely still hears of each mitigation, in its last state.
+// TestWatchCursorMissesNoMitigation checks that a cursor that is polled rarely still returns every
+// changed mitigation, in its latest state.
 func TestWatcherMissesNone(t *testing.T) {
 	s := policy.NewState()
 	apply := func(ms ...*policy.Mitigation) {
@@ -55,11 +56,11 @@ func TestWatcherMissesNone(t *testing.T) {
 	}
 	apply(active(1, "a"), active(2, "b"))
 	apply(over(2, "b"))
-	step("[M1 active]", "[M1 active]") // what was over before the first look is history
+	step("[M1 active]", "[M1 active]") // M2 ended before the first poll and is omitted.
 	step("[]", "[]")
 	apply(active(3, "a"))
 	apply(over(3, "a"), active(4, "b"))
-	step("[M3 over M4 active]", "[M3 over]") // M3 came and went
+	step("[M3 over M4 active]", "[M3 over]") // M3 started and ended between two polls.
 	apply(over(1, "a"))
 	step("[M1 over]", "[M1 over]")
 	apply(active(5, "a"))
@@ -69,7 +70,8 @@ func TestWatcherMissesNone(t *testing.T) {
 	step("[M5 active]", "[M5 active]")
 	apply()
 	step("[]", "[]")
-	// What was sent as it was after the look is not sent again, unless it has changed since.
+	// A mitigation that changed between the poll and the send is sent in its newer state. It is not
+	// sent again unless it changes once more.
 	apply(active(6, "a"), active(7, "a"))
 	ids := onlyA.pollChanges(s)
 	apply(over(6, "a"), over(7, "a"))

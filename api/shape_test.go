@@ -14,7 +14,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// putDocument applies one document and returns the answer.
+// putDocument applies one document and returns the response.
 func putDocument(t *testing.T, l *lab, id string, d *pb.Document) (*pb.ApplyResponse, error) {
 	t.Helper()
 	return pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
@@ -32,8 +32,9 @@ func getDocument(t *testing.T, l *lab, kind, name string) *pb.Document {
 	return got.GetDocument()
 }
 
-// TestServicesAndDetectors: services and detectors come back as they were sent; a service narrows what is active, and the
-// mitigation says what it leaves alone.
+// TestServiceAndDetectorDocuments checks that customer services and detector documents are returned
+// as they were applied, and that invalid services are rejected. Adding a service narrows an active
+// mitigation, which then lists the exempt services.
 func TestServicesAndDetectors(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -93,8 +94,9 @@ func TestServicesAndDetectors(t *testing.T) {
 	}
 }
 
-// TestQuorumOverTheAPI: a policy with a quorum comes back as it was sent; the first detector is told what lacks, the second
-// has the attack mitigated, and the mitigation says how sure both are.
+// TestQuorumPolicyNeedsTwoDetectors checks that under a policy with a quorum of 2, the first
+// detector's signal gets the code quorum and the second starts a mitigation. The combined
+// confidence is 1 - 0.4 * 0.5 = 0.8.
 func TestQuorumOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -129,8 +131,9 @@ func TestQuorumOverTheAPI(t *testing.T) {
 	}
 }
 
-// TestAggregateOverTheAPI: a policy's aggregate comes back with its defaults written out, and the preview and the mitigation of
-// a carpet bombing tell the collateral.
+// TestAggregatePolicyReportsCollateral checks that a policy's aggregation settings are returned
+// with their defaults filled in. For a carpet-bombing attack, the verdict and the mitigation state
+// how many unreported addresses the rules also cover.
 func TestAggregateOverTheAPI(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

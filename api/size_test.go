@@ -22,7 +22,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// grow fills the lab with customers, routers and mitigations of one rule each.
+// populate adds the given numbers of customers, routers and single-rule mitigations to the lab.
 func (l *lab) grow(customers, routers, mitigations int) {
 	l.t.Helper()
 	var changes []policy.Change
@@ -59,7 +59,8 @@ func address(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{20, byte(i >> 16), byte(i >> 8), byte(i)})
 }
 
-// Rules come in pages that are the whole together, and a request without pages is refused when its answer does not fit.
+// TestListRulesPagination checks that the pages of ListRules add up to the unpaged response. It
+// also checks paging by customer, session summaries and an invalid page token.
 func TestRulePages(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.grow(20, 12, 50)
@@ -74,7 +75,8 @@ func TestRulePages(t *testing.T) {
 			if len(r.GetSilent()) == 0 {
 				return r
 			}
-			l.later.Add(int64(time.Minute)) // a busy machine: the other node is asked again
+			// The other node timed out on a busy machine. Query it again.
+			l.later.Add(int64(time.Minute))
 		}
 	}
 	whole := ask(&pb.ListRulesRequest{})
@@ -116,7 +118,8 @@ func TestRulePages(t *testing.T) {
 	}
 }
 
-// Mitigations and documents come in pages that are the whole together.
+// TestMitigationAndDocumentPagination checks that the pages of List and ListDocuments add up to the
+// unpaged responses.
 func TestListPages(t *testing.T) {
 	l := newLab(t, "n1")
 	l.grow(20, 3, 50)
@@ -160,7 +163,9 @@ func TestListPages(t *testing.T) {
 	}
 }
 
-// The answers of a cluster at full size: what is asked often does not grow, lists come in pages, and a hundred greedy calls are bounded.
+// TestResponsesAreBoundedInLargeCluster checks a cluster with 20,000 customers and mitigations. The
+// status stays small, rules must be requested in pages, and 100 concurrent large lists use bounded
+// memory.
 //
 //suite:slow
 func TestAnswersAtFullSize(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestTellApart: nodes that routers cannot tell apart are named, in the status and at their sessions.
+// TestTellApart checks that a node that shares a BGP source address or router ID with another node
+// gets a warning in its status and on its sessions, because routers cannot distinguish the two.
 func TestTellApart(t *testing.T) {
 	const (
 		address = "has the BGP address 192.0.2.1, and so has n2: a router keeps a session with one of them only; give each node a bgp.%s of its own"

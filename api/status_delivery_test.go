@@ -20,7 +20,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestUnreached: why no router receives a mitigation that is announced to two.
+// TestUnreachedExplainsUndeliveredMitigation checks the reason that Unreached gives when neither of
+// two routers enforces a mitigation, and that it gives none if one does. It also checks that a
+// detector must derive a match again if a router refuses it.
 func TestUnreached(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
@@ -55,7 +57,7 @@ func TestUnreached(t *testing.T) {
 	full, refuses := up, up
 	full.OverBudget, full.Routes = 1, []wanted.RouteStatus{{Key: key, State: wanted.RouteOverBudget}}
 	refuses.Refused, refuses.Routes = 1, []wanted.RouteStatus{{Key: key, State: wanted.RouteRefused, Refusal: wanted.RefusedProtected, Detail: "it overlaps 203.0.113.8/30"}}
-	others := full // has no room for others than this one
+	others := full // over budget, but only for other rules
 	others.Routes = []wanted.RouteStatus{{Key: key, State: wanted.RouteSent}}
 	other := up
 	other.Families = []flowspec.Family{flowspec.IPv6}
@@ -63,7 +65,7 @@ func TestUnreached(t *testing.T) {
 		name         string
 		edge1, edge2 wanted.SessionStatus
 		out          *wanted.Out
-		lost         bool // the speaker does not answer
+		lost         bool // the speaker does not respond
 		bypassed     bool // edge1 reports that it does not enforce the rule
 		has          []incident.Presence
 		want         incident.Unreached
@@ -126,7 +128,7 @@ func TestUnreached(t *testing.T) {
 	write(&decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.11/32")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: m.Action, Lifetime: time.Hour,
 	})
-	second, _ := c.State().Mitigation(2) // for the same routers
+	second, _ := c.State().Mitigation(2) // for the same routers as M1
 	s, err := New(Config{Cluster: "lab"}, Deps{Controller: n1, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

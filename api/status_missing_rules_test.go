@@ -11,10 +11,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// A session that is up and does not carry what it should says so, and what to activate.
+// TestListPeersWarnsOfMissingFamily checks that an established session that lacks a configured
+// address family has a caution that says what to activate on the router.
 func TestPeersSayWhatIsNotCarried(t *testing.T) {
 	both := wanted.Router{Name: "edge1", Carries: wanted.FlowSpec, IPv4: true, IPv6: true}
-	hole := wanted.Router{Name: "edge1", Carries: wanted.RTBH, IPv4: true, IPv6: true} // without next hops it shall carry nothing
+	// Without next hops, it needs no family.
+	hole := wanted.Router{Name: "edge1", Carries: wanted.RTBH, IPv4: true, IPv6: true}
 	rows := []struct {
 		name    string
 		session wanted.SessionStatus

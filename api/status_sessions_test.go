@@ -15,8 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// reportUntil reports an attack on an IPv4 address until the caution of its verdict is as it should be: what the nodes say of their sessions
-// comes after the verdict that asked for it.
+// reportUntil reports an attack on an IPv4 address repeatedly until the verdict's caution satisfies
+// fine. Session states are refreshed in the background, so they may be known only after the verdict
+// that triggered the refresh.
 func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), time.Minute)
@@ -33,7 +34,8 @@ func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 	}
 }
 
-// TestCautionLeavesOutWhoBearsNoRule: a router that is up and off which all rules of a mitigation are kept does not hear it.
+// TestCautionExcludesQuarantinedRouter checks that a router with an established session does not
+// count as a recipient if all rules of the mitigation are quarantined for it.
 func TestCautionLeavesOutWhoBearsNoRule(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -56,8 +58,9 @@ func TestCautionLeavesOutWhoBearsNoRule(t *testing.T) {
 	})
 }
 
-// TestVerdictsCautionAtOnce: the first verdict on an attack says that nobody enforces it, on a stream as well, also when the node that
-// the detector speaks with has not applied yet what the leader decided.
+// TestFirstVerdictWarnsOnLeaderAndFollower checks that the first verdict on an attack already warns
+// that no router receives the mitigation. This holds for Report and StreamSignals, and on a
+// follower that has not yet applied the leader's decision.
 func TestVerdictsCautionAtOnce(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -99,7 +102,8 @@ func TestVerdictsCautionAtOnce(t *testing.T) {
 	}
 }
 
-// TestCautionEndsWithItsCause: when a session has come up, verdicts do not go on to say that its router hears nothing.
+// TestCautionFollowsSessionState checks that verdicts warn about a router only while its session is
+// down or lacks the mitigation's address family.
 func TestCautionEndsWithItsCause(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -122,7 +126,8 @@ func TestCautionEndsWithItsCause(t *testing.T) {
 	}
 }
 
-// TestCautionKnowsWhatPeersShows: who has seen that the sessions are up is not told otherwise by the next verdict.
+// TestListPeersClearsStaleCaution checks that ListPeers refreshes the cached session states, so
+// that the next verdict does not contradict the sessions that an operator has just seen.
 func TestCautionKnowsWhatPeersShows(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -136,7 +141,7 @@ func TestCautionKnowsWhatPeersShows(t *testing.T) {
 	}
 	l.reportUntil("no session is up", func(text string) bool { return text != "" })
 	state.Store(wanted.SessionEstablished)
-	l.later.Add(1) // less than the age at which the nodes are asked again
+	l.later.Add(1) // too short for the cache to expire
 	if _, err := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &pb.ListPeersRequest{}); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +152,8 @@ func TestCautionKnowsWhatPeersShows(t *testing.T) {
 	}
 }
 
-// TestFirstVerdictCautions: on a node without others, the first verdict says what peers showed before it.
+// TestFirstVerdictUsesSessionsFromListPeers checks that on a single node, the very first verdict
+// has a caution if an earlier ListPeers found no established session.
 func TestFirstVerdictCautions(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -164,7 +170,8 @@ func TestFirstVerdictCautions(t *testing.T) {
 	}
 }
 
-// TestVerdictsWaitForNoSpeaker: a speaker that does not answer holds up no verdict, however many there are.
+// TestHungSpeakerDoesNotBlockVerdicts checks that verdicts are returned promptly, without a
+// caution, while the speaker does not respond.
 func TestVerdictsWaitForNoSpeaker(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -187,7 +194,8 @@ func TestVerdictsWaitForNoSpeaker(t *testing.T) {
 	}
 }
 
-// TestCautionSaysHowOldItIs: while the speaker does not answer, a verdict goes by what it said last, and says when that was.
+// TestStaleCautionStatesItsAge checks that while the speaker does not respond, a verdict's caution
+// is based on the speaker's last status and states its age.
 func TestCautionSaysHowOldItIs(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()

@@ -13,7 +13,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Every answer names node, router and deadline while a router may hold a rule, whichever node it came from.
+// TestResponsesNameRoutersWithStaleRules checks that, while a router may still hold a withdrawn
+// rule, each relevant response names the node, the router and a deadline. The node may be the
+// leader or a follower.
 func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 	session := func(state wanted.SessionState) wanted.Status {
 		return wanted.Status{Revision: math.MaxInt64, Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: state, Revision: 1, Remaining: time.Minute, Overdue: true}}}
@@ -29,7 +31,7 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newLab(t, "n1", "n2")
-			if row.speaker.Lost != "" { // each answer waits for it
+			if row.speaker.Lost != "" { // Each response waits for the status timeout.
 				l = newLabWaiting(t, 50*time.Millisecond, "n1")
 			}
 			l.nodes[row.node].ctrl.Speaker = func() wanted.Status { return row.speaker }
@@ -62,7 +64,8 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 	}
 }
 
-// A withdrawal at an upstream step also names the edge routers, which have the rules of the earlier step.
+// TestWithdrawalNamesRoutersOfKeptStep checks that withdrawing a mitigation at an upstream step
+// also names the routers that may still hold the rules kept from its earlier step.
 func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 	l := newLab(t, "n1")
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {

@@ -20,7 +20,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rulesAsText is a list of rules, one line per session.
+// rulesAsText formats rules as one line per rule and session.
 func rulesAsText(list []*pb.Rule) []string {
 	var out []string
 	for _, r := range list {
@@ -35,7 +35,8 @@ func rulesAsText(list []*pb.Rule) []string {
 	return out
 }
 
-// Rules on a cluster of which one node is silent, one has sent everything, and one has trouble.
+// TestListRules checks ListRules and ListPeers on a cluster in which n1 has sent all rules, n2 has
+// problems with its sessions, and n3 is down.
 func TestListRules(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.load()
@@ -88,7 +89,7 @@ func TestListRules(t *testing.T) {
 	got := rulesAsText(resp.GetRules())
 	slices.Sort(want)
 	slices.Sort(got)
-	// Whether a node that is down refuses at once or is not reached in time depends on the machine.
+	// The error for a stopped node depends on the machine, so normalize it.
 	for i := range got {
 		got[i] = strings.NewReplacer("no answer in time", "the connection was refused", "the connection broke", "the connection was refused").Replace(got[i])
 	}
@@ -177,11 +178,12 @@ func TestClusterStatus(t *testing.T) {
 	}
 }
 
-// A server that is not a member, or another member than was called, gets no forwarded call.
+// TestForMemberRejectsDifferentMember checks that a connection for one member fails if the server
+// presents the certificate of another, so that a forwarded call cannot reach the wrong node.
 func TestDialerWantsThatMember(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
-	// n2's address is now given as n3's: what answers there is n2, and it must not be taken for n3.
+	// Dial the address of n2, but expect the certificate of n3.
 	cfg, _, _, err := auth.ClientTLS(l.issue(auth.Member, "n1", "127.0.0.1"))
 	if err != nil {
 		t.Fatal(err)
@@ -193,7 +195,8 @@ func TestDialerWantsThatMember(t *testing.T) {
 	}
 }
 
-// A node that has not heard from a leader since its start says so in each answer, and shows its routers.
+// TestNodeWithoutLeaderContactIsUnready checks that Status, ListPeers and ListRules show that a
+// node has had no contact with a leader since it started, and still list its routers.
 func TestNodeBehind(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.load()
@@ -229,7 +232,8 @@ func TestNodeBehind(t *testing.T) {
 	}
 }
 
-// A rule whose key belongs to a more severe mitigation is not announced with its own action, and says whose it is.
+// TestGetNamesOverridingMitigation checks that a mitigation names the more severe mitigation that
+// overrides one of its rules with the same match.
 func TestOverridden(t *testing.T) {
 	l := newLab(t, "n1")
 	l.load()
@@ -258,7 +262,9 @@ func TestOverridden(t *testing.T) {
 	}
 }
 
-// A withdrawal says which nodes could not be asked, whom they may still announce the rules to, and until when.
+// TestWithdrawWhileANodeIsSilent checks that the response to a withdrawal names each unreachable
+// node, the routers to which it may still announce the rules, and the time until which it may do
+// so.
 func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 	t.Parallel()
 	l := newLabWaiting(t, 2*time.Second, "n1", "n2", "n3")

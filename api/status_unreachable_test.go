@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// wire is a connection to a node that answers, empty-handed, until it is cut.
+// breakableConn is a fake connection whose calls succeed with an empty response until cut is set.
 type wire struct {
 	grpc.ClientConnInterface
 	mu  sync.Mutex // guards cut
@@ -35,7 +35,8 @@ func (w *wire) Invoke(context.Context, string, any, any, ...grpc.CallOption) err
 	return nil
 }
 
-// A node is silent since it last answered, whether or not somebody asked for the status then.
+// TestMemberProbesRecordLastResponse checks that background probes record when each node last
+// responded, even if no client requested the status at that time.
 func TestSilentSince(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		members := []controller.Member{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}
@@ -56,7 +57,7 @@ func TestSilentSince(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go s.runMemberProbes(ctx)
-		time.Sleep(5 * time.Second) // of the bubble's clock: two questions
+		time.Sleep(5 * time.Second) // fake time, enough for two probes
 		synctest.Wait()
 		w.mu.Lock()
 		w.cut = true

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// refusing is the connection to a node that answers every stream with this code.
+// failingConn is a fake connection that fails every stream with code, and counts the attempts.
 type refusing struct {
 	grpc.ClientConnInterface
 	code  codes.Code
@@ -27,12 +27,13 @@ func (r *refusing) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.
 	return nil, status.Error(r.code, "no")
 }
 
-// TestOlderMember: a member that does not know ShareTraffic is left alone for a while; one that does not answer is asked again soon.
+// TestTrafficSharerBacksOffFromOldMember checks that a member that does not implement ShareTraffic
+// is not called again for a while, whereas an unreachable member is retried soon.
 func TestOlderMember(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		code  codes.Code
-		asked int // in nine minutes: twice in each step
+		asked int // calls in nine minutes, at two per 10 s step
 	}{
 		{"an older one", codes.Unimplemented, 1},
 		{"one that is gone", codes.Unavailable, 108},

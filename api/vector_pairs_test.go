@@ -34,7 +34,7 @@ func decideAndApply(t *testing.T, s *policy.State, r decide.Request) (*policy.St
 	return next, d.Verdict
 }
 
-// vectorPackets returns packets of every vector.
+// vectorPackets returns sample packets to host for every attack vector.
 func vectorPackets(host netip.Addr) []flowspec.Packet {
 	var out []flowspec.Packet
 	add := func(p flowspec.Packet) {
@@ -58,7 +58,8 @@ func vectorPackets(host netip.Addr) []flowspec.Packet {
 	return out
 }
 
-// ratesOf returns the rate at which a router lets each packet through.
+// ratesOf returns, for each packet, the rate limit that the rules in s apply to it. It is infinite
+// if no rule matches.
 func ratesOf(t *testing.T, s *policy.State, packets []flowspec.Packet) []float64 {
 	t.Helper()
 	var rules []flowspec.Rule
@@ -82,8 +83,9 @@ func ratesOf(t *testing.T, s *policy.State, packets []flowspec.Packet) []float64
 	return out
 }
 
-// TestPropertyVectorPairs: under the default policies, with two attacks on one host, every packet gets the stronger of the actions that
-// it gets under each attack alone. That holds for every ordered pair of vectors, also while the first is in its hold-down time.
+// TestPropertyVectorPairs checks that with two attacks on one host under the default policies,
+// every packet gets the stricter of the actions that it gets under each attack alone. This holds
+// for every ordered pair of vectors, also while the first is in its hold-down time.
 func TestPropertyVectorPairs(t *testing.T) {
 	defaults, err := os.ReadFile("../cmd/tidegate/defaults/policies.yaml")
 	if err != nil {

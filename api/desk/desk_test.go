@@ -33,7 +33,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// signedIn is a SignIn for whom the header From names.
+// headerSignIn is a fake SignIn that takes the user's identity from the From header.
 type signedIn struct{ http.Handler }
 
 func (signedIn) User(r *http.Request) (signin.User, bool) {
@@ -45,18 +45,18 @@ func (signedIn) User(r *http.Request) (signin.User, bool) {
 	return signin.User{Identity: id, Proof: proof}, err == nil
 }
 
-// site is a desk in front of a real API on a leader without raft.
+// site is a web UI in front of a real API server, whose controller is a fake leader without raft.
 type site struct {
 	t       testing.TB
 	cluster *apitest.Cluster
 	desk    *Desk
-	api     *API // of an admin
+	api     *API // calls the API as an admin
 	attacks *incident.Store
 
 	collectors *collectorhealth.Registry
 }
 
-// hostile is a name that must stay text.
+// scriptMarkup is user input that pages must escape.
 const hostile = `<script>alert("x")</script>`
 
 func newSite(t testing.TB) *site {
@@ -75,14 +75,14 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	}
 	attacks := incident.New(incident.Config{})
 	collectors := collectorhealth.New(time.Now)
-	limits := api.Limits{Customers: 1000} // a quick machine asks for more than 20 pages a second
+	limits := api.Limits{Customers: 1000} // A fast machine requests more than 20 pages a second.
 	server, err := api.New(api.Config{Cluster: "lab", Limits: limits}, api.Deps{Controller: cluster.Node("n1"), Logger: log, Traffic: attacks, Collectors: collectors, Letters: texts, Flows: flows})
 	if err != nil {
 		t.Fatal(err)
 	}
 	g := grpc.NewServer(append(server.Options(), grpc.Creds(auth.Credentials(insecure.NewCredentials())))...)
 	server.Register(g)
-	go func() { _ = g.Serve(server.Inside()) }() // it ends with the server
+	go func() { _ = g.Serve(server.Inside()) }() // returns when g is stopped
 	t.Cleanup(g.Stop)
 	s := &site{t: t, cluster: cluster, attacks: attacks, collectors: collectors}
 	s.desk, err = New(Config{Cluster: "lab", Node: "n1"}, Deps{Inside: server.Inside(), SignIn: signedIn{http.NotFoundHandler()}, Logger: log, Changes: func() uint64 { return 0 }, Links: func() bool { return true }})
@@ -108,7 +108,8 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	return s
 }
 
-// do sends a request as somebody, and returns the answer's code, its body and where it leads.
+// do sends a request as the principal who, and returns the response's status, body and Location
+// header.
 func (s *site) do(who, method, path string, fields url.Values) (code int, body, to string) {
 	s.t.Helper()
 	r := httptest.NewRequestWithContext(s.t.Context(), method, path, strings.NewReader(fields.Encode()))
@@ -121,7 +122,8 @@ func (s *site) do(who, method, path string, fields url.Values) (code int, body, 
 	return w.Code, w.Body.String(), w.Header().Get("Location")
 }
 
-// TestPagesOfEachRole: every page can be made for everybody who may see it, and what people wrote stays text.
+// TestPagesRenderAndEscapeForEachRole checks that each page renders for every role that may see it,
+// that customers are denied the operator pages, and that user input is escaped.
 func TestPagesOfEachRole(t *testing.T) {
 	s := newSite(t)
 	s.sends("203.0.113.4/30")
@@ -150,7 +152,8 @@ func TestPagesOfEachRole(t *testing.T) {
 	}
 }
 
-// TestAlarmAmongMany: the alarm on each page names a customer who is hit, however many larger attacks on nobody's space there are.
+// TestAlarmNotHiddenByLargerAttacks checks that the alarm banner reports an attacked customer even
+// if many larger attacks target addresses that belong to no customer.
 func TestAlarmAmongMany(t *testing.T) {
 	s := newSite(t)
 	refused := policy.Verdict{Kind: policy.Refused}
@@ -166,7 +169,7 @@ func TestAlarmAmongMany(t *testing.T) {
 	}
 }
 
-// TestButtonsOfEachRole: nobody is offered what they may not do.
+// TestButtonsDependOnRole checks that pages show a button only to roles that may use it.
 func TestButtonsOfEachRole(t *testing.T) {
 	s := newSite(t)
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &pb.Action{Discard: true}}); err != nil {
@@ -184,7 +187,8 @@ func TestButtonsOfEachRole(t *testing.T) {
 		{"viewer/vera", "/attacks/M1", `action="/attacks/M1/`, false},
 		{"operator/olga", "/attacks/M1", `/M1/change"`, true},
 		{"viewer/vera", "/attacks/M1", `/M1/change"`, false},
-		{"customer/uni-a/carl", "/attacks/M1", `action="/attacks/M1/`, false}, // an admin started it
+		// An admin started it.
+		{"customer/uni-a/carl", "/attacks/M1", `action="/attacks/M1/`, false},
 	} {
 		if _, body, _ := s.do(row.who, http.MethodGet, row.page, nil); strings.Contains(body, row.button) != row.offered {
 			t.Errorf("GET %s as %s: has %s = %v, want %v", row.page, row.who, row.button, !row.offered, row.offered)
@@ -192,14 +196,17 @@ func TestButtonsOfEachRole(t *testing.T) {
 	}
 }
 
-// TestStartOnlyWhatWasShown: a mitigation is started if the preview still holds, once, and else nothing is.
+// TestStartRequiresPreviewDigest checks that the start form starts a mitigation only with the
+// digest of the current preview, and only once if it is submitted twice. It also checks that an
+// operator can withdraw the mitigation and a viewer cannot.
 func TestStartOnlyWhatWasShown(t *testing.T) {
 	s := newSite(t)
 	order := url.Values{"target": {"203.0.113.9"}, "match": {"proto udp"}, "do": {"discard"}, "life": {"30m"}, "reason": {"flood"}, "state": {"once"}}
 	if code, _, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || !strings.HasPrefix(to, "/start?") {
 		t.Errorf("POST /start without a digest = %d to %s, want 303 back to the form", code, to)
 	}
-	o, _ := parseMitigationForm(t.Context(), s.api, "", order.Get) // a start needs no call
+	// Parsing a start form makes no API call.
+	o, _ := parseMitigationForm(t.Context(), s.api, "", order.Get)
 	p, err := o.preview(t.Context(), s.api, false)
 	if err != nil {
 		t.Fatal(err)
@@ -218,7 +225,8 @@ func TestStartOnlyWhatWasShown(t *testing.T) {
 	}
 }
 
-// TestWithdrawAll: everything ends, and policies stop if somebody wants that.
+// TestWithdrawAll checks that the withdraw-all form ends every mitigation, and freezes the policies
+// only if the operator chooses that.
 func TestWithdrawAll(t *testing.T) {
 	for _, button := range []string{"", "yes"} {
 		s := newSite(t)
@@ -237,7 +245,8 @@ func TestWithdrawAll(t *testing.T) {
 	}
 }
 
-// TestStrangers: who is not known signs in first, and is led back; no page of another site can press a button.
+// TestStrangers checks that an unauthenticated user is redirected to the sign-in page with a return
+// path, and that cross-site form posts are rejected.
 func TestStrangers(t *testing.T) {
 	s := newSite(t)
 	if code, _, to := s.do("", http.MethodGet, "/attacks/M1", nil); code != http.StatusSeeOther || to != signin.Path+"?next=%2Fattacks%2FM1" {
@@ -252,7 +261,8 @@ func TestStrangers(t *testing.T) {
 	}
 }
 
-// TestDrills: the list says when which scenarios were played, and how that ended.
+// TestReadDrillSummary checks that a drill's time, result and scenarios are read from its
+// directory.
 func TestDrills(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "20261221T202650Z")
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -271,7 +281,8 @@ func TestDrills(t *testing.T) {
 	}
 }
 
-// TestAuditWords: the leader's records are shown in standard terms, and a person's reason as it was written.
+// TestAuditPageRewordsOnlySystemReasons checks that the audit page shows the reasons of the
+// leader's own records in standard terms, but a person's reason as it was written.
 func TestAuditWords(t *testing.T) {
 	s := newSite(t)
 	for i, by := range []policy.Principal{"member/n1", "admin/root"} {
@@ -295,7 +306,8 @@ func TestContacts(t *testing.T) {
 	}
 }
 
-// TestWithoutLeader: pages say that nobody leads, and a button that it may not have worked.
+// TestPagesReportMissingLeader checks that pages report a missing leader, and that a form post then
+// returns 503 with a warning that its outcome is unknown.
 func TestWithoutLeader(t *testing.T) {
 	s := newSite(t)
 	s.cluster.Lead("")

@@ -52,9 +52,12 @@ func TestHungCollectorIsOnEveryPage(t *testing.T) {
 	}
 }
 
+// TestLivePageFallsBackToNextViewer checks that a shared live page is rendered as the next viewer
+// if the API denies access to the first.
 func TestLivePageOutlastsItsFirstViewer(t *testing.T) {
 	s := newSite(t)
-	refused := s.user("customer/uni-a/carl") // the API refuses him this page, as if his certificate were revoked
+	// The API denies this page, as it would after a revocation.
+	refused := s.user("customer/uni-a/carl")
 	colleague := s.user("viewer/vera")
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/policies", nil)
 	f, err := s.desk.renderShared(t.Context(), &liveView{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)

@@ -33,6 +33,9 @@ func (s *site) listedAttacks() *pb.ListAttacksResponse {
 	return list
 }
 
+// TestMarkAsFalseAlarmCreatesException checks that an operator, but no viewer or customer, can mark
+// an incident as a false alarm. The same traffic is then not mitigated until the resulting
+// exception is removed.
 func TestNotAnAttack(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
@@ -64,6 +67,9 @@ func TestNotAnAttack(t *testing.T) {
 	}
 }
 
+// TestPreparedRuleStartsOneMitigation checks that the pages offer a detector's proposal as a
+// prepared rule, and that starting it creates a single mitigation with all proposed matches and the
+// default lifetime.
 func TestPreparedRuleIsOneMitigation(t *testing.T) {
 	for _, tc := range []struct {
 		matches int

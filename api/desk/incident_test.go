@@ -14,6 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestIncidentPages checks that the incident list can be filtered by target, and that an incident's
+// page shows its attacks, harm and false alarm mark according to the user's role.
 func TestIncidentPages(t *testing.T) {
 	const (
 		operator = "operator/olga"
@@ -51,7 +53,8 @@ func TestIncidentPages(t *testing.T) {
 	}
 }
 
-// The first page is not calm while a customer is harmed, although no detector reports anything.
+// TestHarmWithoutAReportRaisesTheAlarm checks that the home page shows an alarm while a customer is
+// harmed, even if no detector reports an attack.
 func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
 	s := newSite(t)
 	for _, target := range []string{"203.0.113.10/32", ""} {
@@ -82,19 +85,23 @@ func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
 	}
 }
 
-// incidentPath records the reported attacks, and returns the address of the first incident.
+// incidentPath records the reported attacks as incidents, and returns the URL path of the first.
 func (s *site) incidentPath() string {
 	s.attacks.Tick(s.cluster.State(), true, time.Now())
 	return "/incidents/" + s.attacks.Snapshot()[0].GetId()
 }
 
+// TestIncidentPageCombinesAttacks checks that attack and mitigation URLs redirect to their
+// incident's page, which shows all its mitigations and tolerates invalid query parameters. Marking
+// a false alarm withdraws only the selected mitigation.
 func TestOneIncidentPage(t *testing.T) {
 	const operator = "operator/olga"
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.200")
-	s.shows(operator, "/attack?target=203.0.113.10", "Checking", "Withdraw M1") // it has no incident yet
+	// The attack has no incident yet.
+	s.shows(operator, "/attack?target=203.0.113.10", "Checking", "Withdraw M1")
 	page := s.incidentPath()
 	for _, old := range []string{"/attack?target=203.0.113.10", "/attack?mitigation=M2", "/attacks/M1"} {
 		for _, who := range []string{operator, "customer/uni-a/carl"} {

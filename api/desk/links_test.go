@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// sends has flows say that a link sent from its own address yesterday.
+// reportLinkTraffic records that a link sent traffic from its own address yesterday.
 func (s *site) sends(link string) {
 	s.t.Helper()
 	r := links.Report{Day: links.DayOf(time.Now()) - 1, Over: true, Sending: []links.Use{{Prefix: netip.MustParsePrefix(link), Bytes: 1e12, Services: []string{"tcp/443"}}}}
@@ -24,7 +24,9 @@ func (s *site) sends(link string) {
 	}
 }
 
-// TestLetters: a letter is shown, and then sent once, however often the button is pressed.
+// TestCustomerEmailIsPreviewedAndQueuedOnce checks that the link pages show a link that still sends
+// traffic, and that an operator can preview an email to its customer. Submitting the form twice
+// queues one email.
 func TestLetters(t *testing.T) {
 	s := newSite(t)
 	if code, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil); code != http.StatusOK || !strings.Contains(body, "Who sends from a link address is not known") {
@@ -63,7 +65,8 @@ func TestLetters(t *testing.T) {
 	}
 }
 
-// TestFilteredTooEarly: who still sends behind a filter is cut off, and named.
+// TestLinksPageWarnsOfFilteredSender checks that the links page names a customer that still sends
+// from a block whose edge filter already denies traffic.
 func TestFilteredTooEarly(t *testing.T) {
 	s := newSite(t)
 	block := &pb.ProtectedBlock{Name: "links-4", Purpose: "link-block", Prefixes: []string{"203.0.113.0/29"}}
@@ -82,7 +85,8 @@ func TestFilteredTooEarly(t *testing.T) {
 	}
 }
 
-// TestDaysOf: days that are not named are clean, unknown ones a gap.
+// TestDailyRateCurve checks that an unlisted day has a rate of zero, that an unknown day is a gap
+// (NaN), and that a single day yields no curve.
 func TestDaysOf(t *testing.T) {
 	c := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
 	if len(c.Arrives) != 4 || c.Arrives[0] != 8 || c.Arrives[1] != 0 || !math.IsNaN(c.Arrives[2]) || c.Arrives[3] != 1 {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A line of a region must not end the event or be a field of its own, whatever ends it.
+// TestEventHasChangedRegions checks that a server-sent event contains only the regions that
+// changed. No line break in a region (LF, CRLF or CR) may end the event or start another field.
 func TestEventHasChangedRegions(t *testing.T) {
 	s := &liveView{changed: make(chan struct{})}
 	s.publish([]region{newRegion("<a>"), newRegion("<same>"), newRegion("<b>")})

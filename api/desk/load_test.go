@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// floodedStore has a reflection flood on every address, except that it has no flows for one.
+// floodedStore is a flow store that simulates a reflection flood on every address. It has no flows
+// for the address missing, and counts the queries.
 type floodedStore struct {
 	sim.Store
 	missing netip.Addr
@@ -28,7 +29,8 @@ func (s *floodedStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sa
 	return s.Store.Sample(ctx, q)
 }
 
-// newClinicSite has a clinic with two links inside the prefix of uni-a.
+// newClinicSite returns a site with the customer clinic, which is nested in uni-a and has two
+// links.
 func newClinicSite(t *testing.T) (*site, *floodedStore) {
 	t.Helper()
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
@@ -43,6 +45,9 @@ func newClinicSite(t *testing.T) (*site, *floodedStore) {
 	return s, store
 }
 
+// TestAddressSearchShowsInboundTraffic checks that searching for an address shows its inbound
+// traffic, that the result is cached, and that a customer does not see the traffic of a nested
+// customer.
 func TestLoadOfAnAddress(t *testing.T) {
 	s, store := newClinicSite(t)
 	s.shows("viewer/vera", "/customers?q=203.0.113.200", "udp/19 replies")

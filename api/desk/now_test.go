@@ -25,13 +25,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// plain is the text of a page without its markup.
+// pageText returns the text of a page without markup and with normalized whitespace.
 func plain(page string) string {
 	text := html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(page, " "))
 	return strings.Join(strings.Fields(text), " ")
 }
 
-// reads wants a text to have all of these words, and none of those that begin with "!".
+// checkText checks that text contains each of words. A word with the prefix "!" must be absent
+// instead.
 func reads(t testing.TB, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
@@ -41,11 +42,12 @@ func reads(t testing.TB, text string, words ...string) {
 	}
 }
 
-// shows is reads for a page.
+// checkPage requests a page as the principal who, and calls checkText on its text.
 func (s *site) shows(who, path string, words ...string) {
 	s.t.Helper()
 	code, body, _ := s.do(who, http.MethodGet, path, nil)
-	if code >= http.StatusInternalServerError || body == "" { // words that must be missing would be
+	if code >= http.StatusInternalServerError || body == "" {
+		// Otherwise the checks for absent words would pass trivially.
 		s.t.Errorf("GET %s as %s = %d, want a status below 500 and a body", path, who, code)
 	}
 	reads(s.t, plain(body), words...)
@@ -65,7 +67,8 @@ func (s *site) start(target, match string, a *pb.Action) {
 	}
 }
 
-// listed answers ListAttacks with a fixed list, in place of a flow store's estimates.
+// fixedAttackList is a traffic client that returns a fixed list from ListAttacks, instead of
+// estimates from a flow store.
 type listed struct {
 	pb.TrafficServiceClient
 	list *pb.ListAttacksResponse
@@ -75,7 +78,8 @@ func (l listed) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.Cal
 	return l.list, nil
 }
 
-// TestNowAnswers: the first page says who is attacked, whether it is stopped, what that costs, and what to do.
+// TestNowPageSummarizesAttacks checks that the home page ("Now") shows which customer is attacked,
+// how much of the attack is stopped, how much legitimate traffic is lost, and what to do next.
 func TestNowAnswers(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Discard: true})
@@ -156,7 +160,7 @@ func TestNowAnswers(t *testing.T) {
 	}
 }
 
-// observe has a detector report an attack that a policy only observes.
+// observe records an attack on 203.0.113.9 that a policy only observes.
 func (s *site) observe(id string, vector attack.Vector, bits float64) {
 	s.observeAt("203.0.113.9", id, vector, bits)
 }
@@ -166,13 +170,15 @@ func (s *site) observeAt(target, id string, vector attack.Vector, bits float64) 
 	s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("policy p only observes")}, time.Now(), incident.Facts{})
 }
 
-// nextStep is where the first preview button of Now leads an operator.
+// firstPreviewLink returns the URL of the first preview button that the home page shows to an
+// operator.
 func (s *site) nextStep() string {
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
 	return html.UnescapeString(regexp.MustCompile(`class="b(?: do)?" href="(/start\?[^"]*)"`).FindStringSubmatch(body)[1])
 }
 
-// TestEndOfAutomaticMitigation: no countdown runs while reports renew a mitigation, and its rules are shown until the hold-down time is over.
+// TestEndOfAutomaticMitigation checks that the home page shows a mitigation as renewed
+// automatically while its attack is reported, and keeps showing it during the hold-down time.
 func TestEndOfAutomaticMitigation(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Action: &pb.Action{Rate: "10Mbps"}, Quiet: durationpb.New(5 * time.Minute)}}})
@@ -186,7 +192,8 @@ func TestEndOfAutomaticMitigation(t *testing.T) {
 	s.shows("operator/olga", "/", "No attack is reported", "M1", "hold-down", "!renewed", "!All quiet")
 }
 
-// TestStaleAttacks: without news from the leader, no page says that there is no attack.
+// TestAttackStatusIsUnknownWithoutLeader checks that without a leader, pages show the attack status
+// as unknown instead of claiming that there is no attack.
 func TestStaleAttacks(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
@@ -202,6 +209,8 @@ func TestStaleAttacks(t *testing.T) {
 	}
 }
 
+// TestHeadlineReportsProblems checks that the home page's headline reports each kind of problem
+// instead of "All quiet" or "No action is needed".
 func TestHeadlineIsNotCalm(t *testing.T) {
 	t.Run("full transit circuit", func(t *testing.T) {
 		s := newSite(t)
@@ -264,11 +273,13 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 		s.shows("operator/olga", "/", "1 attack without a rule", "!No action")
 		s.observe("large", attack.VectorUnknown, 40e9)
 		s.shows("operator/olga", "/", ": checking", "40Gbps")
-		s.shows("operator/olga", s.nextStep(), "This would act on 1 address") // although the vector is unknown
+		// Even for an unknown vector.
+		s.shows("operator/olga", s.nextStep(), "This would act on 1 address")
 	})
 }
 
-// TestStandingRule: a long-lived rule lists the attacks inside it, dates its end, and shows no counters that it does not have.
+// TestLongLivedMitigationPage checks that the page of a mitigation with a lifetime of a year lists
+// the attacks on its targets, shows the date of its end, and shows missing counters as unknown.
 func TestStandingRule(t *testing.T) {
 	s := newSite(t)
 	const year = 365 * 24 * time.Hour
@@ -279,7 +290,8 @@ func TestStandingRule(t *testing.T) {
 		"1 attack on its targets", "SYN flood", "!No detector reports", "edge1 No counters unknown unknown", time.Now().UTC().Add(year).Format("2006-01-"))
 }
 
-// TestScrubber: a scrubber whose health is unknown raises the alarm, and is a choice of the form. Customers see neither.
+// TestUnknownScrubberStateRaisesAlarm checks that a scrubber whose health is unknown raises the
+// alarm, and that the start form offers it to operators but not to customers.
 func TestScrubber(t *testing.T) {
 	s := newSite(t)
 	if err := s.cluster.Put(&policy.PutDocument{Document: &inventory.Scrubber{Name: "dc1"}}); err != nil {

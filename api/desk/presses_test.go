@@ -19,7 +19,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// report has a detector report a SYN flood.
+// report sends a detector's signal for a SYN flood on targets.
 func (s *site) report(id string, targets ...string) {
 	s.t.Helper()
 	s.reportVector(id, attack.VectorSYNFlood, targets...)
@@ -43,7 +43,8 @@ func (s *site) signal(one attack.Signal) {
 	s.attacks.Add(s.cluster.State(), &one, verdicts[0], time.Now(), incident.Facts{})
 }
 
-// press sends the form of that action from a page, after all of this was shown above its button. It returns where that leads.
+// submitForm loads page, checks that each text in shown appears above the form with the given
+// action, and submits that form with its prefilled values. It returns the redirect location.
 func (s *site) press(who, page, action string, shown ...string) string {
 	s.t.Helper()
 	_, body, _ := s.do(who, http.MethodGet, page, nil)
@@ -68,8 +69,10 @@ func (s *site) press(who, page, action string, shown ...string) string {
 	return to
 }
 
-// TestThreePresses: from the alarm to an approved rule it takes three presses, whether one customer is hit or several, and each button stands
-// below what it does. The approver begins on Now, or with an alert's link to the request.
+// TestAlarmToApprovedRuleTakesThreeClicks checks that three clicks lead from the alarm to an
+// approved rule, whether one customer is attacked or several, and that each form appears below a
+// description of its effect. The approver starts on the home page or on the approvals page, to
+// which alerts link.
 func TestThreePresses(t *testing.T) {
 	for name, attacked := range map[string]int{"one customer": 1, "several customers": 3} {
 		for _, begins := range []string{"/", "/approvals"} {
@@ -91,10 +94,13 @@ func TestThreePresses(t *testing.T) {
 					if link == nil {
 						t.Fatalf("home page has no link to the start form:\n%s", body)
 					}
-					preview := html.UnescapeString(link[1])                                         // the first press
-					s.press("operator/olga", preview, "/start", "This would act on", "10/31 proto") // the second
+					// First click.
+					preview := html.UnescapeString(link[1])
+					// Second click.
+					s.press("operator/olga", preview, "/start", "This would act on", "10/31 proto")
 					id := fmt.Sprint("M", i)
-					if to := s.press("approver/amir", begins, "/approvals/"+id+"/approve", "10/31 proto"); to != "/attacks/"+id { // the third
+					if to := s.press("approver/amir", begins, "/approvals/"+id+"/approve", "10/31 proto"); to != "/attacks/"+id {
+						// Third click.
 						t.Errorf("approval redirects to %s, want /attacks/%s", to, id)
 					}
 					if m, err := s.api.Mitigations.Get(t.Context(), &pb.GetRequest{Id: id}); err != nil || m.GetMitigation().GetPhase() != "active" {
@@ -106,7 +112,7 @@ func TestThreePresses(t *testing.T) {
 	}
 }
 
-// BenchmarkSearch looks for customers among 20,000, by name and by address.
+// BenchmarkSearch measures searches by name and by address among 20,000 customers.
 func BenchmarkSearch(b *testing.B) {
 	s := newSite(b)
 	docs := make([]inventory.Document, 20_000)

@@ -17,6 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestGoingLive checks that an operator, but no viewer or customer, can switch customers between
+// observe and mitigate mode, and that pages show how many customers are in mitigate mode.
 func TestGoingLive(t *testing.T) {
 	s := newSite(t)
 	if err := s.cluster.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
@@ -54,6 +56,8 @@ func TestGoingLive(t *testing.T) {
 	}
 }
 
+// TestObservedLinkLeadsToTheAccessList checks that for an attack on a link address in observe mode,
+// the home page offers an access list instead of a mitigation, because no rule may target a link.
 func TestObservedLinkLeadsToTheAccessList(t *testing.T) {
 	s := newSite(t)
 	customer, _ := s.cluster.State().Customer("uni-a")

@@ -34,7 +34,8 @@ func TestSearch(t *testing.T) {
 	}
 }
 
-// TestCustomerSeesNoOthers: lists, searches and reports show a customer its own, and nothing else.
+// TestPagesHideOtherCustomers checks that lists, searches and reports show a customer its own data,
+// but nothing about other customers, routers, detectors or operators.
 func TestCustomerSeesNoOthers(t *testing.T) {
 	s := newSite(t)
 	s.apply(customerDocument("school", "École", "198.51.100.0/26"))
@@ -56,7 +57,8 @@ func TestCustomerSeesNoOthers(t *testing.T) {
 	}
 }
 
-// TestCustomerSearch: a customer finds itself, but no other customer, and not by the operator's tags.
+// TestCustomerSearch checks that a customer's search finds that customer but no other, and does not
+// match the operator's tags.
 func TestCustomerSearch(t *testing.T) {
 	s := newSite(t)
 	school, museum := customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26")

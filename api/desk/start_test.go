@@ -56,7 +56,8 @@ func TestStartRefuses(t *testing.T) {
 	}
 }
 
-// TestOneRate: the rules share a limit, and pages name that limit, not each rule's share.
+// TestPagesShowSharedRateLimit checks that when several rules share a rate limit, pages show the
+// total limit and not each rule's share.
 func TestOneRate(t *testing.T) {
 	s := newSite(t)
 	const order = "/start?target=203.0.113.0/24&vector=dns_amplification&rate=800Mbps&life=47m&reason=x"
@@ -76,6 +77,8 @@ func TestOneRate(t *testing.T) {
 	}
 }
 
+// TestChangeMitigationForm checks that the change form extends a mitigation in place, and replaces
+// it with a new one if the action, match or target changes.
 func TestChange(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Rate: "50Mbps"})
@@ -100,7 +103,8 @@ func TestChange(t *testing.T) {
 	s.shows("operator/olga", "/attacks/M1/change?do=rtbh", "This change is not possible")
 }
 
-// TestApprovalWarns: whoever approves reads every warning of the preview, on both pages that have the button.
+// TestApprovalPagesShowPreviewWarnings checks that an approver sees the preview's warnings on both
+// pages that have an approve button.
 func TestApprovalWarns(t *testing.T) {
 	for vector, warning := range map[attack.Vector]string{attack.VectorACKFlood: "cuts all connections", attack.VectorSYNFlood: "every new TCP connection"} {
 		s := newSite(t)
@@ -112,7 +116,8 @@ func TestApprovalWarns(t *testing.T) {
 	}
 }
 
-// TestApproveOnlyWhatWasShown: the button of an earlier request does not decide a later one of the same mitigation.
+// TestStaleApprovalFormIsRejected checks that a form from an earlier request cannot approve a later
+// request for the same mitigation. It also checks that the description of a long plan is truncated.
 func TestApproveOnlyWhatWasShown(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "ask", Mode: "approve", Action: &pb.Action{Discard: true}}}})

@@ -10,7 +10,9 @@ import (
 	"testing"
 )
 
-// TestStatic: what we did not write is as its authors released it, with its licence, and all is small enough for a phone with a bad line.
+// TestStaticFileChecksumsAndSize checks that the vendored files and their licence match the
+// upstream release, and that scripts and styles are served compressed and are small enough for a
+// slow mobile connection.
 func TestStatic(t *testing.T) {
 	for name, want := range map[string]string{ // htmx.org 4.0.1, from npm: dist, and dist/ext
 		"htmx.min.js":   "a0abb04f2f45a1f89d1d4844023245537e5e6014c87b144553e0607b4cc32130",

@@ -13,7 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The attack's page leads to the suggestion, and that to a filled-in start form.
+// TestSuggestionLeadsToPrefilledStartForm checks that a mitigation's page links to the suggestion,
+// which links to a start form with the suggested rule. Customers cannot request suggestions.
 func TestSuggest(t *testing.T) {
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
 	s := newSiteWithFlows(t, &sim.Store{Since: began.Add(-5 * time.Minute), Streams: sim.OfficeWith(began, sim.Reflection())})

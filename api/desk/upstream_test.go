@@ -16,8 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestUpstreams: the pages show how full links to providers are and what the providers discard, and offer to have them discard more. Customers
-// see nothing of it.
+// TestPagesShowUpstreamLoadAndBlackholes checks that pages show the load of transit circuits and
+// the blackholes at providers, and offer operators further blackholes. Customers see none of this.
 func TestUpstreams(t *testing.T) {
 	s := newSite(t)
 	p, now := netip.MustParsePrefix("203.0.113.9/32"), time.Now()
@@ -35,7 +35,8 @@ func TestUpstreams(t *testing.T) {
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: "test", Targets: []string{"203.0.113.10"}, Match: "proto udp", Action: &pb.Action{Discard: true}}); err != nil {
 		t.Fatal(err)
 	}
-	// M3 and M4 are in a probe: M3 does what its first step says, M4 nothing.
+	// The upstream steps of M3 and M4 are lifted as a probe. M3 applies its first step, and M4 has
+	// no rules.
 	probing := func(id policy.MitigationID, step int, a attack.Action, rules []flowspec.Rule) *policy.PutMitigation {
 		return &policy.PutMitigation{Mitigation: &policy.Mitigation{
 			ID: id, Origin: policy.FromPolicy, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}}, Rules: rules,
@@ -44,7 +45,8 @@ func TestUpstreams(t *testing.T) {
 			Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
 		}}
 	}
-	// M5 has a provider discard its attack, so that the detector says that it is over. M6 awaits approval.
+	// A provider discards the attack of M5, so the detector reports that it has ended. M6 awaits
+	// approval.
 	all := []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}}
 	holds, pending := probing(5, 2, attack.AskUpstream("transit-a", "transit-b"), all), probing(6, 2, attack.AskUpstream("transit-a"), all)
 	holds.Mitigation.Policy, holds.Mitigation.Phase, holds.Mitigation.EndsAt = "floods", policy.Ending, holds.Mitigation.Hold.Until

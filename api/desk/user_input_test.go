@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// TestAmbiguousInputNeedsConfirmation checks that forms warn about ambiguous rates, dates and
+// matches, and that a match with an ambiguous semicolon starts only after the operator confirms it.
 func TestAmbiguousInputIsQuestioned(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto 17; sport 123"}, "do": {"rate"}, "rate": {"8.000Mbps"}, "reason": {"test"}}

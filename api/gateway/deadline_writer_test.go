@@ -22,7 +22,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// inventory is a server with documents of some size.
+// fakeInventory is an inventory service that lists one document of about size bytes.
 type inventory struct {
 	pb.UnimplementedInventoryServiceServer
 	size int
@@ -34,7 +34,7 @@ func (i inventory) ListDocuments(context.Context, *pb.ListDocumentsRequest) (*pb
 	}}, nil
 }
 
-// oneConn is a listener with one connection.
+// singleConnListener is a listener that accepts the connection that is sent on the channel.
 type oneConn chan net.Conn
 
 // Accept implements net.Listener.
@@ -54,13 +54,15 @@ func (l oneConn) Close() error {
 // Addr implements net.Listener.
 func (l oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
-// TestSlowReader: who reads slowly gets all of a long answer, which counts until then; who hardly reads is cut off.
+// TestSlowReaderCompletesAndStalledTimesOut checks that a slow client receives all of a large
+// response, which counts against its limits until it is fully read. A client that hardly reads at
+// all is disconnected.
 func TestSlowReader(t *testing.T) {
 	for _, row := range []struct {
 		name  string
-		size  int           // of the answer
-		piece int           // octets that are read at a time
-		every time.Duration // between them
+		size  int           // bytes in the response
+		piece int           // bytes per read
+		every time.Duration // time between reads
 		whole bool
 		most  time.Duration
 	}{

@@ -12,11 +12,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestActionBothWays: what the API says of an action it also understands.
+// TestActionRoundTrip checks that actionProto encodes each kind of action as expected, and that
+// parseAction restores it.
 func TestActionBothWays(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	for _, row := range []struct {
-		want   string // the proto, in short
+		want   string // the message in text format
 		action attack.Action
 	}{
 		{"discard:true", attack.Action{Kind: attack.Discard}},
@@ -37,7 +38,7 @@ func TestActionBothWays(t *testing.T) {
 		{`upstream:"transit-a,transit-b/ntp"`, attack.AskUpstream("transit-b/ntp", "transit-a", "transit-a")},
 	} {
 		p := actionProto(row.action)
-		// The text of a message is not stable: it may have two spaces for one.
+		// The protobuf text format varies its whitespace, so normalize it.
 		if got := strings.Join(strings.Fields(p.String()), " "); got != row.want {
 			t.Errorf("actionProto(%+v) = %s, want %s", row.action, got, row.want)
 		}
@@ -89,7 +90,8 @@ func TestBadAction(t *testing.T) {
 	}
 }
 
-// TestDSCPNames holds the names against the numbers of the registry (IANA, Differentiated Services Field Codepoints).
+// TestDSCPNames checks parseDSCP against IANA's registry of Differentiated Services Field
+// Codepoints.
 func TestDSCPNames(t *testing.T) {
 	want := map[string]uint8{
 		"cs0": 0, "cs1": 8, "cs2": 16, "cs3": 24, "cs4": 32, "cs5": 40, "cs6": 48, "cs7": 56, "af11": 10, "af12": 12, "af13": 14,

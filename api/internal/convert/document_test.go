@@ -18,7 +18,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// fillDocument sets every field of v, at any depth, to a value that an operator may write and that is not the default.
+// fillDocument recursively sets every field of v to a random value that an operator may write and
+// that is not the default.
 func fillDocument(t *testing.T, v reflect.Value, r *rand.Rand) {
 	t.Helper()
 	switch p := v.Addr().Interface().(type) {
@@ -85,7 +86,9 @@ func fillDocument(t *testing.T, v reflect.Value, r *rand.Rand) {
 	}
 }
 
-// TestEveryFieldOfDocuments: each field of a document is told by the API and read from it, and each field of the API's messages is used.
+// TestEveryDocumentFieldRoundTrips checks that every field of every document survives the
+// conversion to protobuf and back, and that the conversion sets every field of the protobuf
+// messages.
 func TestEveryFieldOfDocuments(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	told := make(map[protoreflect.FullName]bool)
@@ -134,7 +137,7 @@ func TestEveryFieldOfDocuments(t *testing.T) {
 	check((&pb.Document{}).ProtoReflect().Descriptor())
 }
 
-// noteFields notes the fields that are set in m, at any depth.
+// recordSetFields recursively adds the names of the fields that are set in m to told.
 func noteFields(m protoreflect.Message, told map[protoreflect.FullName]bool) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		told[f.FullName()] = true

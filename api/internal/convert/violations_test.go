@@ -2,7 +2,8 @@ package convert
 
 import "testing"
 
-// TestProblemsFromParsers checks the problems that are derived from errors of other packages.
+// TestProblemsFromParsers checks the problem texts of violations that are derived from the parse
+// errors of other packages.
 func TestProblemsFromParsers(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
 	rate := func(v *Violations, s string) { v.Limit("f", s) }
