@@ -40,9 +40,9 @@ func startMitigation(t *testing.T, conn *grpc.ClientConn, target string) *pb.Mit
 
 // TestManualMitigationLifecycleViaFollower previews, starts, extends, lists and withdraws
 // mitigations through a follower, which forwards the writes to the leader.
-func TestByHandThroughFollower(t *testing.T) {
+func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	conn := l.dial("n2", auth.Operator, "alice")
 	client := pb.NewMitigationServiceClient(conn)
 	ctx := t.Context()
@@ -95,8 +95,8 @@ func TestByHandThroughFollower(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := ext.GetMitigation().GetExpires().AsTime(); !got.Equal(start0.Add(3 * time.Hour)) {
-		t.Errorf("Extend() expiry = %v, want %v", got, start0.Add(3*time.Hour))
+	if got := ext.GetMitigation().GetExpires().AsTime(); !got.Equal(labStart.Add(3 * time.Hour)) {
+		t.Errorf("Extend() expiry = %v, want %v", got, labStart.Add(3*time.Hour))
 	}
 	got, err := client.Get(ctx, &pb.GetRequest{Id: "M1"})
 	if err != nil || got.GetRead().GetNode() != "n2" || got.GetRead().GetAge().AsDuration() != 50*time.Millisecond || got.GetRead().GetIndex() == 0 {
@@ -108,7 +108,7 @@ func TestByHandThroughFollower(t *testing.T) {
 	}
 	// The rules are gone at the latest when the one-hour lease expires, which is before the
 	// remaining lifetime of three hours ends.
-	if !wd.GetGoneAtLatest().AsTime().Equal(start0.Add(time.Hour)) || wd.GetMitigation().GetPhase() != "over" || wd.GetMitigation().GetEnd() != "withdrawn" {
+	if !wd.GetGoneAtLatest().AsTime().Equal(labStart.Add(time.Hour)) || wd.GetMitigation().GetPhase() != "over" || wd.GetMitigation().GetEnd() != "withdrawn" {
 		t.Errorf("Withdraw() = %v, want phase over, end withdrawn and gone_at_latest in 1h", wd)
 	}
 	list, err := client.List(ctx, &pb.ListRequest{})
@@ -122,7 +122,7 @@ func TestByHandThroughFollower(t *testing.T) {
 		t.Errorf("List(limit 2) = %v, %v; want M3 and M2", list, err)
 	}
 	all, err := client.WithdrawAll(ctx, &pb.WithdrawAllRequest{RequestId: "wa", Reason: "over", Customer: "uni-a"})
-	if err != nil || !cmp.Equal([]string{"M2", "M3"}, all.GetIds()) || !all.GetGoneAtLatest().AsTime().Equal(start0.Add(30*time.Minute)) {
+	if err != nil || !cmp.Equal([]string{"M2", "M3"}, all.GetIds()) || !all.GetGoneAtLatest().AsTime().Equal(labStart.Add(30*time.Minute)) {
 		t.Errorf("WithdrawAll() = %v, %v; want M2 and M3, and gone_at_latest in 30m", all, err)
 	}
 	for _, want := range []string{"method=tidegate.v1.MitigationService/Start", "by=operator/alice", "via=n2", "request_id=wa", "code=OK"} {
@@ -134,9 +134,9 @@ func TestByHandThroughFollower(t *testing.T) {
 
 // TestForwardedCallIsNotForwardedAgain checks that a call cannot loop between two nodes that each
 // consider the other one the leader.
-func TestOneHop(t *testing.T) {
+func TestForwardedCallIsNotForwardedAgain(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	l.nodes["n2"].ctrl.Believes = "n3"
 	l.nodes["n3"].ctrl.Believes = "n2"
 	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice"))
@@ -153,9 +153,9 @@ func TestOneHop(t *testing.T) {
 // TestControllerErrorsMapToStatusCodes checks that temporary failures return Unavailable with a
 // reason code. Unexpected errors return Internal, and their text is logged but not sent to the
 // client.
-func TestUnavailable(t *testing.T) {
+func TestControllerErrorsMapToStatusCodes(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	for _, row := range []struct {
 		name  string
 		setup func()
@@ -197,9 +197,9 @@ func signal(attack string, seq uint64, kind pb.SignalKind) *pb.Signal {
 
 // TestSignalStreamSurvivesErrorsAndElections checks that one stream through a follower stays open
 // during malformed signals, overload, the loss of the leader and the election of a new one.
-func TestStreamLives(t *testing.T) {
+func TestSignalStreamSurvivesErrorsAndElections(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	stream, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "fnm")).StreamSignals(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -303,9 +303,9 @@ func TestStreamEndsOnTooLongBatch(t *testing.T) {
 
 // TestStreamsEndWhenServerStops checks that streams end with Unavailable when their node stops, so
 // that the client connects to another node.
-func TestStreamsEndWithServer(t *testing.T) {
+func TestStreamsEndWhenServerStops(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	stream, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).StreamSignals(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -336,7 +336,7 @@ func TestStreamsEndWithServer(t *testing.T) {
 // changes, and skips those of other customers.
 func TestWatch(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	op := l.dial("n1", auth.Operator, "alice")
 	startMitigation(t, op, "203.0.113.77")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -374,7 +374,7 @@ func TestWatch(t *testing.T) {
 
 func TestLookup(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for _, row := range []struct{ address, want string }{
 		{"203.0.113.77", "Rules may act on packets to 203.0.113.77: it is in an official prefix of customer uni-a (203.0.113.0/24) and not protected."},
@@ -400,9 +400,9 @@ func TestLookup(t *testing.T) {
 
 // TestDocumentsRoundTrip checks that the API returns documents as they were applied, and that
 // exporting them as YAML and planning that YAML changes nothing.
-func TestDocuments(t *testing.T) {
+func TestDocumentsRoundTrip(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))
 	for _, want := range sampleDocuments(t) {
 		var ref *pb.DocumentRef
@@ -454,7 +454,7 @@ func TestDocuments(t *testing.T) {
 // removals that the caller must allow explicitly.
 func TestBrake(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))
 	half := sampleDocuments(t)[2:3] // the nested customer only
 	half[0].GetCustomer().Within = ""
@@ -481,7 +481,7 @@ func TestBrake(t *testing.T) {
 	}
 }
 
-func TestHealth(t *testing.T) {
+func TestHealthCheckFollowsSetServing(t *testing.T) {
 	l := newLab(t, "n1")
 	client := healthpb.NewHealthClient(l.dial("n1", auth.Viewer, "v"))
 	for _, serving := range []bool{false, true, false} {
@@ -497,7 +497,7 @@ func TestHealth(t *testing.T) {
 
 // TestOversizedMessageIsRejected checks that a request of 10 MiB exceeds the gRPC message size
 // limit.
-func TestMessageLimit(t *testing.T) {
+func TestOversizedMessageIsRejected(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	doc := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 10<<20)}}}

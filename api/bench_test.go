@@ -16,7 +16,7 @@ func BenchmarkStreamSignals(b *testing.B) {
 		name := map[string]string{"n1": "leader", "n2": "follower"}[at]
 		b.Run(name, func(b *testing.B) {
 			l := newLab(b, "n1", "n2")
-			l.load()
+			l.loadSample()
 			stream, err := pb.NewSignalServiceClient(l.dial(at, auth.Detector, "fnm")).StreamSignals(b.Context())
 			if err != nil {
 				b.Fatal(err)

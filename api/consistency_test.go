@@ -18,9 +18,9 @@ import (
 // TestLinearizableReadsAreServedByLeader checks that a follower forwards a linearizable read to the
 // leader, and that the read fails if the leader is partitioned. Unknown consistency values and
 // linearizable streams are rejected.
-func TestConsistentReads(t *testing.T) {
+func TestLinearizableReadsAreServedByLeader(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Consistency, "linearizable")
 	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Viewer, "v"))
 	list := func() (string, error) {
@@ -33,8 +33,8 @@ func TestConsistentReads(t *testing.T) {
 	if node, err := list(); err != nil || node != "n1" {
 		t.Errorf("linearizable List() was served by %q, %v; want n1", node, err)
 	}
-	url, web := l.rest("n2", gateway.Config{}), l.web(auth.Viewer, "v")
-	if got := ask(t, web, http.MethodGet, url+"/v1/mitigations", "", "Tidegate-Consistency", "linearizable"); got.code != http.StatusOK || !strings.Contains(got.body, `"n1"`) {
+	url, web := l.startGateway("n2", gateway.Config{}), l.httpClient(auth.Viewer, "v")
+	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Tidegate-Consistency", "linearizable"); got.code != http.StatusOK || !strings.Contains(got.body, `"n1"`) {
 		t.Errorf("linearizable GET = %d %s, want 200 from n1", got.code, got.body)
 	}
 	l.nodes["n1"].ctrl.Cut.Store(true)

@@ -24,7 +24,7 @@ func TestVerdictNamesContradictedMatches(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, "n1")
-			l.load()
+			l.loadSample()
 			sig.AttackId = "a"
 			sig.Kind = pb.SignalKind_SIGNAL_KIND_START
 			sig.Targets = []string{"203.0.113.77"}

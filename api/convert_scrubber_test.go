@@ -21,9 +21,9 @@ import (
 
 // TestScrubberDocumentRoundTrip checks that a scrubber document is returned as it was applied, that
 // its state is unknown before the first health check, and that an invalid route target is rejected.
-func TestScrubberOverTheAPI(t *testing.T) {
+func TestScrubberDocumentRoundTrip(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	want := &pb.Scrubber{
 		Name: "dc1", Ipv4: &pb.ScrubberTarget{RouteTarget: "65001:666"}, Ipv6: &pb.ScrubberTarget{NextHop: "2001:db8:fffe::50"}, Capacity: "40Gbps",
 		HealthCheck: &pb.HealthCheck{Url: "tcp://192.0.2.50:443", Interval: durationpb.New(5 * time.Second)}, Note: "rack 7",
@@ -47,16 +47,16 @@ func TestScrubberOverTheAPI(t *testing.T) {
 
 // addDivertedMitigation stores m in a new lab as a mitigation of customer uni-a that uses scrubber
 // dc1. It returns the mitigation as shown to a viewer and to the customer.
-func diverted(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer *pb.Mitigation) {
+func addDivertedMitigation(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer *pb.Mitigation) {
 	t.Helper()
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	r, err := flowspec.ParseRule("dst 203.0.113.9/32 " + rule)
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.ID, m.Phase, m.Customer, m.Rules, m.Diversion.Scrubber = 1, policy.Active, "uni-a", []flowspec.Rule{r}, "dc1"
-	m.Targets, m.Created, m.Expires = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, start0, start0.Add(time.Hour)
+	m.Targets, m.Created, m.Expires = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, labStart, labStart.Add(time.Hour)
 	m.Cut.Pieces = m.Targets
 	if err := l.fake.Put(&policy.PutMitigation{Mitigation: m}); err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func diverted(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer
 	return get(auth.Viewer, "vic"), get(auth.Customer, "uni-a/bob")
 }
 
-func TestCustomerSeesNoScrubber(t *testing.T) {
+func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 	discard, hop := attack.Action{Kind: attack.Discard}, attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.9"), Scrubber: "dc1"}
 	ladder := []inventory.Step{{Action: discard}, {Action: attack.Scrub("dc1"), After: time.Minute}}
 	for _, row := range []struct {
@@ -86,7 +86,7 @@ func TestCustomerSeesNoScrubber(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			viewer, customer := diverted(t, row.m, row.rule)
+			viewer, customer := addDivertedMitigation(t, row.m, row.rule)
 			if got := customer.String(); !strings.Contains(got, row.want) || strings.Contains(got, "dc1") || strings.Contains(got, "192.0.2.9") {
 				t.Errorf("customer view = %s, want %q and neither dc1 nor 192.0.2.9", got, row.want)
 			}
@@ -100,9 +100,9 @@ func TestCustomerSeesNoScrubber(t *testing.T) {
 // TestScrubberFallbackKeepsStartEvent checks that the history still names the scrubber as the
 // initial action after a fallback, and that the customer sees the fallback but not the scrubber's
 // name.
-func TestFallbackKeepsTheStartInTheHistory(t *testing.T) {
+func TestScrubberFallbackKeepsStartEvent(t *testing.T) {
 	standby := policy.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
-	viewer, customer := diverted(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
+	viewer, customer := addDivertedMitigation(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
 	if got := viewer.GetHistory()[0].GetText(); got != "scrubber dc1" {
 		t.Errorf("first history event = %q, want \"scrubber dc1\"", got)
 	}
@@ -111,13 +111,13 @@ func TestFallbackKeepsTheStartInTheHistory(t *testing.T) {
 	}
 }
 
-func TestSafeguardsInEffect(t *testing.T) {
+func TestSafeguardsDefaultsAndRoundTrip(t *testing.T) {
 	l := newLab(t, "n1")
 	doc := getDocument(t, l, "Safeguards", "default")
 	if got := doc.GetSafeguards().GetMaxLifetime().AsDuration(); got != 24*time.Hour {
 		t.Errorf("default max_lifetime = %s, want 24h", got)
 	}
-	l.load()
+	l.loadSample()
 	doc.GetSafeguards().MaxOperatorLifetime = durationpb.New(720 * time.Hour)
 	if _, err := putDocument(t, l, "longer", doc); err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func TestPendingApprovalHidesScrubberName(t *testing.T) {
 				Notes:   []string{stored},
 				History: []policy.Event{{What: policy.EventFellBack, By: "node/leader", Text: stored}},
 			}
-			_, customer := diverted(t, m, "=> redirect 65001:666")
+			_, customer := addDivertedMitigation(t, m, "=> redirect 65001:666")
 			if got := customer.String(); strings.Contains(got, "dc1") || strings.Contains(got, "east") {
 				t.Errorf("customer view = %s, want no scrubber name", got)
 			}

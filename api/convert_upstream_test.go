@@ -30,9 +30,9 @@ func transitA() *pb.Upstream {
 // TestUpstreamDocumentRoundTripAndValidation checks that an upstream and its router are returned as
 // they were applied, that equivalent spellings change nothing, and that risky or invalid values
 // cause cautions or violations.
-func TestUpstreamOverTheAPI(t *testing.T) {
+func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	if _, err := putDocument(t, l, "router", edgeRouter()); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 
 // TestEveryReasonCodeIsExplainedOnce checks that `tidegate help reason-codes` has exactly one
 // explanation for each Reason constant of this package.
-func TestReasons(t *testing.T) {
+func TestEveryReasonCodeIsExplainedOnce(t *testing.T) {
 	explained := map[string]int{}
 	for _, r := range append(reason.All(), api.Reasons()...) {
 		if explained[string(r.Code)]++; explained[string(r.Code)] > 1 || r.Meaning == "" {

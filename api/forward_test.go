@@ -18,14 +18,14 @@ import (
 )
 
 // hungConn is a connection to a node that keeps the connection open but never responds.
-type frozen struct{ grpc.ClientConnInterface }
+type hungConn struct{ grpc.ClientConnInterface }
 
-func (frozen) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOption) error {
+func (hungConn) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOption) error {
 	<-ctx.Done()
 	return status.FromContextError(ctx.Err()).Err()
 }
 
-func (frozen) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+func (hungConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	<-ctx.Done()
 	return nil, status.FromContextError(ctx.Err()).Err()
 }
@@ -55,7 +55,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 				cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1", APIAddress: "a:1"}, controller.Member{ID: "n2", APIAddress: "b:1"}, controller.Member{ID: "n3", APIAddress: "c:1"})
 				s, err := New(Config{Cluster: "lab"}, Deps{
 					Controller: cluster.Node("n2"), Logger: slog.New(slog.DiscardHandler),
-					Dial: func(controller.Member) (grpc.ClientConnInterface, error) { return frozen{}, nil },
+					Dial: func(controller.Member) (grpc.ClientConnInterface, error) { return hungConn{}, nil },
 				})
 				if err != nil {
 					t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 
 // steadyTraffic returns samples of constant traffic to one address during the period of q. The rate
 // is multiple times 4 Mbit/s.
-func steady(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64) *flow.Samples {
+func steadyTraffic(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64) *flow.Samples {
 	const records = 200
 	out := &flow.Samples{From: q.From, To: q.To}
 	period := q.To.Sub(q.From)
@@ -33,20 +33,20 @@ func steady(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64)
 // TestPreviewAndApprovalEstimateImpact checks that previews and approvals estimate how much real
 // traffic the rules would match. If the flow store hangs, a preview still succeeds and reports the
 // impact as unknown.
-func TestImpact(t *testing.T) {
-	l, m, a := approvals(t)
+func TestPreviewAndApprovalEstimateImpact(t *testing.T) {
+	l, m, a := newApprovalLab(t)
 	var hangs atomic.Bool
 	answer := func(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 		if hangs.Load() {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		return steady(q, netip.MustParseAddr("203.0.113.8"), 17, 1), nil
+		return steadyTraffic(q, netip.MustParseAddr("203.0.113.8"), 17, 1), nil
 	}
 	l.flows.answer.Store(&answer)
 	preview := func(targets string, with bool) (p *pb.PreviewResponse) {
 		t.Helper()
-		req := wide("", false)
+		req := wideStartRequest("", false)
 		req.Targets = strings.Fields(targets)
 		for range 3 {
 			// On a busy machine the store may time out. It is queried again a minute later.
@@ -57,7 +57,7 @@ func TestImpact(t *testing.T) {
 			if hangs.Load() || p.GetImpact().GetUnknown() != "the flow store did not answer" {
 				break
 			}
-			l.wall.Add(int64(time.Minute))
+			l.wallOffset.Add(int64(time.Minute))
 		}
 		return p
 	}
@@ -68,7 +68,7 @@ func TestImpact(t *testing.T) {
 	if got := strings.Join(impact.Lines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "takes ") || !strings.Contains(got, " to 100 % of University A's") {
 		t.Errorf("impact text = %q, want the prefix %q and %q; impact: %v", got, "takes ", " to 100 % of University A's", p.GetImpact())
 	}
-	if _, err := m.Start(t.Context(), wide("s", false)); err != nil {
+	if _, err := m.Start(t.Context(), wideStartRequest("s", false)); err != nil {
 		t.Fatal(err)
 	}
 	shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1", WithImpact: true})
@@ -84,7 +84,7 @@ func TestImpact(t *testing.T) {
 		}
 	}
 	hangs.Store(false)
-	l.wall.Add(int64(time.Minute))
+	l.wallOffset.Add(int64(time.Minute))
 	if p := preview("203.0.113.16/31", true); p.GetImpact().GetUnknown() != "" {
 		t.Errorf("impact a minute after the store recovered = %v, want a known impact", p.GetImpact())
 	}
@@ -93,8 +93,8 @@ func TestImpact(t *testing.T) {
 // TestImpactIsCached checks that repeated requests, such as page refreshes, cause no further flow
 // store query for a minute, even if the first query failed.
 func TestImpactIsCached(t *testing.T) {
-	l, m, a := approvals(t)
-	if _, err := m.Start(t.Context(), wide("s", false)); err != nil {
+	l, m, a := newApprovalLab(t)
+	if _, err := m.Start(t.Context(), wideStartRequest("s", false)); err != nil {
 		t.Fatal(err)
 	}
 	var queries atomic.Int64
@@ -113,13 +113,13 @@ func TestImpactIsCached(t *testing.T) {
 	}
 	const want = "the flow store has too many flows of this traffic"
 	for try := 0; try < 3 && refresh() != want; try++ { // On a busy machine the store may time out.
-		l.wall.Add(int64(time.Minute))
+		l.wallOffset.Add(int64(time.Minute))
 	}
 	before := queries.Load()
 	if got := refresh(); got != want || queries.Load() != before {
 		t.Errorf("refresh: got %q after %d further queries, want %q after 0", got, queries.Load()-before, want)
 	}
-	l.wall.Add(int64(time.Minute))
+	l.wallOffset.Add(int64(time.Minute))
 	if refresh() == want && queries.Load() == before {
 		t.Error("cached result is still used after a minute, want a new query")
 	}
@@ -129,9 +129,9 @@ func TestImpactIsCached(t *testing.T) {
 // whose policy sets max_collateral. Such a signal needs approval if its rules would match too much
 // legitimate traffic, or if the store does not respond. Other signals in the batch are still
 // mitigated.
-func TestMaxCollateral(t *testing.T) {
+func TestMaxCollateralRequiresApproval(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
 		RequestId: "careful", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Policy{Policy: &pb.Policy{
 			Name: "careful", Priority: 100, Vectors: []string{"ack_flood"}, MaxCollateral: 1, Action: &pb.Action{Discard: true},
@@ -175,7 +175,7 @@ func TestMaxCollateral(t *testing.T) {
 			if !strings.Contains(got, "the flow store did not answer") {
 				return got
 			}
-			l.wall.Add(int64(time.Minute)) // so that the store is queried again
+			l.wallOffset.Add(int64(time.Minute)) // so that the store is queried again
 		}
 		return "the flow store never answered in time"
 	}
@@ -190,14 +190,14 @@ func TestMaxCollateral(t *testing.T) {
 	if got := report(signal("b", "ack_flood", "203.0.113.78"), signal("c", "dns_amplification", "203.0.113.79")); !strings.Contains(got, "the flow store did not answer") || !strings.HasSuffix(got, " MITIGATED") {
 		t.Errorf("hung store: verdicts = %q, want \"the flow store did not answer\" and then MITIGATED", got)
 	}
-	l.wall.Add(int64(time.Minute))
+	l.wallOffset.Add(int64(time.Minute))
 	var part atomic.Uint64
 	part.Store(1000)
 	answer(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 		if q.Targets[0].IsSingleIP() {
-			return steady(q, q.Targets[0].Addr(), 6, 1), nil
+			return steadyTraffic(q, q.Targets[0].Addr(), 6, 1), nil
 		}
-		return steady(q, netip.MustParseAddr("203.0.113.1"), 6, float64(part.Load()-1)), nil
+		return steadyTraffic(q, netip.MustParseAddr("203.0.113.1"), 6, float64(part.Load()-1)), nil
 	})
 	if got := flood("d", 80); got != "MITIGATED" {
 		t.Errorf("collateral of a thousandth: verdict = %q, want MITIGATED", got)

@@ -20,7 +20,7 @@ import (
 
 // openIdleConns opens conns connections to the listener at the address at, which has room for only
 // stay of them, and sends nothing. It returns when the listener has accepted all of them.
-func crowd(t *testing.T, at string, conns, stay int) {
+func openIdleConns(t *testing.T, at string, conns, stay int) {
 	t.Helper()
 	var all []net.Conn
 	for range conns {
@@ -38,19 +38,19 @@ func crowd(t *testing.T, at string, conns, stay int) {
 }
 
 // dialCounter is a dialer that counts its connections.
-type dials struct{ count int }
+type dialCounter struct{ count int }
 
-func (d *dials) dial(ctx context.Context, address string) (net.Conn, error) {
+func (d *dialCounter) dial(ctx context.Context, address string) (net.Conn, error) {
 	d.count++
 	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 }
 
 // TestTokenConnectionIsNotEvicted checks that unauthenticated connections do not evict a connection
 // that was authenticated with a token, until the token is revoked.
-func TestTokenKeepsItsConnection(t *testing.T) {
+func TestTokenConnectionIsNotEvicted(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	token := l.token("eyes", "viewer")
+	l.loadSample()
+	token := l.createToken("eyes", "viewer")
 	serverTLS, err := auth.GatewayTLS(l.issue(auth.Member, "n1", "127.0.0.1"), testCluster)
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestTokenKeepsItsConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg.Certificates = nil
-	made := &dials{}
+	made := &dialCounter{}
 	conn, err := grpc.NewClient("passthrough:///"+ln.Addr().String(),
 		append(api.DialOptions(cfg), grpc.WithPerRPCCredentials(auth.Bearer(token)), grpc.WithContextDialer(made.dial))...)
 	if err != nil {
@@ -76,23 +76,23 @@ func TestTokenKeepsItsConnection(t *testing.T) {
 	}
 	defer conn.Close()
 	for range 2 {
-		if err := list(t, conn); err != nil || made.count != 1 {
+		if err := listMitigations(t, conn); err != nil || made.count != 1 {
 			t.Fatalf("List() error = %v after %d connections, want nil after 1", err, made.count)
 		}
-		crowd(t, ln.Addr().String(), 20, 7)
+		openIdleConns(t, ln.Addr().String(), 20, 7)
 	}
-	l.revoke("eyes")
-	crowd(t, ln.Addr().String(), 20, 8)
-	if err := list(t, conn); status.Code(err) != codes.Unauthenticated || made.count != 2 {
+	l.revokeToken("eyes")
+	openIdleConns(t, ln.Addr().String(), 20, 8)
+	if err := listMitigations(t, conn); status.Code(err) != codes.Unauthenticated || made.count != 2 {
 		t.Errorf("List() with the revoked token: error = %v after %d connections, want Unauthenticated after 2", err, made.count)
 	}
 }
 
 // TestAuthenticatedHTTPConnIsNotEvicted checks that unauthenticated connections do not evict an
 // HTTP connection that was authenticated with a token or a webhook secret.
-func TestKnownOverHTTP(t *testing.T) {
+func TestAuthenticatedHTTPConnIsNotEvicted(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	const secret = "a secret of a webhook"
 	hooks, err := webhook.New(webhook.Config{Cluster: testCluster, Hooks: []webhook.Hook{
 		{Name: "am", Kind: webhook.Alertmanager, Source: "prometheus", Proof: webhook.Bearer, Secret: secret},
@@ -101,22 +101,22 @@ func TestKnownOverHTTP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hooks.Close()
-	url := l.restWith("n1", gateway.Config{}, hooks)
+	url := l.startGatewayWithWebhooks("n1", gateway.Config{}, hooks)
 	for _, row := range []struct{ name, method, path, body, bearer string }{
-		{"a token", http.MethodGet, "/v1/mitigations", "", l.token("eyes", "viewer")},
+		{"a token", http.MethodGet, "/v1/mitigations", "", l.createToken("eyes", "viewer")},
 		{"a webhook", http.MethodPost, "/v1/webhooks/am", `{"version":"4","alerts":[]}`, secret},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			web, made := l.web("", "x"), &dials{}
+			web, made := l.httpClient("", "x"), &dialCounter{}
 			web.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
 				return made.dial(ctx, address)
 			}
 			for range 2 {
-				got := ask(t, web, row.method, url+row.path, row.body, "Authorization", "Bearer "+row.bearer)
+				got := doRequest(t, web, row.method, url+row.path, row.body, "Authorization", "Bearer "+row.bearer)
 				if got.code != http.StatusOK || made.count != 1 {
 					t.Fatalf("got %d %s after %d connections, want 200 after 1", got.code, got.body, made.count)
 				}
-				crowd(t, strings.TrimPrefix(url, "https://"), 600, 511)
+				openIdleConns(t, strings.TrimPrefix(url, "https://"), 600, 511)
 			}
 		})
 	}

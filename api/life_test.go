@@ -16,7 +16,7 @@ import (
 )
 
 // ladderPolicy returns a policy with two escalation steps.
-func climbing() *pb.Policy {
+func ladderPolicy() *pb.Policy {
 	return &pb.Policy{Name: "climbing", Priority: 9, Vectors: []string{"ntp_amplification"}, Quiet: durationpb.New(2 * time.Minute), Relax: "auto", Ladder: []*pb.Step{
 		{Action: &pb.Action{Rate: "8Mbps"}},
 		{Action: &pb.Action{Discard: true}, After: durationpb.New(3 * time.Minute), MinConfidence: 0.5},
@@ -33,10 +33,10 @@ func putPolicy(t *testing.T, l *lab, id string, p *pb.Policy) error {
 
 // TestMitigationShowsLadderStepAndHistory checks that a policy's escalation steps are returned as
 // they were applied, and that a mitigation reports its current step, its next step and its history.
-func TestLadder(t *testing.T) {
+func TestMitigationShowsLadderStepAndHistory(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	if err := putPolicy(t, l, "climbing", climbing()); err != nil {
+	l.loadSample()
+	if err := putPolicy(t, l, "climbing", ladderPolicy()); err != nil {
 		t.Fatal(err)
 	}
 	got, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).GetDocument(t.Context(),
@@ -44,7 +44,7 @@ func TestLadder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(climbing(), got.GetDocument().GetPolicy(), protocmp.Transform()); diff != "" {
+	if diff := cmp.Diff(ladderPolicy(), got.GetDocument().GetPolicy(), protocmp.Transform()); diff != "" {
 		t.Errorf("policy (-want +got):\n%s", diff)
 	}
 	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
@@ -61,7 +61,7 @@ func TestLadder(t *testing.T) {
 		t.Fatal(err)
 	}
 	x := m.GetMitigation()
-	if diff := cmp.Diff(climbing().GetLadder(), x.GetLadder(), protocmp.Transform()); diff != "" {
+	if diff := cmp.Diff(ladderPolicy().GetLadder(), x.GetLadder(), protocmp.Transform()); diff != "" {
 		t.Errorf("ladder (-want +got):\n%s", diff)
 	}
 	if x.GetStep() != 1 || x.GetNext() != 2 || x.GetNextStep().AsTime().Sub(x.GetCreated().AsTime()) != 3*time.Minute {
@@ -79,10 +79,10 @@ func TestLadder(t *testing.T) {
 
 // TestNoNextStepForManualOnlyCustomer checks that a mitigation has no next step, and states why,
 // once its customer has opted out of automatic mitigation.
-func TestNoStepByHandOnly(t *testing.T) {
+func TestNoNextStepForManualOnlyCustomer(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	if err := putPolicy(t, l, "climbing", climbing()); err != nil {
+	l.loadSample()
+	if err := putPolicy(t, l, "climbing", ladderPolicy()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
@@ -119,10 +119,10 @@ func TestNoStepByHandOnly(t *testing.T) {
 // TestEndingMitigationIsListedAndWithdrawable checks that, after its attack has ended, a mitigation
 // is listed with the time until which it stays announced, and that an operator can withdraw it
 // earlier.
-func TestEndingIsShown(t *testing.T) {
+func TestEndingMitigationIsListedAndWithdrawable(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	if err := putPolicy(t, l, "climbing", climbing()); err != nil {
+	l.loadSample()
+	if err := putPolicy(t, l, "climbing", ladderPolicy()); err != nil {
 		t.Fatal(err)
 	}
 	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
@@ -150,10 +150,10 @@ func TestEndingIsShown(t *testing.T) {
 
 // TestLadderViolationsNameEachStep checks that all invalid steps are reported at once, each with
 // its index and field.
-func TestLadderIsReadWhole(t *testing.T) {
+func TestLadderViolationsNameEachStep(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	bad := climbing()
+	l.loadSample()
+	bad := ladderPolicy()
 	bad.Ladder[0].After = durationpb.New(0) // An explicit zero is valid.
 	bad.Ladder[1].Action = &pb.Action{Rate: "0bps"}
 	bad.Ladder = append(bad.Ladder, &pb.Step{After: durationpb.New(-time.Second)})

@@ -23,8 +23,8 @@ import (
 // has arrived, over both gRPC and HTTP.
 func TestRefusedBeforeTheBody(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	url := l.rest("n1", gateway.Config{})
+	l.loadSample()
+	url := l.startGateway("n1", gateway.Config{})
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	for _, row := range []struct {
@@ -43,7 +43,7 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 				t.Fatal(err)
 			}
 			req.ContentLength = gateway.MaxBody
-			resp, err := l.web(row.role, "eve").Do(req)
+			resp, err := l.httpClient(row.role, "eve").Do(req)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -67,10 +67,10 @@ func TestRefusedBeforeTheBody(t *testing.T) {
 
 // TestRejectionReachesClientStillWritingBody checks that a client receives the error status even if
 // it writes all of an oversized body before it reads the response.
-func TestRefusalArrives(t *testing.T) {
+func TestRejectionReachesClientStillWritingBody(t *testing.T) {
 	l := newLab(t, "n1")
-	url := l.rest("n1", gateway.Config{})
-	cfg := l.web(auth.Viewer, "eve").Transport.(*http.Transport).TLSClientConfig
+	url := l.startGateway("n1", gateway.Config{})
+	cfg := l.httpClient(auth.Viewer, "eve").Transport.(*http.Transport).TLSClientConfig
 	for _, row := range []struct {
 		name string
 		tls  *tls.Config

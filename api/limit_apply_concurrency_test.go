@@ -19,7 +19,7 @@ import (
 )
 
 // runConcurrently runs all calls at the same time and returns their errors.
-func atOnce(calls ...func() error) []error {
+func runConcurrently(calls ...func() error) []error {
 	errs := make([]error, len(calls))
 	var all sync.WaitGroup
 	for i, call := range calls {
@@ -60,11 +60,11 @@ func planJSON(t *testing.T, c *http.Client, url, body string, sized bool) func()
 func TestGreedyPrincipal(t *testing.T) {
 	const most, open, customers = 80 << 20, 4, 11_000 // One request uses 30 MB.
 	l := newLab(t, "n1")
-	l.load()
-	url := l.rest("n1", gateway.Config{Timeout: time.Minute}) + "/v1/documents:plan"
-	conn, web := l.dial("n1", auth.Admin, "greedy"), l.web(auth.Admin, "greedy")
-	documents := each(customers, func(i int) string { return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<8)+"/24"))) })
-	text := `{"documents":[` + strings.TrimSuffix(each(customers, func(i int) string {
+	l.loadSample()
+	url := l.startGateway("n1", gateway.Config{Timeout: time.Minute}) + "/v1/documents:plan"
+	conn, web := l.dial("n1", auth.Admin, "greedy"), l.httpClient(auth.Admin, "greedy")
+	documents := concatN(customers, func(i int) string { return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<8)+"/24"))) })
+	text := `{"documents":[` + strings.TrimSuffix(concatN(customers, func(i int) string {
 		return fmt.Sprintf(`{"customer":{"id":"c%d","official":["%s/24"]}},`, i, host(i<<8))
 	}), ",") + `]}`
 	var calls []func() error
@@ -74,7 +74,7 @@ func TestGreedyPrincipal(t *testing.T) {
 		}, planJSON(t, web, url, text, i%2 == 0))
 	}
 	var errs []error
-	took := heapPeak(func() { errs = atOnce(calls...) })
+	took := heapPeak(func() { errs = runConcurrently(calls...) })
 	answered := 0
 	for _, err := range errs {
 		if err == nil {
@@ -91,18 +91,18 @@ func TestGreedyPrincipal(t *testing.T) {
 // TestConcurrentLargeRequestsDoNotDeadlock sends large requests from one principal concurrently
 // over all transports, to the leader and to a follower. It also checks that small requests do not
 // wait for an unfinished multipart request.
-func TestLongRequestsByEachWay(t *testing.T) {
+func TestConcurrentLargeRequestsDoNotDeadlock(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	// An unknown field makes it large but cheap to process.
 	long := &pb.PlanRequest{Documents: manyCustomers(1)}
 	long.ProtoReflect().SetUnknown([]byte(field(1000, strings.Repeat("x", 2*api.PartSize))))
 	const short = `{"documents":[{"customer":{"id":"one","name":"One","official":["10.1.0.0/24"]}}]}`
 	text := short + strings.Repeat(" ", 2*api.PartSize)
-	web := l.web(auth.Admin, "root")
+	web := l.httpClient(auth.Admin, "root")
 	var calls []func() error
 	for _, node := range []string{"n1", "n2"} { // n2 forwards
-		conn, url := l.dial(node, auth.Admin, "root"), l.rest(node, gateway.Config{})
+		conn, url := l.dial(node, auth.Admin, "root"), l.startGateway(node, gateway.Config{})
 		calls = append(calls,
 			func() error {
 				r, err := pb.NewInventoryServiceClient(conn).Plan(t.Context(), long)
@@ -119,7 +119,7 @@ func TestLongRequestsByEachWay(t *testing.T) {
 			planJSON(t, web, url+"/v1/documents:plan_parts", `{"part":`+short+`}`, true),
 		)
 	}
-	if err := errors.Join(atOnce(calls...)...); err != nil {
+	if err := errors.Join(runConcurrently(calls...)...); err != nil {
 		t.Error(err)
 	}
 
@@ -130,8 +130,8 @@ func TestLongRequestsByEachWay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url := l.rest("n1", gateway.Config{}) + "/v1/documents:plan"
-	err = errors.Join(atOnce(planJSON(t, web, url, short, true), planJSON(t, web, url, short, false), func() error {
+	url := l.startGateway("n1", gateway.Config{}) + "/v1/documents:plan"
+	err = errors.Join(runConcurrently(planJSON(t, web, url, short, true), planJSON(t, web, url, short, false), func() error {
 		_, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), &pb.PlanRequest{Documents: manyCustomers(1)})
 		return err
 	})...)

@@ -16,7 +16,7 @@ import (
 // smaller inputs.
 //
 //suite:norace
-func TestEstimate(t *testing.T) {
+func TestApplySizeEstimateEnforcesLimits(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	word := func() []byte {
 		b := make([]byte, 1+r.IntN(20))

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-func by(role auth.Role, name string) auth.Caller {
+func callerFor(role auth.Role, name string) auth.Caller {
 	return auth.Caller{Identity: auth.Identity{Role: role, Name: name}}
 }
 
@@ -34,21 +34,21 @@ func TestLimiter(t *testing.T) {
 		who   auth.Caller
 		want  int
 	}{
-		{"initial burst", 0, by(auth.Viewer, "v"), 20},
-		{"burst used up", 0, by(auth.Viewer, "v"), 0},
-		{"of the same name in another role", 0, by(auth.Operator, "v"), 20},
-		{"a detector", 0, by(auth.Detector, "d"), 40},
-		{"half a second later", 500 * time.Millisecond, by(auth.Viewer, "v"), 5},
-		{"a long time later", time.Hour, by(auth.Viewer, "v"), 20},
-		{"a member", 0, by(auth.Member, "n1"), 1000},
-		{"forwarded", 0, auth.Caller{Identity: by(auth.Viewer, "v").Identity, Via: "n2"}, 0},
+		{"initial burst", 0, callerFor(auth.Viewer, "v"), 20},
+		{"burst used up", 0, callerFor(auth.Viewer, "v"), 0},
+		{"of the same name in another role", 0, callerFor(auth.Operator, "v"), 20},
+		{"a detector", 0, callerFor(auth.Detector, "d"), 40},
+		{"half a second later", 500 * time.Millisecond, callerFor(auth.Viewer, "v"), 5},
+		{"a long time later", time.Hour, callerFor(auth.Viewer, "v"), 20},
+		{"a member", 0, callerFor(auth.Member, "n1"), 1000},
+		{"forwarded", 0, auth.Caller{Identity: callerFor(auth.Viewer, "v").Identity, Via: "n2"}, 0},
 	} {
 		now += row.after
 		if got := taken(row.who); got != row.want {
 			t.Errorf("%s: %d calls allowed, want %d", row.name, got, row.want)
 		}
 	}
-	err := l.consumeToken(by(auth.Viewer, "v"))
+	err := l.consumeToken(callerFor(auth.Viewer, "v"))
 	if status.Code(err) != codes.ResourceExhausted || ErrorReason(err) != ReasonRateLimited || !strings.Contains(err.Error(), "viewer/v makes more than 10 calls a second on this node; try again in 100ms") {
 		t.Errorf("consumeToken() = %v, want ResourceExhausted with reason rate_limited, the limit of 10 calls and a retry in 100ms", err)
 	}
@@ -56,9 +56,9 @@ func TestLimiter(t *testing.T) {
 
 // TestLimiterCountsOpenStreams checks that a stream counts against its principal's limit only while
 // it is open.
-func TestLimiterStreams(t *testing.T) {
+func TestLimiterCountsOpenStreams(t *testing.T) {
 	l := newPrincipalLimiter(Limits{Streams: 2}, func() time.Duration { return 0 })
-	d := by(auth.Detector, "d")
+	d := callerFor(auth.Detector, "d")
 	first, err := l.admitStream(d)
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestLimiterStreams(t *testing.T) {
 	if _, err := l.admitStream(d); ErrorReason(err) != ReasonTooManyStreams {
 		t.Errorf("third stream: admitStream() = %v, want reason %s", err, ReasonTooManyStreams)
 	}
-	if _, err := l.admitStream(by(auth.Detector, "e")); err != nil {
+	if _, err := l.admitStream(callerFor(auth.Detector, "e")); err != nil {
 		t.Errorf("another detector: admitStream() = %v, want nil", err)
 	}
 	first()
@@ -80,15 +80,15 @@ func TestLimiterStreams(t *testing.T) {
 
 // TestLimiterEvictsOnlyIdleBuckets checks that the number of buckets stays bounded, and that the
 // bucket of a throttled principal is not evicted.
-func TestLimiterIsBounded(t *testing.T) {
+func TestLimiterEvictsOnlyIdleBuckets(t *testing.T) {
 	var now time.Duration
 	l := newPrincipalLimiter(Limits{People: 1}, func() time.Duration { return now })
-	busy := by(auth.Viewer, "busy")
+	busy := callerFor(auth.Viewer, "busy")
 	for i := range 10 * maxBuckets {
 		now += time.Millisecond
 		for l.consumeToken(busy) == nil {
 		}
-		if err := l.consumeToken(by(auth.Viewer, fmt.Sprint("v", i))); err != nil {
+		if err := l.consumeToken(callerFor(auth.Viewer, fmt.Sprint("v", i))); err != nil {
 			t.Fatal(err)
 		}
 		if len(l.buckets) > 3*maxBuckets {

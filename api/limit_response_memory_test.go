@@ -18,18 +18,20 @@ import (
 )
 
 // responseOfSize returns a response of about n bytes.
-func longAnswer(n int) *pb.ListResponse {
+func responseOfSize(n int) *pb.ListResponse {
 	return &pb.ListResponse{Mitigations: []*pb.Mitigation{{Reason: strings.Repeat("x", n)}}}
 }
 
 // TestUnreadResponsesAreLimitedPerPrincipal checks that a principal with an unread large response
 // gets no further large response until the first one is released. Small responses and other
 // principals are not affected.
-func TestUnreadAnswersAreBounded(t *testing.T) {
+func TestUnreadResponsesAreLimitedPerPrincipal(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newPrincipalLimiter(Limits{Unread: 1 << 20}, func() time.Duration { return 0 })
-		greedy, other := by(auth.Viewer, "greedy"), by(auth.Viewer, "other")
-		count := func(c auth.Caller, n int) (any, error) { return l.reserveResponseMemory(t.Context(), c, longAnswer(n)) }
+		greedy, other := callerFor(auth.Viewer, "greedy"), callerFor(auth.Viewer, "other")
+		count := func(c auth.Caller, n int) (any, error) {
+			return l.reserveResponseMemory(t.Context(), c, responseOfSize(n))
+		}
 		first, err := count(greedy, 600_000)
 		if err != nil {
 			t.Fatal(err)
@@ -47,7 +49,7 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want, err := proto.Marshal(longAnswer(600_000)); err != nil || string(data.Materialize()) != string(want) {
+		if want, err := proto.Marshal(responseOfSize(600_000)); err != nil || string(data.Materialize()) != string(want) {
 			t.Errorf("encoded response (%d bytes) differs from proto.Marshal (%d bytes, error %v)", data.Len(), len(want), err)
 		}
 		data.Free()
@@ -59,10 +61,10 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 
 // TestResponseMemoryReleasedOnReadOrCancel checks that a response's reservation is released when
 // the client has read it or cancels the call, but not while it is unread.
-func TestAnswersLeave(t *testing.T) {
+func TestResponseMemoryReleasedOnReadOrCancel(t *testing.T) {
 	left := make(chan struct{}, 2)
 	g := grpc.NewServer(grpc.ForceServerCodecV2(newCodec()), grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
-		return &reservedResponse{longAnswer(1 << 20), func() { left <- struct{}{} }}, nil
+		return &reservedResponse{responseOfSize(1 << 20), func() { left <- struct{}{} }}, nil
 	}))
 	pb.RegisterMitigationServiceServer(g, pb.UnimplementedMitigationServiceServer{})
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -106,22 +108,22 @@ func TestAnswersLeave(t *testing.T) {
 	default:
 	}
 	gone()
-	awaitCollected(t, left)
+	waitForRelease(t, left)
 }
 
 // TestDroppedResponseIsReleasedByGC checks that the garbage collector releases the reservation of a
 // response that gRPC drops without freeing its buffer.
-func TestDroppedAnswerLeaves(t *testing.T) {
+func TestDroppedResponseIsReleasedByGC(t *testing.T) {
 	t.Parallel()
 	left := make(chan struct{}, 2)
-	if _, err := newCodec().Marshal(&reservedResponse{longAnswer(1 << 20), func() { left <- struct{}{} }}); err != nil {
+	if _, err := newCodec().Marshal(&reservedResponse{responseOfSize(1 << 20), func() { left <- struct{}{} }}); err != nil {
 		t.Fatal(err)
 	}
-	awaitCollected(t, left)
+	waitForRelease(t, left)
 }
 
 // waitForRelease runs the garbage collector repeatedly until it receives from happens.
-func awaitCollected(t *testing.T, happens <-chan struct{}) {
+func waitForRelease(t *testing.T, happens <-chan struct{}) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()

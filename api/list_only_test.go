@@ -14,7 +14,7 @@ import (
 func TestNoPolicyActsOnAListOnlySignal(t *testing.T) {
 	for _, listOnly := range []bool{false, true} {
 		l := newLab(t, "n1")
-		l.load()
+		l.loadSample()
 		redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 		if err := l.fake.Put(&policy.PutDocument{Document: &inventory.Policy{Name: "divert", When: "signal.doubtful", Action: redirect}}); err != nil {
 			t.Fatal(err)
@@ -28,7 +28,7 @@ func TestNoPolicyActsOnAListOnlySignal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rows := l.nodes["n1"].attacks.Rows(l.fake.State(), "", start0)
+		rows := l.nodes["n1"].attacks.Rows(l.fake.State(), "", labStart)
 		if len(rows) != 1 || (rows[0].Mitigation == 0) != listOnly {
 			t.Errorf("list_only = %v: got %d attacks and response %v, want 1 attack that has a mitigation only without list_only", listOnly, len(rows), got)
 		}

@@ -15,7 +15,7 @@ import (
 )
 
 // fillStringFields sets every string field of m to s, down to the given nesting depth.
-func fillTexts(m protoreflect.Message, s string, nesting int) {
+func fillStringFields(m protoreflect.Message, s string, nesting int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
@@ -25,11 +25,11 @@ func fillTexts(m protoreflect.Message, s string, nesting int) {
 		case f.IsList() && text:
 			m.Mutable(f).List().Append(protoreflect.ValueOfString(s))
 		case f.IsList():
-			fillTexts(m.Mutable(f).List().AppendMutable().Message(), s, nesting-1)
+			fillStringFields(m.Mutable(f).List().AppendMutable().Message(), s, nesting-1)
 		case text:
 			m.Set(f, protoreflect.ValueOfString(s))
 		default:
-			fillTexts(m.Mutable(f).Message(), s, nesting-1)
+			fillStringFields(m.Mutable(f).Message(), s, nesting-1)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func fillTexts(m protoreflect.Message, s string, nesting int) {
 // requestPerStringField returns one request for each string field of the message type, with s in
 // that field alone. The common fields have valid values, so that many requests pass validation and
 // are refused with a sentence instead of a list of fields.
-func fillOneText(in protoreflect.MessageType, s string) []protoreflect.Message {
+func requestPerStringField(in protoreflect.MessageType, s string) []protoreflect.Message {
 	valid := map[protoreflect.Name]string{
 		"reason": "test", "id": "M1", "router": "edge1", "customer": "uni-a", "run": "run-1",
 	}
@@ -71,7 +71,7 @@ func fillOneText(in protoreflect.MessageType, s string) []protoreflect.Message {
 func TestNoValuesInLogs(t *testing.T) {
 	const secret = "hunter2 \"x"
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	before := len(l.logs.String())
 	for method, roles := range auth.Table() {
 		service, name, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
@@ -91,9 +91,9 @@ func TestNoValuesInLogs(t *testing.T) {
 			t.Fatal(err)
 		}
 		req := in.New()
-		fillTexts(req, secret, 5)
+		fillStringFields(req, secret, 5)
 		conn := l.dial("n1", roles[0], "eve")
-		for i, req := range append(fillOneText(in, secret), req) {
+		for i, req := range append(requestPerStringField(in, secret), req) {
 			if f := req.Descriptor().Fields().ByName("request_id"); f != nil {
 				// Request IDs are logged on purpose.
 				req.Set(f, protoreflect.ValueOfString(fmt.Sprintf("r-%s-%d", name, i)))
@@ -131,8 +131,8 @@ func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
 // browser presents its user's valid client certificate.
 func TestForeignPages(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	url, web := l.rest("n1", gateway.Config{}), l.web(auth.Viewer, "eve")
+	l.loadSample()
+	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient(auth.Viewer, "eve")
 	for _, row := range []struct {
 		name, key, value string
 		code             int
@@ -142,7 +142,7 @@ func TestForeignPages(t *testing.T) {
 		{"another site", "Sec-Fetch-Site", "cross-site", 403},
 		{"an old browser on another site", "Origin", "https://example.net", 403},
 	} {
-		if a := ask(t, web, "GET", url+"/v1/documents", "", row.key, row.value); a.code != row.code {
+		if a := doRequest(t, web, "GET", url+"/v1/documents", "", row.key, row.value); a.code != row.code {
 			t.Errorf("%s: GET /v1/documents = %d %s, want %d", row.name, a.code, a.body, row.code)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func lines(list []*pb.FieldViolation) []string {
+func violationLines(list []*pb.FieldViolation) []string {
 	var out []string
 	for _, f := range list {
 		out = append(out, strings.TrimPrefix(f.GetDocument()+": ", ": ")+f.GetField()+": "+f.GetProblem()+"; "+f.GetFix())
@@ -31,9 +31,9 @@ func lines(list []*pb.FieldViolation) []string {
 // TestStartRejectsInvalidRequests checks that a malformed Start request returns InvalidArgument
 // with the field, the problem and a fix, and that a request refused by policy returns
 // FailedPrecondition with a reason code. Neither changes the state.
-func TestBadStart(t *testing.T) {
+func TestStartRejectsInvalidRequests(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	before := l.fake.State().Index()
 	good := func() *pb.StartRequest {
 		return &pb.StartRequest{
@@ -95,7 +95,7 @@ func TestBadStart(t *testing.T) {
 				row.change(req)
 				_, err := pb.NewMitigationServiceClient(l.dial(at, auth.Operator, "alice")).Start(t.Context(), req)
 				if strings.Contains(row.want, "; ") {
-					if got := strings.Join(lines(api.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
+					if got := strings.Join(violationLines(api.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
 						t.Errorf("Start() error = %v with violations:\n%s\nwant InvalidArgument with:\n%s", err, got, row.want)
 					}
 					return
@@ -127,9 +127,9 @@ func TestBadStart(t *testing.T) {
 
 // TestInvalidSignalDoesNotFailItsBatch checks that a malformed or refused signal gets its own
 // REFUSED verdict, and that the other signals in the batch are processed normally.
-func TestBadSignals(t *testing.T) {
+func TestInvalidSignalDoesNotFailItsBatch(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for _, row := range []struct {
 		name   string
@@ -178,7 +178,7 @@ func TestBadSignals(t *testing.T) {
 				t.Errorf("verdict = %v, want REFUSED with a text", v[1])
 			}
 			if strings.Contains(row.want, "; ") {
-				if got := strings.Join(lines(v[1].GetViolations()), "\n"); v[1].GetCode() != "malformed" || !strings.HasPrefix(got, row.want) {
+				if got := strings.Join(violationLines(v[1].GetViolations()), "\n"); v[1].GetCode() != "malformed" || !strings.HasPrefix(got, row.want) {
 					t.Errorf("got code %s with violations:\n%s\nwant code malformed with the prefix:\n%s", v[1].GetCode(), got, row.want)
 				}
 			} else if v[1].GetCode() != row.want {
@@ -193,7 +193,7 @@ func TestBadSignals(t *testing.T) {
 
 // TestAllDocumentViolationsAreReported checks that Plan and Apply report all violations in all
 // documents at once, each with its document, field, problem and fix.
-func TestBadDocuments(t *testing.T) {
+func TestAllDocumentViolationsAreReported(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	customer := &pb.Customer{
@@ -252,7 +252,7 @@ func TestBadDocuments(t *testing.T) {
 // it fits into a header, and that its message counts the others.
 //
 //suite:norace
-func TestManyViolations(t *testing.T) {
+func TestViolationListIsTruncatedAndCounted(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	customer := &pb.Customer{Id: "c", Name: "C"}
@@ -269,7 +269,7 @@ func TestManyViolations(t *testing.T) {
 
 // TestStatusCodesForInvalidArguments checks that malformed arguments return InvalidArgument and
 // that unknown mitigations return NotFound.
-func TestBadReads(t *testing.T) {
+func TestStatusCodesForInvalidArguments(t *testing.T) {
 	l := newLab(t, "n1")
 	conn := l.dial("n1", auth.Operator, "alice")
 	m, inv, rules := pb.NewMitigationServiceClient(conn), pb.NewInventoryServiceClient(conn), pb.NewRuleServiceClient(conn)
@@ -335,9 +335,9 @@ func TestBadReads(t *testing.T) {
 
 // TestSignalPreviewAuthorizesSource checks that a detector may preview signals only under its own
 // name, while an operator may preview those of any source.
-func TestSignalPreview(t *testing.T) {
+func TestSignalPreviewAuthorizesSource(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	for _, row := range []struct {
 		name   string
 		role   auth.Role
@@ -367,9 +367,9 @@ func TestSignalPreview(t *testing.T) {
 
 // TestDrillSignalChangesNothing checks that the preview of a drill signal shows the effect of a
 // real signal, and that neither Preview nor Report changes the state.
-func TestDrill(t *testing.T) {
+func TestDrillSignalChangesNothing(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	client := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "someone"))
 	drill := signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)
 	drill.Drill = true
@@ -395,9 +395,9 @@ func TestDrill(t *testing.T) {
 
 // TestMatchTakesFamilyFromTargets checks that a match has the address family of the targets,
 // whether or not its text names the family.
-func TestMatchText(t *testing.T) {
+func TestMatchTakesFamilyFromTargets(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for _, row := range []struct{ name, target, match, want string }{
 		{"empty", "203.0.113.77", "", "dst 203.0.113.77/32 => discard"},

@@ -44,7 +44,7 @@ func field(num protowire.Number, value string) string {
 }
 
 // concatN concatenates one(0) through one(n-1).
-func each(n int, one func(i int) string) string {
+func concatN(n int, one func(i int) string) string {
 	var b strings.Builder
 	for i := range n {
 		b.WriteString(one(i))
@@ -87,7 +87,7 @@ func heapPeak(f func()) int {
 }
 
 // isTooLargeError reports whether err rejects a request because of its size.
-func tooMuch(err error) bool {
+func isTooLargeError(err error) bool {
 	return err != nil && regexp.MustCompile("too_large|too many parts|larger than max|more than 20000 signals").MatchString(err.Error())
 }
 
@@ -99,7 +99,7 @@ func tooMuch(err error) bool {
 func TestNoRequestTakesMuchMemory(t *testing.T) {
 	const most, secret = 200 << 20, "a secret of a webhook"
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	hooks, err := webhook.New(webhook.Config{Cluster: testCluster, Hooks: []webhook.Hook{
 		{Name: "am", Kind: webhook.Alertmanager, Source: "prometheus", Proof: webhook.Bearer, Secret: secret},
 	}}, webhook.Deps{Inside: l.nodes["n1"].server.Inside(), Logger: slog.New(slog.DiscardHandler)})
@@ -107,7 +107,7 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hooks.Close()
-	url := l.restWith("n1", gateway.Config{Timeout: time.Minute}, hooks)
+	url := l.startGatewayWithWebhooks("n1", gateway.Config{Timeout: time.Minute}, hooks)
 	call := func(role auth.Role, method string) func(body string) error {
 		conn := l.dial("n1", role, "eve")
 		return func(body string) error {
@@ -115,7 +115,7 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 		}
 	}
 	post := func(role auth.Role, path, bearer string) func(body string) error {
-		web := l.web(role, "eve")
+		web := l.httpClient(role, "eve")
 		return func(body string) error {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url+path, strings.NewReader(body))
 			if err != nil {
@@ -145,36 +145,36 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 		body func(n int) string
 	}{
 		{"customers", plan, 65_000, func(n int) string {
-			return each(n, func(i int) string { return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<8)+"/24"))) })
+			return concatN(n, func(i int) string { return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<8)+"/24"))) })
 		}},
 		{"links", plan, 32, func(n int) string {
-			return each(n, func(i int) string {
-				return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<12)+"/20")+each(4090, func(j int) string { return field(5, field(1, host(i<<12+j)+"/32")) })))
+			return concatN(n, func(i int) string {
+				return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<12)+"/20")+concatN(4090, func(j int) string { return field(5, field(1, host(i<<12+j)+"/32")) })))
 			})
 		}},
 		{"prefixes", plan, 120, func(n int) string {
-			return each(n, func(i int) string {
-				return field(1, field(1, field(1, fmt.Sprint("c", i))+each(4096, func(j int) string { return field(3, host(i<<15+j<<3)+"/29") })))
+			return concatN(n, func(i int) string {
+				return field(1, field(1, field(1, fmt.Sprint("c", i))+concatN(4096, func(j int) string { return field(3, host(i<<15+j<<3)+"/29") })))
 			})
 		}},
 		{"empty documents", plan, 145_000, func(n int) string { return strings.Repeat(field(1, ""), n) }},
 		{"signals", call(auth.Detector, pb.SignalService_Report_FullMethodName), 700, func(n int) string {
-			return each(n, func(i int) string {
-				return field(1, field(1, fmt.Sprint(i))+"\x10\x01\x18\x01"+field(5, "dns_amplification")+each(1000, func(j int) string { return field(4, host(j)) }))
+			return concatN(n, func(i int) string {
+				return field(1, field(1, fmt.Sprint(i))+"\x10\x01\x18\x01"+field(5, "dns_amplification")+concatN(1000, func(j int) string { return field(4, host(j)) }))
 			})
 		}},
 		{"customers as JSON", planJSON, 45_000, func(n int) string {
-			return `{"documents":[` + strings.TrimSuffix(each(n, func(i int) string {
+			return `{"documents":[` + strings.TrimSuffix(concatN(n, func(i int) string {
 				return fmt.Sprintf(`{"customer":{"id":"c%d","official":["%s/24"]}},`, i, host(i<<8))
 			}), ",") + `]}`
 		}},
 		{"prefixes as JSON", planJSON, 113, func(n int) string {
-			return `{"documents":[` + strings.TrimSuffix(each(n, func(i int) string {
-				return fmt.Sprintf(`{"customer":{"id":"c%d","official":[%s]}},`, i, strings.TrimSuffix(each(4096, func(j int) string { return `"` + host(i<<15+j<<3) + `/29",` }), ","))
+			return `{"documents":[` + strings.TrimSuffix(concatN(n, func(i int) string {
+				return fmt.Sprintf(`{"customer":{"id":"c%d","official":[%s]}},`, i, strings.TrimSuffix(concatN(4096, func(j int) string { return `"` + host(i<<15+j<<3) + `/29",` }), ","))
 			}), ",") + `]}`
 		}},
 		{"alerts", post("", "/v1/webhooks/am", secret), 19_900, func(n int) string {
-			return `{"version":"4","alerts":[{}` + each(n, func(i int) string { return fmt.Sprintf(`,{"fingerprint":"%05d","status":"resolved"}`, i) }) + `]}`
+			return `{"version":"4","alerts":[{}` + concatN(n, func(i int) string { return fmt.Sprintf(`,{"fingerprint":"%05d","status":"resolved"}`, i) }) + `]}`
 		}},
 	} {
 		if testing.Short() && row.name != "customers" {
@@ -184,11 +184,11 @@ func TestNoRequestTakesMuchMemory(t *testing.T) {
 			body := row.body(row.n)
 			var err error
 			took := heapPeak(func() { err = row.send(body) })
-			if took > most || tooMuch(err) {
+			if took > most || isTooLargeError(err) {
 				t.Errorf("request of %d bytes used %d MiB with error %v, want at most %d MiB and no size error", len(body), took>>20, err, most>>20)
 			}
 			t.Logf("request of %d bytes used %d MiB", len(body), took>>20)
-			if err := row.send(row.body(row.n * 11 / 10)); !tooMuch(err) {
+			if err := row.send(row.body(row.n * 11 / 10)); !isTooLargeError(err) {
 				t.Errorf("request that is a tenth larger: error = %v, want a size error", err)
 			}
 		})

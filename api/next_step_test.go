@@ -18,7 +18,7 @@ import (
 // customers. While a step is lifted as a probe, it is the next step, even if other steps lie
 // between. For an upstream step, held_until is the time at which the step is lifted. For a probe
 // without rules, it is the end of the probe.
-func TestNextStep(t *testing.T) {
+func TestMitigationNextStepAndHeldUntil(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	lifted := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)}
 	holds := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}

@@ -31,13 +31,13 @@ import (
 )
 
 // startGateway starts the REST gateway of a node and returns its URL.
-func (l *lab) rest(name string, cfg gateway.Config) string {
+func (l *lab) startGateway(name string, cfg gateway.Config) string {
 	l.t.Helper()
-	return l.restWith(name, cfg, nil)
+	return l.startGatewayWithWebhooks(name, cfg, nil)
 }
 
 // startGatewayWithWebhooks is like startGateway, but also serves webhooks.
-func (l *lab) restWith(name string, cfg gateway.Config, webhooks http.Handler) string {
+func (l *lab) startGatewayWithWebhooks(name string, cfg gateway.Config, webhooks http.Handler) string {
 	l.t.Helper()
 	g, err := gateway.New(cfg, gateway.Deps{Inside: l.nodes[name].server.Inside(), Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Webhooks: webhooks})
 	if err != nil {
@@ -65,7 +65,7 @@ func (l *lab) restWith(name string, cfg gateway.Config, webhooks http.Handler) s
 
 // httpClient returns an HTTP client with the certificate of role/name, or without a certificate if
 // role is empty.
-func (l *lab) web(role auth.Role, name string) *http.Client {
+func (l *lab) httpClient(role auth.Role, name string) *http.Client {
 	l.t.Helper()
 	issue := role
 	if role == "" {
@@ -88,14 +88,14 @@ func (l *lab) web(role auth.Role, name string) *http.Client {
 }
 
 // httpResult is an HTTP response whose body has been read.
-type answer struct {
+type httpResult struct {
 	code   int
 	header http.Header
 	body   string
 }
 
 // field returns the value at a dot-separated path in the JSON body.
-func (a answer) field(t *testing.T, path string) any {
+func (a httpResult) field(t *testing.T, path string) any {
 	t.Helper()
 	var v any
 	if err := json.Unmarshal([]byte(a.body), &v); err != nil {
@@ -119,7 +119,7 @@ func (a answer) field(t *testing.T, path string) any {
 	return v
 }
 
-func ask(t *testing.T, c *http.Client, method, url, body string, headers ...string) answer {
+func doRequest(t *testing.T, c *http.Client, method, url, body string, headers ...string) httpResult {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
 	if err != nil {
@@ -137,14 +137,14 @@ func ask(t *testing.T, c *http.Client, method, url, body string, headers ...stri
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer{resp.StatusCode, resp.Header, string(data)}
+	return httpResult{resp.StatusCode, resp.Header, string(data)}
 }
 
 // route is the HTTP method and path of an RPC.
 type route struct{ method, path string }
 
 // restRoutes reads rest.yaml and returns the route of each RPC, keyed by its full method name.
-func mapping(t *testing.T) map[string]route {
+func restRoutes(t *testing.T) map[string]route {
 	t.Helper()
 	data, err := os.ReadFile("../proto/tidegate/v1/rest.yaml")
 	if err != nil {
@@ -178,10 +178,10 @@ func mapping(t *testing.T) map[string]route {
 // or a path has no RPC.
 func TestRolesOverREST(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
-	url := l.rest("n1", gateway.Config{})
-	routes := mapping(t)
+	url := l.startGateway("n1", gateway.Config{})
+	routes := restRoutes(t)
 	var want, got []string
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
 	streams := map[string]bool{}
@@ -204,16 +204,16 @@ func TestRolesOverREST(t *testing.T) {
 		t.Fatalf("RPCs and paths in rest.yaml (-want +got):\n%s", diff)
 	}
 	for i, role := range auth.AllRoles() {
-		client := l.web(role, nameOf(role))
+		client := l.httpClient(role, callerName(role))
 		for _, method := range want {
 			t.Run(string(role)+method, func(t *testing.T) {
 				r := routes[method]
 				path := strings.NewReplacer("{id}", "M99", "{name}", "nobody", "{ref.kind}", "Customer", "{ref.name}", "nobody").Replace(r.path)
 				code, text := truncateList(t, client, r.method, url+path, streams[method])
-				if allowed := golden[method][i] != '.'; (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
+				if allowed := rolesByMethod[method][i] != '.'; (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
 					t.Errorf("%s: %s %s = %d (%s), want allowed = %v", role, r.method, path, code, text, allowed)
 				}
-				if code == http.StatusForbidden && !strings.Contains(text, string(role)+"/"+nameOf(role)+" may not call "+strings.TrimSuffix(method, "Parts")) {
+				if code == http.StatusForbidden && !strings.Contains(text, string(role)+"/"+callerName(role)+" may not call "+strings.TrimSuffix(method, "Parts")) {
 					t.Errorf("403 body = %s, want it to name the caller and the method", text)
 				}
 				if code == http.StatusNotImplemented || code == http.StatusInternalServerError {
@@ -223,7 +223,7 @@ func TestRolesOverREST(t *testing.T) {
 		}
 	}
 	t.Run("no certificate", func(t *testing.T) {
-		client := l.web("", "x")
+		client := l.httpClient("", "x")
 		for _, method := range want {
 			r := routes[method]
 			if code, text := truncateList(t, client, r.method, url+r.path, streams[method]); code != http.StatusUnauthorized || !strings.Contains(text, "no verified client certificate") {
@@ -262,8 +262,8 @@ func truncateList(t *testing.T, c *http.Client, method, url string, stream bool)
 // identity.
 func TestRESTIdentityIsTheCertificate(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	url := l.rest("n1", gateway.Config{})
+	l.loadSample()
+	url := l.startGateway("n1", gateway.Config{})
 	start := `{"request_id":"r","reason":"x","targets":["203.0.113.9"],"match":"proto udp","action":{"discard":true}}`
 	for _, role := range []auth.Role{auth.Viewer, auth.Detector, auth.Member, ""} {
 		for _, headers := range [][]string{
@@ -275,7 +275,7 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 			{"Grpcgateway-Authorization", "operator/alice"},
 		} {
 			t.Run(string(role)+" "+headers[0], func(t *testing.T) {
-				a := ask(t, l.web(role, "eve"), http.MethodPost, url+"/v1/mitigations", start, headers...)
+				a := doRequest(t, l.httpClient(role, "eve"), http.MethodPost, url+"/v1/mitigations", start, headers...)
 				want := http.StatusForbidden
 				if role == "" || headers[0] == "Authorization" {
 					// A token is not accepted together with a certificate.
@@ -295,17 +295,17 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 // TestRESTMitigationLifecycle starts, reads, extends and withdraws a mitigation over HTTP. REST
 // calls pass through the same interceptors as gRPC calls, so they produce the same responses and
 // log lines.
-func TestRESTMitigation(t *testing.T) {
+func TestRESTMitigationLifecycle(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	url := l.rest("n2", gateway.Config{}) // a follower, which forwards writes
-	c := l.web(auth.Operator, "alice")
+	l.loadSample()
+	url := l.startGateway("n2", gateway.Config{}) // a follower, which forwards writes
+	c := l.httpClient(auth.Operator, "alice")
 	start := `{"request_id":"r1","reason":"flood","targets":["203.0.113.9"],"match":"proto udp sport 53","action":{"rate":"8Mbps"},"lifetime":"600s"}`
-	a := ask(t, c, http.MethodPost, url+"/v1/mitigations", start)
+	a := doRequest(t, c, http.MethodPost, url+"/v1/mitigations", start)
 	if a.code != http.StatusOK || a.field(t, "mitigation.id") != "M1" || a.field(t, "mitigation.by") != "operator/alice" || a.field(t, "mitigation.rate_per_rule") != "8Mbps" {
 		t.Fatalf("start = %d %s, want 200 with M1 by operator/alice at 8Mbps per rule", a.code, a.body)
 	}
-	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations", start); a.field(t, "write.repeated_request") != true {
+	if a = doRequest(t, c, http.MethodPost, url+"/v1/mitigations", start); a.field(t, "write.repeated_request") != true {
 		t.Errorf("repeated start = %s, want write.repeated_request = true", a.body)
 	}
 	for _, want := range []string{"method=tidegate.v1.MitigationService/Start", "by=operator/alice", "via=n2", "request_id=r1"} {
@@ -323,17 +323,17 @@ func TestRESTMitigation(t *testing.T) {
 		{"/v1/peers", "peers.0.router", "edge1"},
 		{"/v1/cluster", "cluster", testCluster},
 	} {
-		if a := ask(t, c, http.MethodGet, url+get.path, ""); a.code != http.StatusOK || a.field(t, get.field) != get.want {
+		if a := doRequest(t, c, http.MethodGet, url+get.path, ""); a.code != http.StatusOK || a.field(t, get.field) != get.want {
 			t.Errorf("GET %s: %d %s, want %s = %s", get.path, a.code, a.body, get.field, get.want)
 		}
 	}
-	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations/M1:extend", `{"request_id":"r2","reason":"goes on","lifetime":"1200s"}`); a.code != http.StatusOK {
+	if a = doRequest(t, c, http.MethodPost, url+"/v1/mitigations/M1:extend", `{"request_id":"r2","reason":"goes on","lifetime":"1200s"}`); a.code != http.StatusOK {
 		t.Errorf("extend = %d %s, want 200", a.code, a.body)
 	}
-	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations/M1:withdraw", `{"request_id":"r3","reason":"over"}`); a.code != http.StatusOK || a.field(t, "mitigation.end") != "withdrawn" {
+	if a = doRequest(t, c, http.MethodPost, url+"/v1/mitigations/M1:withdraw", `{"request_id":"r3","reason":"over"}`); a.code != http.StatusOK || a.field(t, "mitigation.end") != "withdrawn" {
 		t.Errorf("withdraw = %d %s, want 200 with end = withdrawn", a.code, a.body)
 	}
-	if a = ask(t, c, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"r4","reason":"over"}`); a.code != http.StatusOK {
+	if a = doRequest(t, c, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"r4","reason":"over"}`); a.code != http.StatusOK {
 		t.Errorf("withdraw_all = %d %s, want 200", a.code, a.body)
 	}
 	if n := l.fake.State().ActiveCount(); n != 0 {
@@ -344,11 +344,11 @@ func TestRESTMitigation(t *testing.T) {
 // TestRESTErrorResponses checks that invalid requests return the right HTTP status and a
 // google.rpc.Status body that names the invalid field, if there is one. It also checks that the
 // OpenAPI document needs no authentication.
-func TestRESTRefuses(t *testing.T) {
+func TestRESTErrorResponses(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	url := l.rest("n1", gateway.Config{})
-	operator := l.web(auth.Operator, "alice")
+	l.loadSample()
+	url := l.startGateway("n1", gateway.Config{})
+	operator := l.httpClient(auth.Operator, "alice")
 	huge := `{"reason":"` + strings.Repeat("x", gateway.MaxBody) + `"}`
 	for _, row := range []struct {
 		name, method, path, body string
@@ -378,7 +378,7 @@ func TestRESTRefuses(t *testing.T) {
 		{"a member's RPC", "POST", "/tidegate.v1.MemberService/LocalStatus", "{}", 404, codes.NotFound, "nothing at", ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			a := ask(t, operator, row.method, url+row.path, row.body)
+			a := doRequest(t, operator, row.method, url+row.path, row.body)
 			if a.code != row.code || a.field(t, "code") != float64(row.grpc) || !strings.Contains(a.body, row.says) || a.header.Get("Content-Type") != "application/json" {
 				t.Errorf("got %d %s, want %d, code %d and %q", a.code, a.body, row.code, row.grpc, row.says)
 			}
@@ -388,7 +388,7 @@ func TestRESTRefuses(t *testing.T) {
 		})
 	}
 	t.Run("cross-site request", func(t *testing.T) {
-		a := ask(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`, "Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example")
+		a := doRequest(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`, "Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example")
 		if a.code != http.StatusForbidden {
 			t.Errorf("got %d %s, want 403", a.code, a.body)
 		}
@@ -396,13 +396,13 @@ func TestRESTRefuses(t *testing.T) {
 	t.Run("no leader", func(t *testing.T) {
 		l.fake.Lead("")
 		defer l.fake.Lead("n1")
-		a := ask(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`)
+		a := doRequest(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`)
 		if a.code != http.StatusServiceUnavailable || a.header.Get("Retry-After") != "1" {
 			t.Errorf("got %d, Retry-After %q, body %s; want 503, Retry-After \"1\"", a.code, a.header.Get("Retry-After"), a.body)
 		}
 	})
 	t.Run("OpenAPI document", func(t *testing.T) {
-		a := ask(t, l.web("", "x"), http.MethodGet, url+gateway.OpenAPIPath, "")
+		a := doRequest(t, l.httpClient("", "x"), http.MethodGet, url+gateway.OpenAPIPath, "")
 		if a.code != http.StatusOK || a.field(t, "swagger") != "2.0" || a.body != string(gateway.OpenAPI) {
 			t.Errorf("got %d with %d bytes, want 200 with the %d bytes of gateway.OpenAPI", a.code, len(a.body), len(gateway.OpenAPI))
 		}
@@ -413,11 +413,11 @@ func TestRESTRefuses(t *testing.T) {
 // HTTP/1 and HTTP/2, and that an invalid line ends the stream with an error that describes it.
 func TestRESTStreamSignals(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	url := l.rest("n1", gateway.Config{})
+	l.loadSample()
+	url := l.startGateway("n1", gateway.Config{})
 	for _, version := range []int{1, 2} {
 		t.Run(fmt.Sprintf("HTTP %d", version), func(t *testing.T) {
-			c := l.web(auth.Detector, fmt.Sprintf("fnm%d", version))
+			c := l.httpClient(auth.Detector, fmt.Sprintf("fnm%d", version))
 			if tr := c.Transport.(*http.Transport); version == 1 {
 				tr.ForceAttemptHTTP2 = false
 				tr.TLSNextProto = map[string]func(string, *tls.Conn) http.RoundTripper{}
@@ -466,15 +466,15 @@ func TestRESTStreamSignals(t *testing.T) {
 		})
 	}
 	t.Run("line too long", func(t *testing.T) {
-		c := l.web(auth.Detector, "fnm3")
+		c := l.httpClient(auth.Detector, "fnm3")
 		body := `{"batch_id":1,"signals":[]}` + "\n" + strings.Repeat(" ", gateway.MaxBody) + "{}\n"
-		a := ask(t, c, http.MethodPost, url+"/v1/signals:stream", body)
+		a := doRequest(t, c, http.MethodPost, url+"/v1/signals:stream", body)
 		if !strings.Contains(a.body, "a line is longer than") {
 			t.Errorf("got %d %s, want \"a line is longer than\" in the body", a.code, a.body)
 		}
 	})
 	t.Run("invalid first line", func(t *testing.T) {
-		a := ask(t, l.web(auth.Detector, "fnm4"), http.MethodPost, url+"/v1/signals:stream", "{\n")
+		a := doRequest(t, l.httpClient(auth.Detector, "fnm4"), http.MethodPost, url+"/v1/signals:stream", "{\n")
 		if a.code != http.StatusBadRequest || a.field(t, "code") != float64(codes.InvalidArgument) {
 			t.Errorf("got %d %s, want 400 with code InvalidArgument", a.code, a.body)
 		}
@@ -484,15 +484,15 @@ func TestRESTStreamSignals(t *testing.T) {
 // TestRESTWatch checks that Watch streams changes over HTTP and ends when the node stops.
 func TestRESTWatch(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	operator := l.dial("n1", auth.Operator, "alice")
 	startMitigation(t, operator, "203.0.113.9")
-	url := l.rest("n1", gateway.Config{})
+	url := l.startGateway("n1", gateway.Config{})
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v1/mitigations:watch?customer=uni-a", http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := l.web(auth.Viewer, "v").Do(req)
+	resp, err := l.httpClient(auth.Viewer, "v").Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -518,9 +518,9 @@ func TestRESTWatch(t *testing.T) {
 // TestRESTTimeout checks that a call that exceeds the gateway's timeout returns 504.
 func TestRESTTimeout(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	url := l.rest("n1", gateway.Config{Timeout: time.Nanosecond})
-	a := ask(t, l.web(auth.Viewer, "v"), http.MethodGet, url+"/v1/cluster", "")
+	l.loadSample()
+	url := l.startGateway("n1", gateway.Config{Timeout: time.Nanosecond})
+	a := doRequest(t, l.httpClient(auth.Viewer, "v"), http.MethodGet, url+"/v1/cluster", "")
 	if a.code != http.StatusGatewayTimeout {
 		t.Errorf("GET /v1/cluster = %d %s, want 504", a.code, a.body)
 	}
@@ -529,9 +529,9 @@ func TestRESTTimeout(t *testing.T) {
 // TestInProcessListenerAuthentication checks that the in-process listener, which the gateway uses,
 // takes the caller's identity from the AuthInfo passed to Dial, and rejects missing or unverified
 // credentials.
-func TestInside(t *testing.T) {
+func TestInProcessListenerAuthentication(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	dial := func(who credentials.AuthInfo) *grpc.ClientConn {
 		conn, err := l.nodes["n1"].server.Inside().Dial(who)
 		if err != nil {
@@ -561,7 +561,7 @@ func TestInside(t *testing.T) {
 	}
 	for name, who := range map[string]credentials.AuthInfo{
 		"zero Vouched": auth.Vouched{}, "TLS without a certificate": credentials.TLSInfo{}, "nil AuthInfo": nil,
-		"a certificate that was not verified": unverified(l.web(auth.Detector, "x")),
+		"a certificate that was not verified": unverifiedTLSInfo(l.httpClient(auth.Detector, "x")),
 	} {
 		if err := report(dial(who)); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("%s: Report() error = %v, want Unauthenticated", name, err)
@@ -576,14 +576,14 @@ func TestInside(t *testing.T) {
 
 // unverifiedTLSInfo returns the TLS state of a connection on which the certificate of c was
 // presented but not verified.
-func unverified(c *http.Client) credentials.AuthInfo {
+func unverifiedTLSInfo(c *http.Client) credentials.AuthInfo {
 	cert := c.Transport.(*http.Transport).TLSClientConfig.Certificates[0]
 	return credentials.TLSInfo{State: tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert.Leaf}}}
 }
 
 // TestOpenAPIMatchesRESTMapping checks that the OpenAPI document describes exactly the paths in
 // rest.yaml.
-func TestOpenAPIIsOurs(t *testing.T) {
+func TestOpenAPIMatchesRESTMapping(t *testing.T) {
 	var doc struct {
 		Paths map[string]map[string]any `json:"paths"`
 	}
@@ -591,7 +591,7 @@ func TestOpenAPIIsOurs(t *testing.T) {
 		t.Fatal(err)
 	}
 	var want, got []string
-	for _, r := range mapping(t) {
+	for _, r := range restRoutes(t) {
 		want = append(want, strings.ToLower(r.method)+" "+r.path)
 	}
 	for path, methods := range doc.Paths {

@@ -22,7 +22,7 @@ import (
 // admin, o operator, v viewer, d detector, p approver, c customer, r router. An f in place of the c
 // means that the call is filtered to the customer's own data. Each such RPC has cases in
 // TestCustomerSees.
-var golden = map[string]string{
+var rolesByMethod = map[string]string{
 	"/tidegate.v1.SignalService/Report":                              "....d...",
 	"/tidegate.v1.SignalService/StreamSignals":                       "....d...",
 	"/tidegate.v1.SignalService/Preview":                             ".ao.d...",
@@ -123,7 +123,7 @@ var golden = map[string]string{
 // RPC.
 func TestRoles(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	// Gives Watch something to send.
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
@@ -137,7 +137,7 @@ func TestRoles(t *testing.T) {
 	for n := range found {
 		names = append(names, n)
 	}
-	for n := range golden {
+	for n := range rolesByMethod {
 		rows = append(rows, n)
 	}
 	slices.Sort(names)
@@ -146,11 +146,11 @@ func TestRoles(t *testing.T) {
 		t.Fatalf("RPCs (-rolesByMethod +server):\n%s", diff)
 	}
 	for i, role := range auth.AllRoles() {
-		name := nameOf(role)
+		name := callerName(role)
 		conn := l.dial("n1", role, name)
 		for _, method := range names {
 			t.Run(string(role)+method, func(t *testing.T) {
-				want := golden[method][i] != '.'
+				want := rolesByMethod[method][i] != '.'
 				err := callEmpty(t, conn, method, found[method])
 				code := status.Code(err)
 				if got := code != codes.PermissionDenied && code != codes.Unauthenticated; got != want {
@@ -165,7 +165,7 @@ func TestRoles(t *testing.T) {
 }
 
 // callerName returns a valid caller name for role.
-func nameOf(role auth.Role) string {
+func callerName(role auth.Role) string {
 	if role == auth.Customer {
 		return "uni-a/someone"
 	}
@@ -197,9 +197,9 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, m grpc.Method
 
 // TestAuthTableMatchesExpectedRoles compares auth.Table with rolesByMethod without starting a
 // server, so that a changed entry fails under its method's name.
-func TestTableIsGolden(t *testing.T) {
+func TestAuthTableMatchesExpectedRoles(t *testing.T) {
 	table := auth.Table()
-	for method, want := range golden {
+	for method, want := range rolesByMethod {
 		t.Run(method, func(t *testing.T) {
 			var got strings.Builder
 			for i, role := range auth.AllRoles() {
@@ -215,7 +215,7 @@ func TestTableIsGolden(t *testing.T) {
 		})
 	}
 	for method := range table {
-		if _, ok := golden[method]; !ok {
+		if _, ok := rolesByMethod[method]; !ok {
 			t.Errorf("auth.Table() has %s, which is missing from rolesByMethod", method)
 		}
 	}
@@ -229,7 +229,7 @@ func TestTableIsGolden(t *testing.T) {
 // InvalidArgument means that the empty request passed authorization.
 func TestOnBehalfOf(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	start := pb.MitigationService_Start_FullMethodName
 	report := pb.SignalService_Report_FullMethodName
 	local := pb.MemberService_LocalStatus_FullMethodName

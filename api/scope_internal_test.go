@@ -10,7 +10,7 @@ import (
 // TestUnknownApprovalHidesScrubberName checks that scrubber names are hidden in descriptions of
 // pending approvals that this node cannot regenerate, because they come from a preview or from a
 // leader that is ahead of this node.
-func TestUnknownRequestHidesScrubberName(t *testing.T) {
+func TestUnknownApprovalHidesScrubberName(t *testing.T) {
 	tests := []struct{ scrubber, what, want string }{
 		{"dc1", "step 2 of 2, scrubber dc1", "step"},
 		{"dc1", `divert to "dc1" as the second step`, "step"},

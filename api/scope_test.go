@@ -97,7 +97,7 @@ func customerCalls() []customerCall {
 
 // hiddenWords returns strings that no response to a user of uni-a may contain, such as the names of
 // other customers, routers, operators and detectors.
-func othersWords() []string {
+func hiddenWords() []string {
 	return []string{"lab-b", "Laboratory", "edge1", "edge2", "alice", "fnm", "secret reason", "resolver"}
 }
 
@@ -106,7 +106,7 @@ func othersWords() []string {
 func newCustomerLab(t *testing.T) (*lab, *grpc.ClientConn) {
 	t.Helper()
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	got, err := inventory.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "uni-a"}})
 	if err != nil {
@@ -133,7 +133,7 @@ func (c customerCall) call(t *testing.T, conn *grpc.ClientConn) (string, error) 
 	reply := newReply(t, c.method)
 	if c.method != pb.MitigationService_Watch_FullMethodName {
 		err := conn.Invoke(t.Context(), c.method, c.req, reply)
-		return text(reply), err
+		return protoText(reply), err
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -148,12 +148,12 @@ func (c customerCall) call(t *testing.T, conn *grpc.ClientConn) (string, error) 
 		return "", err
 	}
 	err = st.RecvMsg(reply)
-	return text(reply), err
+	return protoText(reply), err
 }
 
 // protoText formats m as prototext with normalized whitespace, which the library deliberately
 // varies.
-func text(m proto.Message) string {
+func protoText(m proto.Message) string {
 	return strings.Join(strings.Fields(prototext.MarshalOptions{}.Format(m)), " ")
 }
 
@@ -174,21 +174,21 @@ func TestCustomerSees(t *testing.T) {
 				t.Fatalf("got %v %s (%v), want %v %s", status.Code(err), api.ErrorReason(err), err, row.code, row.reason)
 			}
 			if err != nil {
-				got = text(status.Convert(err).Proto())
+				got = protoText(status.Convert(err).Proto())
 			}
 			for _, w := range row.has {
 				if !strings.Contains(got, w) {
 					t.Errorf("response = %s, want it to contain %q", got, w)
 				}
 			}
-			for _, w := range othersWords() {
-				if asked := text(row.req); strings.Contains(got, w) && !strings.Contains(asked, w) {
+			for _, w := range hiddenWords() {
+				if asked := protoText(row.req); strings.Contains(got, w) && !strings.Contains(asked, w) {
 					t.Errorf("response = %s, want it not to contain %q", got, w)
 				}
 			}
 		})
 	}
-	for method, row := range golden {
+	for method, row := range rolesByMethod {
 		if strings.Contains(row, "f") != (rows[method] > 1) {
 			t.Errorf("%s has roles %q and %d cases, want at least 2 cases if and only if it is marked f", method, row, rows[method])
 		}
@@ -244,7 +244,7 @@ func TestCustomerCannotTell(t *testing.T) {
 
 // TestCustomerCannotProbeForLinkAddresses checks that a customer gets the same verdict for a source
 // near a link as for a source on the link, so that verdicts do not reveal link addresses.
-func TestCustomerFindsNoLinks(t *testing.T) {
+func TestCustomerCannotProbeForLinkAddresses(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	ask := func(conn *grpc.ClientConn, source string) string {
 		resp, err := pb.NewMitigationServiceClient(conn).Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{
@@ -253,7 +253,7 @@ func TestCustomerFindsNoLinks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return text(resp.GetVerdict())
+		return protoText(resp.GetVerdict())
 	}
 	alice := l.dial("n1", auth.Operator, "alice")
 	const link, beside, far = "203.0.113.4/32", "203.0.113.64/32", "11.0.0.1/32"

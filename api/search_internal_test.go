@@ -7,7 +7,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-func searched() *inventory.Customer {
+func searchCustomer() *inventory.Customer {
 	return &inventory.Customer{
 		ID: "esg", Name: "École Supérieure de Łódź, Straße", Tags: []string{"gold"}, Contacts: []string{"noc@esg.example", "+49 (30) 1234-5"},
 		Official: []netip.Prefix{netip.MustParsePrefix("198.51.100.64/26"), netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:db8:a0::/48")},
@@ -15,7 +15,7 @@ func searched() *inventory.Customer {
 	}
 }
 
-func TestSearchFinds(t *testing.T) {
+func TestSearchQueryMatches(t *testing.T) {
 	for query, want := range map[string]bool{
 		"": true, "ESG": true, "ecole": true, "ÉCOLE lodz strasse": true, "e\u0301cole": true, "ecole paris": false, "gold": true,
 		"noc@esg": true, "3012345": true, "+49 30": true, "xe-0/0/3": true, "pe7 xe-0/0/3": true, "xe-0/0/4": false,
@@ -23,7 +23,7 @@ func TestSearchFinds(t *testing.T) {
 		"198.51.100.70": true, "198.51.100.6": false, "198.51.100.0/25": true, "198.51.100.0/26": false, "192.0.2.5": true,
 		"2001:db8": true, "2001:DB8:a": true, "2001:db8:a0:7": true, "2001:db8:b": false, "2001:db8:a0::1": true,
 	} {
-		if got := parseSearch(query).matches(searched()); got != want {
+		if got := parseSearch(query).matches(searchCustomer()); got != want {
 			t.Errorf("parseSearch(%q).matches() = %t, want %t", query, got, want)
 		}
 	}
@@ -35,7 +35,7 @@ func FuzzSearch(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		c := searched()
+		c := searchCustomer()
 		c.Name = name
 		if !parseSearch(name).matches(c) {
 			t.Errorf("parseSearch(%q).matches(customer of that name) = false, want true", name)

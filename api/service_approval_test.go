@@ -19,7 +19,7 @@ import (
 
 // approvalSafeguards returns safeguards under which discarding traffic to two addresses, or
 // withdrawing two mitigations at once, needs approval.
-func twoPersons() *pb.Safeguards {
+func approvalSafeguards() *pb.Safeguards {
 	addresses, withdrawals, removals := uint32(2), uint32(1), uint32(7)
 	return &pb.Safeguards{
 		Name: "default", ApprovalAddresses: &addresses, ApprovalWithdrawals: &withdrawals, ApprovalRemovals: &removals,
@@ -29,12 +29,12 @@ func twoPersons() *pb.Safeguards {
 
 // newApprovalLab returns a two-node lab with approvalSafeguards, and clients for operator alice and
 // approver bob. Both clients call the follower.
-func approvals(t *testing.T) (*lab, pb.MitigationServiceClient, pb.ApprovalServiceClient) {
+func newApprovalLab(t *testing.T) (*lab, pb.MitigationServiceClient, pb.ApprovalServiceClient) {
 	t.Helper()
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
-		RequestId: "two", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Safeguards{Safeguards: twoPersons()}}},
+		RequestId: "two", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Safeguards{Safeguards: approvalSafeguards()}}},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func approvals(t *testing.T) (*lab, pb.MitigationServiceClient, pb.ApprovalServi
 
 // wideStartRequest returns a request to discard UDP to two addresses, which needs approval under
 // approvalSafeguards.
-func wide(id string, breakGlass bool) *pb.StartRequest {
+func wideStartRequest(id string, breakGlass bool) *pb.StartRequest {
 	return &pb.StartRequest{
 		RequestId: id, Reason: "flood", Targets: []string{"203.0.113.8/31"}, Match: "proto udp", Action: &pb.Action{Discard: true}, BreakGlass: breakGlass,
 	}
@@ -52,9 +52,9 @@ func wide(id string, breakGlass bool) *pb.StartRequest {
 // TestWideStartWaitsForApproval checks that a start that exceeds the approval threshold stays
 // pending, that the approver sees the resulting rules, and that it becomes active when it is
 // approved.
-func TestApproval(t *testing.T) {
-	l, m, a := approvals(t)
-	started, err := m.Start(t.Context(), wide("s", false))
+func TestWideStartWaitsForApproval(t *testing.T) {
+	l, m, a := newApprovalLab(t)
+	started, err := m.Start(t.Context(), wideStartRequest("s", false))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestApproval(t *testing.T) {
 		len(got.GetRouters()) == 0 || got.GetAwaits().GetKind() != "start" || got.GetHistory()[0].GetWhat() != "requested" {
 		t.Fatalf("Start() verdict = %v\nmitigation = %v\nwant PENDING approval M1, and a pending start with 1 rule, routers and a \"requested\" event", v, got)
 	}
-	preview, err := m.Preview(t.Context(), &pb.PreviewRequest{Start: wide("", false)})
+	preview, err := m.Preview(t.Context(), &pb.PreviewRequest{Start: wideStartRequest("", false)})
 	if err != nil || preview.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_PENDING {
 		t.Errorf("Preview() verdict = %v, %v; want PENDING", preview.GetVerdict(), err)
 	}
@@ -101,10 +101,10 @@ func TestApproval(t *testing.T) {
 
 // TestAdminCannotApproveOwnRequest checks that an admin, whose role may approve, cannot approve
 // their own request, and that an approver can still reject it.
-func TestApprovalOfOneself(t *testing.T) {
-	l, _, a := approvals(t)
+func TestAdminCannotApproveOwnRequest(t *testing.T) {
+	l, _, a := newApprovalLab(t)
 	conn := l.dial("n2", auth.Admin, "root")
-	if _, err := pb.NewMitigationServiceClient(conn).Start(t.Context(), wide("s", false)); err != nil {
+	if _, err := pb.NewMitigationServiceClient(conn).Start(t.Context(), wideStartRequest("s", false)); err != nil {
 		t.Fatal(err)
 	}
 	_, err := pb.NewApprovalServiceClient(conn).Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "mine", Id: "M1"})
@@ -119,8 +119,8 @@ func TestApprovalOfOneself(t *testing.T) {
 
 // TestBulkWithdrawalWaitsForApproval checks that withdrawing several mitigations at once creates a
 // pending request with its own ID, and that approving it ends the mitigations.
-func TestApprovalOfOrders(t *testing.T) {
-	l, m, a := approvals(t)
+func TestBulkWithdrawalWaitsForApproval(t *testing.T) {
+	l, m, a := newApprovalLab(t)
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.10")
 	asked, err := m.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "w", Reason: "wrong"})
@@ -142,9 +142,9 @@ func TestApprovalOfOrders(t *testing.T) {
 
 // TestBreakGlassStartHasLimitedLifetime checks that a break-glass start needs no approval but has a
 // limited lifetime, that extending it needs approval, and that the cluster status counts both.
-func TestBreakGlass(t *testing.T) {
-	l, m, _ := approvals(t)
-	got, err := m.Start(t.Context(), wide("s", true))
+func TestBreakGlassStartHasLimitedLifetime(t *testing.T) {
+	l, m, _ := newApprovalLab(t)
+	got, err := m.Start(t.Context(), wideStartRequest("s", true))
 	if err != nil || !got.GetMitigation().GetBreakGlass() || got.GetMitigation().GetLifetime().AsDuration() != 2*time.Minute {
 		t.Fatalf("Start() = %v, %v; want a break-glass mitigation with a lifetime of 2m", got, err)
 	}
@@ -160,15 +160,15 @@ func TestBreakGlass(t *testing.T) {
 
 // TestApprovalSafeguardsRoundTrip checks that the approval thresholds and timeouts are returned as
 // they were applied.
-func TestSafeguardsOfApprovals(t *testing.T) {
-	l, _, _ := approvals(t)
+func TestApprovalSafeguardsRoundTrip(t *testing.T) {
+	l, _, _ := newApprovalLab(t)
 	got, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v")).GetDocument(t.Context(),
 		&pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Safeguards", Name: "default"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	sg := got.GetDocument().GetSafeguards()
-	want := twoPersons()
+	want := approvalSafeguards()
 	have := &pb.Safeguards{
 		Name: sg.GetName(), ApprovalAddresses: sg.ApprovalAddresses, ApprovalWithdrawals: sg.ApprovalWithdrawals, ApprovalRemovals: sg.ApprovalRemovals,
 		ApprovalTimeout: sg.GetApprovalTimeout(), BreakGlassLifetime: sg.GetBreakGlassLifetime(),

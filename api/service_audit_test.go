@@ -127,7 +127,7 @@ func mutates(m protoreflect.MethodDescriptor) bool {
 // RPC that is listed in neither mutations nor unaudited.
 func TestEveryMutationIsAudited(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	covered := map[string]bool{}
 	for m := range unaudited() {
 		covered[m] = true
@@ -137,15 +137,15 @@ func TestEveryMutationIsAudited(t *testing.T) {
 		t.Run(row.method, func(t *testing.T) {
 			before, _ := l.fake.State().AuditHead()
 			reply := newReply(t, row.method)
-			if err := l.dial("n2", row.role, nameIn(row.role)).Invoke(t.Context(), row.method, row.req, reply); err != nil {
+			if err := l.dial("n2", row.role, auditCallerName(row.role)).Invoke(t.Context(), row.method, row.req, reply); err != nil {
 				t.Fatal(err)
 			}
 			head, _ := l.fake.State().AuditHead()
 			if head.Seq != before.Seq+1 {
 				t.Fatalf("audit sequence number went from %d to %d, want an increase of 1", before.Seq, head.Seq)
 			}
-			if string(head.By) != string(row.role)+"/"+nameIn(row.role) || len(head.Kinds) == 0 {
-				t.Errorf("audit record = %+v, want By = %s/%s and at least one change kind", head, row.role, nameIn(row.role))
+			if string(head.By) != string(row.role)+"/"+auditCallerName(row.role) || len(head.Kinds) == 0 {
+				t.Errorf("audit record = %+v, want By = %s/%s and at least one change kind", head, row.role, auditCallerName(row.role))
 			}
 			if w, ok := row.req.(interface {
 				GetRequestId() string
@@ -188,7 +188,7 @@ func newReply(t *testing.T, method string) proto.Message {
 
 // auditCallerName returns the caller name for a role. The approver's name differs from the
 // requester's, because a person cannot approve their own request.
-func nameIn(r auth.Role) string {
+func auditCallerName(r auth.Role) string {
 	if r == auth.Approver {
 		return "second"
 	}
@@ -197,11 +197,11 @@ func nameIn(r auth.Role) string {
 
 // TestAuditListPagingFiltersAndVerify checks pagination and the filters of AuditService.List, and
 // how Verify compares a given hash with the audit chain.
-func TestAuditList(t *testing.T) {
+func TestAuditListPagingFiltersAndVerify(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	for _, row := range mutations() {
-		if err := l.dial("n1", row.role, nameIn(row.role)).Invoke(t.Context(), row.method, row.req, newReply(t, row.method)); err != nil {
+		if err := l.dial("n1", row.role, auditCallerName(row.role)).Invoke(t.Context(), row.method, row.req, newReply(t, row.method)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -272,18 +272,18 @@ func TestAuditList(t *testing.T) {
 }
 
 // refusalLog records the refusals that a node counts.
-type noted struct {
+type refusalLog struct {
 	mu  sync.Mutex // guards the field below
 	log bytes.Buffer
 }
 
-func (n *noted) note(by, code string) {
+func (n *refusalLog) record(by, code string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	fmt.Fprintf(&n.log, "%s %s\n", by, code)
 }
 
-func (n *noted) take() string {
+func (n *refusalLog) drain() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	defer n.log.Reset()
@@ -292,11 +292,11 @@ func (n *noted) take() string {
 
 // TestOnlyTheRefusingNodeCountsARefusal sends calls to a follower. The follower must count
 // unauthorized and malformed calls, and the leader those that policy refuses.
-func TestRefusalsAreNoted(t *testing.T) {
+func TestOnlyTheRefusingNodeCountsARefusal(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	for _, n := range l.nodes {
-		n.refused.take()
+		n.refused.drain()
 	}
 	call := func(role auth.Role, method string, req proto.Message) {
 		t.Helper()
@@ -324,10 +324,10 @@ func TestRefusalsAreNoted(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			row.call()
-			if got := l.nodes["n2"].refused.take(); got != row.there {
+			if got := l.nodes["n2"].refused.drain(); got != row.there {
 				t.Errorf("follower counted %q, want %q", got, row.there)
 			}
-			if got := l.nodes["n1"].refused.take(); got != row.leader {
+			if got := l.nodes["n1"].refused.drain(); got != row.leader {
 				t.Errorf("leader counted %q, want %q", got, row.leader)
 			}
 		})

@@ -15,7 +15,7 @@ import (
 
 // canaryStartRequest returns a request with a packet length condition. Such an unusual rule goes to
 // a canary router first, unless atOnce is set.
-func unusual(id, target string, atOnce bool) *pb.StartRequest {
+func canaryStartRequest(id, target string, atOnce bool) *pb.StartRequest {
 	return &pb.StartRequest{
 		RequestId: id, Reason: "test", Targets: []string{target}, Match: "proto udp len 468", Action: &pb.Action{Discard: true},
 		Lifetime: durationpb.New(10 * time.Minute), AtOnce: atOnce,
@@ -25,26 +25,26 @@ func unusual(id, target string, atOnce bool) *pb.StartRequest {
 // TestCanaryResultPromotesOrWithdrawsRule checks that a canary trial ends successfully once the
 // session has carried the rule for long enough, and that the mitigation is withdrawn if the session
 // resets during the trial. A start with at_once has no trial.
-func TestCanaryReports(t *testing.T) {
+func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	alice := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	var sent atomic.Int64 // seconds since the rules were sent
 	var ends atomic.Bool  // whether the session resets once the node has seen M3's rule on it
 	var looks atomic.Int64
 	l.nodes["n2"].ctrl.Speaker = func() wanted.Status {
-		s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: start0.Add(-100 * time.Second), LastError: "it crashed"}
+		s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: labStart.Add(-100 * time.Second), LastError: "it crashed"}
 		if _, third := l.fake.State().Mitigation(3); third && ends.Load() && looks.Add(1) > 2 {
-			s.Since = start0
+			s.Since = labStart
 		}
 		for k := range l.fake.State().Routes() {
-			s.Routes = append(s.Routes, wanted.RouteStatus{Key: k, State: wanted.RouteSent, Since: start0.Add(-time.Duration(sent.Load()) * time.Second)})
+			s.Routes = append(s.Routes, wanted.RouteStatus{Key: k, State: wanted.RouteSent, Since: labStart.Add(-time.Duration(sent.Load()) * time.Second)})
 		}
 		return wanted.Status{Sessions: []wanted.SessionStatus{s}}
 	}
 	start := func(id, target string, atOnce bool) {
 		t.Helper()
-		r, err := alice.Start(t.Context(), unusual(id, target, atOnce))
+		r, err := alice.Start(t.Context(), canaryStartRequest(id, target, atOnce))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,14 +61,14 @@ func TestCanaryReports(t *testing.T) {
 	}
 	sent.Store(61)
 	start("s2", "203.0.113.10", false)
-	l.until("the end of the trial", func() bool { return l.fake.State().CanaryCount() == 0 })
+	l.waitUntil("the end of the trial", func() bool { return l.fake.State().CanaryCount() == 0 })
 	if m, _ := l.fake.State().Mitigation(2); !m.Announced() {
 		t.Errorf("M2 ended with note %q, want it announced", m.EndNote)
 	}
 	sent.Store(1)
 	ends.Store(true)
 	start("s3", "203.0.113.11", false)
-	l.until("the withdrawal", func() bool { m, _ := l.fake.State().Mitigation(3); return !m.Announced() })
+	l.waitUntil("the withdrawal", func() bool { m, _ := l.fake.State().Mitigation(3); return !m.Announced() })
 	if m, _ := l.fake.State().Mitigation(3); !strings.Contains(m.EndNote, "it crashed") || m.EndedBy != "member/n2" {
 		t.Errorf("M3 was ended by %s with note %q, want member/n2 and \"it crashed\"", m.EndedBy, m.EndNote)
 	}
@@ -77,7 +77,7 @@ func TestCanaryReports(t *testing.T) {
 // TestCanarySessionResetBeforeFirstPoll checks that a session reset counts against a rule even if
 // it happens before the node first polls the trial, and even if the session is up again by then. A
 // session that was already down, or that ended with a Cease notification, does not count.
-func TestCanaryEndsAtOnce(t *testing.T) {
+func TestCanarySessionResetBeforeFirstPoll(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		state   wanted.SessionState
@@ -93,28 +93,28 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			l := newLab(t, "n1", "n2")
-			l.load()
+			l.loadSample()
 			looks := make(chan struct{}, 1)
 			l.nodes["n2"].ctrl.Speaker = func() wanted.Status {
 				select {
 				case looks <- struct{}{}:
 				default:
 				}
-				s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: start0.Add(-time.Hour)}
+				s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: labStart.Add(-time.Hour)}
 				if _, second := l.fake.State().Mitigation(2); second {
-					s.State, s.Since, s.LastError, s.LastErrorAt, s.EndedInOrder = row.state, start0.Add(-row.since), "it crashed", start0, row.inOrder
+					s.State, s.Since, s.LastError, s.LastErrorAt, s.EndedInOrder = row.state, labStart.Add(-row.since), "it crashed", labStart, row.inOrder
 				}
 				return wanted.Status{Sessions: []wanted.SessionStatus{s}}
 			}
 			alice := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 			for id, target := range map[string]string{"s1": "203.0.113.9", "s2": "203.0.113.10"} {
-				if _, err := alice.Start(t.Context(), unusual(id, target, false)); err != nil {
+				if _, err := alice.Start(t.Context(), canaryStartRequest(id, target, false)); err != nil {
 					t.Fatal(err)
 				}
 				<-looks // As in production, the node has polled at least once before M2 starts.
 			}
 			if row.ends {
-				l.until("the end", func() bool { m, _ := l.fake.State().Mitigation(2); return !m.Announced() })
+				l.waitUntil("the end", func() bool { m, _ := l.fake.State().Mitigation(2); return !m.Announced() })
 				return
 			}
 			for range 3 {
@@ -133,7 +133,7 @@ func TestCanaryEndsAtOnce(t *testing.T) {
 // hold timer expires.
 func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	var sent atomic.Int64 // seconds since the rule was sent
 	sent.Store(59)
 	looks := make(chan struct{})
@@ -142,13 +142,13 @@ func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 		case looks <- struct{}{}:
 		case <-t.Context().Done():
 		}
-		s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: start0.Add(-time.Hour)}
+		s := wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Since: labStart.Add(-time.Hour)}
 		for k := range l.fake.State().Routes() {
-			s.Routes = append(s.Routes, wanted.RouteStatus{Key: k, State: wanted.RouteSent, Since: start0.Add(-time.Duration(sent.Load()) * time.Second)})
+			s.Routes = append(s.Routes, wanted.RouteStatus{Key: k, State: wanted.RouteSent, Since: labStart.Add(-time.Duration(sent.Load()) * time.Second)})
 		}
 		return wanted.Status{Sessions: []wanted.SessionStatus{s}}
 	}
-	if _, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), unusual("s1", "203.0.113.9", false)); err != nil {
+	if _, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), canaryStartRequest("s1", "203.0.113.9", false)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // The second poll shows that the first is complete.
@@ -167,5 +167,5 @@ func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 			}
 		}
 	}()
-	l.until("the end of the trial", func() bool { return l.fake.State().CanaryCount() == 0 })
+	l.waitUntil("the end of the trial", func() bool { return l.fake.State().CanaryCount() == 0 })
 }

@@ -16,10 +16,10 @@ func TestListCertificatesOfAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	for node, serials := range map[string][]string{"n1": {"a"}, "n2": {"a", "b"}, "n3": {"c", "d"}} {
 		for _, serial := range serials {
-			l.nodes[node].clients.Accepted(auth.Certificate{Identity: "operator/dave", Serial: serial, Expires: start0})
+			l.nodes[node].clients.Accepted(auth.Certificate{Identity: "operator/dave", Serial: serial, Expires: labStart})
 		}
 	}
-	if err := l.fake.Put(&policy.RevokeCertificate{Identity: "operator/dave", Serial: "c", At: start0}); err != nil {
+	if err := l.fake.Put(&policy.RevokeCertificate{Identity: "operator/dave", Serial: "c", At: labStart}); err != nil {
 		t.Fatal(err)
 	}
 	expect := func(want ...string) {

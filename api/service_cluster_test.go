@@ -31,20 +31,20 @@ import (
 const testCluster = "lab"
 
 // labStart is the time at which each test cluster starts.
-var start0 = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
+var labStart = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 
 // lab is a cluster of API servers on loopback. The servers use real mutual TLS and the fake
 // controllers of package apitest.
 type lab struct {
-	t     testing.TB
-	ca    *pki.CA
-	fake  *apitest.Cluster
-	nodes map[string]*node
-	logs  *logBuffer
-	waits time.Duration
-	later atomic.Int64 // nanoseconds added to the monotonic clocks
-	wall  atomic.Int64 // nanoseconds added to the wall clocks
-	flows flowStore
+	t             testing.TB
+	ca            *pki.CA
+	fake          *apitest.Cluster
+	nodes         map[string]*node
+	logs          *logBuffer
+	statusTimeout time.Duration
+	elapsedOffset atomic.Int64 // nanoseconds added to the monotonic clocks
+	wallOffset    atomic.Int64 // nanoseconds added to the wall clocks
+	flows         flowStore
 }
 
 // flowStore is a fake flow store. Sample calls answer if a test has set it, and otherwise returns
@@ -71,9 +71,9 @@ type node struct {
 	addr    string
 	stop    func()
 
-	clients   *certwatch.Watcher
-	refused   noted
-	convicted atomic.Pointer[[]wanted.Withheld] // rules that the node's speaker has quarantined
+	clients     *certwatch.Watcher
+	refused     refusalLog
+	quarantined atomic.Pointer[[]wanted.Withheld] // rules that the node's speaker has quarantined
 }
 
 // logBuffer collects log output. It is safe for concurrent use.
@@ -97,18 +97,18 @@ func (l *logBuffer) String() string {
 // newLab starts one server for each name. The first one is the leader.
 func newLab(t testing.TB, names ...string) *lab {
 	t.Helper()
-	return newLabWaiting(t, 10*time.Second, names...)
+	return newLabWithStatusTimeout(t, 10*time.Second, names...)
 }
 
 // newLabWithStatusTimeout is like newLab, but sets how long a server waits for the status of other
 // nodes. Tests with an unresponsive node wait for the whole timeout, so they use a short one.
-func newLabWaiting(t testing.TB, waits time.Duration, names ...string) *lab {
+func newLabWithStatusTimeout(t testing.TB, waits time.Duration, names ...string) *lab {
 	t.Helper()
 	ca, err := pki.NewCA(testCluster)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &lab{t: t, ca: ca, nodes: make(map[string]*node), logs: &logBuffer{}, waits: waits}
+	l := &lab{t: t, ca: ca, nodes: make(map[string]*node), logs: &logBuffer{}, statusTimeout: waits}
 	var members []controller.Member
 	listeners := make(map[string]net.Listener)
 	for _, name := range names {
@@ -119,7 +119,7 @@ func newLabWaiting(t testing.TB, waits time.Duration, names ...string) *lab {
 		listeners[name] = ln
 		members = append(members, controller.Member{ID: name, RaftAddress: "127.0.0.1:1", APIAddress: ln.Addr().String()})
 	}
-	l.fake = apitest.NewCluster(start0, members...)
+	l.fake = apitest.NewCluster(labStart, members...)
 	for _, name := range names {
 		l.startNode(name, listeners[name])
 	}
@@ -146,16 +146,16 @@ func (l *lab) startNode(name string, ln net.Listener) {
 	}
 	n := &node{ctrl: l.fake.Node(name), addr: ln.Addr().String(), attacks: incident.New(incident.Config{})}
 	n.clients = certwatch.New(filepath.Join(l.t.TempDir(), "certificates.json"), n.ctrl, slog.New(slog.DiscardHandler))
-	n.server, err = api.New(api.Config{NoRefinement: true, Cluster: testCluster, Version: "v0-test", StatusTimeout: l.waits, LeaderWait: 2 * time.Second, ListenEvery: time.Hour}, api.Deps{
-		Controller: n.ctrl, Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Dial: dialer.Dial, Now: func() time.Time { return start0.Add(time.Duration(l.wall.Load())) }, Refused: n.refused.note,
-		Elapsed: func() time.Duration { return time.Since(began) + time.Duration(l.later.Load()) },
-		Links:   links(name),
+	n.server, err = api.New(api.Config{NoRefinement: true, Cluster: testCluster, Version: "v0-test", StatusTimeout: l.statusTimeout, LeaderWait: 2 * time.Second, ListenEvery: time.Hour}, api.Deps{
+		Controller: n.ctrl, Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Dial: dialer.Dial, Now: func() time.Time { return labStart.Add(time.Duration(l.wallOffset.Load())) }, Refused: n.refused.record,
+		Elapsed: func() time.Duration { return time.Since(began) + time.Duration(l.elapsedOffset.Load()) },
+		Links:   fakeLinkIssuer(name),
 		Flows:   &l.flows,
 		Traffic: n.attacks,
 		Letters: texts,
 		Clients: n.clients,
 		OwnQuarantined: func() []wanted.Withheld {
-			if c := n.convicted.Load(); c != nil {
+			if c := n.quarantined.Load(); c != nil {
 				return *c
 			}
 			return nil
@@ -277,7 +277,7 @@ func sampleDocuments(t testing.TB) []*pb.Document {
 }
 
 // loadSample applies the sample inventory through the API.
-func (l *lab) load() {
+func (l *lab) loadSample() {
 	l.t.Helper()
 	var at string
 	for name := range l.nodes {

@@ -20,7 +20,7 @@ import (
 // collector from all nodes and appends one audit record.
 func TestForgetCollectorIsAudited(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 // apply to other detectors.
 func TestLeaderEnforcesObserveMode(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	_, owner, _ := l.fake.State().Owner(netip.MustParsePrefix("203.0.113.77/32"))
 	observed := *owner
 	observed.Detection.Mode = inventory.DetectionObserve

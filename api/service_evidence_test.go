@@ -18,7 +18,7 @@ import (
 // expire.
 func TestEvidence(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	m := startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 	rules := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v"))
 	show := func() *pb.Rule {
@@ -50,7 +50,7 @@ func TestEvidence(t *testing.T) {
 	}
 	words("edge1 hitting, edge2 unknown")
 	e := show().GetEvidence()
-	if len(e) != 2 || e[0].GetPackets() != 7 || e[0].GetLastHit().AsTime().After(start0.Add(-2*time.Second)) || e[1].GetReported() != nil {
+	if len(e) != 2 || e[0].GetPackets() != 7 || e[0].GetLastHit().AsTime().After(labStart.Add(-2*time.Second)) || e[1].GetReported() != nil {
 		t.Errorf("evidence = %v, want 7 packets and a last hit at least 2s ago for edge1, and no report for edge2", e)
 	}
 	got, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "w")).Get(t.Context(), &pb.GetRequest{Id: m.GetId(), WithEvidence: true})
@@ -72,7 +72,7 @@ func TestEvidence(t *testing.T) {
 	for detail, req := range map[string]*pb.ReportEvidenceRequest{
 		"half a walk": {Incomplete: "half a walk"}, unsure.GetDetail(): {Rules: []*pb.RuleEvidence{unsure}},
 	} {
-		l.later.Add(int64(time.Second))
+		l.elapsedOffset.Add(int64(time.Second))
 		if _, err := pb.NewEvidenceServiceClient(l.dial("n2", auth.Router, "edge1")).ReportEvidence(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
@@ -85,13 +85,13 @@ func TestEvidence(t *testing.T) {
 			t.Errorf("counter sources = %v, %v; want edge1 at n2 with state incomplete", s, err)
 		}
 	}
-	l.later.Add(int64(31 * time.Second))
+	l.elapsedOffset.Add(int64(31 * time.Second))
 	words(unknown)
 }
 
-func TestEvidenceRefused(t *testing.T) {
+func TestReportEvidenceRejectsInvalidReports(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	good := &pb.RuleEvidence{Key: "01", State: pb.EvidenceState_EVIDENCE_STATE_INSTALLED}
 	tests := []struct {
 		name, router string

@@ -22,7 +22,7 @@ import (
 // that detectors receive it without its author and reason, and that it can be removed once.
 func TestExceptions(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func TestExceptions(t *testing.T) {
 // latter can be removed in advance.
 func TestPlannedException(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}

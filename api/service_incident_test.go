@@ -20,7 +20,7 @@ import (
 // has two vectors on one host, and that of lab-b has one.
 func incidentLab(t *testing.T) (*lab, map[string]string) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	var signals []*pb.Signal
 	for i, one := range [][2]string{{"203.0.113.50", "dns_amplification"}, {"203.0.113.50", "gre_flood"}, {"203.0.113.130", "gre_flood"}} {
 		signals = append(signals, &pb.Signal{
@@ -32,7 +32,7 @@ func incidentLab(t *testing.T) (*lab, map[string]string) {
 	if _, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: signals}); err != nil {
 		t.Fatal(err)
 	}
-	l.nodes["n1"].attacks.Tick(l.fake.State(), true, start0)
+	l.nodes["n1"].attacks.Tick(l.fake.State(), true, labStart)
 
 	ids := map[string]string{}
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
@@ -51,7 +51,7 @@ func incidentLab(t *testing.T) (*lab, map[string]string) {
 	return l, ids
 }
 
-func TestGetAttackShowsThatOfTheMitigation(t *testing.T) {
+func TestGetAttackByMitigation(t *testing.T) {
 	l, ids := incidentLab(t)
 	r, err := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &pb.GetAttackRequest{Mitigation: "M1"})
 	a := r.GetSummary().GetAttack()
@@ -85,7 +85,7 @@ func TestMarkIncident(t *testing.T) {
 	}
 }
 
-func TestCustomerIncidents(t *testing.T) {
+func TestCustomerSeesOnlyOwnIncidents(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Customer, "uni-a/bob"))
 	if _, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["lab-b"]}); status.Code(err) != codes.NotFound {
@@ -110,7 +110,7 @@ func TestListAttacksUntil(t *testing.T) {
 	l, _ := incidentLab(t)
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for end, want := range map[time.Duration]int{-time.Minute: 0, time.Minute: 3} {
-		req := &pb.ListAttacksRequest{Since: timestamppb.New(start0.Add(-time.Hour)), Until: timestamppb.New(start0.Add(end))}
+		req := &pb.ListAttacksRequest{Since: timestamppb.New(labStart.Add(-time.Hour)), Until: timestamppb.New(labStart.Add(end))}
 		list, err := client.ListAttacks(t.Context(), req)
 		if err != nil || len(list.GetRecorded()) != want {
 			t.Errorf("ListAttacks(until start + %s) = %v, %v; want %d recorded attacks", end, list.GetRecorded(), err, want)
@@ -122,9 +122,9 @@ func TestListAttacksUntil(t *testing.T) {
 // customer, but accepts a deleted customer that still has incidents.
 func TestIncidentsOfAnUnknownCustomer(t *testing.T) {
 	l, _ := incidentLab(t)
-	deleted := &pb.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(start0)}
-	l.nodes["n1"].attacks.Resume(incident.Entry(deleted), start0)
-	l.nodes["n1"].attacks.Tick(l.fake.State(), true, start0)
+	deleted := &pb.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(labStart)}
+	l.nodes["n1"].attacks.Resume(incident.Entry(deleted), labStart)
+	l.nodes["n1"].attacks.Tick(l.fake.State(), true, labStart)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for customer, want := range map[string]codes.Code{"uni-a": codes.OK, "deleted": codes.OK, "uni-x": codes.NotFound} {
 		if _, err := client.ListIncidents(t.Context(), &pb.ListIncidentsRequest{Customer: customer}); status.Code(err) != want {

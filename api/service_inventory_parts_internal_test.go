@@ -13,7 +13,7 @@ import (
 
 // TestWithPartTimeouts checks that a multipart request may take minutes on a slow connection, as
 // long as each part arrives within 30 s and all arrive within 10 minutes.
-func TestPartsInTime(t *testing.T) {
+func TestWithPartTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name  string
@@ -54,7 +54,7 @@ func TestPartsInTime(t *testing.T) {
 
 // TestWithPartTimeoutsStopsOnCancel checks that the wait for the next part ends as soon as the
 // caller's context is cancelled.
-func TestPartsOfNobody(t *testing.T) {
+func TestWithPartTimeoutsStopsOnCancel(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
 		ctx, leave := context.WithCancel(t.Context())

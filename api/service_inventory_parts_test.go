@@ -24,14 +24,14 @@ import (
 
 // longCustomerID returns the ID of the i-th generated customer. The IDs are long, so that a
 // response that lists them all is large too.
-func manyID(i int) string { return fmt.Sprintf("many-%04d-%s", i, strings.Repeat("x", 54)) }
+func longCustomerID(i int) string { return fmt.Sprintf("many-%04d-%s", i, strings.Repeat("x", 54)) }
 
 // manyCustomers returns n customer documents. A few thousand of them need more than one part.
 func manyCustomers(n int) []*pb.Document {
 	var docs []*pb.Document
 	for i := range n {
 		docs = append(docs, &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{
-			Id: manyID(i), Name: strings.Repeat("University ", 15), Official: []string{fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255)},
+			Id: longCustomerID(i), Name: strings.Repeat("University ", 15), Official: []string{fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255)},
 		}}})
 	}
 	return docs
@@ -39,18 +39,18 @@ func manyCustomers(n int) []*pb.Document {
 
 // countingConn counts unary calls and streams. If old is set, it simulates an older node that lacks
 // the multipart methods.
-type counted struct {
+type countingConn struct {
 	grpc.ClientConnInterface
 	old            bool
 	unary, streams int
 }
 
-func (c *counted) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
+func (c *countingConn) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
 	c.unary++
 	return c.ClientConnInterface.Invoke(ctx, method, req, resp, opts...)
 }
 
-func (c *counted) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *countingConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	if c.streams++; c.old {
 		method = "/tidegate.v1.InventoryService/NoSuchMethod"
 	}
@@ -62,8 +62,8 @@ func (c *counted) NewStream(ctx context.Context, desc *grpc.StreamDesc, method s
 // older node.
 func TestDocumentsInParts(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	conn := &counted{ClientConnInterface: l.dial("n2", auth.Admin, "root")}
+	l.loadSample()
+	conn := &countingConn{ClientConnInterface: l.dial("n2", auth.Admin, "root")}
 	ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Consistency, "linearizable")
 	docs := manyCustomers(4000)
 	before := l.fake.State().LinkCount()
@@ -87,14 +87,14 @@ func TestDocumentsInParts(t *testing.T) {
 			t.Fatalf("Apply() write = %v, %v; want repeated_request = %v", applied.GetWrite(), err, repeated)
 		}
 	}
-	if _, there := l.fake.State().Customer(inventory.CustomerID(manyID(3999))); !there || l.fake.State().LinkCount() != before {
+	if _, there := l.fake.State().Customer(inventory.CustomerID(longCustomerID(3999))); !there || l.fake.State().LinkCount() != before {
 		t.Errorf("after Apply: last customer exists = %v with %d links, want true with %d", there, l.fake.State().LinkCount(), before)
 	}
 	if conn.unary != 0 || conn.streams != 4 {
 		t.Errorf("got %d unary calls and %d streams, want 0 and 4", conn.unary, conn.streams)
 	}
 
-	old := &counted{ClientConnInterface: l.dial("n1", auth.Admin, "root"), old: true}
+	old := &countingConn{ClientConnInterface: l.dial("n1", auth.Admin, "root"), old: true}
 	if err := api.Invoke(t.Context(), old, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); err != nil || old.unary != 1 {
 		t.Errorf("Apply() on an older node: got %d unary calls and error %v, want 1 and nil", old.unary, err)
 	}
@@ -109,8 +109,8 @@ func TestDocumentsInParts(t *testing.T) {
 // endpoint.
 func TestDocumentsInPartsOverREST(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	url, web := l.rest("n1", gateway.Config{}), l.web(auth.Admin, "root")
+	l.loadSample()
+	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient(auth.Admin, "root")
 	first := `{"part":{"request_id":"r","reason":"test","documents":[{"customer":{"id":"one","name":"One","official":["10.1.0.0/24"]}}]}}` + "\n"
 	second := `{"part":{"documents":[{"customer":{"id":"two","name":"Two","official":["10.2.0.0/24"]}}]}}` + "\n"
 	for _, row := range []struct {
@@ -123,7 +123,7 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 		{"applied", "/v1/documents:apply_parts", first + second, http.StatusOK, `"name":"two"`},
 		{"too long for one body", "/v1/documents:apply", strings.Repeat(" ", 9<<20), http.StatusRequestEntityTooLarge, "to /v1/documents:apply_parts"},
 	} {
-		a := ask(t, web, http.MethodPost, url+row.path, row.body)
+		a := doRequest(t, web, http.MethodPost, url+row.path, row.body)
 		if a.code != row.code || !strings.Contains(a.body, row.text) {
 			t.Errorf("%s: got %d %s, want %d with %q", row.name, a.code, a.body, row.code, row.text)
 		}
@@ -137,7 +137,7 @@ func TestDocumentsInPartsOverREST(t *testing.T) {
 // exceed the limit on the uncompressed size, the compressed size or the decoded memory.
 //
 //suite:norace
-func TestTooManyDocuments(t *testing.T) {
+func TestPlanPartsRejectsOversizedRequest(t *testing.T) {
 	l := newLab(t, "n1")
 	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 7<<20)}}}
 	noise := make([]byte, 3<<20)
@@ -174,7 +174,7 @@ func TestTooManyDocuments(t *testing.T) {
 
 // TestOneMultipartRequestPerPrincipal checks that a principal's second multipart request waits for
 // its first, even on another connection, while a small unary request does not wait.
-func TestPartsInTurn(t *testing.T) {
+func TestOneMultipartRequestPerPrincipal(t *testing.T) {
 	l := newLab(t, "n1")
 	open := func() grpc.ClientStreamingClient[pb.PlanPartsRequest, pb.PlanPartsResponse] {
 		s, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).PlanParts(t.Context())
@@ -217,7 +217,7 @@ func TestPartsInTurn(t *testing.T) {
 
 // TestIdleMultipartStreamDoesNotBlockOthers checks that one principal's stalled multipart request
 // does not block the large request of another principal.
-func TestIdleParts(t *testing.T) {
+func TestIdleMultipartStreamDoesNotBlockOthers(t *testing.T) {
 	l := newLab(t, "n1")
 	idle, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
 	if err == nil {

@@ -21,7 +21,7 @@ import (
 // repeated request queues them only once, and that invalid requests are rejected.
 func TestNotifyLinks(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	d, err := inventory.GetDocument(t.Context(), &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: "uni-a"}})
 	if err != nil {
@@ -31,7 +31,7 @@ func TestNotifyLinks(t *testing.T) {
 	if _, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "contacts", Reason: "test", Documents: []*pb.Document{d.GetDocument()}}); err != nil {
 		t.Fatal(err)
 	}
-	r := ledger.Report{Day: ledger.DayOf(start0) - 1, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 1e9}}}
+	r := ledger.Report{Day: ledger.DayOf(labStart) - 1, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 1e9}}}
 	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		t.Fatal(err)
 	}

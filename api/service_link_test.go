@@ -26,8 +26,8 @@ import (
 // the summary reports outdated flow data.
 func TestLinkService(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	today := ledger.DayOf(start0)
+	l.loadSample()
+	today := ledger.DayOf(labStart)
 	for d := today - 8; d < today; d++ {
 		r := ledger.Report{Day: d, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 86400 * 1000, Services: []string{"tcp/443"}}}}
 		_, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}})
@@ -68,7 +68,7 @@ func TestLinkService(t *testing.T) {
 	for _, e := range one.GetEvents() {
 		events = append(events, e.GetBy()+" "+e.GetText())
 	}
-	got := []string{text(sum), text(list.GetLinks()[0]), text(next.GetLinks()[0]), text(one.GetPlan()), fmt.Sprint(list.GetTotal(), len(next.GetLinks()), len(one.GetDays())), strings.Join(events, "; ")}
+	got := []string{protoText(sum), protoText(list.GetLinks()[0]), protoText(next.GetLinks()[0]), protoText(one.GetPlan()), fmt.Sprint(list.GetTotal(), len(next.GetLinks()), len(one.GetDays())), strings.Join(events, "; ")}
 	want := []string{
 		`links:{agreed:1 clean:1} blocks:{name:"links-1" prefixes:"198.51.100.0/24" due:"` + (today + 20).String() + `" links:{agreed:1} held_back_by:"uni-a" held_back:1 filter:"counting" filter_since:"` +
 			today.String() + `"} judged:"` + (today - 1).String() + `"`,
@@ -94,10 +94,10 @@ func TestLinkService(t *testing.T) {
 
 // TestSenderOutsideLinksHoldsBackBlock checks that an address that still sends traffic keeps its
 // link block from being free, even if it belongs to no link in the inventory.
-func TestLinkStrays(t *testing.T) {
+func TestSenderOutsideLinksHoldsBackBlock(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	r := ledger.Report{Day: ledger.DayOf(start0) - 1, Over: true, Strays: []netip.Prefix{netip.MustParsePrefix("198.51.100.9/32")}}
+	l.loadSample()
+	r := ledger.Report{Day: ledger.DayOf(labStart) - 1, Over: true, Strays: []netip.Prefix{netip.MustParsePrefix("198.51.100.9/32")}}
 	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		t.Fatal(err)
 	}
@@ -112,9 +112,9 @@ func TestLinkStrays(t *testing.T) {
 
 // TestLinkServiceRejectsInvalidRequests checks the errors for malformed input and for unknown
 // customers, blocks and links.
-func TestLinkServiceRefuses(t *testing.T) {
+func TestLinkServiceRejectsInvalidRequests(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	links := pb.NewLinkServiceClient(l.dial("n1", auth.Operator, "alice"))
 	planned := func(p *pb.LinkPlan) error {
 		_, err := links.PlanLinks(t.Context(), &pb.PlanLinksRequest{RequestId: "a", Reason: "r", Plan: p})

@@ -22,7 +22,7 @@ import (
 // removed member.
 func TestMembership(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	admin := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	join := func(name, address string) error {
 		_, err := admin.Join(t.Context(), &pb.JoinRequest{RequestId: name + address, Reason: "a new machine", Name: name, ApiAddress: address})
@@ -98,9 +98,9 @@ func TestMembership(t *testing.T) {
 
 // TestJoinRequiresReachableRaftAddresses checks that a node can join only if it and the existing
 // members have raft addresses at which they can reach each other.
-func TestJoinWithinReach(t *testing.T) {
+func TestJoinRequiresReachableRaftAddresses(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	n1, n2 := l.nodes["n1"], l.nodes["n2"]
 	n2.ctrl.Joining.Store(true)
 	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
@@ -126,9 +126,9 @@ func TestJoinWithinReach(t *testing.T) {
 // TestFailedLeaderTransferReturnsError checks that a failed leadership transfer returns
 // FailedPrecondition. With a retryable error, the client would repeat the call and see it reported
 // as already done.
-func TestLeaderStays(t *testing.T) {
+func TestFailedLeaderTransferReturnsError(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	l.nodes["n1"].ctrl.Cut.Store(true)
 	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
 	_, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded"})
@@ -142,7 +142,7 @@ func TestLeaderStays(t *testing.T) {
 func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.fake.Old()
-	l.load()
+	l.loadSample()
 	client := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	finalize := func() (*pb.FinalizeLevelResponse, error) {
 		return client.FinalizeLevel(t.Context(), &pb.FinalizeLevelRequest{RequestId: "f", Reason: "all upgraded"})
@@ -160,7 +160,7 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 
 	l = newLab(t, "n1", "n2", "n3")
 	l.fake.Old()
-	l.load()
+	l.loadSample()
 	l.nodes["n3"].stop()
 	client = pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	if _, err := finalize(); api.ErrorReason(err) != api.ReasonLevelTooEarly || !strings.Contains(err.Error(), "n3 (does not answer)") {
@@ -173,10 +173,10 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 
 // TestNonDefaultCanaryTimeNeedsHigherLevel checks that at the first cluster level, safeguards may
 // state the default canary time explicitly, as the reference does, but no other value.
-func TestCanaryTimeAtTheFirstLevel(t *testing.T) {
+func TestNonDefaultCanaryTimeNeedsHigherLevel(t *testing.T) {
 	l := newLab(t, "n1")
 	l.fake.Old()
-	l.load()
+	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	for _, row := range []struct {
 		time time.Duration

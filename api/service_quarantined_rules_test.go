@@ -18,7 +18,7 @@ import (
 )
 
 // waitUntil waits up to a minute for cond to hold. It evaluates cond after each state update.
-func (l *lab) until(what string, cond func() bool) {
+func (l *lab) waitUntil(what string, cond func() bool) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeoutCause(l.t.Context(), time.Minute, errors.New("timed out waiting for "+what))
 	defer cancel()
@@ -40,16 +40,16 @@ func (l *lab) until(what string, cond func() bool) {
 // release it.
 func TestConvictions(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	alice := l.dial("n3", auth.Operator, "alice")
 	started := startMitigation(t, alice, "203.0.113.9/32")
 	var key flowspec.Key
 	for k := range l.fake.State().Routes() {
 		key = k
 	}
-	l.nodes["n2"].convicted.Store(&[]wanted.Withheld{{Router: "edge1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}})
-	l.until("the record", func() bool { return l.fake.State().QuarantinedRuleCount() == 1 })
-	l.nodes["n2"].convicted.Store(nil)
+	l.nodes["n2"].quarantined.Store(&[]wanted.Withheld{{Router: "edge1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}})
+	l.waitUntil("the record", func() bool { return l.fake.State().QuarantinedRuleCount() == 1 })
+	l.nodes["n2"].quarantined.Store(nil)
 	rules, err := pb.NewRuleServiceClient(alice).ListRules(t.Context(), &pb.ListRulesRequest{})
 	if err != nil {
 		t.Fatal(err)

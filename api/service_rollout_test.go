@@ -13,7 +13,7 @@ import (
 // that the leader enforces observe mode for a collector that ignores it.
 func TestGoingLive(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	rollout := pb.NewRolloutServiceClient(l.dial("n2", auth.Operator, "alice"))
 	conn := l.dial("n1", auth.Detector, "flows")
 	report := &pb.ReportCollectorRequest{Collector: &pb.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
@@ -48,7 +48,7 @@ func TestGoingLive(t *testing.T) {
 
 func TestModeWithoutACollectorWarns(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	rollout := pb.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice"))
 	set, err := rollout.SetMode(t.Context(), &pb.SetModeRequest{RequestId: "a", Reason: "test", Mode: "observe", All: true})
 	warnings := set.GetSummary().GetWarnings()

@@ -15,7 +15,7 @@ import (
 // TestRuleProtoShowsActionForRouter checks that a query for one router returns the action that this
 // router receives. Router groups may receive different actions for the same match, and an operator
 // may paste the result into the router.
-func TestRuleOfRouter(t *testing.T) {
+func TestRuleProtoShowsActionForRouter(t *testing.T) {
 	m, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(netip.MustParsePrefix("203.0.113.7/32")))
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestRuleOfRouter(t *testing.T) {
 
 // TestRuleProtoShowsUpstreamsForRouter checks that a query for one edge router names only the
 // upstreams to which that router passes the route.
-func TestUpstreamsOfRouter(t *testing.T) {
+func TestRuleProtoShowsUpstreamsForRouter(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.7/32")
 	var changes []policy.Change
 	for i, router := range []string{"edge1", "edge2"} {

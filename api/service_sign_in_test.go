@@ -17,18 +17,18 @@ import (
 
 // fakeLinkIssuer creates fake sign-in links that name the node and the caller, and state whether
 // the caller's certificate has an expiry time.
-type links string
+type fakeLinkIssuer string
 
-func (n links) Link(id auth.Identity, cert auth.Certificate) (string, time.Time) {
-	return fmt.Sprintf("%s for %s, ends %t", string(n), id, !cert.Expires.IsZero()), start0
+func (n fakeLinkIssuer) Link(id auth.Identity, cert auth.Certificate) (string, time.Time) {
+	return fmt.Sprintf("%s for %s, ends %t", string(n), id, !cert.Expires.IsZero()), labStart
 }
 
 // TestCreateLink checks that the called node itself issues a sign-in link, and only to a caller
 // that presents a certificate or token to that node. Signed-in and forwarded callers get none.
 func TestCreateLink(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	token := l.token("eyes", "viewer")
+	l.loadSample()
+	token := l.createToken("eyes", "viewer")
 	vouched, err := auth.VouchFor(auth.Identity{Role: auth.Operator, Name: "alice"})
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func TestCreateLink(t *testing.T) {
 			return pb.NewDeskServiceClient(l.dial("n2", auth.Customer, "uni-a/bob")).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 		}},
 		{"token", func() (*pb.CreateLinkResponse, error) {
-			return pb.NewDeskServiceClient(l.bare("n2", token)).CreateLink(t.Context(), &pb.CreateLinkRequest{})
+			return pb.NewDeskServiceClient(l.dialWithToken("n2", token)).CreateLink(t.Context(), &pb.CreateLinkRequest{})
 		}},
 		{"somebody who is signed in", func() (*pb.CreateLinkResponse, error) {
 			return pb.NewDeskServiceClient(inside).CreateLink(t.Context(), &pb.CreateLinkRequest{})
@@ -78,7 +78,7 @@ func TestCreateLink(t *testing.T) {
 // tokens and invalid identities are rejected.
 func TestVouchFor(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	dial := func(id auth.Identity) pb.MitigationServiceClient {
 		who, err := auth.VouchFor(id)
 		if err != nil {
@@ -99,12 +99,12 @@ func TestVouchFor(t *testing.T) {
 	if _, err := dial(auth.Identity{Role: auth.Viewer, Name: "eve", Account: "a2"}).Start(t.Context(), start); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("Start() as a viewer: error = %v, want PermissionDenied", err)
 	}
-	l.token("eyes", "viewer")
+	l.createToken("eyes", "viewer")
 	eyes := dial(auth.Identity{Role: auth.Viewer, Name: "eyes", Token: "eyes"})
 	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); err != nil {
 		t.Errorf("List() with a valid token: error = %v, want nil", err)
 	}
-	l.revoke("eyes")
+	l.revokeToken("eyes")
 	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("List() with a revoked token: error = %v, want Unauthenticated", err)
 	}
@@ -128,7 +128,7 @@ func TestVouchFor(t *testing.T) {
 // invalid name is rejected.
 func TestRevokeSignIns(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	desk := pb.NewDeskServiceClient(l.dial("n2", auth.Admin, "root"))
 	r, err := desk.RevokeSignIns(t.Context(), &pb.RevokeSignInsRequest{RequestId: "a", Reason: "left", Name: "alice"})
 	if err != nil || l.fake.State().SignInsRevoked("operator/alice;account=x") == 0 || r.GetText() == "" {

@@ -16,7 +16,7 @@ import (
 
 // TestBatchQueueCombinesWaitingBatches checks that popAll returns waiting batches together and in
 // order, as long as their total does not exceed the size of one full batch.
-func TestReadAhead(t *testing.T) {
+func TestBatchQueueCombinesWaitingBatches(t *testing.T) {
 	of := func(signals int) *pb.StreamSignalsRequest {
 		return &pb.StreamSignalsRequest{Signals: slices.Repeat([]*pb.Signal{{}}, signals)}
 	}

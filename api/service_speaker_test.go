@@ -17,7 +17,7 @@ import (
 )
 
 // protectedBlockDocs returns a document that protects the comma-separated prefixes in link.
-func withLink(t *testing.T, link string) []*pb.Document {
+func protectedBlockDocs(t *testing.T, link string) []*pb.Document {
 	t.Helper()
 	docs, err := manifest.Parse("more.yaml", []byte("kind: ProtectedBlock\nname: late\npurpose: infrastructure\nprefixes: ["+link+"]\n"))
 	if err != nil {
@@ -29,7 +29,7 @@ func withLink(t *testing.T, link string) []*pb.Document {
 // TestProtectingAddressNamesLaggingNode checks that Apply, Plan and Lookup name a node that may
 // still announce rules for a newly protected address, until that node's speaker reports that it has
 // caught up.
-func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
+func TestProtectingAddressNamesLaggingNode(t *testing.T) {
 	for _, tt := range []struct {
 		name, detail string
 		fail         func(*lab)
@@ -39,8 +39,8 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			l := newLabWaiting(t, 2*time.Second, "n1", "n2", "n3")
-			l.load()
+			l := newLabWithStatusTimeout(t, 2*time.Second, "n1", "n2", "n3")
+			l.loadSample()
 			startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 			tt.fail(l)
 			client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
@@ -54,10 +54,10 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 					t.Errorf("%s: still_carried = %v, want n3 with edge1, edge2, a deadline and the detail %q", what, got, tt.detail)
 				}
 			}
-			applied, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")})
+			applied, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: protectedBlockDocs(t, "203.0.113.77/32")})
 			check("apply", applied.GetStillCarried(), err)
 			startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.78")
-			planned, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: withLink(t, "203.0.113.76/30")})
+			planned, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: protectedBlockDocs(t, "203.0.113.76/30")})
 			check("plan", planned.GetStillCarried(), err)
 			found, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.77"})
 			check("lookup", found.GetStillCarried(), err)
@@ -78,7 +78,7 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 			if found, err = client.Lookup(t.Context(), &pb.LookupRequest{Address: "203.0.113.77"}); err != nil || len(found.GetStillCarried()) != 0 {
 				t.Errorf("Lookup() after the speaker caught up = %v, %v; want no still_carried", found, err)
 			}
-			applied, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "b", Reason: "a link", Documents: withLink(t, "203.0.113.76/30")})
+			applied, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "b", Reason: "a link", Documents: protectedBlockDocs(t, "203.0.113.76/30")})
 			if err != nil || len(applied.GetPlan().GetEnded()) != 1 || len(applied.GetStillCarried()) != 0 {
 				t.Errorf("Apply() after the speaker caught up = %v, %v; want 1 ended mitigation and no still_carried", applied, err)
 			}
@@ -91,7 +91,7 @@ func TestProtectionWhileANodeDoesNotFollow(t *testing.T) {
 // all its routes.
 func TestRemovedSpeaker(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	root := l.dial("n1", auth.Admin, "root")
 	cluster, rules := pb.NewClusterServiceClient(root), pb.NewRuleServiceClient(root)
 	l.nodes["n3"].ctrl.Joining.Store(true)
@@ -132,7 +132,7 @@ func TestRemovedSpeaker(t *testing.T) {
 // TestWantedRoutesRulesAndWithheldRouters checks that a speaker that requests rules gets each one
 // as parseable text with its remaining lifetime. For a rule that is withheld from some router, the
 // speaker gets only the key, unless it also requests the list of those routers.
-func TestWantedRules(t *testing.T) {
+func TestWantedRoutesRulesAndWithheldRouters(t *testing.T) {
 	for _, tt := range []struct {
 		name                                 string
 		ask, askWithheld, canary, quarantine bool
@@ -149,8 +149,8 @@ func TestWantedRules(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := newLab(t, "n1", "n2")
-			l.load()
-			order := unusual("s1", "203.0.113.77", !tt.canary)
+			l.loadSample()
+			order := canaryStartRequest("s1", "203.0.113.77", !tt.canary)
 			if _, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), order); err != nil {
 				t.Fatal(err)
 			}

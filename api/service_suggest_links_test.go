@@ -26,8 +26,8 @@ func TestCombinedAccessList(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, "n1")
-			l.load()
-			store := &sim.Store{Since: start0.Add(-time.Hour), Streams: sim.OfficeWith(start0.Add(-30*time.Second), sim.Reflection())}
+			l.loadSample()
+			store := &sim.Store{Since: labStart.Add(-time.Hour), Streams: sim.OfficeWith(labStart.Add(-30*time.Second), sim.Reflection())}
 			l.flows.answer.Store(new(store.Sample))
 			s := signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)
 			s.Targets = []string{other}
@@ -42,7 +42,7 @@ func TestCombinedAccessList(t *testing.T) {
 			if row.harmed {
 				incidents.SetHarms([]*pb.Harm{{Customer: "uni-a"}})
 			}
-			incidents.Tick(l.fake.State(), true, start0)
+			incidents.Tick(l.fake.State(), true, labStart)
 			operator := l.dial("n1", auth.Operator, "alice")
 			mark := &pb.MarkIncidentRequest{Id: incidents.Snapshot()[0].GetId(), NotAnAttack: row.marked, Reason: "reviewed"}
 			if _, err := pb.NewIncidentServiceClient(operator).MarkIncident(t.Context(), mark); err != nil {

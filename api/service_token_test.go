@@ -22,7 +22,7 @@ import (
 )
 
 // createToken registers a new token in the lab and returns its secret text.
-func (l *lab) token(name, role string, change ...func(*pb.CreateTokenRequest)) string {
+func (l *lab) createToken(name, role string, change ...func(*pb.CreateTokenRequest)) string {
 	l.t.Helper()
 	text, err := auth.NewToken(testCluster, name)
 	if err != nil {
@@ -42,7 +42,7 @@ func (l *lab) token(name, role string, change ...func(*pb.CreateTokenRequest)) s
 }
 
 // revokeToken revokes the token with the given name.
-func (l *lab) revoke(name string) {
+func (l *lab) revokeToken(name string) {
 	l.t.Helper()
 	req := &pb.RevokeTokenRequest{RequestId: "revoke-" + name, Reason: "lost", Name: name}
 	if _, err := pb.NewTokenServiceClient(l.dial("n1", auth.Admin, "root")).RevokeToken(l.t.Context(), req); err != nil {
@@ -52,7 +52,7 @@ func (l *lab) revoke(name string) {
 
 // dialWithToken returns a connection without a client certificate. It sends token as a bearer
 // token, unless token is empty.
-func (l *lab) bare(to, token string) *grpc.ClientConn {
+func (l *lab) dialWithToken(to, token string) *grpc.ClientConn {
 	l.t.Helper()
 	cfg, _, _, err := auth.ClientTLS(l.issue(auth.Viewer, "x"))
 	if err != nil {
@@ -71,7 +71,7 @@ func (l *lab) bare(to, token string) *grpc.ClientConn {
 	return conn
 }
 
-func list(t *testing.T, conn grpc.ClientConnInterface) error {
+func listMitigations(t *testing.T, conn grpc.ClientConnInterface) error {
 	t.Helper()
 	_, err := pb.NewMitigationServiceClient(conn).List(t.Context(), &pb.ListRequest{})
 	return err
@@ -82,34 +82,34 @@ func list(t *testing.T, conn grpc.ClientConnInterface) error {
 // log.
 func TestTokens(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	if err := list(t, l.bare("n1", "")); err == nil || status.Code(err) != codes.Unavailable {
+	l.loadSample()
+	if err := listMitigations(t, l.dialWithToken("n1", "")); err == nil || status.Code(err) != codes.Unavailable {
 		t.Errorf("no certificate while no token exists: error = %v, want Unavailable from the TLS handshake", err)
 	}
-	operator, viewer := l.token("bot", "operator"), l.token("eyes", "viewer")
-	detector := l.token("probe", "detector", func(r *pb.CreateTokenRequest) { r.Source = "fnm-1" })
-	customer := l.token("portal", "customer", func(r *pb.CreateTokenRequest) { r.Customer = "uni-a" })
-	if err := list(t, l.bare("n1", "")); status.Code(err) != codes.Unauthenticated {
+	operator, viewer := l.createToken("bot", "operator"), l.createToken("eyes", "viewer")
+	detector := l.createToken("probe", "detector", func(r *pb.CreateTokenRequest) { r.Source = "fnm-1" })
+	customer := l.createToken("portal", "customer", func(r *pb.CreateTokenRequest) { r.Customer = "uni-a" })
+	if err := listMitigations(t, l.dialWithToken("n1", "")); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("neither a certificate nor a token: error = %v, want Unauthenticated", err)
 	}
 	for _, node := range []string{"n1", "n2"} {
-		m := startMitigation(t, l.bare(node, operator), map[string]string{"n1": "203.0.113.9", "n2": "203.0.113.130"}[node])
+		m := startMitigation(t, l.dialWithToken(node, operator), map[string]string{"n1": "203.0.113.9", "n2": "203.0.113.130"}[node])
 		head, _ := l.fake.State().AuditHead()
 		if m.GetBy() != "operator/bot;token=bot" || string(head.By) != m.GetBy() {
 			t.Errorf("through %s: mitigation by %s, audit record by %s; want both by operator/bot;token=bot", node, m.GetBy(), head.By)
 		}
 	}
-	if err := list(t, l.bare("n2", viewer)); err != nil {
+	if err := listMitigations(t, l.dialWithToken("n2", viewer)); err != nil {
 		t.Error(err)
 	}
-	if _, err := pb.NewTokenServiceClient(l.bare("n1", operator)).ListTokens(t.Context(), &pb.ListTokensRequest{}); status.Code(err) != codes.PermissionDenied {
+	if _, err := pb.NewTokenServiceClient(l.dialWithToken("n1", operator)).ListTokens(t.Context(), &pb.ListTokensRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("ListTokens() with an operator's token: error = %v, want PermissionDenied", err)
 	}
-	own, err := pb.NewMitigationServiceClient(l.bare("n1", customer)).List(t.Context(), &pb.ListRequest{})
+	own, err := pb.NewMitigationServiceClient(l.dialWithToken("n1", customer)).List(t.Context(), &pb.ListRequest{})
 	if err != nil || len(own.GetMitigations()) != 1 || own.GetMitigations()[0].GetCustomer() != "uni-a" {
 		t.Errorf("List() with a customer's token = %v, %v; want only the mitigation of uni-a", own, err)
 	}
-	reported, err := pb.NewSignalServiceClient(l.bare("n2", detector)).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
+	reported, err := pb.NewSignalServiceClient(l.dialWithToken("n2", detector)).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
 		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
 	}}})
 	if err != nil || reported.GetVerdicts()[0].GetMitigation() == "" {
@@ -120,12 +120,12 @@ func TestTokens(t *testing.T) {
 		t.Errorf("audit record by %s on %v, want detector/fnm-1;token=probe on Attack/fnm-1/a", head.By, head.Objects)
 	}
 
-	url, web := l.rest("n1", gateway.Config{}), l.web("", "x")
-	if got := ask(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", "Bearer "+viewer); got.code != http.StatusOK {
+	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient("", "x")
+	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", "Bearer "+viewer); got.code != http.StatusOK {
 		t.Errorf("GET with a valid token = %d %s, want 200", got.code, got.body)
 	}
 	for name, header := range map[string]string{"none": "", "another": "Bearer " + viewer[:len(viewer)-2] + "AA", "not a bearer": "Basic " + viewer} {
-		if got := ask(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", header); got.code != http.StatusUnauthorized {
+		if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", header); got.code != http.StatusUnauthorized {
 			t.Errorf("GET with Authorization case %q = %d %s, want 401", name, got.code, got.body)
 		}
 	}
@@ -140,9 +140,9 @@ func TestTokens(t *testing.T) {
 // not repeat the token, and is the same for a wrong secret, an unknown name and a revoked token.
 func TestTokensRefused(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	good, revoked := l.token("good", "viewer"), l.token("revoked", "viewer")
-	l.revoke("revoked")
+	l.loadSample()
+	good, revoked := l.createToken("good", "viewer"), l.createToken("revoked", "viewer")
+	l.revokeToken("revoked")
 	fresh := func(cluster, name string) string {
 		s, err := auth.NewToken(cluster, name)
 		if err != nil {
@@ -150,7 +150,7 @@ func TestTokensRefused(t *testing.T) {
 		}
 		return s
 	}
-	nearly := l.token("nearly", "viewer", func(r *pb.CreateTokenRequest) {
+	nearly := l.createToken("nearly", "viewer", func(r *pb.CreateTokenRequest) {
 		digit := "0"
 		if strings.HasSuffix(r.GetHash(), digit) {
 			digit = "1"
@@ -170,14 +170,14 @@ func TestTokensRefused(t *testing.T) {
 		{"not one", "hello", "cannot read token"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			err := list(t, l.bare("n1", row.token))
+			err := listMitigations(t, l.dialWithToken("n1", row.token))
 			if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), row.text) || strings.Contains(err.Error(), row.token) {
 				t.Errorf("List() error = %v, want Unauthenticated with %q and without the token", err, row.text)
 			}
 		})
 	}
 	t.Run("good", func(t *testing.T) {
-		if err := list(t, l.bare("n1", good)); err != nil {
+		if err := listMitigations(t, l.dialWithToken("n1", good)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -190,7 +190,7 @@ func TestTokensRefused(t *testing.T) {
 	})
 	t.Run("beside another one", func(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+revoked)
-		_, err := pb.NewMitigationServiceClient(l.bare("n1", good)).List(ctx, &pb.ListRequest{})
+		_, err := pb.NewMitigationServiceClient(l.dialWithToken("n1", good)).List(ctx, &pb.ListRequest{})
 		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "want one "+auth.Authorization) {
 			t.Errorf("List() error = %v, want Unauthenticated with %q", err, "want one "+auth.Authorization)
 		}
@@ -219,30 +219,30 @@ func TestTokensRefused(t *testing.T) {
 // TestTokenEndsStreams checks that revoking a token ends the streams that were opened with it.
 func TestTokenEndsStreams(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	stream, err := pb.NewMitigationServiceClient(l.bare("n2", l.token("eyes", "viewer"))).Watch(ctx, &pb.WatchRequest{})
+	stream, err := pb.NewMitigationServiceClient(l.dialWithToken("n2", l.createToken("eyes", "viewer"))).Watch(ctx, &pb.WatchRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := stream.Header(); err != nil { // Wait until the server has accepted the stream.
 		t.Fatal(err)
 	}
-	l.revoke("eyes")
+	l.revokeToken("eyes")
 	if _, err := stream.Recv(); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("Recv() after the revocation: error = %v, want Unauthenticated", err)
 	}
 }
 
 // TestTokenRateLimit checks that a token's own limit on calls per second is enforced.
-func TestTokenLimit(t *testing.T) {
+func TestTokenRateLimit(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	slow := l.bare("n1", l.token("slow", "viewer", func(r *pb.CreateTokenRequest) { r.PerSecond = 1 }))
+	l.loadSample()
+	slow := l.dialWithToken("n1", l.createToken("slow", "viewer", func(r *pb.CreateTokenRequest) { r.PerSecond = 1 }))
 	var last error
 	for range 200 { // far more calls than the limit allows in that time
-		if last = list(t, slow); last != nil {
+		if last = listMitigations(t, slow); last != nil {
 			break
 		}
 	}

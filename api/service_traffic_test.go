@@ -18,9 +18,9 @@ import (
 
 // TestAttacksAreSharedWithAllMembers checks that a follower lists an attack soon after it is
 // reported, and that after becoming the leader it still lists the attack and processes its end.
-func TestTrafficIsShared(t *testing.T) {
+func TestAttacksAreSharedWithAllMembers(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	report := func(kind pb.SignalKind, seq uint64) {
 		t.Helper()
 		s := &pb.Signal{AttackId: "a", Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification", BitsPerSecond: 42e9}
@@ -33,8 +33,8 @@ func TestTrafficIsShared(t *testing.T) {
 			all[0].GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN && all[0].GetBitsPerSecond() == 42e9
 	}
 	report(pb.SignalKind_SIGNAL_KIND_START, 1)
-	listsUntil(t, l, "n1", held)
-	listsUntil(t, l, "n2", held)
+	waitForAttacks(t, l, "n1", held)
+	waitForAttacks(t, l, "n2", held)
 	l.fake.Lead("n2")
 	if all := listAttacks(t, l, "n2"); !held(all) {
 		t.Errorf("attacks on the new leader = %v, want the one reported by fnm and mitigated by M1", all)
@@ -55,7 +55,7 @@ func listAttacks(t *testing.T, l *lab, node string) []*pb.Attack {
 }
 
 // waitForAttacks waits until the attacks that a node lists satisfy good.
-func listsUntil(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool) {
+func waitForAttacks(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for all := listAttacks(t, l, node); !good(all); all = listAttacks(t, l, node) {
@@ -70,7 +70,7 @@ func listsUntil(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool)
 // points have no values if no traffic was recorded.
 func TestGetTraffic(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for _, row := range []struct {
 		name   string
@@ -106,7 +106,7 @@ func TestGetTraffic(t *testing.T) {
 // the signal.
 func TestOverlappingAttacksAndPeak(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	operator := l.dial("n1", auth.Operator, "ann")
 	_, err := pb.NewMitigationServiceClient(operator).Start(t.Context(), &pb.StartRequest{
 		RequestId: "r", Reason: "a scanner", Targets: []string{"203.0.113.64/28"}, Match: "src 198.51.100.200/32",
@@ -139,7 +139,7 @@ func TestOverlappingAttacksAndPeak(t *testing.T) {
 
 // TestCustomerSeesOnlyOwnAttacks checks that a customer sees only the attacks and targets in its
 // own address space, without the detector's name, the attack ID or internal reason codes.
-func TestCustomerAttacks(t *testing.T) {
+func TestCustomerSeesOnlyOwnAttacks(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	signal := func(id, target, vector string) *pb.Signal {
 		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector, BitsPerSecond: 1e9}
@@ -153,7 +153,7 @@ func TestCustomerAttacks(t *testing.T) {
 		t.Fatal(err)
 	}
 	// bob is connected to n2.
-	listsUntil(t, l, "n2", func(all []*pb.Attack) bool { return len(all) == 3 })
+	waitForAttacks(t, l, "n2", func(all []*pb.Attack) bool { return len(all) == 3 })
 	r, err := pb.NewTrafficServiceClient(bob).ListAttacks(t.Context(), &pb.ListAttacksRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -172,16 +172,16 @@ func TestCustomerAttacks(t *testing.T) {
 // series.
 //
 //suite:slow
-func TestTrafficCurve(t *testing.T) {
+func TestTrafficSeriesSurvivesLeaderChange(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	steps := 0
 	// step advances the clocks by 10 s. A router passes a tenth of the traffic that matches M1, and
 	// a detector reports another attack of 1 Gbit/s.
 	step := func(leader, other, vector string) {
 		t.Helper()
 		steps++
-		l.later.Add(int64(10 * time.Second))
+		l.elapsedOffset.Add(int64(10 * time.Second))
 		report := func() {
 			var said []*pb.RuleEvidence
 			for key := range l.fake.State().Routes() {
@@ -194,16 +194,16 @@ func TestTrafficCurve(t *testing.T) {
 			}
 		}
 		report()
-		l.wall.Add(int64(8 * time.Second))
+		l.wallOffset.Add(int64(8 * time.Second))
 		s := &pb.Signal{
 			AttackId: strconv.Itoa(steps), Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.77"}, Vector: vector, BitsPerSecond: 1e9,
 		}
 		if _, err := pb.NewSignalServiceClient(l.dial(leader, auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{s}}); err != nil {
 			t.Fatal(err)
 		}
-		listsUntil(t, l, other, func(all []*pb.Attack) bool { return len(all) == steps })
+		waitForAttacks(t, l, other, func(all []*pb.Attack) bool { return len(all) == steps })
 		report() // A router reports again for a new rule. The first count is only a baseline.
-		l.wall.Add(int64(2 * time.Second))
+		l.wallOffset.Add(int64(2 * time.Second))
 	}
 	// until waits until a node's last points equal want, each written as arriving/passing Gbit/s.
 	until := func(node string, want ...string) {

@@ -21,7 +21,7 @@ import (
 )
 
 // addUpstreams adds two providers behind one edge router.
-func (l *lab) upstreams() {
+func (l *lab) addUpstreams() {
 	l.t.Helper()
 	one := func(name, tag string, capacity flowspec.BytesPerSecond) *inventory.Upstream {
 		return &inventory.Upstream{
@@ -46,8 +46,8 @@ func (l *lab) upstreams() {
 // message.
 func TestReportLoad(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	l.upstreams()
+	l.loadSample()
+	l.addUpstreams()
 	if _, err := pb.NewClusterServiceClient(l.dial("n1", auth.Operator, "alice")).QuarantineDetector(t.Context(), &pb.QuarantineDetectorRequest{
 		RequestId: "q", Reason: "it is wrong", Detector: "mad",
 	}); err != nil {
@@ -102,13 +102,13 @@ func TestReportLoad(t *testing.T) {
 // it gets from the leader. It adds a caution if the load report has expired or there is no leader.
 func TestListUpstreams(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
-	l.upstreams()
+	l.loadSample()
+	l.addUpstreams()
 	p := netip.MustParsePrefix("203.0.113.9/32")
 	if err := l.fake.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
 		ID: 7, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
 		Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
-		Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour, Expires: start0.Add(time.Hour),
+		Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour, Expires: labStart.Add(time.Hour),
 	}}); err != nil {
 		t.Fatal(err)
 	}
@@ -124,12 +124,12 @@ func TestListUpstreams(t *testing.T) {
 		return r.GetUpstreams()[0], r.GetUpstreams()[1]
 	}
 	a, b := list()
-	if !a.GetFull() || a.GetBitsPerSecond() != 97e9 || a.GetCapacityBitsPerSecond() != 100e9 || a.GetSource() != "detector/flowmon" || !a.GetReported().AsTime().Equal(start0) ||
+	if !a.GetFull() || a.GetBitsPerSecond() != 97e9 || a.GetCapacityBitsPerSecond() != 100e9 || a.GetSource() != "detector/flowmon" || !a.GetReported().AsTime().Equal(labStart) ||
 		a.GetEffect() != "full" || a.GetMaxRoutes() != 50 || a.GetRoutes() != 1 || a.GetCaution() != "" {
 		t.Errorf("transit-a = %v, want full at 97 of 100 Gbit/s as reported by detector/flowmon, 1 of 50 routes and no caution", a)
 	}
 	if r := a.GetAsked(); len(r) != 1 || r[0].GetPrefix() != "203.0.113.9/32" || r[0].GetCustomer() != "uni-a" || r[0].GetMitigations()[0] != "M7" ||
-		!r[0].GetUntil().AsTime().Equal(start0.Add(time.Hour)) {
+		!r[0].GetUntil().AsTime().Equal(labStart.Add(time.Hour)) {
 		t.Errorf("routes of transit-a = %v, want 203.0.113.9/32 of uni-a for M7, for 1h", r)
 	}
 	if s := a.GetSessions(); len(s) != 1 || s[0].GetRouter() != "edge1-transit" || len(s[0].GetNodes()) != 2 {
@@ -139,7 +139,7 @@ func TestListUpstreams(t *testing.T) {
 		t.Errorf("transit-b = %v, want no load, no routes and a \"no capacity\" caution", b)
 	}
 
-	l.wall.Add(int64(3 * time.Minute))
+	l.wallOffset.Add(int64(3 * time.Minute))
 	if a, _ = list(); a.BitsPerSecond != nil || !strings.Contains(a.GetCaution(), "the load of its transit circuits is not reported") {
 		t.Errorf("transit-a 3 minutes later = %v, want no load and a caution that it is not reported", a)
 	}
@@ -151,7 +151,7 @@ func TestListUpstreams(t *testing.T) {
 
 // addEscalatedMitigation adds a mitigation that has escalated from a discard rule to a blackhole at
 // transit-a.
-func (l *lab) blackhole(id policy.MitigationID) {
+func (l *lab) addEscalatedMitigation(id policy.MitigationID) {
 	l.t.Helper()
 	host := []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(id)}), 32)}
 	all := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(host[0])}}
@@ -160,7 +160,7 @@ func (l *lab) blackhole(id policy.MitigationID) {
 		err = l.fake.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
 			ID: id, Origin: policy.FromPolicy, Phase: policy.Active, Customer: "uni-a", Targets: host, Cut: policy.Cut{Pieces: host},
 			Action: attack.AskUpstream("transit-a"), Edges: []string{"edge1-transit"}, Rules: []flowspec.Rule{{Match: all}},
-			Created: start0, Expires: start0.Add(time.Hour), Lifetime: time.Hour,
+			Created: labStart, Expires: labStart.Add(time.Hour), Lifetime: time.Hour,
 			Kept: []policy.KeptStep{{Action: attack.Action{Kind: attack.Discard}, Pieces: host, Rules: []flowspec.Rule{discard}}},
 		}})
 	}
@@ -171,12 +171,12 @@ func (l *lab) blackhole(id policy.MitigationID) {
 
 // TestListUpstreamsWarnsOfStoppedEscalation checks that a caution names the blackholes that did not
 // relieve a transit circuit, but only while the circuit is full.
-func TestListUpstreamsSaysThatEscalationStopped(t *testing.T) {
+func TestListUpstreamsWarnsOfStoppedEscalation(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
-	l.upstreams()
-	l.blackhole(7)
-	l.blackhole(8)
+	l.loadSample()
+	l.addUpstreams()
+	l.addEscalatedMitigation(7)
+	l.addEscalatedMitigation(8)
 	client := pb.NewUpstreamServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for _, rate := range []string{"97Gbps", "40Gbps"} {
 		if _, err := client.ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: "transit-a", Rate: rate}); err != nil {

@@ -15,7 +15,7 @@ import (
 
 // TestWatchCursorMissesNoMitigation checks that a cursor that is polled rarely still returns every
 // changed mitigation, in its latest state.
-func TestWatcherMissesNone(t *testing.T) {
+func TestWatchCursorMissesNoMitigation(t *testing.T) {
 	s := policy.NewState()
 	apply := func(ms ...*policy.Mitigation) {
 		t.Helper()

@@ -35,9 +35,9 @@ func getDocument(t *testing.T, l *lab, kind, name string) *pb.Document {
 // TestServiceAndDetectorDocuments checks that customer services and detector documents are returned
 // as they were applied, and that invalid services are rejected. Adding a service narrows an active
 // mitigation, which then lists the exempt services.
-func TestServicesAndDetectors(t *testing.T) {
+func TestServiceAndDetectorDocuments(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	if _, err := client.Start(t.Context(), &pb.StartRequest{
 		RequestId: "s", Reason: "flood", Targets: []string{"203.0.113.53/32"}, Match: "proto udp", Action: &pb.Action{Discard: true},
@@ -97,9 +97,9 @@ func TestServicesAndDetectors(t *testing.T) {
 // TestQuorumPolicyNeedsTwoDetectors checks that under a policy with a quorum of 2, the first
 // detector's signal gets the code quorum and the second starts a mitigation. The combined
 // confidence is 1 - 0.4 * 0.5 = 0.8.
-func TestQuorumOverTheAPI(t *testing.T) {
+func TestQuorumPolicyNeedsTwoDetectors(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	want := &pb.Policy{Name: "two", Priority: 9, Vectors: []string{"ntp_amplification"}, Quorum: 2, Action: &pb.Action{Discard: true}}
 	if err := putPolicy(t, l, "two", want); err != nil {
 		t.Fatal(err)
@@ -134,9 +134,9 @@ func TestQuorumOverTheAPI(t *testing.T) {
 // TestAggregatePolicyReportsCollateral checks that a policy's aggregation settings are returned
 // with their defaults filled in. For a carpet-bombing attack, the verdict and the mitigation state
 // how many unreported addresses the rules also cover.
-func TestAggregateOverTheAPI(t *testing.T) {
+func TestAggregatePolicyReportsCollateral(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	share := 40.0
 	if err := putPolicy(t, l, "carpets", &pb.Policy{
 		Name: "carpets", Priority: 99, Vectors: []string{"udp_flood"}, Action: &pb.Action{Discard: true}, Aggregate: &pb.Aggregate{MinShare: &share},

@@ -23,7 +23,7 @@ import (
 )
 
 // populate adds the given numbers of customers, routers and single-rule mitigations to the lab.
-func (l *lab) grow(customers, routers, mitigations int) {
+func (l *lab) populate(customers, routers, mitigations int) {
 	l.t.Helper()
 	var changes []policy.Change
 	for i := range customers {
@@ -46,8 +46,8 @@ func (l *lab) grow(customers, routers, mitigations int) {
 			ID: policy.MitigationID(i + 1), Customer: inventory.CustomerID(fmt.Sprintf("customer%05d", i%customers)), Origin: policy.FromPolicy, Policy: "dns",
 			Action: attack.Action{Kind: attack.Discard}, Targets: []netip.Prefix{dst}, Cut: policy.Cut{Pieces: []netip.Prefix{dst}},
 			Rules:    []flowspec.Rule{{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}},
-			Lifetime: time.Hour, Created: start0, Expires: start0.Add(time.Hour), By: "detector/a", Phase: policy.Active,
-			Causes: []policy.Cause{{Source: "detector/a", AttackID: fmt.Sprint(i), Since: start0}},
+			Lifetime: time.Hour, Created: labStart, Expires: labStart.Add(time.Hour), By: "detector/a", Phase: policy.Active,
+			Causes: []policy.Cause{{Source: "detector/a", AttackID: fmt.Sprint(i), Since: labStart}},
 		}})
 	}
 	if err := l.fake.Put(changes...); err != nil {
@@ -61,9 +61,9 @@ func address(i int) netip.Addr {
 
 // TestListRulesPagination checks that the pages of ListRules add up to the unpaged response. It
 // also checks paging by customer, session summaries and an invalid page token.
-func TestRulePages(t *testing.T) {
+func TestListRulesPagination(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.grow(20, 12, 50)
+	l.populate(20, 12, 50)
 	rules := pb.NewRuleServiceClient(l.dial("n2", auth.Viewer, "v"))
 	ask := func(req *pb.ListRulesRequest) *pb.ListRulesResponse {
 		t.Helper()
@@ -76,7 +76,7 @@ func TestRulePages(t *testing.T) {
 				return r
 			}
 			// The other node timed out on a busy machine. Query it again.
-			l.later.Add(int64(time.Minute))
+			l.elapsedOffset.Add(int64(time.Minute))
 		}
 	}
 	whole := ask(&pb.ListRulesRequest{})
@@ -120,9 +120,9 @@ func TestRulePages(t *testing.T) {
 
 // TestMitigationAndDocumentPagination checks that the pages of List and ListDocuments add up to the
 // unpaged responses.
-func TestListPages(t *testing.T) {
+func TestMitigationAndDocumentPagination(t *testing.T) {
 	l := newLab(t, "n1")
-	l.grow(20, 3, 50)
+	l.populate(20, 3, 50)
 	conn := l.dial("n1", auth.Viewer, "v")
 	mitigations, documents := pb.NewMitigationServiceClient(conn), pb.NewInventoryServiceClient(conn)
 	whole, err := mitigations.List(t.Context(), &pb.ListRequest{})
@@ -168,9 +168,9 @@ func TestListPages(t *testing.T) {
 // memory.
 //
 //suite:slow
-func TestAnswersAtFullSize(t *testing.T) {
+func TestResponsesAreBoundedInLargeCluster(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.grow(20_000, 50, 20_000)
+	l.populate(20_000, 50, 20_000)
 	conn := l.dial("n2", auth.Viewer, "v")
 	rules, mitigations := pb.NewRuleServiceClient(conn), pb.NewMitigationServiceClient(conn)
 	st, err := pb.NewClusterServiceClient(conn).Status(t.Context(), &pb.StatusRequest{})

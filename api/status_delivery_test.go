@@ -23,7 +23,7 @@ import (
 // TestUnreachedExplainsUndeliveredMitigation checks the reason that Unreached gives when neither of
 // two routers enforces a mitigation, and that it gives none if one does. It also checks that a
 // detector must derive a match again if a router refuses it.
-func TestUnreached(t *testing.T) {
+func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	c := apitest.NewCluster(began, controller.Member{ID: "n1"})

@@ -13,7 +13,7 @@ import (
 
 // TestListPeersWarnsOfMissingFamily checks that an established session that lacks a configured
 // address family has a caution that says what to activate on the router.
-func TestPeersSayWhatIsNotCarried(t *testing.T) {
+func TestListPeersWarnsOfMissingFamily(t *testing.T) {
 	both := wanted.Router{Name: "edge1", Carries: wanted.FlowSpec, IPv4: true, IPv6: true}
 	// Without next hops, it needs no family.
 	hole := wanted.Router{Name: "edge1", Carries: wanted.RTBH, IPv4: true, IPv6: true}
@@ -37,7 +37,7 @@ func TestPeersSayWhatIsNotCarried(t *testing.T) {
 		},
 	}
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			l.nodes["n1"].ctrl.Speaker = func() wanted.Status { return wanted.Status{Sessions: []wanted.SessionStatus{r.session}} }

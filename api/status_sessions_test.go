@@ -36,9 +36,9 @@ func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 
 // TestCautionExcludesQuarantinedRouter checks that a router with an established session does not
 // count as a recipient if all rules of the mitigation are quarantined for it.
-func TestCautionLeavesOutWhoBearsNoRule(t *testing.T) {
+func TestCautionExcludesQuarantinedRouter(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
 		return wanted.Status{Sessions: []wanted.SessionStatus{
 			{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionEstablished, Families: []flowspec.Family{flowspec.IPv4}}, {Router: wanted.Router{Name: "edge2"}, State: wanted.SessionConnecting},
@@ -51,8 +51,8 @@ func TestCautionLeavesOutWhoBearsNoRule(t *testing.T) {
 	for k := range l.fake.State().Routes() {
 		off = append(off, wanted.Withheld{Router: "edge1", Key: k, Why: "code 3(update message error)"})
 	}
-	l.nodes["n1"].convicted.Store(&off)
-	l.until("the records", func() bool { return l.fake.State().QuarantinedRuleCount() == len(off) })
+	l.nodes["n1"].quarantined.Store(&off)
+	l.waitUntil("the records", func() bool { return l.fake.State().QuarantinedRuleCount() == len(off) })
 	l.reportUntil("edge1 accepts no rule of it", func(text string) bool {
 		return strings.Contains(text, "no router receives it") && !strings.Contains(text, "edge1")
 	})
@@ -61,9 +61,9 @@ func TestCautionLeavesOutWhoBearsNoRule(t *testing.T) {
 // TestFirstVerdictWarnsOnLeaderAndFollower checks that the first verdict on an attack already warns
 // that no router receives the mitigation. This holds for Report and StreamSignals, and on a
 // follower that has not yet applied the leader's decision.
-func TestVerdictsCautionAtOnce(t *testing.T) {
+func TestFirstVerdictWarnsOnLeaderAndFollower(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	for _, n := range l.nodes {
 		n.ctrl.Speaker = func() wanted.Status {
 			return wanted.Status{Sessions: []wanted.SessionStatus{{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionConnecting}}}
@@ -104,9 +104,9 @@ func TestVerdictsCautionAtOnce(t *testing.T) {
 
 // TestCautionFollowsSessionState checks that verdicts warn about a router only while its session is
 // down or lacks the mitigation's address family.
-func TestCautionEndsWithItsCause(t *testing.T) {
+func TestCautionFollowsSessionState(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	var session atomic.Pointer[wanted.SessionStatus]
 	other := wanted.SessionStatus{Router: wanted.Router{Name: "edge2"}, State: wanted.SessionEstablished, Families: []flowspec.Family{flowspec.IPv4}}
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status { return wanted.Status{Sessions: []wanted.SessionStatus{*session.Load(), other}} }
@@ -121,16 +121,16 @@ func TestCautionEndsWithItsCause(t *testing.T) {
 		{"up for the other family", wanted.SessionEstablished, []flowspec.Family{flowspec.IPv6}, true},
 	} {
 		session.Store(&wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: row.state, Families: row.families})
-		l.later.Add(int64(10 * time.Second))
+		l.elapsedOffset.Add(int64(10 * time.Second))
 		l.reportUntil(row.name, func(text string) bool { return (text != "") == row.says })
 	}
 }
 
 // TestListPeersClearsStaleCaution checks that ListPeers refreshes the cached session states, so
 // that the next verdict does not contradict the sessions that an operator has just seen.
-func TestCautionKnowsWhatPeersShows(t *testing.T) {
+func TestListPeersClearsStaleCaution(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	var state atomic.Value
 	state.Store(wanted.SessionConnecting)
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
@@ -141,7 +141,7 @@ func TestCautionKnowsWhatPeersShows(t *testing.T) {
 	}
 	l.reportUntil("no session is up", func(text string) bool { return text != "" })
 	state.Store(wanted.SessionEstablished)
-	l.later.Add(1) // too short for the cache to expire
+	l.elapsedOffset.Add(1) // too short for the cache to expire
 	if _, err := pb.NewRuleServiceClient(l.dial("n1", auth.Viewer, "v")).ListPeers(t.Context(), &pb.ListPeersRequest{}); err != nil {
 		t.Fatal(err)
 	}
@@ -154,9 +154,9 @@ func TestCautionKnowsWhatPeersShows(t *testing.T) {
 
 // TestFirstVerdictUsesSessionsFromListPeers checks that on a single node, the very first verdict
 // has a caution if an earlier ListPeers found no established session.
-func TestFirstVerdictCautions(t *testing.T) {
+func TestFirstVerdictUsesSessionsFromListPeers(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
 		return wanted.Status{Sessions: []wanted.SessionStatus{{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionConnecting}}}
 	}
@@ -172,9 +172,9 @@ func TestFirstVerdictCautions(t *testing.T) {
 
 // TestHungSpeakerDoesNotBlockVerdicts checks that verdicts are returned promptly, without a
 // caution, while the speaker does not respond.
-func TestVerdictsWaitForNoSpeaker(t *testing.T) {
+func TestHungSpeakerDoesNotBlockVerdicts(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	hangs := make(chan struct{})
 	t.Cleanup(func() { close(hangs) }) // before the server ends
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
@@ -196,9 +196,9 @@ func TestVerdictsWaitForNoSpeaker(t *testing.T) {
 
 // TestStaleCautionStatesItsAge checks that while the speaker does not respond, a verdict's caution
 // is based on the speaker's last status and states its age.
-func TestCautionSaysHowOldItIs(t *testing.T) {
+func TestStaleCautionStatesItsAge(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	var silent atomic.Bool
 	hangs := make(chan struct{})
 	t.Cleanup(func() { close(hangs) }) // before the server ends
@@ -210,7 +210,7 @@ func TestCautionSaysHowOldItIs(t *testing.T) {
 	}
 	l.reportUntil("the sessions are known", func(text string) bool { return text != "" })
 	silent.Store(true)
-	l.later.Add(int64(10 * time.Second))
+	l.elapsedOffset.Add(int64(10 * time.Second))
 	l.reportUntil("they were known 10 s ago", func(text string) bool {
 		_, since, _ := strings.Cut(text, "no node announces IPv4 rules to edge1, edge2 (as of ")
 		if age, err := time.ParseDuration(strings.TrimSuffix(since, " ago)")); err != nil || age < 10*time.Second {

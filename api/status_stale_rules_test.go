@@ -16,7 +16,7 @@ import (
 // TestResponsesNameRoutersWithStaleRules checks that, while a router may still hold a withdrawn
 // rule, each relevant response names the node, the router and a deadline. The node may be the
 // leader or a follower.
-func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
+func TestResponsesNameRoutersWithStaleRules(t *testing.T) {
 	session := func(state wanted.SessionState) wanted.Status {
 		return wanted.Status{Revision: math.MaxInt64, Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: state, Revision: 1, Remaining: time.Minute, Overdue: true}}}
 	}
@@ -32,10 +32,10 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 			t.Parallel()
 			l := newLab(t, "n1", "n2")
 			if row.speaker.Lost != "" { // Each response waits for the status timeout.
-				l = newLabWaiting(t, 50*time.Millisecond, "n1")
+				l = newLabWithStatusTimeout(t, 50*time.Millisecond, "n1")
 			}
 			l.nodes[row.node].ctrl.Speaker = func() wanted.Status { return row.speaker }
-			l.load()
+			l.loadSample()
 			root, ctx := l.dial("n1", auth.Admin, "root"), t.Context()
 			for _, target := range []string{"203.0.113.77", "203.0.113.88", "203.0.113.99"} {
 				startMitigation(t, root, target)
@@ -44,19 +44,19 @@ func TestAnswersNameRoutersThatMayHoldARule(t *testing.T) {
 				t.Helper()
 				got := r.GetStillCarried()
 				if len(got) != 1 || got[0].GetNode() != row.node || got[0].GetRouters()[0] != "edge1" || !strings.Contains(got[0].GetDetail(), row.detail) ||
-					got[0].GetUntil().AsTime().Before(start0.Add(time.Minute)) {
+					got[0].GetUntil().AsTime().Before(labStart.Add(time.Minute)) {
 					t.Errorf("%T: still_carried = %v, %v; want %s with edge1, the detail %q and a deadline at least 1m away", r, got, err, row.node, row.detail)
 				}
 			}
 			documents, mitigations := pb.NewInventoryServiceClient(root), pb.NewMitigationServiceClient(root)
-			apply := &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: withLink(t, "203.0.113.77/32")}
+			apply := &pb.ApplyRequest{RequestId: "a", Reason: "a link", Documents: protectedBlockDocs(t, "203.0.113.77/32")}
 			check(documents.Plan(ctx, &pb.PlanRequest{Documents: apply.GetDocuments()}))
 			check(documents.Apply(ctx, apply))
 			check(documents.Apply(ctx, apply)) // a retry
 			check(documents.Lookup(ctx, &pb.LookupRequest{Address: "203.0.113.77"}))
 			check(mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "shorter", Id: "M2", Lifetime: durationpb.New(time.Minute)}))
 			check(mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M2"}))
-			check(documents.Apply(ctx, &pb.ApplyRequest{RequestId: "b", Reason: "inside M2", Documents: withLink(t, "203.0.113.77/32, 203.0.113.88/32")}))
+			check(documents.Apply(ctx, &pb.ApplyRequest{RequestId: "b", Reason: "inside M2", Documents: protectedBlockDocs(t, "203.0.113.77/32, 203.0.113.88/32")}))
 			check(mitigations.Change(ctx, &pb.ChangeRequest{RequestId: "c", Reason: "wrong host", Id: "M3", Targets: []string{"203.0.113.100"}}))
 			check(pb.NewRuleServiceClient(root).ListRules(ctx, &pb.ListRulesRequest{}))
 			check(pb.NewClusterServiceClient(root).Status(ctx, &pb.StatusRequest{}))
@@ -71,16 +71,16 @@ func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
 		return wanted.Status{Revision: math.MaxInt64, Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: wanted.SessionStuck, Remaining: time.Minute, Overdue: true}}}
 	}
-	l.load()
-	l.upstreams()
-	l.blackhole(7)
+	l.loadSample()
+	l.addUpstreams()
+	l.addEscalatedMitigation(7)
 	r, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Admin, "root")).Withdraw(t.Context(), &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M7"})
 	if got := r.GetStillCarried(); len(got) != 1 || got[0].GetRouters()[0] != "edge1" {
 		t.Errorf("Withdraw() still_carried = %v, %v; want one entry with edge1", got, err)
 	}
 }
 
-func TestStatusFindsTheLeaderOfAnotherNode(t *testing.T) {
+func TestStatusUsesLeaderKnownToAnotherNode(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.nodes["n3"].ctrl.Believes = "nobody"
 	l.nodes["n1"].stop()

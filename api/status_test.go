@@ -39,7 +39,7 @@ func rulesAsText(list []*pb.Rule) []string {
 // problems with its sessions, and n3 is down.
 func TestListRules(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	op := l.dial("n1", auth.Operator, "alice")
 	startMitigation(t, op, "203.0.113.77")
 	startMitigation(t, op, "2001:db8:a::1")
@@ -140,7 +140,7 @@ func TestListRules(t *testing.T) {
 
 func TestClusterStatus(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.load()
+	l.loadSample()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 	l.nodes["n3"].stop()
 	resp, err := pb.NewClusterServiceClient(l.dial("n2", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
@@ -180,9 +180,9 @@ func TestClusterStatus(t *testing.T) {
 
 // TestForMemberRejectsDifferentMember checks that a connection for one member fails if the server
 // presents the certificate of another, so that a forwarded call cannot reach the wrong node.
-func TestDialerWantsThatMember(t *testing.T) {
+func TestForMemberRejectsDifferentMember(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	// Dial the address of n2, but expect the certificate of n3.
 	cfg, _, _, err := auth.ClientTLS(l.issue(auth.Member, "n1", "127.0.0.1"))
 	if err != nil {
@@ -197,9 +197,9 @@ func TestDialerWantsThatMember(t *testing.T) {
 
 // TestNodeWithoutLeaderContactIsUnready checks that Status, ListPeers and ListRules show that a
 // node has had no contact with a leader since it started, and still list its routers.
-func TestNodeBehind(t *testing.T) {
+func TestNodeWithoutLeaderContactIsUnready(t *testing.T) {
 	l := newLab(t, "n1", "n2")
-	l.load()
+	l.loadSample()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 	l.nodes["n2"].ctrl.Behind.Store(true)
 	conn := l.dial("n2", auth.Viewer, "v")
@@ -234,9 +234,9 @@ func TestNodeBehind(t *testing.T) {
 
 // TestGetNamesOverridingMitigation checks that a mitigation names the more severe mitigation that
 // overrides one of its rules with the same match.
-func TestOverridden(t *testing.T) {
+func TestGetNamesOverridingMitigation(t *testing.T) {
 	l := newLab(t, "n1")
-	l.load()
+	l.loadSample()
 	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for i, req := range []*pb.StartRequest{
 		{Targets: []string{"203.0.113.9"}, Action: &pb.Action{Rate: "10Mbps"}},
@@ -267,8 +267,8 @@ func TestOverridden(t *testing.T) {
 // so.
 func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 	t.Parallel()
-	l := newLabWaiting(t, 2*time.Second, "n1", "n2", "n3")
-	l.load()
+	l := newLabWithStatusTimeout(t, 2*time.Second, "n1", "n2", "n3")
+	l.loadSample()
 	op := l.dial("n1", auth.Operator, "alice")
 	for _, target := range []string{"203.0.113.77", "203.0.113.78", "2001:db8:a::1"} {
 		startMitigation(t, op, target)

@@ -20,13 +20,13 @@ import (
 )
 
 // breakableConn is a fake connection whose calls succeed with an empty response until cut is set.
-type wire struct {
+type breakableConn struct {
 	grpc.ClientConnInterface
 	mu  sync.Mutex // guards cut
 	cut bool
 }
 
-func (w *wire) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
+func (w *breakableConn) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.cut {
@@ -37,10 +37,10 @@ func (w *wire) Invoke(context.Context, string, any, any, ...grpc.CallOption) err
 
 // TestMemberProbesRecordLastResponse checks that background probes record when each node last
 // responded, even if no client requested the status at that time.
-func TestSilentSince(t *testing.T) {
+func TestMemberProbesRecordLastResponse(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		members := []controller.Member{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}
-		w := &wire{}
+		w := &breakableConn{}
 		s, err := New(Config{Cluster: "lab", ListenEvery: 2 * time.Second}, Deps{
 			Controller: apitest.NewCluster(time.Now(), members...).Node("n1"), Logger: slog.New(slog.DiscardHandler),
 			Dial: func(m controller.Member) (grpc.ClientConnInterface, error) {
@@ -76,7 +76,7 @@ func TestSilentSince(t *testing.T) {
 	})
 }
 
-func TestSilence(t *testing.T) {
+func TestDescribeCallFailure(t *testing.T) {
 	for text, want := range map[string]string{
 		"authentication handshake failed: EOF":             "the connection broke",
 		"authentication handshake failed: i/o timeout":     "no answer in time",

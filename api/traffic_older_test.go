@@ -16,20 +16,20 @@ import (
 )
 
 // failingConn is a fake connection that fails every stream with code, and counts the attempts.
-type refusing struct {
+type failingConn struct {
 	grpc.ClientConnInterface
 	code  codes.Code
 	asked int
 }
 
-func (r *refusing) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+func (r *failingConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	r.asked++
 	return nil, status.Error(r.code, "no")
 }
 
 // TestTrafficSharerBacksOffFromOldMember checks that a member that does not implement ShareTraffic
 // is not called again for a while, whereas an unreachable member is retried soon.
-func TestOlderMember(t *testing.T) {
+func TestTrafficSharerBacksOffFromOldMember(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		code  codes.Code
@@ -40,7 +40,7 @@ func TestOlderMember(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				to := &refusing{code: row.code}
+				to := &failingConn{code: row.code}
 				s, err := New(Config{Cluster: "lab"}, Deps{
 					Controller: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}).Node("n1"),
 					Logger:     slog.New(slog.DiscardHandler), Dial: func(controller.Member) (grpc.ClientConnInterface, error) { return to, nil },

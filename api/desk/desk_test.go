@@ -34,9 +34,9 @@ import (
 )
 
 // headerSignIn is a fake SignIn that takes the user's identity from the From header.
-type signedIn struct{ http.Handler }
+type headerSignIn struct{ http.Handler }
 
-func (signedIn) User(r *http.Request) (signin.User, bool) {
+func (headerSignIn) User(r *http.Request) (signin.User, bool) {
 	id, err := auth.ParseIdentity(r.Header.Get("From"))
 	if err != nil {
 		return signin.User{}, false
@@ -57,7 +57,7 @@ type site struct {
 }
 
 // scriptMarkup is user input that pages must escape.
-const hostile = `<script>alert("x")</script>`
+const scriptMarkup = `<script>alert("x")</script>`
 
 func newSite(t testing.TB) *site {
 	t.Helper()
@@ -85,7 +85,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	go func() { _ = g.Serve(server.Inside()) }() // returns when g is stopped
 	t.Cleanup(g.Stop)
 	s := &site{t: t, cluster: cluster, attacks: attacks, collectors: collectors}
-	s.desk, err = New(Config{Cluster: "lab", Node: "n1"}, Deps{Inside: server.Inside(), SignIn: signedIn{http.NotFoundHandler()}, Logger: log, Changes: func() uint64 { return 0 }, Links: func() bool { return true }})
+	s.desk, err = New(Config{Cluster: "lab", Node: "n1"}, Deps{Inside: server.Inside(), SignIn: headerSignIn{http.NotFoundHandler()}, Logger: log, Changes: func() uint64 { return 0 }, Links: func() bool { return true }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	if s.api, err = s.desk.conns.apiFor(signin.User{Identity: admin, Proof: proof}); err != nil {
 		t.Fatal(err)
 	}
-	customer := &pb.Customer{Id: "uni-a", Name: hostile, Official: []string{"203.0.113.0/24"}, Links: []*pb.Link{{Prefix: "203.0.113.4/30", Pe: "pe1"}}, Contacts: []string{"+49 30 1234", "noc@uni-a.example"}, SelfService: []string{"start", "withdraw"}}
+	customer := &pb.Customer{Id: "uni-a", Name: scriptMarkup, Official: []string{"203.0.113.0/24"}, Links: []*pb.Link{{Prefix: "203.0.113.4/30", Pe: "pe1"}}, Contacts: []string{"+49 30 1234", "noc@uni-a.example"}, SelfService: []string{"start", "withdraw"}}
 	if _, err := s.api.Inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "a", Reason: "test", Documents: []*pb.Document{
 		{Document: &pb.Document_Customer{Customer: customer}},
 		{Document: &pb.Document_Router{Router: &pb.Router{Name: "edge1", Address: "192.0.2.1", Asn: 65001, Group: "edge", Validation: "ibgp-9117", Profile: "generic", AcceptUntested: true, MaxPrefix: 1000}}},
@@ -124,10 +124,10 @@ func (s *site) do(who, method, path string, fields url.Values) (code int, body, 
 
 // TestPagesRenderAndEscapeForEachRole checks that each page renders for every role that may see it,
 // that customers are denied the operator pages, and that user input is escaped.
-func TestPagesOfEachRole(t *testing.T) {
+func TestPagesRenderAndEscapeForEachRole(t *testing.T) {
 	s := newSite(t)
-	s.sends("203.0.113.4/30")
-	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: hostile, Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &pb.Action{Discard: true}}); err != nil {
+	s.reportLinkTraffic("203.0.113.4/30")
+	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: scriptMarkup, Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &pb.Action{Discard: true}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{
@@ -145,7 +145,7 @@ func TestPagesOfEachRole(t *testing.T) {
 			if code != want || !strings.Contains(body, "<h1") {
 				t.Errorf("GET %s as %s = %d, want %d and a heading; body:\n%.300s", path, who, code, want, body)
 			}
-			if strings.Contains(body, hostile) {
+			if strings.Contains(body, scriptMarkup) {
 				t.Errorf("GET %s contains unescaped user input", path)
 			}
 		}
@@ -154,7 +154,7 @@ func TestPagesOfEachRole(t *testing.T) {
 
 // TestAlarmNotHiddenByLargerAttacks checks that the alarm banner reports an attacked customer even
 // if many larger attacks target addresses that belong to no customer.
-func TestAlarmAmongMany(t *testing.T) {
+func TestAlarmNotHiddenByLargerAttacks(t *testing.T) {
 	s := newSite(t)
 	refused := policy.Verdict{Kind: policy.Refused}
 	for i := range 2 * shortAttackLimit {
@@ -170,7 +170,7 @@ func TestAlarmAmongMany(t *testing.T) {
 }
 
 // TestButtonsDependOnRole checks that pages show a button only to roles that may use it.
-func TestButtonsOfEachRole(t *testing.T) {
+func TestButtonsDependOnRole(t *testing.T) {
 	s := newSite(t)
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto udp", Action: &pb.Action{Discard: true}}); err != nil {
 		t.Fatal(err)
@@ -199,7 +199,7 @@ func TestButtonsOfEachRole(t *testing.T) {
 // TestStartRequiresPreviewDigest checks that the start form starts a mitigation only with the
 // digest of the current preview, and only once if it is submitted twice. It also checks that an
 // operator can withdraw the mitigation and a viewer cannot.
-func TestStartOnlyWhatWasShown(t *testing.T) {
+func TestStartRequiresPreviewDigest(t *testing.T) {
 	s := newSite(t)
 	order := url.Values{"target": {"203.0.113.9"}, "match": {"proto udp"}, "do": {"discard"}, "life": {"30m"}, "reason": {"flood"}, "state": {"once"}}
 	if code, _, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || !strings.HasPrefix(to, "/start?") {
@@ -263,7 +263,7 @@ func TestStrangers(t *testing.T) {
 
 // TestReadDrillSummary checks that a drill's time, result and scenarios are read from its
 // directory.
-func TestDrills(t *testing.T) {
+func TestReadDrillSummary(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "20261221T202650Z")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -283,7 +283,7 @@ func TestDrills(t *testing.T) {
 
 // TestAuditPageRewordsOnlySystemReasons checks that the audit page shows the reasons of the
 // leader's own records in standard terms, but a person's reason as it was written.
-func TestAuditWords(t *testing.T) {
+func TestAuditPageRewordsOnlySystemReasons(t *testing.T) {
 	s := newSite(t)
 	for i, by := range []policy.Principal{"member/n1", "admin/root"} {
 		docs := []inventory.Document{&inventory.Detector{Name: "d" + strconv.Itoa(i)}}
@@ -291,12 +291,12 @@ func TestAuditWords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s.shows("viewer/vera", "/audit?by=member", "customer notification status", "!mail to customers")
-	s.shows("viewer/vera", "/audit?by=admin", "mail to customers", "!notification")
-	reads(t, outcomeText("reached told attack-over"), "Rules advertised to the first router; Customer notified by mail; The attack ended")
+	s.checkPage("viewer/vera", "/audit?by=member", "customer notification status", "!mail to customers")
+	s.checkPage("viewer/vera", "/audit?by=admin", "mail to customers", "!notification")
+	checkText(t, outcomeText("reached told attack-over"), "Rules advertised to the first router; Customer notified by mail; The attack ended")
 }
 
-func TestContacts(t *testing.T) {
+func TestContactsOf(t *testing.T) {
 	got := contactsOf(&pb.Customer{Contacts: []string{"the porter", "noc@uni-a.example", "+49 (30) 1234-5"}})
 	want := []contact{{"+49 (30) 1234-5", "tel:+493012345", true}, {"noc@uni-a.example", "mailto:noc@uni-a.example", false}, {"the porter", "", false}}
 	for i := range want {
@@ -308,7 +308,7 @@ func TestContacts(t *testing.T) {
 
 // TestPagesReportMissingLeader checks that pages report a missing leader, and that a form post then
 // returns 503 with a warning that its outcome is unknown.
-func TestWithoutLeader(t *testing.T) {
+func TestPagesReportMissingLeader(t *testing.T) {
 	s := newSite(t)
 	s.cluster.Lead("")
 	code, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
@@ -321,7 +321,7 @@ func TestWithoutLeader(t *testing.T) {
 	}
 }
 
-func TestUnreadableForms(t *testing.T) {
+func TestOversizedOrNonUTF8FormIsRejected(t *testing.T) {
 	s := newSite(t)
 	for text, want := range map[string]int{strings.Repeat("a", maxFormBytes): http.StatusRequestEntityTooLarge, "\xff": http.StatusBadRequest} {
 		for _, path := range []string{"/stop-policies", "/start", "/sign-in/role"} {
@@ -338,5 +338,5 @@ func TestForbiddenPageNamesAllowedRoles(t *testing.T) {
 		t.Errorf("GET /audit as a customer = %d, want %d", code, http.StatusForbidden)
 	}
 	const want = "You have role customer. It takes role admin or operator or viewer or approver."
-	reads(t, plain(body), want)
+	checkText(t, pageText(body), want)
 }

@@ -30,21 +30,21 @@ func (s *site) user(who string) signin.User {
 func TestHungCollectorIsOnEveryPage(t *testing.T) {
 	s := newSite(t)
 	hung := &pb.Collector{
-		Name: hostile, Started: timestamppb.New(time.Now().Add(-time.Hour)), Exporters: []*pb.Exporter{{Address: "192.0.2.11", Advice: []string{hostile}}},
+		Name: scriptMarkup, Started: timestamppb.New(time.Now().Add(-time.Hour)), Exporters: []*pb.Exporter{{Address: "192.0.2.11", Advice: []string{scriptMarkup}}},
 	}
 	if err := s.collectors.Report("flows", hung, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"/", "/routers", "/attacks", "/detection"} {
 		code, body, _ := s.do("viewer/vera", http.MethodGet, path, nil)
-		if code != http.StatusOK || !strings.Contains(body, "Detection is down") || strings.Contains(body, "healthy") || strings.Contains(body, hostile) {
+		if code != http.StatusOK || !strings.Contains(body, "Detection is down") || strings.Contains(body, "healthy") || strings.Contains(body, scriptMarkup) {
 			t.Errorf("GET %s = %d, want 200 with \"Detection is down\", and neither \"healthy\" nor unescaped input; body:\n%s", path, code, body)
 		}
 		if _, body, _ := s.do("customer/uni-a/carl", http.MethodGet, path, nil); strings.Contains(strings.ToLower(body), "collector") {
 			t.Errorf("GET %s as a customer mentions collectors, want them hidden", path)
 		}
 	}
-	if _, err := s.api.Detection.ForgetCollector(t.Context(), &pb.ForgetCollectorRequest{Name: hostile}); err != nil {
+	if _, err := s.api.Detection.ForgetCollector(t.Context(), &pb.ForgetCollectorRequest{Name: scriptMarkup}); err != nil {
 		t.Fatal(err)
 	}
 	if st, err := s.api.Cluster.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.GetDetection() != nil {
@@ -54,7 +54,7 @@ func TestHungCollectorIsOnEveryPage(t *testing.T) {
 
 // TestLivePageFallsBackToNextViewer checks that a shared live page is rendered as the next viewer
 // if the API denies access to the first.
-func TestLivePageOutlastsItsFirstViewer(t *testing.T) {
+func TestLivePageFallsBackToNextViewer(t *testing.T) {
 	s := newSite(t)
 	// The API denies this page, as it would after a revocation.
 	refused := s.user("customer/uni-a/carl")

@@ -36,7 +36,7 @@ func (s *site) listedAttacks() *pb.ListAttacksResponse {
 // TestMarkAsFalseAlarmCreatesException checks that an operator, but no viewer or customer, can mark
 // an incident as a false alarm. The same traffic is then not mitigated until the resulting
 // exception is removed.
-func TestNotAnAttack(t *testing.T) {
+func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
@@ -46,21 +46,21 @@ func TestNotAnAttack(t *testing.T) {
 			t.Errorf("incident page for %s has the false alarm button, want none", who)
 		}
 	}
-	s.press("operator/olga", page, page+"/mark")
+	s.submitForm("operator/olga", page, page+"/mark")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.10")
 	list := s.listedAttacks()
 	if list.GetTotal() == 0 || list.GetTotalHit() != 0 || list.GetAttacks()[0].GetWhyCode() != "excepted" {
 		t.Errorf("attacks = %v, want the attack listed as excepted and not as a hit", list)
 	}
-	s.shows("operator/olga", "/", "All quiet")
-	s.shows("customer/uni-a/carl", page, "false alarm")
-	s.shows("customer/uni-a/carl", "/attacks/M1/report", "false alarm")
-	s.shows("viewer/vera", "/attacks/M1/report", "false alarm")
+	s.checkPage("operator/olga", "/", "All quiet")
+	s.checkPage("customer/uni-a/carl", page, "false alarm")
+	s.checkPage("customer/uni-a/carl", "/attacks/M1/report", "false alarm")
+	s.checkPage("viewer/vera", "/attacks/M1/report", "false alarm")
 	if code, _, _ := s.do("customer/uni-a/carl", http.MethodGet, "/exceptions", nil); code != http.StatusNotFound {
 		t.Errorf("GET /exceptions as a customer = %d, want 404", code)
 	}
 
-	s.press("operator/olga", "/exceptions", "/exceptions/M1/remove", "sport 123", "operator/olga")
+	s.submitForm("operator/olga", "/exceptions", "/exceptions/M1/remove", "sport 123", "operator/olga")
 	s.reportVector("c", attack.VectorNTPAmplification, "203.0.113.10")
 	if active := s.cluster.State().ActiveCount(); active != 1 {
 		t.Errorf("%d mitigations are active after the removal, want 1", active)
@@ -70,7 +70,7 @@ func TestNotAnAttack(t *testing.T) {
 // TestPreparedRuleStartsOneMitigation checks that the pages offer a detector's proposal as a
 // prepared rule, and that starting it creates a single mitigation with all proposed matches and the
 // default lifetime.
-func TestPreparedRuleIsOneMitigation(t *testing.T) {
+func TestPreparedRuleStartsOneMitigation(t *testing.T) {
 	for _, tc := range []struct {
 		matches int
 		limit   float64
@@ -92,13 +92,13 @@ func TestPreparedRuleIsOneMitigation(t *testing.T) {
 			})
 			const link = "/start?prepared=a%26b&target=203.0.113.10%2F32"
 			figure := strings.TrimPrefix(tc.action, "rate ")
-			s.shows("operator/olga", "/attacks", figure, "83 %")
+			s.checkPage("operator/olga", "/attacks", figure, "83 %")
 			if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {
 				t.Errorf("page lacks the link to the prepared rule:\n%s", body)
 			}
-			s.shows("operator/olga", "/", figure)
-			s.shows("viewer/vera", "/", "!Start the prepared rule")
-			s.press("operator/olga", link, "/start", figure, "83 %")
+			s.checkPage("operator/olga", "/", figure)
+			s.checkPage("viewer/vera", "/", "!Start the prepared rule")
+			s.submitForm("operator/olga", link, "/start", figure, "83 %")
 			m, ok := s.cluster.State().Mitigation(1)
 			if !ok || len(m.Rules) != tc.matches || m.Action.String() != tc.action {
 				t.Fatalf("M1 = %+v, want %d rules with action %s", m, tc.matches, tc.action)
@@ -116,9 +116,9 @@ func TestPreparedRuleIsOneMitigation(t *testing.T) {
 	}
 }
 
-func TestPlanATransfer(t *testing.T) {
+func TestPlanTransferFormCreatesException(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
-	s.shows("viewer/vera", "/exceptions", "!Plan a transfer")
+	s.checkPage("viewer/vera", "/exceptions", "!Plan a transfer")
 	end := s.cluster.State().At().Add(24 * time.Hour).UTC()
 	fields := url.Values{
 		"target": {"203.0.113.10"}, "source": {"198.18.0.0/28"}, "rate": {"fast"}, "end": {end.Format("2006-01-02T15:04")}, "reason": {"backup"},
@@ -132,5 +132,5 @@ func TestPlanATransfer(t *testing.T) {
 			t.Fatalf("POST /exceptions = %d, want 303; body: %s", code, body)
 		}
 	}
-	s.shows("operator/olga", "/exceptions", "1 exception", "src 198.18.0.0/28", "up to 8Gbps", end.Format("2006-01-02 15:04"))
+	s.checkPage("operator/olga", "/exceptions", "1 exception", "src 198.18.0.0/28", "up to 8Gbps", end.Format("2006-01-02 15:04"))
 }

@@ -26,7 +26,7 @@ func TestIncidentPages(t *testing.T) {
 	s.reportVector("b", attack.VectorSYNFlood, "203.0.113.20")
 	s.attacks.Tick(s.cluster.State(), true, time.Now())
 	page := "/incidents/" + s.attacks.Snapshot()[0].GetId()
-	s.press(operator, page, page+"/mark")
+	s.submitForm(operator, page, page+"/mark")
 	if mark := s.attacks.Snapshot()[0].GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != operator {
 		t.Errorf("mark = %v, want not_an_attack by operator/olga", mark)
 	}
@@ -66,7 +66,7 @@ func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
 	}
 }
 
-func TestUnverifiedCustomerIsNotCalledHit(t *testing.T) {
+func TestUnverifiedHarmIsShownAsUncertain(t *testing.T) {
 	s := newSite(t)
 	s.attacks.SetHarms([]*pb.Harm{{
 		Customer: "uni-a", Cause: pb.HarmCause_HARM_CAUSE_UNVERIFIED, Text: "nothing is measured", Target: "203.0.113.10/32", Since: timestamppb.Now(),
@@ -94,14 +94,14 @@ func (s *site) incidentPath() string {
 // TestIncidentPageCombinesAttacks checks that attack and mitigation URLs redirect to their
 // incident's page, which shows all its mitigations and tolerates invalid query parameters. Marking
 // a false alarm withdraws only the selected mitigation.
-func TestOneIncidentPage(t *testing.T) {
+func TestIncidentPageCombinesAttacks(t *testing.T) {
 	const operator = "operator/olga"
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.200")
 	// The attack has no incident yet.
-	s.shows(operator, "/attack?target=203.0.113.10", "Checking", "Withdraw M1")
+	s.checkPage(operator, "/attack?target=203.0.113.10", "Checking", "Withdraw M1")
 	page := s.incidentPath()
 	for _, old := range []string{"/attack?target=203.0.113.10", "/attack?mitigation=M2", "/attacks/M1"} {
 		for _, who := range []string{operator, "customer/uni-a/carl"} {
@@ -112,7 +112,7 @@ func TestOneIncidentPage(t *testing.T) {
 	}
 	for _, query := range []string{"", "?range=5m&attack=1&rule=M1", "?range=-1h&attack=99&rule=%3Cb%3E", "?attack=-1&rule=M99"} {
 		_, body, _ := s.do(operator, http.MethodGet, page+query, nil)
-		reads(t, body, "Checking", "Withdraw M1", "Withdraw M2", "Offered: NTP amplification", "no probes measured", "!"+hostile)
+		checkText(t, body, "Checking", "Withdraw M1", "Withdraw M2", "Offered: NTP amplification", "no probes measured", "!"+scriptMarkup)
 		if n := strings.Count(body, "Not an attack"); n != 1 {
 			t.Errorf("query %q: got %d false alarm buttons, want 1", query, n)
 		}
@@ -126,7 +126,7 @@ func TestOneIncidentPage(t *testing.T) {
 		t.Errorf("M1 phase = %s, M2 false alarm = %v; want active, true", s.mitigation("M1").GetPhase(), s.mitigation("M2").GetFalseAlarm())
 	}
 	s.cluster.Lead("")
-	s.shows(operator, page, "Attack status is unknown", "!Checking")
+	s.checkPage(operator, page, "Attack status is unknown", "!Checking")
 }
 
 func TestChartsShareTheTimeRange(t *testing.T) {
@@ -139,12 +139,12 @@ func TestChartsShareTheTimeRange(t *testing.T) {
 	for length, tops := range map[string][]string{"all": {"3Gbps", "1Gbps", "60 %"}, "5m": {"2Gbps", "100Mbps", "10 %"}} {
 		charts := (&incidentView{Incident: in, query: url.Values{"range": {length}}}).Charts()
 		for i, top := range tops {
-			reads(t, plain(string(charts[i].Draw())), top)
+			checkText(t, pageText(string(charts[i].Draw())), top)
 		}
 	}
 }
 
-func TestNoLossFigureBesideAHarmedCustomer(t *testing.T) {
+func TestLossIsUnknownWhileCustomerIsHarmed(t *testing.T) {
 	betweenPulses := &pb.Effect{Health: "online", LegitimateLostShare: new(0.0)}
 	a := &pb.Attack{Status: "needs_you", Assessment: &pb.Assessment{Reason: "harmed"}, Effect: betweenPulses}
 	if got := sumAttacks(a).Lost(); got != unknown {

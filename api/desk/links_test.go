@@ -16,7 +16,7 @@ import (
 )
 
 // reportLinkTraffic records that a link sent traffic from its own address yesterday.
-func (s *site) sends(link string) {
+func (s *site) reportLinkTraffic(link string) {
 	s.t.Helper()
 	r := links.Report{Day: links.DayOf(time.Now()) - 1, Over: true, Sending: []links.Use{{Prefix: netip.MustParsePrefix(link), Bytes: 1e12, Services: []string{"tcp/443"}}}}
 	if _, err := s.cluster.Node("n1").Write(s.t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
@@ -27,12 +27,12 @@ func (s *site) sends(link string) {
 // TestCustomerEmailIsPreviewedAndQueuedOnce checks that the link pages show a link that still sends
 // traffic, and that an operator can preview an email to its customer. Submitting the form twice
 // queues one email.
-func TestLetters(t *testing.T) {
+func TestCustomerEmailIsPreviewedAndQueuedOnce(t *testing.T) {
 	s := newSite(t)
 	if code, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil); code != http.StatusOK || !strings.Contains(body, "Who sends from a link address is not known") {
 		t.Errorf("GET /links before any flow data = %d, want 200 and a note that the senders are not known; body:\n%s", code, body)
 	}
-	s.sends("203.0.113.4/30")
+	s.reportLinkTraffic("203.0.113.4/30")
 	for _, row := range []struct{ who, path, want string }{
 		{"operator/olga", "/links", "1 link still sends from its own address"},
 		{"operator/olga", "/links", `href="/letters?customer=uni-a"`},
@@ -67,13 +67,13 @@ func TestLetters(t *testing.T) {
 
 // TestLinksPageWarnsOfFilteredSender checks that the links page names a customer that still sends
 // from a block whose edge filter already denies traffic.
-func TestFilteredTooEarly(t *testing.T) {
+func TestLinksPageWarnsOfFilteredSender(t *testing.T) {
 	s := newSite(t)
 	block := &pb.ProtectedBlock{Name: "links-4", Purpose: "link-block", Prefixes: []string{"203.0.113.0/29"}}
 	if _, err := s.api.Inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "b", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_ProtectedBlock{ProtectedBlock: block}}}}); err != nil {
 		t.Fatal(err)
 	}
-	s.sends("203.0.113.4/30")
+	s.reportLinkTraffic("203.0.113.4/30")
 	if _, err := s.api.Links.FilterLinks(t.Context(), &pb.FilterLinksRequest{RequestId: "c", Reason: "too early", Block: "links-4", Filter: "denying"}); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestFilteredTooEarly(t *testing.T) {
 
 // TestDailyRateCurve checks that an unlisted day has a rate of zero, that an unknown day is a gap
 // (NaN), and that a single day yields no curve.
-func TestDaysOf(t *testing.T) {
+func TestDailyRateCurve(t *testing.T) {
 	c := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
 	if len(c.Arrives) != 4 || c.Arrives[0] != 8 || c.Arrives[1] != 0 || !math.IsNaN(c.Arrives[2]) || c.Arrives[3] != 1 {
 		t.Errorf("dailyRateCurve() = %v, want [8 0 NaN 1]", c.Arrives)

@@ -48,29 +48,29 @@ func newClinicSite(t *testing.T) (*site, *floodedStore) {
 // TestAddressSearchShowsInboundTraffic checks that searching for an address shows its inbound
 // traffic, that the result is cached, and that a customer does not see the traffic of a nested
 // customer.
-func TestLoadOfAnAddress(t *testing.T) {
+func TestAddressSearchShowsInboundTraffic(t *testing.T) {
 	s, store := newClinicSite(t)
-	s.shows("viewer/vera", "/customers?q=203.0.113.200", "udp/19 replies")
+	s.checkPage("viewer/vera", "/customers?q=203.0.113.200", "udp/19 replies")
 	asked := store.queries.Load()
-	s.shows("operator/olga", "/customers?q=203.0.113.200", "udp/19 replies")
-	s.shows("customer/uni-a/carl", "/customers?q=203.0.113.200", "Inbound traffic is unknown", "!udp/19")
+	s.checkPage("operator/olga", "/customers?q=203.0.113.200", "udp/19 replies")
+	s.checkPage("customer/uni-a/carl", "/customers?q=203.0.113.200", "Inbound traffic is unknown", "!udp/19")
 	if more := store.queries.Load() - asked; more > 0 {
 		t.Errorf("a repeated and a denied request made %d flow queries, want 0", more)
 	}
-	s.shows("customer/uni-a/carl", "/customers?q=203.0.113.0/24", "udp/19 replies", "203.0.113.0/25")
-	s.shows("customer/uni-a/carl", "/", "!The fullest lines")
-	s.shows("viewer/vera", "/customers?q=198.18.0.1", "Inbound traffic is unknown", "no flows")
+	s.checkPage("customer/uni-a/carl", "/customers?q=203.0.113.0/24", "udp/19 replies", "203.0.113.0/25")
+	s.checkPage("customer/uni-a/carl", "/", "!The fullest lines")
+	s.checkPage("viewer/vera", "/customers?q=198.18.0.1", "Inbound traffic is unknown", "no flows")
 }
 
-func TestLinkWithoutFlowsLeavesTheOthersTheirList(t *testing.T) {
+func TestAccessListSkipsLinkWithoutFlows(t *testing.T) {
 	s, _ := newClinicSite(t)
-	s.shows("viewer/vera", "/suggest?target=198.18.0.1,198.18.0.3,203.0.113.5",
+	s.checkPage("viewer/vera", "/suggest?target=198.18.0.1,198.18.0.3,203.0.113.5",
 		"One access list for 3 links", "this link is not covered", "eq 19 198.18.0.3/32", "eq 19 203.0.113.5/32", "!eq 19 198.18.0.1/32")
 }
 
 func TestReportPeriod(t *testing.T) {
 	s := newSite(t)
-	s.shows("viewer/vera", "/report?from=2026-11-01&to=2026-11-30&as=overview", "Until 2026-12-01 00:00:00", "False alarms", "!in detail")
+	s.checkPage("viewer/vera", "/report?from=2026-11-01&to=2026-11-30&as=overview", "Until 2026-12-01 00:00:00", "False alarms", "!in detail")
 	for _, query := range []string{"from=2026-11-02&to=2026-11-01", "from=yesterday&to=2026-11-01", "from=2026-11-01"} {
 		if code, _, _ := s.do("viewer/vera", http.MethodGet, "/report?"+query, nil); code != http.StatusConflict {
 			t.Errorf("GET /report?%s = %d, want 409", query, code)

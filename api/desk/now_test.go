@@ -26,14 +26,14 @@ import (
 )
 
 // pageText returns the text of a page without markup and with normalized whitespace.
-func plain(page string) string {
+func pageText(page string) string {
 	text := html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(page, " "))
 	return strings.Join(strings.Fields(text), " ")
 }
 
 // checkText checks that text contains each of words. A word with the prefix "!" must be absent
 // instead.
-func reads(t testing.TB, text string, words ...string) {
+func checkText(t testing.TB, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if not, ok := strings.CutPrefix(w, "!"); strings.Contains(text, not) == ok {
@@ -43,14 +43,14 @@ func reads(t testing.TB, text string, words ...string) {
 }
 
 // checkPage requests a page as the principal who, and calls checkText on its text.
-func (s *site) shows(who, path string, words ...string) {
+func (s *site) checkPage(who, path string, words ...string) {
 	s.t.Helper()
 	code, body, _ := s.do(who, http.MethodGet, path, nil)
 	if code >= http.StatusInternalServerError || body == "" {
 		// Otherwise the checks for absent words would pass trivially.
 		s.t.Errorf("GET %s as %s = %d, want a status below 500 and a body", path, who, code)
 	}
-	reads(s.t, plain(body), words...)
+	checkText(s.t, pageText(body), words...)
 }
 
 func (s *site) apply(docs ...*pb.Document) {
@@ -69,18 +69,18 @@ func (s *site) start(target, match string, a *pb.Action) {
 
 // fixedAttackList is a traffic client that returns a fixed list from ListAttacks, instead of
 // estimates from a flow store.
-type listed struct {
+type fixedAttackList struct {
 	pb.TrafficServiceClient
 	list *pb.ListAttacksResponse
 }
 
-func (l listed) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
+func (l fixedAttackList) ListAttacks(context.Context, *pb.ListAttacksRequest, ...grpc.CallOption) (*pb.ListAttacksResponse, error) {
 	return l.list, nil
 }
 
 // TestNowPageSummarizesAttacks checks that the home page ("Now") shows which customer is attacked,
 // how much of the attack is stopped, how much legitimate traffic is lost, and what to do next.
-func TestNowAnswers(t *testing.T) {
+func TestNowPageSummarizesAttacks(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Discard: true})
 	estimate := func(state pb.AttackState, code string, passed, lost float64) *pb.Attack {
@@ -146,7 +146,7 @@ func TestNowAnswers(t *testing.T) {
 				list.Unreported = []*pb.MitigationEffect{{Mitigation: "M1", Customer: "uni-a", Effect: row.manual}}
 			}
 			api := *s.api
-			api.Traffic = listed{api.Traffic, list}
+			api.Traffic = fixedAttackList{api.Traffic, list}
 			v, err := showNow(t.Context(), &api, &pageRequest{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil), Now: time.Now()})
 			if err != nil {
 				t.Fatal(err)
@@ -155,7 +155,7 @@ func TestNowAnswers(t *testing.T) {
 			if err := s.desk.pages["GET /{$}"].template.ExecuteTemplate(&b, "main", &frame{User: api.User, At: time.Now(), Page: v}); err != nil {
 				t.Fatal(err)
 			}
-			reads(t, plain(b.String()), row.words...)
+			checkText(t, pageText(b.String()), row.words...)
 		})
 	}
 }
@@ -172,7 +172,7 @@ func (s *site) observeAt(target, id string, vector attack.Vector, bits float64) 
 
 // firstPreviewLink returns the URL of the first preview button that the home page shows to an
 // operator.
-func (s *site) nextStep() string {
+func (s *site) firstPreviewLink() string {
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
 	return html.UnescapeString(regexp.MustCompile(`class="b(?: do)?" href="(/start\?[^"]*)"`).FindStringSubmatch(body)[1])
 }
@@ -183,49 +183,49 @@ func TestEndOfAutomaticMitigation(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Action: &pb.Action{Rate: "10Mbps"}, Quiet: durationpb.New(5 * time.Minute)}}})
 	s.report("a", "203.0.113.9")
-	s.shows("operator/olga", "/", "after the attack renewed automatically")
+	s.checkPage("operator/olga", "/", "after the attack renewed automatically")
 	m := s.mitigation("M1")
 	if r := (mitigationRow{attackStats: sumAttacks(&pb.Attack{}), M: m}); r.Renewed(expectedEnd(m).Add(-time.Second)) {
 		t.Error("Renewed(1s before the expiry) = true, want false")
 	}
 	s.signal(attack.Signal{Source: "flowmon", AttackID: "a", Seq: 2, Kind: attack.SignalEnd})
-	s.shows("operator/olga", "/", "No attack is reported", "M1", "hold-down", "!renewed", "!All quiet")
+	s.checkPage("operator/olga", "/", "No attack is reported", "M1", "hold-down", "!renewed", "!All quiet")
 }
 
 // TestAttackStatusIsUnknownWithoutLeader checks that without a leader, pages show the attack status
 // as unknown instead of claiming that there is no attack.
-func TestStaleAttacks(t *testing.T) {
+func TestAttackStatusIsUnknownWithoutLeader(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
 	paths := []string{"/", "/customers/uni-a", "/attacks", "/attacks/M1"}
 	for _, path := range paths {
-		s.shows("operator/olga", path, "!Attack status is unknown")
+		s.checkPage("operator/olga", path, "!Attack status is unknown")
 	}
 	s.cluster.Lead("")
 	for _, path := range paths {
 		for _, who := range []string{"operator/olga", "customer/uni-a/carl"} {
-			s.shows(who, path, "Attack status is unknown", "!No attack is reported", "!No detector reports", "!0 current", "!No action")
+			s.checkPage(who, path, "Attack status is unknown", "!No attack is reported", "!No detector reports", "!0 current", "!No action")
 		}
 	}
 }
 
 // TestHeadlineReportsProblems checks that the home page's headline reports each kind of problem
 // instead of "All quiet" or "No action is needed".
-func TestHeadlineIsNotCalm(t *testing.T) {
+func TestHeadlineReportsProblems(t *testing.T) {
 	t.Run("full transit circuit", func(t *testing.T) {
 		s := newSite(t)
 		if err := s.cluster.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}}); err != nil {
 			t.Fatal(err)
 		}
-		s.shows("operator/olga", "/", "All quiet", "load unknown")
+		s.checkPage("operator/olga", "/", "All quiet", "load unknown")
 		if _, err := s.api.Upstreams.ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: "transit-a", Rate: "99Gbps"}); err != nil {
 			t.Fatal(err)
 		}
-		s.shows("operator/olga", "/", "Transit circuit transit-a is full", "99Gbps of 100Gbps", "!All quiet", "!healthy")
-		s.shows("operator/olga", "/audit", "Transit circuit transit-a is full")
+		s.checkPage("operator/olga", "/", "Transit circuit transit-a is full", "99Gbps of 100Gbps", "!All quiet", "!healthy")
+		s.checkPage("operator/olga", "/audit", "Transit circuit transit-a is full")
 		s.observe("a", attack.VectorUDPFlood, 90e9)
-		s.shows("operator/olga", "/", "Blackhole 203.0.113.9 at transit-a")
-		s.shows("customer/uni-a/carl", "/", ": checking", "!transit")
+		s.checkPage("operator/olga", "/", "Blackhole 203.0.113.9 at transit-a")
+		s.checkPage("customer/uni-a/carl", "/", ": checking", "!transit")
 	})
 	t.Run("carpet bombing", func(t *testing.T) {
 		s := newSite(t)
@@ -235,70 +235,70 @@ func TestHeadlineIsNotCalm(t *testing.T) {
 		}
 		s.observeAt("203.0.113.100", "again", attack.VectorUDPFlood, 100e6)
 		s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Since: timestamppb.Now()}})
-		s.shows("operator/olga", "/", "needs you", "19 more attacks , 4Gbps in total")
-		s.shows("operator/olga", "/audit", "needs you")
-		s.shows("operator/olga", s.nextStep(), "This would act on 20 addresses", "!The others are not mitigated")
+		s.checkPage("operator/olga", "/", "needs you", "19 more attacks , 4Gbps in total")
+		s.checkPage("operator/olga", "/audit", "needs you")
+		s.checkPage("operator/olga", s.firstPreviewLink(), "This would act on 20 addresses", "!The others are not mitigated")
 	})
 	t.Run("no customer's addresses", func(t *testing.T) {
 		s := newSite(t)
 		s.report("a", "192.0.2.77")
-		s.shows("operator/olga", "/", "A large attack is not mitigated", "2Gbps of attack traffic", "192.0.2.77")
-		s.shows("operator/olga", "/audit", "A large attack is not mitigated")
-		s.shows("customer/uni-a/carl", "/", "All quiet")
+		s.checkPage("operator/olga", "/", "A large attack is not mitigated", "2Gbps of attack traffic", "192.0.2.77")
+		s.checkPage("operator/olga", "/audit", "A large attack is not mitigated")
+		s.checkPage("customer/uni-a/carl", "/", "All quiet")
 	})
 	t.Run("no customer's addresses, in packets", func(t *testing.T) {
 		s := newSite(t)
 		sig := &attack.Signal{Source: "flowmon", AttackID: "a", PacketsPerSecond: 30e6, Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.77/32")}}
 		s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Refused, Reason: reason.TargetNotOfficial.Textf("no customer's")}, time.Now(), incident.Facts{})
-		s.shows("operator/olga", "/", "A large attack is not mitigated", "30Mpps of attack traffic")
+		s.checkPage("operator/olga", "/", "A large attack is not mitigated", "30Mpps of attack traffic")
 	})
 	t.Run("a customer is cut off", func(t *testing.T) {
 		s := newSite(t)
 		s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
-		s.shows("operator/olga", "/", "No action is needed", "!Offline")
+		s.checkPage("operator/olga", "/", "No action is needed", "!Offline")
 		s.start("203.0.113.10", "", &pb.Action{Discard: true})
-		s.shows("operator/olga", "/", "Offline, since all traffic is discarded: 203.0.113.10 .", "!No action")
+		s.checkPage("operator/olga", "/", "Offline, since all traffic is discarded: 203.0.113.10 .", "!No action")
 	})
 	t.Run("a mark stops nothing", func(t *testing.T) {
 		s := newSite(t)
 		s.start("203.0.113.9", "vector udp_flood", &pb.Action{Mark: "cs1"})
 		s.observe("small", attack.VectorUDPFlood, 1e6)
-		s.shows("operator/olga", "/", "1 attack without a rule", "only marks")
+		s.checkPage("operator/olga", "/", "1 attack without a rule", "only marks")
 		s.observe("large", attack.VectorUDPFlood, 40e9)
-		s.shows("operator/olga", "/", ": checking", "!protected")
+		s.checkPage("operator/olga", "/", ": checking", "!protected")
 	})
 	t.Run("observed attacks", func(t *testing.T) {
 		s := newSite(t)
 		s.observe("small", attack.VectorUnknown, 1e6)
-		s.shows("operator/olga", "/", "1 attack without a rule", "!No action")
+		s.checkPage("operator/olga", "/", "1 attack without a rule", "!No action")
 		s.observe("large", attack.VectorUnknown, 40e9)
-		s.shows("operator/olga", "/", ": checking", "40Gbps")
+		s.checkPage("operator/olga", "/", ": checking", "40Gbps")
 		// Even for an unknown vector.
-		s.shows("operator/olga", s.nextStep(), "This would act on 1 address")
+		s.checkPage("operator/olga", s.firstPreviewLink(), "This would act on 1 address")
 	})
 }
 
 // TestLongLivedMitigationPage checks that the page of a mitigation with a lifetime of a year lists
 // the attacks on its targets, shows the date of its end, and shows missing counters as unknown.
-func TestStandingRule(t *testing.T) {
+func TestLongLivedMitigationPage(t *testing.T) {
 	s := newSite(t)
 	const year = 365 * 24 * time.Hour
 	s.apply(&pb.Document{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", MaxLifetime: durationpb.New(year)}}})
-	s.press("operator/olga", "/start?target=203.0.113.0/24&match=src+198.51.100.200/32&do=discard&life=365d&reason=scanner", "/start")
+	s.submitForm("operator/olga", "/start?target=203.0.113.0/24&match=src+198.51.100.200/32&do=discard&life=365d&reason=scanner", "/start")
 	s.observe("a", attack.VectorSYNFlood, 20e9)
-	s.shows("operator/olga", "/attacks/M1",
+	s.checkPage("operator/olga", "/attacks/M1",
 		"1 attack on its targets", "SYN flood", "!No detector reports", "edge1 No counters unknown unknown", time.Now().UTC().Add(year).Format("2006-01-"))
 }
 
 // TestUnknownScrubberStateRaisesAlarm checks that a scrubber whose health is unknown raises the
 // alarm, and that the start form offers it to operators but not to customers.
-func TestScrubber(t *testing.T) {
+func TestUnknownScrubberStateRaisesAlarm(t *testing.T) {
 	s := newSite(t)
 	if err := s.cluster.Put(&policy.PutDocument{Document: &inventory.Scrubber{Name: "dc1"}}); err != nil {
 		t.Fatal(err)
 	}
-	s.shows("operator/olga", "/", "The state of scrubber dc1 is unknown", "!All quiet")
-	s.shows("operator/olga", "/routers", "1 scrubber", "dc1 Unknown")
-	s.shows("operator/olga", "/start", "Divert to a scrubber dc1 (unknown)")
-	s.shows("customer/uni-a/carl", "/start", "!crubber")
+	s.checkPage("operator/olga", "/", "The state of scrubber dc1 is unknown", "!All quiet")
+	s.checkPage("operator/olga", "/routers", "1 scrubber", "dc1 Unknown")
+	s.checkPage("operator/olga", "/start", "Divert to a scrubber dc1 (unknown)")
+	s.checkPage("customer/uni-a/carl", "/start", "!crubber")
 }

@@ -45,7 +45,7 @@ func (s *site) signal(one attack.Signal) {
 
 // submitForm loads page, checks that each text in shown appears above the form with the given
 // action, and submits that form with its prefilled values. It returns the redirect location.
-func (s *site) press(who, page, action string, shown ...string) string {
+func (s *site) submitForm(who, page, action string, shown ...string) string {
 	s.t.Helper()
 	_, body, _ := s.do(who, http.MethodGet, page, nil)
 	above, form, ok := strings.Cut(body, `method="post" action="`+action+`"`)
@@ -73,7 +73,7 @@ func (s *site) press(who, page, action string, shown ...string) string {
 // approved rule, whether one customer is attacked or several, and that each form appears below a
 // description of its effect. The approver starts on the home page or on the approvals page, to
 // which alerts link.
-func TestThreePresses(t *testing.T) {
+func TestAlarmToApprovedRuleTakesThreeClicks(t *testing.T) {
 	for name, attacked := range map[string]int{"one customer": 1, "several customers": 3} {
 		for _, begins := range []string{"/", "/approvals"} {
 			t.Run(name+" from "+begins, func(t *testing.T) {
@@ -97,9 +97,9 @@ func TestThreePresses(t *testing.T) {
 					// First click.
 					preview := html.UnescapeString(link[1])
 					// Second click.
-					s.press("operator/olga", preview, "/start", "This would act on", "10/31 proto")
+					s.submitForm("operator/olga", preview, "/start", "This would act on", "10/31 proto")
 					id := fmt.Sprint("M", i)
-					if to := s.press("approver/amir", begins, "/approvals/"+id+"/approve", "10/31 proto"); to != "/attacks/"+id {
+					if to := s.submitForm("approver/amir", begins, "/approvals/"+id+"/approve", "10/31 proto"); to != "/attacks/"+id {
 						// Third click.
 						t.Errorf("approval redirects to %s, want /attacks/%s", to, id)
 					}

@@ -10,7 +10,7 @@ import (
 
 func TestRoutersShowTheirQualification(t *testing.T) {
 	s := newSite(t)
-	s.shows("operator/olga", "/routers", "Not qualified")
+	s.checkPage("operator/olga", "/routers", "Not qualified")
 	router, _ := s.cluster.State().Router("edge1")
 	for outcome, want := range map[policy.CheckOutcome]string{
 		policy.CheckExact:       "Qualified",
@@ -22,6 +22,6 @@ func TestRoutersShowTheirQualification(t *testing.T) {
 		if err := s.cluster.Put(&policy.PutQualification{Qualification: q}); err != nil {
 			t.Fatal(err)
 		}
-		s.shows("operator/olga", "/routers", want, "measured 2026-05-04")
+		s.checkPage("operator/olga", "/routers", want, "measured 2026-05-04")
 	}
 }

@@ -30,13 +30,13 @@ func TestSearch(t *testing.T) {
 		"203.0.113.4/30":   {"is on a link of"},
 		"192.0.2.0/24":     {"belongs to no customer"},
 	} {
-		s.shows("viewer/vera", "/customers?q="+url.QueryEscape(query), words...)
+		s.checkPage("viewer/vera", "/customers?q="+url.QueryEscape(query), words...)
 	}
 }
 
 // TestPagesHideOtherCustomers checks that lists, searches and reports show a customer its own data,
 // but nothing about other customers, routers, detectors or operators.
-func TestCustomerSeesNoOthers(t *testing.T) {
+func TestPagesHideOtherCustomers(t *testing.T) {
 	s := newSite(t)
 	s.apply(customerDocument("school", "École", "198.51.100.0/26"))
 	s.start("198.51.100.9", "proto udp", &pb.Action{Discard: true})
@@ -46,14 +46,14 @@ func TestCustomerSeesNoOthers(t *testing.T) {
 		"/", "/attacks", "/mitigations", "/customers", "/customers?q=M1", "/customers?q=ecole", "/customers?q=198.51.100.1", "/customers?q=198.51.0.0/16",
 		"/attacks/M1", "/attacks/M1/change", "/attacks/M1/report", "/attacks/M2/report", "/report?days=1", "/policies", "/routers",
 	} {
-		s.shows("customer/uni-a/carl", path, "!École", "!school", "!198.51.100.9", "!198.51.100.10", "!edge1", "!flowmon", "!root")
+		s.checkPage("customer/uni-a/carl", path, "!École", "!school", "!198.51.100.9", "!198.51.100.10", "!edge1", "!flowmon", "!root")
 	}
-	s.shows("customer/uni-a/carl", "/customers?q=198.51.0.0/16", "!belongs to", "!contains")
+	s.checkPage("customer/uni-a/carl", "/customers?q=198.51.0.0/16", "!belongs to", "!contains")
 	for _, path := range []string{"/report?days=1&customer=school", "/mitigations?customer=school"} {
-		s.shows("customer/uni-a/carl", path, "Not found", "!École")
+		s.checkPage("customer/uni-a/carl", path, "Not found", "!École")
 	}
 	for _, path := range []string{"/report?days=1", "/report?days=30&customer=uni-a", "/attacks/M2/report", "/mitigations"} {
-		s.shows("customer/uni-a/carl", path, "M2", "203.0.113.9")
+		s.checkPage("customer/uni-a/carl", path, "M2", "203.0.113.9")
 	}
 }
 
@@ -64,11 +64,11 @@ func TestCustomerSearch(t *testing.T) {
 	school, museum := customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26")
 	school.GetCustomer().Tags, museum.GetCustomer().Contacts = []string{"unpaid"}, []string{"noc@museum.example"}
 	s.apply(school, museum)
-	s.shows("customer/school/eve", "/customers?q=ecole", "1 customer", "École", "!unpaid")
-	s.shows("customer/school/eve", "/customers/school", "École", "!unpaid")
+	s.checkPage("customer/school/eve", "/customers?q=ecole", "1 customer", "École", "!unpaid")
+	s.checkPage("customer/school/eve", "/customers/school", "École", "!unpaid")
 	for _, query := range []string{"unpaid", "ecole+unpaid", "muse", "noc@museum", "198.51.100.70", "198.51.100.64/26", "pe1"} {
-		s.shows("viewer/vera", "/customers?q="+query, "1 customer")
-		s.shows("customer/school/eve", "/customers?q="+query, "Nothing found", "!Museum", "!uni-a", "!belongs to")
+		s.checkPage("viewer/vera", "/customers?q="+query, "1 customer")
+		s.checkPage("customer/school/eve", "/customers?q="+query, "Nothing found", "!Museum", "!uni-a", "!belongs to")
 	}
 }
 
@@ -89,17 +89,17 @@ func TestPaging(t *testing.T) {
 		"/mitigations?page=2":         {"M1,", "!M2,", "!Next page"},
 		"/audit?page=2":               {"Customer/uni-a", "!Mitigation/M51", "Previous page"},
 	} {
-		s.shows("viewer/vera", path, words...)
+		s.checkPage("viewer/vera", path, words...)
 	}
 }
 
 func TestPoliciesPage(t *testing.T) {
 	s := newSite(t)
-	s.shows("viewer/vera", "/policies", "No policy", "No detector is active")
+	s.checkPage("viewer/vera", "/policies", "No policy", "No detector is active")
 	s.apply(
 		&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Vectors: []string{"syn_flood"}, Action: &pb.Action{Rate: "10Mbps"}}}},
 		&pb.Document{Document: &pb.Document_Detector{Detector: &pb.Detector{Name: "fnm", Trust: new(0.5)}}},
 	)
 	s.report("a", "203.0.113.9")
-	s.shows("viewer/vera", "/policies", "2 detectors", "fnm No current report 0.5 0 0", "flowmon Reporting", "SYN flood limit to 10Mbps", "kind: Policy")
+	s.checkPage("viewer/vera", "/policies", "2 detectors", "fnm No current report 0.5 0 0", "flowmon Reporting", "SYN flood limit to 10Mbps", "kind: Policy")
 }

@@ -24,7 +24,7 @@ func (s *site) mitigation(id string) *pb.Mitigation {
 	return m.GetMitigation()
 }
 
-func TestOrderActions(t *testing.T) {
+func TestMitigationFormAction(t *testing.T) {
 	for query, want := range map[string]*pb.Action{
 		"do=rate&rate=5kpps":             {Rate: "5kpps"},
 		"do=discard&rate=5kpps":          {Discard: true},
@@ -46,30 +46,30 @@ func TestOrderActions(t *testing.T) {
 	}
 }
 
-func TestStartRefuses(t *testing.T) {
+func TestStartFormRejectsInvalidInput(t *testing.T) {
 	s := newSite(t)
 	for query, want := range map[string]string{
 		"life=soon": "Lifetime: ", "life=0s": "longer than 0", "life=400d": "lifetime", "do=explode": "none of the choices", "do=policy": "name a vector",
 		"do=redirect": "route target", "do=redirect&redirect=x": "no route target", "vector=syn_flod": "syn_flood", "groups=nowhere": "nowhere",
 	} {
-		s.shows("operator/olga", "/start?target=203.0.113.9&"+query, "This cannot be started", want)
+		s.checkPage("operator/olga", "/start?target=203.0.113.9&"+query, "This cannot be started", want)
 	}
 }
 
 // TestPagesShowSharedRateLimit checks that when several rules share a rate limit, pages show the
 // total limit and not each rule's share.
-func TestOneRate(t *testing.T) {
+func TestPagesShowSharedRateLimit(t *testing.T) {
 	s := newSite(t)
 	const order = "/start?target=203.0.113.0/24&vector=dns_amplification&rate=800Mbps&life=47m&reason=x"
-	s.shows("customer/uni-a/carl", order, "800Mbps", "for 47 min", "!0 routers", "!Redirect")
-	s.press("operator/olga", order, "/start")
+	s.checkPage("customer/uni-a/carl", order, "800Mbps", "for 47 min", "!0 routers", "!Redirect")
+	s.submitForm("operator/olga", order, "/start")
 	if m := s.mitigation("M1"); m.GetLifetime().AsDuration() != 47*time.Minute || len(m.GetRules()) < 2 {
 		t.Fatalf("M1 = %v, want a lifetime of 47m and at least 2 rules", m)
 	}
 	for _, path := range []string{order, "/", "/attacks/M1", "/attacks/M1/change", "/customers/uni-a"} {
 		_, body, _ := s.do("customer/uni-a/carl", http.MethodGet, path, nil)
-		reads(t, plain(body), "800Mbps")
-		for _, rate := range regexp.MustCompile(`[0-9.]+[kMG]bps`).FindAllString(plain(body), -1) {
+		checkText(t, pageText(body), "800Mbps")
+		for _, rate := range regexp.MustCompile(`[0-9.]+[kMG]bps`).FindAllString(pageText(body), -1) {
 			if rate != "800Mbps" {
 				t.Errorf("GET %s shows the rate %s, want only 800Mbps", path, rate)
 			}
@@ -79,11 +79,11 @@ func TestOneRate(t *testing.T) {
 
 // TestChangeMitigationForm checks that the change form extends a mitigation in place, and replaces
 // it with a new one if the action, match or target changes.
-func TestChange(t *testing.T) {
+func TestChangeMitigationForm(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Rate: "50Mbps"})
-	s.shows("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: limit to 50Mbps")
-	s.shows("viewer/vera", "/attacks/M1/change?do=discard", "Role admin or operator can change it")
+	s.checkPage("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: limit to 50Mbps")
+	s.checkPage("viewer/vera", "/attacks/M1/change?do=discard", "Role admin or operator can change it")
 	for _, step := range []struct{ id, query, next, rule string }{
 		{"M1", "do=keep&vector=keep&life=3h", "M1", "dst 203.0.113.9/32 proto udp sport 53 => rate 50Mbps"},
 		{"M1", "do=discard&vector=keep", "M2", "dst 203.0.113.9/32 proto udp sport 53 => discard"},
@@ -92,7 +92,7 @@ func TestChange(t *testing.T) {
 		{"M4", "do=rate&rate=1Gbps&vector=", "M5", "dst 203.0.113.8/31 => rate 1Gbps"},
 	} {
 		path := "/attacks/" + step.id + "/change"
-		if to := s.press("operator/olga", path+"?reason=test&"+step.query, path); to != "/attacks/"+step.next {
+		if to := s.submitForm("operator/olga", path+"?reason=test&"+step.query, path); to != "/attacks/"+step.next {
 			t.Fatalf("change %s redirects to %s, want /attacks/%s", step.query, to, step.next)
 		}
 		m := s.mitigation(step.next)
@@ -100,31 +100,31 @@ func TestChange(t *testing.T) {
 			t.Errorf("after %s: got %v, want it to be the only active mitigation, with rule %q and at least 2h left", step.query, m, step.rule)
 		}
 	}
-	s.shows("operator/olga", "/attacks/M1/change?do=rtbh", "This change is not possible")
+	s.checkPage("operator/olga", "/attacks/M1/change?do=rtbh", "This change is not possible")
 }
 
 // TestApprovalPagesShowPreviewWarnings checks that an approver sees the preview's warnings on both
 // pages that have an approve button.
-func TestApprovalWarns(t *testing.T) {
+func TestApprovalPagesShowPreviewWarnings(t *testing.T) {
 	for vector, warning := range map[attack.Vector]string{attack.VectorACKFlood: "cuts all connections", attack.VectorSYNFlood: "every new TCP connection"} {
 		s := newSite(t)
 		s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "ask", Mode: "approve", Action: &pb.Action{Discard: true}}}})
 		s.reportVector("a", vector, "203.0.113.9")
-		s.shows("approver/amir", "/start?do=discard&target=203.0.113.10&vector="+string(vector), warning)
-		s.shows("approver/amir", "/approvals", warning)
-		s.press("approver/amir", "/", "/approvals/M1/approve", warning)
+		s.checkPage("approver/amir", "/start?do=discard&target=203.0.113.10&vector="+string(vector), warning)
+		s.checkPage("approver/amir", "/approvals", warning)
+		s.submitForm("approver/amir", "/", "/approvals/M1/approve", warning)
 	}
 }
 
 // TestStaleApprovalFormIsRejected checks that a form from an earlier request cannot approve a later
 // request for the same mitigation. It also checks that the description of a long plan is truncated.
-func TestApproveOnlyWhatWasShown(t *testing.T) {
+func TestStaleApprovalFormIsRejected(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "ask", Mode: "approve", Action: &pb.Action{Discard: true}}}})
 	s.report("a", "203.0.113.9")
 	for _, button := range []string{"approve", "break-glass"} {
 		_, body, _ := s.do("admin/root", http.MethodPost, "/approvals/M1/"+button, url.Values{"state": {"M1@earlier"}, "reason": {"x"}})
-		if reads(t, plain(body), "This was not done", "another request"); s.mitigation("M1").GetPhase() != "pending" {
+		if checkText(t, pageText(body), "This was not done", "another request"); s.mitigation("M1").GetPhase() != "pending" {
 			t.Fatalf("after a stale %s form: M1 is not pending, want it pending", button)
 		}
 	}

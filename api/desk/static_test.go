@@ -13,7 +13,7 @@ import (
 // TestStaticFileChecksumsAndSize checks that the vendored files and their licence match the
 // upstream release, and that scripts and styles are served compressed and are small enough for a
 // slow mobile connection.
-func TestStatic(t *testing.T) {
+func TestStaticFileChecksumsAndSize(t *testing.T) {
 	for name, want := range map[string]string{ // htmx.org 4.0.1, from npm: dist, and dist/ext
 		"htmx.min.js":   "a0abb04f2f45a1f89d1d4844023245537e5e6014c87b144553e0607b4cc32130",
 		"hx-sse.min.js": "18ef2761356ec1fe0bb6d92612315b37517a7c1e9856b661c5ae81fef239d103",

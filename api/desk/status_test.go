@@ -7,7 +7,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestNextStepTakesOneAddressFamily(t *testing.T) {
+func TestNextActionUsesOneAddressFamily(t *testing.T) {
 	targets := []string{"192.0.2.1/32", "192.0.2.2/32", "2001:db8::1/128"}
 	var attacks []*pb.Attack
 	for _, target := range targets {

@@ -15,7 +15,7 @@ import (
 
 // TestSuggestionLeadsToPrefilledStartForm checks that a mitigation's page links to the suggestion,
 // which links to a start form with the suggested rule. Customers cannot request suggestions.
-func TestSuggest(t *testing.T) {
+func TestSuggestionLeadsToPrefilledStartForm(t *testing.T) {
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
 	s := newSiteWithFlows(t, &sim.Store{Since: began.Add(-5 * time.Minute), Streams: sim.OfficeWith(began, sim.Reflection())})
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{
@@ -39,13 +39,13 @@ func TestSuggest(t *testing.T) {
 	}
 }
 
-func TestSuggestRefuses(t *testing.T) {
+func TestSuggestPageExplainsErrors(t *testing.T) {
 	s := newSite(t)
 	for target, want := range map[string]string{
-		"203.0.113.9": "no flow store", "203.0.113.5": "no flow store", "100.99.0.1": "official prefixes", "": "no target", hostile: "&lt;script",
+		"203.0.113.9": "no flow store", "203.0.113.5": "no flow store", "100.99.0.1": "official prefixes", "": "no target", scriptMarkup: "&lt;script",
 	} {
 		code, body, _ := s.do("viewer/vera", http.MethodGet, "/suggest?target="+url.QueryEscape(target), nil)
-		if code != http.StatusOK || !strings.Contains(body, want) || strings.Contains(body, hostile) {
+		if code != http.StatusOK || !strings.Contains(body, want) || strings.Contains(body, scriptMarkup) {
 			t.Errorf("GET /suggest for target %q = %d, want 200 with %q and escaped input; body:\n%s", target, code, want, body)
 		}
 	}

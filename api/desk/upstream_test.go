@@ -18,7 +18,7 @@ import (
 
 // TestPagesShowUpstreamLoadAndBlackholes checks that pages show the load of transit circuits and
 // the blackholes at providers, and offer operators further blackholes. Customers see none of this.
-func TestUpstreams(t *testing.T) {
+func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	s := newSite(t)
 	p, now := netip.MustParsePrefix("203.0.113.9/32"), time.Now()
 	if err := s.cluster.Put(

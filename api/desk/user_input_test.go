@@ -9,10 +9,10 @@ import (
 
 // TestAmbiguousInputNeedsConfirmation checks that forms warn about ambiguous rates, dates and
 // matches, and that a match with an ambiguous semicolon starts only after the operator confirms it.
-func TestAmbiguousInputIsQuestioned(t *testing.T) {
+func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto 17; sport 123"}, "do": {"rate"}, "rate": {"8.000Mbps"}, "reason": {"test"}}
-	s.shows("operator/olga", "/start?"+fields.Encode(), "I mean separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
+	s.checkPage("operator/olga", "/start?"+fields.Encode(), "I mean separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "semicolon") {
 		t.Errorf("POST /start without confirmation = %d, want 409 that mentions the semicolon; body: %s", code, body)
 	}
@@ -21,6 +21,6 @@ func TestAmbiguousInputIsQuestioned(t *testing.T) {
 		t.Errorf("POST /start with confirmation = %d, want 303; body: %s", code, body)
 	}
 	fields.Set("match", "proto 17; or sport 123")
-	s.shows("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")
-	s.shows("operator/olga", "/exceptions?rate=8000&end=tomorrow", "write 8000Mbps", "not included")
+	s.checkPage("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")
+	s.checkPage("operator/olga", "/exceptions?rate=8000&end=tomorrow", "write 8000Mbps", "not included")
 }

@@ -23,22 +23,22 @@ import (
 )
 
 // fakeInventory is an inventory service that lists one document of about size bytes.
-type inventory struct {
+type fakeInventory struct {
 	pb.UnimplementedInventoryServiceServer
 	size int
 }
 
-func (i inventory) ListDocuments(context.Context, *pb.ListDocumentsRequest) (*pb.ListDocumentsResponse, error) {
+func (i fakeInventory) ListDocuments(context.Context, *pb.ListDocumentsRequest) (*pb.ListDocumentsResponse, error) {
 	return &pb.ListDocumentsResponse{Documents: []*pb.Document{
 		{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", i.size)}}},
 	}}, nil
 }
 
 // singleConnListener is a listener that accepts the connection that is sent on the channel.
-type oneConn chan net.Conn
+type singleConnListener chan net.Conn
 
 // Accept implements net.Listener.
-func (l oneConn) Accept() (net.Conn, error) {
+func (l singleConnListener) Accept() (net.Conn, error) {
 	if c, ok := <-l; ok {
 		return c, nil
 	}
@@ -46,18 +46,18 @@ func (l oneConn) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener. The server calls it once.
-func (l oneConn) Close() error {
+func (l singleConnListener) Close() error {
 	close(l)
 	return nil
 }
 
 // Addr implements net.Listener.
-func (l oneConn) Addr() net.Addr { return &net.TCPAddr{} }
+func (l singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // TestSlowReaderCompletesAndStalledTimesOut checks that a slow client receives all of a large
 // response, which counts against its limits until it is fully read. A client that hardly reads at
 // all is disconnected.
-func TestSlowReader(t *testing.T) {
+func TestSlowReaderCompletesAndStalledTimesOut(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		size  int           // bytes in the response
@@ -77,7 +77,7 @@ func TestSlowReader(t *testing.T) {
 					return nil
 				})
 				node := grpc.NewServer(grpc.Creds(auth.Credentials(insecure.NewCredentials())))
-				pb.RegisterInventoryServiceServer(node, inventory{size: row.size})
+				pb.RegisterInventoryServiceServer(node, fakeInventory{size: row.size})
 				go func() { _ = node.Serve(inside) }()
 				defer node.Stop()
 				g, err := New(Config{}, Deps{Inside: inside, Logger: slog.New(slog.DiscardHandler)})
@@ -90,7 +90,7 @@ func TestSlowReader(t *testing.T) {
 					r.TLS = &tls.ConnectionState{}
 					g.ServeHTTP(w, r)
 				})}
-				l := make(oneConn, 1)
+				l := make(singleConnListener, 1)
 				near, far := net.Pipe()
 				l <- far
 				go func() { _ = web.Serve(l) }()

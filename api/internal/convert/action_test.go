@@ -14,7 +14,7 @@ import (
 
 // TestActionRoundTrip checks that actionProto encodes each kind of action as expected, and that
 // parseAction restores it.
-func TestActionBothWays(t *testing.T) {
+func TestActionRoundTrip(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	for _, row := range []struct {
 		want   string // the message in text format
@@ -49,7 +49,7 @@ func TestActionBothWays(t *testing.T) {
 	}
 }
 
-func TestBadAction(t *testing.T) {
+func TestParseActionRejectsInvalidActions(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		action *pb.Action

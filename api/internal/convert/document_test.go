@@ -89,7 +89,7 @@ func fillDocument(t *testing.T, v reflect.Value, r *rand.Rand) {
 // TestEveryDocumentFieldRoundTrips checks that every field of every document survives the
 // conversion to protobuf and back, and that the conversion sets every field of the protobuf
 // messages.
-func TestEveryFieldOfDocuments(t *testing.T) {
+func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	told := make(map[protoreflect.FullName]bool)
 	for _, kind := range []inventory.Document{
@@ -109,7 +109,7 @@ func TestEveryFieldOfDocuments(t *testing.T) {
 				d.Carries, d.Group = wanted.Upstream, d.Name
 			}
 			message := DocumentProto(want)
-			noteFields(message.ProtoReflect(), told)
+			recordSetFields(message.ProtoReflect(), told)
 			var found Violations
 			if diff := cmp.Diff(want, documentFrom(&found, message), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 				cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || found.List != nil {
@@ -138,17 +138,17 @@ func TestEveryFieldOfDocuments(t *testing.T) {
 }
 
 // recordSetFields recursively adds the names of the fields that are set in m to told.
-func noteFields(m protoreflect.Message, told map[protoreflect.FullName]bool) {
+func recordSetFields(m protoreflect.Message, told map[protoreflect.FullName]bool) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		told[f.FullName()] = true
 		switch {
 		case f.Message() == nil:
 		case f.IsList():
 			for i := range v.List().Len() {
-				noteFields(v.List().Get(i).Message(), told)
+				recordSetFields(v.List().Get(i).Message(), told)
 			}
 		default:
-			noteFields(v.Message(), told)
+			recordSetFields(v.Message(), told)
 		}
 		return true
 	})
