@@ -209,7 +209,7 @@ func TestRolesOverREST(t *testing.T) {
 			t.Run(string(role)+method, func(t *testing.T) {
 				r := routes[method]
 				path := strings.NewReplacer("{id}", "M99", "{name}", "nobody", "{ref.kind}", "Customer", "{ref.name}", "nobody").Replace(r.path)
-				code, text := truncateList(t, client, r.method, url+path, streams[method])
+				code, text := doEmptyRequest(t, client, r.method, url+path, streams[method])
 				if allowed := rolesByMethod[method][i] != '.'; (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
 					t.Errorf("%s: %s %s = %d (%s), want allowed = %v", role, r.method, path, code, text, allowed)
 				}
@@ -226,16 +226,16 @@ func TestRolesOverREST(t *testing.T) {
 		client := l.httpClient("", "x")
 		for _, method := range want {
 			r := routes[method]
-			if code, text := truncateList(t, client, r.method, url+r.path, streams[method]); code != http.StatusUnauthorized || !strings.Contains(text, "no verified client certificate") {
+			if code, text := doEmptyRequest(t, client, r.method, url+r.path, streams[method]); code != http.StatusUnauthorized || !strings.Contains(text, "no verified client certificate") {
 				t.Errorf("%s without a certificate = %d %s, want 401 with \"no verified client certificate\"", method, code, text)
 			}
 		}
 	})
 }
 
-// truncateList sends a request with an empty body and returns the response's status and body. It
+// doEmptyRequest sends a request with an empty body and returns the response's status and body. It
 // does not read the body of a successful stream, which might never end.
-func truncateList(t *testing.T, c *http.Client, method, url string, stream bool) (int, string) {
+func doEmptyRequest(t *testing.T, c *http.Client, method, url string, stream bool) (int, string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
