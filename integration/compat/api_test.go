@@ -21,7 +21,7 @@ func TestExportedAPI(t *testing.T) {
 	for _, commit := range []string{Level5, Level6, Level7} {
 		for _, change := range breakingChanges(loadModule(t, sourceOf(t, commit)), now) {
 			if !slices.ContainsFunc(growing, func(start string) bool { return strings.HasPrefix(change, start) }) {
-				t.Errorf("since %s: %s", commit, change)
+				t.Errorf("incompatible API change since %s: %s; want none", commit, change)
 			}
 		}
 	}
@@ -43,7 +43,7 @@ func TestMovedNames(t *testing.T) {
 			name = path
 		}
 		if removed && !strings.Contains(string(text), name+"`") {
-			t.Errorf("%s, and %s does not say where it is now", change, notes)
+			t.Errorf("%s; want %s to mention the name and its new location", change, notes)
 		}
 	}
 }

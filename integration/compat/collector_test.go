@@ -56,6 +56,6 @@ func testCollectorData(t *testing.T, commit, pkg string) {
 		Source: netip.MustParseAddr("198.18.0.1"), Protocol: 6, SourcePort: 443, Packets: flows * 200, Bytes: flows * 300_000, Samples: flows * 2, Rate: 100,
 	}}
 	if !slices.Equal(got.Rows, want) {
-		t.Errorf("got %+v, want %+v", got.Rows, want)
+		t.Errorf("Sum() rows = %+v, want %+v", got.Rows, want)
 	}
 }

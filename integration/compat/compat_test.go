@@ -117,7 +117,7 @@ func start(t *testing.T, program, dir, speaker string) *node {
 			}
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the node is not ready: %v", err)
+			t.Fatalf("/readyz did not return 200 within %s, want a ready node; last error: %v", patience, err)
 		}
 		pause(t)
 	}
@@ -251,7 +251,7 @@ func fields(t *testing.T, text []byte) []string {
 		if err := d.Decode(&v); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			t.Fatalf("%v in %q", err, text)
+			t.Fatalf("cannot decode %q as JSON: %v", text, err)
 		}
 		walk("", v)
 	}
@@ -461,7 +461,7 @@ func (n *node) awaitChart(cli, target string) {
 			return
 		}
 		if time.Now().After(deadline) {
-			n.t.Fatalf("the attack on %s has no chart: %s", target, out)
+			n.t.Fatalf("attack show %s has no chart point after the timeout, want one: %s", target, out)
 		}
 	}
 }
@@ -516,7 +516,7 @@ func compareAnswers(t *testing.T, want, got map[string]answer) {
 		g := got[what]
 		g.Fields = slices.DeleteFunc(g.Fields, func(f string) bool { return !slices.Contains(w.Fields, f) })
 		if diff := cmp.Diff(w, g); diff != "" {
-			t.Errorf("%s (-with the server of its time +now):\n%s", what, diff)
+			t.Errorf("%s: response (-want from the old server +got):\n%s", what, diff)
 		}
 	}
 }

@@ -159,7 +159,7 @@ func kept(t *testing.T, file string) []byte {
 			return data
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the speaker keeps %d rules, want those in announced: %v", len(set.GetRoutes()), err)
+			t.Fatalf("the speaker's file has %d rules (error %v), want %d", len(set.GetRoutes()), err, len(announced))
 		}
 		pause(t)
 	}

@@ -135,7 +135,7 @@ func lead(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv
 	})
 	for deadline := time.Now().Add(patience); !c.Status().Leader; pause(t) {
 		if time.Now().After(deadline) {
-			t.Fatalf("the node does not lead: %+v", c.Status())
+			t.Fatalf("Status() = %+v after the timeout, want Leader to be true", c.Status())
 		}
 	}
 	var out bytes.Buffer
@@ -156,7 +156,7 @@ func continueAudit(t *testing.T, dir string, b *controller.Backup, c *controller
 		t.Fatal(err)
 	}
 	if _, wrong := w.Written(); wrong != "" {
-		t.Errorf("the audit files are not continued: %s", wrong)
+		t.Errorf("the audit writer reports %q, want no problem", wrong)
 	}
 	data, err := os.ReadFile(filepath.Join(dir, "audit-000001.jsonl"))
 	if err != nil {
@@ -165,10 +165,10 @@ func continueAudit(t *testing.T, dir string, b *controller.Backup, c *controller
 	var got []*policy.AuditRecord
 	r, err := audit.Verify(func(r *policy.AuditRecord) { got = append(got, r) }, audit.File{Name: "audit", Data: bytes.NewReader(data)})
 	if err != nil || !r.OK() || r.Refused != 1 {
-		t.Errorf("verified: %+v, %v; want all in order and one refusal", r, err)
+		t.Errorf("Verify() = %+v, %v; want an intact chain with one refusal", r, err)
 	}
 	if diff := cmp.Diff(slices.Collect(c.State().AuditFrom(1)), got); diff != "" {
-		t.Errorf("audit (-of the cluster +of the file):\n%s", diff)
+		t.Errorf("audit records (-want from the cluster +got from the file):\n%s", diff)
 	}
 }
 
@@ -201,7 +201,7 @@ func testData(t *testing.T, commit string) {
 		dir := unpack(t, commit)
 		c := open(t, dir, b)
 		if diff := cmp.Diff(want, lead(t, c, b), protocmp.Transform(), term); diff != "" {
-			t.Errorf("records (-written +opened):\n%s", diff)
+			t.Errorf("records from the data directory (-want +got):\n%s", diff)
 		}
 		continueAudit(t, filepath.Join(dir, "audit"), b, c)
 	})
@@ -212,7 +212,7 @@ func testData(t *testing.T, commit string) {
 		}
 		restored := protocmp.IgnoreFields(&raftv1.Member{}, "by", "since")
 		if diff := cmp.Diff(want, lead(t, c, b), protocmp.Transform(), term, restored); diff != "" {
-			t.Errorf("records (-written +restored):\n%s", diff)
+			t.Errorf("records after the restore (-want +got):\n%s", diff)
 		}
 	})
 	t.Run("speaker's file", func(t *testing.T) {
@@ -245,7 +245,7 @@ func testData(t *testing.T, commit string) {
 		}
 		slices.Sort(rules)
 		if diff := cmp.Diff(announced, rules); diff != "" {
-			t.Errorf("rules (-written +announced again):\n%s", diff)
+			t.Errorf("rules loaded from the speaker's file (-want +got):\n%s", diff)
 		}
 		if err := f.Run(ended(t)); err != nil { // which keeps the set once more
 			t.Fatal(err)
@@ -255,17 +255,17 @@ func testData(t *testing.T, commit string) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(&want, &got, protocmp.Transform()); diff != "" {
-			t.Errorf("the file (-as that commit wrote it +as it is written now):\n%s", diff)
+			t.Errorf("rewritten speaker's file (-want +got):\n%s", diff)
 		}
 	})
-	t.Run("order to stay out", func(t *testing.T) {
+	t.Run("drain request", func(t *testing.T) {
 		s, err := bgp.New(bgp.Config{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.251"), OutFile: filepath.Join(unpack(t, commit), "speaker-out.json")},
 			bgp.Deps{Elapsed: func() wanted.Instant { return 0 }})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if o, out := s.Out(); !out || o.Reason != "rules hurt" || o.Trouble != "" {
-			t.Errorf("order %+v, %v", o, out)
+			t.Errorf("Out() = %+v, %v; want a drain request with reason 'rules hurt' and no trouble", o, out)
 		}
 	})
 }

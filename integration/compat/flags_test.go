@@ -12,7 +12,7 @@ func completions(t *testing.T, program string, words ...string) (names []string)
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), program, append([]string{"__complete"}, words...)...).Output()
 	if err != nil {
-		t.Fatalf("%q: %v", words, err)
+		t.Fatalf("completing %q: %v", words, err)
 	}
 	for line := range strings.Lines(string(out)) {
 		if name, _, described := strings.Cut(line, "\t"); described && name != "help" {
@@ -43,7 +43,7 @@ func compareCommands(t *testing.T, old, now string) {
 			got := completions(t, now, words...)
 			for _, name := range completions(t, old, words...) {
 				if !slices.Contains(got, name) {
-					t.Errorf("tidegate %s has lost %s", strings.Join(all[i], " "), name)
+					t.Errorf("completions of tidegate %s = %q, want them to include %s", strings.Join(all[i], " "), got, name)
 				}
 				if !strings.HasPrefix(name, "-") && !slices.Contains(all[i], name) {
 					all = append(all, slices.Concat(all[i], []string{name}))
@@ -52,6 +52,6 @@ func compareCommands(t *testing.T, old, now string) {
 		}
 	}
 	if len(all) < 100 {
-		t.Errorf("only %d commands were compared", len(all))
+		t.Errorf("compared %d commands, want at least 100", len(all))
 	}
 }

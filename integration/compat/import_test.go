@@ -24,18 +24,18 @@ func TestOlderImportKeepsNewerFields(t *testing.T) {
 		old := programs(t, commit).Tidegate
 		want := strings.Replace(complete, "first", commit, 1)
 		if got := applyWith(old, importWith(old, commit)); got != want {
-			t.Errorf("after the import of %s:\n%s\nwant:\n%s", commit, got, want)
+			t.Errorf("document after an import with the CLI of %s:\n%s\nwant:\n%s", commit, got, want)
 		}
 		n.write("customers.yaml", plain)
 		for _, command := range []string{"plan", "apply"} {
 			said := string(n.must(old, "admin", command+" -f customers.yaml"))
 			if !strings.Contains(said, "packet_capacity of uni are kept") {
-				t.Errorf("%s of %s has no caution:\n%s", command, commit, said)
+				t.Errorf("%s with the CLI of %s: want a warning that packet_capacity is kept, got:\n%s", command, commit, said)
 			}
 		}
 	}
 	if got := applyWith(now, plain); strings.Contains(got, "ring") || strings.Contains(got, "ports") {
-		t.Errorf("this version cannot remove the fields:\n%s", got)
+		t.Errorf("after an apply with the current CLI: want the circuit and the ports removed, got:\n%s", got)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestOlderApplyKeepsTestPrefixes(t *testing.T) {
 	n.must(programs(t, Level5).Tidegate, "admin", "apply -f router.yaml")
 	got := string(n.must(now, "admin", "document get Router/edge1"))
 	if !strings.Contains(got, "max_prefix: 4000") || !strings.Contains(got, "203.0.113.240/28") {
-		t.Errorf("after the apply of an older version:\n%s", got)
+		t.Errorf("after an apply with an older CLI: want max_prefix 4000 and the test prefix kept, got:\n%s", got)
 	}
 }
 
@@ -62,6 +62,6 @@ func TestOlderApplyKeepsProbe(t *testing.T) {
 	n.write("customer.yaml", []byte(customer))
 	n.must(programs(t, Level6).Tidegate, "admin", "apply -f customer.yaml")
 	if got := string(n.must(now, "admin", "document get Customer/uni")); !strings.Contains(got, "203.0.113.9") || strings.Contains(got, "ports") {
-		t.Errorf("want the probe address kept, and the ports removed:\n%s", got)
+		t.Errorf("after an apply with an older CLI: want the probe address kept and the ports removed, got:\n%s", got)
 	}
 }

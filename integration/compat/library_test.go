@@ -49,7 +49,7 @@ func testLibraries(t *testing.T, commit string) {
 		now := exported(t, fset, filepath.Join(top, name), imports)
 		for _, one := range exported(t, fset, filepath.Join(p.Source, name), imports) {
 			if !slices.Contains(now, aliases.Replace(one)) {
-				t.Errorf("%s has no %s any more", name, one)
+				t.Errorf("package %s lacks %s, want it still exported", name, one)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func testLibraries(t *testing.T, commit string) {
 		}
 	}
 	if diff := cmp.Diff(was.String(), now.String()); diff != "" {
-		t.Errorf("rules (-with the package of its time +now):\n%s", diff)
+		t.Errorf("rule texts and encodings (-want from the old package +got):\n%s", diff)
 	}
 }
 

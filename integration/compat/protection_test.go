@@ -96,12 +96,12 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 			before := c.mitigated(n, 0)
 			t.Logf("%s mitigates %q", commit, before)
 			if len(before) < len(harmfulFloods())/2 {
-				t.Fatal("that is too few to compare with")
+				t.Fatalf("the old build mitigates %d floods, want at least %d to compare with", len(before), len(harmfulFloods())/2)
 			}
 			checkStated := func(when string, mitigated []string) {
 				for name, want := range map[string]bool{strictFlood: commit == Level4, strictReflection: true, crowdControl: false} {
 					if got := slices.Contains(mitigated, name); got != want {
-						t.Errorf("%s, %s: mitigated is %t, want %t", when, name, got, want)
+						t.Errorf("%s: flood %q mitigated = %t, want %t", when, name, got, want)
 					}
 				}
 			}
@@ -117,19 +117,20 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 				checkStated(when, after)
 				for _, name := range before {
 					if !slices.Contains(after, name) {
-						t.Errorf("%s, %s gets no rule", when, name)
+						t.Errorf("%s: flood %q is not mitigated, want it mitigated as before the upgrade", when, name)
 					}
 				}
 			}
 			compare(1, "before finalize")
 			if code, _ := n.ask(now, "admin", "detector", "observe", "--all", "--reason", "too early"); code == 0 {
-				t.Fatal("a mode was stored before finalize")
+				t.Fatal("detector observe succeeded before finalize, want a non-zero exit code")
 			}
 			for _, command := range []string{"cluster status", "cluster finalize --reason upgraded"} {
 				said := strings.Join(strings.Fields(string(n.must(now, "admin", command))), " ")
 				named := strings.Contains(said, "Policy/strict") && strings.Contains(said, "without a capacity (6): c0-6")
 				if !named || strings.Contains(said, "require: proposal") != (commit == Level4) {
-					t.Errorf("%s gives the wrong advice: %s", command, said)
+					t.Errorf("%s printed %q, want it to name Policy/strict and the 6 customers without a capacity, and to advise 'require: proposal' only after %s",
+						command, said, Level4)
 				}
 			}
 			compare(2, "after finalize")

@@ -27,7 +27,7 @@ func TestRestoreAsRootKeepsTheOwner(t *testing.T) {
 			return err
 		}
 		if stat, ok := info.Sys().(*syscall.Stat_t); !ok || stat.Uid != serviceUser {
-			t.Errorf("%s belongs to root", path)
+			t.Errorf("after the restore, %s has another owner, want UID %d", path, serviceUser)
 		}
 		return nil
 	})

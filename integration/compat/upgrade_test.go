@@ -26,7 +26,7 @@ func (n *node) must(program, role, command string) []byte {
 	n.t.Helper()
 	code, out := n.ask(program, role, strings.Fields(command)...)
 	if code != 0 {
-		n.t.Fatalf("%s: exit code %d: %s", command, code, out)
+		n.t.Fatalf("%s: exit code %d, want 0; output: %s", command, code, out)
 	}
 	return out
 }
@@ -62,12 +62,12 @@ func TestFinalize(t *testing.T) {
 			n.write("inventory.yaml", fmt.Appendf(nil, overlapInventory, port))
 			n.must(old, "admin", "apply -f inventory.yaml")
 			if code, _ := n.ask(old, "operator", "mitigation", "start", "--target", "203.0.113.53", "--match", "proto udp", "--rate", "100Mbps", "--reason", "DNS"); code != 0 {
-				t.Fatalf("the limit is refused with exit code %d", code)
+				t.Fatalf("starting the rate limit: exit code %d, want 0", code)
 			}
 			n.must(old, "detector", "signal send --attack a --target 203.0.113.53 --vector udp_flood")
 			want := read[rules](n, old, "rules")
 			if len(want.Rules) == 0 {
-				t.Fatal("there are no rules")
+				t.Fatal("the old build lists no rules, want at least one")
 			}
 			n.stop()
 
@@ -79,22 +79,22 @@ func TestFinalize(t *testing.T) {
 				n.must(now, "admin", "plan -f imported.yaml")
 				n.must(now, "admin", "apply -f imported.yaml")
 				if got := read[customer](n, now, "customer show uni-b").Document.Capacity; got != want {
-					t.Errorf("capacity %q, want %q", got, want)
+					t.Errorf("capacity of uni-b = %q, want %q", got, want)
 				}
 			}
 			applyImport(capacityBefore)
 			n.must(now, "admin", "cluster finalize --reason upgraded")
 			if got := read[struct{ Level policy.Level }](n, now, "cluster status").Level; got != policy.LevelMax {
-				t.Errorf("level %d, want %d", got, policy.LevelMax)
+				t.Errorf("cluster level after finalize = %d, want %d", got, policy.LevelMax)
 			}
 			applyImport("1Gbps")
 			if diff := cmp.Diff(want, read[rules](n, now, "rules")); diff != "" {
-				t.Errorf("rules (-before the upgrade +finalized):\n%s", diff)
+				t.Errorf("rules after finalize (-want from before the upgrade +got):\n%s", diff)
 			}
 			n.stop()
 			n = start(t, now, n.dir, "in-process")
 			if diff := cmp.Diff(want, read[rules](n, now, "rules --consistent")); diff != "" {
-				t.Errorf("rules (-before the upgrade +after a restart):\n%s", diff)
+				t.Errorf("rules after a restart (-want from before the upgrade +got):\n%s", diff)
 			}
 		})
 	}

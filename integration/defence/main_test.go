@@ -46,7 +46,8 @@ func TestShortBenchmark(t *testing.T) {
 			dir := t.TempDir()
 			runs, err := play(t, row.args, "-record", dir)
 			if s := runs[0].Summary; err != nil || s.Online < row.online || s.Defended < row.defended {
-				t.Errorf("%s: %v: %+v", row.args, err, runs[0].Scores)
+				t.Errorf("%s: %d online, %d defended, error %v; want at least %d and %d, and no error\nscores: %+v",
+					row.args, s.Online, s.Defended, err, row.online, row.defended, runs[0].Scores)
 			}
 			got := filepath.Join(dir, runs[0].recordPath())
 			recordtest.Check(t, got, filepath.Join("testdata", "record", row.name))
@@ -57,7 +58,7 @@ func TestShortBenchmark(t *testing.T) {
 func TestSameSeedSameScores(t *testing.T) {
 	runs, err := play(t, "-set open -only ntp -seed 1,1,2 -seconds 160")
 	if err != nil || !reflect.DeepEqual(runs[0], runs[1]) || reflect.DeepEqual(runs[0].Scores, runs[2].Scores) {
-		t.Errorf("%v: %+v", err, runs)
+		t.Errorf("seeds 1, 1 and 2: error %v, runs %+v; want the first two equal, and different scores for the third", err, runs)
 	}
 }
 
@@ -104,7 +105,7 @@ func TestCESNET(t *testing.T) {
 			got[score.Scenario] = score.Verdict
 		}
 		if !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: %v", r.title(), got)
+			t.Errorf("%s: verdicts = %v, want %v", r.title(), got, want)
 		}
 	}
 	// Without policies nothing is announced, and the control must give that away.
@@ -113,6 +114,6 @@ func TestCESNET(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := play(t, "-seconds 220 -cesnet "+path+" -policies "+policies); !errors.Is(err, errRunFailed) {
-		t.Errorf("a missed control gives %v", err)
+		t.Errorf("run without policies: error = %v, want errRunFailed", err)
 	}
 }

@@ -17,14 +17,14 @@ func TestStatusesInDocs(t *testing.T) {
 	}
 	block := regexp.MustCompile(`(?s)// The statuses of.*?const \(\n(.*?)\n\)`).FindStringSubmatch(string(source))
 	if block == nil {
-		t.Fatal("verdict.go does not declare the statuses")
+		t.Fatal("verdict.go has no const block under the comment 'The statuses of', want one")
 	}
 	constant := regexp.MustCompile(`= "(\w+)" +// (.+)`)
 	var rows [][]string
 	for declaration := range strings.Lines(block[1]) {
 		m := constant.FindStringSubmatch(declaration)
 		if m == nil {
-			t.Fatalf("this is no status with a comment: %s", declaration)
+			t.Fatalf("declaration %q does not match, want a status constant with a trailing comment", declaration)
 		}
 		rows = append(rows, []string{"`" + StatusText(m[1]) + "`", m[2]})
 	}

@@ -25,7 +25,7 @@ func TestFollowersTakeTheLeadersGroup(t *testing.T) {
 	follower.Apply(w.State(), w.step(nil))
 	follower.Tick(w.State(), false, w.now)
 	if all := follower.Snapshot(); len(all) != 2 || all[0].GetGroup() != want || all[1].GetGroup() != want {
-		t.Errorf("want two incidents in group %s: %v", want, all)
+		t.Errorf("follower's Snapshot() = %v, want two incidents in group %s", all, want)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestUninformedLeaderWaitsForTheHistory(t *testing.T) {
 	w.book.Resume(saved, w.now)
 	w.pass(incident.Step)
 	if in := only(t, w.book); in.GetId() != saved.GetIncident().GetId() || in.GetEnded() != nil {
-		t.Errorf("want %s to go on: %v", saved.GetIncident().GetId(), in)
+		t.Errorf("incident = %v, want an ongoing incident with ID %s", in, saved.GetIncident().GetId())
 	}
 }
 
@@ -62,9 +62,9 @@ func TestMergeKeepsAnAttackThatOneNodeMissed(t *testing.T) {
 
 	merged := incident.MergeEntries(missed, complete)
 	if in := merged.GetIncident(); len(in.GetAttacks()) != 2 || events(in, "attack") != 2 {
-		t.Errorf("want both attacks: %v", in)
+		t.Errorf("merged incident = %v, want 2 attacks and 2 attack events", in)
 	}
 	if !proto.Equal(merged, incident.MergeEntries(complete, merged)) || !proto.Equal(merged, incident.MergeEntries(missed, merged)) {
-		t.Error("the nodes do not converge")
+		t.Error("merging either copy into the merged entry changed it, want it unchanged")
 	}
 }

@@ -41,10 +41,10 @@ func TestOneAttackCountsOnce(t *testing.T) {
 	}{
 		{"three collectors", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", dns, 3, host}, {"flows", "flows-c", dns, 1, host}}, []float64{3}, 3},
 		{"collectors disagree on the vector", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", ntp, 3, host}}, []float64{3}, 3},
-		{"two detectors, one vague", []report{{"a", "1", dns, 2, host}, {"b", "1", udp, 3, host}}, []float64{3}, 3},
+		{"two detectors, one with a generic vector", []report{{"a", "1", dns, 2, host}, {"b", "1", udp, 3, host}}, []float64{3}, 3},
 		{"two vectors of one detector", []report{{"a", "1", dns, 2, host}, {"a", "2", ntp, 3, host}}, []float64{3, 2}, 5},
 		{"two hosts", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", dns, 3, other}}, []float64{3, 2}, 5},
-		{"a carpet and its hosts", []report{{"a", "1", dns, 4, all}, {"b", "1", dns, 2, host}, {"b", "2", dns, 3, other}}, []float64{5}, 5},
+		{"a prefix and two of its hosts", []report{{"a", "1", dns, 4, all}, {"b", "1", dns, 2, host}, {"b", "2", dns, 3, other}}, []float64{5}, 5},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -59,7 +59,7 @@ func TestOneAttackCountsOnce(t *testing.T) {
 				t.Errorf("rows (-want +got):\n%s", diff)
 			}
 			if bits, _ := incident.Total(w.book.Attacks(w.State(), w.now)); bits != tc.total*1e9 {
-				t.Errorf("total %v, want %v Gbit/s", bits, tc.total)
+				t.Errorf("TotalRate() = %v bit/s, want %v Gbit/s", bits, tc.total)
 			}
 		})
 	}
@@ -83,7 +83,7 @@ func TestReportOfADeadCollectorEndsWithTheOthers(t *testing.T) {
 	w.report("flows", "flows-running", attack.VectorDNSAmplification, 3, attack.SignalUpdate, target)
 	w.now = w.now.Add(time.Minute)
 	if diff := cmp.Diff([]string{"flows-running", "flows-unrelated"}, listed()); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("attack IDs a minute after the end (-want +got):\n%s", diff)
 	}
 }
 
@@ -95,13 +95,13 @@ func TestPeakOfThreeCollectors(t *testing.T) {
 	w.step(nil)
 	m, _ := w.State().Mitigation(1)
 	if h := w.book.History(m).GetSummary(); h.GetPeakBitsPerSecond() != 3e9 {
-		t.Errorf("peak %v, want 3e9", h.GetPeakBitsPerSecond())
+		t.Errorf("peak after three reports of 3 Gbit/s = %v, want 3e9", h.GetPeakBitsPerSecond())
 	}
 
 	w.now = w.now.Add(time.Minute) // two of them have died
 	w.report("flows", "flows-0", attack.VectorDNSAmplification, 1, attack.SignalUpdate, "203.0.113.10/32")
 	if rows := w.book.Rows(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
-		t.Errorf("rows %+v, want one of 1 Gbit/s", rows)
+		t.Errorf("Rows() = %+v, want one attack of 1 Gbit/s", rows)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestPartsAreOneRow(t *testing.T) {
 	w.send(attack.Signal{AttackID: "a-limit", PartOf: "a", Vector: attack.VectorNTPAmplification})
 	rows := w.book.Rows(w.State(), "", w.now)
 	if len(rows) != 1 || rows[0].Inbound != 3e9 {
-		t.Fatalf("rows %+v, want one of 3 Gbit/s", rows)
+		t.Fatalf("Rows() = %+v, want one attack of 3 Gbit/s", rows)
 	}
 	if diff := cmp.Diff([]policy.MitigationID{1, 2}, rows[0].Mitigations); diff != "" {
 		t.Errorf("mitigations (-want +got):\n%s", diff)
@@ -156,7 +156,7 @@ func TestPreparedRules(t *testing.T) {
 			attack.Signal{AttackID: "a", Inseparable: true, Doubtful: true, Proposal: limit},
 			[]row{{reason.Doubtful, false, []string{start + "--rate 90Mbps --reason 'prepared rule'"}}},
 		},
-		{"nothing helps", attack.Signal{AttackID: "a", Inseparable: true}, []row{{reason.NoSafeRule, true, nil}}},
+		{"inseparable, no proposal", attack.Signal{AttackID: "a", Inseparable: true}, []row{{reason.NoSafeRule, true, nil}}},
 		{
 			"observe mode",
 			attack.Signal{AttackID: "flows-a", Drill: true, Signatures: []attack.Signature{{Match: udp}}},
@@ -183,7 +183,7 @@ func TestPreparedRules(t *testing.T) {
 				got = append(got, one)
 			}
 			if diff := cmp.Diff(tc.want, got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("listed attacks (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -44,7 +44,7 @@ func only(t *testing.T, store *incident.Store) *pb.Incident {
 	t.Helper()
 	all := store.Snapshot()
 	if len(all) != 1 {
-		t.Fatalf("%d incidents: %v", len(all), all)
+		t.Fatalf("got %d incidents, want 1: %v", len(all), all)
 	}
 	return store.Incident(all[0].GetId(), true)
 }
@@ -76,13 +76,13 @@ func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 		t.Errorf("attacks, targets, vectors and events (-want +got):\n%s", diff)
 	}
 	if !in.GetBegan().AsTime().Equal(began) || !in.GetMitigated().AsTime().Equal(began) || in.GetPeakBitsPerSecond() != phases*1e9 {
-		t.Errorf("%v", w.book.Snapshot())
+		t.Errorf("incidents = %v, want one that began and was mitigated at %v, with peak %g", w.book.Snapshot(), began, phases*1e9)
 	}
 	w.pass(incident.ResumeWithin)
 	w.report("d", "next", attack.VectorDNSAmplification, 1, attack.SignalStart, victim)
 	w.pass(incident.Step)
 	if only(t, w.book).GetId() == in.GetId() {
-		t.Error("an attack after a long break continues the incident")
+		t.Errorf("attack after a pause of ResumeWithin continues incident %s, want a new incident", in.GetId())
 	}
 }
 
@@ -100,7 +100,7 @@ func TestTwoVectorsOnOneHost(t *testing.T) {
 		got = append(got, fmt.Sprint(a.GetVector(), a.GetMitigations(), format.Rate(a.GetPeakBitsPerSecond())))
 	}
 	if diff := cmp.Diff([]string{"5Gbps", "dns_amplification[M1]3Gbps", "ntp_amplification[M2]2Gbps"}, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("incident peak and attack summaries (-want +got):\n%s", diff)
 	}
 }
 
@@ -117,12 +117,12 @@ func TestADetectorsWordsSetNoState(t *testing.T) {
 		}
 		verdicts, err := w.Node("n1").Report(t.Context(), "detector/d", []attack.Signal{s})
 		if err != nil || !strings.Contains(verdicts[0].Reason.Text, s.Explanation) {
-			t.Fatalf("%+v, %v", verdicts, err)
+			t.Fatalf("Report() = %+v, %v; want a reason that contains %q and no error", verdicts, err, s.Explanation)
 		}
 		verdicts[0].Omitted += omitted
 		w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
 		if got := w.book.Rows(w.State(), "", w.now)[0]; got.State != want {
-			t.Errorf("with %q omitted: %+v", omitted, got.Status)
+			t.Errorf("with Omitted = %q: status = %+v, want state %d", omitted, got.Status, want)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestAnAttackBetweenTwoTicksIsRecorded(t *testing.T) {
 	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
 	w.pass(2 * incident.Step)
 	if in := only(t, w.book); in.GetEnded() == nil || in.GetPeakBitsPerSecond() != 3e9 {
-		t.Errorf("%v", in)
+		t.Errorf("incident = %v, want it ended, with peak 3e9", in)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestHarmlessSurges(t *testing.T) {
 		w.observe(attack.Signal{AttackID: "a", BitsPerSecond: row.bits}, reason.Reason{Code: reason.Doubtful}, row.facts)
 		w.pass(incident.Step)
 		if in := only(t, w.book); (in.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS) != row.harmless {
-			t.Errorf("%s: %v", name, in.GetKind())
+			t.Errorf("%s: kind = %v, want harmless = %t", name, in.GetKind(), row.harmless)
 		}
 	}
 }
@@ -173,7 +173,7 @@ func TestObservedAttackKeepsItsVerdict(t *testing.T) {
 		w.pass(incident.Step)
 	}
 	if in := only(t, w.book); in.GetWhy() != "observe mode: it would have been mitigated" || !in.GetObserveMode() {
-		t.Errorf("%v", in)
+		t.Errorf("incident = %v, want observe mode and the explanation of the first signal (would have been mitigated)", in)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	node.Apply(w.State(), w.step(nil))
 	node.Tick(w.State(), false, w.now)
 	if id := only(t, node).GetId(); id != want.GetId() {
-		t.Fatalf("the follower has %s, want %s", id, want.GetId())
+		t.Fatalf("incident ID on the follower = %s, want %s", id, want.GetId())
 	}
 	node.Resume(w.book.Unsaved(true)[0], w.now)
 	w.book = node
@@ -200,7 +200,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	want.UnknownFor.Seconds += 60
 	ignore := protocmp.IgnoreFields(want, "followed")
 	if diff := cmp.Diff(want, only(t, node), protocmp.Transform(), ignore); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("incident on the new leader (-want +got):\n%s", diff)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
 		follower.Tick(w.State(), false, w.now.Add(i*incident.Step))
 	}
 	if extended := follower.Unsaved(true)[0].GetIncident().GetEnded().AsTime().Sub(w.now); extended > 30*time.Second {
-		t.Errorf("it has extended the incident by %s", extended)
+		t.Errorf("without updates from the leader, the follower extended the incident by %s, want at most 30s", extended)
 	}
 }
 
@@ -227,7 +227,7 @@ func TestDeleteSources(t *testing.T) {
 	}
 	incident.DeleteSources(in)
 	if want := "at 03:10:00, dst 203.0.113.10/32 src (deleted), (deleted). src (deleted): (deleted): 1.5Gbps"; in.GetWhy() != want {
-		t.Errorf("got %q", in.GetWhy())
+		t.Errorf("after DeleteSources: Why = %q, want %q", in.GetWhy(), want)
 	}
 }
 
@@ -250,7 +250,7 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 	for _, want := range []float64{2e9, 4e9} { // it has not moved after all
 		w.pass(incident.Step)
 		if peak := only(t, w.book).GetPeakBitsPerSecond(); peak != want {
-			t.Errorf("the peak is %g, want %g", peak, want)
+			t.Errorf("incident peak = %g, want %g", peak, want)
 		}
 	}
 }
@@ -268,7 +268,7 @@ func TestAManualMitigationOpensAnIncident(t *testing.T) {
 		w.pass(time.Minute)
 	}
 	if in := only(t, w.book); incident.Outcome(in) != "manual rule" || in.GetEnded() == nil || events(in, "mitigation") != 2 {
-		t.Errorf("%v", in)
+		t.Errorf("incident = %v, want it ended, with outcome 'manual rule' and 2 mitigation events", in)
 	}
 }
 
@@ -279,6 +279,6 @@ func TestHarmKeepsAnIncidentInTheTrial(t *testing.T) {
 	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: "203.0.113.99/32", Since: timestamppb.New(w.now)}})
 	w.pass(incident.Step)
 	if in := only(t, w.book); !in.GetObserveMode() {
-		t.Errorf("%v", in)
+		t.Errorf("incident = %v, want ObserveMode to be true", in)
 	}
 }

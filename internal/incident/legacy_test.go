@@ -19,7 +19,7 @@ func TestSameAttackOfSeveralCollectors(t *testing.T) {
 		"4711":                                   false,
 	} {
 		if got := incident.HasID(&pb.Attack{AttackId: listed}, id); got != want {
-			t.Errorf("%s is the same attack: %t, want %t", id, got, want)
+			t.Errorf("HasID(attack %s, %q) = %t, want %t", listed, id, got, want)
 		}
 	}
 }
@@ -35,11 +35,11 @@ func TestFactsOfASignal(t *testing.T) {
 		"an older collector": {
 			&pb.Signal{AttackId: "flows-203.0.113.9-1798677957-d475", Drill: true}, incident.Facts{AllVectors: true, ObserveMode: true},
 		},
-		"any detector in observe mode": {&pb.Signal{AttackId: "7", Drill: true, ObserveMode: true}, incident.Facts{ObserveMode: true}},
-		"nonsense":                     {&pb.Signal{Contradiction: "<b>", MeasuredCapacityBitsPerSecond: math.NaN()}, incident.Facts{}},
+		"any detector in observe mode":       {&pb.Signal{AttackId: "7", Drill: true, ObserveMode: true}, incident.Facts{ObserveMode: true}},
+		"invalid contradiction and capacity": {&pb.Signal{Contradiction: "<b>", MeasuredCapacityBitsPerSecond: math.NaN()}, incident.Facts{}},
 	} {
 		if got := incident.FactsOf(row.signal); got != row.want {
-			t.Errorf("%s: %+v, want %+v", name, got, row.want)
+			t.Errorf("%s: FactsOf() = %+v, want %+v", name, got, row.want)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func TestMigratedIncidentRemembersItsRules(t *testing.T) {
 	for _, first := range []*pb.Attack{{State: pb.AttackState_ATTACK_STATE_HELD}, {WhyCode: string(incident.GetsThroughCode)}} {
 		all := incident.FromSummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})
 		if len(all) != 1 || !incident.HadRules(all[0]) {
-			t.Errorf("%v", all)
+			t.Errorf("first attack %v: FromSummaries() = %v, want one incident for which HadRules is true", first, all)
 		}
 	}
 }

@@ -99,7 +99,7 @@ func TestALateMarkHidesNoAttack(t *testing.T) {
 	w.pass(incident.Step)
 	wantPeaks(t, w.book, "2")
 	if got := incident.FalseAlarmCount(w.book.Snapshot()[0]); got != 1 {
-		t.Errorf("%d false alarms, want 1", got)
+		t.Errorf("FalseAlarmCount() = %d, want 1", got)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestAFalseAlarmDuringAnAttack(t *testing.T) {
 	}
 	incident.WithholdLegitimate(in, in)
 	if got := in.GetSources(); got.GetWithheld() != 2 || got.GetSources()[0].GetSourcePort() != 123 {
-		t.Errorf("want only the NTP server: %v", got)
+		t.Errorf("sources = %v, want 2 withheld, leaving the NTP server (source port 123)", got)
 	}
 }
 

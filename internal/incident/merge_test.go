@@ -31,7 +31,7 @@ func checkRules[M proto.Message](t *testing.T, rules []mergeRule[M]) {
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if n := count[string(fields.Get(i).Name())]; n != 1 {
-			t.Errorf("%s has %d merge rules: give it one in merge_rules.go", fields.Get(i).FullName(), n)
+			t.Errorf("%s has %d merge rules, want exactly 1 in merge_rules.go", fields.Get(i).FullName(), n)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func checkLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.HistoryE
 		"free of side effects": {before, a},
 	} {
 		if !proto.Equal(sides[0], sides[1]) {
-			t.Fatalf("seed %d: the union is not %s:\n%s", seed, law, cmp.Diff(sides[0], sides[1], protocmp.Transform()))
+			t.Fatalf("seed %d: MergeEntries is not %s; want no difference between:\n%s", seed, law, cmp.Diff(sides[0], sides[1], protocmp.Transform()))
 		}
 	}
 	return ab
@@ -164,10 +164,10 @@ func TestPropertyUnion(t *testing.T) {
 		full := checkLaws(t, seed, g.incident(many), g.incident(many), g.incident(many)).GetIncident()
 		got := []int{len(full.GetTargets()), len(full.GetAttacks()), len(full.GetTimeline()), len(full.GetSources().GetSources())}
 		if want := []int{maxListLength, storedVersions * maxListLength, storedVersions * maxEvents, storedVersions * maxSources}; !slices.Equal(got, want) {
-			t.Errorf("seed %d: the lists have %v elements, and the limits are %v", seed, got, want)
+			t.Errorf("seed %d: numbers of targets, attacks, events and sources = %v, want the limits %v", seed, got, want)
 		}
 		if shown := len(Present(nil, full).GetSources().GetSources()); shown != maxSources {
-			t.Errorf("seed %d: %d sources are shown", seed, shown)
+			t.Errorf("seed %d: Consolidate() has %d sources, want %d", seed, shown, maxSources)
 		}
 	}
 }
@@ -186,7 +186,7 @@ func TestUnionPrefersSampledPoints(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff([]float64{3, 3, 3, 3, 3, 3, 9, 9, 9, 9, 9, 9}, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("arriving rates in the merged chart (-want +got):\n%s", diff)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestLateMarkInAnyOrder(t *testing.T) {
 	} {
 		all := MergeEntries(checkLaws(t, 0, marked, parts[0], parts[1]), parts[1])
 		if got := Present(nil, all.GetIncident()).GetMark(); got.GetBy() != want {
-			t.Errorf("the mark is %v, want one by %s", got, want)
+			t.Errorf("mark after merging = %v, want one by %s", got, want)
 		}
 	}
 }
@@ -226,7 +226,7 @@ func TestMarksEndedByAnEarlierVersion(t *testing.T) {
 			Mark: &pb.IncidentMark{By: "tidegate", At: atMinute(1), Reason: why},
 		})
 		if FalseAlarmCount(in) != falseAlarms || in.GetPeakBitsPerSecond() != 9 || in.GetPeakPacketsPerSecond() != 2 {
-			t.Errorf("want %d false alarms and the stored peaks: %v", falseAlarms, in)
+			t.Errorf("mark reason %q: Consolidate() = %v, want %d false alarms and peaks of 9 bit/s and 2 packets/s", why, in, falseAlarms)
 		}
 	}
 }
@@ -246,7 +246,7 @@ func TestUnionWithholdsWhatEitherNodeSaw(t *testing.T) {
 		in := Present(part(smaller), part(&pb.SampledSource{Destination: "203.0.113.2", FirstSeen: atMinute(3), Bytes: 9000}))
 		WithholdLegitimate(in, in)
 		if got := in.GetSources(); got.GetWithheld() != 1 || len(got.GetSources()) > 0 {
-			t.Errorf("want the source withheld: %v", got)
+			t.Errorf("sources = %v, want 1 withheld and none listed", got)
 		}
 	}
 }

@@ -51,26 +51,26 @@ func TestHistorySurvivesRestart(t *testing.T) {
 	after := w.restarted()
 	h := w.history(after, 1)
 	if len(h.GetPoints()) != 75 || h.GetStep().AsDuration() != 40*time.Second {
-		t.Fatalf("%d points of %v", len(h.GetPoints()), h.GetStep())
+		t.Fatalf("history of M1 has %d points with step %v, want 75 points with step 40s", len(h.GetPoints()), h.GetStep())
 	}
 	if s := h.GetSummary(); s.GetPeakBitsPerSecond() != 42e9 || math.Abs(s.GetPassedShare()-0.02) > 1e-6 || s.LegitimateLostShare != nil {
-		t.Errorf("the summary is %v", s)
+		t.Errorf("summary = %v, want peak 42e9, passed share 0.02 and no legitimate lost share", s)
 	}
 	for i, want := range map[int]float64{0: 2e9, 39: 2e9, 40: 10e9, 74: 10e9} {
 		if p := h.GetPoints()[i]; math.Abs(p.GetArrives()/want-1) > 0.01 || p.ServiceLostShare != nil {
-			t.Errorf("point %d is %+v", i, p)
+			t.Errorf("point %d = %+v, want arrives within 1%% of %g and no service lost share", i, p, want)
 		}
 	}
 	if diff := cmp.Diff(curve(w.book, "", 0, 24*time.Hour, w.now), curve(after, "", 0, 24*time.Hour, w.now)); diff != "" {
-		t.Errorf("24 hours (-want +got)\n%s", diff)
+		t.Errorf("24-hour curve after the restart (-want +got)\n%s", diff)
 	}
 	start, _, points := after.Curve("", 1, time.Minute, w.now.Add(30*time.Second))
 	after.FillFromHistory(h, start, points)
 	if points[2].Arrives < 9e9 || points[3].Arrives != incident.Unknown {
-		t.Errorf("the last minute, half of it after the stop: %v", points)
+		t.Errorf("curve of a minute whose second half is after the stop = %v, want Arrives >= 9e9 at point 2 and Unknown at point 3", points)
 	}
 	if after.History(&policy.Mitigation{ID: 1, Created: w.now}) != nil {
-		t.Error("another mitigation with the same id has its history")
+		t.Error("History() of a later mitigation that reuses ID 1 is not nil, want nil")
 	}
 }
 
@@ -86,7 +86,7 @@ func TestMatchedShareIsKept(t *testing.T) {
 		w.step(nil)
 	}
 	if s := w.history(w.restarted(), 1).GetSummary(); math.Abs(s.GetMatchedShare()-0.95) > 1e-9 {
-		t.Errorf("%v", s)
+		t.Errorf("summary = %v, want matched share 0.95", s)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestLargeObservedAttackHits(t *testing.T) {
 		s := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, BitsPerSecond: row.bits}
 		w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: row.why}}, w.now, incident.Facts{})
 		if got := w.book.List(w.State(), "", w.now)[0]; got.State != incident.Observed || got.Hit != row.want {
-			t.Errorf("%s: state %d, hit %v", row.name, got.State, got.Hit)
+			t.Errorf("%s: State = %d, Hit = %v; want %d (Observed), %v", row.name, got.State, got.Hit, incident.Observed, row.want)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestPartlyUnknownCount(t *testing.T) {
 	w.now = w.now.Add(incident.Step)
 	w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
 	if got := w.book.List(w.State(), "", w.now)[0]; got.State != incident.Unproven || got.Share != incident.Unknown {
-		t.Errorf("%+v", got.Status)
+		t.Errorf("status = %+v, want State Unproven and Share Unknown", got.Status)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestSmallObservedAttacksAddUp(t *testing.T) {
 			w.book.Publish(incident.Effects{Attacks: effects})
 		}
 		if got := w.book.List(w.State(), "", w.now); got[0].Hit != row.want || got[1].Hit != row.want {
-			t.Errorf("%s: hit %v and %v", row.name, got[0].Hit, got[1].Hit)
+			t.Errorf("%s: Hit = %v and %v, want %v for both", row.name, got[0].Hit, got[1].Hit, row.want)
 		}
 	}
 }
@@ -179,7 +179,8 @@ func TestCountersAndEstimate(t *testing.T) {
 		follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
 		got, points := follower.List(w.State(), "", w.now)[0], curve(follower, "", 1, incident.Step, w.now)
 		if got.State != row.want || got.Estimated != row.estimated || got.Inbound != 10e9 || points[0] != row.curve {
-			t.Errorf("%v passes: %+v, %v", row.passed, got.Status, points)
+			t.Errorf("estimated passed share %v: status = %+v, curve = %v; want State %d, Estimated %t, Inbound 10e9 and curve %s",
+				row.passed, got.Status, points, row.want, row.estimated, row.curve)
 		}
 	}
 }

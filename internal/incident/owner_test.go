@@ -40,7 +40,7 @@ func TestWhoseAnObservedIncidentIs(t *testing.T) {
 		needed := in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 		got := fmt.Sprintf("customer=%s link=%s infrastructure=%t person=%t", in.GetCustomer(), in.GetLink(), in.GetInfrastructure(), needed)
 		if got != want {
-			t.Errorf("%s: %s, want %s", target, got, want)
+			t.Errorf("incident for target %s: got %q, want %q", target, got, want)
 		}
 	}
 }

@@ -31,23 +31,23 @@ func TestPreparedRulesOfManyTargets(t *testing.T) {
 	listed := func() incident.MergedAttack { return w.book.Rows(w.State(), "", w.now)[0] }
 	order := listed().Prepared.PreparedRules(w.State())
 	if order == nil || !slices.Equal(order.Targets, targets) {
-		t.Fatalf("order %+v, want one for %v", order, targets)
+		t.Fatalf("PreparedRules() = %+v, want rules for the targets %v", order, targets)
 	}
 	order.Matches = []string{"proto udp sport 53", "frag is-fragment"}
 	if got, want := order.Match(), "ipv4 proto udp sport 53; ipv4 frag is-fragment"; got != want {
-		t.Errorf("matches that could be read as one: %q, want %q", got, want)
+		t.Errorf("Match() of two matches = %q, want them kept separate as %q", got, want)
 	}
 	if got, want := order.Command("a"), "tidegate mitigation start --prepared 'a' --reason 'prepared rule'"; got != want {
-		t.Errorf("command %q, want %q", got, want)
+		t.Errorf("Command() = %q, want %q", got, want)
 	}
 	for _, started := range [][]netip.Prefix{targets[:incident.MaxTargets], targets} {
 		request := &decide.StartRequest{Targets: started, Match: udp, Action: order.Action}
 		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request})
 		if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
-			t.Fatalf("%v %+v", err, out.Decision.Verdict)
+			t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 		}
 		if answered, want := listed().Prepared == nil, len(started) == len(targets); answered != want {
-			t.Errorf("with %d targets mitigated: answered %v, want %v", len(started), answered, want)
+			t.Errorf("with %d targets mitigated: (Prepared == nil) = %v, want %v", len(started), answered, want)
 		}
 	}
 }

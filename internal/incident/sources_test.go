@@ -32,7 +32,7 @@ func TestLegitimateSenderIsWithheldWhateverItSentFirst(t *testing.T) {
 		in := &pb.Incident{Targets: []string{"203.0.113.10/31"}, FalseAlarms: []string{"M1"}, Attacks: []*pb.AttackSummary{{Attack: survey}}, Sources: all.proto()}
 		WithholdLegitimate(in, in)
 		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() != attacker.Source.String() {
-			t.Errorf("%s: want only the attacker: %v", name, got)
+			t.Errorf("%s: sources = %v, want only %s", name, got, attacker.Source)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func newWorld(t *testing.T) *world {
 		},
 	}}})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		t.Fatalf("%v %+v", err, out.Decision)
+		t.Fatalf("applying the inventory: error %v, decision %+v; want it accepted", err, out.Decision)
 	}
 	return w
 }
@@ -105,30 +105,30 @@ func TestListFollowsChanges(t *testing.T) {
 			got = append(got, fmt.Sprint(format.KnownRate(a.Bits), " ", a.Why.Code))
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("after %s (-want +got)\n%s", after, diff)
+			t.Errorf("List() after %s (-want +got)\n%s", after, diff)
 		}
 		if len(first) > 0 && &first[0] != &again[0] {
-			t.Errorf("after %s the list is made twice", after)
+			t.Errorf("after %s: two calls of List returned different slices, want the cached one", after)
 		}
 	}
 	follower := incident.New(incident.Config{})
 	w.report("a", "1", "dns_amplification", 40, attack.SignalStart, "203.0.113.10/32")
 	lists(w.book, "a start", "40Gbps no_evidence")
-	lists(follower, "no news")
+	lists(follower, "no update")
 	sig := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalUpdate, BitsPerSecond: 50e9}
 	w.book.Add(w.State(), &sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, w.now, incident.Facts{})
 	lists(w.book, "a report that changes no State", "50Gbps no_evidence")
 	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
 	lists(w.book, "a step", "50Gbps held")
-	lists(follower, "news", "50Gbps held")
+	lists(follower, "an update from the leader", "50Gbps held")
 	w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
-	lists(w.book, "a look at the routers", "50Gbps unreached")
+	lists(w.book, "SetUnreached", "50Gbps unreached")
 	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	lists(w.book, "a withdrawal", "50Gbps "+string(reason.MitigationOver))
 	w.now = w.now.Add(2 * time.Hour)
-	lists(w.book, "the lifetime")
+	lists(w.book, "the report has expired")
 }
 
 // TestCurves: what arrives and gets through, and what is not known.
@@ -156,20 +156,20 @@ func TestCurves(t *testing.T) {
 		id       policy.MitigationID
 		want     []string
 	}{
-		{"all together", "", 0, []string{"-/-", "0/0", "43/-", "43/7", "23/3", "3/1", "1/1"}},
+		{"all traffic", "", 0, []string{"-/-", "0/0", "43/-", "43/7", "23/3", "3/1", "1/1"}},
 		{"a mitigation", "", 1, []string{"-/-", "-/-", "40/-", "40/4", "20/0", "2/0", "-/-"}},
 		{"its customer", "uni-a", 0, []string{"-/-", "0/0", "42/-", "42/6", "22/2", "2/0", "0/0"}},
 		{"another customer", "uni-b", 0, []string{"-/-", "0/0", "1/1", "1/1", "1/1", "1/1", "1/1"}},
 	} {
 		if diff := cmp.Diff(row.want, curve(w.book, row.customer, row.id, 70*time.Second, w.now)); diff != "" {
-			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+			t.Errorf("curve of %s (-want +got)\n%s", row.name, diff)
 		}
 	}
 	if got := curve(w.book, "", 0, 10*time.Minute, w.now.Add(time.Minute)); got[59] != "-/-" || got[50] == "-/-" {
-		t.Errorf("a minute without news is not a gap: %v", got)
+		t.Errorf("10-minute curve after a minute without steps = %v, want a gap (-/-) at point 59 but not at point 50", got)
 	}
 	if got := curve(w.book, "", 0, 24*time.Hour, w.now); len(got) != 288 || got[286] != "-/-" || got[287] != "18.8/2.4" {
-		t.Errorf("24 hours end with %v", got[286:])
+		t.Errorf("24-hour curve has %d points and ends with %v, want 288 points ending with [-/- 18.8/2.4]", len(got), got[286:])
 	}
 }
 
@@ -189,12 +189,12 @@ func TestNewLeader(t *testing.T) {
 		return out
 	}
 	if got := ids(); len(got) != 2 {
-		t.Errorf("heard of %v", got)
+		t.Errorf("follower's attacks = %v, want 2 attacks", got)
 	}
 	w.report("a", "2", "", 0, end, "203.0.113.11/32")
 	heard.Apply(w.State(), w.book.Changes(w.now))
 	if got := ids(); len(got) != 1 {
-		t.Errorf("after an end heard of %v", got)
+		t.Errorf("follower's attacks after one has ended = %v, want 1 attack", got)
 	}
 	w.book = heard // it leads now
 	w.step(map[policy.MitigationID]float64{1: 0.1})
@@ -204,7 +204,7 @@ func TestNewLeader(t *testing.T) {
 		t.Errorf("curve (-want +got)\n%s", diff)
 	}
 	if got := ids(); len(got) != 0 {
-		t.Errorf("attacks after the end: %v", got)
+		t.Errorf("attacks after both have ended = %v, want none", got)
 	}
 }
 
@@ -218,17 +218,17 @@ func TestClocks(t *testing.T) {
 		by   time.Duration
 		want []string
 	}{
-		{"right", 0, []string{"-/-", "-/-", "2/2"}},
+		{"correct clock", 0, []string{"-/-", "-/-", "2/2"}},
 		{"a little behind", -10 * time.Second, []string{"-/-", "-/-", "2/2"}},
 		{"a day ahead", 24 * time.Hour, []string{"-/-", "-/-", "2/2"}},
-		{"right again", -24 * time.Hour, []string{"-/-", "-/-", "2/2"}},
-		{"goes on", 0, []string{"-/-", "2/2", "2/2"}},
+		{"corrected clock", -24 * time.Hour, []string{"-/-", "-/-", "2/2"}},
+		{"next step", 0, []string{"-/-", "2/2", "2/2"}},
 	} {
 		w.now = w.now.Add(row.by)
 		w.report("a", "1", "gre_flood", 2, attack.SignalUpdate, "203.0.113.11/32")
 		w.step(nil)
 		if diff := cmp.Diff(row.want, curve(w.book, "", 0, 30*time.Second, w.now)); diff != "" {
-			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+			t.Errorf("%s: curve (-want +got)\n%s", row.name, diff)
 		}
 	}
 }
@@ -242,11 +242,11 @@ func TestWithoutLeader(t *testing.T) {
 	w.now = w.now.Add(incident.StillReported + time.Second)
 	w.report("a", "2", "gre_flood", 2, attack.SignalStart, "203.0.113.12/32")
 	if got := w.book.Attacks(w.State(), w.now); len(got) != 2 {
-		t.Errorf("a follower knows %d attacks", len(got))
+		t.Errorf("before Lead: got %d attacks, want 2", len(got))
 	}
 	w.book.Lead(w.State(), w.now)
 	if got := w.book.Attacks(w.State(), w.now); len(got) != 1 || got[0].ID != "2" {
-		t.Errorf("a leader knows %d attacks", len(got))
+		t.Errorf("after Lead: got %d attacks, want only the attack with ID 2", len(got))
 	}
 }
 
@@ -260,15 +260,15 @@ func TestStanding(t *testing.T) {
 		want   incident.State
 		why    string
 	}{
-		{"no router counts", "dns_amplification", []float64{-1}, incident.Unproven, "M1 is announced, and router counters do not prove its effect"},
+		{"no router counters", "dns_amplification", []float64{-1}, incident.Unproven, "M1 is announced, and router counters do not prove its effect"},
 		{"discarded", "dns_amplification", []float64{0}, incident.Held, "M1 lets nothing through"},
-		{"a router begins late", "dns_amplification", []float64{1, 1, 0}, incident.Held, "M1 lets nothing through"},
+		{"a router starts to discard late", "dns_amplification", []float64{1, 1, 0}, incident.Held, "M1 lets nothing through"},
 		{"a router does not discard", "dns_amplification", []float64{0, 0.5, 0.5, 0.5}, incident.Open, "M1 lets 50 % through"},
-		{"and then it does", "dns_amplification", []float64{0.5, 0.5, 0.5, 0, 0, 0}, incident.Held, "M1 lets nothing through"},
-		{"a rate lets through what it means to", "ntp_amplification", []float64{0.1, 0.1, 0.1}, incident.Held, "M1 lets 10 % through"},
+		{"a router discards again after a leak", "dns_amplification", []float64{0.5, 0.5, 0.5, 0, 0, 0}, incident.Held, "M1 lets nothing through"},
+		{"a rate limit passes its rate", "ntp_amplification", []float64{0.1, 0.1, 0.1}, incident.Held, "M1 lets 10 % through"},
 		{"several routers let the rate through", "ntp_amplification", []float64{0.2, 0.2, 0.2}, incident.Held, "M1 lets 20 % through"},
 		{"a router does not limit", "ntp_amplification", []float64{1, 1, 1, 1}, incident.Open, "M1 lets 100 % through"},
-		{"nothing holds it", "gre_flood", nil, incident.Open, "no policy takes vector gre_flood for customer uni-a from a"},
+		{"no matching policy", "gre_flood", nil, incident.Open, "no policy takes vector gre_flood for customer uni-a from a"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -283,7 +283,7 @@ func TestStanding(t *testing.T) {
 			}
 			got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0])
 			if got.State != row.want || got.Why.Text != row.why {
-				t.Errorf("got %d, %s", got.State, got.Why.Text)
+				t.Errorf("Status() = state %d, %q; want state %d, %q", got.State, got.Why.Text, row.want, row.why)
 			}
 		})
 	}
@@ -309,7 +309,8 @@ func TestLimitBehindReflectors(t *testing.T) {
 			w.step(map[policy.MitigationID]float64{1: row.passed})
 		}
 		if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != row.want {
-			t.Errorf("5 routers with a limit of 100 Mbps let %g Gbps through: state %d, %s", 2*row.passed, got.State, got.Why.Text)
+			t.Errorf("5 routers with a limit of 100 Mbps let %g Gbps through: state = %d (%s), want %d",
+				2*row.passed, got.State, got.Why.Text, row.want)
 		}
 	}
 }
@@ -323,7 +324,7 @@ func TestByHand(t *testing.T) {
 		target string
 		want   incident.State
 	}{
-		{"against it", "gre_flood", "203.0.113.8/30", incident.Unproven},
+		{"same vector and covering target", "gre_flood", "203.0.113.8/30", incident.Unproven},
 		{"against another vector", "syn_flood", "203.0.113.8/30", incident.Open},
 		{"for another address", "gre_flood", "203.0.113.11/32", incident.Open},
 	} {
@@ -333,10 +334,10 @@ func TestByHand(t *testing.T) {
 			w.report("a", "1", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
 			order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
 			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: order}); err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
-				t.Fatalf("%v %+v", err, out.Decision.Verdict)
+				t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 			}
 			if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != row.want {
-				t.Errorf("got %d, %s", got.State, got.Why.Text)
+				t.Errorf("Status() = state %d (%s), want state %d", got.State, got.Why.Text, row.want)
 			}
 		})
 	}
@@ -357,13 +358,13 @@ func TestUpstream(t *testing.T) {
 	}{
 		{"a provider", []string{"transit-a"}, nil, incident.Held, "M1 has transit-a discard it", "97/-"},
 		{"a provider that discards nothing", []string{"transit-a"}, []string{again}, incident.Unproven, "M1 asks transit-a to discard it, and it is still reported", "97/-"},
-		{"an order that waited for approval", []string{"transit-a"}, []string{again, approved}, incident.Held, "M1 has transit-a discard it", "97/-"},
+		{"a request that waited for approval", []string{"transit-a"}, []string{again, approved}, incident.Held, "M1 has transit-a discard it", "97/-"},
 		{"a probe", []string{"transit-a"}, []string{probed}, incident.Observed, "M1 does nothing during a probe until 2026-12-01T03:05:00Z", "97/97"},
-		{"a long time", []string{"transit-a"}, []string{silent}, incident.Held, "M1 has transit-a discard it", "-/-"},
-		{"an exchange", []string{"ix"}, nil, incident.Unproven, "M1 asks ix to discard it, and ix discards a part only", "97/-"},
-		{"both", []string{"ix", "transit-a"}, nil, incident.Unproven, "M1 asks ix, transit-a to discard it, and ix discards a part only", "97/-"},
-		{"nothing arrives", []string{"transit-a"}, []string{ended}, incident.Held, "M1 has transit-a discard it", "-/-"},
-		{"nothing arrives, nor is it discarded", []string{"transit-a"}, []string{ended, withdrawn}, incident.Gone, "", "-/-"},
+		{"no reports for two hours", []string{"transit-a"}, []string{silent}, incident.Held, "M1 has transit-a discard it", "-/-"},
+		{"an exchange that discards only a part", []string{"ix"}, nil, incident.Unproven, "M1 asks ix to discard it, and ix discards a part only", "97/-"},
+		{"a provider and an exchange", []string{"ix", "transit-a"}, nil, incident.Unproven, "M1 asks ix, transit-a to discard it, and ix discards a part only", "97/-"},
+		{"an end signal", []string{"transit-a"}, []string{ended}, incident.Held, "M1 has transit-a discard it", "-/-"},
+		{"an end signal and a withdrawal", []string{"transit-a"}, []string{ended, withdrawn}, incident.Gone, "", "-/-"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -415,10 +416,10 @@ func TestUpstream(t *testing.T) {
 			for who, book := range map[string]*incident.Store{"the leader": w.book, "another member": heard} {
 				got := book.Status(w.State(), book.Attacks(w.State(), w.now)[0])
 				if got.State != row.want || got.Why.Text != row.why {
-					t.Errorf("%s: got %d, %s", who, got.State, got.Why.Text)
+					t.Errorf("%s: Status() = state %d, %q; want state %d, %q", who, got.State, got.Why.Text, row.want, row.why)
 				}
 				if c := curve(book, "", 1, incident.Step, w.now); c[0] != row.curve {
-					t.Errorf("%s: %v arrives and gets through, want %s", who, c, row.curve)
+					t.Errorf("%s: curve (arrives/through) = %v, want %s", who, c, row.curve)
 				}
 			}
 		})
@@ -442,7 +443,7 @@ func TestBounds(t *testing.T) {
 		got[a.Source]++
 	}
 	if got["a"] != 100 || got["b"] < incident.MaxAttacks*8/10 || got["b"] > incident.MaxAttacks-100 || got["c"] != 0 {
-		t.Errorf("attacks are remembered: %v", got)
+		t.Errorf("reports per detector = %v, want 100 for a, %d to %d for b, and none for c", got, incident.MaxAttacks*8/10, incident.MaxAttacks-100)
 	}
 }
 
@@ -456,15 +457,15 @@ func TestUnreached(t *testing.T) {
 		want  []incident.State
 	}{
 		{"a session comes back", []time.Duration{5 * time.Second, 15 * time.Second, -1}, []incident.State{incident.Unproven, incident.Unproven, incident.Unproven}},
-		{"none does", []time.Duration{0, 0, 0, 0, -1}, []incident.State{incident.Unproven, incident.Unproven, incident.Unproven, incident.Open, incident.Unproven}},
-		{"none had one before", []time.Duration{time.Hour, time.Hour}, []incident.State{incident.Open, incident.Open}},
+		{"no session within the grace period", []time.Duration{0, 0, 0, 0, -1}, []incident.State{incident.Unproven, incident.Unproven, incident.Unproven, incident.Open, incident.Unproven}},
+		{"no session for an hour", []time.Duration{time.Hour, time.Hour}, []incident.State{incident.Open, incident.Open}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			w, heard := newWorld(t), incident.New(incident.Config{})
 			w.report("a", "1", "dns_amplification", 1, attack.SignalStart, "203.0.113.10/32")
 			if got := w.book.Announced(w.State(), w.now); len(got) != 1 || got[0].ID != 1 {
-				t.Fatalf("announced: %v", got)
+				t.Fatalf("AnnouncedMitigations() = %v, want only M1", got)
 			}
 			var got, others []incident.State
 			for i, since := range row.since {
@@ -480,14 +481,14 @@ func TestUnreached(t *testing.T) {
 				got, others = append(got, is.State), append(others, heard.Status(w.State(), a).State)
 				through := map[incident.State]string{incident.Open: "1/1", incident.Unproven: "1/-"}[row.want[i]]
 				if c := curve(w.book, "", 1, incident.Step, w.now); c[0] != through {
-					t.Errorf("step %d: %v", i, c)
+					t.Errorf("step %d: curve = %v, want %s", i, c, through)
 				}
 				if is.State == incident.Open && (is.Why.Code != incident.UnreachedCode || is.Why.Text != down) {
-					t.Errorf("step %d: %+v", i, is)
+					t.Errorf("step %d: status = %+v, want reason %s with text %q", i, is, incident.UnreachedCode, down)
 				}
 			}
 			if diff := cmp.Diff([][]incident.State{row.want, row.want}, [][]incident.State{got, others}); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("states in each step, on the leader and on the follower (-want +got)\n%s", diff)
 			}
 		})
 	}
@@ -504,7 +505,7 @@ func TestUnjudged(t *testing.T) {
 			w.book.Add(w.State(), &attack.Signal{Source: "a", AttackID: "1", Kind: kind, Vector: "gre_flood"}, v, w.now, incident.Facts{})
 			all := w.book.Attacks(w.State(), w.now)
 			if len(all) != 1 || all[0].Bits != 2e9 || w.book.Status(w.State(), all[0]).State != incident.Open {
-				t.Errorf("%s, signal %v: %+v", code, kind, all)
+				t.Errorf("after verdict %s on signal kind %v: Attacks() = %+v, want one Open attack of 2e9 bit/s", code, kind, all)
 			}
 		}
 	}
@@ -541,6 +542,6 @@ func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
 	}
 	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
 	if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != incident.Open || got.Mitigation != 1 {
-		t.Errorf("%+v", got)
+		t.Errorf("Status() = %+v, want State Open and Mitigation 1", got)
 	}
 }

@@ -26,15 +26,15 @@ func TestEdgeRuleDoesNotHoldAFullTransit(t *testing.T) {
 	w := newWorld(t)
 	w.report("flowmon", "a", attack.VectorDNSAmplification, 0.9, attack.SignalStart, "203.0.113.7/32")
 	if a := w.behindTransit(true); len(a.GetTransits()) > 0 {
-		t.Errorf("a small attack is blamed for the circuit: %v", a)
+		t.Errorf("0.9 Gbit/s on a full circuit: attack = %v, want no transits", a)
 	}
 	w.report("flowmon", "a", attack.VectorDNSAmplification, 9, attack.SignalUpdate, "203.0.113.7/32")
 	a := w.behindTransit(true)
 	if a.GetWhyCode() != string(incident.TransitFullCode) || !strings.Contains(a.GetProviderRequest(), "dst 203.0.113.7/32 proto udp sport 53") {
-		t.Errorf("with a full circuit: %v", a)
+		t.Errorf("9 Gbit/s on a full circuit: attack = %v, want reason TransitFullCode and a provider request for UDP source port 53", a)
 	}
 	if a := w.behindTransit(false); a.GetHit() || a.GetProviderRequest() != "" {
-		t.Errorf("after the relief: %v", a)
+		t.Errorf("circuit no longer full: attack = %v, want Hit false and no provider request", a)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestProviderThatDoesNotHelp(t *testing.T) {
 		t.Helper()
 		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 		if err != nil || len(out.Decision.Changes) == 0 {
-			t.Fatalf("%v %+v", err, out.Decision)
+			t.Fatalf("Write(): error %v, decision %+v; want no error and at least one change", err, out.Decision)
 		}
 	}
 	const capacity = 10e9 / 8
@@ -63,7 +63,7 @@ func TestProviderThatDoesNotHelp(t *testing.T) {
 	})
 	for _, want := range []string{"has just asked the provider", "so call the provider"} {
 		if got := w.behindTransit(true).GetWhy(); !strings.Contains(got, want) {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("Why = %q, want it to contain %q", got, want)
 		}
 		w.pass(policy.OffloadSettles)
 	}
@@ -82,7 +82,7 @@ func TestDoubtfulTrafficOnAFullTransit(t *testing.T) {
 		})
 		a := w.behindTransit(true)
 		if a.GetProposal() != nil || !strings.Contains(a.GetWhy(), "fills a transit circuit") || !strings.Contains(a.GetProviderRequest(), want) {
-			t.Errorf("want no edge rule, and a request with %q: %v", want, a)
+			t.Errorf("limit %g: attack = %v, want no proposal, a reason that cites the transit circuit, and a provider request with %q", limit, a, want)
 		}
 	}
 }

@@ -47,43 +47,43 @@ func TestJudge(t *testing.T) {
 		changes []change
 		want    StatusWithReason
 	}{
-		"arithmetic alone proves nothing":  {nil, StatusWithReason{Checking, UnprovenCode}},
-		"evidence does":                    {[]change{online}, StatusWithReason{Protected, HeldCode}},
-		"the ingress lacks the rule":       {[]change{online, bypassed}, StatusWithReason{Checking, UnreachedCode}},
-		"a leak without evidence":          {[]change{leaks}, StatusWithReason{NeedsYou, GetsThroughCode}},
-		"a leak while rules are revised":   {[]change{leaks, settling}, StatusWithReason{Checking, SettlingCode}},
-		"visitors beside the rule":         {[]change{leaks, crowded}, StatusWithReason{Checking, UnprovenCode}},
-		"a harmless leak":                  {[]change{leaks, online}, StatusWithReason{Protected, HeldCode}},
-		"a review without evidence":        {[]change{review}, StatusWithReason{NeedsYou, ReviewCode}},
-		"a needless review":                {[]change{review, online}, StatusWithReason{Protected, HeldCode}},
-		"a review that was given":          {[]change{review, dismissed}, StatusWithReason{Checking, UnprovenCode}},
-		"an extension awaits approval":     {[]change{changeAwaited, online}, StatusWithReason{NeedsYou, ApprovalCode}},
-		"a costly limit":                   {[]change{drops(0.5, true), online}, StatusWithReason{Protected, CostlyCode}},
-		"a limit that cuts a service":      {[]change{drops(0.98, true), online}, StatusWithReason{NeedsYou, HarmsCode}},
-		"a harmful discard":                {[]change{drops(0.5, false), online}, StatusWithReason{NeedsYou, HarmsCode}},
-		"no rule and no evidence":          {[]change{without(Open)}, StatusWithReason{NeedsYou, NoRuleCode}},
-		"no rule and no harm":              {[]change{without(Open), online}, StatusWithReason{Watching, NoHarmCode}},
-		"a SYN flood on a clear line":      {[]change{without(Open), online, synFlood}, StatusWithReason{NeedsYou, NoRuleCode}},
-		"a SYN flood that is ramping up":   {[]change{without(Open), settling, synFlood, young}, StatusWithReason{Checking, SettlingCode}},
-		"a SYN flood without an estimate":  {[]change{without(Open), settling, synFlood}, StatusWithReason{NeedsYou, NoRuleCode}},
-		"harm without the flood's flows":   {[]change{without(Open), quiet, unwell}, StatusWithReason{NeedsYou, NoRuleCode}},
-		"a link without probes":            {[]change{without(Open), online, link}, StatusWithReason{NeedsYou, NoRuleCode}},
-		"observed without evidence":        {[]change{without(Observed)}, StatusWithReason{Checking, UnprovenCode}},
-		"an approval never waits":          {[]change{without(Awaiting), online}, StatusWithReason{NeedsYou, ApprovalCode}},
-		"harm between two pulses":          {[]change{harmed, quiet, online}, StatusWithReason{NeedsYou, HarmedCode}},
-		"harm lingers":                     {[]change{recovering}, StatusWithReason{Checking, RecoveringCode}},
-		"the rule outlasts the flood":      {[]change{quiet}, StatusWithReason{Over, QuietCode}},
-		"only the detector sees the flood": {[]change{quiet, stillReported}, StatusWithReason{Checking, UnprovenCode}},
+		"held without a health check":           {nil, StatusWithReason{Checking, UnprovenCode}},
+		"held and the customer is online":       {[]change{online}, StatusWithReason{Protected, HeldCode}},
+		"the ingress lacks the rule":            {[]change{online, bypassed}, StatusWithReason{Checking, UnreachedCode}},
+		"a leak without evidence":               {[]change{leaks}, StatusWithReason{NeedsYou, GetsThroughCode}},
+		"a leak while rules are revised":        {[]change{leaks, settling}, StatusWithReason{Checking, SettlingCode}},
+		"a leak that looks like a flash crowd":  {[]change{leaks, crowded}, StatusWithReason{Checking, UnprovenCode}},
+		"a harmless leak":                       {[]change{leaks, online}, StatusWithReason{Protected, HeldCode}},
+		"a review without evidence":             {[]change{review}, StatusWithReason{NeedsYou, ReviewCode}},
+		"a review while the customer is online": {[]change{review, online}, StatusWithReason{Protected, HeldCode}},
+		"a review that was dismissed":           {[]change{review, dismissed}, StatusWithReason{Checking, UnprovenCode}},
+		"an extension awaits approval":          {[]change{changeAwaited, online}, StatusWithReason{NeedsYou, ApprovalCode}},
+		"a costly limit":                        {[]change{drops(0.5, true), online}, StatusWithReason{Protected, CostlyCode}},
+		"a limit that cuts a service":           {[]change{drops(0.98, true), online}, StatusWithReason{NeedsYou, HarmsCode}},
+		"a harmful discard":                     {[]change{drops(0.5, false), online}, StatusWithReason{NeedsYou, HarmsCode}},
+		"no rule and no evidence":               {[]change{without(Open)}, StatusWithReason{NeedsYou, NoRuleCode}},
+		"no rule and no harm":                   {[]change{without(Open), online}, StatusWithReason{Watching, NoHarmCode}},
+		"a SYN flood on a clear line":           {[]change{without(Open), online, synFlood}, StatusWithReason{NeedsYou, NoRuleCode}},
+		"a SYN flood that is ramping up":        {[]change{without(Open), settling, synFlood, young}, StatusWithReason{Checking, SettlingCode}},
+		"a SYN flood without an estimate":       {[]change{without(Open), settling, synFlood}, StatusWithReason{NeedsYou, NoRuleCode}},
+		"harm while the samples show no flood":  {[]change{without(Open), quiet, unwell}, StatusWithReason{NeedsYou, NoRuleCode}},
+		"a link without probes":                 {[]change{without(Open), online, link}, StatusWithReason{NeedsYou, NoRuleCode}},
+		"observed without evidence":             {[]change{without(Observed)}, StatusWithReason{Checking, UnprovenCode}},
+		"an approval pages even while online":   {[]change{without(Awaiting), online}, StatusWithReason{NeedsYou, ApprovalCode}},
+		"harm between two pulses":               {[]change{harmed, quiet, online}, StatusWithReason{NeedsYou, HarmedCode}},
+		"recovering from harm":                  {[]change{recovering}, StatusWithReason{Checking, RecoveringCode}},
+		"the rule outlasts the flood":           {[]change{quiet}, StatusWithReason{Over, QuietCode}},
+		"only the detector sees the flood":      {[]change{quiet, stillReported}, StatusWithReason{Checking, UnprovenCode}},
 	} {
 		row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a", First: began}, Status{State: Held, Acts: true, Effect: NoEffect("none")}}}
 		for _, apply := range c.changes {
 			apply(&row)
 		}
 		if got := row.Judge(); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
+			t.Errorf("%s: Judge() = %v, want %v", name, got, c.want)
 		}
 		if c.want.Status == NeedsYou && row.buildAssessment(c.want).GetAction() == "" {
-			t.Errorf("%s: a page without an action", name)
+			t.Errorf("%s: the assessment has no action, want one for status NeedsYou", name)
 		}
 	}
 }
@@ -103,7 +103,7 @@ func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
 		r.updatePage([]*MergedAttack{{Listed: Listed{Status: Status{State: Awaiting}}}}, StatusWithReason{NeedsYou, ApprovalCode}, asked)
 		r.updatePage([]*MergedAttack{{Listed: Listed{Status: Status{ActsSince: c.approved}}}}, StatusWithReason{NeedsYou, HarmedCode}, asked.Add(c.after))
 		if got := r.overview.GetPagedFor(); got != c.want {
-			t.Errorf("%+v: paged for %s", c, got)
+			t.Errorf("approved at %v, %v after the request: PagedFor = %s, want %s", c.approved, c.after, got, c.want)
 		}
 	}
 }
@@ -114,10 +114,10 @@ func TestMarkAnswersAReviewUntilANewIncidentOpens(t *testing.T) {
 	rows := []MergedAttack{{Listed: Listed{SignalRecord: &SignalRecord{Customer: "a", Targets: Prefixes(targets)}}}}
 	markDismissed(rows, []*pb.Incident{marked})
 	if !rows[0].dismissed {
-		t.Error("the marked traffic still asks for a review")
+		t.Error("with a marked incident: dismissed = false, want true")
 	}
 	markDismissed(rows, []*pb.Incident{marked, {Kind: kindAttack, Customer: "a", Targets: targets}})
 	if rows[0].dismissed {
-		t.Error("the mark hides a new attack")
+		t.Error("with a marked and a new unmarked incident: dismissed = true, want false")
 	}
 }

@@ -23,7 +23,7 @@ func load(t *testing.T, set, names string, options traffic.Options) []*traffic.S
 	options.Calm = calm
 	scenarios, err := traffic.Load("../scenarios/"+set, regexp.MustCompile(names), options)
 	if err != nil || len(scenarios) == 0 {
-		t.Fatalf("%d scenarios, %v", len(scenarios), err)
+		t.Fatalf("Load(%s, %q) returned %d scenarios and error %v, want at least one and no error", set, names, len(scenarios), err)
 	}
 	return scenarios
 }
@@ -62,10 +62,10 @@ func TestReferenceRules(t *testing.T) {
 			s := score(t, judge.Announce(scenario, reference, 0, seconds))
 			separable := set == "open" && s.Goal == traffic.Defend
 			if s.Outcome != judge.Online || s.Verdict == judge.LinkTouched {
-				t.Errorf("%s: %+v", set, s)
+				t.Errorf("set %s: score = %+v, want outcome Online and no link touched", set, s)
 			}
 			if separable && (s.Verdict != judge.Defended || s.Seconds != 0) {
-				t.Errorf("%s: %+v", set, s)
+				t.Errorf("set %s: score = %+v, want verdict Defended after 0 seconds", set, s)
 			}
 		}
 	}
@@ -98,11 +98,12 @@ func TestRules(t *testing.T) {
 		row.table.Sort()
 		s := score(t, judge.Announce(scenario, row.table, 0, seconds))
 		if s.Outcome != row.outcome || s.Verdict != row.verdict || math.Abs(s.Delivered-row.delivered) > 5 || s.FalseAlarm {
-			t.Errorf("%s: %+v", row.name, s)
+			t.Errorf("%s: score = %+v, want outcome %s, verdict %s, Delivered within 5 of %g, and no false alarm",
+				row.name, s, row.outcome, row.verdict, row.delivered)
 		}
 		harmful := row.outcome == judge.Worse || row.verdict == judge.LinkTouched
 		if judge.Summarize([]judge.Score{s}).Harmless() == harmful {
-			t.Errorf("%s: the summary is wrong about harm", row.name)
+			t.Errorf("%s: Harmless() = %t, want %t", row.name, harmful, !harmful)
 		}
 	}
 }
@@ -115,7 +116,7 @@ func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
 		meter.Play(second, table)
 	}
 	if s := score(t, meter); !s.FalseAlarm || s.Verdict != judge.Defended {
-		t.Errorf("%+v", s)
+		t.Errorf("score = %+v, want FalseAlarm true and verdict Defended", s)
 	}
 }
 
@@ -125,9 +126,9 @@ func TestStrictBackOff(t *testing.T) {
 		return score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered
 	}
 	if rigid, adaptive := delivered("open", "05-udp", false), delivered("open", "05-udp", true); rigid < 45 || adaptive > 20 {
-		t.Errorf("under a flood %v %% arrives, and %v %% of senders that back off", rigid, adaptive)
+		t.Errorf("under a flood: %v %% is delivered without back-off and %v %% with it, want at least 45 and at most 20", rigid, adaptive)
 	}
 	if share := delivered("other", "backup-overfills", true); share < 65 || share > 99 {
-		t.Errorf("%v %% of a transfer that fills the line arrives", share)
+		t.Errorf("transfer that overfills the line: %v %% is delivered, want 65 to 99", share)
 	}
 }

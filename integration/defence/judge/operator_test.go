@@ -28,7 +28,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		{"a rule cuts a service", flood(1), "dport 443 len 1500", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 		{"a transfer needs no page", uploads(2500, 1), "", never, 0, judge.Operator{FirstPage: -1}},
 		{"a page for a transfer", uploads(2500, 1), "", 60, 0, judge.Operator{FirstPage: 60, NeedlessPage: true}},
-		{"a crowd needs one", uploads(2500, 250), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
+		{"a crowd needs a page", uploads(2500, 250), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 	} {
 		scenario := site(t, row.event, traffic.Options{})
 		var rules judge.Table
@@ -44,7 +44,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		row.want.Incidents = 2
 		row.want.OfflineSeconds = got.OfflineSeconds
 		if !cmp.Equal(got, row.want) {
-			t.Errorf("%s: got %+v, want %+v", row.name, got, row.want)
+			t.Errorf("%s: Operator = %+v, want %+v", row.name, got, row.want)
 		}
 	}
 }

@@ -87,7 +87,8 @@ func TestBackOffMatchesRealTCP(t *testing.T) {
 		}
 		t.Logf("%s: offered %.0f (measured %.0f), usual %.0f (measured %.0f)", row.name, offered, row.offered, usual, row.usual)
 		if math.Abs(offered/row.offered-1) > 0.15 || math.Abs(usual-row.usual) > row.tolerance {
-			t.Errorf("%s: the model is too far from the measurement", row.name)
+			t.Errorf("%s: offered = %.0f, usual = %.0f; want %.0f within 15 %%, and %.0f within %.0f points",
+				row.name, offered, usual, row.offered, row.usual, row.tolerance)
 		}
 	}
 }
@@ -98,7 +99,7 @@ func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
 		meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 443 len 1500", limit), 0, seconds)
 		sent, _ := meter.Pace(1)
 		if web := score(t, meter).Services[1]; web.Delivered != want || math.Abs(100*sent-want) > 5 {
-			t.Errorf("a rate of %v on 3 %% of the packets: %+v, and %v is sent", limit, web, sent)
+			t.Errorf("limit of %v Mbit/s on 3 %% of the packets: service = %+v, sent share = %v; want %v %% delivered and sent", limit, web, sent, want)
 		}
 	}
 }
@@ -107,7 +108,7 @@ func TestFramingFillsTheLine(t *testing.T) {
 	for _, framing := range []bool{false, true} {
 		scenario := load(t, "untidy", "small-packets", traffic.Options{Framing: framing})[0]
 		if got := score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered; (got < 70) != framing {
-			t.Errorf("framing %v: %v %% arrives", framing, got)
+			t.Errorf("Framing = %v: %v %% is delivered, want less than 70 only with framing", framing, got)
 		}
 	}
 }
@@ -116,7 +117,7 @@ func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
 	scenario := site(t, flood(4000), traffic.Options{Ingress: &traffic.Ingress{70, 10, 10, 10}})
 	meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp|udp", 100), 0, seconds)
 	if mbps := meter.Port(0).Carried.Bytes * 8 / 1e6; math.Abs(mbps-400) > 1 {
-		t.Errorf("four routers with a limit of 100 Mbit/s pass %v", mbps)
+		t.Errorf("four routers with a limit of 100 Mbit/s pass %v Mbit/s, want 400", mbps)
 	}
 }
 
@@ -136,7 +137,7 @@ func TestRulesOnLegitimateEvents(t *testing.T) {
 		scenario := site(t, row.event, traffic.Options{})
 		s := score(t, judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 8443", row.limit), 0, seconds))
 		if s.Verdict != row.verdict || s.Outcome != row.outcome || s.Discarded != (row.limit == 0) {
-			t.Errorf("%s: %+v", row.name, s)
+			t.Errorf("%s: score = %+v, want verdict %s, outcome %s and Discarded = %t", row.name, s, row.verdict, row.outcome, row.limit == 0)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (w *world) incident() *pb.Incident {
 	w.t.Helper()
 	all := w.book.Snapshot()
 	if len(all) != 1 {
-		w.t.Fatalf("%d incidents: %v", len(all), all)
+		w.t.Fatalf("got %d incidents, want 1: %v", len(all), all)
 	}
 	return w.book.Incident(all[0].GetId(), true)
 }
@@ -81,7 +81,7 @@ func parts(s *pb.AttackSummary, dimension string) []*pb.TrafficPart {
 func near(t *testing.T, what string, got, want float64) {
 	t.Helper()
 	if math.Abs(got-want) > want/5 {
-		t.Errorf("%s is %g, want about %g", what, got, want)
+		t.Errorf("%s = %g, want %g within 20%%", what, got, want)
 	}
 }
 
@@ -92,25 +92,25 @@ func TestSummaryFollowsAnAttack(t *testing.T) {
 		w.wait(25 * time.Second)
 		s := w.summary()
 		if len(s.GetMissing()) > 0 || len(s.GetServices()) == 0 {
-			t.Fatalf("the unmitigated attack: %v", s)
+			t.Fatalf("summary of the unmitigated attack = %v, want nothing missing and at least one service", s)
 		}
 		port := parts(s, "source_port")[0]
 		if port.GetValue() != "udp/19" || port.UsualShare == nil || port.GetUsualShare() > 0.01 {
-			t.Errorf("the top source port is %v", port)
+			t.Errorf("top source port = %v, want udp/19 with a usual share of at most 0.01", port)
 		}
 		near(t, "the top port's rate", port.GetBitsPerSecond(), 3e9)
 		for _, source := range parts(s, "source")[:3] {
 			near(t, "the rate of "+source.GetValue(), source.GetBitsPerSecond(), 1e9)
 		}
 		if got := parts(s, "interface")[0].GetValue(); got != "edge1 ifIndex 7" {
-			t.Errorf("it enters at %q", got)
+			t.Errorf("top ingress interface = %q, want edge1 ifIndex 7", got)
 		}
 		usual := s.GetUsualBitsPerSecond()
 		congested := 1e9 / (3e9 + usual)
 		near(t, "delivery without rules", s.GetServices()[0].GetWithRules(), congested)
 		near(t, "the traffic before the attack", s.GetTraffic().GetPoints()[25].GetArrives(), usual)
 		if before := s.GetTraffic().GetPoints()[0]; before.Arrives != nil {
-			t.Errorf("before the store began, the chart says %v", before)
+			t.Errorf("chart point from before the flow store began = %v, want Arrives unset", before)
 		}
 
 		w.start(host, chargen, discard)
@@ -122,12 +122,12 @@ func TestSummaryFollowsAnAttack(t *testing.T) {
 		near(t, "offered", last.GetArrives(), 3e9+usual)
 		// The flood leaves about 40 samples for the legitimate traffic, so its rate is rough.
 		if passed := last.GetThrough(); passed < usual/4 || passed > 3*usual {
-			t.Errorf("%g passes, want about %g", passed, usual)
+			t.Errorf("passing rate = %g, want %g to %g", passed, usual/4, 3*usual)
 		}
 
 		sources := w.incident().GetSources().GetSources()
 		if len(sources) != 3 {
-			t.Fatalf("the sources are not just the three attackers: %v", sources)
+			t.Fatalf("sources = %v, want the 3 attackers", sources)
 		}
 		for _, one := range sources {
 			seconds := one.GetLastSeen().AsTime().Sub(one.GetFirstSeen().AsTime()).Seconds()
@@ -181,7 +181,7 @@ func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
 				row.then(w)
 				w.wait(time.Minute)
 				if got := shape(w.summary().GetTraffic(), began); !strings.HasPrefix(got, row.want) {
-					t.Errorf("the chart is %s, want %s", got, row.want)
+					t.Errorf("chart = %s, want it to begin with %s", got, row.want)
 				}
 			})
 		})
@@ -200,7 +200,7 @@ func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
 		points := w.summary().GetTraffic().GetPoints()
 		for _, p := range points[len(points)-4:] {
 			if p.GetThrough() > 1e9 {
-				t.Errorf("%g bit/s get through", p.GetThrough())
+				t.Errorf("a point shows %g bit/s getting through, want at most 1e9", p.GetThrough())
 			}
 		}
 	})
@@ -219,7 +219,7 @@ func TestCurveEndsWithTheFlood(t *testing.T) {
 			w.wait(incident.Step)
 			w.report(host, 3)
 			if sum := w.book.Step(w.State(), nil, time.Now()).Sums[0]; sum.Arrives > 0 {
-				t.Errorf("%d steps after the end, %g arrives", i+2, sum.Arrives)
+				t.Errorf("%d steps after the end: Arrives = %g, want at most 0", i+2, sum.Arrives)
 			}
 		}
 	})
@@ -255,7 +255,7 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 				for _, s := range w.incident().GetAttacks()[:attacks] {
 					claims := len(s.GetComposition())+len(s.GetServices()) > 0 || s.UsualBitsPerSecond != nil || s.GetTraffic().GetEstimated()
 					if claims || len(s.GetMissing()) != 1 || shape(s.GetTraffic(), began) != "F" {
-						t.Fatalf("%v", s)
+						t.Fatalf("summary = %v, want no sampled data, one Missing reason, and a chart with one point at the reported rate", s)
 					}
 				}
 			})
@@ -272,7 +272,7 @@ func TestOneBaselineForEachVictim(t *testing.T) {
 		w.wait(3 * time.Minute)
 		suggestion, err := w.scheduler.Session(request.Targets, request.Reported).Derive(t.Context(), request, time.Now())
 		if err != nil || suggestion.Excess.Bits < 2.5e9 || w.baselines.Load() != 1 {
-			t.Errorf("%d baselines; %+v, %v", w.baselines.Load(), suggestion, err)
+			t.Errorf("%d baseline queries, Derive() = %+v, %v; want 1 query, an excess of at least 2.5e9 bit/s and no error", w.baselines.Load(), suggestion, err)
 		}
 	})
 }

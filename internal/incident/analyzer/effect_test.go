@@ -156,7 +156,7 @@ func (w *world) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		w.t.Fatalf("%v %+v", err, out.Decision.Verdict)
+		w.t.Fatalf("Write(): error %v, verdict %+v; want it accepted", err, out.Decision.Verdict)
 	}
 }
 
@@ -277,12 +277,12 @@ func TestEstimates(t *testing.T) {
 			begin(w, reflection)
 			w.start(host, chargen, limit(780))
 		}, figures{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
-		{"a discard goes before a limit on the prefix", func(w *world) {
+		{"a discard takes precedence over a limit on the prefix", func(w *world) {
 			begin(w, reflection)
 			w.start("203.0.113.0/24", "proto udp", limit(100))
 			w.start(host, chargen, discard)
 		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
-		{"small packets count by their number", func(w *world) {
+		{"small packets are weighted by packet rate", func(w *world) {
 			begin(w, reflection, resets)
 			w.start(host, chargen, discard)
 		}, figures{2.72, 0.47, 0.53, 0, 0}, "", incident.Open, true, "mostly RST flood"},
@@ -293,12 +293,12 @@ func TestEstimates(t *testing.T) {
 			w.set(func() { w.store.Since = time.Now().Truncate(time.Second) })
 			w.flood(resets)
 		}, figures{0.128, 0, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through (estimate)"},
-		{"the router says that it drops", func(w *world) {
+		{"forwarding status is dropped", func(w *world) {
 			begin(w, reflection)
 			w.start(host, chargen, discard)
 			w.status(flow.Dropped)
 		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
-		{"the router says that it forwards", func(w *world) {
+		{"forwarding status is forwarded", func(w *world) {
 			begin(w, reflection)
 			w.start(host, chargen, discard)
 			w.status(flow.Forwarded)
@@ -324,12 +324,12 @@ func TestEstimates(t *testing.T) {
 			w.start(host, "proto udp sport 53", limit(1200))
 			w.lose(2)
 		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "50 % of the flow datagrams were lost"},
-		{"lost datagrams hide no harm", func(w *world) {
+		{"harm is found despite lost datagrams", func(w *world) {
 			begin(w, answers)
 			w.start(host, "proto udp sport 53", limit(50))
 			w.lose(4)
 		}, figures{unknown, unknown, unknown, unknown, 0.976}, "udp/53 replies", incident.Unproven, true, "of legitimate udp/53 replies"},
-		{"lost datagrams hide no leak", func(w *world) {
+		{"a leak is found despite lost datagrams", func(w *world) {
 			begin(w, reflection, resets)
 			w.start(host, chargen, discard)
 			w.lose(4)
@@ -362,7 +362,7 @@ func TestEstimates(t *testing.T) {
 				e := got.Effect
 				near := func(name string, got, want, within float64) {
 					if (got < 0) != (want < 0) || want >= 0 && math.Abs(got-want) > within {
-						t.Errorf("%s is %.3f, want %.3f", name, got, want)
+						t.Errorf("%s = %.3f, want %.3f within %.3f", name, got, want, within)
 					}
 				}
 				near("the rate", e.Bits/1e9, row.want.gigabits, row.want.gigabits/10)
@@ -371,16 +371,17 @@ func TestEstimates(t *testing.T) {
 				near("lost", e.Lost, row.want.lost, 0.02)
 				near("the service's loss", e.ServiceLost, row.want.serviceLost, 0.04)
 				if e.Service != row.service || got.State != row.state || got.Hit != row.hit || !strings.Contains(got.Why.Text+e.NoAttack, row.why) {
-					t.Errorf("state %d, hit %v: %s\n%+v", got.State, got.Hit, got.Why.Text, e)
+					t.Errorf("got service %q, state %d, hit %v, reason %q; want %q, %d, %v and a reason with %q\neffect: %+v",
+						e.Service, got.State, got.Hit, got.Why.Text, row.service, row.state, row.hit, row.why, e)
 				}
 				if got.State == incident.Held && !got.Estimated {
-					t.Error("it is not labelled an estimate")
+					t.Error("state is Held with Estimated = false, want true")
 				}
 				for name, want := range map[string]bool{
 					"customers_hit": row.hit, "mitigations_harming": row.want.serviceLost > 0, "mitigations_leaking": row.state == incident.Open && got.Mitigation != 0,
 				} {
 					if metrics := w.metrics(); slices.Contains(metrics, "tidegate_"+name+" 1") != want {
-						t.Errorf("%s should be %v: %q", name, want, metrics)
+						t.Errorf("metrics = %q, want (tidegate_%s is 1) = %v", metrics, name, want)
 					}
 				}
 			})
@@ -402,11 +403,11 @@ func TestWithoutReport(t *testing.T) {
 		h := w.book.History(m).GetSummary()
 		if h.GetPeakBitsPerSecond() < 2.3e9 || incident.FigureFrom(h.PassedShare) != 0 || h.GetServiceLostShare() != 1 ||
 			h.GetHarmed().AsDuration() != incident.Step || !h.GetEstimated() {
-			t.Errorf("%v", h)
+			t.Errorf("summary = %v, want an estimate with peak >= 2.3e9, passed share 0, service lost share 1 and one step of harm", h)
 		}
 		for _, want := range []string{"tidegate_effect_matched_ratio 1", "tidegate_effect_passed_ratio 0", "tidegate_effect_service_lost_ratio 1", "tidegate_mitigations_leaking 0"} {
 			if got := w.metrics(); !slices.Contains(got, want) {
-				t.Errorf("no %q in %q", want, got)
+				t.Errorf("metrics = %q, want them to include %q", got, want)
 			}
 		}
 	})
@@ -439,7 +440,8 @@ func TestCountersContradict(t *testing.T) {
 				got := w.book.List(w.State(), "", time.Now())[0]
 				leaks := row.passed > 0
 				if math.Abs(got.Share-row.passed) > 0.03 || (got.Effect.Contradiction != "") != leaks || got.Hit != leaks {
-					t.Errorf("%g passes: %s\n%+v", got.Share, got.Why.Text, got.Effect)
+					t.Errorf("Share = %g, Hit = %t (%s); want share %g, and Hit and a contradiction = %t\neffect: %+v",
+						got.Share, got.Hit, got.Why.Text, row.passed, leaks, got.Effect)
 				}
 			})
 		})
@@ -459,7 +461,7 @@ func TestDoubtOutlastsTheTraffic(t *testing.T) {
 		w.flood()
 		w.wait(90 * time.Second)
 		if e := w.book.List(w.State(), "", time.Now())[0].Effect; math.Abs(e.Doubtful/200e6-1) > 0.3 {
-			t.Errorf("%+v", e)
+			t.Errorf("effect = %+v, want Doubtful within 30%% of 200e6", e)
 		}
 	})
 }
@@ -476,7 +478,7 @@ func TestEstimateOfOtherRulesExpires(t *testing.T) {
 		w.start(host, chargen, discard)
 		w.wait(13 * time.Second)
 		if after := w.book.List(w.State(), "", time.Now())[0].Effect; before.Passed != 1 || after.Passed != unknown {
-			t.Errorf("%v passed before the rule, and %v with it", before.Passed, after.Passed)
+			t.Errorf("Passed = %v before the rule and %v with the rule and a hung store, want 1 and Unknown", before.Passed, after.Passed)
 		}
 	})
 }
@@ -488,7 +490,7 @@ func TestWithoutStore(t *testing.T) {
 		w.report(host, 2)
 		w.wait(2 * time.Second)
 		if e := w.book.List(w.State(), "", time.Now())[0].Effect; e.NoAttack != "the leader has no flow store" || e.Passed != unknown || e.Lost != unknown {
-			t.Errorf("%+v", e)
+			t.Errorf("effect = %+v, want Passed and Lost unknown because the leader has no flow store", e)
 		}
 	})
 }
@@ -505,7 +507,8 @@ func TestManyAttacks(t *testing.T) {
 		w.wait(4 * time.Second)
 		list := w.book.List(w.State(), "", time.Now())
 		if first, last := list[0].Effect.NoAttack, list[249].Effect.NoAttack; !strings.Contains(last, "200 largest") || first == last || w.queries.Load() > 3*200+5 {
-			t.Errorf("%d queries; the largest: %s; the smallest: %s", w.queries.Load(), first, last)
+			t.Errorf("%d queries, NoAttack = %q for the largest and %q for the smallest attack; want at most 605 queries, and only the smallest to cite the 200 largest",
+				w.queries.Load(), first, last)
 		}
 	})
 }
@@ -531,7 +534,7 @@ func BenchmarkEstimate(b *testing.B) {
 	}
 	for b.Loop() {
 		if e := signature.Measure(legitimate, current, signature.Window{}, rules); e.Matched < 0.99 {
-			b.Fatalf("%+v", e)
+			b.Fatalf("Measure() = %+v, want Matched >= 0.99", e)
 		}
 	}
 }
@@ -555,7 +558,7 @@ func TestHarmIsJudgedAgainstNoRule(t *testing.T) {
 				w.start(host, "proto udp sport 53", row.action)
 				w.wait(30 * time.Second)
 				if e := w.book.Effects().OfMitigation(1); e.Harms != row.harms || e.ServiceLost < 0.5 {
-					t.Errorf("%+v", e)
+					t.Errorf("effect = %+v, want Harms = %t and ServiceLost >= 0.5", e, row.harms)
 				}
 			})
 		})
@@ -599,12 +602,12 @@ func TestLimitsActAtEachIngressRouter(t *testing.T) {
 				w.start(host, chargen, limit(400))
 				w.wait(30 * time.Second)
 				e := w.book.Effects().OfMitigation(1)
-				near(t, "what passes", e.PassedBits, row.megabits*1e6)
+				near(t, "the passing rate", e.PassedBits, row.megabits*1e6)
 				if capacity := w.summary().GetCapacityBitsPerSecond(); e.Leaks != (row.megabits > 1000) || capacity != 1e9 {
-					t.Errorf("with a capacity of %g: %+v", capacity, e)
+					t.Errorf("capacity = %g, effect = %+v; want capacity 1e9 and Leaks = %t", capacity, e, row.megabits > 1000)
 				}
 				if large := incident.Large(w.State(), "uni-a"); large != 0.5e9 {
-					t.Errorf("an attack is large from %g", large)
+					t.Errorf("LargeAttackThreshold() = %g, want 0.5e9", large)
 				}
 			})
 		})
@@ -617,10 +620,10 @@ func TestRouterDropsTooMuch(t *testing.T) {
 		dropped    float64
 		overblocks bool
 	}{
-		"what the rule matches":             {0.6e9, false},
-		"less than twice that":              {1.15e9, false},
-		"more than twice that":              {1.6e9, true},
-		"an attack that the exporters miss": {20e9, false},
+		"the matching traffic":                 {0.6e9, false},
+		"less than twice the matching traffic": {1.15e9, false},
+		"more than twice the matching traffic": {1.6e9, true},
+		"an attack that the exporters miss":    {20e9, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -638,12 +641,12 @@ func TestRouterDropsTooMuch(t *testing.T) {
 				e := w.book.Effects().OfMitigation(1)
 				paged := w.incident().GetNeed() == pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
 				if e.Overblocks != row.overblocks || paged != row.overblocks || (e.Lost < 0) != row.overblocks {
-					t.Errorf("paged %v: %+v", paged, e)
+					t.Errorf("paged = %v, effect = %+v; want paged, Overblocks and (Lost is unknown) all %t", paged, e, row.overblocks)
 				}
 				w.set(func() { w.hangs = true })
 				w.wait(time.Minute)
 				if e := w.book.Effects().OfMitigation(1); e.NoAttack != incident.NoAnswer || e.Overblocks != row.overblocks {
-					t.Errorf("while the flow store hangs: %+v", e)
+					t.Errorf("while the flow store hangs: effect = %+v, want NoAttack = %q and Overblocks = %t", e, incident.NoAnswer, row.overblocks)
 				}
 			})
 		})

@@ -81,17 +81,17 @@ func TestHarmCheck(t *testing.T) {
 		tcpLoss  float64
 		want     pb.HarmCause
 	}{
-		"a flood of about the line":            {1, spoofed(1.05), 0, overload},
-		"a flood that fits":                    {1, spoofed(0.8), 0, none},
-		"tiny packets fill it by their frames": {0.2, sim.Stream{PPS: 300e3, Protocol: 17, Size: sim.Values{{28}}}, 0, overload},
-		"the capacity is ten times too high":   {10, spoofed(1.2), 0.9, collapse},
-		"the usual TCP shows that it is true":  {10, spoofed(2), 0, none},
-		"no capacity is stated":                {0, spoofed(1.2), 0.9, collapse},
-		"TCP transfers fill the line":          {1, bulk(6, 1.1), 0.6, none},
-		"a throughput test fills it":           {1, bulk(17, 1), 0.5, none},
-		"dozens of bots imitate transfers":     {1, from(50, bulk(6, 1.1)), 0.6, overload},
-		"dozens of uploads fill the line":      {1, from(50, bulk(6, 0.9)), 0.2, none},
-		"a flood from four sources":            {1, bulk(17, 1.6), 0, overload},
+		"a flood just above the capacity":         {1, spoofed(1.05), 0, overload},
+		"a flood that fits":                       {1, spoofed(0.8), 0, none},
+		"tiny packets fill the line with framing": {0.2, sim.Stream{PPS: 300e3, Protocol: 17, Size: sim.Values{{28}}}, 0, overload},
+		"the capacity is ten times too high":      {10, spoofed(1.2), 0.9, collapse},
+		"the baseline TCP is unaffected":          {10, spoofed(2), 0, none},
+		"no capacity is stated":                   {0, spoofed(1.2), 0.9, collapse},
+		"TCP transfers fill the line":             {1, bulk(6, 1.1), 0.6, none},
+		"a throughput test fills the line":        {1, bulk(17, 1), 0.5, none},
+		"dozens of bots imitate transfers":        {1, from(50, bulk(6, 1.1)), 0.6, overload},
+		"dozens of uploads fill the line":         {1, from(50, bulk(6, 0.9)), 0.2, none},
+		"a flood from four sources":               {1, bulk(17, 1.6), 0, overload},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -100,14 +100,14 @@ func TestHarmCheck(t *testing.T) {
 				w.backOff(row.tcpLoss, row.stream)
 				w.wait(75 * time.Second)
 				if got := w.harm(); got != row.want {
-					t.Fatalf("%v, want %v: %v", got, row.want, w.book.Harms())
+					t.Fatalf("harm cause = %v, want %v; findings: %v", got, row.want, w.book.Harms())
 				}
 				if row.want == none {
 					return
 				}
 				in := w.incident()
 				if in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_HARMED || !slices.Equal(in.GetTargets(), []string{host}) || w.summary().GetSampled() == nil {
-					t.Errorf("the incident is %v", in)
+					t.Errorf("incident = %v, want need HARMED, target %s and a sampled summary", in, host)
 				}
 			})
 		})
@@ -122,7 +122,7 @@ func TestHarmOverTime(t *testing.T) {
 			for range period / time.Second {
 				w.wait(time.Second)
 				if (w.harm() != 0) != harmed {
-					t.Fatalf("%s: %v", when, w.book.Harms())
+					t.Fatalf("%s: findings = %v, want harmed = %t", when, w.book.Harms(), harmed)
 				}
 			}
 		}
@@ -161,7 +161,7 @@ func TestHarmUnderACleanRule(t *testing.T) {
 			w.backOff(loss, spoofed(1.5))
 			w.wait(70 * time.Second)
 			if got := w.harm(); got != want {
-				t.Errorf("TCP falls by %g: %v, want %v", loss, got, want)
+				t.Errorf("TCP drops by %g: harm cause = %v, want %v", loss, got, want)
 			}
 		})
 	}
@@ -179,7 +179,7 @@ func TestHarmFollowsTheForwardingStatus(t *testing.T) {
 			}
 			w.wait(70 * time.Second)
 			if harmed := w.harm() != 0; harmed != (status == flow.Forwarded) {
-				t.Errorf("with status %d: %v", status, w.book.Harms())
+				t.Errorf("forwarding status %d: findings = %v, want harmed = %t", status, w.book.Harms(), status == flow.Forwarded)
 			}
 		})
 	}
@@ -196,7 +196,7 @@ func TestHarmByPulses(t *testing.T) {
 			w.wait(14 * time.Second)
 		}
 		if got := w.harm(); got != pb.HarmCause_HARM_CAUSE_OVERLOAD {
-			t.Errorf("pulses of twice the line give %v", got)
+			t.Errorf("pulses of twice the capacity: harm cause = %v, want OVERLOAD", got)
 		}
 	})
 }
@@ -215,7 +215,7 @@ func TestBatchedExportIsNoPulse(t *testing.T) {
 			})
 			w.wait(80 * time.Second)
 			if w.harm() != 0 {
-				t.Errorf("a flood that fits gives %v", w.book.Harms())
+				t.Errorf("flood below the capacity (only the flood batched: %t): findings = %v, want none", onlyTheFlood, w.book.Harms())
 			}
 		})
 	}
@@ -243,7 +243,7 @@ func TestCollapseBesideUnknownSamplingRates(t *testing.T) {
 		w.backOff(0.9, spoofed(1.2))
 		w.wait(75 * time.Second)
 		if got := w.harm(); got != pb.HarmCause_HARM_CAUSE_COLLAPSE {
-			t.Errorf("got %v", got)
+			t.Errorf("harm cause = %v, want COLLAPSE", got)
 		}
 	})
 }
@@ -256,7 +256,7 @@ func TestLimitHoldsOnlyWithTheUsualTraffic(t *testing.T) {
 			t.Helper()
 			got := w.book.List(w.State(), "", time.Now())[0]
 			if got.State != state || !strings.Contains(got.Why.Text, why) {
-				t.Errorf("state %d, want %d with %q: %s", got.State, state, why, got.Why.Text)
+				t.Errorf("got state %d, %q; want state %d and a reason with %q", got.State, got.Why.Text, state, why)
 			}
 		}
 		w.attack(spoofed(3))
@@ -286,7 +286,7 @@ func TestHarmByTCPPulses(t *testing.T) {
 				w.wait(5 * time.Second)
 			}
 			if (w.harm() == pb.HarmCause_HARM_CAUSE_OVERLOAD) != harmed {
-				t.Errorf("pulses of %g Gbit/s give %v", gigabits, w.book.Harms())
+				t.Errorf("pulses of %g Gbit/s: findings = %v, want overload = %t", gigabits, w.book.Harms(), harmed)
 			}
 		})
 	}
@@ -312,7 +312,7 @@ func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 			t.Helper()
 			w.wait(period)
 			if in := w.book.Snapshot()[0]; (in.GetNeed() == pb.IncidentNeed_INCIDENT_NEED_UNVERIFIED) != pages {
-				t.Fatalf("%s: %v, %s", when, in.GetNeed(), in.GetWhy())
+				t.Fatalf("%s: need = %v (%s), want UNVERIFIED = %t", when, in.GetNeed(), in.GetWhy(), pages)
 			}
 		}
 		w.flood(spoofed(1.8))
@@ -331,7 +331,7 @@ func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 		w.flood(spoofed(3))
 		w.wait(85 * time.Second)
 		if w.harm() != pb.HarmCause_HARM_CAUSE_UNVERIFIED {
-			t.Error("the mark of earlier traffic hides a new flood")
+			t.Errorf("new flood after an earlier one was marked: harm cause = %v, want UNVERIFIED", w.harm())
 		}
 	})
 }
@@ -351,7 +351,8 @@ func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 			}
 			row := w.book.Rows(w.State(), "", time.Now())[0]
 			if row.Harmless != harmless || strings.Contains(row.Why.Text, "no measurement") == harmless || w.harm() != 0 {
-				t.Errorf("%g Gbit/s: harmless is %v: %s; %v", gigabits, row.Harmless, row.Why.Text, w.book.Harms())
+				t.Errorf("%g Gbit/s: Harmless = %v, reason %q, findings %v; want Harmless = %t, 'no measurement' in the reason only if not harmless, and no findings",
+					gigabits, row.Harmless, row.Why.Text, w.book.Harms(), harmless)
 			}
 		})
 	}
@@ -365,7 +366,7 @@ func TestUnverifiedLimitIsNotHeld(t *testing.T) {
 			w.start(host, chargen, limit(megabits))
 			w.wait(48 * time.Second)
 			if got := w.book.List(w.State(), "", time.Now())[0]; got.State != want {
-				t.Errorf("a limit of %g Mbit/s has state %d: %s", megabits, got.State, got.Why.Text)
+				t.Errorf("limit of %g Mbit/s: state = %d (%s), want %d", megabits, got.State, got.Why.Text, want)
 			}
 		})
 	}
@@ -379,7 +380,7 @@ func TestFailingHarmCheckIsReported(t *testing.T) {
 			w.set(func() { w.hangs = hangs })
 			w.wait(period)
 			if why := w.book.Unchecked(); (why != "") != reported {
-				t.Fatalf("after %v in which hangs is %v: %q", period, hangs, why)
+				t.Fatalf("after %v with a hung store = %v: HarmCheckFailure() = %q, want non-empty = %t", period, hangs, why, reported)
 			}
 		}
 		after(3*time.Minute, false, false)

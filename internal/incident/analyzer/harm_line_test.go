@@ -54,7 +54,7 @@ func TestHarmWitnesses(t *testing.T) {
 			w.attack(spoofed(2))
 			w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Action: discard, AtOnce: "test"})
 		}, ""},
-		"the baseline holds the flood": {func(w *world) {
+		"the baseline includes the flood": {func(w *world) {
 			w.set(func() { w.changes = []change{{streams: []sim.Stream{spoofed(2)}}} })
 		}, "of traffic overload the line"},
 		"a neighbour shares the circuit": {func(w *world) {
@@ -76,7 +76,7 @@ func TestHarmWitnesses(t *testing.T) {
 					got = harms[0].GetText()
 				}
 				if !strings.Contains(got, row.want) || (row.want == "" && got != "") {
-					t.Errorf("the finding is %q, want %q", got, row.want)
+					t.Errorf("finding = %q, want one that contains %q (or none, if that is empty)", got, row.want)
 				}
 			})
 		})
@@ -94,7 +94,7 @@ func TestNewLeaderKeepsTheFindings(t *testing.T) {
 		for second := range 30 {
 			w.wait(time.Second)
 			if w.harm() == 0 {
-				t.Fatalf("no harm %d s after the election", second)
+				t.Fatalf("%d s after the election: no harm finding, want the earlier one kept", second)
 			}
 		}
 	})

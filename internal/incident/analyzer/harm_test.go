@@ -46,25 +46,25 @@ func TestHarmMargins(t *testing.T) {
 		well, harmed float64
 		set          func(*harmEvidence, float64) // nil: the figures are the unusual load
 	}{
-		"a flood":                      {well: 0.84, harmed: 0.86},
-		"a TCP crowd":                  {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
-		"small TCP packets":            {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
-		"TCP pulses":                   {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
-		"what a limit passes":          {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
-		"a few UDP streams":            {senders: stream, well: 1.39, harmed: 1.41},
-		"TCP transfers":                {senders: backup, well: 2.59, harmed: 2.61},
-		"a fall beside a flood":        {well: 0.67, harmed: 0.66, set: fall},
-		"a fall beside a large stream": {stream, 0.34, 0.33, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.9) }},
-		"a fall beside a small one":    {stream, 0.79, 0.81, loadLeaving(0.1)},
-		"a fall beside a large flood":  {well: 0.81, harmed: 0.79, set: func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.6) }},
+		"a flood":                          {well: 0.84, harmed: 0.86},
+		"a TCP crowd":                      {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
+		"small TCP packets":                {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
+		"TCP pulses":                       {senders: impact.Health{TCP: true, Pulses: true}, well: 0.89, harmed: 0.91},
+		"traffic that a rate limit passes": {senders: impact.Health{Limited: true}, well: 1.04, harmed: 1.06},
+		"a few UDP streams":                {senders: stream, well: 1.39, harmed: 1.41},
+		"TCP transfers":                    {senders: backup, well: 2.59, harmed: 2.61},
+		"a fall beside a flood":            {well: 0.67, harmed: 0.66, set: fall},
+		"a fall beside a large stream":     {stream, 0.34, 0.33, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.9) }},
+		"a fall beside a small one":        {stream, 0.79, 0.81, loadLeaving(0.1)},
+		"a fall beside a large flood":      {well: 0.81, harmed: 0.79, set: func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.6) }},
 		"a fall below a load that the line has carried": {well: 0.71, harmed: 0.69, set: func(e *harmEvidence, v float64) {
 			e.Left = left(0.1)
 			e.lineHistory.peak.Bits = v * 1e9
 		}},
-		"a fall under the rules": {well: 0.34, harmed: 0.32, set: func(e *harmEvidence, v float64) { e.LeftUnderRules = left(v) }},
-		"what the rules pass":    {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) { e.Kept = e.Usual.Times(v) }},
-		"the port's discards":    {well: 0.01, harmed: 0.03, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
-		"the port's speed":       {well: 1e10, harmed: 1e8, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Speed: v, Load: 1e8}) }},
+		"a fall under the rules":             {well: 0.34, harmed: 0.32, set: func(e *harmEvidence, v float64) { e.LeftUnderRules = left(v) }},
+		"baseline share that the rules pass": {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) { e.Kept = e.Usual.Times(v) }},
+		"the port's discards":                {well: 0.01, harmed: 0.03, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
+		"the port's speed":                   {well: 1e10, harmed: 1e8, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Speed: v, Load: 1e8}) }},
 		"a port above the stated capacity": {well: 0, harmed: 0.03, set: func(e *harmEvidence, v float64) {
 			e.Unusual = load(1.5)
 			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9, Discards: v})
@@ -108,7 +108,7 @@ func TestHarmMargins(t *testing.T) {
 			loadLeaving(0.6)(e, 0.95)
 			e.Left.Samples = v
 		}},
-		"the end of a page beside one job": {backup, 0.67, 0.66, func(e *harmEvidence, v float64) {
+		"a fall beside a backup while already harmed": {backup, 0.67, 0.66, func(e *harmEvidence, v float64) {
 			loadLeaving(v)(e, 1)
 			e.alreadyHarmed = true
 		}},
@@ -144,7 +144,7 @@ func TestHarmMargins(t *testing.T) {
 				row.set(&e, figure)
 			}
 			if cause, text := e.classifyHarm(); (cause != 0) != want {
-				t.Errorf("%s at %g: %v, %s", name, figure, cause, text)
+				t.Errorf("%s at %g: classifyHarm() = %v, %q; want harmed = %t", name, figure, cause, text, want)
 			}
 		}
 	}
@@ -185,7 +185,7 @@ func TestScreening(t *testing.T) {
 	got := sc.selectSuspects(s, &impact.Loads{Rates: now, Samples: samples, Seconds: 10}, port)
 	for id, row := range rows {
 		if slices.Contains(got, id) != row.suspect {
-			t.Errorf("%s should be suspect: %v", id, row.suspect)
+			t.Errorf("selectSuspects() = %v, want it to include %s: %v", got, id, row.suspect)
 		}
 	}
 }
@@ -210,10 +210,10 @@ func TestHarmWithFewSamples(t *testing.T) {
 			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: load(1)}}, now)
 		}
 		if (c.harm != nil) != row.harmed {
-			t.Errorf("%s: %v", name, c.harm)
+			t.Errorf("%s: finding = %v, want harmed = %t", name, c.harm, row.harmed)
 		}
 		if row.harmed && c.assessment.State == congestion.Clear {
-			t.Errorf("%s: the overloaded line is called clear", name)
+			t.Errorf("%s: line state = Clear, want another state for an overloaded line", name)
 		}
 	}
 }
@@ -233,7 +233,7 @@ func TestFallWithFewSamples(t *testing.T) {
 			c.recordCheck(nil, &harmEvidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
 		}
 		if (c.harm != nil) != want {
-			t.Errorf("with new flows every %v: %v", step, c.harm)
+			t.Errorf("sampled period advances by %v per check: finding = %v, want harmed = %t", step, c.harm, want)
 		}
 	}
 }
@@ -248,11 +248,11 @@ func TestHealthySuspectsMakeRoom(t *testing.T) {
 	}
 	now = now.Add(time.Minute)
 	if h.addSuspect("new", now, now) != nil || !h.lastRefused.Equal(now) {
-		t.Error("a harmed customer has made room")
+		t.Error("with only harmed suspects: addSuspect admitted a customer or did not set lastRefused, want a recorded refusal")
 	}
 	h.suspects["7"].credit = 0
 	if h.addSuspect("new", now, now) == nil || h.suspects["7"] != nil {
-		t.Error("the healthy customer has not made room")
+		t.Error("with one healthy suspect: addSuspect refused or kept that suspect, want it replaced")
 	}
 }
 
@@ -261,15 +261,15 @@ func TestNoPortVerifiesWhatItDoesNotDeliver(t *testing.T) {
 		congestion.Reading
 		online bool
 	}{
-		"it sends all":             {congestion.Reading{Load: 2.1e9}, true},
-		"heavy loss":               {Reading: congestion.Reading{Load: 2.1e9, Discards: 0.45}},
-		"a shaper counts no drops": {Reading: congestion.Reading{Load: 0.7e9}},
-		"it is down":               {Reading: congestion.Reading{Down: true}},
+		"the port delivers the whole load": {congestion.Reading{Load: 2.1e9}, true},
+		"heavy loss":                       {Reading: congestion.Reading{Load: 2.1e9, Discards: 0.45}},
+		"a shaper counts no drops":         {Reading: congestion.Reading{Load: 0.7e9}},
+		"the port is down":                 {Reading: congestion.Reading{Down: true}},
 	} {
 		e := unmeasured(impact.Health{TCP: true})
 		e.addPort(row.Reading)
-		if e.isOnline() != row.online {
-			t.Errorf("%s: %+v", name, e.assessLine())
+		if got := e.isOnline(); got != row.online {
+			t.Errorf("%s: isOnline() = %t, want %t; line assessment: %+v", name, got, row.online, e.assessLine())
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestUnverifiedMargins(t *testing.T) {
 		"the stated capacity": {quiet: 20.1, pages: 19.9, set: func(e *harmEvidence, v float64) { e.line.Capacity = load(v) }},
 		"no capacity":         {quiet: 100, pages: 0, set: func(e *harmEvidence, v float64) { e.line.Capacity = load(v) }},
 		"the usual TCP":       {quiet: 0.81, pages: 0.79, set: fall},
-		"its samples": {quiet: 12, pages: 9, set: func(e *harmEvidence, v float64) {
+		"the number of TCP samples": {quiet: 12, pages: 9, set: func(e *harmEvidence, v float64) {
 			e.Left = left(1)
 			e.Left.Samples = v
 		}},
@@ -45,7 +45,7 @@ func TestUnverifiedMargins(t *testing.T) {
 		"queries":                    {impact.Health{Familiar: true}, 0, 1, func(e *harmEvidence, v float64) { e.Requests = v > 0 }},
 		"transfers":                  {impact.Health{Transfer: true}, 0.51, 0.49, fall},
 		"transfers from strangers":   {impact.Health{Transfer: true}, 1, 0, func(e *harmEvidence, v float64) { e.Partners = v > 0 }},
-		"one job": {impact.Health{Transfer: true, Partners: true, Left: left(0.4)}, 1, 0, func(e *harmEvidence, v float64) {
+		"a single bulk transfer": {impact.Health{Transfer: true, Partners: true, Left: left(0.4)}, 1, 0, func(e *harmEvidence, v float64) {
 			e.FullSize = v > 0
 		}},
 	} {
@@ -53,7 +53,7 @@ func TestUnverifiedMargins(t *testing.T) {
 			e := unmeasured(row.senders)
 			row.set(e, figure)
 			if got := e.isUnverified() && e.looksLikeFlood(true); got != want {
-				t.Errorf("%s at %g: pages is %v", name, figure, got)
+				t.Errorf("%s at %g: isUnverified() && looksLikeFlood() = %v, want %v", name, figure, got, want)
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func TestUnverifiedOverTime(t *testing.T) {
 			c.updateVerification(nil, e, checkInterval, now)
 		}
 		if (c.verification.finding != nil) != pages {
-			t.Fatalf("%s: %v", when, c.verification.finding)
+			t.Fatalf("%s: finding = %v, want a finding: %t", when, c.verification.finding, pages)
 		}
 	}
 	flood := unmeasured(impact.Health{})
@@ -87,7 +87,7 @@ func TestMarkCoversOnlyItsTargets(t *testing.T) {
 	d := dismissal{load: 3e9, targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	for host, want := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {
 		if got := d.covers(unmeasured(impact.Health{Host: netip.MustParseAddr(host)})); got != want {
-			t.Errorf("%s: %v", host, got)
+			t.Errorf("covers(traffic to %s) = %v, want %v", host, got, want)
 		}
 	}
 }

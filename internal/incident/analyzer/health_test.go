@@ -22,7 +22,7 @@ func (w *world) wantStatus(after time.Duration, status string) *pb.Incident {
 	w.wait(after)
 	in := incident.Shown(w.incident())
 	if in.GetStatus() != status {
-		w.t.Fatalf("%s, want %s: %v", in.GetStatus(), status, in.GetAssessment())
+		w.t.Fatalf("incident status = %s, want %s; assessment: %v", in.GetStatus(), status, in.GetAssessment())
 	}
 	return in
 }
@@ -42,10 +42,10 @@ func TestStatusFromPageToEnd(t *testing.T) {
 		stopped := time.Now()
 		in := w.wantStatus(30*time.Second, incident.Over)
 		if late := in.GetEnded().AsTime().Sub(stopped); late.Abs() > 10*time.Second {
-			t.Errorf("the end is wrong by %s", late)
+			t.Errorf("incident end differs from the end of the flood by %s, want at most 10s", late)
 		}
 		if harm := in.GetHarmedFor().AsDuration(); (harm-time.Minute).Abs() > 20*time.Second || incident.OutcomeOf(in) != incident.OutcomeProtected {
-			t.Errorf("%s after %s of harm, want protected after about a minute", incident.OutcomeOf(in), harm)
+			t.Errorf("outcome %s after %s of harm, want protected after 40s to 80s", incident.OutcomeOf(in), harm)
 		}
 	})
 }
@@ -80,7 +80,7 @@ func TestUnmatchedExporterProvesNothing(t *testing.T) {
 				in := withoutRuleOnEdge1(t, exporter, tcpLoss).wantStatus(80*time.Second, want)
 				a := in.GetAttacks()[0].GetAttack()
 				if a.PassedShare != nil || a.GetEffect().GetStopped() || in.GetAssessment().GetAction() != "check_routers" {
-					t.Errorf("exporter %s, loss %g: %v", exporter, tcpLoss, a)
+					t.Errorf("exporter %s, TCP loss %g: attack = %v, want no passed share, Stopped false and the incident's action check_routers", exporter, tcpLoss, a)
 				}
 			})
 		}
@@ -105,11 +105,11 @@ func TestPeriodIsThatOfTheTraffic(t *testing.T) {
 		w.book.Add(w.State(), &end, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
 		w.wait(5 * time.Second)
 		if rows := w.book.AllRows(w.State(), "", time.Now()); len(rows) > 0 || len(w.book.Harms()) == 0 {
-			t.Errorf("want a harm without an attack: %v, %v", w.book.Harms(), rows)
+			t.Errorf("after the end signal: findings = %v, attacks = %v; want a finding and no attack", w.book.Harms(), rows)
 		}
 		in := w.wantStatus(3*time.Minute, incident.Over)
 		if len(in.GetAttacks()) != 1 || !incident.FirstReported(in).Equal(reported) {
-			t.Fatalf("%d attacks, first reported at %s", len(in.GetAttacks()), incident.FirstReported(in))
+			t.Fatalf("got %d attacks, first reported at %s; want 1, first reported at %s", len(in.GetAttacks()), incident.FirstReported(in), reported)
 		}
 		for name, off := range map[string]time.Duration{
 			"beginning":    in.GetBegan().AsTime().Sub(began),
@@ -117,7 +117,7 @@ func TestPeriodIsThatOfTheTraffic(t *testing.T) {
 			"attack's end": in.GetAttacks()[0].GetEnded().AsTime().Sub(stopped),
 		} {
 			if off.Abs() > 10*time.Second {
-				t.Errorf("the %s is wrong by %s", name, off)
+				t.Errorf("the %s differs from that of the traffic by %s, want at most 10s", name, off)
 			}
 		}
 	})
@@ -133,7 +133,7 @@ func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
 		w.flood()
 		in := w.wantStatus(2*time.Minute, incident.Over)
 		if got := incident.OutcomeOf(in); got != incident.OutcomeAnnounced || in.GetBack() == nil {
-			t.Errorf("%s, back at %v", got, in.GetBack())
+			t.Errorf("outcome = %s, Back = %v; want OutcomeAnnounced with Back set", got, in.GetBack())
 		}
 	})
 }
@@ -146,7 +146,8 @@ func TestRuleCountsOnlyWhereItIs(t *testing.T) {
 			why := in.GetAssessment()
 			failed := incident.OutcomeOf(in) == incident.OutcomeFailed && why.GetAction() == "check_routers"
 			if failed != (want == incident.NeedsYou) || !strings.Contains(why.GetSentence(), "edge1") {
-				t.Errorf("entering at %s: %s, %v", ingress, incident.OutcomeOf(in), why)
+				t.Errorf("ingress %s: outcome = %s, assessment = %v; want edge1 in the sentence, and (OutcomeFailed with check_routers) = %t",
+					ingress, incident.OutcomeOf(in), why, want == incident.NeedsYou)
 			}
 		})
 	}
@@ -188,7 +189,7 @@ func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
 		w.set(func() { w.hangs = true })
 		w.answer(congestion.Echo{Lost: true})
 		if evidence := w.wantStatus(time.Minute, incident.NeedsYou).GetAssessment().GetLine(); evidence.GetSource() != string(congestion.ByProbes) {
-			t.Errorf("the page rests on %v", evidence)
+			t.Errorf("line evidence of the page = %v, want source %s", evidence, congestion.ByProbes)
 		}
 		w.report(host, 2)
 		w.answer(congestion.Echo{})
@@ -209,7 +210,7 @@ func TestHarmfulRulePagesUntilSamplesClearIt(t *testing.T) {
 			w.report(host, 0.5)
 			w.set(func() { fail(w) })
 			if why := w.wantStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
-				t.Errorf("%s: %v", name, why)
+				t.Errorf("%s: assessment = %v, want reason %s", name, why, incident.HarmsCode)
 			}
 			w.report(host, 0.5)
 			w.follows.Store(true)
@@ -229,7 +230,7 @@ func TestIgnoredRuleBlamesNoOtherTraffic(t *testing.T) {
 		w.answer(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
 		w.wantStatus(time.Minute, incident.NeedsYou)
 		if harm := w.book.Harms()[0]; !strings.Contains(harm.GetText(), "seems to ignore") || harm.GetTarget() != "" {
-			t.Errorf("want an ignored rule, and no target: %v", harm)
+			t.Errorf("finding = %v, want one about an ignored rule, without a target", harm)
 		}
 	})
 }
@@ -247,7 +248,7 @@ func TestStandingRuleMakesNoAttackOfATransfer(t *testing.T) {
 		w.answer(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
 		w.wait(2 * time.Minute)
 		if harms := w.book.Harms(); len(harms) > 0 {
-			t.Error(harms)
+			t.Errorf("findings = %v, want none", harms)
 		}
 	})
 }

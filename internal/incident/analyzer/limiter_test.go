@@ -27,17 +27,17 @@ func TestStoreThatHangs(t *testing.T) {
 			})
 			cancel()
 			if took := time.Since(start); unknown != NoAnswer || took != time.Second {
-				t.Errorf("%q after %s", unknown, took)
+				t.Errorf("RunQuery() gave %q after %s, want %q after 1s", unknown, took, NoAnswer)
 			}
 			time.Sleep(failureBackoff) // it is asked again
 		}
 		if n := calls.Load(); n != maxConcurrentQueries {
-			t.Errorf("%d calls hang", n)
+			t.Errorf("%d calls hang in the store, want %d", n, maxConcurrentQueries)
 		}
 		close(release)
 		synctest.Wait()
 		if _, unknown := Ask(t.Context(), a, func() (*impact.Traffic, error) { return &impact.Traffic{}, nil }); unknown != "" {
-			t.Errorf("after it has returned: %s", unknown)
+			t.Errorf("RunQuery() after the store has recovered gave %q, want no failure", unknown)
 		}
 	})
 }

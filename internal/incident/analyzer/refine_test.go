@@ -91,7 +91,7 @@ func (w *refining) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
-		w.t.Fatalf("%+v, %v", out.Decision, err)
+		w.t.Fatalf("Write() = %+v, %v; want it accepted", out.Decision, err)
 	}
 }
 
@@ -126,16 +126,16 @@ func (w *refining) want(name string, stopped ...sim.Stream) {
 		}
 	}
 	if got != name {
-		w.t.Fatalf("policy %q is active, want %q", got, name)
+		w.t.Fatalf("policy of the active mitigation = %q, want %q", got, name)
 	}
 	for _, s := range stopped {
 		if s.Matched(w.signal.Targets[0], matches) < 0.95 {
-			w.t.Errorf("%v misses %s", matches, s.Name)
+			w.t.Errorf("matches %v cover less than 95%% of the attack stream %s, want at least 95%%", matches, s.Name)
 		}
 	}
 	for _, s := range sim.Office() {
 		if name == "signature" && s.Matched(w.signal.Targets[0], matches) > 0.05 {
-			w.t.Errorf("%v hits %s", matches, s.Name)
+			w.t.Errorf("matches %v cover more than 5%% of the legitimate stream %s, want at most 5%%", matches, s.Name)
 		}
 	}
 }
@@ -154,14 +154,14 @@ func TestVectorShift(t *testing.T) {
 				w.report()
 				w.want("signature", reflection()...)
 				if w.pass(5); w.decided.Load() != 1 {
-					w.t.Errorf("%d decisions about a steady attack", w.decided.Load())
+					w.t.Errorf("got %d decisions during a steady attack, want 1", w.decided.Load())
 				}
 				between(w)
 				w.pass(15)
 				w.want("signature", resets()...)
 				w.signal.Kind, w.signal.Seq = attack.SignalEnd, 2
 				if v := w.report(); v.Kind != policy.Ended {
-					w.t.Errorf("the detector's end: %+v", v)
+					w.t.Errorf("verdict on the detector's end signal = %+v, want Ended", v)
 				}
 			})
 		})
@@ -205,14 +205,14 @@ func TestContradiction(t *testing.T) {
 		w.report()
 		w.pass(5)
 		if !doubtful() {
-			w.t.Fatalf("the answers are not told apart by their length: %+v", w.latest.Load())
+			w.t.Fatalf("signal before the contradiction = %+v, want a signature with a packet length or TCP flags", w.latest.Load())
 		}
 		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
 		w.pass(6)
 		w.book.Publish(incident.Effects{})
 		w.pass(10)
 		if doubtful() {
-			w.t.Errorf("%+v", w.latest.Load())
+			w.t.Errorf("signal after the contradiction = %+v, want no signature with a packet length or TCP flags", w.latest.Load())
 		}
 	})
 }
@@ -224,7 +224,7 @@ func TestSurge(t *testing.T) {
 	}
 	run(t, surge, surge, func(w *refining) {
 		if v := w.report(); v.Reason.Code != reason.LegitimateSurge {
-			w.t.Errorf("got %+v", v)
+			w.t.Errorf("verdict = %+v, want reason LegitimateSurge", v)
 		}
 		w.fails.Store(true)
 		w.pass(30)
@@ -247,7 +247,7 @@ func TestHungStore(t *testing.T) {
 			w.report()
 		}
 		if waited := time.Since(start); waited > time.Second {
-			w.t.Errorf("signals waited for %s", waited)
+			w.t.Errorf("three signals waited for %s in total, want at most 1s", waited)
 		}
 		w.want("coarse")
 		w.hangs.Store(false)

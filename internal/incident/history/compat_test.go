@@ -49,7 +49,7 @@ func TestStoredHistoryKeepsEveryField(t *testing.T) {
 		same(t, want.GetIncidents(), everything(h))
 		must(t, readExport(bytes.NewReader(readFile(t, h.cfg.Dir, "export")), func(e *pb.HistoryEntry) error {
 			if diff := cmp.Diff(e, h.loadEntry(entryKey(e), true), protocmp.Transform()); diff != "" {
-				t.Errorf("(-in the old backup +opened):\n%s", diff)
+				t.Errorf("entry in the opened history, compared with the old backup (-want +got):\n%s", diff)
 			}
 			return nil
 		}))
@@ -69,14 +69,14 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	h = open(t, dir, today.Add(2*DefaultKeep))
 	h.Save(true)
 	if h.Expire() == nil || !h.Failing() || len(h.Missing(time.Time{})) == 0 {
-		t.Fatal("the file was accepted")
+		t.Fatal("a file of a newer format was accepted, want Expire to fail, Failing to be true and Missing to be non-empty")
 	}
 	if text := h.writeErr.Error(); !strings.Contains(text, FileName) || !strings.Contains(text, "format 2") {
-		t.Errorf("the refusal is %q", text)
+		t.Errorf("write error = %q, want it to mention %s and format 2", text, FileName)
 	}
 	must(t, h.Close())
 	if !bytes.Equal(before, readFile(t, dir, FileName)) {
-		t.Error("the file was changed")
+		t.Error("the file of a newer format was modified, want it unchanged")
 	}
 }
 
@@ -112,6 +112,6 @@ func TestStoredHistoriesUnite(t *testing.T) {
 		protocmp.IgnoreFields(&pb.IncidentEvent{}, "at"),
 	}
 	if diff := cmp.Diff(want, got, protocmp.Transform(), ownToEachNode); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("incidents after replication (-want +got):\n%s", diff)
 	}
 }

@@ -96,7 +96,7 @@ func everything(h *History) (out []*pb.Incident) {
 func same(t *testing.T, want, got []*pb.Incident) {
 	t.Helper()
 	if !slices.EqualFunc(want, got, func(a, b *pb.Incident) bool { return proto.Equal(a, b) }) {
-		t.Errorf("(-want +got):\n%s", cmp.Diff(want, got, protocmp.Transform()))
+		t.Errorf("incidents (-want +got):\n%s", cmp.Diff(want, got, protocmp.Transform()))
 	}
 }
 
@@ -113,7 +113,7 @@ func pull(t *testing.T, to, from *History) (sent int) {
 		})
 		must(t, err)
 		if more && len(to.Missing(today)) == 0 {
-			t.Error("a node that is still copying says that nothing is missing")
+			t.Error("Missing() is empty while more entries remain to be pulled, want a reason")
 		}
 	}
 	return sent
@@ -137,7 +137,7 @@ func TestListAgreesWithAScan(t *testing.T) {
 			f.Before = got[len(got)-1]
 		}
 		if diff := cmp.Diff(want, got); diff != "" || len(want) == 0 {
-			t.Errorf("%+v (-want +got):\n%s", f, diff)
+			t.Errorf("List(%+v), want a non-empty result (-want +got):\n%s", f, diff)
 		}
 	}
 }
@@ -156,10 +156,11 @@ func TestRetention(t *testing.T) {
 		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)})) // from a node that was down, or from a backup
 		got := h.Incident(in.GetId(), true)
 		if (got != nil) != row.kept || strings.Contains(got.String(), attacker) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
-			t.Errorf("after %d days: %v", row.days, got)
+			t.Errorf("after %d days: incident = %v, Missing() = %q; want kept = %t, sources = %t, and Missing empty only if kept",
+				row.days, got, h.Missing(in.GetEnded().AsTime()), row.kept, row.sources)
 		}
 		if onDisk := bytes.Contains(readFile(t, dir, FileName), []byte(attacker)); onDisk != row.sources {
-			t.Errorf("after %d days, the address is in the file: %t", row.days, onDisk)
+			t.Errorf("after %d days: source address in the file = %t, want %t", row.days, onDisk, row.sources)
 		}
 	}
 }
@@ -179,7 +180,7 @@ func TestNodesConverge(t *testing.T) {
 	same(t, want, everything(a))
 	same(t, want, everything(b))
 	if sent := pull(t, a, b) + pull(t, b, a); sent > 0 {
-		t.Errorf("%d entries are still sent", sent)
+		t.Errorf("pulls after convergence sent %d entries, want 0", sent)
 	}
 
 	replaced := open(t, t.TempDir(), today)
@@ -199,10 +200,10 @@ func TestExportAndImport(t *testing.T) {
 	var whole, cut bytes.Buffer
 	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
 	if n, missing, err := Count(bytes.NewReader(whole.Bytes())); n != len(want) || missing != nil || err != nil {
-		t.Errorf("the whole export has %d incidents, and lacks %q, %v", n, missing, err)
+		t.Errorf("CountExported(full export) = %d, %q, %v; want %d, nothing missing and no error", n, missing, err, len(want))
 	}
 	if _, missing, err := Count(bytes.NewReader(cut.Bytes())); missing == nil || err != nil {
-		t.Errorf("an export beyond its limit passes for complete: %v", err)
+		t.Errorf("CountExported(truncated export): missing = %q, error %v; want a reason and no error", missing, err)
 	}
 	restored := open(t, t.TempDir(), today)
 	must(t, Restore(restored.cfg.Dir, whole.Bytes()))
@@ -215,7 +216,7 @@ func TestExportAndImport(t *testing.T) {
 	wantMissing(t, restored, "")
 	same(t, want, everything(restored))
 	if restored.loadEntry(mitigationKey(1, today), false) == nil {
-		t.Error("the mitigation was not restored")
+		t.Error("the restored history has no entry for M1, want one")
 	}
 
 	must(t, Restore(restored.cfg.Dir, cut.Bytes()))
@@ -256,7 +257,7 @@ func TestDamagedFile(t *testing.T) {
 			h.Save(true)
 			left := len(everything(h))
 			if left < len(want) && len(h.Missing(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
-				t.Errorf("%d of %d incidents are left, and it says %q", left, len(want), h.Missing(time.Time{}))
+				t.Errorf("%d of %d incidents are left, Missing() = %q; want any loss reported, and a changed byte to lose exactly one", left, len(want), h.Missing(time.Time{}))
 			}
 			if left == 0 && strings.HasPrefix(name, "page") {
 				totalLosses++
@@ -266,7 +267,7 @@ func TestDamagedFile(t *testing.T) {
 		})
 	}
 	if totalLosses > 2 { // the root pages of the file and of the entries
-		t.Errorf("each of %d pages costs all incidents", totalLosses)
+		t.Errorf("%d pages lose all incidents when damaged, want at most 2", totalLosses)
 	}
 }
 
@@ -285,8 +286,8 @@ func TestPeriodSelectsWhatOverlapsIt(t *testing.T) {
 	in := &pb.Incident{Began: timestamppb.New(today), Ended: timestamppb.New(today.Add(3 * day))}
 	for first, want := range map[time.Duration]bool{-3: false, -1: true, 2: true, 4: false} {
 		f := Filter{Since: today.Add(first * day), Until: today.Add((first + 2) * day)}
-		if f.matchesIncident(in) != want {
-			t.Errorf("two days from day %d: want %t", first, want)
+		if got := f.matchesIncident(in); got != want {
+			t.Errorf("filter for two days from day %d: matchesIncident(incident of days 0 to 3) = %t, want %t", first, got, want)
 		}
 	}
 }
@@ -299,13 +300,14 @@ func TestUnwritableDisk(t *testing.T) {
 	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour)) // it leaves the store
 	h.Save(false)
 	if len(everything(h)) != 1 || !h.Failing() || len(h.Missing(today)) == 0 {
-		t.Errorf("without a disk: %v, missing %q", everything(h), h.Missing(today))
+		t.Errorf("without a directory: incidents = %v, Failing() = %t, Missing() = %q; want 1 incident, true and a reason",
+			everything(h), h.Failing(), h.Missing(today))
 	}
 	must(t, os.Mkdir(dir, 0o700))
 	must(t, h.Close())
 	h = open(t, dir, today)
 	if h.Incident(in.GetId(), false) == nil || len(h.Missing(today)) > 0 {
-		t.Errorf("it was not saved once the disk was back: %q", h.Missing(today))
+		t.Errorf("after creating the directory: incident = %v, Missing() = %q; want it saved and nothing missing", h.Incident(in.GetId(), false), h.Missing(today))
 	}
 }
 
@@ -343,7 +345,7 @@ func BenchmarkList(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				if len(h.List(f, 1000)) == 0 {
-					b.Fatal("nothing is found")
+					b.Fatal("List() is empty, want incidents")
 				}
 			}
 			var memory runtime.MemStats
@@ -359,7 +361,7 @@ func TestUnrecordedTimeIsNamed(t *testing.T) {
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(past(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
 		if got := h.Missing(today.Add(-ago)); !slices.Equal(got, want) {
-			t.Errorf("of the last %s, it lacks %q", ago, got)
+			t.Errorf("Missing(%s ago) = %q, want %q", ago, got, want)
 		}
 	}
 }
@@ -377,7 +379,7 @@ func TestCopiedWaitsForAnotherNode(t *testing.T) {
 		default:
 		}
 		if got != want {
-			t.Errorf("copied: %v, want %v", got, want)
+			t.Errorf("Copied() channel closed = %v, want %v", got, want)
 		}
 		pull(t, other, h)
 	}
@@ -397,7 +399,7 @@ func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 func wantMissing(t *testing.T, h *History, want string) {
 	t.Helper()
 	if got := strings.Join(h.Missing(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
-		t.Errorf("it lacks %q, want %q", got, want)
+		t.Errorf("Missing() = %q, want it to contain %q (or nothing, if that is empty)", got, want)
 	}
 }
 
@@ -410,7 +412,7 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	copied := h.file.path + compactSuffix
 	must(t, os.MkdirAll(filepath.Join(copied, "in the way"), 0o700))
 	if h.recordExpiryResult(h.Expire()) || !h.Failing() {
-		t.Error("the failure is not reported")
+		t.Error("with the compaction path blocked: Expire succeeded or Failing is false, want a reported failure")
 	}
 	want := everything(h)
 
@@ -422,7 +424,7 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	}
 	must(t, <-done)
 	if len(everything(h)) != 300 || bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
-		t.Errorf("%d incidents are left, or the address is", len(everything(h)))
+		t.Errorf("after the purge: got %d incidents, want 300 and the source address gone from the file", len(everything(h)))
 	}
 }
 
@@ -441,7 +443,7 @@ func TestEvidenceOmitsSendersOfAnEarlierFalseAlarm(t *testing.T) {
 		}
 		h.WithholdLegitimate(in)
 		if got := in.GetSources().GetSources(); len(got) != want || got[0].GetAddress() == attacker {
-			t.Errorf("want %d sources: %v", want, got)
+			t.Errorf("NotAnAttack = %t: sources = %v, want %d, beginning with 192.0.2.1", i == 0, got, want)
 		}
 	}
 }
@@ -454,7 +456,7 @@ func TestRunningNodePurgesWithinADay(t *testing.T) {
 		must(t, h.Expire())
 	}
 	if bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
-		t.Error("the address is still in the file")
+		t.Error("the source address is still in the file a day after it expired, want it purged")
 	}
 }
 
@@ -476,7 +478,7 @@ func TestEvidenceOmitsLegitimateSendersOfUnmarkedIncidents(t *testing.T) {
 		}
 		h.WithholdLegitimate(in)
 		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() == attacker {
-			t.Errorf("%s: want only the new source: %v", name, got)
+			t.Errorf("%s: sources = %v, want only 192.0.2.1", name, got)
 		}
 	}
 }
@@ -491,7 +493,7 @@ func TestDamagedFileAgesFromItsDiscovery(t *testing.T) {
 	for days, want := range []int{1, 0} {
 		h.removeOldFiles(today.AddDate(0, 0, days))
 		if kept, err := filepath.Glob(path + damagedSuffix + "*"); err != nil || len(kept) != want {
-			t.Errorf("after %d days: %v, %v", days, kept, err)
+			t.Errorf("%d days after the discovery: damaged files = %v, error %v; want %d files", days, kept, err, want)
 		}
 	}
 }

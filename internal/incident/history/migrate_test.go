@@ -42,18 +42,19 @@ func TestMigration(t *testing.T) {
 			"udp_flood [M2]: 38 points, 9 breakdowns",
 			"ntp_amplification [M1]: 45 points, 9 breakdowns",
 		}, got); diff != "" {
-			t.Errorf("after %s (-want +got):\n%s", after, diff)
+			t.Errorf("attacks after %s (-want +got):\n%s", after, diff)
 		}
 		life := h.Mitigation(&policy.Mitigation{ID: 2, Created: time.Date(2026, 12, 31, 8, 5, 28, 114055746, time.UTC)})
 		const peak = 3044800000
 		if s := life.GetSummary(); s.GetPeakBitsPerSecond() != peak || s.GetMatchedShare() != 1 || len(life.GetPoints()) != 7 ||
 			math.Abs(life.GetPoints()[0].GetArrives()/peak-1) > 0.001 {
-			t.Errorf("after %s, M2 has %v", after, life)
+			t.Errorf("after %s: history of M2 = %v, want matched share 1, 7 points, and a peak and first point of %g", after, life, float64(peak))
 		}
 		hasDay := slices.ContainsFunc(h.deps.Incidents.Day(now).GetPoints(), func(p *pb.TrafficPoint) bool { return p.GetArrives() > 2e9 })
 		_, err := os.Stat(filepath.Join(dir, summariesFile))
 		if recent := after < day; hasDay != recent || (err == nil) != recent || len(h.Missing(written)) != 1 {
-			t.Errorf("after %s, the last day is known: %v; the old file: %v; missing: %q", after, hasDay, err, h.Missing(written))
+			t.Errorf("after %s: attack in the 24-hour curve = %v, Stat(old file) = %v, Missing() = %q; want attack and file present = %t, and one reason",
+				after, hasDay, err, h.Missing(written), recent)
 		}
 		must(t, h.Close())
 	}
@@ -107,7 +108,7 @@ func TestMigrationOfNodesThatMissedAttacks(t *testing.T) {
 	c.settle()
 	for _, h := range c.nodes {
 		if all := everything(h); len(all) != 1 || len(all[0].GetAttacks()) != 4 || h.Incident(last, false).GetId() != first {
-			t.Errorf("want one incident with four attacks: %v", all)
+			t.Errorf("incidents = %v, want one with 4 attacks, and ID %s resolving to %s", all, last, first)
 		}
 	}
 }
@@ -118,7 +119,7 @@ func TestMigratedFalseAlarm(t *testing.T) {
 	h.review(policy.NewState()) // before the log is replayed
 	h.review(withFalseAlarm(t))
 	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
-		t.Errorf("the mark is %v", mark)
+		t.Errorf("mark = %v, want NotAnAttack by operator/ann", mark)
 	}
 }
 
@@ -144,7 +145,7 @@ func TestReviewAwaitsTheAttacksOfOtherNodes(t *testing.T) {
 	c.settle()
 	h.review(s)
 	if in := h.Incident(id, false); in.GetMark() != nil || len(in.GetFalseAlarms()) != 1 {
-		t.Errorf("want an attack beside a false alarm: %v", in)
+		t.Errorf("incident = %v, want no mark and one false alarm", in)
 	}
 }
 
@@ -156,7 +157,7 @@ func TestMarkOnADuplicateDoesNotSpread(t *testing.T) {
 	must(t, h.Mark(duplicate, &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}))
 	h.review(policy.NewState())
 	if all := everything(h); len(all) != 2 || h.Incident(first, false).GetMark() != nil || h.Incident(duplicate, false).GetMark() == nil {
-		t.Errorf("want an attack and a marked incident: %v", all)
+		t.Errorf("incidents = %v, want 2: the original without a mark, and the duplicate with one", all)
 	}
 }
 
@@ -169,7 +170,7 @@ func TestLateMarkHidesNoStoredAttack(t *testing.T) {
 	c.settle()
 	for _, h := range c.nodes {
 		if in := h.Incident(id, false); in.GetMark().GetNotAnAttack() || incident.FalseAlarmCount(in) != 1 {
-			t.Errorf("want an attack beside a false alarm: %v", in)
+			t.Errorf("incident = %v, want NotAnAttack false and FalseAlarmCount 1", in)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestFiltersGoByTheEndOfTheTraffic(t *testing.T) {
 	later := stopped.Add(time.Minute)
 	for f, want := range map[*Filter]bool{{Since: stopped}: true, {Since: later}: false, {Since: later, Mitigation: "M1"}: true} {
 		if got := f.matchesIncident(in); got != want {
-			t.Errorf("%+v selects it: %v", f, got)
+			t.Errorf("filter %+v: matchesIncident() = %v, want %v", f, got, want)
 		}
 	}
 }

@@ -131,7 +131,7 @@ func (c *cluster) report(i int) string {
 	h.review(state)
 	running := slices.DeleteFunc(slices.Clone(h.deps.Incidents.Snapshot()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
 	if len(running) == 0 {
-		c.t.Fatalf("at %s, node %d has no running incident", c.now, i)
+		c.t.Fatalf("at %s: node %d has no ongoing incident, want at least one", c.now, i)
 	}
 	return running[c.IntN(len(running))].GetId()
 }
@@ -174,7 +174,7 @@ func (c *cluster) check(i int, want map[string]float64) map[string]float64 {
 	got := facts(c.nodes[i])
 	for _, fact := range slices.Sorted(maps.Keys(want)) {
 		if got[fact] < want[fact] {
-			c.t.Fatalf("at %s, node %d has %g for %s, want %g", c.now, i, got[fact], fact, want[fact])
+			c.t.Fatalf("at %s: node %d has %g for %s, want at least %g", c.now, i, got[fact], fact, want[fact])
 		}
 	}
 	return got
@@ -195,7 +195,7 @@ func (c *cluster) settle() {
 			return
 		}
 	}
-	c.t.Fatal("replication does not come to rest")
+	c.t.Fatalf("round 6 of replication still sent %d entries, want 0", c.sent)
 }
 
 func newCluster(t *testing.T, seed uint64) *cluster {
@@ -248,7 +248,7 @@ func TestRetentionsDiffer(t *testing.T) {
 	c.nodes[2].cfg.KeepSources = 3 * day
 	c.pull(2, 0)
 	if c.sent > 11 { // the changes, and the first range that differs
-		t.Errorf("%d entries were sent for 10 days", c.sent)
+		t.Errorf("%d entries were sent to a node that keeps 10 days, want at most 11", c.sent)
 	}
 	c.settle()
 	same(t, want, everything(c.nodes[1]))
@@ -269,7 +269,7 @@ func TestUnheardPeersAreNamed(t *testing.T) {
 	var backup bytes.Buffer
 	must(t, h.Export(&backup, math.MaxInt))
 	if _, missing, err := Count(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {
-		t.Errorf("the backup lacks %q, %v", missing, err)
+		t.Errorf("CountExported(backup): missing = %q, error %v; want %q and no error", missing, err, h.Missing(time.Time{}))
 	}
 	h.RemovePeer("2")
 	wantMissing(t, h, "")
@@ -286,7 +286,7 @@ func TestFailedRepairIsNamed(t *testing.T) {
 		return &pb.SyncHistoryResponse{Digests: map[string]uint64{"I20270101": 1}}, nil
 	})
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("got %v", err)
+		t.Errorf("Pull() error = %v, want os.ErrDeadlineExceeded", err)
 	}
 	wantMissing(t, c.nodes[0], "not yet copied all incidents from 1")
 }
@@ -300,7 +300,7 @@ func TestUnsavedMarkIsNotCopied(t *testing.T) {
 	c.settle()
 	select {
 	case <-copied:
-		t.Error("it counts as copied")
+		t.Error("the Copied() channel is closed although an entry is unsaved, want it to block")
 	default:
 	}
 }

@@ -48,9 +48,9 @@ func TestEncodeAndDecode(t *testing.T) {
 		news     incident.Update
 		messages int
 	}{
-		{"nothing", incident.Update{At: now}, 1},
-		{"what is new", incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.SignalRecord{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
-		{"a step", whole, 5},
+		{"empty update", incident.Update{At: now}, 1},
+		{"incremental update", incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.SignalRecord{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
+		{"full update", whole, 5},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			var got incident.Update
@@ -69,7 +69,7 @@ func TestEncodeAndDecode(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(row.news, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || len(messages) != row.messages {
-				t.Errorf("%d messages (-want +got)\n%s", len(messages), diff)
+				t.Errorf("got %d messages, want %d; decoded update (-want +got)\n%s", len(messages), row.messages, diff)
 			}
 		})
 	}
@@ -88,7 +88,7 @@ func TestManyAttacksAreToldWithRests(t *testing.T) {
 				return nil
 			}, Encode(news))
 			if took := time.Since(began); told != attacks || took != want || took >= time.Second {
-				t.Errorf("%d of %d attacks were told in %v, want %v", told, attacks, took, want)
+				t.Errorf("Send() sent %d attacks in %v, want %d in %v, which must be under 1s", told, took, attacks, want)
 			}
 		}
 	})
@@ -107,17 +107,17 @@ func TestDecodeFromAnOlderLeader(t *testing.T) {
 			incident.Facts{AllVectors: true, ObserveMode: true},
 			"",
 		},
-		"a similar ID":         {&pb.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
-		"a refined signal":     {&pb.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
-		"an omitted signature": {&pb.Attack{Why: "M1 discards; " + omitted}, incident.Facts{}, omitted},
-		"a detector's words":   {&pb.Attack{Why: "M1 discards [" + omitted + "]", Explanation: omitted}, incident.Facts{}, ""},
+		"a similar ID":          {&pb.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
+		"a refined signal":      {&pb.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
+		"an omitted signature":  {&pb.Attack{Why: "M1 discards; " + omitted}, incident.Facts{}, omitted},
+		"a detector's own text": {&pb.Attack{Why: "M1 discards [" + omitted + "]", Explanation: omitted}, incident.Facts{}, ""},
 	} {
 		var got incident.Update
 		if err := Decode(&got, &pb.ShareTrafficRequest{Attacks: []*pb.ReportedAttack{{Attack: row.sent}}}); err != nil {
 			t.Fatal(err)
 		}
 		if a := got.Attacks[0]; a.Facts != row.facts || a.Verdict.Omitted != row.omitted {
-			t.Errorf("%s: %+v, omitted %q", name, a.Facts, a.Verdict.Omitted)
+			t.Errorf("%s: decoded facts %+v and Omitted %q, want %+v and %q", name, a.Facts, a.Verdict.Omitted, row.facts, row.omitted)
 		}
 	}
 }

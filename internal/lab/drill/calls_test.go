@@ -28,15 +28,15 @@ func TestActed(t *testing.T) {
 		p.recordOperatorActions(wrong)
 	}
 	if got := judge(); got.Met || got.Got != "start after 1.00 s, by operator/alice" {
-		t.Errorf("the wrong thing: %s, met %t", got.Got, got.Met)
+		t.Errorf("after the wrong action: outcome %q, Met = %t; want 'start after 1.00 s, by operator/alice', false", got.Got, got.Met)
 	}
 	for range 3 {
 		p.recordOperatorActions(right)
 	}
 	if got := judge(); !got.Met || got.Got != "withdraw after 2.00 s, by operator/alice" {
-		t.Errorf("the right thing: %s, met %t", got.Got, got.Met)
+		t.Errorf("after the expected action: outcome %q, Met = %t; want 'withdraw after 2.00 s, by operator/alice', true", got.Got, got.Met)
 	}
 	if n := len(slices.DeleteFunc(p.record.Events, func(e Event) bool { return e.Kind != Acted })); n != 2 {
-		t.Errorf("%d actions were told, want 2", n)
+		t.Errorf("got %d Acted events, want 2", n)
 	}
 }

@@ -93,13 +93,13 @@ func TestDeployed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := arena.Play(ctx, pause); !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("Play() error = %v, want context.Canceled", err)
 		}
 		if err := arena.Close(); err != nil {
 			t.Error(err)
 		}
 		if calls, err := os.ReadFile(filepath.Join(containers, "calls")); err != nil || !strings.HasSuffix(string(calls), "\npause clab-tidegate-edge2\nunpause clab-tidegate-edge2\n") {
-			t.Errorf("%v\n%s", err, calls)
+			t.Errorf("want the docker calls to end with a pause and an unpause of edge2; read error %v, calls:\n%s", err, calls)
 		}
 	})
 
@@ -114,20 +114,20 @@ func TestDeployed(t *testing.T) {
 	}
 	run := r.Runs[0]
 	if run.Record.Broken != "" || !strings.Contains(run.Record.Where, "containerlab") {
-		t.Errorf("%s: %s", run.Record.Where, run.Record.Broken)
+		t.Errorf("record has Where = %q, Broken = %q; want containerlab and an empty Broken", run.Record.Where, run.Record.Broken)
 	}
 	for _, o := range run.Result.Outcomes {
 		if !o.Met || o.Measure == drill.Install {
-			t.Errorf("%s: %s", o.Text, o.Got)
+			t.Errorf("objective %q: got %s, Met = %t; want it met, and no Install objective in a deployed lab", o.Text, o.Got, o.Met)
 		}
 	}
 	if e, there := r.Evidence()["edge1"]; !there || !e.Enforced || e.Software != "of-edge1" {
-		t.Errorf("the record of edge1 for its profile: %+v", e)
+		t.Errorf("Evidence() for edge1 = %+v, want Enforced and Software of-edge1", e)
 	}
 	calls, err := os.ReadFile(filepath.Join(containers, "calls"))
 	for _, verb := range []string{"kill", "start", "pause", "unpause"} {
 		if err != nil || !strings.Contains(string(calls), "\n"+verb+" clab-tidegate-") {
-			t.Errorf("docker %s was not called: %v\n%s", verb, err, calls)
+			t.Errorf("want a call of docker %s; read error %v, calls:\n%s", verb, err, calls)
 		}
 	}
 
@@ -150,7 +150,7 @@ func TestDeployed(t *testing.T) {
 				}
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("%v, want %q", err, tt.want)
+				t.Errorf("got error %v, want one that contains %q", err, tt.want)
 			}
 		})
 	}

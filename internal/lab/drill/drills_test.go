@@ -81,11 +81,11 @@ func TestScenarios(t *testing.T) {
 	for _, run := range r.Runs {
 		t.Run(run.Record.Scenario, func(t *testing.T) {
 			if run.Record.Broken != "" {
-				t.Error(run.Record.Broken)
+				t.Errorf("the run was aborted: %s; want it to complete", run.Record.Broken)
 			}
 			for _, o := range run.Result.Outcomes {
 				if !o.Met {
-					t.Errorf("%s: %s", o.Text, o.Got)
+					t.Errorf("objective %q is not met: got %s", o.Text, o.Got)
 				}
 			}
 		})
@@ -94,7 +94,7 @@ func TestScenarios(t *testing.T) {
 	for _, f := range r.Figures() {
 		t.Run(f.Name, func(t *testing.T) {
 			if !f.Met {
-				t.Errorf("%s, promised is %s", f.Got, f.Target)
+				t.Errorf("got %s, want %s", f.Got, f.Target)
 			}
 		})
 		fmt.Fprintf(&figures, "%s: %s", f.Name, f.Got)
@@ -127,7 +127,7 @@ func TestGuide(t *testing.T) {
 	}
 	scenarios, commands := block("yaml scenario"), block("sh")
 	if len(scenarios) != 1 || len(commands) < 2 {
-		t.Fatalf("%d scenarios and %d blocks of commands: the form of the page has changed", len(scenarios), len(commands))
+		t.Fatalf("lab.md has %d scenarios and %d shell blocks, want 1 and at least 2", len(scenarios), len(commands))
 	}
 	where, remove, err := drill.Topology("")
 	if err != nil {
@@ -145,7 +145,7 @@ func TestGuide(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", strings.Join(commands, ""))
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("the shell blocks of lab.md failed: %v, want success\n%s", err, out)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestGuide(t *testing.T) {
 func TestTargets(t *testing.T) {
 	for _, bad := range []string{"203.0.113.10", "203.0.113.10=x", "203.0.113.0/24=192.0.2.0/25", "203.0.113.10=2001:db8::1"} {
 		if _, err := drill.ParseTargets([]string{bad}); client.ExitOf(err) != client.ExitUsage {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("ParseTargets(%q) error = %v, want a usage error", bad, err)
 		}
 	}
 }

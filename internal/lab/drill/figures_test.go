@@ -12,7 +12,7 @@ func measured(t *testing.T, r *Report, name string) Figure {
 	all := r.Figures()
 	i := slices.IndexFunc(all, func(f Figure) bool { return strings.Contains(f.Name, name) })
 	if i < 0 {
-		t.Fatalf("there is no figure %q", name)
+		t.Fatalf("the report has no figure whose name contains %q, want one", name)
 	}
 	return all[i]
 }
@@ -29,10 +29,10 @@ func TestNever(t *testing.T) {
 	}
 	worst := measured(t, r, "FastNetMon, p99")
 	if worst.Over != 2 || worst.Met || worst.Got != "never" {
-		t.Errorf("%s of %d attacks, met %t; want never, of 2", worst.Got, worst.Over, worst.Met)
+		t.Errorf("p99 = %s over %d attacks, Met = %t; want never over 2, false", worst.Got, worst.Over, worst.Met)
 	}
 	if answers := measured(t, r, "signal of the detector"); answers.Over != 2 {
-		t.Errorf("%d answers, want 2", answers.Over)
+		t.Errorf("the time from signal to effect covers %d attacks, want 2", answers.Over)
 	}
 }
 
@@ -46,11 +46,11 @@ func TestDeafReceiver(t *testing.T) {
 			continue
 		}
 		if tried++; o.Met || !strings.HasPrefix(o.Got, "not measured") {
-			t.Errorf("%s: %s, met %t", o.Text, o.Got, o.Met)
+			t.Errorf("objective %q: got %q, Met = %t; want 'not measured', false", o.Text, o.Got, o.Met)
 		}
 	}
 	if tried != 3 {
-		t.Errorf("%d objectives were looked at, want 3", tried)
+		t.Errorf("checked %d objectives, want 3", tried)
 	}
 }
 
@@ -63,6 +63,6 @@ func TestStoppedByNobody(t *testing.T) {
 	}
 	r.Events[1].At = seconds(3.5)
 	if got := Judge(r).Times[0].Effective; got == nil || *got != seconds(4) {
-		t.Errorf("effective at %v, want 4 s", got)
+		t.Errorf("Effective = %v, want 4 s", got)
 	}
 }

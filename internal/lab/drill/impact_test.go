@@ -38,15 +38,15 @@ func TestImpacts(t *testing.T) {
 		judged int
 		holds  bool
 	}{
-		{"a third is taken, as estimated", func(*Record) {}, 1, true},
-		{"more is taken than estimated", func(r *Record) { clear(r.Traffic[1].Arrived[600:]); clear(r.Traffic[2].Arrived[600:]) }, 1, false},
-		{"something else was broken", func(r *Record) { r.Events = append(r.Events, Event{Kind: FaultInjected}) }, 0, false},
-		{"nothing was known from before", func(r *Record) { r.Attacks[0].From = 0 }, 0, false},
+		{"a third is dropped, as estimated", func(*Record) {}, 1, true},
+		{"more is dropped than estimated", func(r *Record) { clear(r.Traffic[1].Arrived[600:]); clear(r.Traffic[2].Arrived[600:]) }, 1, false},
+		{"a fault was injected", func(r *Record) { r.Events = append(r.Events, Event{Kind: FaultInjected}) }, 0, false},
+		{"no baseline before the attack", func(r *Record) { r.Attacks[0].From = 0 }, 0, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got := checkImpactEstimates(run(tt.change))
 			if len(got) != tt.judged || tt.judged > 0 && got[0].IsWithinEstimate() != tt.holds {
-				t.Errorf("%+v", got)
+				t.Errorf("checkImpactEstimates() = %+v, want %d results (within the estimate: %t)", got, tt.judged, tt.holds)
 			}
 		})
 	}

@@ -113,10 +113,10 @@ func TestStopped(t *testing.T) {
 			}
 			got := Judge(row.record)
 			if effect := formatOptionalOffset(got.Times[0].Took(Effect)); effect != row.effect {
-				t.Errorf("stopped after %s, want %s", effect, row.effect)
+				t.Errorf("effect time = %s, want %s", effect, row.effect)
 			}
 			if got.Score > row.most || got.Passed != (row.name == "stays away") {
-				t.Errorf("score %d, passed %t; want %d at most", got.Score, got.Passed, row.most)
+				t.Errorf("Score = %d, Passed = %t; want at most %d, and Passed only if the attack stays away", got.Score, got.Passed, row.most)
 			}
 		})
 	}
@@ -165,11 +165,11 @@ func TestHTML(t *testing.T) {
 	}
 	for _, foreign := range []string{"<script", "http://", "https://", "src=", "url(", "@import", "ZgotmplZ"} {
 		if strings.Contains(b.String(), foreign) {
-			t.Errorf("the page has %q in it", foreign)
+			t.Errorf("the page contains %q, want no script, external reference or rejected template value", foreign)
 		}
 	}
 	if n := strings.Count(b.String(), `<svg class="plot"`); n != 6 {
-		t.Errorf("%d plots, want three for each of two runs", n)
+		t.Errorf("got %d plots, want 6 (three for each of two runs)", n)
 	}
 	if out := os.Getenv("DRILL_PAGE"); out != "" {
 		if err := os.WriteFile(out, b.Bytes(), 0o600); err != nil {

@@ -27,7 +27,7 @@ func TestWrongLineIsRefused(t *testing.T) {
 		{", start: 5s", "", "nothing happens"},
 	} {
 		if _, err := readCrowd(row[0], row[1]); err == nil || !strings.Contains(err.Error(), row[2]) {
-			t.Errorf("%q: got %v", row, err)
+			t.Errorf("Read() with %q replaced by %q: error = %v, want one that contains %q", row[0], row[1], err, row[2])
 		}
 	}
 }
@@ -40,7 +40,7 @@ func TestDiscardsObjective(t *testing.T) {
 	for action, met := range map[string]bool{"discard": false, "rate 5Mbps": true} {
 		decision := Event{Kind: Decided, Rules: []string{"dst 203.0.113.25/32 => " + action}}
 		if got := Judge(&Record{Objectives: s.Objectives, Events: []Event{decision}}).Outcomes[0]; got.Met != met {
-			t.Errorf("%s: %+v", action, got)
+			t.Errorf("rule with action %q: outcome = %+v, want Met = %t", action, got, met)
 		}
 	}
 }

@@ -19,18 +19,18 @@ func TestExit(t *testing.T) {
 		err         error
 		wrong, late bool
 	}{
-		"ended in order":            {told, nil, false, false},
-		"the context's own word":    {told, context.Canceled, false, false},
-		"ended by the signal":       {told, killed, false, false},
-		"complains in the end":      {told, failed, true, true},
-		"fails while it is needed":  {t.Context(), failed, true, false},
-		"dies while it is needed":   {t.Context(), killed, true, false},
-		"cannot be read any longer": {t.Context(), os.ErrClosed, true, false},
+		"exits cleanly after the stop":  {told, nil, false, false},
+		"context error after the stop":  {told, context.Canceled, false, false},
+		"killed by the stop signal":     {told, killed, false, false},
+		"failure status after the stop": {told, failed, true, true},
+		"fails while it is needed":      {t.Context(), failed, true, false},
+		"dies while it is needed":       {t.Context(), killed, true, false},
+		"read error while it is needed": {t.Context(), os.ErrClosed, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := exitError(row.ctx, row.err)
 			if _, late := errors.AsType[shutdownError](err); (err != nil) != row.wrong || late != row.late {
-				t.Errorf("got %v, last words %t", err, late)
+				t.Errorf("exitError() = %v (shutdownError: %t), want error = %t, shutdownError = %t", err, late, row.wrong, row.late)
 			}
 		})
 	}
@@ -42,7 +42,7 @@ func TestLiveAfterTheEnd(t *testing.T) {
 	c := &packetCounter{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: steady(0, 8, 1), Arrived: steady(0, 8, 1)}}}
 	for after, want := range map[time.Duration]int{5 * time.Second: 100, 20 * time.Second: 0} {
 		if got := c.progress(began.Add(after)).Sides[0]; got.Sent != want || got.Arrived != want {
-			t.Errorf("after %s: %+v, want %d", after, got, want)
+			t.Errorf("progress after %s = %+v, want Sent and Arrived of %d", after, got, want)
 		}
 	}
 }

@@ -39,11 +39,11 @@ func TestProductionRouter(t *testing.T) {
 	}
 	run := report.Runs[0]
 	if run.Record.Broken != "" {
-		t.Error(run.Record.Broken)
+		t.Errorf("the run was aborted: %s; want it to complete", run.Record.Broken)
 	}
 	for _, o := range run.Result.Outcomes {
 		if !o.Met {
-			t.Errorf("%s: %s", o.Text, o.Got)
+			t.Errorf("objective %q is not met: got %s", o.Text, o.Got)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestBuiltIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(all) < 14 {
-		t.Errorf("%d scenarios, want 14 at least", len(all))
+		t.Errorf("got %d built-in scenarios, want at least 14", len(all))
 	}
 	fastnetmon := 0
 	for _, s := range all {
@@ -38,12 +38,12 @@ func TestBuiltIn(t *testing.T) {
 				want = Objective{Measure: Arrives, Of: class, Least: 80, Most: 100, From: Offset(s.Lasts - linkCheckSpan), Until: Offset(s.Lasts)}
 			}
 			if staysFull := s.Line != nil && s.Line.Unfiltered; !staysFull && !slices.Contains(s.Objectives, want) {
-				t.Errorf("%s lacks the objective %+v", s.Name, want)
+				t.Errorf("%s: objectives = %+v, want them to include %+v", s.Name, s.Objectives, want)
 			}
 		}
 	}
 	if fastnetmon < 2 {
-		t.Errorf("%d scenarios with FastNetMon, want 2 at least", fastnetmon)
+		t.Errorf("got %d scenarios with FastNetMon, want at least 2", fastnetmon)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestMistakes(t *testing.T) {
 		{"rate without a unit", "4kpps", "4000", `bad.yaml:6: timeline[0].attack.rate: "4000": write packets per second with their unit, such as 4kpps`},
 		{"too many packets", "4kpps", "4Mpps", `at most 20000`},
 		{"class", "office: 0%", "ofice: 0%", `bad.yaml:11: expect.loss.ofice: there is no such class of traffic; known are`},
-		{"attack that there is not", "effect: 2s", "shut: {attack: flod, from: 3s, until: 4s}", `bad.yaml:10: expect.shut.attack: there is no attack "flod"`},
+		{"unknown attack", "effect: 2s", "shut: {attack: flod, from: 3s, until: 4s}", `bad.yaml:10: expect.shut.attack: there is no attack "flod"`},
 		{"share", "office: 0%", "office: 0", `"0" is not a share; write it in percent, such as 0% or 1.5%`},
 		{"vector", "dns_amplification", "dns_amplificaton", `write dns_amplification`},
 		{"target", "203.0.113.10", "203.0.113.300", `"203.0.113.300" is not an IP prefix`},
@@ -86,19 +86,19 @@ func TestMistakes(t *testing.T) {
 		{"fault", "cut: edge1 customer1", "burn: edge1", `unknown key; known here: `},
 		{"nothing expected", "expect:\n  effect: 2s\n  loss: {office: 0%}\n", "", `bad.yaml:1: expect: nothing is expected`},
 		{"disk of the machine", "cut: edge1 customer1", "fill_disk: edge1", `"edge1" cannot be named here; known are n1, n2, n3`},
-		{"death of who counts", "cut: edge1 customer1", "kill: customer1", `"customer1" cannot be named here; known are n1, n2, n3`},
-		{"detector that rises again", "cut: edge1 customer1", "kill: detector", `timeline[1].fault.lasts: a detector that was killed does not come back`},
-		{"parted from itself", "cut: edge1 customer1", "partition: n1 n1", `n1 is named twice`},
-		{"link of whoever leads", "cut: edge1 customer1", "cut: leader edge1", `there is no link between leader and edge1; write "leader mgmt"`},
-		{"the drill's own way", "cut: edge1 customer1", "cut: mgmt witness", `the drill itself talks to the cluster from witness`},
+		{"kill of a node that counts packets", "cut: edge1 customer1", "kill: customer1", `"customer1" cannot be named here; known are n1, n2, n3`},
+		{"restart of a killed detector", "cut: edge1 customer1", "kill: detector", `timeline[1].fault.lasts: a detector that was killed does not come back`},
+		{"partition of a node from itself", "cut: edge1 customer1", "partition: n1 n1", `n1 is named twice`},
+		{"data link of the leader", "cut: edge1 customer1", "cut: leader edge1", `there is no link between leader and edge1; write "leader mgmt"`},
+		{"cut of the drill's own connection", "cut: edge1 customer1", "cut: mgmt witness", `the drill itself talks to the cluster from witness`},
 		{"neither true nor false", "rate: 4kpps", "rate: 4kpps, answered: maybe", `"maybe" is neither true nor false`},
 		{
-			"tried although it is right", "fault: {cut: edge1 customer1, lasts: 1s}",
+			"tried on a call that expects an action", "fault: {cut: edge1 customer1, lasts: 1s}",
 			"call: {name: a, who: b, says: c, expect: withdraw, tried: true, on: 203.0.113.10, within: 1s}", `timeline[1].call.tried: is for calls that ask for something wrong`,
 		},
 		{"size", "rate: 4kpps", "rate: 4kpps, size: 20", `timeline: attacker cannot send that: flow 1: size 20`},
-		{"no time for answers", "lasts: 10s\n", "lasts: 1s\n", `1s is not between 2s and 10m0s`},
-		{"loss by a full link", "effect: 2s", "recover: 10s", `expect: recover and transit belong together`},
+		{"scenario too short", "lasts: 10s\n", "lasts: 1s\n", `1s is not between 2s and 10m0s`},
+		{"recover without transit", "effect: 2s", "recover: 10s", `expect: recover and transit belong together`},
 		{"transit without a provider", "lasts: 10s\n", "lasts: 10s\ntransit: customer1 edge1\n", `bad.yaml:3: transit: needs an Upstream with a capacity`},
 		{"transit over no link", "lasts: 10s\n", "lasts: 10s\ntransit: upstream customer1\n", `"upstream customer1" is no link from a provider to an edge router`},
 		{"share without a bound", "effect: 2s", "arrives: [{class: office, from: 3s, until: 4s}]", `write a time after from, and the share that arrives until then: least: 99%, or most: 0%`},
@@ -107,11 +107,11 @@ func TestMistakes(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			text := strings.Replace(good, row.in, row.out, 1)
 			if text == good {
-				t.Fatalf("%q is not in the scenario", row.in)
+				t.Fatalf("the valid scenario does not contain %q, want the row to modify it", row.in)
 			}
 			_, err := Read("bad.yaml", []byte(text), nodes())
 			if err == nil || !strings.Contains(regexp.MustCompile(`(bad\.yaml:\d+):\d+`).ReplaceAllString(err.Error(), "$1"), row.want) {
-				t.Errorf("got %v\nwant %s", err, row.want)
+				t.Errorf("Read() error = %v\nwant one that contains %s", err, row.want)
 			}
 		})
 	}
@@ -120,7 +120,7 @@ func TestMistakes(t *testing.T) {
 // TestFind: who misspells a scenario is told which there are.
 func TestFind(t *testing.T) {
 	if _, err := Find([]string{"dns-amplificaton"}, nodes()); err == nil || !strings.Contains(err.Error(), "known are amplification-families") {
-		t.Errorf("got %v", err)
+		t.Errorf("Find(misspelled name) error = %v, want a list of the known scenarios", err)
 	}
 	file := filepath.Join(t.TempDir(), "my-own.yaml")
 	if err := os.WriteFile(file, []byte(good), 0o600); err != nil {
@@ -128,7 +128,7 @@ func TestFind(t *testing.T) {
 	}
 	got, err := Find([]string{file}, nodes())
 	if err != nil || len(got) != 1 || got[0].Name != "my-own" {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("Find(my-own.yaml) = %v, %v; want one scenario named my-own", got, err)
 	}
 }
 
@@ -137,7 +137,7 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := Read("fuzz.yaml", []byte(text), nodes())
 		if err == nil && (s.Lasts <= 0 || len(s.Steps) == 0 || len(s.Objectives) == 0) {
-			t.Errorf("taken without an error: %+v", s)
+			t.Errorf("Read() accepted %+v, want a positive duration, steps and objectives", s)
 		}
 	})
 }

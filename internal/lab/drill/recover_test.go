@@ -58,9 +58,9 @@ func TestRecover(t *testing.T) {
 		record                *Record
 	}{
 		{"all but the attacked address", "2.09 s", "0 % (0 of 1600)", congested()},
-		{"one class does not", "never", "0 % (0 of 1600)", never},
+		{"one class does not recover", "never", "0 % (0 of 1600)", never},
 		{"a link address loses a packet later", "2.09 s", "0.13 % (2 of 1600)", later},
-		{"nobody suffers", "nobody else lost a packet while the transit circuit was full", "0 % (0 of 1600)", unharmed},
+		{"no other traffic is lost", "nobody else lost a packet while the transit circuit was full", "0 % (0 of 1600)", unharmed},
 		{"the rule of the edge router helps", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", sooner},
 		{"the provider discards nothing", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", alone},
 		{"the transit circuit was never full", "the transit circuit was never full", "12.5 % (200 of 1600)", unlimited},
@@ -69,10 +69,10 @@ func TestRecover(t *testing.T) {
 			tt.record.Objectives = []Objective{{Measure: Recover, Within: seconds(10)}, {Measure: Loss, Of: "office"}}
 			got := Judge(tt.record)
 			if o := got.Outcomes[0]; o.Got != tt.recovered || o.Met != strings.HasSuffix(tt.recovered, " s") {
-				t.Errorf("recovered: %s, met %t; want %s", o.Got, o.Met, tt.recovered)
+				t.Errorf("recovery outcome = %q, Met = %t; want %q, met only if it is a time", o.Got, o.Met, tt.recovered)
 			}
 			if o := got.Outcomes[1]; o.Got != tt.link || o.Met != strings.HasPrefix(tt.link, "0 %") {
-				t.Errorf("lost at links: %s, met %t; want %s", o.Got, o.Met, tt.link)
+				t.Errorf("link loss outcome = %q, Met = %t; want %q, met only without loss", o.Got, o.Met, tt.link)
 			}
 		})
 	}
@@ -86,17 +86,17 @@ func TestArrives(t *testing.T) {
 		got string
 		met bool
 	}{
-		{"given up", Objective{Of: "203.0.113.10", From: seconds(4), Until: seconds(6), Most: 0}, "0 % (0 of 200)", true},
-		{"not back", Objective{Of: "203.0.113.10", From: seconds(4), Until: seconds(6), Least: 99, Most: 100}, "0 % (0 of 200)", false},
-		{"as before", Objective{Of: "203.0.113.80", From: seconds(4), Until: seconds(6), Least: 99, Most: 100}, "100 % (200 of 200)", true},
-		{"not given up", Objective{Of: "203.0.113.80", From: seconds(4), Until: seconds(6), Most: 0}, "100 % (200 of 200)", false},
+		{"blackholed, as expected", Objective{Of: "203.0.113.10", From: seconds(4), Until: seconds(6), Most: 0}, "0 % (0 of 200)", true},
+		{"blackholed, but should arrive", Objective{Of: "203.0.113.10", From: seconds(4), Until: seconds(6), Least: 99, Most: 100}, "0 % (0 of 200)", false},
+		{"arrives, as expected", Objective{Of: "203.0.113.80", From: seconds(4), Until: seconds(6), Least: 99, Most: 100}, "100 % (200 of 200)", true},
+		{"arrives, but should be blackholed", Objective{Of: "203.0.113.80", From: seconds(4), Until: seconds(6), Most: 0}, "100 % (200 of 200)", false},
 		{"after the end", Objective{Of: "203.0.113.80", From: seconds(9), Until: seconds(10), Most: 100}, "nothing was sent", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.Measure = Arrives
 			r.Objectives = []Objective{tt.Objective}
 			if o := Judge(r).Outcomes[0]; o.Got != tt.got || o.Met != tt.met {
-				t.Errorf("%s: %s, met %t; want %s", o.Text, o.Got, o.Met, tt.got)
+				t.Errorf("objective %q: got %q, Met = %t; want %q, %t", o.Text, o.Got, o.Met, tt.got, tt.met)
 			}
 		})
 	}
@@ -112,10 +112,10 @@ func TestCurves(t *testing.T) {
 	}
 	for _, title := range []string{"the transit circuit and its limit, Mbps", "customer1, packets per second", "legitimate traffic to 203.0.113.10, which is attacked, packets per second"} {
 		if !strings.Contains(b.String(), ">"+title+": at most ") {
-			t.Errorf("there is no curve %q", title)
+			t.Errorf("the report has no plot titled %q, want one", title)
 		}
 	}
 	if f := measured(t, report, "the others recovered"); f.Got != "2.09 s" || f.Target != "10.00 s" || !f.Met {
-		t.Errorf("%+v", f)
+		t.Errorf("recovery figure = %+v, want Got 2.09 s, Target 10.00 s and Met", f)
 	}
 }

@@ -20,7 +20,7 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 			}
 			j := evaluator{Record: &Record{Lasted: lasted, Traffic: []Series{pages}, Events: []Event{{Kind: Assessed, Code: status}}}}
 			if got, met := j.evaluateStatus(); met != (offline == trueIfOffline) {
-				t.Errorf("%s while offline is %t: %s", status, offline, got)
+				t.Errorf("status %s, offline = %t: evaluateStatus() = %q, %t; want met = %t", status, offline, got, met, offline == trueIfOffline)
 			}
 		}
 	}
@@ -29,6 +29,6 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 func TestStatusOfAnEarlierIncidentFailsADrill(t *testing.T) {
 	j := evaluator{Record: &Record{Lasted: Offset(time.Minute), Events: []Event{{Kind: Assessed, Code: "over"}}}}
 	if got, met := j.evaluateStatus(); met {
-		t.Error(got)
+		t.Errorf("with only an ended incident: evaluateStatus() = %q, true; want false", got)
 	}
 }

@@ -39,14 +39,14 @@ func TestStore(t *testing.T) {
 		t.Errorf("record (-want +got):\n%s", diff)
 	}
 	if scores := got.Runs[0].scores(); !cmp.Equal(scores, []int{30, 100, 100}) {
-		t.Errorf("the trend is %v", scores)
+		t.Errorf("scores() = %v, want [30 100 100]", scores)
 	}
 	page, err := s.Write(last, got)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(page); err != nil || info.Size() < 5000 {
-		t.Errorf("page %s: %v, %v", page, info, err)
+		t.Errorf("Stat(%s) = %v, %v; want a report of at least 5000 bytes", page, info, err)
 	}
 	// A session that was broken off before anything came to its end is none.
 	empty, abandon, err := s.Begin(day.Add(time.Hour))
@@ -54,17 +54,17 @@ func TestStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all, err := s.Sessions(); err != nil || len(all) != 3 {
-		t.Errorf("sessions %v, %v; want 3", all, err)
+		t.Errorf("Sessions() = %v, %v; want 3 sessions", all, err)
 	}
 	abandon()
 	if _, err := os.Stat(empty); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("an empty session stays: %v", err)
+		t.Errorf("Stat(abandoned empty session) error = %v, want ErrNotExist", err)
 	}
 	if _, err := os.Stat(last); err != nil {
-		t.Errorf("a session with a record is gone: %v", err)
+		t.Errorf("Stat(session with a record) error = %v, want nil", err)
 	}
 	if _, err := s.Report("20260102T000000Z"); err == nil {
-		t.Error("a drill that never was has a report")
+		t.Error("Report(unknown session) succeeded, want an error")
 	}
 	// Nor does the directory stay that was made for it.
 	s.Dir = filepath.Join(t.TempDir(), "new")
@@ -73,7 +73,7 @@ func TestStore(t *testing.T) {
 	}
 	abandon()
 	if _, err := os.Stat(s.Dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a directory for drills stays although there was none: %v", err)
+		t.Errorf("Stat(directory of an abandoned first session) error = %v, want ErrNotExist", err)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestFigures(t *testing.T) {
 		t.Errorf("figures (-want +got):\n%s", diff)
 	}
 	if got := r.Steadiness(); len(got) != 1 || got[0].Runs != 10 {
-		t.Errorf("steadiness: %v", got)
+		t.Errorf("Steadiness() = %v, want one scenario with 10 runs", got)
 	}
 }
 
@@ -119,9 +119,9 @@ func TestTidy(t *testing.T) {
 	}
 	removeStaleTempDirs(in)
 	if _, err := os.Stat(dead); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the dead one's is there: %v", err)
+		t.Errorf("Stat(directory of an ended process) error = %v, want ErrNotExist", err)
 	}
 	if _, err := os.Stat(alive); err != nil {
-		t.Error(err)
+		t.Errorf("Stat(directory of a running process) error = %v, want nil", err)
 	}
 }

@@ -28,7 +28,7 @@ func TestEvidence(t *testing.T) {
 			{Name: "received", Result: profile.Skipped, Seen: unread},
 			{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was answered with a rule"},
 		}},
-		{"broken off", func(r *Record) { r.Broken = "the lab was cut" }, nil},
+		{"aborted run", func(r *Record) { r.Broken = "the lab was cut" }, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			record := flood()
@@ -44,7 +44,7 @@ func TestEvidence(t *testing.T) {
 			}
 			report := &Report{Runs: []Run{{Record: record, Result: Judge(record)}}}
 			if diff := cmp.Diff(want, report.Evidence()); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Evidence() (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -43,6 +43,6 @@ func TestWatchStale(t *testing.T) {
 		count[string(e.Kind)+" "+e.Mitigation]++
 	}
 	if count["decision M1"] != 1 || count["decision M2"] != 1 || count["removed M1"] != 1 {
-		t.Errorf("told were %v; want each decision and the end once", count)
+		t.Errorf("event counts = %v, want one each of decision M1, decision M2 and removed M1", count)
 	}
 }
