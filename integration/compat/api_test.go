@@ -27,7 +27,8 @@ func TestExportedAPI(t *testing.T) {
 	}
 }
 
-// TestMovedNames: the upgrade notes name each declaration and package that de3fddbd exported and that could not stay in its place.
+// TestUpgradeNotesListMovedNames checks that the upgrade notes mention each exported declaration
+// and package of de3fddbd that has since been moved or removed.
 //
 //suite:slow
 func TestMovedNames(t *testing.T) {
@@ -85,8 +86,8 @@ func TestBreakingChanges(t *testing.T) {
 	}
 }
 
-// breakingChanges returns apidiff's incompatible changes, except those of declarations that need an internal type. No other
-// module could use these.
+// breakingChanges returns the incompatible changes that apidiff finds. It omits declarations that
+// involve an internal type, because no other module could use them.
 func breakingChanges(old, now *apidiff.Module) []string {
 	exempt := map[string]bool{}
 	for _, pkg := range old.Packages {
@@ -105,7 +106,8 @@ func breakingChanges(old, now *apidiff.Module) []string {
 	return out
 }
 
-// declarations returns the types of a package's names, and of their fields and methods as "Type.Name".
+// declarations returns the types of a package's names, and of their fields and methods as
+// "Type.Name".
 func declarations(pkg *types.Package) map[string]types.Type {
 	out := map[string]types.Type{}
 	for _, name := range pkg.Scope().Names() {

@@ -24,17 +24,17 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// patience bounds each thing that a test waits for.
+// waitTimeout limits each wait in these tests.
 const patience = 30 * time.Second
 
-// commits are those that stay compatible, the oldest first.
+// commits lists the commits that must remain compatible, the oldest first.
 var commits = []string{Level2, Level3, Level4, Level5, Level6, Level7}
 
 func atLeast(commit, first string) bool {
 	return slices.Index(commits, commit) >= slices.Index(commits, first)
 }
 
-// eachCommit runs a test against each commit that stays compatible.
+// eachCommit runs test as a subtest for each of commits.
 func eachCommit(t *testing.T, test func(t *testing.T, commit string)) {
 	for _, commit := range commits {
 		t.Run(commit, func(t *testing.T) { test(t, commit) })
@@ -50,7 +50,8 @@ func programs(t *testing.T, commit string) Programs {
 	return p
 }
 
-// present builds the program under test, unless TIDEGATE_BIN names it.
+// currentBinary returns the path of the program under test. It builds one unless $TIDEGATE_BIN is
+// set.
 func present(t *testing.T) string {
 	t.Helper()
 	if file := os.Getenv("TIDEGATE_BIN"); file != "" {
@@ -63,7 +64,7 @@ func present(t *testing.T) string {
 	return file
 }
 
-// node is a lone node that works. Its certificates are in dir/data/pki.
+// node is a running single-node cluster. Its certificates are in dir/data/pki.
 type node struct {
 	t                    *testing.T
 	dir, api, http, rest string
@@ -85,7 +86,8 @@ rest:
 
 const webhookToken = "token-of-the-alertmanager"
 
-// start runs a node in dir, where its data may be already, with its speaker in that process.
+// startNode runs program as a node in dir, which may already contain data, and waits until it is
+// ready. speaker is the value of the setting speaker.process.
 func start(t *testing.T, program, dir, speaker string) *node {
 	t.Helper()
 	n := &node{t: t, dir: dir, api: freePort(t), http: freePort(t), rest: freePort(t)}
@@ -111,7 +113,7 @@ func start(t *testing.T, program, dir, speaker string) *node {
 	for {
 		r, err := http.Get("http://" + n.http + "/readyz")
 		if err == nil {
-			_ = r.Body.Close() // nothing of it is read
+			_ = r.Body.Close() // The body is not read.
 			if r.StatusCode == http.StatusOK {
 				return n
 			}
@@ -123,13 +125,13 @@ func start(t *testing.T, program, dir, speaker string) *node {
 	}
 }
 
-// stop ends the node in order.
+// stop shuts the node down gracefully.
 func (n *node) stop() {
 	if n.cmd.ProcessState != nil {
 		return
 	}
 	kill := time.AfterFunc(patience, func() { _ = n.cmd.Process.Kill() })
-	_ = n.cmd.Process.Signal(os.Interrupt) // gone by now is what is wanted
+	_ = n.cmd.Process.Signal(os.Interrupt) // The process may already have exited.
 	_ = n.cmd.Wait()
 	if !kill.Stop() {
 		n.t.Errorf("the node did not end within %s of SIGINT", patience)
@@ -145,7 +147,8 @@ func pause(t *testing.T) {
 	}
 }
 
-// takenPorts holds the results of freePort. The kernel may offer a port again until its node has started.
+// takenPorts holds the results of freePort. The kernel may offer a port again until its node has
+// started.
 var takenPorts sync.Map
 
 func freePort(t *testing.T) string {
@@ -161,13 +164,13 @@ func freePort(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// answer is what an old program gets from a server.
+// response is the comparable part of a server's response to a command or request.
 type answer struct {
 	Code   int      // exit code, or HTTP status
-	Fields []string // of the JSON, with their types
+	Fields []string // JSON paths with their types
 }
 
-// ask runs a command in the name of a role.
+// runCLI runs program with the certificate of a role, and returns its exit code and output.
 func (n *node) ask(program, role string, args ...string) (code int, stdout []byte) {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
@@ -187,7 +190,8 @@ func (n *node) ask(program, role string, args ...string) (code int, stdout []byt
 	return code, out
 }
 
-// post calls the HTTPS listener with the certificate of a role, or with a bearer token.
+// callHTTPS sends a request to the HTTPS listener. It authenticates with token if that is set, and
+// otherwise with the certificate of the role.
 func (n *node) post(method, path, role, token, body string) (code int, answer []byte) {
 	n.t.Helper()
 	dir := filepath.Join(n.dir, "data", "pki", role)
@@ -224,7 +228,8 @@ func (n *node) post(method, path, role, token, body string) (code int, answer []
 	return r.StatusCode, answer
 }
 
-// fields are the paths in a JSON text, each with the type of what stands there. Members of a list count as one.
+// jsonFieldTypes returns the sorted paths in a JSON text, each with the type of its value. All
+// elements of a list share one path.
 func fields(t *testing.T, text []byte) []string {
 	t.Helper()
 	seen := map[string]bool{}
@@ -263,7 +268,8 @@ func fields(t *testing.T, text []byte) []string {
 	return out
 }
 
-// commands are those of the tutorial of ace80b3, and some more, with the role of who runs them.
+// commands lists the commands of the tutorial of ace80b3, and some more. Each begins with the role
+// that runs it.
 var commands = [][]string{
 	{"admin", "check", "--config", "node.yaml"},
 	{"admin", "cluster", "status"},
@@ -298,7 +304,7 @@ var commands = [][]string{
 	{"admin", "cluster", "unfreeze", "--reason", "test"},
 }
 
-// level3Commands are those that ba5567d7 added.
+// level3Commands lists the commands that ba5567d7 added.
 var level3Commands = [][]string{
 	{"detector", "signal", "send", "--attack", "dns-2", "--target", "203.0.113.12", "--vector", "dns_amplification", "--bps", "4e9"},
 	{"operator", "attack", "list"},
@@ -311,7 +317,7 @@ var level3Commands = [][]string{
 	{"operator", "upstream", "list"},
 }
 
-// level4Commands are those that de3fddbd added, or answers differently.
+// level4Commands lists the commands that de3fddbd added, or whose responses it changed.
 var level4Commands = [][]string{
 	{"operator", "document", "get", "Safeguards/default"},
 	{"operator", "mitigation", "start", "--target", "203.0.113.13", "--match", "proto udp sport 53", "--rate", "20Mbps", "--reason", "weaker than M4"},
@@ -319,7 +325,7 @@ var level4Commands = [][]string{
 	{"admin", "cluster", "finalize", "--reason", "nothing to do"},
 }
 
-// level5Commands are those that df2c70f9 added.
+// level5Commands lists the commands that df2c70f9 added.
 var level5Commands = [][]string{
 	{"operator", "detector", "status"},
 	{"operator", "attack", "show", "M3"},
@@ -329,7 +335,7 @@ var level5Commands = [][]string{
 	{"operator", "mitigation", "exception", "remove", "M3", "--reason", "it was an attack"},
 }
 
-// requests are calls over HTTPS as they were documented: method, path, role or "token", body.
+// requests lists the documented HTTPS calls, each as method, path, role (or "token") and body.
 var requests = [][4]string{
 	{"GET", "/v1/cluster", "operator", ""},
 	{"GET", "/v1/documents", "operator", ""},
@@ -350,11 +356,13 @@ var requests = [][4]string{
 	{"GET", "/openapi.json", "operator", ""},
 }
 
-// drive lets a CLI and the old Go client work with a server.
+// collectResponses starts the program server as a node, and returns its responses to the commands
+// and calls that commit supports. It runs the commands with the program cli, and also runs the
+// commit's Go client.
 func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	t.Helper()
 	p, list := programs(t, commit), commands
-	if commit != Level2 { // they refuse to shorten without --shorten
+	if commit != Level2 { // Later commits refuse to shorten a mitigation without --shorten.
 		list = slices.DeleteFunc(slices.Concat(commands, level3Commands), func(c []string) bool { return slices.Contains(c, "shorter") })
 	}
 	if atLeast(commit, Level4) {
@@ -393,7 +401,7 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 		}
 		code, out := n.post(r[0], r[1], role, token, r[3])
 		if r[1] == "/openapi.json" {
-			out = nil // TestOpenAPI and buf compare it
+			out = nil // The document is generated from the .proto files, which buf breaking checks.
 		}
 		answers[r[0]+" "+r[1]+" as "+r[2]] = answer{code, fields(t, out)}
 	}
@@ -403,7 +411,7 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	return answers
 }
 
-// driveLevel6 adds the answers to the commands and calls that 3952a20a added.
+// addLevel6Responses adds the responses to the commands and calls that 3952a20a added.
 func (n *node) driveLevel6(cli string, answers map[string]answer) {
 	n.t.Helper()
 	n.write("lab-b.yaml", []byte("{kind: Customer, id: lab-b, name: Lab B, official: [198.18.2.0/24]}"))
@@ -441,7 +449,7 @@ func (n *node) driveLevel6(cli string, answers map[string]answer) {
 	}
 }
 
-// driveLevel7 adds the responses for the document field and the call that 265e2f47 added.
+// addLevel7Responses adds the responses for the document field and the call that 265e2f47 added.
 func (n *node) driveLevel7(cli string, answers map[string]answer) {
 	n.t.Helper()
 	n.write("lab-c.yaml", []byte("{kind: Customer, id: lab-c, official: [198.18.3.0/24], probe: 198.18.3.1}"))
@@ -466,7 +474,7 @@ func (n *node) awaitChart(cli, target string) {
 	}
 }
 
-// metrics are the names of those that the node has, with the names of their labels.
+// metrics returns the names of the node's metrics, each with the names of its labels.
 func (n *node) metrics() answer {
 	n.t.Helper()
 	r, err := http.Get("http://" + n.http + "/metrics")
@@ -491,8 +499,10 @@ func (n *node) metrics() answer {
 	return a
 }
 
-// TestPrograms: the commands, calls, clients and watchers of a commit get from the present server what they got from their own: the same
-// exit codes and statuses, every field, and every metric with its labels. There may be more. So do their command lines from the present CLI.
+// TestOldClientsGetCompatibleResponses checks that the commands, HTTPS calls and Go client of each
+// earlier commit get the same exit codes, statuses and fields from the current server as from their
+// own. Every metric must keep its labels. Additions are allowed. The old command lines must also
+// work with the current CLI.
 func TestPrograms(t *testing.T) {
 	now := present(t)
 	eachCommit(t, func(t *testing.T, commit string) {
@@ -506,9 +516,10 @@ func TestPrograms(t *testing.T) {
 func compareAnswers(t *testing.T, want, got map[string]answer) {
 	t.Helper()
 	for what, w := range want {
-		// Whether the router was tried by then is a matter of time.
+		// Whether the node has already tried to connect to the router depends on timing.
 		w.Fields = slices.DeleteFunc(slices.Clone(w.Fields), func(f string) bool { return f == ".peers[].last_error: string" })
-		// An incident has a rate for ten seconds after a report. On a busy machine, only the next command is that quick.
+		// An incident has a rate for ten seconds after a report. On a busy machine, only the first
+		// command after the report is sure to run in that time.
 		if what != "tidegate attack show INCIDENT" {
 			rates := []string{".incident.bits_per_second: float64", ".incidents[].bits_per_second: float64"}
 			w.Fields = slices.DeleteFunc(w.Fields, func(f string) bool { return slices.Contains(rates, f) })

@@ -82,7 +82,8 @@ approval_removals: 100
 break_glass_lifetime: 15m
 `
 
-// orders make the data of the fixtures. The first ones come to lie in a snapshot, the others in the log behind it.
+// fixtureCommands produce the data of the fixtures. The changes of the first list end up in a
+// snapshot, and those of the second in the log after it.
 var orders = [2][][]string{
 	{
 		{"admin", "apply", "-f", "inventory.yaml"},
@@ -108,7 +109,9 @@ var orders = [2][][]string{
 	},
 }
 
-// makeData writes the fixtures with the program of their commit: go test ./integration/compat -run TestData -args -update
+// makeData regenerates the fixtures of a commit with that commit's program. To run it:
+//
+//	go test ./integration/compat -run TestDataOfEarlierCommitsIsReadInFull -args -update
 func makeData(t *testing.T, commit string) {
 	t.Helper()
 	program, dir := programs(t, commit).Tidegate, t.TempDir()
@@ -128,7 +131,7 @@ func makeData(t *testing.T, commit string) {
 			}
 			n.ask(program, o[0], o[1:]...)
 		}
-		if i == 0 { // a recovery ends with a snapshot
+		if i == 0 { // A recovery ends by writing a snapshot.
 			n.stop()
 			n.ask(program, "admin", "cluster", "recover", "--config", "node.yaml", "--reason", "to have a snapshot", "--confirm", "n1")
 		}
@@ -145,7 +148,9 @@ func makeData(t *testing.T, commit string) {
 	}
 }
 
-// kept returns the speaker's file, which it writes a moment after it was told and removes when it ends in order.
+// awaitSpeakerFile waits until the speaker's file has all rules of the fixtures, and returns its
+// content. The speaker writes the file shortly after it receives the rules, and removes it on a
+// clean shutdown.
 func kept(t *testing.T, file string) []byte {
 	t.Helper()
 	deadline := time.Now().Add(patience)

@@ -33,11 +33,12 @@ import (
 
 var update = flag.Bool("update", false, "write the fixtures again, with the programs of their commits")
 
-// fixtures is the directory with what a lone node of a commit wrote: its data directory without certificates (data.tgz), a backup that it made at the
-// end, and the file in which its speaker kept what it announced at that time.
+// fixtureDir returns the directory with the files that a single node of a commit wrote: its data
+// directory without certificates (data.tgz), its final backup, and the file in which its speaker
+// stored the rules announced at that time (speaker-set).
 func fixtures(commit string) string { return filepath.Join("testdata", commit) }
 
-// announced are the rules of the fixtures.
+// fixtureRules lists the rules that the fixtures announce.
 var announced = []string{
 	"dst 2001:db8:a::2/128 => rate 5Mbps",
 	"dst 203.0.113.0/30 proto udp sport 53 => discard",
@@ -46,7 +47,7 @@ var announced = []string{
 	"dst 203.0.113.8/29 proto udp sport 53 => discard",
 }
 
-// speaker remembers what it is told last.
+// fakeSpeaker records the last set that it receives.
 type speaker struct{ set wanted.Set }
 
 func (s *speaker) Set(_ context.Context, w wanted.Set) error { s.set = w; return nil }
@@ -63,10 +64,11 @@ func fixture(t *testing.T, commit, name string) []byte {
 	return data
 }
 
-// records are those of a backup, as they lie in the file.
+// backupRecords returns the records of a backup in file order.
 func records(t *testing.T, backup []byte) []*raftv1.Record {
 	t.Helper()
-	parts := bytes.SplitN(backup, []byte("\n"), 3) // two lines, and a snapshot that begins with "tidegate", 0, 1
+	// A backup has two lines, and then a snapshot that begins with "tidegate", 0, 1.
+	parts := bytes.SplitN(backup, []byte("\n"), 3)
 	z, err := zstd.NewReader(bytes.NewReader(parts[2][10 : len(parts[2])-32]))
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +93,7 @@ func records(t *testing.T, backup []byte) []*raftv1.Record {
 	}
 }
 
-// unpack returns a data directory of a commit.
+// unpackDataDir extracts the data directory of a commit, and returns its path.
 func unpack(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -101,7 +103,8 @@ func unpack(t *testing.T, commit string) string {
 	return filepath.Join(dir, "data")
 }
 
-// open returns the controller of a node in dir, which continues at the time of the backup.
+// openController returns a controller for the node in dir, with its clock fixed at the time of the
+// backup.
 func open(t *testing.T, dir string, b *controller.Backup) *controller.Controller {
 	t.Helper()
 	began := time.Now()
@@ -121,7 +124,8 @@ func open(t *testing.T, dir string, b *controller.Backup) *controller.Controller
 	return c
 }
 
-// lead runs the controller until it leads, and returns the records that it holds then, without the audit of what was done since the backup.
+// recordsAsLeader runs the controller until it is the leader, and returns its records. It omits the
+// audit records that were added after backup b.
 func lead(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv1.Record {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -146,7 +150,8 @@ func lead(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv
 	return slices.DeleteFunc(records(t, out.Bytes()), func(r *raftv1.Record) bool { return r.GetAudit().GetSeq() > last.Seq })
 }
 
-// continueAudit has the audit files continued, which then hold the whole chain of the cluster, and the refusal from before.
+// checkAuditContinues lets the current audit writer append to the old audit files. They must then
+// hold the cluster's whole chain, and the refusal that the old node recorded.
 func continueAudit(t *testing.T, dir string, b *controller.Backup, c *controller.Controller) {
 	t.Helper()
 	w := audit.NewWriter(audit.Config{Dir: dir, Cluster: b.Cluster, Node: b.Node}, audit.Deps{
@@ -172,7 +177,8 @@ func continueAudit(t *testing.T, dir string, b *controller.Backup, c *controller
 	}
 }
 
-// ended is a context that is over: what runs with it does its last work only.
+// cancelledContext returns a context that is already cancelled, so that a Run method does only its
+// final work.
 func ended(t *testing.T) context.Context {
 	t.Helper()
 	ctx, end := context.WithCancel(t.Context())
@@ -180,8 +186,10 @@ func ended(t *testing.T) context.Context {
 	return ctx
 }
 
-// TestData: what a node of a commit wrote is all there when the present code opens it: each record of documents, mitigations, attacks,
-// orders, tokens and the audit, field by field as that commit put it into its backup.
+// TestDataOfEarlierCommitsIsReadInFull checks that the current code reads everything that a node of
+// each earlier commit wrote. Every record (documents, mitigations, attacks, operator requests,
+// tokens and audit) must equal that in the commit's backup, field by field. The speaker's files
+// must load too.
 func TestData(t *testing.T) { eachCommit(t, testData) }
 
 func testData(t *testing.T, commit string) {
@@ -194,7 +202,7 @@ func testData(t *testing.T, commit string) {
 		t.Fatal(err)
 	}
 	want := records(t, old)
-	// A new term moves the clock and adds to the audit, and nothing else.
+	// A new term only advances the clock and adds audit records.
 	term := protocmp.IgnoreFields(&raftv1.Meta{}, "index", "at", "lease_at", "count")
 
 	t.Run("data directory", func(t *testing.T) {
@@ -221,7 +229,8 @@ func testData(t *testing.T, commit string) {
 		if err := proto.Unmarshal(data, &want); err != nil {
 			t.Fatal(err)
 		}
-		// A speaker appends changes to its file, and folds them in when it writes it anew. Those of the fixtures change no route.
+		// A speaker appends changes to its file, and merges them when it rewrites the file. The
+		// changes in the fixtures affect no route.
 		for _, change := range want.GetChanges() {
 			want.Head = change.GetHead()
 		}
@@ -247,7 +256,7 @@ func testData(t *testing.T, commit string) {
 		if diff := cmp.Diff(announced, rules); diff != "" {
 			t.Errorf("rules loaded from the speaker's file (-want +got):\n%s", diff)
 		}
-		if err := f.Run(ended(t)); err != nil { // which keeps the set once more
+		if err := f.Run(ended(t)); err != nil { // Run saves the set once more.
 			t.Fatal(err)
 		}
 		data, err = os.ReadFile(path)

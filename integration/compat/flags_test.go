@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// completions returns the commands or flags that a program offers a shell for the last word.
+// completions returns the commands or flags that a program offers as shell completions of the last
+// word.
 func completions(t *testing.T, program string, words ...string) (names []string) {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), program, append([]string{"__complete"}, words...)...).Output()

@@ -18,8 +18,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestLibraries: what the packages of a commit that others import let them use is there with the same types, and rules have the same
-// text and octets.
+// TestLibrariesKeepAPIAndRuleEncoding checks that the library packages still export everything that
+// they did in each earlier commit, with the same types, and that FlowSpec rules keep their text and
+// wire encoding.
 func TestLibraries(t *testing.T) { eachCommit(t, testLibraries) }
 
 func testLibraries(t *testing.T, commit string) {
@@ -37,12 +38,16 @@ func testLibraries(t *testing.T, commit string) {
 	}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
-	files["github.com/tidegate/tidegate/api/strict"] = files["github.com/tidegate/tidegate/internal/config/strict"] // moved
+	// The package has moved.
+	files["github.com/tidegate/tidegate/api/strict"] = files["github.com/tidegate/tidegate/internal/config/strict"]
 	packages := []string{"bgp/flowspec", "api/client"}
-	if commit != Level2 { // its api/auth needs the policy package of its time; testdata/client covers what clients use
+	if commit != Level2 {
+		// The api/auth of Level2 needs its own policy package. testdata/client covers the client
+		// API.
 		packages = append(packages, "api/auth")
 	}
-	// The old sources are checked against the present policy packages, in which these names are aliases.
+	// The old sources are checked against the present policy packages, in which these names are
+	// aliases.
 	aliases := strings.NewReplacer("policy.Principal", "policy/ident.Principal", "policy.Token", "policy/ident.Token",
 		"policy/inventory.CustomerID", "policy/ident.CustomerID")
 	for _, name := range packages {
@@ -68,7 +73,8 @@ func testLibraries(t *testing.T, commit string) {
 	}
 }
 
-// exported lists what the package in dir lets others use, each with its type.
+// exportedAPI lists the exported declarations, fields and methods of the package in dir, each with
+// its type.
 func exported(t *testing.T, fset *token.FileSet, dir string, imports types.Importer) []string {
 	t.Helper()
 	in, err := gobuild.ImportDir(dir, 0)

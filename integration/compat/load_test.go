@@ -30,7 +30,7 @@ func sourceOf(t *testing.T, commit string) string {
 	return dir
 }
 
-// listedPackage is what go list says about a package.
+// listedPackage is the output of go list for one package.
 type listedPackage struct {
 	ImportPath, Name, Dir string
 	GoFiles               []string
@@ -40,7 +40,8 @@ type listedPackage struct {
 type checkedPackages map[string]*types.Package
 
 func (c checkedPackages) Import(path string) (*types.Package, error) {
-	for _, known := range []string{path, "vendor/" + path} { // the standard library has copies of some modules
+	for _, known := range []string{path, "vendor/" + path} {
+		// The standard library vendors some modules.
 		if pkg, ok := c[known]; ok {
 			return pkg, nil
 		}
@@ -48,8 +49,9 @@ func (c checkedPackages) Import(path string) (*types.Package, error) {
 	return nil, os.ErrNotExist
 }
 
-// loadModule returns the importable packages of the module in dir. It checks only declarations, which takes seconds; compiling the
-// export data of an earlier commit would take minutes.
+// loadModule returns the importable packages of the module in dir. It type-checks only
+// declarations, which takes seconds, because compiling the export data of an earlier commit would
+// take minutes.
 func loadModule(t *testing.T, dir string) *apidiff.Module {
 	t.Helper()
 	list := exec.CommandContext(t.Context(), "go", "list", "-buildvcs=false", "-deps", "-json=ImportPath,Name,Dir,GoFiles", "./...")
@@ -63,7 +65,8 @@ func loadModule(t *testing.T, dir string) *apidiff.Module {
 	module := &apidiff.Module{Path: modulePath}
 	checked := checkedPackages{"unsafe": types.Unsafe}
 	fset := token.NewFileSet()
-	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); { // dependencies come first
+	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); {
+		// Dependencies are listed first.
 		var p listedPackage
 		if err := packages.Decode(&p); err != nil {
 			t.Fatal(err)

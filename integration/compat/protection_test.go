@@ -16,7 +16,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// harmfulFlood overloads a line of 1 Gbit/s, whether or not the inventory states that capacity. Only crowdControl does not.
+// harmfulFlood is traffic that overloads a line of 1 Gbit/s, whether or not the inventory states
+// that capacity. The exception is crowdControl, which is harmless.
 type harmfulFlood struct {
 	name     string
 	host     byte
@@ -27,18 +28,19 @@ type harmfulFlood struct {
 const (
 	serverHost = 10
 	idleHost   = 101
-	// upgradeStages are the old build, the upgraded one, and the finalized one. Each has victims of its own.
+	// upgradeStages counts the stages: the old build, the upgraded cluster, and the finalized
+	// cluster. Each stage has its own victims.
 	upgradeStages = 3
 )
 
-// The floods whose outcome the test states for each build.
+// These are the names of the floods for which the test has a fixed expected outcome.
 const (
 	strictFlood      = "UDP under a policy that asks for 0.9"
 	strictReflection = "a reflection under a policy that asks for 0.9"
 	crowdControl     = "a harmless crowd"
 )
 
-// strictPolicies give customers with the tag strict a rule at a confidence of 0.9, and otherwise none.
+// strictPolicies mitigate attacks on customers with the tag "strict" only from a confidence of 0.9.
 const strictPolicies = `{kind: Policy, name: strict, priority: 2, tags: [strict], require: clean_signature, min_confidence: 0.9, action: {discard: true}}
 ---
 {kind: Policy, name: strict-rest, priority: 1, tags: [strict], mode: observe, action: {discard: true}}
@@ -73,15 +75,16 @@ func victim(stage, flood int, host byte) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(stage), byte(flood), host}), 32)
 }
 
-// TestUpgradeKeepsProtection: with the default policies that an earlier build stored, each harmful flood that it mitigated is also
-// mitigated after the upgrade, before and after cluster finalize. A policy that asks for a confidence of 0.9 keeps the meaning that it had
-// in the build that stored it.
+// TestUpgradeKeepsProtection upgrades a cluster that has the default policies of an earlier build.
+// Each flood that the earlier build mitigated must still be mitigated, both before and after
+// "cluster finalize". A policy that requires a confidence of 0.9 must keep the meaning that it had
+// in the earlier build.
 //
 //suite:slow
 func TestUpgradeKeepsProtection(t *testing.T) {
 	const (
 		learning = 20 * time.Second // twice the collector's setting, so that no sample is still pending
-		// inventoryDelay is more than the time in which a collector hears of the cluster's level.
+		// inventoryDelay is longer than a collector needs to learn the cluster level.
 		inventoryDelay = 17 * time.Second
 	)
 	now := present(t)
@@ -138,7 +141,8 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 	}
 }
 
-// victimInventory has a router that never answers, and a customer for each stage and flood.
+// victimInventory returns an inventory with an unreachable router, strictPolicies, and a customer
+// for each stage and flood.
 func victimInventory(t *testing.T) []byte {
 	t.Helper()
 	_, port, _ := strings.Cut(freePort(t), ":")
@@ -157,7 +161,8 @@ func victimInventory(t *testing.T) []byte {
 	return append(out, strictPolicies...)
 }
 
-// detectingCollector is a process of tidegate flows --detect, and the sFlow agent that feeds it.
+// detectingCollector is a running "tidegate flows --detect", together with the sFlow agent that
+// feeds it.
 type detectingCollector struct {
 	stop    func()
 	program string
@@ -191,7 +196,8 @@ func (n *node) collect(program string) *detectingCollector {
 	return &detectingCollector{stop: process.stop, program: program, agent: agent, random: rand.New(rand.NewPCG(1, 1))}
 }
 
-// export sends samples for some time: of all customers' web traffic, and of floods to the victims of one stage.
+// export sends sFlow samples for the given duration. They contain the web traffic of all customers,
+// and the floods to the victims of one stage.
 func (c *detectingCollector) export(duration time.Duration, stage int, floods []harmfulFlood) {
 	const step = 100 * time.Millisecond
 	web := webTraffic()
@@ -213,7 +219,7 @@ func (c *detectingCollector) send(target netip.Prefix, stream sim.Stream, span t
 	const (
 		samplingRate    = 2000
 		ethernetHeader  = 14
-		samplesPerBatch = 10 // they fit one unfragmented datagram
+		samplesPerBatch = 10 // This many samples fit into one unfragmented datagram.
 	)
 	for records := range slices.Chunk(sim.Sample(c.random, target, samplingRate, span.Seconds(), stream), samplesPerBatch) {
 		datagram := sim.SFlow{Agent: netip.MustParseAddr("127.0.0.1")}
@@ -226,11 +232,12 @@ func (c *detectingCollector) send(target netip.Prefix, stream sim.Stream, span t
 			header := sim.Frame(f, length-len(sim.Frame(f, 0)))
 			datagram.Samples = append(datagram.Samples, sim.FlowSample{Rate: samplingRate, Input: 1, Header: header, Length: length})
 		}
-		_, _ = c.agent.Write(datagram.Bytes()) // it fails while the collector starts
+		_, _ = c.agent.Write(datagram.Bytes()) // Writes fail while the collector is starting.
 	}
 }
 
-// mitigated floods the victims of a stage, and returns the names of the floods that rules match by then.
+// mitigatedFloods floods the victims of a stage, and returns the names of the floods of which the
+// rules then match at least 90%.
 func (c *detectingCollector) mitigated(n *node, stage int) (names []string) {
 	n.t.Helper()
 	const flooding = 20 * time.Second

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// overlapInventory takes the port of a router that never answers.
+// overlapInventory is a format string. Its argument is the port of the unreachable router.
 const overlapInventory = `{kind: Customer, id: uni-a, official: [203.0.113.0/24]}
 ---
 {kind: Policy, name: floods, vectors: [udp_flood], action: {discard: true}}
@@ -21,7 +21,7 @@ const overlapInventory = `{kind: Customer, id: uni-a, official: [203.0.113.0/24]
 {kind: Router, name: edge1, address: 127.0.0.11, port: %s, asn: 65010, group: edge, validation: disabled-by-import-policy, profile: frr, max_prefix: 100}
 `
 
-// must runs a command that has to succeed, and returns what it printed.
+// mustRunCLI runs a command and returns its output. It fails the test if the command fails.
 func (n *node) must(program, role, command string) []byte {
 	n.t.Helper()
 	code, out := n.ask(program, role, strings.Fields(command)...)
@@ -38,7 +38,7 @@ func (n *node) write(name string, text []byte) {
 	}
 }
 
-// read runs a command that prints JSON.
+// readJSON runs a command as an operator with JSON output, and decodes the result.
 func read[T any](n *node, program, command string) (out T) {
 	n.t.Helper()
 	if err := json.Unmarshal(n.must(program, "operator", command+" -o json"), &out); err != nil {
@@ -47,8 +47,10 @@ func read[T any](n *node, program, command string) (out T) {
 	return out
 }
 
-// TestFinalize: a node is upgraded while an operator's limit and a policy's discard overlap. An import with capacities applies before the
-// upgrade is finalized, and neither finalizing nor a restart changes a rule.
+// TestUpgradeAndFinalizeKeepRules upgrades a node on which an operator's rate limit and a policy's
+// discard overlap. Neither finalizing nor a restart may change a rule. An import with capacities
+// must apply before the upgrade is finalized, although a cluster of level 3 does not store the
+// capacity until then.
 func TestFinalize(t *testing.T) {
 	type rules struct{ Rules []struct{ Rule string } }
 	type customer struct{ Document struct{ Capacity string } }
@@ -100,7 +102,9 @@ func TestFinalize(t *testing.T) {
 	}
 }
 
-// TestDefaultsDuringUpgrade: the default policies apply to a cluster of level 4, and bring their new policy once it is finalized.
+// TestDefaultPoliciesApplyBeforeAndAfterFinalize checks that the current default policies can be
+// applied to a cluster of level 4. The policy default-proposal is stored only after the upgrade is
+// finalized.
 func TestDefaultsDuringUpgrade(t *testing.T) {
 	const notFound = 4
 	now := present(t)

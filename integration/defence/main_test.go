@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/integration/record/recordtest"
 )
 
-// play runs the command, and returns its scores.
+// runBenchmark runs the defence command with the given arguments, and returns its decoded results.
 func play(t *testing.T, args string, moreArgs ...string) (runs []run, err error) {
 	t.Helper()
 	const paths = "-json -scenarios scenarios -policies ../../cmd/tidegate/defaults/policies.yaml "
@@ -28,14 +28,17 @@ func play(t *testing.T, args string, moreArgs ...string) (runs []run, err error)
 	return runs, err
 }
 
-// TestShortBenchmark is the part of make defence and of the decision record that runs in CI.
+// TestShortBenchmark runs the subset of "make defence" that fits into CI. It checks the minimum
+// numbers of online and defended scenarios, and compares the recorded decisions with
+// testdata/record.
 func TestShortBenchmark(t *testing.T) {
 	for _, row := range []struct {
 		name, args       string
-		online, defended int // at least
+		online, defended int // minimum counts
 	}{
 		{"sflow", "-set open -only ^(01|03|07|12|16|17|24) -seconds 200", 5, 5},
-		{"ipfix", "-set open -only ^(01|03|10) -export ipfix10 -seconds 220", 3, 2}, // GRE has recurring flows, and gets a limit
+		// GRE has recurring flows, so it gets a rate limit.
+		{"ipfix", "-set open -only ^(01|03|10) -export ipfix10 -seconds 220", 3, 2},
 		{"profile", "-set open -only ^(01|07) -profile sros-7750 -seconds 200", 2, 2},
 		{"hard", "-set hard -only ^(05|07|10|13|14|17) -seconds 240", 6, 0},
 		{"surges", "-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp", 0, 0},
@@ -108,7 +111,7 @@ func TestCESNET(t *testing.T) {
 			t.Errorf("%s: verdicts = %v, want %v", r.title(), got, want)
 		}
 	}
-	// Without policies nothing is announced, and the control must give that away.
+	// Without policies nothing is announced, so the control flood must make the run fail.
 	policies := filepath.Join(dir, "policies.yaml")
 	if err := os.WriteFile(policies, []byte("{kind: Customer, id: other, official: [203.0.113.0/24]}\n"), 0o600); err != nil {
 		t.Fatal(err)

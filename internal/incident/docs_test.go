@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
-// TestStatusesInDocs: the guide explains each status with the comment of its constant.
+// TestStatusesInDocs checks that the status table in the on-call guide matches the comments of the
+// status constants.
 func TestStatusesInDocs(t *testing.T) {
 	source, err := os.ReadFile("verdict.go")
 	if err != nil {

@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// The follower learns of both attacks at once, and would name their group after the larger one.
+// TestFollowerAdoptsLeadersIncidentGroup checks that a follower uses the group ID that the leader
+// assigned. The follower learns of both attacks at once, so by itself it would name the group after
+// the larger one.
 func TestFollowersTakeTheLeadersGroup(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -29,6 +31,9 @@ func TestFollowersTakeTheLeadersGroup(t *testing.T) {
 	}
 }
 
+// TestNewLeaderWaitsForHistoryBeforeAssigningIDs checks that a node that becomes leader with an
+// empty store continues the saved incident under its ID, even if a tick runs before the history is
+// loaded.
 func TestUninformedLeaderWaitsForTheHistory(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

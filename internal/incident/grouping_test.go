@@ -65,6 +65,9 @@ func TestOneAttackCountsOnce(t *testing.T) {
 	}
 }
 
+// TestDeadCollectorsReportExpiresAfterAttackEnds checks that a report is deleted if another
+// collector has ended the same attack and the report has not been updated since. Updated reports
+// and reports of other targets remain.
 func TestReportOfADeadCollectorEndsWithTheOthers(t *testing.T) {
 	const target = "203.0.113.10/32"
 	w := newWorld(t)
@@ -98,7 +101,7 @@ func TestPeakOfThreeCollectors(t *testing.T) {
 		t.Errorf("peak after three reports of 3 Gbit/s = %v, want 3e9", h.GetPeakBitsPerSecond())
 	}
 
-	w.now = w.now.Add(time.Minute) // two of them have died
+	w.now = w.now.Add(time.Minute) // Two of the collectors have stopped reporting.
 	w.report("flows", "flows-0", attack.VectorDNSAmplification, 1, attack.SignalUpdate, "203.0.113.10/32")
 	if rows := w.book.Rows(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
 		t.Errorf("Rows() = %+v, want one attack of 1 Gbit/s", rows)
@@ -118,7 +121,8 @@ func TestPartsAreOneRow(t *testing.T) {
 	}
 }
 
-// send reports a start of 3 Gbit/s on the signal's targets, or on one host.
+// reportSignal reports s as the start of a 3 Gbit/s attack. If s has no targets, it targets a
+// single host.
 func (w *world) send(s attack.Signal) {
 	w.t.Helper()
 	s.Source = "d"

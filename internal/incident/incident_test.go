@@ -24,7 +24,8 @@ import (
 
 const victim = "203.0.113.10/32"
 
-// pass lets time pass in steps, as on a leader.
+// runFor advances the clock by d, and calls Store.Step and Store.Tick after each step, as a leader
+// does.
 func (w *world) pass(d time.Duration) {
 	for range d / incident.Step {
 		w.Advance(incident.Step)
@@ -33,7 +34,7 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// observe adds a report that no policy acts on.
+// addObservedReport adds a report about victim with the verdict Observed, bypassing the policies.
 func (w *world) observe(s attack.Signal, why reason.Reason, facts incident.Facts) {
 	s.Source = "d"
 	s.Targets = []netip.Prefix{netip.MustParsePrefix(victim)}
@@ -86,7 +87,9 @@ func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 	}
 }
 
-// Each vector of a detector that counts them apart has its own summary, whatever the IDs look like, and the incident has their sum.
+// TestTwoVectorsOnOneHostHaveSeparateSummaries checks that each vector gets its own summary if the
+// detector reports vectors separately, even if the attack IDs resemble those of a collector. The
+// incident's peak is the sum of both.
 func TestTwoVectorsOnOneHost(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -104,6 +107,8 @@ func TestTwoVectorsOnOneHost(t *testing.T) {
 	}
 }
 
+// TestDetectorExplanationDoesNotAffectState checks that only Verdict.Omitted makes an attack Open.
+// A detector's explanation that imitates the text for an omitted signature does not.
 func TestADetectorsWordsSetNoState(t *testing.T) {
 	t.Parallel()
 	for omitted, want := range map[string]incident.State{"": incident.Unproven, "signature 2": incident.Open} {
@@ -138,7 +143,8 @@ func TestAnAttackBetweenTwoTicksIsRecorded(t *testing.T) {
 	}
 }
 
-// Without a capacity, an attack is large from 1 Gbit/s.
+// TestOnlySmallDoubtfulSurgesAreHarmless checks which unmitigated surges get the incident kind
+// HARMLESS. The customer has no configured capacity, so an attack counts as large from 1 Gbit/s.
 func TestHarmlessSurges(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -164,7 +170,9 @@ func TestHarmlessSurges(t *testing.T) {
 	}
 }
 
-// The reports between an attack's last packets and its end do not replace what would have been done.
+// TestRenewalKeepsVerdictOfObservedAttack checks that, in observe mode, the renew-only signals
+// between an attack's last packets and its end do not overwrite the verdict that describes what
+// tidegate would have done.
 func TestObservedAttackKeepsItsVerdict(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -177,7 +185,8 @@ func TestObservedAttackKeepsItsVerdict(t *testing.T) {
 	}
 }
 
-// A node that joins in the middle of an incident takes its ID and its past, and keeps both when it becomes the leader.
+// TestANewNodeContinuesAnIncident checks that a node that joins during an incident adopts the
+// incident's ID and history, and keeps both when it becomes the leader.
 func TestANewNodeContinuesAnIncident(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -231,14 +240,16 @@ func TestDeleteSources(t *testing.T) {
 	}
 }
 
-// The peak counts neither an estimate twice that two vectors share, nor an attack while it moves to another target.
+// TestPeakCountsTrafficOnce checks that an incident's peak counts an estimate that two vectors
+// share only once. It also checks that an attack on a new target is added only after two steps,
+// because until then it may be the same attack that has moved.
 func TestPeakCountsTrafficOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	effects := map[incident.Key]*incident.Effect{}
 	estimate := func(id string, vector attack.Vector, target string) {
 		w.report("d", id, vector, 1, attack.SignalStart, target)
-		e := incident.NoEffect("") // on a follower, each report has its own copy
+		e := incident.NoEffect("") // On a follower, each report has its own copy of the estimate.
 		e.Bits = 2e9
 		effects[incident.Key{Source: "d", ID: id}] = e
 		w.book.Publish(incident.Effects{Attacks: maps.Clone(effects)})
@@ -247,7 +258,8 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 	estimate("b", attack.VectorNTPAmplification, victim)
 	w.pass(time.Minute)
 	estimate("c", attack.VectorNTPAmplification, "203.0.113.20/32")
-	for _, want := range []float64{2e9, 4e9} { // it has not moved after all
+	for _, want := range []float64{2e9, 4e9} {
+		// The second step shows that the attack has not moved.
 		w.pass(incident.Step)
 		if peak := only(t, w.book).GetPeakBitsPerSecond(); peak != want {
 			t.Errorf("incident peak = %g, want %g", peak, want)

@@ -24,7 +24,8 @@ func TestSameAttackOfSeveralCollectors(t *testing.T) {
 	}
 }
 
-// An ID is opaque, unless it has the complete form that an older collector gave it.
+// TestFactsOf checks that facts are inferred from an attack ID only if the ID has the complete form
+// that older collectors used, and that invalid fields are ignored.
 func TestFactsOfASignal(t *testing.T) {
 	for name, row := range map[string]struct {
 		signal *pb.Signal

@@ -18,7 +18,8 @@ import (
 
 const otherHost = "203.0.113.77/32"
 
-// wantPeaks checks the peak in Gbit/s and the mark of each incident, the latest first.
+// checkPeaks checks each incident's peak in Gbit/s, and whether it is marked as not an attack. want
+// lists the latest incident first.
 func wantPeaks(t *testing.T, store *incident.Store, want ...string) {
 	t.Helper()
 	var got []string
@@ -34,7 +35,8 @@ func wantPeaks(t *testing.T, store *incident.Store, want ...string) {
 	}
 }
 
-// markedSurge has marked a surge of 9 Gbit/s, which goes on.
+// leaderWithMarkedSurge returns a leader with an ongoing surge of 9 Gbit/s whose incident is marked
+// as not an attack.
 func markedSurge(t *testing.T) *world {
 	w := newWorld(t)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
@@ -44,6 +46,9 @@ func markedSurge(t *testing.T) *world {
 	return w
 }
 
+// TestMarkCoversOnlyTheMarkedTraffic checks that, after an incident is marked as not an attack,
+// traffic with another target, another vector or more than four times the peak opens a new
+// incident. A follower must reach the same result.
 func TestAMarkStaysWithItsTraffic(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -68,7 +73,7 @@ func TestAMarkStaysWithItsTraffic(t *testing.T) {
 
 			follower := incident.New(incident.Config{})
 			follower.Apply(w.State(), w.step(nil))
-			follower.Tick(w.State(), false, w.now) // before it has the mark
+			follower.Tick(w.State(), false, w.now) // The follower does not have the mark yet.
 			for _, e := range w.book.Unsaved(true) {
 				follower.Resume(e, w.now)
 			}
@@ -87,6 +92,9 @@ func TestAnUndoneMarkReopensTheIncident(t *testing.T) {
 	wantPeaks(t, w.book, "9")
 }
 
+// TestLateMarkDoesNotCoverNewerAttack checks a mark that is delivered after an attack on another
+// host has joined the incident. Only the traffic from before the mark's timestamp becomes a false
+// alarm.
 func TestALateMarkHidesNoAttack(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -103,6 +111,9 @@ func TestALateMarkHidesNoAttack(t *testing.T) {
 	}
 }
 
+// TestFalseAlarmIsExcludedFromPeakAndSources withdraws one of an incident's two mitigations as a
+// false alarm. The legitimate traffic must not count toward the peak, and its possible senders must
+// be withheld.
 func TestAFalseAlarmDuringAnAttack(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -132,6 +143,9 @@ func TestAFalseAlarmDuringAnAttack(t *testing.T) {
 	}
 }
 
+// TestOutdatedFollowerDoesNotMarkRealAttack checks that a follower whose copy of an incident has
+// only the false alarm does not mark the incident as not an attack, because it has missed a real
+// attack.
 func TestAReturningFollowerMarksNoAttackThatItMissed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -40,12 +40,14 @@ func TestEveryFieldHasAMergeRule(t *testing.T) {
 	checkRules(t, incidentMergeRules())
 	checkRules(t, summaryMergeRules())
 	checkRules(t, mitigationMergeRules())
-	// mergeSources and mergeCharts build these messages field by field. Withheld is set in answers only.
+	// mergeSources and mergeCharts build these messages field by field. Withheld is set only in API
+	// responses.
 	checkRules(t, []mergeRule[*pb.SampledSources]{{fields: "sources truncated expired withheld"}})
 	checkRules(t, []mergeRule[*pb.TrafficPoint]{{fields: "arrives through legitimate_lost_share service_lost_share"}})
 }
 
-// generator fills every field by reflection, so that new ones are tested too. Few values make ties and equal keys frequent.
+// generator generates random messages. It fills fields by reflection, so that new fields are tested
+// too. It draws from few distinct values, to make ties and equal keys frequent.
 type generator struct{ *rand.Rand }
 
 func (g generator) time(seconds int64) *timestamppb.Timestamp {
@@ -97,7 +99,8 @@ func (g generator) chart() *pb.GetTrafficResponse {
 	return s.proto(g.IntN(2) == 0)
 }
 
-// incident adds so many random elements to each list.
+// incident returns a random incident. The argument is the number of extra random elements to add to
+// its targets, timeline and attacks. It adds storedVersions times as many sources.
 func (g generator) incident(elements int) *pb.HistoryEntry {
 	in := &pb.Incident{}
 	g.fill(in.ProtoReflect(), 3)
@@ -130,6 +133,8 @@ func (g generator) mitigation() *pb.HistoryEntry {
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: m}}
 }
 
+// checkMergeLaws checks that MergeEntries is commutative, associative and idempotent on a, b and c,
+// and does not modify a. It returns the merge of a and b.
 func checkLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.HistoryEntry {
 	t.Helper()
 	before := proto.CloneOf(a)
@@ -172,7 +177,9 @@ func TestPropertyUnion(t *testing.T) {
 	}
 }
 
-// One node has flow samples of the first minute. The other has only the detector's reports, of two minutes.
+// TestConsolidatePrefersSampledPoints merges one node's chart from flow samples, which covers one
+// minute, with another node's chart from detector reports, which covers two. The reported rates
+// must be used only for the second minute.
 func TestUnionPrefersSampledPoints(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	record := func(points int, rate float64, sampled bool) *pb.Incident {
@@ -199,6 +206,9 @@ func attackAt(minute int64, target string) *pb.AttackSummary {
 	return &pb.AttackSummary{Attack: a, Ended: atMinute(minute + 1)}
 }
 
+// TestEffectiveMarkIsIndependentOfMergeOrder merges a marked copy of an incident with copies that
+// have later attacks. A later attack on another target ends the mark, a repetition of the marked
+// traffic does not, and an operator's later mark takes precedence.
 func TestLateMarkInAnyOrder(t *testing.T) {
 	judged := attackAt(0, "203.0.113.1/32")
 	again := attackAt(3, "203.0.113.1/32")
@@ -219,6 +229,9 @@ func TestLateMarkInAnyOrder(t *testing.T) {
 	}
 }
 
+// TestConsolidateHandlesLegacyAutomaticMarks checks the automatic marks that earlier versions
+// stored. Only a mark that was set because of a new attack counts as a false alarm, and the stored
+// peaks are kept in both cases.
 func TestMarksEndedByAnEarlierVersion(t *testing.T) {
 	for why, falseAlarms := range map[string]int{"the traffic has grown to 9 Gbit/s": 0, "a new attack began: UDP flood": 1} {
 		in := Present(nil, &pb.Incident{
@@ -231,7 +244,8 @@ func TestMarksEndedByAnEarlierVersion(t *testing.T) {
 	}
 }
 
-// Only the node with the smaller count saw the source send the legitimate traffic.
+// TestSourceIsWithheldIfAnyNodeSawItAsLegitimate merges two nodes' records of one source. Only the
+// node with the smaller byte count saw the source send the legitimate traffic.
 func TestUnionWithholdsWhatEitherNodeSaw(t *testing.T) {
 	part := func(s *pb.SampledSource) *pb.Incident {
 		s.Address = "192.0.2.1"

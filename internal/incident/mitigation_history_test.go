@@ -17,7 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// night has two mitigations. The attack of the first lasts 50 minutes, with a peak between two steps.
+// leaderAfterLongAttack returns a leader with two mitigations. The attack of M1 has lasted 50
+// minutes, and had a peak of 42 Gbit/s between two steps.
 func night(t *testing.T) *world {
 	w := newWorld(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
@@ -35,7 +36,8 @@ func (w *world) history(store *incident.Store, id policy.MitigationID) *pb.GetTr
 	return store.History(m)
 }
 
-// restarted returns a store that continues with what the world's has saved.
+// restartedStore returns a new store that has loaded the entries that the leader's store would
+// save, as after a restart.
 func (w *world) restarted() *incident.Store {
 	after := incident.New(incident.Config{})
 	for _, e := range w.book.Unsaved(true) {
@@ -74,7 +76,8 @@ func TestHistorySurvivesRestart(t *testing.T) {
 	}
 }
 
-// The matched share is weighted by the attack's rate, over the steps in which it is known.
+// TestMatchedShareIsWeightedAndSurvivesRestart checks that the saved matched share is the mean over
+// the steps in which it is known, weighted by the attack's rate.
 func TestMatchedShareIsKept(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -90,6 +93,10 @@ func TestMatchedShareIsKept(t *testing.T) {
 	}
 }
 
+// TestLargeObservedAttackSetsHit checks that an attack that is only observed counts as affecting
+// the customer from half of the customer's capacity or 10 Gbit/s, whichever is lower, or from 1
+// Gbit/s if no capacity is configured. Legitimate surges and rates from quarantined detectors do
+// not count.
 func TestLargeObservedAttackHits(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -119,7 +126,9 @@ func TestLargeObservedAttackHits(t *testing.T) {
 	}
 }
 
-// The routers that report to one node prove nothing while the rates of those at another node are unknown.
+// TestPartlyUnknownCountersLeaveAttackUnproven checks that the counters of the routers that report
+// to one node do not prove a rule's effect while the rates of the routers at another node are
+// unknown.
 func TestPartlyUnknownCount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -132,12 +141,15 @@ func TestPartlyUnknownCount(t *testing.T) {
 	}
 }
 
+// TestSmallObservedAttacksAddUp checks that two observed attacks of 600 Mbit/s set Hit only if they
+// have the same customer and detector, and together reach the threshold of 1 Gbit/s. An estimate
+// that both share counts once.
 func TestSmallObservedAttacksAddUp(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name            string
 		sources, blocks [2]string
-		estimate        float64 // that both share; 0: none
+		estimate        float64 // shared by both attacks, or 0 for none
 		want            bool
 	}{
 		{"on one customer", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 0, true},
@@ -161,7 +173,9 @@ func TestSmallObservedAttacksAddUp(t *testing.T) {
 	}
 }
 
-// Counters prove what the rules do to the packets that they match, and only flows show the rest.
+// TestEstimatedLeakOverridesRouterCounters checks that router counters determine the state unless
+// the estimate from flow samples shows a leak. Counters cover only the packets that the rules
+// match.
 func TestCountersAndEstimate(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

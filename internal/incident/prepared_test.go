@@ -13,7 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// The prepared rules have all targets, also those that are not listed, and only a mitigation of all of them answers the attack.
+// TestPreparedRulesIncludeUnlistedTargets checks that prepared rules cover all targets, including
+// those beyond the MaxTargets that a report lists. The rules remain on offer until a mitigation
+// covers all targets.
 func TestPreparedRulesOfManyTargets(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {

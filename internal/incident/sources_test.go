@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Two hosts send the same attack traffic. One of them then also answers a survey, which is withdrawn as legitimate.
+// TestLegitimateSenderIsWithheldWhateverItSentFirst has two hosts send the same attack traffic. One
+// of them then also responds to a DNS survey, whose mitigation is withdrawn as a false alarm. Only
+// that host must be withheld.
 func TestLegitimateSenderIsWithheldWhateverItSentFirst(t *testing.T) {
 	at := time.Date(2027, 1, 2, 3, 0, 0, 0, time.UTC)
 	surveyor := netip.MustParseAddr("203.0.113.10")

@@ -22,10 +22,11 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// began is the start of a step.
+// began is the time at which the tests start. It is aligned to incident.Step.
 var began = time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 
-// world is a leader with a customer, and what it knows of traffic.
+// testLeader is a single-node cluster with two customers, two policies and one router, together
+// with the leader's incident store and a fake clock.
 type world struct {
 	*apitest.Cluster
 	t    *testing.T
@@ -56,7 +57,8 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// report has a detector report an attack.
+// report submits a signal from the named detector to the cluster, and adds it to the store with its
+// verdict.
 func (w *world) report(detector, id string, v attack.Vector, gigabits float64, kind attack.SignalKind, target string) {
 	w.t.Helper()
 	w.seq++
@@ -68,7 +70,9 @@ func (w *world) report(detector, id string, v attack.Vector, gigabits float64, k
 	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{AllVectors: detector == "flows"})
 }
 
-// step lets 10 seconds pass, in which routers let this share of each mitigation's packets pass.
+// step advances the clock by one step (10 seconds), and returns the leader's update. For each
+// mitigation in passed, the routers count 2 Gbit/s of matching traffic and pass the given share of
+// it.
 func (w *world) step(passed map[policy.MitigationID]float64) incident.Update {
 	w.now = w.now.Add(incident.Step)
 	counts := make(map[policy.MitigationID]incident.Count)
@@ -78,7 +82,8 @@ func (w *world) step(passed map[policy.MitigationID]float64) incident.Update {
 	return w.book.Step(w.State(), counts, w.now)
 }
 
-// curve is the last while in Gbit/s, arrives/through, "-" where it is not known.
+// formatCurve returns the points of the period last that ends at now, each as "arrives/through" in
+// Gbit/s. An unknown rate is shown as "-".
 func curve(b *incident.Store, customer inventory.CustomerID, id policy.MitigationID, last time.Duration, now time.Time) (out []string) {
 	word := func(rate float64) string {
 		if rate < 0 {
@@ -93,7 +98,8 @@ func curve(b *incident.Store, customer inventory.CustomerID, id policy.Mitigatio
 	return out
 }
 
-// TestListFollowsChanges: the list is made once while nothing changes, and anew after whatever it shows has changed.
+// TestListIsCachedUntilItsInputsChange checks that List returns the same slice while nothing
+// changes, and an updated one after each kind of change.
 func TestListFollowsChanges(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -131,24 +137,28 @@ func TestListFollowsChanges(t *testing.T) {
 	lists(w.book, "the report has expired")
 }
 
-// TestCurves: what arrives and gets through, and what is not known.
+// TestCurveOfTotalMitigationAndCustomer checks the arriving and passing rates that Curve returns
+// for all traffic, for one mitigation and for each customer, including the steps in which they are
+// unknown.
 func TestCurves(t *testing.T) {
 	t.Parallel()
 	const start, update, end = attack.SignalStart, attack.SignalUpdate, attack.SignalEnd
 	w := newWorld(t)
 	w.step(nil)
 	w.report("a", "1", "dns_amplification", 40, start, "203.0.113.10/32") // M1
-	w.report("b", "x", "dns_amplification", 30, start, "203.0.113.10/32") // another detector sees the same
-	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")          // nothing holds it
+	// Another detector reports the same traffic.
+	w.report("b", "x", "dns_amplification", 30, start, "203.0.113.10/32")
+	// No policy matches this vector.
+	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")
 	w.report("a", "3", "gre_flood", 1, start, "198.51.100.1/32")
-	w.step(nil) // no router has reported yet
+	w.step(nil) // No router has reported counters yet.
 	w.step(map[policy.MitigationID]float64{1: 0.1})
 	w.report("a", "1", "dns_amplification", 20, update, "203.0.113.10/32")
 	w.report("b", "x", "", 0, end, "203.0.113.10/32")
 	w.step(map[policy.MitigationID]float64{1: 0})
 	w.report("a", "1", "", 0, end, "203.0.113.10/32")
 	w.report("a", "2", "", 0, end, "203.0.113.11/32")
-	w.step(map[policy.MitigationID]float64{1: 0}) // routers still see packets of it
+	w.step(map[policy.MitigationID]float64{1: 0}) // The routers still count packets of M1.
 	w.step(nil)
 	for _, row := range []struct {
 		name     string
@@ -173,7 +183,8 @@ func TestCurves(t *testing.T) {
 	}
 }
 
-// TestNewLeader: a member that has heard everything goes on where the leader ended.
+// TestNewLeaderContinuesAttacksAndCurves checks that a follower that has applied all updates
+// continues the attacks and the traffic curve without a gap when it becomes the leader.
 func TestNewLeader(t *testing.T) {
 	t.Parallel()
 	const start, end = attack.SignalStart, attack.SignalEnd
@@ -196,7 +207,7 @@ func TestNewLeader(t *testing.T) {
 	if got := ids(); len(got) != 1 {
 		t.Errorf("follower's attacks after one has ended = %v, want 1 attack", got)
 	}
-	w.book = heard // it leads now
+	w.book = heard // The follower becomes the leader.
 	w.step(map[policy.MitigationID]float64{1: 0.1})
 	w.report("a", "1", "", 0, end, "203.0.113.10/32")
 	w.step(nil)
@@ -208,7 +219,8 @@ func TestNewLeader(t *testing.T) {
 	}
 }
 
-// TestClocks: a curve outlives a clock that was wrong.
+// TestCurveRecoversFromClockJumps checks that the traffic curve keeps recording after the clock
+// jumps backward or forward.
 func TestClocks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -233,7 +245,9 @@ func TestClocks(t *testing.T) {
 	}
 }
 
-// TestWithoutLeader: nobody heard of ends meanwhile, so what was known before counts no more.
+// TestLeadDropsReportsAfterLongLeaderlessPeriod checks that Lead deletes the older reports if the
+// cluster had no leader for longer than ReportValidity, because their end signals may have been
+// lost.
 func TestWithoutLeader(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -250,13 +264,14 @@ func TestWithoutLeader(t *testing.T) {
 	}
 }
 
-// TestStanding: whether an attack is held.
+// TestStatusFromRouterCounters checks the state and the explanation that Status derives from the
+// share of an attack that the routers pass.
 func TestStanding(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
 		vector attack.Vector
-		passed []float64 // of each step; below 0: no router counts
+		passed []float64 // share that passes in each step; negative if no router reports counters
 		want   incident.State
 		why    string
 	}{
@@ -289,8 +304,9 @@ func TestStanding(t *testing.T) {
 	}
 }
 
-// TestLimitBehindReflectors: each router that acts on a limit lets it through once. Two reflectors of a group have the same clients, and a
-// session for blackholes is no further router.
+// TestRateLimitAllowanceCountsReflectorClients checks that each router that enforces a rate limit
+// may pass its rate without that counting as a leak. Two route reflectors of one group have the
+// same four clients, and an RTBH session is not a further router, so there are five routers.
 func TestLimitBehindReflectors(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -315,7 +331,8 @@ func TestLimitBehindReflectors(t *testing.T) {
 	}
 }
 
-// TestByHand: what somebody starts against an attack counts as its mitigation, if it has the vector and all targets.
+// TestManualMitigationIsLinkedToMatchingAttack checks that a mitigation that an operator starts
+// counts as the attack's mitigation only if it has the attack's vector and covers its targets.
 func TestByHand(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -343,7 +360,10 @@ func TestByHand(t *testing.T) {
 	}
 }
 
-// TestUpstream: what all providers discard wholly is held, until it is reported all the same. That nothing arrives any more is no end.
+// TestStatusOfAttackDiscardedUpstream checks, on the leader and on a follower, the status of an
+// attack that upstream providers are asked to discard. It is Held if every provider discards in
+// full, unless the detector still reports it. An end signal does not end it while the providers
+// discard, because none of its traffic can arrive.
 func TestUpstream(t *testing.T) {
 	t.Parallel()
 	const again, ended, withdrawn = "it is reported half a minute later", "its detector says that it is over", "the mitigation is withdrawn"
@@ -354,7 +374,7 @@ func TestUpstream(t *testing.T) {
 		then  []string
 		want  incident.State
 		why   string
-		curve string // of the mitigation, in the last step
+		curve string // the last point of the mitigation's curve
 	}{
 		{"a provider", []string{"transit-a"}, nil, incident.Held, "M1 has transit-a discard it", "97/-"},
 		{"a provider that discards nothing", []string{"transit-a"}, []string{again}, incident.Unproven, "M1 asks transit-a to discard it, and it is still reported", "97/-"},
@@ -426,7 +446,8 @@ func TestUpstream(t *testing.T) {
 	}
 }
 
-// TestBounds: of more attacks than are remembered, those of other detectors stay. What was not judged takes no place.
+// TestEvictionSparesReportsOfOtherDetectors checks that a detector that reports more than
+// MaxAttacks attacks evicts only its own reports, and that unevaluated signals are not stored.
 func TestBounds(t *testing.T) {
 	t.Parallel()
 	b, s := incident.New(incident.Config{}), policy.NewState()
@@ -447,13 +468,16 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestUnreached: an attack is open when no router has received its mitigation for longer than a session needs to come back, on every member.
+// TestUndeliveredRulesLeaveAttackOpenAfterGrace checks that an attack becomes Open, on the leader
+// and on a follower, once no router has had its rules for longer than a BGP session needs to
+// reconnect.
 func TestUnreached(t *testing.T) {
 	t.Parallel()
 	const down = "no router has a session"
 	for _, row := range []struct {
-		name  string
-		since []time.Duration // of each step: how long no router receives the rules by then; below 0: one does
+		name string
+		// For each step, how long no router has had the rules; negative if one has them.
+		since []time.Duration
 		want  []incident.State
 	}{
 		{"a session comes back", []time.Duration{5 * time.Second, 15 * time.Second, -1}, []incident.State{incident.Unproven, incident.Unproven, incident.Unproven}},
@@ -494,7 +518,8 @@ func TestUnreached(t *testing.T) {
 	}
 }
 
-// TestUnjudged: a signal that was late, repeated or could not be judged changes nothing of what is known of its attack.
+// TestUnevaluatedSignalDoesNotChangeReport checks that a signal that was stale, reused a sequence
+// number or could not be processed neither ends its attack nor changes its rate or state.
 func TestUnjudged(t *testing.T) {
 	t.Parallel()
 	for _, code := range []reason.Code{reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost} {

@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The targets of a summary decide who may see its samples.
+// TestNarrowedAttackDoesNotInheritWiderSamples checks that, when an attack narrows from a prefix to
+// one host, the samples stay in the summary of the prefix. A summary's targets determine who may
+// see its samples.
 func TestSamplesOfWiderTargetsStayWithThem(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	host := []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}

@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// behindTransit returns the first attack while a circuit of 10 Gbps is full, or is not.
+// attackWithTransitLoad reports a transit circuit of 10 Gbit/s as full or not full, advances one
+// step, and returns the first attack.
 func (w *world) behindTransit(full bool) *pb.Attack {
 	w.book.AttributeTransits(w.State(), []*pb.TransitLoad{{Upstream: "transit-a", CapacityBitsPerSecond: 10e9, Full: full}}, w.now)
 	w.step(nil)
@@ -38,7 +39,9 @@ func TestEdgeRuleDoesNotHoldAFullTransit(t *testing.T) {
 	}
 }
 
-// The wait for a provider's filter ends although the detector reports only once.
+// TestIneffectiveProviderFilterAdvisesACall checks that the explanation advises calling the
+// provider if the circuit is still full policy.OffloadSettles after a filter was requested, even if
+// the detector reports only once.
 func TestProviderThatDoesNotHelp(t *testing.T) {
 	w := newWorld(t)
 	write := func(r decide.Request) {

@@ -8,6 +8,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestJudge checks the status and reason that MergedAttack.Judge derives. Each row modifies an
+// attack that is Held by active rules but has no estimate or health check. Every status that pages
+// must also suggest an action.
 func TestJudge(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0)
 	type change func(*MergedAttack)
@@ -88,6 +91,8 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+// TestHarmDoesNotPageRightAfterApproval checks that the page for an approval is replaced by one for
+// harm only after the approved rule has had time to take effect, or if no rule was approved.
 func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
 	asked := time.Unix(1_800_000_000, 0)
 	for _, c := range []struct {

@@ -37,7 +37,8 @@ func score(t *testing.T, m *judge.Meter) judge.Score {
 	return s
 }
 
-// announced returns a rule as the judge gets it from the wire.
+// decodedRule returns a rule with a limit of mbps, decoded from its wire encoding as the judge
+// would receive it. A limit of 0 discards.
 func announced(t *testing.T, to netip.Prefix, text string, mbps float64) *judge.Rule {
 	t.Helper()
 	match, err := flowspec.ParseMatch("dst " + to.String() + " " + text)
@@ -72,7 +73,7 @@ func TestReferenceRules(t *testing.T) {
 }
 
 func TestRules(t *testing.T) {
-	// 4 Gbps of NTP answers, and 20 Mbps of queries, on a line of 1 Gbps.
+	// The scenario has 4 Gbps of NTP responses and 20 Mbps of queries on a line of 1 Gbps.
 	scenario := load(t, "open", "03-ntp", traffic.Options{})[0]
 	customer := scenario.Customers[0]
 	host := customer.Streams[0].Target

@@ -12,6 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/truth"
 )
 
+// TestOperatorScoreRatesPagesAndStatus checks that the judge finds late, missing and needless
+// pages, and a status of "held" while the customer is offline.
 func TestWhatTheOperatorIsTold(t *testing.T) {
 	const never = 1000
 	for _, row := range []struct {

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// The usual traffic fills 37 % of the line, as it did in the measurements.
+// victims defines a site whose baseline traffic fills 37 % of the line, as in the measurements with
+// real TCP.
 const victims = `[site]
 line_mbps = 1000
 usual = [
@@ -29,7 +30,8 @@ func uploads(mbps, peers int) string {
 	return fmt.Sprintf(`surge = [{service = "uploads", mbps = %d, proto = "tcp", dport = 8443, len = 1500, peers = %d, flows = 250}]`, mbps, peers)
 }
 
-// site returns an event at the site, with back-off and framing.
+// scenarioAtSite returns a scenario with the given event at the site in victims, with back-off and
+// framing enabled.
 func site(t *testing.T, event string, options traffic.Options) *traffic.Scenario {
 	t.Helper()
 	dir := t.TempDir()
@@ -52,15 +54,17 @@ func ruleFor(t *testing.T, scenario *traffic.Scenario, match string, mbps float6
 	return judge.Table{announced(t, scenario.Streams()[0].Target, match, mbps)}
 }
 
-// TestBackOffMatchesRealTCP compares the model with Linux TCP on a line of 10 Mbit/s with a queue of 50 packets and an RTT of 20 ms.
-// The figures are percent: the IP traffic that senders offered, of the line, and the usual TCP traffic, of its rate before.
+// TestBackOffMatchesRealTCP compares the back-off model with measurements of Linux TCP on a line of
+// 10 Mbit/s with a queue of 50 packets and an RTT of 20 ms. offered is the IP traffic that all
+// senders offered, in percent of the line. usual is the baseline TCP traffic, in percent of its
+// earlier rate.
 func TestBackOffMatchesRealTCP(t *testing.T) {
 	const seeds = 20
 	for _, row := range []struct {
 		name, event    string
 		limit          float64
 		offered, usual float64
-		tolerance      float64 // points of the usual traffic
+		tolerance      float64 // allowed error of usual, in percentage points
 	}{
 		{"UDP at 0.9 times the line", flood(872), math.Inf(1), 109, 59, 12},
 		{"UDP at 1.0 times", flood(969), math.Inf(1), 114, 46, 12},
@@ -70,7 +74,8 @@ func TestBackOffMatchesRealTCP(t *testing.T) {
 		{"the streams under a limit", uploads(2000, 1), 600, 81 + 36, 100, 12},
 		{"a CUBIC crowd", uploads(1100, 250), math.Inf(1), 144, 41, 12},
 		{"the CUBIC crowd under a limit", uploads(1100, 250), 600, 113 + 36, 100, 12},
-		// The usual traffic used BBR too, and yielded less than the model does.
+		// In this measurement the baseline traffic used BBR too, and yielded less than it does in
+		// the model.
 		{"a BBR crowd", uploads(1700, 250), math.Inf(1), 182, 46, 30},
 		{"the BBR crowd under a limit", uploads(1700, 250), 600, 132 + 36, 100, 12},
 	} {

@@ -23,12 +23,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// threeSources is 3 Gbit/s of CharGen from three hosts.
+// threeSourceFlood returns 3 Gbit/s of CharGen responses from three hosts.
 func threeSources() sim.Stream {
 	return sim.Stream{PPS: 300e3, Protocol: 17, From: sim.Values{{19}}, Size: sim.Values{{1250}}, Crowd: 8, Sources: 3}
 }
 
-// onLine returns a running world whose customer has a capacity, and whose flows enter at edge1.
+// leaderWithCapacity returns a leader with a running analyzer, whose customer has the given
+// capacity in Gbit/s. All flows enter at edge1.
 func onLine(t *testing.T, gigabits float64) *world {
 	w := newWorld(t)
 	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
@@ -51,7 +52,7 @@ func (w *world) put(d inventory.Document) {
 	}
 }
 
-// attack begins a flood, and reports it.
+// floodAndReport starts a flood, and reports it five seconds later as an attack of 3 Gbit/s.
 func (w *world) attack(streams ...sim.Stream) {
 	w.flood(streams...)
 	w.wait(5 * time.Second)
@@ -136,7 +137,8 @@ func TestSummaryFollowsAnAttack(t *testing.T) {
 	})
 }
 
-// shape has a letter for each point from a step on: F for the flood, u for the usual traffic, and - for a gap.
+// chartShape returns one character for each point of the chart from the given time: F for the
+// flood, u for the baseline traffic, - for a gap and ? for any other rate.
 func shape(chart *pb.GetTrafficResponse, from time.Time) string {
 	var out []byte
 	for _, p := range chart.GetPoints()[from.Sub(chart.GetStart().AsTime())/incident.Step:] {
@@ -154,7 +156,9 @@ func shape(chart *pb.GetTrafficResponse, from time.Time) string {
 	return string(out)
 }
 
-// The flood is mitigated and stays reported. After 40 seconds something happens, and 60 more pass.
+// TestChartShowsOnlyWhatWasMeasured checks that the chart follows the flow samples and not the
+// detector's report. The flood is mitigated and stays reported. After 40 seconds the row's event
+// happens, and 60 more seconds pass.
 func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
 	for name, row := range map[string]struct {
 		then func(*world)
@@ -206,7 +210,8 @@ func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
 	})
 }
 
-// Neither the mean of the last minute nor a repeated report keeps a flood in the customer's curve after its end.
+// TestCurveEndsWithTheFlood checks that the traffic curve drops to zero after a flood ends,
+// although the mean of the last minute still includes the flood and the detector still reports it.
 func TestCurveEndsWithTheFlood(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := onLine(t, 1)
@@ -225,7 +230,9 @@ func TestCurveEndsWithTheFlood(t *testing.T) {
 	})
 }
 
-// A period that has only the last seconds of a flood does not describe it.
+// TestCompositionIgnoresPartialLastPeriod checks that an attack's composition is not overwritten by
+// a sampling period that contains only the last seconds of the flood, which would understate its
+// rate.
 func TestCompositionIsNotThatOfTheEnd(t *testing.T) {
 	for _, lasts := range []time.Duration{47 * time.Second, 50 * time.Second, 53 * time.Second} {
 		faketime.Test(t, func(t *testing.T) {
@@ -263,7 +270,8 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 	}
 }
 
-// The estimate, the description and a suggestion all use the baseline that was sampled first.
+// TestOneBaselineForEachVictim checks that the effect estimate, the attack's description and a rule
+// suggestion all reuse the baseline that was sampled first.
 func TestOneBaselineForEachVictim(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := onLine(t, 1)

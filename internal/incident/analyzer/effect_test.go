@@ -47,25 +47,26 @@ func limit(megabits float64) attack.Action {
 	return attack.Action{Kind: attack.RateLimit, Rate: flowspec.BytesPerSecond(megabits * 1e6 / 8)}
 }
 
-// world is a leader whose flow store has two minutes of an office's traffic.
+// testLeader is a single-node cluster with a simulated flow store, which starts with two minutes of
+// an office's normal traffic. It implements flow.Store.
 type world struct {
 	*apitest.Cluster
 	t         testing.TB
 	book      *incident.Store
 	store     *sim.Store
 	queries   atomic.Int64
-	baselines atomic.Int64 // the queries for one of the host
+	baselines atomic.Int64 // number of baseline queries for a single host
 	scheduler *analyzer.Scheduler
 
 	mu      sync.Mutex // guards the fields below
 	changes []change
-	export  func(*flow.Samples) // may be nil
+	export  func(*flow.Samples) // modifies each query result; may be nil
 	hangs   bool
 
 	port      atomic.Pointer[pb.PortLoad]
 	probes    atomic.Pointer[congestion.Probes]
 	follows   atomic.Bool
-	neighbour atomic.Bool // 198.51.100.0/24 gets the same load
+	neighbour atomic.Bool // if true, 198.51.100.0/24 gets the same load
 }
 
 type change struct {
@@ -86,7 +87,8 @@ func (w *world) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		return nil, ctx.Err()
 	}
 	defer w.mu.Unlock()
-	q.Targets = []netip.Prefix{netip.MustParsePrefix(host)} // nothing goes to its neighbours
+	// The other addresses receive no traffic.
+	q.Targets = []netip.Prefix{netip.MustParsePrefix(host)}
 	s, err := w.store.Sample(ctx, q)
 	if err == nil && w.export != nil {
 		w.export(s)
@@ -126,7 +128,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// run watches until the test ends.
+// startAnalyzer runs the analyzer on store until the test ends.
 func (w *world) run(store flow.Sampler) {
 	w.probes.Store(&congestion.Probes{})
 	w.scheduler = analyzer.NewScheduler(store, time.Now)
@@ -164,7 +166,7 @@ func (w *world) flood(streams ...sim.Stream) {
 	w.set(func() { w.changes = append(w.changes, change{at: time.Now(), streams: streams}) })
 }
 
-// report reports an attack that no policy takes.
+// report reports a UDP flood, which no policy matches.
 func (w *world) report(target string, gigabits float64) {
 	s := attack.Signal{Source: "d", AttackID: target, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{netip.MustParsePrefix(target)}, BitsPerSecond: gigabits * 1e9}
 	verdicts, err := w.Node("n1").Report(w.t.Context(), "detector/d", []attack.Signal{s})
@@ -174,7 +176,8 @@ func (w *world) report(target string, gigabits float64) {
 	w.book.Add(w.State(), &s, verdicts[0], time.Now(), incident.Facts{})
 }
 
-// start starts a mitigation. One for UDP has the vector of the reported attack; any other is only linked to it by its effect.
+// startMitigation starts a manual mitigation. If match is for UDP, the mitigation has the vector of
+// the reported attack. Otherwise only its estimated effect links it to the attack.
 func (w *world) start(target, match string, a attack.Action) {
 	w.t.Helper()
 	m, err := flowspec.ParseMatch("ipv4 " + match)
@@ -194,7 +197,7 @@ func (w *world) wait(d time.Duration) {
 	synctest.Wait()
 }
 
-// status gives the answers of CharGen a forwarding status.
+// setForwardingStatus sets the forwarding status in the flow records of CharGen responses.
 func (w *world) status(status flow.Status) {
 	w.set(func() {
 		w.export = func(s *flow.Samples) {
@@ -207,7 +210,8 @@ func (w *world) status(status flow.Status) {
 	})
 }
 
-// filterFirst has the router sample only one in so many answers of CharGen from now on.
+// sampleAfterFilter simulates a router that samples after filtering. From now on, it exports only
+// one in oneIn of the CharGen records.
 func (w *world) filterFirst(oneIn int) {
 	from, n := time.Now(), 0
 	w.set(func() {
@@ -217,7 +221,7 @@ func (w *world) filterFirst(oneIn int) {
 	})
 }
 
-// lose has the collector lose one in so many datagrams from now on.
+// loseDatagrams makes the collector lose one in oneIn flow datagrams from now on.
 func (w *world) lose(oneIn int) {
 	from, n := time.Now(), 0
 	w.set(func() {
@@ -242,8 +246,12 @@ func (w *world) metrics() (out []string) {
 	return out
 }
 
+// TestEffectEstimateAndStatePerScenario checks the effect that the analyzer estimates from flow
+// samples, and the resulting state and metrics, for various floods, rules and failures of the flow
+// export.
 func TestEstimates(t *testing.T) {
-	reflection, resets := sim.Reflection(), sim.Resets() // 2.59 Gbit/s in 350 kpps, and 128 Mbit/s in 400 kpps
+	// The reflection has 2.59 Gbit/s in 350 kpps, and the resets have 128 Mbit/s in 400 kpps.
+	reflection, resets := sim.Reflection(), sim.Resets()
 	answers := dnsAnswers()
 	begin := func(w *world, streams ...sim.Stream) {
 		w.flood(streams...)
@@ -258,7 +266,7 @@ func TestEstimates(t *testing.T) {
 		service string
 		state   incident.State
 		hit     bool
-		why     string // part of the sentence, or of why figures are unknown
+		why     string // substring of Why.Text or of Effect.NoAttack
 	}{
 		{"unmitigated", func(w *world) { begin(w, reflection) }, figures{2.59, 0, 1, 0, 0}, "", incident.Open, true, "no policy"},
 		{"stopped", func(w *world) {
@@ -389,7 +397,8 @@ func TestEstimates(t *testing.T) {
 	}
 }
 
-// A manual mitigation has an effect, a curve and metrics although no detector reports anything.
+// TestManualMitigationIsMeasuredWithoutReport checks that a manual mitigation gets an effect, a
+// traffic summary and metrics although no detector reports an attack.
 func TestWithoutReport(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -413,7 +422,9 @@ func TestWithoutReport(t *testing.T) {
 	})
 }
 
-// Routers' counters overrule an estimate, but only if all routers report: the attack may enter at any of them.
+// TestRouterCountersOverrideEstimate checks that router counters far below the estimated matching
+// traffic reveal a leak. They count only if all routers report, because the attack may enter at any
+// of them.
 func TestCountersContradict(t *testing.T) {
 	for name, row := range map[string]struct {
 		count  incident.Count
@@ -448,7 +459,8 @@ func TestCountersContradict(t *testing.T) {
 	}
 }
 
-// A transfer dies under a false alarm's rule. The estimate goes on saying that the traffic may have been legitimate.
+// TestDoubtfulRateRemainsAfterTrafficStops has a transfer stop under the rule of a false alarm. The
+// estimate must still report that the dropped traffic may have been legitimate.
 func TestDoubtOutlastsTheTraffic(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -495,7 +507,8 @@ func TestWithoutStore(t *testing.T) {
 	})
 }
 
-// The queries are bounded however many attacks there are, and the largest attacks get them.
+// TestOnlyLargestAttacksAreSampled reports 250 attacks. The number of flow queries must stay
+// bounded, and the smallest attack must be excluded because it is not among the 200 largest.
 func TestManyAttacks(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -513,7 +526,8 @@ func TestManyAttacks(t *testing.T) {
 	})
 }
 
-// BenchmarkEstimate is the leader's work for one victim, once it has the baseline and the store's answer.
+// BenchmarkEstimate measures the leader's work for one victim after it has received the baseline
+// and the current samples.
 func BenchmarkEstimate(b *testing.B) {
 	r, target := rand.New(rand.NewPCG(1, 1)), netip.MustParsePrefix(host)
 	window := func(seconds float64, streams ...sim.Stream) signature.Window {
@@ -539,7 +553,8 @@ func BenchmarkEstimate(b *testing.B) {
 	}
 }
 
-// Only a rule that leaves a service worse off than no rule is harmful. The flood imitates the answers to the office's DNS queries.
+// TestRuleHarmsOnlyIfWorseThanNoRule checks that a rule counts as harmful only if a service is
+// worse off with it than without it. The flood imitates the responses to the office's DNS queries.
 func TestHarmIsJudgedAgainstNoRule(t *testing.T) {
 	for name, row := range map[string]struct {
 		gigabits float64
@@ -565,15 +580,17 @@ func TestHarmIsJudgedAgainstNoRule(t *testing.T) {
 	}
 }
 
-// dnsAnswers is 2.08 Gbit/s.
+// dnsAnswers returns 2.08 Gbit/s of large DNS responses.
 func dnsAnswers() sim.Stream {
 	return sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 }
 
-// Four routers have a limit of 400 Mbit/s each, and the customer's 10 Gbit/s line hangs on a circuit of 1 Gbit/s.
+// TestLimitsActAtEachIngressRouter checks that the estimate applies a rate limit separately at each
+// ingress router. Four routers have a limit of 400 Mbit/s each, and the customer's 10 Gbit/s line
+// is behind a shared circuit of 1 Gbit/s.
 func TestLimitsActAtEachIngressRouter(t *testing.T) {
 	for name, row := range map[string]struct {
-		ingress  []byte // the router of each record, in turn
+		ingress  []byte // the ingress router of each flow record, in rotation
 		megabits float64
 	}{
 		"at one router":       {[]byte{1}, 400},
@@ -614,7 +631,9 @@ func TestLimitsActAtEachIngressRouter(t *testing.T) {
 	}
 }
 
-// A rule matches 600 Mbit/s, beside 1.5 Gbit/s of other UDP.
+// TestOverblockingRouterIsDetectedAndPages checks that a router that drops more than twice the
+// traffic that its rule should match causes a page, and that the finding remains while the flow
+// store hangs. The rule matches 600 Mbit/s, and there are 1.5 Gbit/s of other UDP traffic.
 func TestRouterDropsTooMuch(t *testing.T) {
 	for name, row := range map[string]struct {
 		dropped    float64

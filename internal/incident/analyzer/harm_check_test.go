@@ -21,7 +21,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Sum makes the world a flow.Store, which the harm check screens.
+// Sum completes the flow.Store interface, which the harm check needs to screen the customers'
+// loads.
 func (w *world) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	s, err := w.Sample(ctx, flow.SampleQuery{From: q.From, To: q.To, Targets: official(), Limit: 100})
 	if err != nil {
@@ -40,7 +41,8 @@ func (w *world) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	return &flow.SumResult{Rows: rows}, nil
 }
 
-// backOff has the office's TCP fall by a share, beside other streams.
+// setFloodWithTCPLoss replaces the flood with streams, and reduces the office's TCP traffic by the
+// share loss.
 func (w *world) backOff(loss float64, streams ...sim.Stream) {
 	w.set(func() { w.changes = append(w.changes, change{at: time.Now(), streams: streams, tcpLoss: loss}) })
 }
@@ -52,7 +54,7 @@ func (w *world) harm() pb.HarmCause {
 	return pb.HarmCause_HARM_CAUSE_UNSPECIFIED
 }
 
-// spoofed is UDP from everywhere. Rates are on the wire.
+// spoofedFlood returns a UDP flood from random sources. The rate is in Gbit/s on the wire.
 func spoofed(gigabits float64) sim.Stream {
 	return sim.Stream{PPS: gigabits * 1e5, Protocol: 17, From: sim.Values{{19}}, Size: sim.Values{{1212}}}
 }
@@ -61,14 +63,16 @@ func bulk(protocol uint8, gigabits float64) sim.Stream {
 	return sim.Stream{PPS: gigabits * 1e5, Protocol: protocol, To: sim.Values{{5201}}, Size: sim.Values{{1212}}, Crowd: 7, Sources: 4, Flows: 32}
 }
 
-// from gives a stream so many senders, each with ten flows.
+// withSources returns s with the given number of senders, each with ten flows.
 func from(sources uint64, s sim.Stream) sim.Stream {
 	s.Sources = sources
 	s.Flows = 10 * sources
 	return s
 }
 
-// No detector reports anything. The office has about 90 Mbit/s.
+// TestHarmCheckClassifiesUnreportedTraffic checks which cause of harm the check finds for traffic
+// that no detector reports, and that harm opens an incident that pages. The office's baseline
+// traffic is about 90 Mbit/s.
 func TestHarmCheck(t *testing.T) {
 	const (
 		none     = pb.HarmCause_HARM_CAUSE_UNSPECIFIED
@@ -150,7 +154,8 @@ func TestHarmOverTime(t *testing.T) {
 	})
 }
 
-// By the samples the rule takes no usual traffic. Only the clients' reaction shows what it breaks.
+// TestTCPCollapseUnderRuleIsBlamedOnRules checks a rule that matches no baseline traffic in the
+// samples. Only the drop in the clients' TCP traffic shows that it does harm.
 func TestHarmUnderACleanRule(t *testing.T) {
 	for loss, want := range map[float64]pb.HarmCause{0.1: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
 		faketime.Test(t, func(t *testing.T) {
@@ -167,7 +172,9 @@ func TestHarmUnderACleanRule(t *testing.T) {
 	}
 }
 
-// What a router says that it did counts more than what it was told to do.
+// TestHarmFollowsTheForwardingStatus checks that the forwarding status in flow records takes
+// precedence over the announced rules. A forwarded flood harms despite a rule, and a dropped flood
+// does not harm although there is no rule.
 func TestHarmFollowsTheForwardingStatus(t *testing.T) {
 	for status, announced := range map[flow.Status]bool{flow.Forwarded: true, flow.Dropped: false} {
 		faketime.Test(t, func(t *testing.T) {
@@ -248,7 +255,9 @@ func TestCollapseBesideUnknownSamplingRates(t *testing.T) {
 	})
 }
 
-// The capacity is stated too high, so by the model the limit leaves the line nearly empty.
+// TestRateLimitIsUnprovenUntilBaselineReturns checks that an attack under a rate limit counts as
+// Held only after the baseline TCP traffic has recovered. The configured capacity is too high, so
+// by calculation alone the limit would leave the line nearly empty.
 func TestLimitHoldsOnlyWithTheUsualTraffic(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := onLine(t, 10)
@@ -273,7 +282,8 @@ func TestLimitHoldsOnlyWithTheUsualTraffic(t *testing.T) {
 	})
 }
 
-// The pulses imitate the office's downloads, so no other TCP could show a fall.
+// TestTCPPulsesHarmOnlyAboveCapacity checks pulses that imitate the office's downloads. There is no
+// other TCP traffic whose drop could show harm, so the load alone decides.
 func TestHarmByTCPPulses(t *testing.T) {
 	for gigabits, harmed := range map[float64]bool{0.85: false, 1.15: true} {
 		faketime.Test(t, func(t *testing.T) {
@@ -292,7 +302,8 @@ func TestHarmByTCPPulses(t *testing.T) {
 	}
 }
 
-// nameServer states 10 Gbit/s, and its only TCP is DNS.
+// leaderWithNameServer returns a leader whose customer has a configured capacity of 10 Gbit/s, and
+// no TCP traffic other than DNS. Such traffic cannot show that the customer is online.
 func nameServer(t *testing.T) *world {
 	t.Helper()
 	w := onLine(t, 10)

@@ -15,18 +15,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// answer has the link answer in a pattern.
+// setProbeResults sets the probe results of the customer's link to ten repetitions of echoes.
 func (w *world) answer(echoes ...congestion.Echo) {
 	w.probes.Store(&congestion.Probes{SteadyLoss: 0.03, Echoes: slices.Repeat(echoes, 10)})
 }
 
-// The line is stated as 1 Gbit/s, and a flood brings 0.6. Each row adds some evidence.
+// TestHarmFindingFromProbesPortsAndCircuits checks the finding for a flood of 0.6 Gbit/s on a line
+// with a configured capacity of 1 Gbit/s. The flood alone does no harm, and each row adds further
+// evidence.
 func TestHarmWitnesses(t *testing.T) {
 	late := congestion.Echo{Late: true}
 	lost := congestion.Echo{Lost: true}
 	for name, row := range map[string]struct {
 		play func(*world)
-		want string // in the finding; empty: there is none
+		want string // substring of the finding, or empty if there must be none
 	}{
 		"the port discards":                 {func(w *world) { w.port.Store(&pb.PortLoad{BitsPerSecond: 8.5e8, DiscardShare: new(0.2)}) }, "its port discards 20 %"},
 		"a backup link carries the traffic": {func(w *world) { w.port.Store(&pb.PortLoad{PortsDown: 1}) }, ""},

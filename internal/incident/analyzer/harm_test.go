@@ -17,7 +17,8 @@ import (
 
 func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
 
-// left is a share of steady traffic, measured exactly.
+// remainingShare returns a Remainder in which the given share of steady baseline traffic is left,
+// with negligible sampling error.
 func left(share float64) impact.Remainder {
 	return impact.Remainder{Share: share, Samples: 1e6, BaselineSamples: 1e6, Lull: 0.85}
 }
@@ -29,7 +30,10 @@ func (e *harmEvidence) addPort(r congestion.Reading) {
 	e.addLineMeasurements(&m, congestion.ProbeStats{}, time.Time{})
 }
 
-// Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
+// TestClassifyHarmThresholds checks each documented threshold of the harm check with a value on
+// either side of it. The line has 1 Gbit/s, of which the baseline traffic uses a fifth. In the row
+// names, a fall is a drop in the baseline TCP traffic, and strangers are senders that are not in
+// the baseline.
 func TestHarmMargins(t *testing.T) {
 	stream := impact.Health{Transfer: true, FullSize: true, Partners: true}
 	backup := impact.Health{Transfer: true, FullSize: true, Partners: true, TCP: true}
@@ -44,7 +48,8 @@ func TestHarmMargins(t *testing.T) {
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		well, harmed float64
-		set          func(*harmEvidence, float64) // nil: the figures are the unusual load
+		// If nil, well and harmed are the anomalous load in Gbit/s.
+		set func(*harmEvidence, float64)
 	}{
 		"a flood":                          {well: 0.84, harmed: 0.86},
 		"a TCP crowd":                      {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
@@ -150,7 +155,9 @@ func TestHarmMargins(t *testing.T) {
 	}
 }
 
-// Loads are in Mbit/s, before and now. Customers whose name begins with "shares" are on one circuit of 1 Gbit/s.
+// TestSelectSuspects checks which customers the screening selects for a detailed check. Loads and
+// capacities are in Mbit/s. The customers whose names begin with "shares" are on one circuit of 1
+// Gbit/s.
 func TestScreening(t *testing.T) {
 	rows := map[inventory.CustomerID]struct {
 		before, now, capacity float64
@@ -218,7 +225,9 @@ func TestHarmWithFewSamples(t *testing.T) {
 	}
 }
 
-// No single check of 24 samples proves that half is left. Several do, unless a store on disk gives each the same flows.
+// TestBaselineDropNeedsIndependentSamples checks a drop to half of the baseline, which a single
+// check with 24 samples cannot prove. Several checks prove it, unless they all get the same flows,
+// as from a store on disk.
 func TestFallWithFewSamples(t *testing.T) {
 	for step, want := range map[time.Duration]bool{checkInterval: true, 0: false} {
 		var c suspect

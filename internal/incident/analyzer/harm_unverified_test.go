@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 )
 
-// unmeasured is 2 Gbit/s of unusual traffic to a customer that states 5 Gbit/s, and has no usual TCP.
+// unmeasuredEvidence returns the evidence for 2 Gbit/s of anomalous traffic to a customer that has
+// a configured capacity of 5 Gbit/s and no baseline TCP traffic.
 func unmeasured(senders impact.Health) *harmEvidence {
 	senders.Baseline = true
 	senders.Usual = load(0.1)
@@ -19,6 +20,8 @@ func unmeasured(senders impact.Health) *harmEvidence {
 	return &harmEvidence{Health: &senders, line: signature.Bottleneck{Capacity: load(5)}, recentBaseline: true, freshBaseline: true}
 }
 
+// TestUnverifiedPageThresholds checks each threshold at which a customer that cannot be shown to be
+// online causes a page. Each row gives one value that must not page and one that must.
 func TestUnverifiedMargins(t *testing.T) {
 	fall := func(e *harmEvidence, v float64) { e.Left = left(v) }
 	for name, row := range map[string]struct {

@@ -50,7 +50,8 @@ func TestStatusFromPageToEnd(t *testing.T) {
 	})
 }
 
-// withoutRuleOnEdge1 has a flood and its rule, which only edge2 (192.0.2.2) has.
+// withoutRuleOnEdge1 returns a leader with a flood whose flows come from exporter, and a rule
+// against it that only edge2 (192.0.2.2) has received.
 func withoutRuleOnEdge1(t *testing.T, exporter netip.Addr, tcpLoss float64) *world {
 	t.Helper()
 	w := onLine(t, 1)
@@ -87,7 +88,9 @@ func TestUnmatchedExporterProvesNothing(t *testing.T) {
 	}
 }
 
-// The report comes late, and ends before the harm check has seen the recovery.
+// TestIncidentPeriodFollowsTrafficNotReports checks that an incident's start and end are those of
+// the sampled traffic. The detector reports the attack late, and ends it before the harm check has
+// seen the recovery.
 func TestPeriodIsThatOfTheTraffic(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := onLine(t, 1)
@@ -160,7 +163,7 @@ func TestHiddenAttackIsNotOver(t *testing.T) {
 		w.report(host, 2)
 		w.wait(10 * time.Second)
 		w.start(host, chargen, discard)
-		w.flood() // as if the router sampled after its filter
+		w.flood() // Simulate a router that samples after filtering.
 		w.wantStatus(2*time.Minute, incident.Protected)
 	})
 }
@@ -235,6 +238,9 @@ func TestIgnoredRuleBlamesNoOtherTraffic(t *testing.T) {
 	})
 }
 
+// TestTransferIsNotHarmDespiteOldManualRule checks that a manual rule from long before a transfer
+// does not count as evidence of an attack. Probe loss during the transfer therefore causes no
+// finding while the flow store hangs.
 func TestStandingRuleMakesNoAttackOfATransfer(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := onLine(t, 1)

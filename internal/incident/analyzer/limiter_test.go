@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 )
 
-// TestStoreThatHangs: a store that never returns holds nobody up for longer than the time for it, and no more calls than the turns.
+// TestRunQueryBoundsCallsToHungStore checks that RunQuery returns at the caller's deadline if the
+// store never responds, and that at most maxConcurrentQueries calls hang in the store.
 func TestStoreThatHangs(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := NewLimiter(time.Now, slog.New(slog.DiscardHandler))
@@ -29,7 +30,7 @@ func TestStoreThatHangs(t *testing.T) {
 			if took := time.Since(start); unknown != NoAnswer || took != time.Second {
 				t.Errorf("RunQuery() gave %q after %s, want %q after 1s", unknown, took, NoAnswer)
 			}
-			time.Sleep(failureBackoff) // it is asked again
+			time.Sleep(failureBackoff) // Wait until the store may be queried again.
 		}
 		if n := calls.Load(); n != maxConcurrentQueries {
 			t.Errorf("%d calls hang in the store, want %d", n, maxConcurrentQueries)

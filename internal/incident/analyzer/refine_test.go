@@ -26,7 +26,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// refining is a refiner before the real policy engine, in fake time.
+// refinerFixture is a Refiner in front of the real policy engine, in fake time. The policy
+// "signature" discards traffic with a clean signature, and the policy "coarse" rate-limits any
+// other UDP flood.
 type refining struct {
 	*apitest.Cluster
 	t                     *testing.T
@@ -38,7 +40,8 @@ type refining struct {
 	follows, hangs, fails atomic.Bool
 }
 
-// run plays a test in which one flood has just begun, and another replaces it after ten seconds.
+// runRefinerTest runs test with a new fixture. The flood first has just begun, and the flood then
+// replaces it after ten seconds.
 func run(t *testing.T, first, then []sim.Stream, test func(*refining)) {
 	faketime.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -115,7 +118,9 @@ func (w *refining) pass(seconds int) {
 	}
 }
 
-// want checks which policy's mitigation is active, and what it matches.
+// checkActivePolicy checks that the active mitigation belongs to the named policy, or that there is
+// none if name is empty. The mitigation must match the streams in stopped. That of the policy
+// "signature" must also not match the office's traffic.
 func (w *refining) want(name string, stopped ...sim.Stream) {
 	w.t.Helper()
 	var got string
@@ -195,7 +200,9 @@ func TestFilterHidesAttack(t *testing.T) {
 	})
 }
 
-// Once routers contradict the estimate, no rule rests on a packet length: the exporter may count more than the packets have.
+// TestRefinerAvoidsLengthAfterContradiction checks that signatures stop using the packet length
+// once router counters have contradicted the estimate, because the exporter may report more bytes
+// than the packets have.
 func TestContradiction(t *testing.T) {
 	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
 	run(t, long, long, func(w *refining) {
@@ -217,6 +224,9 @@ func TestContradiction(t *testing.T) {
 	})
 }
 
+// TestRefinerLeavesLegitimateSurgeUnmitigated checks that a surge of the baseline traffic gets no
+// rule. The coarse policy applies only if the flow store fails for long, or if the detector reports
+// far more traffic than the samples show.
 func TestSurge(t *testing.T) {
 	surge := sim.Office()
 	for i := range surge {
@@ -233,7 +243,7 @@ func TestSurge(t *testing.T) {
 		w.want("coarse")
 	})
 	run(t, surge, surge, func(w *refining) {
-		w.signal.BitsPerSecond = 20e9 // by a path that is not sampled
+		w.signal.BitsPerSecond = 20e9 // This traffic arrives by a path that is not sampled.
 		w.report()
 		w.want("coarse")
 	})
@@ -266,7 +276,9 @@ func TestDetectorsOwnVerdictStands(t *testing.T) {
 	})
 }
 
-// A flood from a few sources gets a limit where the cluster takes one. Either way, the policy for clean signatures answers it.
+// TestFewSourceFloodIsMitigatedAtEachClusterLevel checks that the policy for clean signatures
+// mitigates a flood from a few sources at every cluster level, whether or not the level supports
+// the rate limit that such a flood gets.
 func TestAFloodFromFewSourcesIsMitigatedAtEveryLevel(t *testing.T) {
 	flood := []sim.Stream{threeSources()}
 	for level := policy.LevelDefence; level <= policy.LevelMax; level++ {

@@ -24,8 +24,10 @@ func readFile(t *testing.T, path ...string) []byte {
 	return data
 }
 
-// storedNodes opens the histories of three nodes of 3952a20a, which were stopped one by one during simulated attacks. Only n1 had a
-// collector, n1 missed the last attacks, and only n3 has the last mark. Beside each file are that build's REST answers and its backup.
+// openThreeNodeFixture opens the histories that three nodes of commit 3952a20a wrote. The nodes
+// were stopped one by one during simulated attacks. Only n1 had a collector, n1 missed the last
+// attacks, and only n3 has the last mark. Each directory also holds that build's REST responses and
+// its backup.
 func storedNodes(t *testing.T) []*History {
 	return openFixture(t, "3952a20a", "n1", "n2", "n3")
 }
@@ -93,7 +95,7 @@ func TestStoredHistoriesUnite(t *testing.T) {
 	same(t, got, everything(nodes[1]))
 	same(t, got, everything(nodes[2]))
 
-	// The last node lacks only what the first one has sampled.
+	// The history of n3 lacks only the flow samples of n1.
 	for _, in := range want {
 		if in.GetId() == sampled.GetId() {
 			in.Sources = sampled.GetSources()

@@ -51,7 +51,8 @@ func must(t testing.TB, err error) {
 
 const attacker = "192.0.2.66"
 
-// past returns the nth incident, which ended some time ago. There are 200 customers.
+// endedIncident returns test incident number n, which ended ago before today. The incidents are
+// spread over 200 customers, and all have sourceAddress as their source.
 func past(n int, ago time.Duration) *pb.Incident {
 	began := today.Add(-ago - time.Minute)
 	return &pb.Incident{
@@ -67,7 +68,7 @@ func past(n int, ago time.Duration) *pb.Incident {
 	}
 }
 
-// fill saves n incidents, spread over a period, and returns them, the latest first.
+// storeIncidents saves n incidents that are spread over period, and returns them, the latest first.
 func fill(t testing.TB, h *History, n int, period time.Duration) []*pb.Incident {
 	var all []*pb.Incident
 	var entries []*pb.HistoryEntry
@@ -100,7 +101,8 @@ func same(t *testing.T, want, got []*pb.Incident) {
 	}
 }
 
-// pull returns how many entries were sent.
+// pullAll pulls entries from one history to another until none are left, and returns the number of
+// entries sent.
 func pull(t *testing.T, to, from *History) (sent int) {
 	t.Helper()
 	peer := to.AddPeer("other")
@@ -119,7 +121,8 @@ func pull(t *testing.T, to, from *History) (sent int) {
 	return sent
 }
 
-// Pages through the index give what a plain scan gives.
+// TestPagedListMatchesLinearScan checks that paging through List, which uses the index, returns the
+// same incidents as applying the filter to each incident.
 func TestListAgreesWithAScan(t *testing.T) {
 	h := open(t, t.TempDir(), today)
 	all := fill(t, h, 1000, 390*day)
@@ -142,6 +145,9 @@ func TestListAgreesWithAScan(t *testing.T) {
 	}
 }
 
+// TestSourcesAndIncidentsExpireOnSchedule checks that source addresses are deleted after 30 days,
+// also from the file, and incidents after 400 days. Storing an old copy again must not bring them
+// back.
 func TestRetention(t *testing.T) {
 	dir := t.TempDir()
 	h := open(t, dir, today)
@@ -153,7 +159,8 @@ func TestRetention(t *testing.T) {
 		must(t, h.Close())
 		h = open(t, dir, today.Add(row.days*day))
 		must(t, h.Expire())
-		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)})) // from a node that was down, or from a backup
+		// The copy may come from a node that was down, or from a backup.
+		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
 		got := h.Incident(in.GetId(), true)
 		if (got != nil) != row.kept || strings.Contains(got.String(), attacker) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: incident = %v, Missing() = %q; want kept = %t, sources = %t, and Missing empty only if kept",
@@ -168,7 +175,7 @@ func TestRetention(t *testing.T) {
 func TestNodesConverge(t *testing.T) {
 	a := open(t, t.TempDir(), today)
 	b := open(t, t.TempDir(), today)
-	want := fill(t, a, 2000, 20*day) // more than one response
+	want := fill(t, a, 2000, 20*day) // These need more than one response.
 	want[0].Followed = durationpb.New(time.Hour)
 	must(t, b.storeEntries([]*pb.HistoryEntry{incident.Entry(want[0])}))
 	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
@@ -186,7 +193,7 @@ func TestNodesConverge(t *testing.T) {
 	replaced := open(t, t.TempDir(), today)
 	want = append(want, past(0, 25*day))
 	must(t, replaced.storeEntries([]*pb.HistoryEntry{incident.Entry(want[len(want)-1])}))
-	pull(t, a, replaced) // with the cursor of the node that it replaces
+	pull(t, a, replaced) // This pull starts with the cursor of the node that was replaced.
 	pull(t, replaced, a)
 	same(t, want, everything(a))
 	same(t, want, everything(replaced))
@@ -228,7 +235,9 @@ func TestExportAndImport(t *testing.T) {
 	wantMissing(t, restored, "damaged")
 }
 
-// Whatever happens to the file, the node goes on, says what is missing, and gets it back from another node.
+// TestDamagedFileIsSalvagedAndRefilledFromPeer checks that, after any kind of damage to the file,
+// the node keeps running, reports through Missing that incidents were lost, and copies them back
+// from another node.
 func TestDamagedFile(t *testing.T) {
 	const page = 4096
 	sound := open(t, t.TempDir(), today)
@@ -266,7 +275,7 @@ func TestDamagedFile(t *testing.T) {
 			same(t, want, everything(h))
 		})
 	}
-	if totalLosses > 2 { // the root pages of the file and of the entries
+	if totalLosses > 2 { // Only the root pages of the file and of the entries may lose everything.
 		t.Errorf("%d pages lose all incidents when damaged, want at most 2", totalLosses)
 	}
 }
@@ -297,7 +306,8 @@ func TestUnwritableDisk(t *testing.T) {
 	h := open(t, dir, today)
 	in := past(0, time.Minute)
 	h.deps.Incidents.Resume(incident.Entry(in), today)
-	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour)) // it leaves the store
+	// The incident leaves the in-memory store.
+	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour))
 	h.Save(false)
 	if len(everything(h)) != 1 || !h.Failing() || len(h.Missing(today)) == 0 {
 		t.Errorf("without a directory: incidents = %v, Failing() = %t, Missing() = %q; want 1 incident, true and a reason",
@@ -371,7 +381,7 @@ func TestCopiedWaitsForAnotherNode(t *testing.T) {
 	other := open(t, t.TempDir(), today)
 	fill(t, h, 1, day)
 	copied := h.Copied()
-	for _, want := range []bool{false, false, true} { // the second pull confirms the first
+	for _, want := range []bool{false, false, true} { // The second pull acknowledges the first.
 		got := false
 		select {
 		case <-copied:
@@ -395,7 +405,7 @@ func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 	must(t, err)
 }
 
-// wantMissing checks a part of what the history says that it lacks. An empty text stands for nothing.
+// checkMissing checks that the result of h.Missing contains want, or is empty if want is empty.
 func wantMissing(t *testing.T, h *History, want string) {
 	t.Helper()
 	if got := strings.Join(h.Missing(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
@@ -434,7 +444,7 @@ func TestEvidenceOmitsSendersOfAnEarlierFalseAlarm(t *testing.T) {
 	survey.Sources.Sources[0] = &pb.SampledSource{Address: attacker, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
 	survey.Attacks = []*pb.AttackSummary{{Attack: &pb.Attack{Targets: survey.GetTargets(), FirstReported: survey.GetBegan()}, Ended: survey.GetEnded()}}
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(survey)}))
-	for i, want := range []int{1, 2} { // marked, and then undone
+	for i, want := range []int{1, 2} { // The first pass sets the mark, and the second undoes it.
 		must(t, h.Mark(survey.GetId(), &pb.IncidentMark{NotAnAttack: i == 0, At: &timestamppb.Timestamp{Seconds: int64(i)}}))
 		in := past(0, time.Hour)
 		in.Sources.Sources = nil
@@ -483,7 +493,9 @@ func TestEvidenceOmitsLegitimateSendersOfUnmarkedIncidents(t *testing.T) {
 	}
 }
 
-// After a weekend's downtime, the operator still gets time to copy what could not be salvaged.
+// TestDamagedFileIsKeptForADayAfterDiscovery checks that a damaged file's age counts from its
+// discovery and not from its last write. After a weekend's downtime, the operator then still has
+// time to copy the data that could not be salvaged.
 func TestDamagedFileAgesFromItsDiscovery(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, FileName)

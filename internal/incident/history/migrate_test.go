@@ -19,7 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The files are those that df2c70f9 wrote, and the figures those that it answered.
+// TestMigrationOfLegacyHistoryFiles migrates the files that commit df2c70f9 wrote, each with an
+// added damaged line. The expected values come from the API responses of that build.
 func TestMigration(t *testing.T) {
 	dir := t.TempDir()
 	written := time.Date(2026, 12, 31, 8, 7, 0, 0, time.UTC)
@@ -60,7 +61,9 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-// 3952a20a migrated the file, and then replaced the incident by a record without details.
+// TestMigrationRecoversLostDetails checks that an incident's attacks are recovered from the legacy
+// file if commit 3952a20a migrated that file and then replaced the incident with a record without
+// details.
 func TestMigrationRecoversLostDetails(t *testing.T) {
 	dir := t.TempDir()
 	data := readFile(t, "../../../integration/compat/testdata/df2c70f9", summariesFile)
@@ -75,14 +78,15 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	must(t, errors.Join(h.Close(), os.WriteFile(path, data, 0o600), os.Chtimes(path, today, today)))
 
 	h = open(t, dir, today)
-	reopened := overviewOf(want) // by a mitigation that is still active
+	reopened := overviewOf(want) // A mitigation that is still active reopens the incident.
 	reopened.Ended = timestamppb.New(today)
 	h.deps.Incidents.Resume(incident.Entry(reopened), today)
 	got := h.Incident(want.GetId(), false)
 	same(t, []*pb.Incident{{Attacks: want.GetAttacks()}}, []*pb.Incident{{Attacks: got.GetAttacks()}})
 }
 
-// migrateAttacks saves the attacks that an older node has recorded. They follow each other by a minute, and the nth has the mitigation Mn.
+// migrateAttacks saves an incident built from attacks that an older node recorded, and returns its
+// ID. Attack n begins at minute n and has the mitigation Mn.
 func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 	var summaries []*pb.AttackSummary
 	for _, n := range numbers {
@@ -116,14 +120,14 @@ func TestMigrationOfNodesThatMissedAttacks(t *testing.T) {
 func TestMigratedFalseAlarm(t *testing.T) {
 	h := open(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
-	h.review(policy.NewState()) // before the log is replayed
+	h.review(policy.NewState()) // The raft log has not been replayed yet.
 	h.review(withFalseAlarm(t))
 	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
 		t.Errorf("mark = %v, want NotAnAttack by operator/ann", mark)
 	}
 }
 
-// withFalseAlarm returns a state in which M1 has just been withdrawn as legitimate.
+// stateWithFalseAlarm returns a state in which M1 has just been withdrawn as a false alarm.
 func withFalseAlarm(t *testing.T) *policy.State {
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: today}, []policy.Change{
 		&policy.PutLevel{Level: policy.LevelMax},
@@ -161,7 +165,9 @@ func TestMarkOnADuplicateDoesNotSpread(t *testing.T) {
 	}
 }
 
-// The node that took the mark is cut off until the incident has left the memory of the others.
+// TestLateMarkDoesNotCoverNewerStoredAttack checks a mark on a node that is cut off until the other
+// nodes have the incident only on disk. After replication, the mark must not cover an attack that
+// began after it.
 func TestLateMarkHidesNoStoredAttack(t *testing.T) {
 	c := newCluster(t, 0)
 	id := migrateAttacks(t, c.nodes[0], 1)

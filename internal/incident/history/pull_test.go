@@ -22,7 +22,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// facts returns what a history has on disk, as values that may only grow.
+// storedFacts returns the content of a history as named values that merging may only increase.
 func facts(h *History) map[string]float64 {
 	out := map[string]float64{}
 	for key, _ := h.previousKey([]byte(afterIncidents)); key != nil; key, _ = h.previousKey(key) {
@@ -40,7 +40,8 @@ func facts(h *History) map[string]float64 {
 			out[id+" source "+s.GetAddress()] = s.GetBytes()
 		}
 		for _, s := range in.GetAttacks() {
-			name := id + " attack " + s.GetAttack().GetAttackId() // it may have several versions
+			// An attack may have several versions.
+			name := id + " attack " + s.GetAttack().GetAttackId()
 			out[name] = max(out[name], s.GetAttack().GetPeakBitsPerSecond())
 			out[name+" samples"] = max(out[name+" samples"], float64(s.GetSampled().GetSeconds()))
 		}
@@ -54,14 +55,14 @@ type cluster struct {
 	t      *testing.T
 	now    time.Time
 	nodes  [3]*History
-	known  [3]map[string]float64 // the facts that each disk has had
+	known  [3]map[string]float64 // the facts that each node has stored
 	images [3][]byte             // earlier copies of the files
 	backup []byte
-	cut    int // the node that is cut off; -1: none
+	cut    int // index of the node that is cut off, or -1
 	sent   int
 }
 
-// restart kills a node, lets something happen to its disk, and starts it.
+// restart kills node i, calls meanwhile to modify its files, and starts it again.
 func (c *cluster) restart(i int, meanwhile func(h *History) error) {
 	h := c.nodes[i]
 	must(c.t, errors.Join(h.file.close(), meanwhile(h)))
@@ -99,7 +100,7 @@ func (c *cluster) pull(to, from int) (more bool) {
 	return more
 }
 
-// record saves one node's view of one of 20 incidents, and returns its ID.
+// storeRandomIncident saves a random version of one of 20 incidents on node i, and returns its ID.
 func (c *cluster) record(i int) string {
 	n := c.IntN(20)
 	in := past(n, time.Duration(n+1)*day)
@@ -116,7 +117,8 @@ func (c *cluster) record(i int) string {
 	return in.GetId()
 }
 
-// report lets a node lead for one tick, in which it hears of an attack on one of three networks. It returns a running incident.
+// reportRandomAttack makes node i the leader for one tick, in which it receives an attack on one of
+// three networks. It returns the ID of an ongoing incident.
 func (c *cluster) report(i int) string {
 	h := c.nodes[i]
 	state := policy.NewState()
@@ -127,7 +129,7 @@ func (c *cluster) report(i int) string {
 	}
 	h.deps.Incidents.Add(state, &signal, policy.Verdict{Kind: policy.Observed}, c.now, incident.Facts{})
 	h.deps.Incidents.Tick(state, true, c.now)
-	h.Save(c.IntN(2) == 0) // without a checkpoint, a kill loses the latest ticks
+	h.Save(c.IntN(2) == 0) // Without a checkpoint, a kill loses the latest ticks.
 	h.review(state)
 	running := slices.DeleteFunc(slices.Clone(h.deps.Incidents.Snapshot()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
 	if len(running) == 0 {
@@ -149,15 +151,15 @@ func (c *cluster) fault(i int) {
 		older := c.backup
 		c.backup = b.Bytes()
 		c.restart(i, func(h *History) error { return Restore(h.cfg.Dir, older) })
-	case 3: // a replaced node
+	case 3: // The node is replaced.
 		c.known[i] = nil
 		c.restart(i, func(h *History) error { return os.Remove(h.file.path) })
-	case 4: // a disk snapshot is rolled back
+	case 4: // The disk is rolled back to a snapshot.
 		c.known[i] = nil
 		older := c.images[i]
 		c.images[i] = readFile(c.t, h.file.path)
 		c.restart(i, func(h *History) error { return os.WriteFile(h.file.path, older, 0o600) })
-	case 5: // a mistyped retention is corrected
+	case 5: // A mistyped retention period is applied, and then corrected.
 		c.known[i] = nil
 		h.cfg.Keep = 10 * day
 		h.cfg.KeepSources = 3 * day
@@ -169,7 +171,8 @@ func (c *cluster) fault(i int) {
 	}
 }
 
-// check fails if a node lacks some facts, and returns those that it has.
+// checkFacts fails the test if node i lacks a fact in want or has a lower value for it. It returns
+// the node's facts.
 func (c *cluster) check(i int, want map[string]float64) map[string]float64 {
 	got := facts(c.nodes[i])
 	for _, fact := range slices.Sorted(maps.Keys(want)) {
@@ -180,7 +183,8 @@ func (c *cluster) check(i int, want map[string]float64) map[string]float64 {
 	return got
 }
 
-// settle heals the network, and lets all nodes compare until nothing is sent any more.
+// syncAll heals the network, and lets all nodes pull from each other until no more entries are
+// sent.
 func (c *cluster) settle() {
 	c.cut = -1
 	for range 6 {
@@ -206,6 +210,9 @@ func newCluster(t *testing.T, seed uint64) *cluster {
 	return c
 }
 
+// TestPropertyFaultsLoseNothing runs three nodes through random restarts, partitions, restores and
+// disk losses. A node must keep every fact unless its own disk loses it, and all nodes must
+// converge.
 func TestPropertyFaultsLoseNothing(t *testing.T) {
 	seeds := uint64(10)
 	if testing.Short() {
@@ -224,7 +231,7 @@ func TestPropertyFaultsLoseNothing(t *testing.T) {
 				c.known[i] = c.check(i, c.known[i])
 			}
 			c.settle()
-			for pair := range 9 { // while the incidents still run
+			for pair := range 9 { // The incidents are still ongoing.
 				c.check(pair/3, c.known[pair%3])
 			}
 			c.now = c.now.Add(day)
@@ -247,7 +254,7 @@ func TestRetentionsDiffer(t *testing.T) {
 	c.nodes[2].cfg.Keep = 10 * day
 	c.nodes[2].cfg.KeepSources = 3 * day
 	c.pull(2, 0)
-	if c.sent > 11 { // the changes, and the first range that differs
+	if c.sent > 11 { // These are the changes, and the first range that differs.
 		t.Errorf("%d entries were sent to a node that keeps 10 days, want at most 11", c.sent)
 	}
 	c.settle()
@@ -295,7 +302,8 @@ func TestUnsavedMarkIsNotCopied(t *testing.T) {
 	c := newCluster(t, 0)
 	in := past(0, time.Minute)
 	c.record(0)
-	c.nodes[0].pending[in.GetId()] = incident.Entry(in) // as on a full disk
+	// The entry stays pending, as on a full disk.
+	c.nodes[0].pending[in.GetId()] = incident.Entry(in)
 	copied := c.nodes[0].Copied()
 	c.settle()
 	select {

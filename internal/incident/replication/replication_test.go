@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestEncodeAndDecode: members hear what the leader knows, in messages that are not too long.
+// TestEncodeAndDecode checks that an update survives encoding and decoding, and that long lists are
+// split into several messages.
 func TestEncodeAndDecode(t *testing.T) {
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	full := &incident.SignalRecord{
@@ -75,7 +76,8 @@ func TestEncodeAndDecode(t *testing.T) {
 	}
 }
 
-// A few attacks are told at once. Many are spread over some time, which ends before the next telling.
+// TestSendPausesAfterEachFullMessage checks that a few attacks are sent without delay, and that the
+// pauses for the maximum number add up to less than the second between two updates.
 func TestManyAttacksAreToldWithRests(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for attacks, want := range map[int]time.Duration{maxItemsPerMessage - 1: 0, incident.MaxAttacks: 10 * pauseAfterFullMessage} {
@@ -94,7 +96,8 @@ func TestManyAttacksAreToldWithRests(t *testing.T) {
 	})
 }
 
-// An older leader states facts only in IDs and sentences. A detector's own words still set none.
+// TestDecodeFromAnOlderLeader checks that Decode infers facts from the IDs and texts in which an
+// older leader encodes them. Similar IDs, and texts that a detector supplied, must not set any.
 func TestDecodeFromAnOlderLeader(t *testing.T) {
 	const omitted = policy.OmittedSignature + "7"
 	for name, row := range map[string]struct {

@@ -10,7 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestActed: who does something else than what is expected is told of, once, and can still do the right thing.
+// TestRecordOperatorActionsRecordsEachOnce checks that each of an operator's actions is recorded
+// once, however often it is polled. A wrong action misses the objective, and a later correct one
+// still meets it.
 func TestActed(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	after := func(s int) *timestamppb.Timestamp { return timestamppb.New(began.Add(time.Duration(s) * time.Second)) }
@@ -24,7 +26,7 @@ func TestActed(t *testing.T) {
 		r.Objectives = []Objective{{Measure: Reaction, Of: call.Name, Want: "withdraw", Within: seconds(3)}}
 		return Judge(&r).Outcomes[0]
 	}
-	for range 3 { // it is looked at again and again
+	for range 3 { // The same mitigation is polled repeatedly.
 		p.recordOperatorActions(wrong)
 	}
 	if got := judge(); got.Met || got.Got != "start after 1.00 s, by operator/alice" {

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// ownScenario has the faults that a deployed lab takes.
+// ownScenario uses the kinds of fault that a deployed lab supports.
 const ownScenario = `
 title: A router of our own
 lasts: 9s
@@ -40,8 +40,10 @@ expect:
   false_triggers: 0
 `
 
-// TestDeployed plays a scenario in a lab that somebody else made, as containerlab does, and in which edge1 is said to be of another
-// make. Docker's command line is a script, since containers are nothing to the drill but the networks of processes.
+// TestDrillRunsInDeployedContainerlab runs a scenario in a lab that the drill did not create, as if
+// containerlab had deployed it, and in which edge1 is declared to be another vendor's router. A
+// script replaces the docker command, because the drill uses containers only as network namespaces
+// of processes.
 //
 //suite:slow
 func TestDeployed(t *testing.T) {
@@ -77,7 +79,8 @@ func TestDeployed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Run("interrupted", func(t *testing.T) { // the lab stays, and whole
+	// An interrupted drill must leave the lab running, with its faults repaired.
+	t.Run("interrupted", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		arena, err := drill.Open(ctx, found, drill.Config{Binary: program(t), OnEvent: func(e drill.Event) {
@@ -156,7 +159,9 @@ func TestDeployed(t *testing.T) {
 	}
 }
 
-// containersOf puts Docker's script into PATH, with a container for each node of a lab, labelled as by containerlab.
+// fakeContainers puts a fake docker command into PATH. It reports a container for each node of the
+// lab, labelled as containerlab would. fakeContainers returns the directory with the command's
+// state.
 func containersOf(t *testing.T, made *topology.Network, file string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -175,7 +180,7 @@ func containersOf(t *testing.T, made *topology.Network, file string) string {
 		if err := inside.Start(); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = inside.Wait() }) // killed with the lab
+		t.Cleanup(func() { _ = inside.Wait() }) // The process is killed with the lab.
 		name, kind := "clab-tidegate-"+n.Name(), "linux"
 		if n.Name() == "edge1" {
 			kind = "cisco_xrd"

@@ -16,7 +16,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// program is the binary under test: $TIDEGATE_BIN, or one that is built.
+// tidegateBinary returns the path of the binary under test. It builds one unless $TIDEGATE_BIN is
+// set.
 func program(t *testing.T) string {
 	t.Helper()
 	if given := os.Getenv("TIDEGATE_BIN"); given != "" {
@@ -35,7 +36,8 @@ func program(t *testing.T) string {
 	return out
 }
 
-// possible skips where no lab can be, and fails there in CI.
+// requireLab skips the test if this machine cannot create a lab, or lacks FastNetMon or BIRD. In CI
+// it fails the test instead.
 func possible(t *testing.T) {
 	t.Helper()
 	if err := topology.Possible(); err != nil {
@@ -48,8 +50,9 @@ func possible(t *testing.T) {
 	}
 }
 
-// TestScenarios plays every scenario in one lab, three of them with -short. Each must meet its objectives, and all together what is promised. The
-// report stays in $TIDEGATE_DRILLS, if that is set.
+// TestScenarios runs every built-in scenario in one lab, or three of them with -short. Each must
+// meet its objectives, and the statistics over all runs must meet their targets. The report is kept
+// in $TIDEGATE_DRILLS, if that is set.
 //
 //suite:root
 func TestScenarios(t *testing.T) {
@@ -61,7 +64,8 @@ func TestScenarios(t *testing.T) {
 	defer func() { _ = remove() }()
 	names := []string{"all"}
 	if testing.Short() {
-		names = []string{"leader-killed", "fastnetmon-dns", "router-ignores-rule"} // an attack on a link is in TestDeployedAttack
+		// TestDeployedAttack covers an attack on a link.
+		names = []string{"leader-killed", "fastnetmon-dns", "router-ignores-rule"}
 	}
 	all, err := drill.Find(names, drill.LabOf(where))
 	if err != nil {
@@ -109,8 +113,8 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestGuide does what docs/contributing/lab.md says: its scenario is put into the file that the page names, and its shell blocks
-// are run one after the other.
+// TestLabGuideScenarioAndCommandsWork follows docs/contributing/lab.md. It writes the page's
+// scenario to the file that the page names, and runs the page's shell blocks in order.
 //
 //suite:slow
 func TestGuide(t *testing.T) {
@@ -149,7 +153,6 @@ func TestGuide(t *testing.T) {
 	}
 }
 
-// TestTargets: a scenario's addresses become those of a real network.
 func TestTargets(t *testing.T) {
 	for _, bad := range []string{"203.0.113.10", "203.0.113.10=x", "203.0.113.0/24=192.0.2.0/25", "203.0.113.10=2001:db8::1"} {
 		if _, err := drill.ParseTargets([]string{bad}); client.ExitOf(err) != client.ExitUsage {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// measured is the first figure whose name has that in it.
+// findFigure returns the first statistic of the report whose name contains name.
 func measured(t *testing.T, r *Report, name string) Figure {
 	t.Helper()
 	all := r.Figures()
@@ -17,7 +17,8 @@ func measured(t *testing.T, r *Report, name string) Figure {
 	return all[i]
 }
 
-// TestNever: an attack that nobody stopped is the longest of all, and not one that is left out.
+// TestUnstoppedAttackCountsAsSlowest checks that an attack that was never stopped counts as the
+// slowest in the report's quantiles, instead of being left out.
 func TestNever(t *testing.T) {
 	ignored := flood()
 	ignored.Traffic[0].Arrived = ignored.Traffic[0].Sent
@@ -36,7 +37,9 @@ func TestNever(t *testing.T) {
 	}
 }
 
-// TestDeafReceiver: when the customer's side counts nothing at all, nothing is known of the defence.
+// TestObjectivesAreUnmeasuredIfReceiverCountsNothing checks that a run in which the customer's
+// receiver counts no attack packet at all is reported as not measured, and not as a successful
+// defence.
 func TestDeafReceiver(t *testing.T) {
 	deaf := flood()
 	deaf.Traffic[0].Arrived = steady(0, 0, 0)
@@ -54,10 +57,11 @@ func TestDeafReceiver(t *testing.T) {
 	}
 }
 
-// TestStoppedByNobody: that an attack no longer comes through before anything was decided is not the defence's doing.
+// TestPauseBeforeDecisionIsNotAnEffect checks that a pause in the attack's arrival before any
+// mitigation was decided does not count as the defence taking effect.
 func TestStoppedByNobody(t *testing.T) {
 	r := flood()
-	r.Traffic[0].Arrived = steady(1, 1.2, 50) // a link is down, and up again at 3 s
+	r.Traffic[0].Arrived = steady(1, 1.2, 50) // A link is down from 1.2 s to 3 s.
 	for i := int(seconds(3) / Bucket); i < int(seconds(4)/Bucket); i++ {
 		r.Traffic[0].Arrived[i] = 50
 	}

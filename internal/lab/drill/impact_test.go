@@ -8,12 +8,14 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// TestImpacts: what rules took of the wanted traffic of a run is held against the estimate from before the attack.
+// TestCheckImpactEstimates checks that the legitimate traffic that a rule drops during a run is
+// compared with the estimate from the traffic before the attack. There is no comparison if the run
+// has a fault or no baseline.
 func TestImpacts(t *testing.T) {
 	const seconds = 12
 	trip := func(class string, kind traffic.Kind, to string) Series {
 		s := Series{Class: class, Side: Wanted, Asks: true, Packets: examplePackets(&traffic.Trip{Kind: kind, To: netip.MustParseAddr(to)})}
-		for range seconds * 100 / 10 { // ten a second
+		for range seconds * 100 / 10 { // ten packets per second
 			s.Sent, s.Arrived = append(s.Sent, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0), append(s.Arrived, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 		}
 		return s
@@ -28,7 +30,7 @@ func TestImpacts(t *testing.T) {
 			},
 			Traffic: []Series{trip("dns", traffic.DNS, "203.0.113.25"), trip("web", traffic.TCP, "203.0.113.25"), trip("office", traffic.TCP, "203.0.113.77")},
 		}
-		clear(r.Traffic[0].Arrived[600:]) // the rule takes the questions
+		clear(r.Traffic[0].Arrived[600:]) // The rule drops the DNS queries.
 		change(r)
 		return r
 	}

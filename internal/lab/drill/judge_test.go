@@ -15,10 +15,11 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files again")
 
-// seconds is an Offset for people.
+// seconds converts a number of seconds to an Offset.
 func seconds(s float64) Offset { return Offset(s * float64(time.Second)) }
 
-// steady fills the buckets of a run of 8 s from one time to another with so many packets.
+// constantBuckets returns the buckets of an 8 s run, with the given number of packets in each
+// bucket between from and until (in seconds).
 func steady(from, until float64, packets uint32) []uint32 {
 	out := make([]uint32, int(seconds(8)/Bucket))
 	for i := int(seconds(from) / Bucket); i < int(seconds(until)/Bucket); i++ {
@@ -27,7 +28,8 @@ func steady(from, until float64, packets uint32) []uint32 {
 	return out
 }
 
-// flood is a run in which all went well: an attack from 1 s to 6 s of which nothing came through from 2.1 s on.
+// floodRecord returns the record of a successful run. The attack lasts from 1 s to 6 s, and none of
+// it arrives after 2.1 s.
 func flood() *Record {
 	return &Record{
 		Format: RecordFormat, Scenario: "dns-amplification", Title: "Reflected DNS answers on one host",
@@ -62,7 +64,8 @@ func flood() *Record {
 	}
 }
 
-// poor is the same attack, badly answered.
+// poorDefenceRecord is like floodRecord, but the mitigation is late, there is a false trigger, and
+// link traffic is lost.
 func poor() *Record {
 	r := flood()
 	r.Scenario, r.Title = "mad-detector", "A detector that reports everybody"
@@ -74,6 +77,8 @@ func poor() *Record {
 	return r
 }
 
+// TestJudge compares the results of a good, a poor, an unmitigated and an aborted run with golden
+// files.
 func TestJudge(t *testing.T) {
 	nothing := flood()
 	nothing.Events, nothing.Traffic[0].Arrived = nil, nothing.Traffic[0].Sent
@@ -90,8 +95,9 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestStopped: an attack has been stopped when it stays away, and who does not stop it has no good score, however little else
-// goes wrong.
+// TestEffectTimeAndScoreRequireLastingStop checks that an attack counts as stopped only from when
+// it stays blocked. A run that never stops it scores at most 50, even if it meets all other
+// objectives.
 func TestStopped(t *testing.T) {
 	comesBack := flood()
 	copy(comesBack.Traffic[0].Arrived[400:450], comesBack.Traffic[0].Sent[400:450])
@@ -101,7 +107,7 @@ func TestStopped(t *testing.T) {
 		name   string
 		record *Record
 		effect string
-		most   int // score
+		most   int // highest allowed score
 	}{
 		{"stays away", flood(), "1.10 s", 100},
 		{"comes back", comesBack, "3.50 s", 100},
@@ -155,7 +161,8 @@ func TestMarkdown(t *testing.T) {
 	golden(t, "report.md", b.Bytes())
 }
 
-// TestHTML: the page needs nothing from elsewhere, and what people wrote stays text.
+// TestHTMLReportIsSelfContainedAndEscaped checks that the HTML report loads no external resources,
+// and that it escapes text from the scenario.
 func TestHTML(t *testing.T) {
 	r := report()
 	r.Runs[0].Record.Title = `<script>alert("x")</script>`

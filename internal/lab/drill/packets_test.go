@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-// TestExit: who was told to end and did so is no trouble, whatever ended him. Who complains all the same is heard.
+// TestExitError checks that a process that stops after it was asked to is not an error, unless it
+// exits with a failure status, which gives a shutdownError. Before it is asked to stop, any failure
+// is an error.
 func TestExit(t *testing.T) {
 	told, tell := context.WithCancel(t.Context())
 	tell()
@@ -36,7 +38,8 @@ func TestExit(t *testing.T) {
 	}
 }
 
-// TestLiveAfterTheEnd: on a slow machine a run takes longer than its scenario, and is watched until it ends.
+// TestProgressIsZeroAfterScenarioEnds checks that progress can be queried after the scenario's
+// duration, which happens when a run on a slow machine takes longer than planned.
 func TestLiveAfterTheEnd(t *testing.T) {
 	began := time.Now()
 	c := &packetCounter{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: steady(0, 8, 1), Arrived: steady(0, 8, 1)}}}

@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// TestProductionRouter plays a fragmented flood against an edge with a stateful firewall, NAT, GRO, a stacked transit and BIRD.
+// TestDrillPassesOnProductionLikeRouter runs a fragmented flood against an edge router with a
+// stateful firewall, NAT, GRO, a stacked transit interface and BIRD. The run must meet all
+// objectives.
 //
 //suite:slow
 func TestProductionRouter(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// nodes is a lab with the nodes that the scenarios name.
+// testLab returns a lab with the nodes and links that the scenarios refer to.
 func nodes() Lab {
 	return Lab{
 		Nodes: []string{"n1", "n2", "n3", "edge1", "edge2", "upstream", "attacker", "visitor", "customer1", "customer2", "office", "detector", "witness", "scrubber"},
@@ -32,9 +32,10 @@ func TestBuiltIn(t *testing.T) {
 		if s.Detector == FastNetMon {
 			fastnetmon++
 		}
-		for _, class := range []string{"office", "link", "link6"} { // whatever the file says
+		for _, class := range []string{"office", "link", "link6"} {
+			// These objectives apply even if the file omits them.
 			want := Objective{Measure: Loss, Of: class}
-			if s.Line != nil { // a full line drops blindly until a rule acts
+			if s.Line != nil { // A full line drops any traffic until a rule takes effect.
 				want = Objective{Measure: Arrives, Of: class, Least: 80, Most: 100, From: Offset(s.Lasts - linkCheckSpan), Until: Offset(s.Lasts)}
 			}
 			if staysFull := s.Line != nil && s.Line.Unfiltered; !staysFull && !slices.Contains(s.Objectives, want) {
@@ -60,7 +61,8 @@ expect:
   loss: {office: 0%}
 `
 
-// TestMistakes: what cannot be meant is an error that names the line, the key and what to write.
+// TestReadErrorsNameLineKeyAndRemedy introduces one mistake at a time into a valid scenario, and
+// checks that the error names the line and the key, or explains what to write instead.
 func TestMistakes(t *testing.T) {
 	if _, err := Read("good.yaml", []byte(good), nodes()); err != nil {
 		t.Fatal(err)
@@ -117,7 +119,8 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestFind: who misspells a scenario is told which there are.
+// TestFind checks that Find lists the known scenarios if a name is misspelled, and that it loads a
+// scenario from a file.
 func TestFind(t *testing.T) {
 	if _, err := Find([]string{"dns-amplificaton"}, nodes()); err == nil || !strings.Contains(err.Error(), "known are amplification-families") {
 		t.Errorf("Find(misspelled name) error = %v, want a list of the known scenarios", err)

@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// congested is flood, with a link that is full from 1 s to 3 s, when the provider discards the flood. It loses every other packet then, and what
-// goes to the attacked address stays away.
+// congestedRecord is like floodRecord, but the transit circuit is full from 1 s until the provider
+// blackholes the target at 3 s. Meanwhile it loses every other packet. Afterwards, no traffic
+// reaches the attacked address.
 func congested() *Record {
 	r := flood()
 	r.Events = append(r.Events, Event{At: seconds(3), Kind: Installed, Who: providerActor, Text: "discards all packets to 203.0.113.10/32"})
@@ -41,11 +42,11 @@ func TestRecover(t *testing.T) {
 	unlimited := congested()
 	clear(unlimited.Transit.Rates)
 	never := congested()
-	for i := range never.Traffic[2].Arrived { // the web
+	for i := range never.Traffic[2].Arrived { // the class "web"
 		never.Traffic[2].Arrived[i] = uint32(i % 2)
 	}
 	later := congested()
-	later.Traffic[1].Arrived[600] = 0 // to a link address
+	later.Traffic[1].Arrived[600] = 0 // traffic to a link address
 	unharmed := congested()
 	for i := range unharmed.Traffic[1:] {
 		unharmed.Traffic[1+i].Arrived = unharmed.Traffic[1+i].Sent
@@ -102,7 +103,9 @@ func TestArrives(t *testing.T) {
 	}
 }
 
-// TestCurves: the report has a curve for the link, for each customer and for the attacked address, and the figure that is promised.
+// TestTransitReportHasPlotsAndRecoveryTime checks that the report of a run with a full transit
+// circuit plots the circuit, the customer and the attacked address, and compares the recovery time
+// with its target.
 func TestCurves(t *testing.T) {
 	r := congested()
 	report := &Report{Runs: []Run{{Record: r, Result: Judge(r)}}}

@@ -12,21 +12,24 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestStore: what is kept comes back as it was, judged anew, with what came of the scenario before.
+// TestStoreSavesRecordsAndDropsEmptySessions checks that a saved record is read back unchanged and
+// scored again, together with the scores of the scenario's earlier runs. An abandoned session
+// without records leaves nothing behind.
 func TestStore(t *testing.T) {
 	s := Store{Dir: filepath.Join(t.TempDir(), "drills")}
 	day := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	var last string
 	for i, r := range []*Record{poor(), flood(), flood()} {
 		r.Scenario, r.Began = "dns-amplification", day.Add(time.Duration(i)*time.Hour)
-		dir, abandon, err := s.Begin(day) // the same second: a name of its own all the same
+		// Sessions that begin in the same second get distinct names.
+		dir, abandon, err := s.Begin(day)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Save(dir, r); err != nil {
 			t.Fatal(err)
 		}
-		abandon() // has nothing to do
+		abandon() // This has no effect once a record is saved.
 		last = dir
 	}
 	got, err := s.Report(last)
@@ -48,7 +51,7 @@ func TestStore(t *testing.T) {
 	if info, err := os.Stat(page); err != nil || info.Size() < 5000 {
 		t.Errorf("Stat(%s) = %v, %v; want a report of at least 5000 bytes", page, info, err)
 	}
-	// A session that was broken off before anything came to its end is none.
+	// A session without a completed run is not listed.
 	empty, abandon, err := s.Begin(day.Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +69,7 @@ func TestStore(t *testing.T) {
 	if _, err := s.Report("20260102T000000Z"); err == nil {
 		t.Error("Report(unknown session) succeeded, want an error")
 	}
-	// Nor does the directory stay that was made for it.
+	// Abandoning the only session also removes the directory that was created for it.
 	s.Dir = filepath.Join(t.TempDir(), "new")
 	if _, abandon, err = s.Begin(day); err != nil {
 		t.Fatal(err)
@@ -77,7 +80,8 @@ func TestStore(t *testing.T) {
 	}
 }
 
-// TestFigures: quantiles are over all attacks, and a leader's death counts what came through after it.
+// TestFigures checks that the report's quantiles cover the attacks of all runs, and that attack
+// packets that arrive after the leader was killed are counted.
 func TestFigures(t *testing.T) {
 	r := &Report{}
 	for i := range 10 {
@@ -85,7 +89,7 @@ func TestFigures(t *testing.T) {
 		one.Detector = FastNetMon.description()
 		one.Events = one.Events[:5]
 		one.Events[4].Name = "kill leader"
-		if i == 9 { // one in ten came later, and leaked after the leader's death
+		if i == 9 { // One run in ten is slower, and leaks after the leader is killed.
 			one.Traffic[0].Arrived = steady(1, 3.5, 50)
 			one.Traffic[0].Arrived[450] = 1
 		}
@@ -106,7 +110,8 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// TestTidy: what a killed drill has unpacked goes, and that of one at work stays.
+// TestRemoveStaleTempDirs checks that the temporary directory of a drill whose process has ended is
+// removed, and that of a running drill is kept.
 func TestTidy(t *testing.T) {
 	in := t.TempDir()
 	ended := exec.Command("true")

@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// TestEvidence: what a drill showed of a router of another make is a record for its profile.
+// TestEvidence checks that Report.Evidence turns the result of a drill with another vendor's router
+// into an evidence record for that router's profile.
 func TestEvidence(t *testing.T) {
 	const unread = "a drill does not read the router's table: docs/contributing/record-a-router-run does"
 	for _, tt := range []struct {

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// node answers with the mitigations that it knows.
+// fakeMitigationClient returns a fixed response to List.
 type node struct {
 	pb.MitigationServiceClient
 	answer *pb.ListResponse
@@ -22,8 +22,8 @@ func (n node) List(context.Context, *pb.ListRequest, ...grpc.CallOption) (*pb.Li
 	return n.answer, nil
 }
 
-// TestWatchStale: a node whose log stands still goes on answering, and neither hides what the others have decided nor brings
-// back what is over.
+// TestWatchMitigationsIgnoresStaleNode checks that a node whose log has stalled neither hides the
+// decisions on other nodes nor revives a mitigation that has ended.
 func TestWatchStale(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	m := func(id, phase string) *pb.Mitigation {
