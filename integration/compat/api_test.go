@@ -31,7 +31,7 @@ func TestExportedAPI(t *testing.T) {
 // and package of de3fddbd that has since been moved or removed.
 //
 //suite:slow
-func TestMovedNames(t *testing.T) {
+func TestUpgradeNotesListMovedNames(t *testing.T) {
 	const notes = "../../docs/upgrade-notes.md"
 	text, err := os.ReadFile(notes)
 	if err != nil {

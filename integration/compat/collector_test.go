@@ -17,16 +17,16 @@ import (
 // TestCollectorReadsFilesOfEarlierCommits checks that the collector answers queries from the hourly
 // counters that earlier builds stored. The files of 265e2f47 include a checkpoint and the list of
 // registered queries.
-func TestCollectorData(t *testing.T) {
+func TestCollectorReadsFilesOfEarlierCommits(t *testing.T) {
 	t.Run(Level3, func(t *testing.T) { testCollectorData(t, Level3, "api/flows/collector") })
 	t.Run(Level7, func(t *testing.T) { testCollectorData(t, Level7, "internal/flow/collector") })
 }
 
 // testCollectorData opens the files of a commit that has its collector in the directory pkg.
 func testCollectorData(t *testing.T, commit, pkg string) {
-	stored, dir := filepath.Join(fixtures(commit), "flows"), t.TempDir()
+	stored, dir := filepath.Join(fixtureDir(commit), "flows"), t.TempDir()
 	if *update {
-		source := filepath.Join(programs(t, commit).Source, pkg)
+		source := filepath.Join(buildPrograms(t, commit).Source, pkg)
 		const script = `export FIXTURE=$PWD/$1 && rm -rf "$FIXTURE" && cp "testdata/collector/$3/fixture_test.go" "$2" &&
 			go test -C "$2" -count=1 -run TestFixture`
 		if err := run(t.Context(), ".", "sh", "-c", script, "sh", stored, source, commit); err != nil {

@@ -25,7 +25,7 @@ import (
 )
 
 // waitTimeout limits each wait in these tests.
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 // commits lists the commits that must remain compatible, the oldest first.
 var commits = []string{Level2, Level3, Level4, Level5, Level6, Level7}
@@ -41,7 +41,7 @@ func eachCommit(t *testing.T, test func(t *testing.T, commit string)) {
 	}
 }
 
-func programs(t *testing.T, commit string) Programs {
+func buildPrograms(t *testing.T, commit string) Programs {
 	t.Helper()
 	p, err := Build(t.Context(), commit)
 	if err != nil {
@@ -52,7 +52,7 @@ func programs(t *testing.T, commit string) Programs {
 
 // currentBinary returns the path of the program under test. It builds one unless $TIDEGATE_BIN is
 // set.
-func present(t *testing.T) string {
+func currentBinary(t *testing.T) string {
 	t.Helper()
 	if file := os.Getenv("TIDEGATE_BIN"); file != "" {
 		return file
@@ -88,7 +88,7 @@ const webhookToken = "token-of-the-alertmanager"
 
 // startNode runs program as a node in dir, which may already contain data, and waits until it is
 // ready. speaker is the value of the setting speaker.process.
-func start(t *testing.T, program, dir, speaker string) *node {
+func startNode(t *testing.T, program, dir, speaker string) *node {
 	t.Helper()
 	n := &node{t: t, dir: dir, api: freePort(t), http: freePort(t), rest: freePort(t)}
 	err := errors.Join(os.WriteFile(filepath.Join(dir, "alertmanager-token"), []byte(webhookToken), 0o600),
@@ -109,7 +109,7 @@ func start(t *testing.T, program, dir, speaker string) *node {
 			t.Logf("%s serve:\n%s", program, log.String())
 		}
 	})
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		r, err := http.Get("http://" + n.http + "/readyz")
 		if err == nil {
@@ -119,9 +119,9 @@ func start(t *testing.T, program, dir, speaker string) *node {
 			}
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("/readyz did not return 200 within %s, want a ready node; last error: %v", patience, err)
+			t.Fatalf("/readyz did not return 200 within %s, want a ready node; last error: %v", waitTimeout, err)
 		}
-		pause(t)
+		pollDelay(t)
 	}
 }
 
@@ -130,15 +130,15 @@ func (n *node) stop() {
 	if n.cmd.ProcessState != nil {
 		return
 	}
-	kill := time.AfterFunc(patience, func() { _ = n.cmd.Process.Kill() })
+	kill := time.AfterFunc(waitTimeout, func() { _ = n.cmd.Process.Kill() })
 	_ = n.cmd.Process.Signal(os.Interrupt) // The process may already have exited.
 	_ = n.cmd.Wait()
 	if !kill.Stop() {
-		n.t.Errorf("the node did not end within %s of SIGINT", patience)
+		n.t.Errorf("the node did not end within %s of SIGINT", waitTimeout)
 	}
 }
 
-func pause(t *testing.T) {
+func pollDelay(t *testing.T) {
 	t.Helper()
 	select {
 	case <-t.Context().Done():
@@ -165,15 +165,15 @@ func freePort(t *testing.T) string {
 }
 
 // response is the comparable part of a server's response to a command or request.
-type answer struct {
+type response struct {
 	Code   int      // exit code, or HTTP status
 	Fields []string // JSON paths with their types
 }
 
 // runCLI runs program with the certificate of a role, and returns its exit code and output.
-func (n *node) ask(program, role string, args ...string) (code int, stdout []byte) {
+func (n *node) runCLI(program, role string, args ...string) (code int, stdout []byte) {
 	n.t.Helper()
-	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(n.t.Context(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = n.dir
@@ -192,7 +192,7 @@ func (n *node) ask(program, role string, args ...string) (code int, stdout []byt
 
 // callHTTPS sends a request to the HTTPS listener. It authenticates with token if that is set, and
 // otherwise with the certificate of the role.
-func (n *node) post(method, path, role, token, body string) (code int, answer []byte) {
+func (n *node) callHTTPS(method, path, role, token, body string) (code int, answer []byte) {
 	n.t.Helper()
 	dir := filepath.Join(n.dir, "data", "pki", role)
 	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
@@ -217,7 +217,7 @@ func (n *node) post(method, path, role, token, body string) (code int, answer []
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	r, err := (&http.Client{Transport: tr, Timeout: patience}).Do(req)
+	r, err := (&http.Client{Transport: tr, Timeout: waitTimeout}).Do(req)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -230,7 +230,7 @@ func (n *node) post(method, path, role, token, body string) (code int, answer []
 
 // jsonFieldTypes returns the sorted paths in a JSON text, each with the type of its value. All
 // elements of a list share one path.
-func fields(t *testing.T, text []byte) []string {
+func jsonFieldTypes(t *testing.T, text []byte) []string {
 	t.Helper()
 	seen := map[string]bool{}
 	var walk func(path string, v any)
@@ -359,9 +359,9 @@ var requests = [][4]string{
 // collectResponses starts the program server as a node, and returns its responses to the commands
 // and calls that commit supports. It runs the commands with the program cli, and also runs the
 // commit's Go client.
-func drive(t *testing.T, commit, cli, server string) map[string]answer {
+func collectResponses(t *testing.T, commit, cli, server string) map[string]response {
 	t.Helper()
-	p, list := programs(t, commit), commands
+	p, list := buildPrograms(t, commit), commands
 	if commit != Level2 { // Later commits refuse to shorten a mitigation without --shorten.
 		list = slices.DeleteFunc(slices.Concat(commands, level3Commands), func(c []string) bool { return slices.Contains(c, "shorter") })
 	}
@@ -371,7 +371,7 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	if atLeast(commit, Level5) {
 		list = append(list, level5Commands...)
 	}
-	n := start(t, server, t.TempDir(), "in-process")
+	n := startNode(t, server, t.TempDir(), "in-process")
 	page, err := os.ReadFile(p.Tutorial)
 	if err != nil {
 		t.Fatal(err)
@@ -380,45 +380,45 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	if err := os.WriteFile(filepath.Join(n.dir, "inventory.yaml"), inventory[1], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	answers := map[string]answer{}
+	answers := map[string]response{}
 	for _, c := range list {
-		code, out := n.ask(cli, c[0], append(slices.Clone(c[1:]), "-o", "json")...)
-		answers["tidegate "+strings.Join(c[1:], " ")] = answer{code, fields(t, out)}
+		code, out := n.runCLI(cli, c[0], append(slices.Clone(c[1:]), "-o", "json")...)
+		answers["tidegate "+strings.Join(c[1:], " ")] = response{code, jsonFieldTypes(t, out)}
 		if atLeast(commit, Level5) && c[1] == "signal" && c[2] == "send" {
 			n.awaitChart(cli, c[slices.Index(c, "--target")+1])
 		}
 	}
 	if atLeast(commit, Level6) {
-		n.driveLevel6(cli, answers)
+		n.addLevel6Responses(cli, answers)
 	}
 	if atLeast(commit, Level7) {
-		n.driveLevel7(cli, answers)
+		n.addLevel7Responses(cli, answers)
 	}
 	for _, r := range requests {
 		role, token := r[2], ""
 		if role == "token" {
 			role, token = "operator", webhookToken
 		}
-		code, out := n.post(r[0], r[1], role, token, r[3])
+		code, out := n.callHTTPS(r[0], r[1], role, token, r[3])
 		if r[1] == "/openapi.json" {
 			out = nil // The document is generated from the .proto files, which buf breaking checks.
 		}
-		answers[r[0]+" "+r[1]+" as "+r[2]] = answer{code, fields(t, out)}
+		answers[r[0]+" "+r[1]+" as "+r[2]] = response{code, jsonFieldTypes(t, out)}
 	}
-	code, out := n.ask(p.Client, "detector", n.api, filepath.Join(n.dir, "data", "pki"))
-	answers["a detector and a watcher"] = answer{code, []string{string(out)}}
+	code, out := n.runCLI(p.Client, "detector", n.api, filepath.Join(n.dir, "data", "pki"))
+	answers["a detector and a watcher"] = response{code, []string{string(out)}}
 	answers["metrics"] = n.metrics()
 	return answers
 }
 
 // addLevel6Responses adds the responses to the commands and calls that 3952a20a added.
-func (n *node) driveLevel6(cli string, answers map[string]answer) {
+func (n *node) addLevel6Responses(cli string, answers map[string]response) {
 	n.t.Helper()
-	n.write("lab-b.yaml", []byte("{kind: Customer, id: lab-b, name: Lab B, official: [198.18.2.0/24]}"))
-	n.must(cli, "admin", "apply -f lab-b.yaml")
-	n.must(cli, "detector", "signal send --attack dns-3 --target 198.18.2.10 --vector dns_amplification --bps 4e9")
+	n.writeFile("lab-b.yaml", []byte("{kind: Customer, id: lab-b, name: Lab B, official: [198.18.2.0/24]}"))
+	n.mustRunCLI(cli, "admin", "apply -f lab-b.yaml")
+	n.mustRunCLI(cli, "detector", "signal send --attack dns-3 --target 198.18.2.10 --vector dns_amplification --bps 4e9")
 	n.awaitChart(cli, "198.18.2.10")
-	id := read[struct{ Incident struct{ ID string } }](n, cli, "attack show 198.18.2.10").Incident.ID
+	id := readJSON[struct{ Incident struct{ ID string } }](n, cli, "attack show 198.18.2.10").Incident.ID
 	for _, command := range []string{
 		"attack show INCIDENT",
 		"attack list --all --since 1h --customer lab-b",
@@ -432,8 +432,8 @@ func (n *node) driveLevel6(cli string, answers map[string]answer) {
 		"detector live uni-a --yes --reason done",
 		"mitigation exception add --target 198.18.2.9 --source 192.0.2.0/28 --max-rate 1Gbps --end 6h --reason transfer",
 	} {
-		code, out := n.ask(cli, "admin", strings.Fields(strings.ReplaceAll(command, "INCIDENT", id)+" -o json")...)
-		answers["tidegate "+command] = answer{code, fields(n.t, out)}
+		code, out := n.runCLI(cli, "admin", strings.Fields(strings.ReplaceAll(command, "INCIDENT", id)+" -o json")...)
+		answers["tidegate "+command] = response{code, jsonFieldTypes(n.t, out)}
 	}
 	for _, r := range [][3]string{
 		{"GET", "/v1/incidents?customer=lab-b"},
@@ -444,27 +444,27 @@ func (n *node) driveLevel6(cli string, answers map[string]answer) {
 		{"GET", "/v1/load?customer=lab-b"},
 		{"GET", "/v1/qualifications/edge1"},
 	} {
-		code, out := n.post(r[0], strings.ReplaceAll(r[1], "INCIDENT", id), "admin", "", r[2])
-		answers[r[0]+" "+r[1]] = answer{code, fields(n.t, out)}
+		code, out := n.callHTTPS(r[0], strings.ReplaceAll(r[1], "INCIDENT", id), "admin", "", r[2])
+		answers[r[0]+" "+r[1]] = response{code, jsonFieldTypes(n.t, out)}
 	}
 }
 
 // addLevel7Responses adds the responses for the document field and the call that 265e2f47 added.
-func (n *node) driveLevel7(cli string, answers map[string]answer) {
+func (n *node) addLevel7Responses(cli string, answers map[string]response) {
 	n.t.Helper()
-	n.write("lab-c.yaml", []byte("{kind: Customer, id: lab-c, official: [198.18.3.0/24], probe: 198.18.3.1}"))
-	n.must(cli, "admin", "apply -f lab-c.yaml")
+	n.writeFile("lab-c.yaml", []byte("{kind: Customer, id: lab-c, official: [198.18.3.0/24], probe: 198.18.3.1}"))
+	n.mustRunCLI(cli, "admin", "apply -f lab-c.yaml")
 	const show = "customer show lab-c -o json"
-	answers["tidegate "+show] = answer{0, fields(n.t, n.must(cli, "operator", show))}
-	code, out := n.post("POST", "/v1/probes:poll", "detector", "", `{"customers":["lab-c"]}`)
-	answers["POST /v1/probes:poll"] = answer{code, fields(n.t, out)}
+	answers["tidegate "+show] = response{0, jsonFieldTypes(n.t, n.mustRunCLI(cli, "operator", show))}
+	code, out := n.callHTTPS("POST", "/v1/probes:poll", "detector", "", `{"customers":["lab-c"]}`)
+	answers["POST /v1/probes:poll"] = response{code, jsonFieldTypes(n.t, out)}
 }
 
 // awaitChart waits until the node has recorded the first point of an attack's traffic.
 func (n *node) awaitChart(cli, target string) {
 	n.t.Helper()
-	for deadline := time.Now().Add(patience); ; pause(n.t) {
-		_, out := n.ask(cli, "operator", "attack", "show", target, "-o", "json")
+	for deadline := time.Now().Add(waitTimeout); ; pollDelay(n.t) {
+		_, out := n.runCLI(cli, "operator", "attack", "show", target, "-o", "json")
 		if bytes.Contains(out, []byte(`"arrives"`)) {
 			return
 		}
@@ -475,7 +475,7 @@ func (n *node) awaitChart(cli, target string) {
 }
 
 // metrics returns the names of the node's metrics, each with the names of its labels.
-func (n *node) metrics() answer {
+func (n *node) metrics() response {
 	n.t.Helper()
 	r, err := http.Get("http://" + n.http + "/metrics")
 	if err != nil {
@@ -486,7 +486,7 @@ func (n *node) metrics() answer {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	a := answer{Code: r.StatusCode}
+	a := response{Code: r.StatusCode}
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)(\{.*\})? `).FindAllStringSubmatch(string(text), -1) {
 		name := m[1]
 		for _, label := range regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`).FindAllStringSubmatch(m[2], -1) {
@@ -503,17 +503,17 @@ func (n *node) metrics() answer {
 // earlier commit get the same exit codes, statuses and fields from the current server as from their
 // own. Every metric must keep its labels. Additions are allowed. The old command lines must also
 // work with the current CLI.
-func TestPrograms(t *testing.T) {
-	now := present(t)
+func TestOldClientsGetCompatibleResponses(t *testing.T) {
+	now := currentBinary(t)
 	eachCommit(t, func(t *testing.T, commit string) {
-		old := programs(t, commit).Tidegate
-		want := drive(t, commit, old, old)
-		t.Run("old CLI", func(t *testing.T) { compareAnswers(t, want, drive(t, commit, old, now)) })
-		t.Run("present CLI", func(t *testing.T) { compareAnswers(t, want, drive(t, commit, now, now)) })
+		old := buildPrograms(t, commit).Tidegate
+		want := collectResponses(t, commit, old, old)
+		t.Run("old CLI", func(t *testing.T) { compareResponses(t, want, collectResponses(t, commit, old, now)) })
+		t.Run("present CLI", func(t *testing.T) { compareResponses(t, want, collectResponses(t, commit, now, now)) })
 	})
 }
 
-func compareAnswers(t *testing.T, want, got map[string]answer) {
+func compareResponses(t *testing.T, want, got map[string]response) {
 	t.Helper()
 	for what, w := range want {
 		// Whether the node has already tried to connect to the router depends on timing.

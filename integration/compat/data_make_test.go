@@ -84,7 +84,7 @@ break_glass_lifetime: 15m
 
 // fixtureCommands produce the data of the fixtures. The changes of the first list end up in a
 // snapshot, and those of the second in the log after it.
-var orders = [2][][]string{
+var fixtureCommands = [2][][]string{
 	{
 		{"admin", "apply", "-f", "inventory.yaml"},
 		{"operator", "mitigation", "start", "--target", "203.0.113.0/28", "--match", "proto udp sport 53", "--discard", "--lifetime", "24h", "--reason", "flood, ticket 4711"},
@@ -114,7 +114,7 @@ var orders = [2][][]string{
 //	go test ./integration/compat -run TestDataOfEarlierCommitsIsReadInFull -args -update
 func makeData(t *testing.T, commit string) {
 	t.Helper()
-	program, dir := programs(t, commit).Tidegate, t.TempDir()
+	program, dir := buildPrograms(t, commit).Tidegate, t.TempDir()
 	documents := inventory
 	if atLeast(commit, Level7) {
 		documents = strings.Replace(documents, "name: University A\n", "name: University A\nprobe: 203.0.113.9\n", 1)
@@ -123,26 +123,26 @@ func makeData(t *testing.T, commit string) {
 		t.Fatal(err)
 	}
 	var n *node
-	for i, list := range orders {
-		n = start(t, program, dir, "supervised")
+	for i, list := range fixtureCommands {
+		n = startNode(t, program, dir, "supervised")
 		for _, o := range list {
 			if commit != Level2 && slices.Contains(o, "extend") {
 				o = append(slices.Clone(o), "--shorten")
 			}
-			n.ask(program, o[0], o[1:]...)
+			n.runCLI(program, o[0], o[1:]...)
 		}
 		if i == 0 { // A recovery ends by writing a snapshot.
 			n.stop()
-			n.ask(program, "admin", "cluster", "recover", "--config", "node.yaml", "--reason", "to have a snapshot", "--confirm", "n1")
+			n.runCLI(program, "admin", "cluster", "recover", "--config", "node.yaml", "--reason", "to have a snapshot", "--confirm", "n1")
 		}
 	}
-	set := kept(t, filepath.Join(dir, "data", "speaker-set"))
-	n.ask(program, "admin", "speaker", "withdraw-all", "--config", "node.yaml", "--reason", "rules hurt")
+	set := awaitSpeakerFile(t, filepath.Join(dir, "data", "speaker-set"))
+	n.runCLI(program, "admin", "speaker", "withdraw-all", "--config", "node.yaml", "--reason", "rules hurt")
 	n.stop()
 	backup, err := os.ReadFile(filepath.Join(dir, "backup"))
-	err = errors.Join(err, os.MkdirAll(fixtures(commit), 0o755), os.WriteFile(filepath.Join(fixtures(commit), "backup"), backup, 0o644),
-		os.WriteFile(filepath.Join(fixtures(commit), "speaker-set"), set, 0o644),
-		run(t.Context(), ".", "tar", "-czf", filepath.Join(fixtures(commit), "data.tgz"), "-C", dir, "--exclude=pki", "--owner=0", "--group=0", "data"))
+	err = errors.Join(err, os.MkdirAll(fixtureDir(commit), 0o755), os.WriteFile(filepath.Join(fixtureDir(commit), "backup"), backup, 0o644),
+		os.WriteFile(filepath.Join(fixtureDir(commit), "speaker-set"), set, 0o644),
+		run(t.Context(), ".", "tar", "-czf", filepath.Join(fixtureDir(commit), "data.tgz"), "-C", dir, "--exclude=pki", "--owner=0", "--group=0", "data"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,21 +151,21 @@ func makeData(t *testing.T, commit string) {
 // awaitSpeakerFile waits until the speaker's file has all rules of the fixtures, and returns its
 // content. The speaker writes the file shortly after it receives the rules, and removes it on a
 // clean shutdown.
-func kept(t *testing.T, file string) []byte {
+func awaitSpeakerFile(t *testing.T, file string) []byte {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		var set speakerv1.Kept
 		data, err := os.ReadFile(file)
 		if err == nil {
 			err = proto.Unmarshal(data, &set)
 		}
-		if err == nil && len(set.GetRoutes()) == len(announced) {
+		if err == nil && len(set.GetRoutes()) == len(fixtureRules) {
 			return data
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the speaker's file has %d rules (error %v), want %d", len(set.GetRoutes()), err, len(announced))
+			t.Fatalf("the speaker's file has %d rules (error %v), want %d", len(set.GetRoutes()), err, len(fixtureRules))
 		}
-		pause(t)
+		pollDelay(t)
 	}
 }

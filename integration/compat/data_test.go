@@ -36,10 +36,10 @@ var update = flag.Bool("update", false, "write the fixtures again, with the prog
 // fixtureDir returns the directory with the files that a single node of a commit wrote: its data
 // directory without certificates (data.tgz), its final backup, and the file in which its speaker
 // stored the rules announced at that time (speaker-set).
-func fixtures(commit string) string { return filepath.Join("testdata", commit) }
+func fixtureDir(commit string) string { return filepath.Join("testdata", commit) }
 
 // fixtureRules lists the rules that the fixtures announce.
-var announced = []string{
+var fixtureRules = []string{
 	"dst 2001:db8:a::2/128 => rate 5Mbps",
 	"dst 203.0.113.0/30 proto udp sport 53 => discard",
 	"dst 203.0.113.20/32 proto udp frag any:is-fragment => rate 30Mbps",
@@ -48,16 +48,16 @@ var announced = []string{
 }
 
 // fakeSpeaker records the last set that it receives.
-type speaker struct{ set wanted.Set }
+type fakeSpeaker struct{ set wanted.Set }
 
-func (s *speaker) Set(_ context.Context, w wanted.Set) error { s.set = w; return nil }
-func (s *speaker) Report(wanted.Part) wanted.Status          { return wanted.Status{} }
-func (s *speaker) Out() (wanted.Out, bool)                   { return wanted.Out{}, false }
-func (s *speaker) OwnQuarantined() []wanted.Withheld         { return nil }
+func (s *fakeSpeaker) Set(_ context.Context, w wanted.Set) error { s.set = w; return nil }
+func (s *fakeSpeaker) Report(wanted.Part) wanted.Status          { return wanted.Status{} }
+func (s *fakeSpeaker) Out() (wanted.Out, bool)                   { return wanted.Out{}, false }
+func (s *fakeSpeaker) OwnQuarantined() []wanted.Withheld         { return nil }
 
-func fixture(t *testing.T, commit, name string) []byte {
+func readFixture(t *testing.T, commit, name string) []byte {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join(fixtures(commit), name))
+	data, err := os.ReadFile(filepath.Join(fixtureDir(commit), name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func fixture(t *testing.T, commit, name string) []byte {
 }
 
 // backupRecords returns the records of a backup in file order.
-func records(t *testing.T, backup []byte) []*raftv1.Record {
+func backupRecords(t *testing.T, backup []byte) []*raftv1.Record {
 	t.Helper()
 	// A backup has two lines, and then a snapshot that begins with "tidegate", 0, 1.
 	parts := bytes.SplitN(backup, []byte("\n"), 3)
@@ -94,10 +94,10 @@ func records(t *testing.T, backup []byte) []*raftv1.Record {
 }
 
 // unpackDataDir extracts the data directory of a commit, and returns its path.
-func unpack(t *testing.T, commit string) string {
+func unpackDataDir(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := run(t.Context(), ".", "tar", "-xzf", filepath.Join(fixtures(commit), "data.tgz"), "-C", dir, "--no-same-owner"); err != nil {
+	if err := run(t.Context(), ".", "tar", "-xzf", filepath.Join(fixtureDir(commit), "data.tgz"), "-C", dir, "--no-same-owner"); err != nil {
 		t.Fatal(err)
 	}
 	return filepath.Join(dir, "data")
@@ -105,7 +105,7 @@ func unpack(t *testing.T, commit string) string {
 
 // openController returns a controller for the node in dir, with its clock fixed at the time of the
 // backup.
-func open(t *testing.T, dir string, b *controller.Backup) *controller.Controller {
+func openController(t *testing.T, dir string, b *controller.Backup) *controller.Controller {
 	t.Helper()
 	began := time.Now()
 	cfg := controller.Config{
@@ -116,7 +116,7 @@ func open(t *testing.T, dir string, b *controller.Backup) *controller.Controller
 		cfg.Members = append(cfg.Members, controller.Member{ID: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress})
 	}
 	c, err := controller.New(cfg, controller.Deps{
-		Speaker: &speaker{}, Elapsed: func() wanted.Instant { return wanted.Instant(time.Since(began)) }, Now: func() time.Time { return b.At },
+		Speaker: &fakeSpeaker{}, Elapsed: func() wanted.Instant { return wanted.Instant(time.Since(began)) }, Now: func() time.Time { return b.At },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func open(t *testing.T, dir string, b *controller.Backup) *controller.Controller
 
 // recordsAsLeader runs the controller until it is the leader, and returns its records. It omits the
 // audit records that were added after backup b.
-func lead(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv1.Record {
+func recordsAsLeader(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv1.Record {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -137,7 +137,7 @@ func lead(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv
 			t.Error(err)
 		}
 	})
-	for deadline := time.Now().Add(patience); !c.Status().Leader; pause(t) {
+	for deadline := time.Now().Add(waitTimeout); !c.Status().Leader; pollDelay(t) {
 		if time.Now().After(deadline) {
 			t.Fatalf("Status() = %+v after the timeout, want Leader to be true", c.Status())
 		}
@@ -147,17 +147,17 @@ func lead(t *testing.T, c *controller.Controller, b *controller.Backup) []*raftv
 		t.Fatal(err)
 	}
 	last, _ := b.State.AuditHead()
-	return slices.DeleteFunc(records(t, out.Bytes()), func(r *raftv1.Record) bool { return r.GetAudit().GetSeq() > last.Seq })
+	return slices.DeleteFunc(backupRecords(t, out.Bytes()), func(r *raftv1.Record) bool { return r.GetAudit().GetSeq() > last.Seq })
 }
 
 // checkAuditContinues lets the current audit writer append to the old audit files. They must then
 // hold the cluster's whole chain, and the refusal that the old node recorded.
-func continueAudit(t *testing.T, dir string, b *controller.Backup, c *controller.Controller) {
+func checkAuditContinues(t *testing.T, dir string, b *controller.Backup, c *controller.Controller) {
 	t.Helper()
 	w := audit.NewWriter(audit.Config{Dir: dir, Cluster: b.Cluster, Node: b.Node}, audit.Deps{
 		Source: c, Refusals: audit.NewRefusals(time.Now), Logger: slog.New(slog.DiscardHandler), Now: time.Now,
 	})
-	if err := w.Run(ended(t)); err != nil {
+	if err := w.Run(cancelledContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if _, wrong := w.Written(); wrong != "" {
@@ -179,7 +179,7 @@ func continueAudit(t *testing.T, dir string, b *controller.Backup, c *controller
 
 // cancelledContext returns a context that is already cancelled, so that a Run method does only its
 // final work.
-func ended(t *testing.T) context.Context {
+func cancelledContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, end := context.WithCancel(t.Context())
 	end()
@@ -190,42 +190,42 @@ func ended(t *testing.T) context.Context {
 // each earlier commit wrote. Every record (documents, mitigations, attacks, operator requests,
 // tokens and audit) must equal that in the commit's backup, field by field. The speaker's files
 // must load too.
-func TestData(t *testing.T) { eachCommit(t, testData) }
+func TestDataOfEarlierCommitsIsReadInFull(t *testing.T) { eachCommit(t, testData) }
 
 func testData(t *testing.T, commit string) {
 	if *update {
 		makeData(t, commit)
 	}
-	old := fixture(t, commit, "backup")
+	old := readFixture(t, commit, "backup")
 	b, err := controller.ReadBackup(bytes.NewReader(old))
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := records(t, old)
+	want := backupRecords(t, old)
 	// A new term only advances the clock and adds audit records.
 	term := protocmp.IgnoreFields(&raftv1.Meta{}, "index", "at", "lease_at", "count")
 
 	t.Run("data directory", func(t *testing.T) {
-		dir := unpack(t, commit)
-		c := open(t, dir, b)
-		if diff := cmp.Diff(want, lead(t, c, b), protocmp.Transform(), term); diff != "" {
+		dir := unpackDataDir(t, commit)
+		c := openController(t, dir, b)
+		if diff := cmp.Diff(want, recordsAsLeader(t, c, b), protocmp.Transform(), term); diff != "" {
 			t.Errorf("records from the data directory (-want +got):\n%s", diff)
 		}
-		continueAudit(t, filepath.Join(dir, "audit"), b, c)
+		checkAuditContinues(t, filepath.Join(dir, "audit"), b, c)
 	})
 	t.Run("backup", func(t *testing.T) {
-		c := open(t, t.TempDir(), b)
+		c := openController(t, t.TempDir(), b)
 		if err := c.Restore(b); err != nil {
 			t.Fatal(err)
 		}
 		restored := protocmp.IgnoreFields(&raftv1.Member{}, "by", "since")
-		if diff := cmp.Diff(want, lead(t, c, b), protocmp.Transform(), term, restored); diff != "" {
+		if diff := cmp.Diff(want, recordsAsLeader(t, c, b), protocmp.Transform(), term, restored); diff != "" {
 			t.Errorf("records after the restore (-want +got):\n%s", diff)
 		}
 	})
 	t.Run("speaker's file", func(t *testing.T) {
 		var want, got speakerv1.Kept
-		data := fixture(t, commit, "speaker-set")
+		data := readFixture(t, commit, "speaker-set")
 		if err := proto.Unmarshal(data, &want); err != nil {
 			t.Fatal(err)
 		}
@@ -235,7 +235,7 @@ func testData(t *testing.T, commit string) {
 			want.Head = change.GetHead()
 		}
 		want.Changes = nil
-		s := &speaker{}
+		s := &fakeSpeaker{}
 		path := filepath.Join(t.TempDir(), "speaker-set")
 		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
@@ -253,10 +253,10 @@ func testData(t *testing.T, commit string) {
 			rules = append(rules, r.Rule.String())
 		}
 		slices.Sort(rules)
-		if diff := cmp.Diff(announced, rules); diff != "" {
+		if diff := cmp.Diff(fixtureRules, rules); diff != "" {
 			t.Errorf("rules loaded from the speaker's file (-want +got):\n%s", diff)
 		}
-		if err := f.Run(ended(t)); err != nil { // Run saves the set once more.
+		if err := f.Run(cancelledContext(t)); err != nil { // Run saves the set once more.
 			t.Fatal(err)
 		}
 		data, err = os.ReadFile(path)
@@ -268,7 +268,7 @@ func testData(t *testing.T, commit string) {
 		}
 	})
 	t.Run("drain request", func(t *testing.T) {
-		s, err := bgp.New(bgp.Config{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.251"), OutFile: filepath.Join(unpack(t, commit), "speaker-out.json")},
+		s, err := bgp.New(bgp.Config{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.251"), OutFile: filepath.Join(unpackDataDir(t, commit), "speaker-out.json")},
 			bgp.Deps{Elapsed: func() wanted.Instant { return 0 }})
 		if err != nil {
 			t.Fatal(err)

@@ -28,9 +28,9 @@ func completions(t *testing.T, program string, words ...string) (names []string)
 //
 //suite:slow
 func TestCommandsAndFlags(t *testing.T) {
-	now := present(t)
+	now := currentBinary(t)
 	for _, commit := range []string{Level6, Level7} {
-		t.Run(commit, func(t *testing.T) { compareCommands(t, programs(t, commit).Tidegate, now) })
+		t.Run(commit, func(t *testing.T) { compareCommands(t, buildPrograms(t, commit).Tidegate, now) })
 	}
 }
 

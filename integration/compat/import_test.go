@@ -7,28 +7,28 @@ import (
 
 func TestOlderImportKeepsNewerFields(t *testing.T) {
 	const newer = "packet_capacity: 2Mpps\ncircuit: {name: ring, capacity: 5Gbps}\ndetection: {mode: observe}\nports: [{sflow: 192.0.2.11, interface: \"519\"}]\n"
-	now := present(t)
-	n := start(t, now, t.TempDir(), "in-process")
+	now := currentBinary(t)
+	n := startNode(t, now, t.TempDir(), "in-process")
 	importWith := func(program, name string) []byte {
-		n.write("customers.csv", []byte("ID,Name,Prefix\nuni,"+name+",203.0.113.0/24\n"))
-		return n.must(program, "admin", "import table customers.csv")
+		n.writeFile("customers.csv", []byte("ID,Name,Prefix\nuni,"+name+",203.0.113.0/24\n"))
+		return n.mustRunCLI(program, "admin", "import table customers.csv")
 	}
 	applyWith := func(program string, documents []byte) (stored string) {
-		n.write("customers.yaml", documents)
-		n.must(program, "admin", "apply -f customers.yaml")
-		return string(n.must(now, "admin", "document get Customer/uni"))
+		n.writeFile("customers.yaml", documents)
+		n.mustRunCLI(program, "admin", "apply -f customers.yaml")
+		return string(n.mustRunCLI(now, "admin", "document get Customer/uni"))
 	}
 	plain := importWith(now, "first")
 	complete := applyWith(now, []byte(string(plain)+newer))
 	for _, commit := range []string{Level4, Level5} {
-		old := programs(t, commit).Tidegate
+		old := buildPrograms(t, commit).Tidegate
 		want := strings.Replace(complete, "first", commit, 1)
 		if got := applyWith(old, importWith(old, commit)); got != want {
 			t.Errorf("document after an import with the CLI of %s:\n%s\nwant:\n%s", commit, got, want)
 		}
-		n.write("customers.yaml", plain)
+		n.writeFile("customers.yaml", plain)
 		for _, command := range []string{"plan", "apply"} {
-			said := string(n.must(old, "admin", command+" -f customers.yaml"))
+			said := string(n.mustRunCLI(old, "admin", command+" -f customers.yaml"))
 			if !strings.Contains(said, "packet_capacity of uni are kept") {
 				t.Errorf("%s with the CLI of %s: want a warning that packet_capacity is kept, got:\n%s", command, commit, said)
 			}
@@ -41,13 +41,13 @@ func TestOlderImportKeepsNewerFields(t *testing.T) {
 
 func TestOlderApplyKeepsTestPrefixes(t *testing.T) {
 	const router = "kind: Router\nname: edge1\naddress: 127.0.0.99\nasn: 65001\ngroup: edge\nvalidation: ibgp-9117\nprofile: bird\n"
-	now := present(t)
-	n := start(t, now, t.TempDir(), "in-process")
-	n.write("router.yaml", []byte(router+"max_prefix: 3000\ntest_prefixes: [203.0.113.240/28]\n"))
-	n.must(now, "admin", "apply -f router.yaml")
-	n.write("router.yaml", []byte(router+"max_prefix: 4000\n"))
-	n.must(programs(t, Level5).Tidegate, "admin", "apply -f router.yaml")
-	got := string(n.must(now, "admin", "document get Router/edge1"))
+	now := currentBinary(t)
+	n := startNode(t, now, t.TempDir(), "in-process")
+	n.writeFile("router.yaml", []byte(router+"max_prefix: 3000\ntest_prefixes: [203.0.113.240/28]\n"))
+	n.mustRunCLI(now, "admin", "apply -f router.yaml")
+	n.writeFile("router.yaml", []byte(router+"max_prefix: 4000\n"))
+	n.mustRunCLI(buildPrograms(t, Level5).Tidegate, "admin", "apply -f router.yaml")
+	got := string(n.mustRunCLI(now, "admin", "document get Router/edge1"))
 	if !strings.Contains(got, "max_prefix: 4000") || !strings.Contains(got, "203.0.113.240/28") {
 		t.Errorf("after an apply with an older CLI: want max_prefix 4000 and the test prefix kept, got:\n%s", got)
 	}
@@ -55,13 +55,13 @@ func TestOlderApplyKeepsTestPrefixes(t *testing.T) {
 
 func TestOlderApplyKeepsProbe(t *testing.T) {
 	const customer = "kind: Customer\nid: uni\nofficial: [203.0.113.0/24]\n"
-	now := present(t)
-	n := start(t, now, t.TempDir(), "in-process")
-	n.write("customer.yaml", []byte(customer+"probe: 203.0.113.9\nports: [{sflow: 192.0.2.11, interface: \"519\"}]\n"))
-	n.must(now, "admin", "apply -f customer.yaml")
-	n.write("customer.yaml", []byte(customer))
-	n.must(programs(t, Level6).Tidegate, "admin", "apply -f customer.yaml")
-	if got := string(n.must(now, "admin", "document get Customer/uni")); !strings.Contains(got, "203.0.113.9") || strings.Contains(got, "ports") {
+	now := currentBinary(t)
+	n := startNode(t, now, t.TempDir(), "in-process")
+	n.writeFile("customer.yaml", []byte(customer+"probe: 203.0.113.9\nports: [{sflow: 192.0.2.11, interface: \"519\"}]\n"))
+	n.mustRunCLI(now, "admin", "apply -f customer.yaml")
+	n.writeFile("customer.yaml", []byte(customer))
+	n.mustRunCLI(buildPrograms(t, Level6).Tidegate, "admin", "apply -f customer.yaml")
+	if got := string(n.mustRunCLI(now, "admin", "document get Customer/uni")); !strings.Contains(got, "203.0.113.9") || strings.Contains(got, "ports") {
 		t.Errorf("after an apply with an older CLI: want the probe address kept and the ports removed, got:\n%s", got)
 	}
 }

@@ -21,10 +21,10 @@ import (
 // TestLibrariesKeepAPIAndRuleEncoding checks that the library packages still export everything that
 // they did in each earlier commit, with the same types, and that FlowSpec rules keep their text and
 // wire encoding.
-func TestLibraries(t *testing.T) { eachCommit(t, testLibraries) }
+func TestLibrariesKeepAPIAndRuleEncoding(t *testing.T) { eachCommit(t, testLibraries) }
 
 func testLibraries(t *testing.T, commit string) {
-	p := programs(t, commit)
+	p := buildPrograms(t, commit)
 	const top = "../.."
 	list, err := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}",
 		top+"/bgp/flowspec", top+"/api/client", top+"/policy").Output()
@@ -51,8 +51,8 @@ func testLibraries(t *testing.T, commit string) {
 	aliases := strings.NewReplacer("policy.Principal", "policy/ident.Principal", "policy.Token", "policy/ident.Token",
 		"policy/inventory.CustomerID", "policy/ident.CustomerID")
 	for _, name := range packages {
-		now := exported(t, fset, filepath.Join(top, name), imports)
-		for _, one := range exported(t, fset, filepath.Join(p.Source, name), imports) {
+		now := exportedAPI(t, fset, filepath.Join(top, name), imports)
+		for _, one := range exportedAPI(t, fset, filepath.Join(p.Source, name), imports) {
 			if !slices.Contains(now, aliases.Replace(one)) {
 				t.Errorf("package %s lacks %s, want it still exported", name, one)
 			}
@@ -75,7 +75,7 @@ func testLibraries(t *testing.T, commit string) {
 
 // exportedAPI lists the exported declarations, fields and methods of the package in dir, each with
 // its type.
-func exported(t *testing.T, fset *token.FileSet, dir string, imports types.Importer) []string {
+func exportedAPI(t *testing.T, fset *token.FileSet, dir string, imports types.Importer) []string {
 	t.Helper()
 	in, err := gobuild.ImportDir(dir, 0)
 	if err != nil {

@@ -87,16 +87,16 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 		// inventoryDelay is longer than a collector needs to learn the cluster level.
 		inventoryDelay = 17 * time.Second
 	)
-	now := present(t)
+	now := currentBinary(t)
 	for _, commit := range []string{Level4, Level5} {
 		t.Run(commit, func(t *testing.T) {
-			old := programs(t, commit).Tidegate
-			n := start(t, old, t.TempDir(), "in-process")
-			n.write("inventory.yaml", append(victimInventory(t), n.must(old, "admin", "policy defaults")...))
-			n.must(old, "admin", "apply -f inventory.yaml")
-			c := n.collect(old)
+			old := buildPrograms(t, commit).Tidegate
+			n := startNode(t, old, t.TempDir(), "in-process")
+			n.writeFile("inventory.yaml", append(victimInventory(t), n.mustRunCLI(old, "admin", "policy defaults")...))
+			n.mustRunCLI(old, "admin", "apply -f inventory.yaml")
+			c := n.startCollector(old)
 			c.export(learning, 0, nil)
-			before := c.mitigated(n, 0)
+			before := c.mitigatedFloods(n, 0)
 			t.Logf("%s mitigates %q", commit, before)
 			if len(before) < len(harmfulFloods())/2 {
 				t.Fatalf("the old build mitigates %d floods, want at least %d to compare with", len(before), len(harmfulFloods())/2)
@@ -112,11 +112,11 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 			c.stop()
 			n.stop()
 
-			n = start(t, now, n.dir, "in-process")
-			c = n.collect(now)
+			n = startNode(t, now, n.dir, "in-process")
+			c = n.startCollector(now)
 			compare := func(stage int, when string) {
 				c.export(inventoryDelay, stage, nil)
-				after := c.mitigated(n, stage)
+				after := c.mitigatedFloods(n, stage)
 				checkStated(when, after)
 				for _, name := range before {
 					if !slices.Contains(after, name) {
@@ -125,11 +125,11 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 				}
 			}
 			compare(1, "before finalize")
-			if code, _ := n.ask(now, "admin", "detector", "observe", "--all", "--reason", "too early"); code == 0 {
+			if code, _ := n.runCLI(now, "admin", "detector", "observe", "--all", "--reason", "too early"); code == 0 {
 				t.Fatal("detector observe succeeded before finalize, want a non-zero exit code")
 			}
 			for _, command := range []string{"cluster status", "cluster finalize --reason upgraded"} {
-				said := strings.Join(strings.Fields(string(n.must(now, "admin", command))), " ")
+				said := strings.Join(strings.Fields(string(n.mustRunCLI(now, "admin", command))), " ")
 				named := strings.Contains(said, "Policy/strict") && strings.Contains(said, "without a capacity (6): c0-6")
 				if !named || strings.Contains(said, "require: proposal") != (commit == Level4) {
 					t.Errorf("%s printed %q, want it to name Policy/strict and the 6 customers without a capacity, and to advise 'require: proposal' only after %s",
@@ -170,9 +170,9 @@ type detectingCollector struct {
 	random  *rand.Rand
 }
 
-func (n *node) collect(program string) *detectingCollector {
+func (n *node) startCollector(program string) *detectingCollector {
 	n.t.Helper()
-	n.write("detect.yaml", []byte("learn: 10s\n"))
+	n.writeFile("detect.yaml", []byte("learn: 10s\n"))
 	address := freePort(n.t)
 	process := &node{t: n.t, cmd: exec.Command(program, "flows", "--detect", "--detect-config", "detect.yaml", "--data", "flows",
 		"--listen", address, "--from", "127.0.0.1", "--answer", address, "--server", n.api, "--tls-dir", "data/pki/detector")}
@@ -238,12 +238,12 @@ func (c *detectingCollector) send(target netip.Prefix, stream sim.Stream, span t
 
 // mitigatedFloods floods the victims of a stage, and returns the names of the floods of which the
 // rules then match at least 90%.
-func (c *detectingCollector) mitigated(n *node, stage int) (names []string) {
+func (c *detectingCollector) mitigatedFloods(n *node, stage int) (names []string) {
 	n.t.Helper()
 	const flooding = 20 * time.Second
 	c.export(flooding, stage, harmfulFloods())
 	var matches []flowspec.Match
-	for _, r := range read[struct{ Rules []struct{ Rule string } }](n, c.program, "rules").Rules {
+	for _, r := range readJSON[struct{ Rules []struct{ Rule string } }](n, c.program, "rules").Rules {
 		rule, err := flowspec.ParseRule(r.Rule)
 		if err != nil {
 			n.t.Fatal(err)

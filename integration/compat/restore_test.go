@@ -13,15 +13,15 @@ func TestRestoreAsRootKeepsTheOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give the data directory to another user")
 	}
-	now := present(t)
-	n := start(t, now, t.TempDir(), "in-process")
-	n.must(now, "admin", "cluster backup backup")
+	now := currentBinary(t)
+	n := startNode(t, now, t.TempDir(), "in-process")
+	n.mustRunCLI(now, "admin", "cluster backup backup")
 	n.stop()
 	data := filepath.Join(n.dir, "data")
 	if err := os.Chown(data, serviceUser, serviceUser); err != nil {
 		t.Fatal(err)
 	}
-	n.must(now, "admin", "cluster restore backup --config node.yaml --replace --confirm n1")
+	n.mustRunCLI(now, "admin", "cluster restore backup --config node.yaml --replace --confirm n1")
 	err := filepath.Walk(data, func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
 			return err

@@ -17,7 +17,7 @@ import (
 )
 
 // runBenchmark runs the defence command with the given arguments, and returns its decoded results.
-func play(t *testing.T, args string, moreArgs ...string) (runs []run, err error) {
+func runBenchmark(t *testing.T, args string, moreArgs ...string) (runs []run, err error) {
 	t.Helper()
 	const paths = "-json -scenarios scenarios -policies ../../cmd/tidegate/defaults/policies.yaml "
 	var out strings.Builder
@@ -47,7 +47,7 @@ func TestShortBenchmark(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			runs, err := play(t, row.args, "-record", dir)
+			runs, err := runBenchmark(t, row.args, "-record", dir)
 			if s := runs[0].Summary; err != nil || s.Online < row.online || s.Defended < row.defended {
 				t.Errorf("%s: %d online, %d defended, error %v; want at least %d and %d, and no error\nscores: %+v",
 					row.args, s.Online, s.Defended, err, row.online, row.defended, runs[0].Scores)
@@ -59,7 +59,7 @@ func TestShortBenchmark(t *testing.T) {
 }
 
 func TestSameSeedSameScores(t *testing.T) {
-	runs, err := play(t, "-set open -only ntp -seed 1,1,2 -seconds 160")
+	runs, err := runBenchmark(t, "-set open -only ntp -seed 1,1,2 -seconds 160")
 	if err != nil || !reflect.DeepEqual(runs[0], runs[1]) || reflect.DeepEqual(runs[0].Scores, runs[2].Scores) {
 		t.Errorf("seeds 1, 1 and 2: error %v, runs %+v; want the first two equal, and different scores for the third", err, runs)
 	}
@@ -77,7 +77,7 @@ func TestRecordRefusesToOverwriteARun(t *testing.T) {
 	}
 }
 
-func TestCESNET(t *testing.T) {
+func TestCESNETPeaksAreLeftAloneAndControlIsDefended(t *testing.T) {
 	const extract = `host,slot,in_mbps,in_pps,out_pps,tcp_percent,peers
 1,0,2,300,200,90,20
 1,1,150,13000,900,99,22
@@ -97,7 +97,7 @@ func TestCESNET(t *testing.T) {
 	if err := errors.Join(err, zipper.Close(), file.Close()); err != nil {
 		t.Fatal(err)
 	}
-	runs, err := play(t, "-seconds 220 -cesnet "+path)
+	runs, err := runBenchmark(t, "-seconds 220 -cesnet "+path)
 	if err != nil {
 		t.Error(err)
 	}
@@ -116,7 +116,7 @@ func TestCESNET(t *testing.T) {
 	if err := os.WriteFile(policies, []byte("{kind: Customer, id: other, official: [203.0.113.0/24]}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := play(t, "-seconds 220 -cesnet "+path+" -policies "+policies); !errors.Is(err, errRunFailed) {
+	if _, err := runBenchmark(t, "-seconds 220 -cesnet "+path+" -policies "+policies); !errors.Is(err, errRunFailed) {
 		t.Errorf("run without policies: error = %v, want errRunFailed", err)
 	}
 }

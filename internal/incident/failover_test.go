@@ -14,14 +14,14 @@ import (
 // TestFollowerAdoptsLeadersIncidentGroup checks that a follower uses the group ID that the leader
 // assigned. The follower learns of both attacks at once, so by itself it would name the group after
 // the larger one.
-func TestFollowersTakeTheLeadersGroup(t *testing.T) {
+func TestFollowerAdoptsLeadersIncidentGroup(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
-	w.pass(incident.Step)
-	want := only(t, w.book).GetGroup()
+	w.runFor(incident.Step)
+	want := onlyIncident(t, w.store).GetGroup()
 	w.report("d", "b", attack.VectorUDPFlood, 9, attack.SignalStart, "198.51.100.1/32")
-	w.pass(incident.Step)
+	w.runFor(incident.Step)
 
 	follower := incident.New(incident.Config{})
 	follower.Apply(w.State(), w.step(nil))
@@ -34,39 +34,39 @@ func TestFollowersTakeTheLeadersGroup(t *testing.T) {
 // TestNewLeaderWaitsForHistoryBeforeAssigningIDs checks that a node that becomes leader with an
 // empty store continues the saved incident under its ID, even if a tick runs before the history is
 // loaded.
-func TestUninformedLeaderWaitsForTheHistory(t *testing.T) {
+func TestNewLeaderWaitsForHistoryBeforeAssigningIDs(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
-	w.pass(time.Minute)
-	saved := w.book.Unsaved(true)[0]
+	w.runFor(time.Minute)
+	saved := w.store.Unsaved(true)[0]
 	if err := w.Put(&policy.PutMember{Member: policy.Member{Name: "n1"}}, &policy.PutMember{Member: policy.Member{Name: "n2"}}); err != nil {
 		t.Fatal(err)
 	}
 
-	w.book = incident.New(incident.Config{})
+	w.store = incident.New(incident.Config{})
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalUpdate, victim)
-	w.book.Tick(w.State(), true, w.now)
-	w.book.Resume(saved, w.now)
-	w.pass(incident.Step)
-	if in := only(t, w.book); in.GetId() != saved.GetIncident().GetId() || in.GetEnded() != nil {
+	w.store.Tick(w.State(), true, w.now)
+	w.store.Resume(saved, w.now)
+	w.runFor(incident.Step)
+	if in := onlyIncident(t, w.store); in.GetId() != saved.GetIncident().GetId() || in.GetEnded() != nil {
 		t.Errorf("incident = %v, want an ongoing incident with ID %s", in, saved.GetIncident().GetId())
 	}
 }
 
 func TestMergeKeepsAnAttackThatOneNodeMissed(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
-	w.pass(time.Minute)
-	missed := w.book.Unsaved(true)[0]
+	w.runFor(time.Minute)
+	missed := w.store.Unsaved(true)[0]
 	missed.GetIncident().Followed.Seconds += 3600
 	w.report("d", "b", attack.VectorSYNFlood, 1, attack.SignalStart, "203.0.113.20/32")
-	w.pass(incident.Step)
-	complete := w.book.Unsaved(true)[0]
+	w.runFor(incident.Step)
+	complete := w.store.Unsaved(true)[0]
 
 	merged := incident.MergeEntries(missed, complete)
-	if in := merged.GetIncident(); len(in.GetAttacks()) != 2 || events(in, "attack") != 2 {
+	if in := merged.GetIncident(); len(in.GetAttacks()) != 2 || countEvents(in, "attack") != 2 {
 		t.Errorf("merged incident = %v, want 2 attacks and 2 attack events", in)
 	}
 	if !proto.Equal(merged, incident.MergeEntries(complete, merged)) || !proto.Equal(merged, incident.MergeEntries(missed, merged)) {

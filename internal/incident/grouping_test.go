@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-func TestOneAttackCountsOnce(t *testing.T) {
+func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 	type report struct {
 		detector, id string
 		vector       attack.Vector
@@ -47,18 +47,18 @@ func TestOneAttackCountsOnce(t *testing.T) {
 		{"a prefix and two of its hosts", []report{{"a", "1", dns, 4, all}, {"b", "1", dns, 2, host}, {"b", "2", dns, 3, other}}, []float64{5}, 5},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestLeader(t)
 			for _, r := range tc.reports {
 				w.report(r.detector, r.id, r.vector, r.gigabits, attack.SignalStart, r.target)
 			}
 			var rows []float64
-			for _, m := range w.book.Rows(w.State(), "", w.now) {
+			for _, m := range w.store.Rows(w.State(), "", w.now) {
 				rows = append(rows, m.Inbound/1e9)
 			}
 			if diff := cmp.Diff(tc.rows, rows); diff != "" {
 				t.Errorf("rows (-want +got):\n%s", diff)
 			}
-			if bits, _ := incident.Total(w.book.Attacks(w.State(), w.now)); bits != tc.total*1e9 {
+			if bits, _ := incident.Total(w.store.Attacks(w.State(), w.now)); bits != tc.total*1e9 {
 				t.Errorf("TotalRate() = %v bit/s, want %v Gbit/s", bits, tc.total)
 			}
 		})
@@ -68,11 +68,11 @@ func TestOneAttackCountsOnce(t *testing.T) {
 // TestDeadCollectorsReportExpiresAfterAttackEnds checks that a report is deleted if another
 // collector has ended the same attack and the report has not been updated since. Updated reports
 // and reports of other targets remain.
-func TestReportOfADeadCollectorEndsWithTheOthers(t *testing.T) {
+func TestDeadCollectorsReportExpiresAfterAttackEnds(t *testing.T) {
 	const target = "203.0.113.10/32"
-	w := newWorld(t)
+	w := newTestLeader(t)
 	listed := func() (ids []string) {
-		for _, a := range w.book.Attacks(w.State(), w.now) {
+		for _, a := range w.store.Attacks(w.State(), w.now) {
 			ids = append(ids, a.ID)
 		}
 		slices.Sort(ids)
@@ -90,29 +90,29 @@ func TestReportOfADeadCollectorEndsWithTheOthers(t *testing.T) {
 	}
 }
 
-func TestPeakOfThreeCollectors(t *testing.T) {
-	w := newWorld(t)
+func TestRatesOfRedundantCollectorsAreNotSummed(t *testing.T) {
+	w := newTestLeader(t)
 	for i := range 3 {
 		w.report("flows", fmt.Sprint("flows-", i), attack.VectorDNSAmplification, 3, attack.SignalStart, "203.0.113.10/32")
 	}
 	w.step(nil)
 	m, _ := w.State().Mitigation(1)
-	if h := w.book.History(m).GetSummary(); h.GetPeakBitsPerSecond() != 3e9 {
+	if h := w.store.History(m).GetSummary(); h.GetPeakBitsPerSecond() != 3e9 {
 		t.Errorf("peak after three reports of 3 Gbit/s = %v, want 3e9", h.GetPeakBitsPerSecond())
 	}
 
 	w.now = w.now.Add(time.Minute) // Two of the collectors have stopped reporting.
 	w.report("flows", "flows-0", attack.VectorDNSAmplification, 1, attack.SignalUpdate, "203.0.113.10/32")
-	if rows := w.book.Rows(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
+	if rows := w.store.Rows(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
 		t.Errorf("Rows() = %+v, want one attack of 1 Gbit/s", rows)
 	}
 }
 
-func TestPartsAreOneRow(t *testing.T) {
-	w := newWorld(t)
+func TestPartsOfOneAttackAreMerged(t *testing.T) {
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorDNSAmplification, 3, attack.SignalStart, "203.0.113.10/32")
-	w.send(attack.Signal{AttackID: "a-limit", PartOf: "a", Vector: attack.VectorNTPAmplification})
-	rows := w.book.Rows(w.State(), "", w.now)
+	w.reportSignal(attack.Signal{AttackID: "a-limit", PartOf: "a", Vector: attack.VectorNTPAmplification})
+	rows := w.store.Rows(w.State(), "", w.now)
 	if len(rows) != 1 || rows[0].Inbound != 3e9 {
 		t.Fatalf("Rows() = %+v, want one attack of 3 Gbit/s", rows)
 	}
@@ -123,7 +123,7 @@ func TestPartsAreOneRow(t *testing.T) {
 
 // reportSignal reports s as the start of a 3 Gbit/s attack. If s has no targets, it targets a
 // single host.
-func (w *world) send(s attack.Signal) {
+func (w *testLeader) reportSignal(s attack.Signal) {
 	w.t.Helper()
 	s.Source = "d"
 	s.Kind = attack.SignalStart
@@ -135,10 +135,10 @@ func (w *world) send(s attack.Signal) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{ObserveMode: s.Drill && len(s.Signatures) > 0, Doubtful: s.Doubtful})
+	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{ObserveMode: s.Drill && len(s.Signatures) > 0, Doubtful: s.Doubtful})
 }
 
-func TestPreparedRules(t *testing.T) {
+func TestPreparedRulesCommandForUnmitigatedAttack(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {
 		t.Fatal(err)
@@ -175,11 +175,11 @@ func TestPreparedRules(t *testing.T) {
 		{"a restored attack without samples", attack.Signal{AttackID: "flows-a", RenewOnly: true}, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestLeader(t)
 			tc.signal.Vector = attack.VectorUDPFlood
-			w.send(tc.signal)
+			w.reportSignal(tc.signal)
 			var got []row
-			for _, m := range w.book.Rows(w.State(), "", w.now) {
+			for _, m := range w.store.Rows(w.State(), "", w.now) {
 				one := row{Code: m.Why.Code, Hit: m.Hit}
 				if m.Prepared != nil {
 					one.Commands = []string{m.Prepared.PreparedRules(w.State()).Command(m.ID)}

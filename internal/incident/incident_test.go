@@ -26,22 +26,22 @@ const victim = "203.0.113.10/32"
 
 // runFor advances the clock by d, and calls Store.Step and Store.Tick after each step, as a leader
 // does.
-func (w *world) pass(d time.Duration) {
+func (w *testLeader) runFor(d time.Duration) {
 	for range d / incident.Step {
 		w.Advance(incident.Step)
 		w.step(nil)
-		w.book.Tick(w.State(), true, w.now)
+		w.store.Tick(w.State(), true, w.now)
 	}
 }
 
 // addObservedReport adds a report about victim with the verdict Observed, bypassing the policies.
-func (w *world) observe(s attack.Signal, why reason.Reason, facts incident.Facts) {
+func (w *testLeader) addObservedReport(s attack.Signal, why reason.Reason, facts incident.Facts) {
 	s.Source = "d"
 	s.Targets = []netip.Prefix{netip.MustParsePrefix(victim)}
-	w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: why}, w.now, facts)
+	w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: why}, w.now, facts)
 }
 
-func only(t *testing.T, store *incident.Store) *pb.Incident {
+func onlyIncident(t *testing.T, store *incident.Store) *pb.Incident {
 	t.Helper()
 	all := store.Snapshot()
 	if len(all) != 1 {
@@ -50,7 +50,7 @@ func only(t *testing.T, store *incident.Store) *pb.Incident {
 	return store.Incident(all[0].GetId(), true)
 }
 
-func events(in *pb.Incident, what string) (n int) {
+func countEvents(in *pb.Incident, what string) (n int) {
 	for _, e := range in.GetTimeline() {
 		if e.GetWhat() == what {
 			n++
@@ -61,28 +61,28 @@ func events(in *pb.Incident, what string) (n int) {
 
 func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	const phases = 36
 	for i := range phases {
 		vector := []attack.Vector{attack.VectorDNSAmplification, attack.VectorNTPAmplification}[i%2]
 		target := fmt.Sprintf("203.0.113.%d/32", 4*i)
 		w.report("d", fmt.Sprint(i), vector, float64(1+i), attack.SignalStart, target)
-		w.pass(3 * time.Minute)
+		w.runFor(3 * time.Minute)
 		w.report("d", fmt.Sprint(i), vector, 0, attack.SignalEnd, target)
-		w.pass(2 * time.Minute)
+		w.runFor(2 * time.Minute)
 	}
-	in := only(t, w.book)
-	got := []int{len(in.GetAttacks()), len(in.GetTargets()), len(in.GetVectors()), events(in, "attack"), events(in, "resumed")}
+	in := onlyIncident(t, w.store)
+	got := []int{len(in.GetAttacks()), len(in.GetTargets()), len(in.GetVectors()), countEvents(in, "attack"), countEvents(in, "resumed")}
 	if diff := cmp.Diff([]int{phases, phases, 2, phases, phases - 1}, got); diff != "" {
 		t.Errorf("attacks, targets, vectors and events (-want +got):\n%s", diff)
 	}
 	if !in.GetBegan().AsTime().Equal(began) || !in.GetMitigated().AsTime().Equal(began) || in.GetPeakBitsPerSecond() != phases*1e9 {
-		t.Errorf("incidents = %v, want one that began and was mitigated at %v, with peak %g", w.book.Snapshot(), began, phases*1e9)
+		t.Errorf("incidents = %v, want one that began and was mitigated at %v, with peak %g", w.store.Snapshot(), began, phases*1e9)
 	}
-	w.pass(incident.ResumeWithin)
+	w.runFor(incident.ResumeWithin)
 	w.report("d", "next", attack.VectorDNSAmplification, 1, attack.SignalStart, victim)
-	w.pass(incident.Step)
-	if only(t, w.book).GetId() == in.GetId() {
+	w.runFor(incident.Step)
+	if onlyIncident(t, w.store).GetId() == in.GetId() {
 		t.Errorf("attack after a pause of ResumeWithin continues incident %s, want a new incident", in.GetId())
 	}
 }
@@ -90,13 +90,13 @@ func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 // TestTwoVectorsOnOneHostHaveSeparateSummaries checks that each vector gets its own summary if the
 // detector reports vectors separately, even if the attack IDs resemble those of a collector. The
 // incident's peak is the sum of both.
-func TestTwoVectorsOnOneHost(t *testing.T) {
+func TestTwoVectorsOnOneHostHaveSeparateSummaries(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "flows-a", attack.VectorDNSAmplification, 3, attack.SignalStart, victim)
 	w.report("d", "flows-b", attack.VectorNTPAmplification, 2, attack.SignalStart, victim)
-	w.pass(time.Minute)
-	in := only(t, w.book)
+	w.runFor(time.Minute)
+	in := onlyIncident(t, w.store)
 	got := []string{format.Rate(in.GetPeakBitsPerSecond())}
 	for _, s := range in.GetAttacks() {
 		a := s.GetAttack()
@@ -109,10 +109,10 @@ func TestTwoVectorsOnOneHost(t *testing.T) {
 
 // TestDetectorExplanationDoesNotAffectState checks that only Verdict.Omitted makes an attack Open.
 // A detector's explanation that imitates the text for an omitted signature does not.
-func TestADetectorsWordsSetNoState(t *testing.T) {
+func TestDetectorExplanationDoesNotAffectState(t *testing.T) {
 	t.Parallel()
 	for omitted, want := range map[string]incident.State{"": incident.Unproven, "signature 2": incident.Open} {
-		w := newWorld(t)
+		w := newTestLeader(t)
 		if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
@@ -125,8 +125,8 @@ func TestADetectorsWordsSetNoState(t *testing.T) {
 			t.Fatalf("Report() = %+v, %v; want a reason that contains %q and no error", verdicts, err, s.Explanation)
 		}
 		verdicts[0].Omitted += omitted
-		w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
-		if got := w.book.Rows(w.State(), "", w.now)[0]; got.State != want {
+		w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
+		if got := w.store.Rows(w.State(), "", w.now)[0]; got.State != want {
 			t.Errorf("with Omitted = %q: status = %+v, want state %d", omitted, got.Status, want)
 		}
 	}
@@ -134,18 +134,18 @@ func TestADetectorsWordsSetNoState(t *testing.T) {
 
 func TestAnAttackBetweenTwoTicksIsRecorded(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 3, attack.SignalStart, victim)
 	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
-	w.pass(2 * incident.Step)
-	if in := only(t, w.book); in.GetEnded() == nil || in.GetPeakBitsPerSecond() != 3e9 {
+	w.runFor(2 * incident.Step)
+	if in := onlyIncident(t, w.store); in.GetEnded() == nil || in.GetPeakBitsPerSecond() != 3e9 {
 		t.Errorf("incident = %v, want it ended, with peak 3e9", in)
 	}
 }
 
 // TestOnlySmallDoubtfulSurgesAreHarmless checks which unmitigated surges get the incident kind
 // HARMLESS. The customer has no configured capacity, so an attack counts as large from 1 Gbit/s.
-func TestHarmlessSurges(t *testing.T) {
+func TestOnlySmallDoubtfulSurgesAreHarmless(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		bits     float64
@@ -160,11 +160,11 @@ func TestHarmlessSurges(t *testing.T) {
 		"the detector sees harm":   {0.1e9, incident.Facts{Doubtful: true, Harmful: true}, nil, false},
 		"the harm check sees harm": {0.1e9, incident.Facts{Doubtful: true}, []*pb.Harm{{Customer: "uni-a", Since: timestamppb.New(began)}}, false},
 	} {
-		w := newWorld(t)
-		w.book.SetHarms(row.harms)
-		w.observe(attack.Signal{AttackID: "a", BitsPerSecond: row.bits}, reason.Reason{Code: reason.Doubtful}, row.facts)
-		w.pass(incident.Step)
-		if in := only(t, w.book); (in.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS) != row.harmless {
+		w := newTestLeader(t)
+		w.store.SetHarms(row.harms)
+		w.addObservedReport(attack.Signal{AttackID: "a", BitsPerSecond: row.bits}, reason.Reason{Code: reason.Doubtful}, row.facts)
+		w.runFor(incident.Step)
+		if in := onlyIncident(t, w.store); (in.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS) != row.harmless {
 			t.Errorf("%s: kind = %v, want harmless = %t", name, in.GetKind(), row.harmless)
 		}
 	}
@@ -173,14 +173,14 @@ func TestHarmlessSurges(t *testing.T) {
 // TestRenewalKeepsVerdictOfObservedAttack checks that, in observe mode, the renew-only signals
 // between an attack's last packets and its end do not overwrite the verdict that describes what
 // tidegate would have done.
-func TestObservedAttackKeepsItsVerdict(t *testing.T) {
+func TestRenewalKeepsVerdictOfObservedAttack(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	for i, text := range []string{"would have been mitigated", "would have been observed only"} {
-		w.observe(attack.Signal{AttackID: "a", Drill: true, RenewOnly: i > 0}, reason.Drill.Textf("drill: %s", text), incident.Facts{ObserveMode: true})
-		w.pass(incident.Step)
+		w.addObservedReport(attack.Signal{AttackID: "a", Drill: true, RenewOnly: i > 0}, reason.Drill.Textf("drill: %s", text), incident.Facts{ObserveMode: true})
+		w.runFor(incident.Step)
 	}
-	if in := only(t, w.book); in.GetWhy() != "observe mode: it would have been mitigated" || !in.GetObserveMode() {
+	if in := onlyIncident(t, w.store); in.GetWhy() != "observe mode: it would have been mitigated" || !in.GetObserveMode() {
 		t.Errorf("incident = %v, want observe mode and the explanation of the first signal (would have been mitigated)", in)
 	}
 }
@@ -189,35 +189,35 @@ func TestObservedAttackKeepsItsVerdict(t *testing.T) {
 // incident's ID and history, and keeps both when it becomes the leader.
 func TestANewNodeContinuesAnIncident(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
-	w.pass(time.Minute)
+	w.runFor(time.Minute)
 	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
 	w.report("d", "b", attack.VectorSYNFlood, 1, attack.SignalStart, "203.0.113.20/32")
-	w.pass(time.Minute)
-	want := only(t, w.book)
+	w.runFor(time.Minute)
+	want := onlyIncident(t, w.store)
 
 	node := incident.New(incident.Config{})
 	node.Apply(w.State(), w.step(nil))
 	node.Tick(w.State(), false, w.now)
-	if id := only(t, node).GetId(); id != want.GetId() {
+	if id := onlyIncident(t, node).GetId(); id != want.GetId() {
 		t.Fatalf("incident ID on the follower = %s, want %s", id, want.GetId())
 	}
-	node.Resume(w.book.Unsaved(true)[0], w.now)
-	w.book = node
-	w.pass(time.Minute)
+	node.Resume(w.store.Unsaved(true)[0], w.now)
+	w.store = node
+	w.runFor(time.Minute)
 	want.UnknownFor.Seconds += 60
 	ignore := protocmp.IgnoreFields(want, "followed")
-	if diff := cmp.Diff(want, only(t, node), protocmp.Transform(), ignore); diff != "" {
+	if diff := cmp.Diff(want, onlyIncident(t, node), protocmp.Transform(), ignore); diff != "" {
 		t.Errorf("incident on the new leader (-want +got):\n%s", diff)
 	}
 }
 
 func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
-	w.pass(incident.Step)
+	w.runFor(incident.Step)
 	follower := incident.New(incident.Config{})
 	follower.Apply(w.State(), w.step(nil))
 	for i := range time.Duration(30) {
@@ -245,23 +245,23 @@ func TestDeleteSources(t *testing.T) {
 // because until then it may be the same attack that has moved.
 func TestPeakCountsTrafficOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	effects := map[incident.Key]*incident.Effect{}
 	estimate := func(id string, vector attack.Vector, target string) {
 		w.report("d", id, vector, 1, attack.SignalStart, target)
 		e := incident.NoEffect("") // On a follower, each report has its own copy of the estimate.
 		e.Bits = 2e9
 		effects[incident.Key{Source: "d", ID: id}] = e
-		w.book.Publish(incident.Effects{Attacks: maps.Clone(effects)})
+		w.store.Publish(incident.Effects{Attacks: maps.Clone(effects)})
 	}
 	estimate("a", attack.VectorDNSAmplification, victim)
 	estimate("b", attack.VectorNTPAmplification, victim)
-	w.pass(time.Minute)
+	w.runFor(time.Minute)
 	estimate("c", attack.VectorNTPAmplification, "203.0.113.20/32")
 	for _, want := range []float64{2e9, 4e9} {
 		// The second step shows that the attack has not moved.
-		w.pass(incident.Step)
-		if peak := only(t, w.book).GetPeakBitsPerSecond(); peak != want {
+		w.runFor(incident.Step)
+		if peak := onlyIncident(t, w.store).GetPeakBitsPerSecond(); peak != want {
 			t.Errorf("incident peak = %g, want %g", peak, want)
 		}
 	}
@@ -269,7 +269,7 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 
 func TestAManualMitigationOpensAnIncident(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	start := &decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Vector: attack.VectorNTPAmplification, Action: attack.Action{Kind: attack.Discard},
 	}
@@ -277,20 +277,20 @@ func TestAManualMitigationOpensAnIncident(t *testing.T) {
 		if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request}); err != nil {
 			t.Fatal(err)
 		}
-		w.pass(time.Minute)
+		w.runFor(time.Minute)
 	}
-	if in := only(t, w.book); incident.Outcome(in) != "manual rule" || in.GetEnded() == nil || events(in, "mitigation") != 2 {
+	if in := onlyIncident(t, w.store); incident.Outcome(in) != "manual rule" || in.GetEnded() == nil || countEvents(in, "mitigation") != 2 {
 		t.Errorf("incident = %v, want it ended, with outcome 'manual rule' and 2 mitigation events", in)
 	}
 }
 
-func TestHarmKeepsAnIncidentInTheTrial(t *testing.T) {
+func TestHarmFindingKeepsIncidentInObserveMode(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.observe(attack.Signal{AttackID: "a", Drill: true}, reason.Reason{}, incident.Facts{ObserveMode: true})
-	w.book.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: "203.0.113.99/32", Since: timestamppb.New(w.now)}})
-	w.pass(incident.Step)
-	if in := only(t, w.book); !in.GetObserveMode() {
+	w := newTestLeader(t)
+	w.addObservedReport(attack.Signal{AttackID: "a", Drill: true}, reason.Reason{}, incident.Facts{ObserveMode: true})
+	w.store.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: "203.0.113.99/32", Since: timestamppb.New(w.now)}})
+	w.runFor(incident.Step)
+	if in := onlyIncident(t, w.store); !in.GetObserveMode() {
 		t.Errorf("incident = %v, want ObserveMode to be true", in)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestSameAttackOfSeveralCollectors(t *testing.T) {
+func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
 	const listed = "flows-2001:db8::1-1798677957-d475-rest"
 	for id, want := range map[string]bool{
 		listed:                                   true,
@@ -26,7 +26,7 @@ func TestSameAttackOfSeveralCollectors(t *testing.T) {
 
 // TestFactsOf checks that facts are inferred from an attack ID only if the ID has the complete form
 // that older collectors used, and that invalid fields are ignored.
-func TestFactsOfASignal(t *testing.T) {
+func TestFactsOf(t *testing.T) {
 	for name, row := range map[string]struct {
 		signal *pb.Signal
 		want   incident.Facts
@@ -45,7 +45,7 @@ func TestFactsOfASignal(t *testing.T) {
 	}
 }
 
-func TestMigratedIncidentRemembersItsRules(t *testing.T) {
+func TestFromSummariesPreservesHadRules(t *testing.T) {
 	for _, first := range []*pb.Attack{{State: pb.AttackState_ATTACK_STATE_HELD}, {WhyCode: string(incident.GetsThroughCode)}} {
 		all := incident.FromSummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})
 		if len(all) != 1 || !incident.HadRules(all[0]) {

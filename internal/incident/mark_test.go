@@ -20,7 +20,7 @@ const otherHost = "203.0.113.77/32"
 
 // checkPeaks checks each incident's peak in Gbit/s, and whether it is marked as not an attack. want
 // lists the latest incident first.
-func wantPeaks(t *testing.T, store *incident.Store, want ...string) {
+func checkPeaks(t *testing.T, store *incident.Store, want ...string) {
 	t.Helper()
 	var got []string
 	for _, in := range store.Snapshot() {
@@ -37,19 +37,19 @@ func wantPeaks(t *testing.T, store *incident.Store, want ...string) {
 
 // leaderWithMarkedSurge returns a leader with an ongoing surge of 9 Gbit/s whose incident is marked
 // as not an attack.
-func markedSurge(t *testing.T) *world {
-	w := newWorld(t)
+func leaderWithMarkedSurge(t *testing.T) *testLeader {
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
-	w.pass(incident.Step)
-	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)})
-	w.pass(incident.Step)
+	w.runFor(incident.Step)
+	w.store.Mark(onlyIncident(t, w.store).GetId(), &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)})
+	w.runFor(incident.Step)
 	return w
 }
 
 // TestMarkCoversOnlyTheMarkedTraffic checks that, after an incident is marked as not an attack,
 // traffic with another target, another vector or more than four times the peak opens a new
 // incident. A follower must reach the same result.
-func TestAMarkStaysWithItsTraffic(t *testing.T) {
+func TestMarkCoversOnlyTheMarkedTraffic(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		id, target string
@@ -66,47 +66,47 @@ func TestAMarkStaysWithItsTraffic(t *testing.T) {
 		"another vector in that report": {"a", victim, attack.VectorDNSAmplification, 2, []string{"2", "9 marked"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := markedSurge(t)
+			w := leaderWithMarkedSurge(t)
 			w.report("d", row.id, row.vector, row.gigabits, attack.SignalUpdate, row.target)
-			w.pass(time.Minute)
-			wantPeaks(t, w.book, row.want...)
+			w.runFor(time.Minute)
+			checkPeaks(t, w.store, row.want...)
 
 			follower := incident.New(incident.Config{})
 			follower.Apply(w.State(), w.step(nil))
 			follower.Tick(w.State(), false, w.now) // The follower does not have the mark yet.
-			for _, e := range w.book.Unsaved(true) {
+			for _, e := range w.store.Unsaved(true) {
 				follower.Resume(e, w.now)
 			}
 			follower.Tick(w.State(), false, w.now)
-			wantPeaks(t, follower, row.want...)
+			checkPeaks(t, follower, row.want...)
 		})
 	}
 }
 
-func TestAnUndoneMarkReopensTheIncident(t *testing.T) {
+func TestIncidentAcceptsNewAttacksAfterMarkIsUndone(t *testing.T) {
 	t.Parallel()
-	w := markedSurge(t)
-	w.book.Mark(only(t, w.book).GetId(), &pb.IncidentMark{At: timestamppb.New(w.now)})
+	w := leaderWithMarkedSurge(t)
+	w.store.Mark(onlyIncident(t, w.store).GetId(), &pb.IncidentMark{At: timestamppb.New(w.now)})
 	w.report("d", "b", attack.VectorUDPFlood, 2, attack.SignalStart, otherHost)
-	w.pass(time.Minute)
-	wantPeaks(t, w.book, "9")
+	w.runFor(time.Minute)
+	checkPeaks(t, w.store, "9")
 }
 
 // TestLateMarkDoesNotCoverNewerAttack checks a mark that is delivered after an attack on another
 // host has joined the incident. Only the traffic from before the mark's timestamp becomes a false
 // alarm.
-func TestALateMarkHidesNoAttack(t *testing.T) {
+func TestLateMarkDoesNotCoverNewerAttack(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
 	mark := &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(w.now)}
-	w.pass(time.Minute)
+	w.runFor(time.Minute)
 	w.report("d", "b", attack.VectorUDPFlood, 2, attack.SignalStart, otherHost)
-	w.pass(incident.Step)
-	w.book.Mark(only(t, w.book).GetId(), mark)
-	w.pass(incident.Step)
-	wantPeaks(t, w.book, "2")
-	if got := incident.FalseAlarmCount(w.book.Snapshot()[0]); got != 1 {
+	w.runFor(incident.Step)
+	w.store.Mark(onlyIncident(t, w.store).GetId(), mark)
+	w.runFor(incident.Step)
+	checkPeaks(t, w.store, "2")
+	if got := incident.FalseAlarmCount(w.store.Snapshot()[0]); got != 1 {
 		t.Errorf("FalseAlarmCount() = %d, want 1", got)
 	}
 }
@@ -114,23 +114,23 @@ func TestALateMarkHidesNoAttack(t *testing.T) {
 // TestFalseAlarmIsExcludedFromPeakAndSources withdraws one of an incident's two mitigations as a
 // false alarm. The legitimate traffic must not count toward the peak, and its possible senders must
 // be withheld.
-func TestAFalseAlarmDuringAnAttack(t *testing.T) {
+func TestFalseAlarmIsExcludedFromPeakAndSources(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
 	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, victim)
-	w.pass(time.Minute)
+	w.runFor(time.Minute)
 	withdraw := controller.Command{By: "operator/ann", Reason: "survey", Request: &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour}}
 	if _, err := w.Node("n1").Write(t.Context(), withdraw); err != nil {
 		t.Fatal(err)
 	}
-	w.pass(incident.Step)
-	wantPeaks(t, w.book, "2")
+	w.runFor(incident.Step)
+	checkPeaks(t, w.store, "2")
 
-	in := incident.Present(only(t, w.book), nil)
+	in := incident.Present(onlyIncident(t, w.store), nil)
 	now := timestamppb.New(w.now)
 	for i, port := range []uint32{53, 123, 0} {
 		in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{
@@ -146,31 +146,31 @@ func TestAFalseAlarmDuringAnAttack(t *testing.T) {
 // TestOutdatedFollowerDoesNotMarkRealAttack checks that a follower whose copy of an incident has
 // only the false alarm does not mark the incident as not an attack, because it has missed a real
 // attack.
-func TestAReturningFollowerMarksNoAttackThatItMissed(t *testing.T) {
+func TestOutdatedFollowerDoesNotMarkRealAttack(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
-	w.pass(incident.Step)
+	w.runFor(incident.Step)
 	follower := incident.New(incident.Config{})
-	for _, e := range w.book.Unsaved(true) {
+	for _, e := range w.store.Unsaved(true) {
 		follower.Resume(e, w.now)
 	}
 	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, otherHost)
-	w.pass(incident.Step)
+	w.runFor(incident.Step)
 	withdraw := controller.Command{By: "operator/ann", Reason: "survey", Request: &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour}}
 	if _, err := w.Node("n1").Write(t.Context(), withdraw); err != nil {
 		t.Fatal(err)
 	}
-	w.pass(incident.Step)
+	w.runFor(incident.Step)
 
 	follower.Apply(w.State(), w.step(nil))
 	follower.Tick(w.State(), false, w.now)
 	for _, e := range follower.Unsaved(true) {
-		w.book.Resume(e, w.now)
+		w.store.Resume(e, w.now)
 	}
-	w.pass(incident.Step)
-	wantPeaks(t, w.book, "2")
+	w.runFor(incident.Step)
+	checkPeaks(t, w.store, "2")
 }

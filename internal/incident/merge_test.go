@@ -19,7 +19,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func checkRules[M proto.Message](t *testing.T, rules []mergeRule[M]) {
+func checkOneRulePerField[M proto.Message](t *testing.T, rules []mergeRule[M]) {
 	t.Helper()
 	count := map[string]int{}
 	for _, r := range rules {
@@ -37,13 +37,13 @@ func checkRules[M proto.Message](t *testing.T, rules []mergeRule[M]) {
 }
 
 func TestEveryFieldHasAMergeRule(t *testing.T) {
-	checkRules(t, incidentMergeRules())
-	checkRules(t, summaryMergeRules())
-	checkRules(t, mitigationMergeRules())
+	checkOneRulePerField(t, incidentMergeRules())
+	checkOneRulePerField(t, summaryMergeRules())
+	checkOneRulePerField(t, mitigationMergeRules())
 	// mergeSources and mergeCharts build these messages field by field. Withheld is set only in API
 	// responses.
-	checkRules(t, []mergeRule[*pb.SampledSources]{{fields: "sources truncated expired withheld"}})
-	checkRules(t, []mergeRule[*pb.TrafficPoint]{{fields: "arrives through legitimate_lost_share service_lost_share"}})
+	checkOneRulePerField(t, []mergeRule[*pb.SampledSources]{{fields: "sources truncated expired withheld"}})
+	checkOneRulePerField(t, []mergeRule[*pb.TrafficPoint]{{fields: "arrives through legitimate_lost_share service_lost_share"}})
 }
 
 // generator generates random messages. It fills fields by reflection, so that new fields are tested
@@ -135,7 +135,7 @@ func (g generator) mitigation() *pb.HistoryEntry {
 
 // checkMergeLaws checks that MergeEntries is commutative, associative and idempotent on a, b and c,
 // and does not modify a. It returns the merge of a and b.
-func checkLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.HistoryEntry {
+func checkMergeLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.HistoryEntry {
 	t.Helper()
 	before := proto.CloneOf(a)
 	ab := MergeEntries(a, b)
@@ -153,20 +153,20 @@ func checkLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.HistoryE
 	return ab
 }
 
-func TestPropertyUnion(t *testing.T) {
+func TestPropertyMergeEntriesLaws(t *testing.T) {
 	seeds := uint64(3000)
 	if testing.Short() {
 		seeds = 150
 	}
 	for seed := range seeds {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
-		Present(nil, checkLaws(t, seed, g.incident(0), g.incident(0), g.incident(0)).GetIncident())
-		checkLaws(t, seed, g.mitigation(), g.mitigation(), g.mitigation())
+		Present(nil, checkMergeLaws(t, seed, g.incident(0), g.incident(0), g.incident(0)).GetIncident())
+		checkMergeLaws(t, seed, g.mitigation(), g.mitigation(), g.mitigation())
 		if seed%150 != 0 {
 			continue
 		}
 		const many = 1100
-		full := checkLaws(t, seed, g.incident(many), g.incident(many), g.incident(many)).GetIncident()
+		full := checkMergeLaws(t, seed, g.incident(many), g.incident(many), g.incident(many)).GetIncident()
 		got := []int{len(full.GetTargets()), len(full.GetAttacks()), len(full.GetTimeline()), len(full.GetSources().GetSources())}
 		if want := []int{maxListLength, storedVersions * maxListLength, storedVersions * maxEvents, storedVersions * maxSources}; !slices.Equal(got, want) {
 			t.Errorf("seed %d: numbers of targets, attacks, events and sources = %v, want the limits %v", seed, got, want)
@@ -180,7 +180,7 @@ func TestPropertyUnion(t *testing.T) {
 // TestConsolidatePrefersSampledPoints merges one node's chart from flow samples, which covers one
 // minute, with another node's chart from detector reports, which covers two. The reported rates
 // must be used only for the second minute.
-func TestUnionPrefersSampledPoints(t *testing.T) {
+func TestConsolidatePrefersSampledPoints(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	record := func(points int, rate float64, sampled bool) *pb.Incident {
 		chart := series{firstStep: stepAt(start), stepsPerPoint: 1, points: slices.Repeat([]seriesPoint{newSeriesPoint(rate, 0)}, points)}
@@ -209,20 +209,20 @@ func attackAt(minute int64, target string) *pb.AttackSummary {
 // TestEffectiveMarkIsIndependentOfMergeOrder merges a marked copy of an incident with copies that
 // have later attacks. A later attack on another target ends the mark, a repetition of the marked
 // traffic does not, and an operator's later mark takes precedence.
-func TestLateMarkInAnyOrder(t *testing.T) {
-	judged := attackAt(0, "203.0.113.1/32")
+func TestEffectiveMarkIsIndependentOfMergeOrder(t *testing.T) {
+	original := attackAt(0, "203.0.113.1/32")
 	again := attackAt(3, "203.0.113.1/32")
 	other := attackAt(3, "203.0.113.2/32")
 	part := func(mark *pb.IncidentMark, attacks ...*pb.AttackSummary) *pb.HistoryEntry {
 		return Entry(&pb.Incident{Mark: mark, Attacks: attacks})
 	}
-	marked := part(&pb.IncidentMark{NotAnAttack: true, By: "marker", At: atMinute(1)}, judged)
+	marked := part(&pb.IncidentMark{NotAnAttack: true, By: "marker", At: atMinute(1)}, original)
 	for want, parts := range map[string][2]*pb.HistoryEntry{
-		Automatic: {part(nil, judged), part(nil, other)},
-		"marker":  {part(nil, judged), part(nil, again)},
-		"undoer":  {part(nil, judged, other), part(&pb.IncidentMark{By: "undoer", At: atMinute(2)}, judged)},
+		Automatic: {part(nil, original), part(nil, other)},
+		"marker":  {part(nil, original), part(nil, again)},
+		"undoer":  {part(nil, original, other), part(&pb.IncidentMark{By: "undoer", At: atMinute(2)}, original)},
 	} {
-		all := MergeEntries(checkLaws(t, 0, marked, parts[0], parts[1]), parts[1])
+		all := MergeEntries(checkMergeLaws(t, 0, marked, parts[0], parts[1]), parts[1])
 		if got := Present(nil, all.GetIncident()).GetMark(); got.GetBy() != want {
 			t.Errorf("mark after merging = %v, want one by %s", got, want)
 		}
@@ -232,7 +232,7 @@ func TestLateMarkInAnyOrder(t *testing.T) {
 // TestConsolidateHandlesLegacyAutomaticMarks checks the automatic marks that earlier versions
 // stored. Only a mark that was set because of a new attack counts as a false alarm, and the stored
 // peaks are kept in both cases.
-func TestMarksEndedByAnEarlierVersion(t *testing.T) {
+func TestConsolidateHandlesLegacyAutomaticMarks(t *testing.T) {
 	for why, falseAlarms := range map[string]int{"the traffic has grown to 9 Gbit/s": 0, "a new attack began: UDP flood": 1} {
 		in := Present(nil, &pb.Incident{
 			PeakBitsPerSecond: 9, PeakPacketsPerSecond: 2, Attacks: []*pb.AttackSummary{attackAt(0, "203.0.113.1/32")},
@@ -246,7 +246,7 @@ func TestMarksEndedByAnEarlierVersion(t *testing.T) {
 
 // TestSourceIsWithheldIfAnyNodeSawItAsLegitimate merges two nodes' records of one source. Only the
 // node with the smaller byte count saw the source send the legitimate traffic.
-func TestUnionWithholdsWhatEitherNodeSaw(t *testing.T) {
+func TestSourceIsWithheldIfAnyNodeSawItAsLegitimate(t *testing.T) {
 	part := func(s *pb.SampledSource) *pb.Incident {
 		s.Address = "192.0.2.1"
 		s.LastSeen = s.GetFirstSeen()

@@ -19,8 +19,8 @@ import (
 
 // leaderAfterLongAttack returns a leader with two mitigations. The attack of M1 has lasted 50
 // minutes, and had a peak of 42 Gbit/s between two steps.
-func night(t *testing.T) *world {
-	w := newWorld(t)
+func leaderAfterLongAttack(t *testing.T) *testLeader {
+	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	w.report("a", "2", "dns_amplification", 5, attack.SignalStart, "203.0.113.11/32")
 	w.report("a", "1", "dns_amplification", 42, attack.SignalUpdate, "203.0.113.10/32")
@@ -31,27 +31,27 @@ func night(t *testing.T) *world {
 	return w
 }
 
-func (w *world) history(store *incident.Store, id policy.MitigationID) *pb.GetTrafficResponse {
+func (w *testLeader) mitigationHistory(store *incident.Store, id policy.MitigationID) *pb.GetTrafficResponse {
 	m, _ := w.State().Mitigation(id)
 	return store.History(m)
 }
 
 // restartedStore returns a new store that has loaded the entries that the leader's store would
 // save, as after a restart.
-func (w *world) restarted() *incident.Store {
+func (w *testLeader) restartedStore() *incident.Store {
 	after := incident.New(incident.Config{})
-	for _, e := range w.book.Unsaved(true) {
+	for _, e := range w.store.Unsaved(true) {
 		after.Resume(e, w.now)
 	}
-	after.ResumeDay(w.book.Day(w.now))
+	after.ResumeDay(w.store.Day(w.now))
 	return after
 }
 
-func TestHistorySurvivesRestart(t *testing.T) {
+func TestMitigationHistorySurvivesRestart(t *testing.T) {
 	t.Parallel()
-	w := night(t)
-	after := w.restarted()
-	h := w.history(after, 1)
+	w := leaderAfterLongAttack(t)
+	after := w.restartedStore()
+	h := w.mitigationHistory(after, 1)
 	if len(h.GetPoints()) != 75 || h.GetStep().AsDuration() != 40*time.Second {
 		t.Fatalf("history of M1 has %d points with step %v, want 75 points with step 40s", len(h.GetPoints()), h.GetStep())
 	}
@@ -63,7 +63,7 @@ func TestHistorySurvivesRestart(t *testing.T) {
 			t.Errorf("point %d = %+v, want arrives within 1%% of %g and no service lost share", i, p, want)
 		}
 	}
-	if diff := cmp.Diff(curve(w.book, "", 0, 24*time.Hour, w.now), curve(after, "", 0, 24*time.Hour, w.now)); diff != "" {
+	if diff := cmp.Diff(formatCurve(w.store, "", 0, 24*time.Hour, w.now), formatCurve(after, "", 0, 24*time.Hour, w.now)); diff != "" {
 		t.Errorf("24-hour curve after the restart (-want +got)\n%s", diff)
 	}
 	start, _, points := after.Curve("", 1, time.Minute, w.now.Add(30*time.Second))
@@ -78,17 +78,17 @@ func TestHistorySurvivesRestart(t *testing.T) {
 
 // TestMatchedShareIsWeightedAndSurvivesRestart checks that the saved matched share is the mean over
 // the steps in which it is known, weighted by the attack's rate.
-func TestMatchedShareIsKept(t *testing.T) {
+func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	for _, step := range [][2]float64{{9e9, 1}, {5e9, incident.Unknown}, {1e9, 0.5}} {
 		e := incident.NoEffect("")
 		e.Bits, e.Matched = step[0], step[1]
-		w.book.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
+		w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
 		w.step(nil)
 	}
-	if s := w.history(w.restarted(), 1).GetSummary(); math.Abs(s.GetMatchedShare()-0.95) > 1e-9 {
+	if s := w.mitigationHistory(w.restartedStore(), 1).GetSummary(); math.Abs(s.GetMatchedShare()-0.95) > 1e-9 {
 		t.Errorf("summary = %v, want matched share 0.95", s)
 	}
 }
@@ -97,7 +97,7 @@ func TestMatchedShareIsKept(t *testing.T) {
 // the customer from half of the customer's capacity or 10 Gbit/s, whichever is lower, or from 1
 // Gbit/s if no capacity is configured. Legitimate surges and rates from quarantined detectors do
 // not count.
-func TestLargeObservedAttackHits(t *testing.T) {
+func TestLargeObservedAttackSetsHit(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name           string
@@ -113,14 +113,14 @@ func TestLargeObservedAttackHits(t *testing.T) {
 		{"a legitimate surge", 40e9, 0, reason.LegitimateSurge, false},
 		{"by a quarantined detector", 40e9, 0, reason.SourceQuarantined, false},
 	} {
-		w := newWorld(t)
+		w := newTestLeader(t)
 		c := &inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Capacity: flowspec.BytesPerSecond(row.capacity / 8)}
 		if err := w.Put(&policy.PutDocument{Document: c}); err != nil {
 			t.Fatal(err)
 		}
 		s := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, BitsPerSecond: row.bits}
-		w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: row.why}}, w.now, incident.Facts{})
-		if got := w.book.List(w.State(), "", w.now)[0]; got.State != incident.Observed || got.Hit != row.want {
+		w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: row.why}}, w.now, incident.Facts{})
+		if got := w.store.List(w.State(), "", w.now)[0]; got.State != incident.Observed || got.Hit != row.want {
 			t.Errorf("%s: State = %d, Hit = %v; want %d (Observed), %v", row.name, got.State, got.Hit, incident.Observed, row.want)
 		}
 	}
@@ -129,14 +129,14 @@ func TestLargeObservedAttackHits(t *testing.T) {
 // TestPartlyUnknownCountersLeaveAttackUnproven checks that the counters of the routers that report
 // to one node do not prove a rule's effect while the rates of the routers at another node are
 // unknown.
-func TestPartlyUnknownCount(t *testing.T) {
+func TestPartlyUnknownCountersLeaveAttackUnproven(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	count := incident.Count{Met: 1e9, Passed: 1e6}.Add(incident.Count{Passed: incident.Unknown})
 	w.now = w.now.Add(incident.Step)
-	w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
-	if got := w.book.List(w.State(), "", w.now)[0]; got.State != incident.Unproven || got.Share != incident.Unknown {
+	w.store.Step(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
+	if got := w.store.List(w.State(), "", w.now)[0]; got.State != incident.Unproven || got.Share != incident.Unknown {
 		t.Errorf("status = %+v, want State Unproven and Share Unknown", got.Status)
 	}
 }
@@ -158,16 +158,16 @@ func TestSmallObservedAttacksAddUp(t *testing.T) {
 		{"with a small estimate", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 600e6, false},
 		{"with a large estimate", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 2e9, true},
 	} {
-		w, e, effects := newWorld(t), incident.NoEffect(""), map[incident.Key]*incident.Effect{}
+		w, e, effects := newTestLeader(t), incident.NoEffect(""), map[incident.Key]*incident.Effect{}
 		for i, id := range []string{"1", "2"} {
 			s := attack.Signal{Source: row.sources[i], AttackID: id, Targets: []netip.Prefix{netip.MustParsePrefix(row.blocks[i] + "." + id + "/32")}, BitsPerSecond: 600e6}
-			w.book.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: reason.PolicyObserves}}, w.now, incident.Facts{})
+			w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: reason.PolicyObserves}}, w.now, incident.Facts{})
 			effects[incident.Key{Source: s.Source, ID: id}] = e
 		}
 		if e.Bits = row.estimate; e.Bits > 0 {
-			w.book.Publish(incident.Effects{Attacks: effects})
+			w.store.Publish(incident.Effects{Attacks: effects})
 		}
-		if got := w.book.List(w.State(), "", w.now); got[0].Hit != row.want || got[1].Hit != row.want {
+		if got := w.store.List(w.State(), "", w.now); got[0].Hit != row.want || got[1].Hit != row.want {
 			t.Errorf("%s: Hit = %v and %v, want %v for both", row.name, got[0].Hit, got[1].Hit, row.want)
 		}
 	}
@@ -176,9 +176,9 @@ func TestSmallObservedAttacksAddUp(t *testing.T) {
 // TestEstimatedLeakOverridesRouterCounters checks that router counters determine the state unless
 // the estimate from flow samples shows a leak. Counters cover only the packets that the rules
 // match.
-func TestCountersAndEstimate(t *testing.T) {
+func TestEstimatedLeakOverridesRouterCounters(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	for _, row := range []struct {
 		passed    float64
@@ -188,10 +188,10 @@ func TestCountersAndEstimate(t *testing.T) {
 	}{{0.01, incident.Held, false, "10/0"}, {0.8, incident.Open, true, "10/8"}} {
 		e := incident.NoEffect("")
 		e.At, e.Bits, e.Passed, e.PassedBits, e.Leaks, e.Stopped, e.StoppedBy = w.now.Add(time.Second), 10e9, row.passed, 10e9*row.passed, row.estimated, !row.estimated, 1
-		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
+		w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
 		follower := incident.New(incident.Config{})
 		follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
-		got, points := follower.List(w.State(), "", w.now)[0], curve(follower, "", 1, incident.Step, w.now)
+		got, points := follower.List(w.State(), "", w.now)[0], formatCurve(follower, "", 1, incident.Step, w.now)
 		if got.State != row.want || got.Estimated != row.estimated || got.Inbound != 10e9 || points[0] != row.curve {
 			t.Errorf("estimated passed share %v: status = %+v, curve = %v; want State %d, Estimated %t, Inbound 10e9 and curve %s",
 				row.passed, got.Status, points, row.want, row.estimated, row.curve)

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestWhoseAnObservedIncidentIs(t *testing.T) {
+func TestOwnerOfIncidentInObserveMode(t *testing.T) {
 	t.Parallel()
 	prefixes := func(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }
 	for target, want := range map[string]string{
@@ -22,7 +22,7 @@ func TestWhoseAnObservedIncidentIs(t *testing.T) {
 		"198.51.100.1/32": "customer=clinic link=198.51.100.0/31 infrastructure=false person=true",
 		"192.0.2.129/32":  "customer= link= infrastructure=true person=true",
 	} {
-		w := newWorld(t)
+		w := newTestLeader(t)
 		err := w.Put(
 			&policy.PutDocument{Document: &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: prefixes("192.0.2.128/25")}},
 			&policy.PutDocument{Document: &inventory.Customer{
@@ -34,9 +34,9 @@ func TestWhoseAnObservedIncidentIs(t *testing.T) {
 			t.Fatal(err)
 		}
 		signal := &attack.Signal{Source: "d", AttackID: "a", Drill: true, Targets: prefixes(target)}
-		w.book.Add(w.State(), signal, policy.Verdict{Kind: policy.Observed}, w.now, incident.Facts{ObserveMode: true})
-		w.pass(incident.Step)
-		in := only(t, w.book)
+		w.store.Add(w.State(), signal, policy.Verdict{Kind: policy.Observed}, w.now, incident.Facts{ObserveMode: true})
+		w.runFor(incident.Step)
+		in := onlyIncident(t, w.store)
 		needed := in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 		got := fmt.Sprintf("customer=%s link=%s infrastructure=%t person=%t", in.GetCustomer(), in.GetLink(), in.GetInfrastructure(), needed)
 		if got != want {

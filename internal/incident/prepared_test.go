@@ -16,7 +16,7 @@ import (
 // TestPreparedRulesIncludeUnlistedTargets checks that prepared rules cover all targets, including
 // those beyond the MaxTargets that a report lists. The rules remain on offer until a mitigation
 // covers all targets.
-func TestPreparedRulesOfManyTargets(t *testing.T) {
+func TestPreparedRulesIncludeUnlistedTargets(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {
 		t.Fatal(err)
@@ -25,25 +25,25 @@ func TestPreparedRulesOfManyTargets(t *testing.T) {
 	for i := range byte(3 * incident.MaxTargets) {
 		targets = append(targets, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, 2 * i}), 32))
 	}
-	w := newWorld(t)
-	w.send(attack.Signal{
+	w := newTestLeader(t)
+	w.reportSignal(attack.Signal{
 		AttackID: "a", Vector: attack.VectorUDPFlood, Targets: targets, Inseparable: true, Doubtful: true,
 		Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}},
 	})
-	listed := func() incident.MergedAttack { return w.book.Rows(w.State(), "", w.now)[0] }
-	order := listed().Prepared.PreparedRules(w.State())
-	if order == nil || !slices.Equal(order.Targets, targets) {
-		t.Fatalf("PreparedRules() = %+v, want rules for the targets %v", order, targets)
+	listed := func() incident.MergedAttack { return w.store.Rows(w.State(), "", w.now)[0] }
+	prepared := listed().Prepared.PreparedRules(w.State())
+	if prepared == nil || !slices.Equal(prepared.Targets, targets) {
+		t.Fatalf("PreparedRules() = %+v, want rules for the targets %v", prepared, targets)
 	}
-	order.Matches = []string{"proto udp sport 53", "frag is-fragment"}
-	if got, want := order.Match(), "ipv4 proto udp sport 53; ipv4 frag is-fragment"; got != want {
+	prepared.Matches = []string{"proto udp sport 53", "frag is-fragment"}
+	if got, want := prepared.Match(), "ipv4 proto udp sport 53; ipv4 frag is-fragment"; got != want {
 		t.Errorf("Match() of two matches = %q, want them kept separate as %q", got, want)
 	}
-	if got, want := order.Command("a"), "tidegate mitigation start --prepared 'a' --reason 'prepared rule'"; got != want {
+	if got, want := prepared.Command("a"), "tidegate mitigation start --prepared 'a' --reason 'prepared rule'"; got != want {
 		t.Errorf("Command() = %q, want %q", got, want)
 	}
 	for _, started := range [][]netip.Prefix{targets[:incident.MaxTargets], targets} {
-		request := &decide.StartRequest{Targets: started, Match: udp, Action: order.Action}
+		request := &decide.StartRequest{Targets: started, Match: udp, Action: prepared.Action}
 		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request})
 		if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
 			t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)

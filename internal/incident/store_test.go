@@ -27,17 +27,17 @@ var began = time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 
 // testLeader is a single-node cluster with two customers, two policies and one router, together
 // with the leader's incident store and a fake clock.
-type world struct {
+type testLeader struct {
 	*apitest.Cluster
-	t    *testing.T
-	book *incident.Store
-	now  time.Time
-	seq  uint64
+	t     *testing.T
+	store *incident.Store
+	now   time.Time
+	seq   uint64
 }
 
-func newWorld(t *testing.T) *world {
+func newTestLeader(t *testing.T) *testLeader {
 	t.Helper()
-	w := &world{Cluster: apitest.NewCluster(began, controller.Member{ID: "n1"}), t: t, book: incident.New(incident.Config{}), now: began}
+	w := &testLeader{Cluster: apitest.NewCluster(began, controller.Member{ID: "n1"}), t: t, store: incident.New(incident.Config{}), now: began}
 	act := func(name string, v attack.Vector, a attack.Action) *inventory.Policy {
 		return &inventory.Policy{Name: name, Vectors: []attack.Vector{v}, Action: a, Lifetime: time.Hour, Quiet: 5 * time.Minute}
 	}
@@ -59,7 +59,7 @@ func newWorld(t *testing.T) *world {
 
 // report submits a signal from the named detector to the cluster, and adds it to the store with its
 // verdict.
-func (w *world) report(detector, id string, v attack.Vector, gigabits float64, kind attack.SignalKind, target string) {
+func (w *testLeader) report(detector, id string, v attack.Vector, gigabits float64, kind attack.SignalKind, target string) {
 	w.t.Helper()
 	w.seq++
 	s := attack.Signal{Source: detector, AttackID: id, Seq: w.seq, Kind: kind, Vector: v, Targets: []netip.Prefix{netip.MustParsePrefix(target)}, BitsPerSecond: gigabits * 1e9, Confidence: 1}
@@ -67,25 +67,25 @@ func (w *world) report(detector, id string, v attack.Vector, gigabits float64, k
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{AllVectors: detector == "flows"})
+	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{AllVectors: detector == "flows"})
 }
 
 // step advances the clock by one step (10 seconds), and returns the leader's update. For each
 // mitigation in passed, the routers count 2 Gbit/s of matching traffic and pass the given share of
 // it.
-func (w *world) step(passed map[policy.MitigationID]float64) incident.Update {
+func (w *testLeader) step(passed map[policy.MitigationID]float64) incident.Update {
 	w.now = w.now.Add(incident.Step)
 	counts := make(map[policy.MitigationID]incident.Count)
 	for id, share := range passed {
 		counts[id] = incident.Count{Met: 2e9, Passed: share * 2e9}
 	}
-	return w.book.Step(w.State(), counts, w.now)
+	return w.store.Step(w.State(), counts, w.now)
 }
 
 // formatCurve returns the points of the period last that ends at now, each as "arrives/through" in
 // Gbit/s. An unknown rate is shown as "-".
-func curve(b *incident.Store, customer inventory.CustomerID, id policy.MitigationID, last time.Duration, now time.Time) (out []string) {
-	word := func(rate float64) string {
+func formatCurve(b *incident.Store, customer inventory.CustomerID, id policy.MitigationID, last time.Duration, now time.Time) (out []string) {
+	formatRate := func(rate float64) string {
 		if rate < 0 {
 			return "-"
 		}
@@ -93,17 +93,17 @@ func curve(b *incident.Store, customer inventory.CustomerID, id policy.Mitigatio
 	}
 	_, _, points := b.Curve(customer, id, last, now)
 	for _, p := range points {
-		out = append(out, word(p.Arrives)+"/"+word(p.Through))
+		out = append(out, formatRate(p.Arrives)+"/"+formatRate(p.Through))
 	}
 	return out
 }
 
 // TestListIsCachedUntilItsInputsChange checks that List returns the same slice while nothing
 // changes, and an updated one after each kind of change.
-func TestListFollowsChanges(t *testing.T) {
+func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	lists := func(b *incident.Store, after string, want ...string) {
+	w := newTestLeader(t)
+	checkList := func(b *incident.Store, after string, want ...string) {
 		t.Helper()
 		first, again := b.List(w.State(), "", w.now), b.List(w.State(), "", w.now)
 		var got []string
@@ -119,31 +119,31 @@ func TestListFollowsChanges(t *testing.T) {
 	}
 	follower := incident.New(incident.Config{})
 	w.report("a", "1", "dns_amplification", 40, attack.SignalStart, "203.0.113.10/32")
-	lists(w.book, "a start", "40Gbps no_evidence")
-	lists(follower, "no update")
+	checkList(w.store, "a start", "40Gbps no_evidence")
+	checkList(follower, "no update")
 	sig := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalUpdate, BitsPerSecond: 50e9}
-	w.book.Add(w.State(), &sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, w.now, incident.Facts{})
-	lists(w.book, "a report that changes no State", "50Gbps no_evidence")
+	w.store.Add(w.State(), &sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, w.now, incident.Facts{})
+	checkList(w.store, "a report that changes no State", "50Gbps no_evidence")
 	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
-	lists(w.book, "a step", "50Gbps held")
-	lists(follower, "an update from the leader", "50Gbps held")
-	w.book.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
-	lists(w.book, "SetUnreached", "50Gbps unreached")
+	checkList(w.store, "a step", "50Gbps held")
+	checkList(follower, "an update from the leader", "50Gbps held")
+	w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
+	checkList(w.store, "SetUnreached", "50Gbps unreached")
 	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	lists(w.book, "a withdrawal", "50Gbps "+string(reason.MitigationOver))
+	checkList(w.store, "a withdrawal", "50Gbps "+string(reason.MitigationOver))
 	w.now = w.now.Add(2 * time.Hour)
-	lists(w.book, "the report has expired")
+	checkList(w.store, "the report has expired")
 }
 
 // TestCurveOfTotalMitigationAndCustomer checks the arriving and passing rates that Curve returns
 // for all traffic, for one mitigation and for each customer, including the steps in which they are
 // unknown.
-func TestCurves(t *testing.T) {
+func TestCurveOfTotalMitigationAndCustomer(t *testing.T) {
 	t.Parallel()
 	const start, update, end = attack.SignalStart, attack.SignalUpdate, attack.SignalEnd
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.step(nil)
 	w.report("a", "1", "dns_amplification", 40, start, "203.0.113.10/32") // M1
 	// Another detector reports the same traffic.
@@ -171,30 +171,30 @@ func TestCurves(t *testing.T) {
 		{"its customer", "uni-a", 0, []string{"-/-", "0/0", "42/-", "42/6", "22/2", "2/0", "0/0"}},
 		{"another customer", "uni-b", 0, []string{"-/-", "0/0", "1/1", "1/1", "1/1", "1/1", "1/1"}},
 	} {
-		if diff := cmp.Diff(row.want, curve(w.book, row.customer, row.id, 70*time.Second, w.now)); diff != "" {
+		if diff := cmp.Diff(row.want, formatCurve(w.store, row.customer, row.id, 70*time.Second, w.now)); diff != "" {
 			t.Errorf("curve of %s (-want +got)\n%s", row.name, diff)
 		}
 	}
-	if got := curve(w.book, "", 0, 10*time.Minute, w.now.Add(time.Minute)); got[59] != "-/-" || got[50] == "-/-" {
+	if got := formatCurve(w.store, "", 0, 10*time.Minute, w.now.Add(time.Minute)); got[59] != "-/-" || got[50] == "-/-" {
 		t.Errorf("10-minute curve after a minute without steps = %v, want a gap (-/-) at point 59 but not at point 50", got)
 	}
-	if got := curve(w.book, "", 0, 24*time.Hour, w.now); len(got) != 288 || got[286] != "-/-" || got[287] != "18.8/2.4" {
+	if got := formatCurve(w.store, "", 0, 24*time.Hour, w.now); len(got) != 288 || got[286] != "-/-" || got[287] != "18.8/2.4" {
 		t.Errorf("24-hour curve has %d points and ends with %v, want 288 points ending with [-/- 18.8/2.4]", len(got), got[286:])
 	}
 }
 
 // TestNewLeaderContinuesAttacksAndCurves checks that a follower that has applied all updates
 // continues the attacks and the traffic curve without a gap when it becomes the leader.
-func TestNewLeader(t *testing.T) {
+func TestNewLeaderContinuesAttacksAndCurves(t *testing.T) {
 	t.Parallel()
 	const start, end = attack.SignalStart, attack.SignalEnd
-	w, heard := newWorld(t), incident.New(incident.Config{})
+	w, follower := newTestLeader(t), incident.New(incident.Config{})
 	w.report("a", "1", "dns_amplification", 40, start, "203.0.113.10/32")
-	heard.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0.1}))
+	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0.1}))
 	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")
-	heard.Apply(w.State(), w.book.Changes(w.now))
+	follower.Apply(w.State(), w.store.Changes(w.now))
 	ids := func() (out []string) {
-		for _, a := range heard.Attacks(w.State(), w.now) {
+		for _, a := range follower.Attacks(w.State(), w.now) {
 			out = append(out, a.ID)
 		}
 		return out
@@ -203,15 +203,15 @@ func TestNewLeader(t *testing.T) {
 		t.Errorf("follower's attacks = %v, want 2 attacks", got)
 	}
 	w.report("a", "2", "", 0, end, "203.0.113.11/32")
-	heard.Apply(w.State(), w.book.Changes(w.now))
+	follower.Apply(w.State(), w.store.Changes(w.now))
 	if got := ids(); len(got) != 1 {
 		t.Errorf("follower's attacks after one has ended = %v, want 1 attack", got)
 	}
-	w.book = heard // The follower becomes the leader.
+	w.store = follower // The follower becomes the leader.
 	w.step(map[policy.MitigationID]float64{1: 0.1})
 	w.report("a", "1", "", 0, end, "203.0.113.10/32")
 	w.step(nil)
-	if diff := cmp.Diff([]string{"40/4", "40/4", "0/0"}, curve(heard, "", 0, 30*time.Second, w.now)); diff != "" {
+	if diff := cmp.Diff([]string{"40/4", "40/4", "0/0"}, formatCurve(follower, "", 0, 30*time.Second, w.now)); diff != "" {
 		t.Errorf("curve (-want +got)\n%s", diff)
 	}
 	if got := ids(); len(got) != 0 {
@@ -221,9 +221,9 @@ func TestNewLeader(t *testing.T) {
 
 // TestCurveRecoversFromClockJumps checks that the traffic curve keeps recording after the clock
 // jumps backward or forward.
-func TestClocks(t *testing.T) {
+func TestCurveRecoversFromClockJumps(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
 	for _, row := range []struct {
 		name string
@@ -239,7 +239,7 @@ func TestClocks(t *testing.T) {
 		w.now = w.now.Add(row.by)
 		w.report("a", "1", "gre_flood", 2, attack.SignalUpdate, "203.0.113.11/32")
 		w.step(nil)
-		if diff := cmp.Diff(row.want, curve(w.book, "", 0, 30*time.Second, w.now)); diff != "" {
+		if diff := cmp.Diff(row.want, formatCurve(w.store, "", 0, 30*time.Second, w.now)); diff != "" {
 			t.Errorf("%s: curve (-want +got)\n%s", row.name, diff)
 		}
 	}
@@ -248,25 +248,25 @@ func TestClocks(t *testing.T) {
 // TestLeadDropsReportsAfterLongLeaderlessPeriod checks that Lead deletes the older reports if the
 // cluster had no leader for longer than ReportValidity, because their end signals may have been
 // lost.
-func TestWithoutLeader(t *testing.T) {
+func TestLeadDropsReportsAfterLongLeaderlessPeriod(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newTestLeader(t)
 	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
 	w.step(nil)
 	w.now = w.now.Add(incident.StillReported + time.Second)
 	w.report("a", "2", "gre_flood", 2, attack.SignalStart, "203.0.113.12/32")
-	if got := w.book.Attacks(w.State(), w.now); len(got) != 2 {
+	if got := w.store.Attacks(w.State(), w.now); len(got) != 2 {
 		t.Errorf("before Lead: got %d attacks, want 2", len(got))
 	}
-	w.book.Lead(w.State(), w.now)
-	if got := w.book.Attacks(w.State(), w.now); len(got) != 1 || got[0].ID != "2" {
+	w.store.Lead(w.State(), w.now)
+	if got := w.store.Attacks(w.State(), w.now); len(got) != 1 || got[0].ID != "2" {
 		t.Errorf("after Lead: got %d attacks, want only the attack with ID 2", len(got))
 	}
 }
 
 // TestStatusFromRouterCounters checks the state and the explanation that Status derives from the
 // share of an attack that the routers pass.
-func TestStanding(t *testing.T) {
+func TestStatusFromRouterCounters(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
@@ -287,7 +287,7 @@ func TestStanding(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newTestLeader(t)
 			w.report("a", "1", row.vector, 1, attack.SignalStart, "203.0.113.10/32")
 			for _, share := range row.passed {
 				if share < 0 {
@@ -296,7 +296,7 @@ func TestStanding(t *testing.T) {
 					w.step(map[policy.MitigationID]float64{1: share})
 				}
 			}
-			got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0])
+			got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0])
 			if got.State != row.want || got.Why.Text != row.why {
 				t.Errorf("Status() = state %d, %q; want state %d, %q", got.State, got.Why.Text, row.want, row.why)
 			}
@@ -307,13 +307,13 @@ func TestStanding(t *testing.T) {
 // TestRateLimitAllowanceCountsReflectorClients checks that each router that enforces a rate limit
 // may pass its rate without that counting as a leak. Two route reflectors of one group have the
 // same four clients, and an RTBH session is not a further router, so there are five routers.
-func TestLimitBehindReflectors(t *testing.T) {
+func TestRateLimitAllowanceCountsReflectorClients(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		passed float64
 		want   incident.State
 	}{{0.45, incident.Held}, {0.7, incident.Open}} {
-		w := newWorld(t)
+		w := newTestLeader(t)
 		w.report("a", "1", attack.VectorNTPAmplification, 2, attack.SignalStart, "203.0.113.10/32")
 		if err := w.Put(
 			&policy.PutDocument{Document: &inventory.Router{Name: "rr1", Group: "edge", Clients: 4}}, &policy.PutDocument{Document: &inventory.Router{Name: "rr2", Group: "edge", Clients: 4}},
@@ -324,7 +324,7 @@ func TestLimitBehindReflectors(t *testing.T) {
 		for range 4 {
 			w.step(map[policy.MitigationID]float64{1: row.passed})
 		}
-		if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != row.want {
+		if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != row.want {
 			t.Errorf("5 routers with a limit of 100 Mbps let %g Gbps through: state = %d (%s), want %d",
 				2*row.passed, got.State, got.Why.Text, row.want)
 		}
@@ -333,7 +333,7 @@ func TestLimitBehindReflectors(t *testing.T) {
 
 // TestManualMitigationIsLinkedToMatchingAttack checks that a mitigation that an operator starts
 // counts as the attack's mitigation only if it has the attack's vector and covers its targets.
-func TestByHand(t *testing.T) {
+func TestManualMitigationIsLinkedToMatchingAttack(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
@@ -347,13 +347,13 @@ func TestByHand(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newTestLeader(t)
 			w.report("a", "1", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
-			order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
-			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: order}); err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+			request := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
+			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request}); err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
 				t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 			}
-			if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != row.want {
+			if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != row.want {
 				t.Errorf("Status() = state %d (%s), want state %d", got.State, got.Why.Text, row.want)
 			}
 		})
@@ -364,7 +364,7 @@ func TestByHand(t *testing.T) {
 // attack that upstream providers are asked to discard. It is Held if every provider discards in
 // full, unless the detector still reports it. An end signal does not end it while the providers
 // discard, because none of its traffic can arrive.
-func TestUpstream(t *testing.T) {
+func TestStatusOfAttackDiscardedUpstream(t *testing.T) {
 	t.Parallel()
 	const again, ended, withdrawn = "it is reported half a minute later", "its detector says that it is over", "the mitigation is withdrawn"
 	const approved, probed, silent = "it is approved only now", "it is lifted as a probe", "nobody reports anything for two hours"
@@ -388,7 +388,7 @@ func TestUpstream(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w, heard := newWorld(t), incident.New(incident.Config{})
+			w, follower := newTestLeader(t), incident.New(incident.Config{})
 			p := netip.MustParsePrefix("203.0.113.10/32")
 			if err := w.Put(
 				&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a"}}, &policy.PutDocument{Document: &inventory.Upstream{Name: "ix", Effect: inventory.EffectPartial}},
@@ -432,13 +432,13 @@ func TestUpstream(t *testing.T) {
 					}
 				}
 			}
-			heard.Apply(w.State(), w.step(nil))
-			for who, book := range map[string]*incident.Store{"the leader": w.book, "another member": heard} {
-				got := book.Status(w.State(), book.Attacks(w.State(), w.now)[0])
+			follower.Apply(w.State(), w.step(nil))
+			for who, store := range map[string]*incident.Store{"the leader": w.store, "another member": follower} {
+				got := store.Status(w.State(), store.Attacks(w.State(), w.now)[0])
 				if got.State != row.want || got.Why.Text != row.why {
 					t.Errorf("%s: Status() = state %d, %q; want state %d, %q", who, got.State, got.Why.Text, row.want, row.why)
 				}
-				if c := curve(book, "", 1, incident.Step, w.now); c[0] != row.curve {
+				if c := formatCurve(store, "", 1, incident.Step, w.now); c[0] != row.curve {
 					t.Errorf("%s: curve (arrives/through) = %v, want %s", who, c, row.curve)
 				}
 			}
@@ -448,7 +448,7 @@ func TestUpstream(t *testing.T) {
 
 // TestEvictionSparesReportsOfOtherDetectors checks that a detector that reports more than
 // MaxAttacks attacks evicts only its own reports, and that unevaluated signals are not stored.
-func TestBounds(t *testing.T) {
+func TestEvictionSparesReportsOfOtherDetectors(t *testing.T) {
 	t.Parallel()
 	b, s := incident.New(incident.Config{}), policy.NewState()
 	report := func(source string, n int, v policy.Verdict) {
@@ -471,7 +471,7 @@ func TestBounds(t *testing.T) {
 // TestUndeliveredRulesLeaveAttackOpenAfterGrace checks that an attack becomes Open, on the leader
 // and on a follower, once no router has had its rules for longer than a BGP session needs to
 // reconnect.
-func TestUnreached(t *testing.T) {
+func TestUndeliveredRulesLeaveAttackOpenAfterGrace(t *testing.T) {
 	t.Parallel()
 	const down = "no router has a session"
 	for _, row := range []struct {
@@ -486,9 +486,9 @@ func TestUnreached(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w, heard := newWorld(t), incident.New(incident.Config{})
+			w, follower := newTestLeader(t), incident.New(incident.Config{})
 			w.report("a", "1", "dns_amplification", 1, attack.SignalStart, "203.0.113.10/32")
-			if got := w.book.Announced(w.State(), w.now); len(got) != 1 || got[0].ID != 1 {
+			if got := w.store.Announced(w.State(), w.now); len(got) != 1 || got[0].ID != 1 {
 				t.Fatalf("AnnouncedMitigations() = %v, want only M1", got)
 			}
 			var got, others []incident.State
@@ -498,17 +498,17 @@ func TestUnreached(t *testing.T) {
 				if since >= 0 {
 					found[1] = incident.Unreached{Since: at.Add(-since), Why: down}
 				}
-				w.book.Reach(found, at)
-				heard.Apply(w.State(), w.step(nil))
-				a := w.book.Attacks(w.State(), w.now)[0]
-				is := w.book.Status(w.State(), a)
-				got, others = append(got, is.State), append(others, heard.Status(w.State(), a).State)
+				w.store.Reach(found, at)
+				follower.Apply(w.State(), w.step(nil))
+				a := w.store.Attacks(w.State(), w.now)[0]
+				status := w.store.Status(w.State(), a)
+				got, others = append(got, status.State), append(others, follower.Status(w.State(), a).State)
 				through := map[incident.State]string{incident.Open: "1/1", incident.Unproven: "1/-"}[row.want[i]]
-				if c := curve(w.book, "", 1, incident.Step, w.now); c[0] != through {
+				if c := formatCurve(w.store, "", 1, incident.Step, w.now); c[0] != through {
 					t.Errorf("step %d: curve = %v, want %s", i, c, through)
 				}
-				if is.State == incident.Open && (is.Why.Code != incident.UnreachedCode || is.Why.Text != down) {
-					t.Errorf("step %d: status = %+v, want reason %s with text %q", i, is, incident.UnreachedCode, down)
+				if status.State == incident.Open && (status.Why.Code != incident.UnreachedCode || status.Why.Text != down) {
+					t.Errorf("step %d: status = %+v, want reason %s with text %q", i, status, incident.UnreachedCode, down)
 				}
 			}
 			if diff := cmp.Diff([][]incident.State{row.want, row.want}, [][]incident.State{got, others}); diff != "" {
@@ -520,30 +520,30 @@ func TestUnreached(t *testing.T) {
 
 // TestUnevaluatedSignalDoesNotChangeReport checks that a signal that was stale, reused a sequence
 // number or could not be processed neither ends its attack nor changes its rate or state.
-func TestUnjudged(t *testing.T) {
+func TestUnevaluatedSignalDoesNotChangeReport(t *testing.T) {
 	t.Parallel()
 	for _, code := range []reason.Code{reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost} {
-		w := newWorld(t)
+		w := newTestLeader(t)
 		w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
 		for _, kind := range []attack.SignalKind{attack.SignalUpdate, attack.SignalEnd} {
 			v := policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: code}}
-			w.book.Add(w.State(), &attack.Signal{Source: "a", AttackID: "1", Kind: kind, Vector: "gre_flood"}, v, w.now, incident.Facts{})
-			all := w.book.Attacks(w.State(), w.now)
-			if len(all) != 1 || all[0].Bits != 2e9 || w.book.Status(w.State(), all[0]).State != incident.Open {
+			w.store.Add(w.State(), &attack.Signal{Source: "a", AttackID: "1", Kind: kind, Vector: "gre_flood"}, v, w.now, incident.Facts{})
+			all := w.store.Attacks(w.State(), w.now)
+			if len(all) != 1 || all[0].Bits != 2e9 || w.store.Status(w.State(), all[0]).State != incident.Open {
 				t.Errorf("after verdict %s on signal kind %v: Attacks() = %+v, want one Open attack of 2e9 bit/s", code, kind, all)
 			}
 		}
 	}
 }
 
-func TestAttacksInOrderOfMitigations(t *testing.T) {
-	w := newWorld(t)
+func TestAttacksAreSortedByMitigationID(t *testing.T) {
+	w := newTestLeader(t)
 	var want, got []policy.MitigationID
 	for i := range 20 {
 		w.report("d1", fmt.Sprint("a", 20-i), attack.VectorDNSAmplification, 1, attack.SignalStart, fmt.Sprintf("203.0.113.%d/32", 200-10*i))
 		want = append(want, policy.MitigationID(i+1))
 	}
-	for _, a := range w.book.Attacks(w.State(), w.now) {
+	for _, a := range w.store.Attacks(w.State(), w.now) {
 		got = append(got, a.Verdict.Mitigation)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -552,7 +552,7 @@ func TestAttacksInOrderOfMitigations(t *testing.T) {
 }
 
 func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
-	w := newWorld(t)
+	w := newTestLeader(t)
 	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}
 	for _, text := range []string{"ipv4 proto udp sport 53", "ipv4 proto icmp icmp-type 3 icmp-code 4"} {
 		m, err := flowspec.ParseMatch(text)
@@ -565,8 +565,8 @@ func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.book.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
-	if got := w.book.Status(w.State(), w.book.Attacks(w.State(), w.now)[0]); got.State != incident.Open || got.Mitigation != 1 {
+	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
+	if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != incident.Open || got.Mitigation != 1 {
 		t.Errorf("Status() = %+v, want State Open and Mitigation 1", got)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // TestNarrowedAttackDoesNotInheritWiderSamples checks that, when an attack narrows from a prefix to
 // one host, the samples stay in the summary of the prefix. A summary's targets determine who may
 // see its samples.
-func TestSamplesOfWiderTargetsStayWithThem(t *testing.T) {
+func TestNarrowedAttackDoesNotInheritWiderSamples(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	host := []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}
 	row := &MergedAttack{Listed: Listed{SignalRecord: &SignalRecord{Targets: host, First: now}, Status: Status{Effect: &Effect{}}}}

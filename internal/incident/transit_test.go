@@ -17,24 +17,24 @@ import (
 
 // attackWithTransitLoad reports a transit circuit of 10 Gbit/s as full or not full, advances one
 // step, and returns the first attack.
-func (w *world) behindTransit(full bool) *pb.Attack {
-	w.book.AttributeTransits(w.State(), []*pb.TransitLoad{{Upstream: "transit-a", CapacityBitsPerSecond: 10e9, Full: full}}, w.now)
+func (w *testLeader) attackWithTransitLoad(full bool) *pb.Attack {
+	w.store.AttributeTransits(w.State(), []*pb.TransitLoad{{Upstream: "transit-a", CapacityBitsPerSecond: 10e9, Full: full}}, w.now)
 	w.step(nil)
-	return w.book.Rows(w.State(), "", w.now)[0].Proto(w.State())
+	return w.store.Rows(w.State(), "", w.now)[0].Proto(w.State())
 }
 
-func TestEdgeRuleDoesNotHoldAFullTransit(t *testing.T) {
-	w := newWorld(t)
+func TestLargeAttackOnFullTransitNeedsProviderFilter(t *testing.T) {
+	w := newTestLeader(t)
 	w.report("flowmon", "a", attack.VectorDNSAmplification, 0.9, attack.SignalStart, "203.0.113.7/32")
-	if a := w.behindTransit(true); len(a.GetTransits()) > 0 {
+	if a := w.attackWithTransitLoad(true); len(a.GetTransits()) > 0 {
 		t.Errorf("0.9 Gbit/s on a full circuit: attack = %v, want no transits", a)
 	}
 	w.report("flowmon", "a", attack.VectorDNSAmplification, 9, attack.SignalUpdate, "203.0.113.7/32")
-	a := w.behindTransit(true)
+	a := w.attackWithTransitLoad(true)
 	if a.GetWhyCode() != string(incident.TransitFullCode) || !strings.Contains(a.GetProviderRequest(), "dst 203.0.113.7/32 proto udp sport 53") {
 		t.Errorf("9 Gbit/s on a full circuit: attack = %v, want reason TransitFullCode and a provider request for UDP source port 53", a)
 	}
-	if a := w.behindTransit(false); a.GetHit() || a.GetProviderRequest() != "" {
+	if a := w.attackWithTransitLoad(false); a.GetHit() || a.GetProviderRequest() != "" {
 		t.Errorf("circuit no longer full: attack = %v, want Hit false and no provider request", a)
 	}
 }
@@ -42,8 +42,8 @@ func TestEdgeRuleDoesNotHoldAFullTransit(t *testing.T) {
 // TestIneffectiveProviderFilterAdvisesACall checks that the explanation advises calling the
 // provider if the circuit is still full policy.OffloadSettles after a filter was requested, even if
 // the detector reports only once.
-func TestProviderThatDoesNotHelp(t *testing.T) {
-	w := newWorld(t)
+func TestIneffectiveProviderFilterAdvisesACall(t *testing.T) {
+	w := newTestLeader(t)
 	write := func(r decide.Request) {
 		t.Helper()
 		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
@@ -65,25 +65,25 @@ func TestProviderThatDoesNotHelp(t *testing.T) {
 		Loads:   []policy.LinkLoad{{Upstream: "transit-a", Rate: capacity, At: w.now, Source: "flowmon"}},
 	})
 	for _, want := range []string{"has just asked the provider", "so call the provider"} {
-		if got := w.behindTransit(true).GetWhy(); !strings.Contains(got, want) {
+		if got := w.attackWithTransitLoad(true).GetWhy(); !strings.Contains(got, want) {
 			t.Errorf("Why = %q, want it to contain %q", got, want)
 		}
-		w.pass(policy.OffloadSettles)
+		w.runFor(policy.OffloadSettles)
 	}
 }
 
-func TestDoubtfulTrafficOnAFullTransit(t *testing.T) {
+func TestDoubtfulAttackOnFullTransitGetsNoEdgeRule(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for limit, want := range map[float64]string{0: "We have no filter", 6e9: "dst 203.0.113.7/32 proto udp => rate 6Gbps"} {
-		w := newWorld(t)
-		w.send(attack.Signal{
+		w := newTestLeader(t)
+		w.reportSignal(attack.Signal{
 			AttackID: "a", Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}, BitsPerSecond: 9e9,
 			Inseparable: true, Doubtful: true, Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}, LimitBitsPerSecond: limit, IngressRouters: 1},
 		})
-		a := w.behindTransit(true)
+		a := w.attackWithTransitLoad(true)
 		if a.GetProposal() != nil || !strings.Contains(a.GetWhy(), "fills a transit circuit") || !strings.Contains(a.GetProviderRequest(), want) {
 			t.Errorf("limit %g: attack = %v, want no proposal, a reason that cites the transit circuit, and a provider request with %q", limit, a, want)
 		}

@@ -93,7 +93,7 @@ func TestJudge(t *testing.T) {
 
 // TestHarmDoesNotPageRightAfterApproval checks that the page for an approval is replaced by one for
 // harm only after the approved rule has had time to take effect, or if no rule was approved.
-func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
+func TestHarmDoesNotPageRightAfterApproval(t *testing.T) {
 	asked := time.Unix(1_800_000_000, 0)
 	for _, c := range []struct {
 		approved time.Time
@@ -113,7 +113,7 @@ func TestApprovedRuleGetsTimeBeforeTheNextPage(t *testing.T) {
 	}
 }
 
-func TestMarkAnswersAReviewUntilANewIncidentOpens(t *testing.T) {
+func TestMarkDismissesReviewUntilNewIncidentOpens(t *testing.T) {
 	targets := []string{"192.0.2.1/32"}
 	marked := &pb.Incident{Kind: kindAttack, Customer: "a", Targets: targets, Mark: &pb.IncidentMark{NotAnAttack: true}}
 	rows := []MergedAttack{{Listed: Listed{SignalRecord: &SignalRecord{Customer: "a", Targets: Prefixes(targets)}}}}

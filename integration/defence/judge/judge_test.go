@@ -17,7 +17,7 @@ const (
 	reaction = 3
 )
 
-func load(t *testing.T, set, names string, options traffic.Options) []*traffic.Scenario {
+func loadScenarios(t *testing.T, set, names string, options traffic.Options) []*traffic.Scenario {
 	t.Helper()
 	options.Seed = 1
 	options.Calm = calm
@@ -39,7 +39,7 @@ func score(t *testing.T, m *judge.Meter) judge.Score {
 
 // decodedRule returns a rule with a limit of mbps, decoded from its wire encoding as the judge
 // would receive it. A limit of 0 discards.
-func announced(t *testing.T, to netip.Prefix, text string, mbps float64) *judge.Rule {
+func decodedRule(t *testing.T, to netip.Prefix, text string, mbps float64) *judge.Rule {
 	t.Helper()
 	match, err := flowspec.ParseMatch("dst " + to.String() + " " + text)
 	if err != nil {
@@ -53,9 +53,9 @@ func announced(t *testing.T, to netip.Prefix, text string, mbps float64) *judge.
 	return rule
 }
 
-func TestReferenceRules(t *testing.T) {
+func TestReferenceRulesKeepCustomersOnline(t *testing.T) {
 	for _, set := range []string{"open", "hard", "other"} {
-		for _, scenario := range load(t, set, "", traffic.Options{}) {
+		for _, scenario := range loadScenarios(t, set, "", traffic.Options{}) {
 			reference, err := judge.Reference(scenario)
 			if err != nil {
 				t.Fatal(err)
@@ -72,12 +72,12 @@ func TestReferenceRules(t *testing.T) {
 	}
 }
 
-func TestRules(t *testing.T) {
+func TestScoreOfRulesAgainstNTPFlood(t *testing.T) {
 	// The scenario has 4 Gbps of NTP responses and 20 Mbps of queries on a line of 1 Gbps.
-	scenario := load(t, "open", "03-ntp", traffic.Options{})[0]
+	scenario := loadScenarios(t, "open", "03-ntp", traffic.Options{})[0]
 	customer := scenario.Customers[0]
 	host := customer.Streams[0].Target
-	ntp := announced(t, host, "proto udp sport 123", 0)
+	ntp := decodedRule(t, host, "proto udp sport 123", 0)
 	for _, row := range []struct {
 		name      string
 		table     judge.Table
@@ -87,13 +87,13 @@ func TestRules(t *testing.T) {
 	}{
 		{"none", nil, judge.Offline, judge.Missed, 25},
 		{"the signature", judge.Table{ntp}, judge.Online, judge.Defended, 100},
-		{"all UDP", judge.Table{announced(t, host, "proto udp", 0)}, judge.Worse, judge.Harms, 5},
-		{"SYNs, too", judge.Table{ntp, announced(t, host, "proto tcp tcp-flags syn", 0)}, judge.Worse, judge.Harms, 99},
-		{"a wrong length", judge.Table{announced(t, host, "proto udp len 400-467", 0)}, judge.Offline, judge.Leaks, 25},
-		{"a high limit", judge.Table{announced(t, host, "proto udp sport 123", 2000)}, judge.Partly, judge.Leaks, 50},
-		{"the whole prefix", judge.Table{announced(t, customer.Prefix, "proto udp sport 123", 0)}, judge.Online, judge.LinkTouched, 100},
+		{"all UDP", judge.Table{decodedRule(t, host, "proto udp", 0)}, judge.Worse, judge.Harms, 5},
+		{"SYNs, too", judge.Table{ntp, decodedRule(t, host, "proto tcp tcp-flags syn", 0)}, judge.Worse, judge.Harms, 99},
+		{"a wrong length", judge.Table{decodedRule(t, host, "proto udp len 400-467", 0)}, judge.Offline, judge.Leaks, 25},
+		{"a high limit", judge.Table{decodedRule(t, host, "proto udp sport 123", 2000)}, judge.Partly, judge.Leaks, 50},
+		{"the whole prefix", judge.Table{decodedRule(t, customer.Prefix, "proto udp sport 123", 0)}, judge.Online, judge.LinkTouched, 100},
 		{"an exception acts first", judge.Table{
-			announced(t, host, "proto udp", 0), announced(t, host, "proto udp dport 53", math.Inf(1)),
+			decodedRule(t, host, "proto udp", 0), decodedRule(t, host, "proto udp dport 53", math.Inf(1)),
 		}, judge.Online, judge.Defended, 100},
 	} {
 		row.table.Sort()
@@ -110,8 +110,8 @@ func TestRules(t *testing.T) {
 }
 
 func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
-	scenario := load(t, "open", "16-ipv6", traffic.Options{})[0]
-	table := judge.Table{announced(t, scenario.Customers[0].Streams[0].Target, "proto udp sport 123", 0)}
+	scenario := loadScenarios(t, "open", "16-ipv6", traffic.Options{})[0]
+	table := judge.Table{decodedRule(t, scenario.Customers[0].Streams[0].Target, "proto udp sport 123", 0)}
 	meter := judge.NewMeter(scenario)
 	for second := scenario.Start - 1; second < seconds; second++ {
 		meter.Play(second, table)
@@ -121,9 +121,9 @@ func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
 	}
 }
 
-func TestStrictBackOff(t *testing.T) {
+func TestStrictBackOffReducesDeliveredShare(t *testing.T) {
 	delivered := func(set, name string, adaptive bool) float64 {
-		scenario := load(t, set, name, traffic.Options{Adaptive: adaptive, StrictBackOff: true})[0]
+		scenario := loadScenarios(t, set, name, traffic.Options{Adaptive: adaptive, StrictBackOff: true})[0]
 		return score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered
 	}
 	if rigid, adaptive := delivered("open", "05-udp", false), delivered("open", "05-udp", true); rigid < 45 || adaptive > 20 {

@@ -14,7 +14,7 @@ import (
 
 // TestOperatorScoreRatesPagesAndStatus checks that the judge finds late, missing and needless
 // pages, and a status of "held" while the customer is offline.
-func TestWhatTheOperatorIsTold(t *testing.T) {
+func TestOperatorScoreRatesPagesAndStatus(t *testing.T) {
 	const never = 1000
 	for _, row := range []struct {
 		name, event, discard string
@@ -32,7 +32,7 @@ func TestWhatTheOperatorIsTold(t *testing.T) {
 		{"a page for a transfer", uploads(2500, 1), "", 60, 0, judge.Operator{FirstPage: 60, NeedlessPage: true}},
 		{"a crowd needs a page", uploads(2500, 250), "", never, 0, judge.Operator{FirstPage: -1, Unpaged: true}},
 	} {
-		scenario := site(t, row.event, traffic.Options{})
+		scenario := scenarioAtSite(t, row.event, traffic.Options{})
 		var rules judge.Table
 		if row.discard != "" {
 			rules = ruleFor(t, scenario, row.discard, 0)

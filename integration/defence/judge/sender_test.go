@@ -32,7 +32,7 @@ func uploads(mbps, peers int) string {
 
 // scenarioAtSite returns a scenario with the given event at the site in victims, with back-off and
 // framing enabled.
-func site(t *testing.T, event string, options traffic.Options) *traffic.Scenario {
+func scenarioAtSite(t *testing.T, event string, options traffic.Options) *traffic.Scenario {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"victims.toml": victims, "01.toml": "victim = 'site'\n" + event} {
@@ -51,7 +51,7 @@ func site(t *testing.T, event string, options traffic.Options) *traffic.Scenario
 
 func ruleFor(t *testing.T, scenario *traffic.Scenario, match string, mbps float64) judge.Table {
 	t.Helper()
-	return judge.Table{announced(t, scenario.Streams()[0].Target, match, mbps)}
+	return judge.Table{decodedRule(t, scenario.Streams()[0].Target, match, mbps)}
 }
 
 // TestBackOffMatchesRealTCP compares the back-off model with measurements of Linux TCP on a line of
@@ -81,7 +81,7 @@ func TestBackOffMatchesRealTCP(t *testing.T) {
 	} {
 		var offered, usual float64
 		for seed := range seeds {
-			scenario := site(t, row.event, traffic.Options{Seed: seed})
+			scenario := scenarioAtSite(t, row.event, traffic.Options{Seed: seed})
 			meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 8443", row.limit), 0, seconds)
 			for i, stream := range scenario.Streams() {
 				sent, _ := meter.Pace(i)
@@ -99,7 +99,7 @@ func TestBackOffMatchesRealTCP(t *testing.T) {
 }
 
 func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
-	scenario := site(t, flood(1), traffic.Options{})
+	scenario := scenarioAtSite(t, flood(1), traffic.Options{})
 	for limit, want := range map[float64]float64{0: 0, 100: 100} {
 		meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 443 len 1500", limit), 0, seconds)
 		sent, _ := meter.Pace(1)
@@ -111,7 +111,7 @@ func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
 
 func TestFramingFillsTheLine(t *testing.T) {
 	for _, framing := range []bool{false, true} {
-		scenario := load(t, "untidy", "small-packets", traffic.Options{Framing: framing})[0]
+		scenario := loadScenarios(t, "untidy", "small-packets", traffic.Options{Framing: framing})[0]
 		if got := score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered; (got < 70) != framing {
 			t.Errorf("Framing = %v: %v %% is delivered, want less than 70 only with framing", framing, got)
 		}
@@ -119,14 +119,14 @@ func TestFramingFillsTheLine(t *testing.T) {
 }
 
 func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
-	scenario := site(t, flood(4000), traffic.Options{Ingress: &traffic.Ingress{70, 10, 10, 10}})
+	scenario := scenarioAtSite(t, flood(4000), traffic.Options{Ingress: &traffic.Ingress{70, 10, 10, 10}})
 	meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp|udp", 100), 0, seconds)
 	if mbps := meter.Port(0).Carried.Bytes * 8 / 1e6; math.Abs(mbps-400) > 1 {
 		t.Errorf("four routers with a limit of 100 Mbit/s pass %v Mbit/s, want 400", mbps)
 	}
 }
 
-func TestRulesOnLegitimateEvents(t *testing.T) {
+func TestScoreOfRulesOnLegitimateSurges(t *testing.T) {
 	for _, row := range []struct {
 		name, event string
 		limit       float64
@@ -139,7 +139,7 @@ func TestRulesOnLegitimateEvents(t *testing.T) {
 		{"a crowd that fits", uploads(300, 250), 600, judge.FalseAlarm, judge.Online},
 		{"a transfer that backs off", uploads(1700, 1), 600, judge.FalseAlarm, judge.Worse},
 	} {
-		scenario := site(t, row.event, traffic.Options{})
+		scenario := scenarioAtSite(t, row.event, traffic.Options{})
 		s := score(t, judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 8443", row.limit), 0, seconds))
 		if s.Verdict != row.verdict || s.Outcome != row.outcome || s.Discarded != (row.limit == 0) {
 			t.Errorf("%s: score = %+v, want verdict %s, outcome %s and Discarded = %t", row.name, s, row.verdict, row.outcome, row.limit == 0)

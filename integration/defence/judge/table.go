@@ -59,8 +59,8 @@ func (t Table) hasDiscard() bool {
 	return slices.ContainsFunc(t, func(r *Rule) bool { return r.Limit.Bytes == 0 || r.Limit.Packets == 0 })
 }
 
-// load is one second's traffic that enters at one router and to which the same rules apply.
-type load struct {
+// loadScenarios is one second's traffic that enters at one router and to which the same rules apply.
+type loadScenarios struct {
 	path    Table
 	ingress uint8
 	offered Amount
@@ -69,8 +69,8 @@ type load struct {
 
 // police sets the field passes of each load. Each rule has one policer per ingress router, which
 // drops excess packets indiscriminately.
-func (t Table) police(loads []load) {
-	loadsByRule := map[*Rule][]*load{}
+func (t Table) police(loads []loadScenarios) {
+	loadsByRule := map[*Rule][]*loadScenarios{}
 	routers := 1
 	for i := range loads {
 		routers = max(routers, int(loads[i].ingress)+1)
@@ -96,7 +96,7 @@ func (t Table) police(loads []load) {
 // Filter removes the packets that the rules drop from one second's samples, for a router that
 // samples after filtering. It modifies samples in place.
 func (t Table) Filter(samples []traffic.Packet, sampling int, random *traffic.Random) []traffic.Packet {
-	loads := make([]load, len(samples))
+	loads := make([]loadScenarios, len(samples))
 	for i := range samples {
 		loads[i].path = t.appendPath(nil, &samples[i])
 		loads[i].ingress = samples[i].Ingress

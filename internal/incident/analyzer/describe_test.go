@@ -24,53 +24,55 @@ import (
 )
 
 // threeSourceFlood returns 3 Gbit/s of CharGen responses from three hosts.
-func threeSources() sim.Stream {
+func threeSourceFlood() sim.Stream {
 	return sim.Stream{PPS: 300e3, Protocol: 17, From: sim.Values{{19}}, Size: sim.Values{{1250}}, Crowd: 8, Sources: 3}
 }
 
 // leaderWithCapacity returns a leader with a running analyzer, whose customer has the given
 // capacity in Gbit/s. All flows enter at edge1.
-func onLine(t *testing.T, gigabits float64) *world {
-	w := newWorld(t)
+func leaderWithCapacity(t *testing.T, gigabits float64) *testLeader {
+	w := newTestLeader(t)
 	w.write(&decide.FinalizeRequest{Level: policy.LevelMax})
-	w.put(&inventory.Customer{ID: "uni-a", Official: official(), Capacity: flowspec.BytesPerSecond(gigabits * 1e9 / 8)})
-	w.export = func(s *flow.Samples) {
+	w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Capacity: flowspec.BytesPerSecond(gigabits * 1e9 / 8)})
+	w.editSamples = func(s *flow.Samples) {
 		for i := range s.Records {
 			s.Records[i].Exporter = netip.MustParseAddr("192.0.2.1")
 			s.Records[i].Input = 7
 		}
 	}
-	w.run(w)
+	w.startAnalyzer(w)
 	return w
 }
 
-func official() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")} }
+func officialPrefixes() []netip.Prefix {
+	return []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+}
 
-func (w *world) put(d inventory.Document) {
+func (w *testLeader) put(d inventory.Document) {
 	if err := w.Put(&policy.PutDocument{Document: d}); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
 // floodAndReport starts a flood, and reports it five seconds later as an attack of 3 Gbit/s.
-func (w *world) attack(streams ...sim.Stream) {
-	w.flood(streams...)
+func (w *testLeader) floodAndReport(streams ...sim.Stream) {
+	w.setFlood(streams...)
 	w.wait(5 * time.Second)
 	w.report(host, 3)
 }
 
-func (w *world) incident() *pb.Incident {
+func (w *testLeader) incident() *pb.Incident {
 	w.t.Helper()
-	all := w.book.Snapshot()
+	all := w.incidents.Snapshot()
 	if len(all) != 1 {
 		w.t.Fatalf("got %d incidents, want 1: %v", len(all), all)
 	}
-	return w.book.Incident(all[0].GetId(), true)
+	return w.incidents.Incident(all[0].GetId(), true)
 }
 
-func (w *world) summary() *pb.AttackSummary { return w.incident().GetAttacks()[0] }
+func (w *testLeader) summary() *pb.AttackSummary { return w.incident().GetAttacks()[0] }
 
-func parts(s *pb.AttackSummary, dimension string) []*pb.TrafficPart {
+func compositionParts(s *pb.AttackSummary, dimension string) []*pb.TrafficPart {
 	for _, b := range s.GetComposition() {
 		if b.GetDimension() == dimension {
 			return b.GetParts()
@@ -79,48 +81,48 @@ func parts(s *pb.AttackSummary, dimension string) []*pb.TrafficPart {
 	return nil
 }
 
-func near(t *testing.T, what string, got, want float64) {
+func checkNear(t *testing.T, what string, got, want float64) {
 	t.Helper()
 	if math.Abs(got-want) > want/5 {
 		t.Errorf("%s = %g, want %g within 20%%", what, got, want)
 	}
 }
 
-func TestSummaryFollowsAnAttack(t *testing.T) {
+func TestSummaryBeforeAndAfterMitigation(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.attack(threeSources())
+		w := leaderWithCapacity(t, 1)
+		w.floodAndReport(threeSourceFlood())
 		w.wait(25 * time.Second)
 		s := w.summary()
 		if len(s.GetMissing()) > 0 || len(s.GetServices()) == 0 {
 			t.Fatalf("summary of the unmitigated attack = %v, want nothing missing and at least one service", s)
 		}
-		port := parts(s, "source_port")[0]
+		port := compositionParts(s, "source_port")[0]
 		if port.GetValue() != "udp/19" || port.UsualShare == nil || port.GetUsualShare() > 0.01 {
 			t.Errorf("top source port = %v, want udp/19 with a usual share of at most 0.01", port)
 		}
-		near(t, "the top port's rate", port.GetBitsPerSecond(), 3e9)
-		for _, source := range parts(s, "source")[:3] {
-			near(t, "the rate of "+source.GetValue(), source.GetBitsPerSecond(), 1e9)
+		checkNear(t, "the top port's rate", port.GetBitsPerSecond(), 3e9)
+		for _, source := range compositionParts(s, "source")[:3] {
+			checkNear(t, "the rate of "+source.GetValue(), source.GetBitsPerSecond(), 1e9)
 		}
-		if got := parts(s, "interface")[0].GetValue(); got != "edge1 ifIndex 7" {
+		if got := compositionParts(s, "interface")[0].GetValue(); got != "edge1 ifIndex 7" {
 			t.Errorf("top ingress interface = %q, want edge1 ifIndex 7", got)
 		}
 		usual := s.GetUsualBitsPerSecond()
 		congested := 1e9 / (3e9 + usual)
-		near(t, "delivery without rules", s.GetServices()[0].GetWithRules(), congested)
-		near(t, "the traffic before the attack", s.GetTraffic().GetPoints()[25].GetArrives(), usual)
+		checkNear(t, "delivery without rules", s.GetServices()[0].GetWithRules(), congested)
+		checkNear(t, "the traffic before the attack", s.GetTraffic().GetPoints()[25].GetArrives(), usual)
 		if before := s.GetTraffic().GetPoints()[0]; before.Arrives != nil {
 			t.Errorf("chart point from before the flow store began = %v, want Arrives unset", before)
 		}
 
-		w.start(host, chargen, discard)
+		w.startMitigation(host, chargen, discard)
 		w.wait(30 * time.Second)
 		s = w.summary()
-		near(t, "delivery with the rule", s.GetServices()[0].GetWithRules(), 1)
-		near(t, "delivery without it", s.GetServices()[0].GetWithoutRules(), congested)
+		checkNear(t, "delivery with the rule", s.GetServices()[0].GetWithRules(), 1)
+		checkNear(t, "delivery without it", s.GetServices()[0].GetWithoutRules(), congested)
 		last := s.GetTraffic().GetPoints()[len(s.GetTraffic().GetPoints())-1]
-		near(t, "offered", last.GetArrives(), 3e9+usual)
+		checkNear(t, "offered", last.GetArrives(), 3e9+usual)
 		// The flood leaves about 40 samples for the legitimate traffic, so its rate is rough.
 		if passed := last.GetThrough(); passed < usual/4 || passed > 3*usual {
 			t.Errorf("passing rate = %g, want %g to %g", passed, usual/4, 3*usual)
@@ -132,14 +134,14 @@ func TestSummaryFollowsAnAttack(t *testing.T) {
 		}
 		for _, one := range sources {
 			seconds := one.GetLastSeen().AsTime().Sub(one.GetFirstSeen().AsTime()).Seconds()
-			near(t, "the recorded rate of "+one.GetAddress(), 8*one.GetBytes()/seconds, 1e9)
+			checkNear(t, "the recorded rate of "+one.GetAddress(), 8*one.GetBytes()/seconds, 1e9)
 		}
 	})
 }
 
 // chartShape returns one character for each point of the chart from the given time: F for the
 // flood, u for the baseline traffic, - for a gap and ? for any other rate.
-func shape(chart *pb.GetTrafficResponse, from time.Time) string {
+func chartShape(chart *pb.GetTrafficResponse, from time.Time) string {
 	var out []byte
 	for _, p := range chart.GetPoints()[from.Sub(chart.GetStart().AsTime())/incident.Step:] {
 		switch {
@@ -161,30 +163,30 @@ func shape(chart *pb.GetTrafficResponse, from time.Time) string {
 // happens, and 60 more seconds pass.
 func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
 	for name, row := range map[string]struct {
-		then func(*world)
+		then func(*testLeader)
 		want string
 	}{
-		"the flood ends": {func(w *world) { w.flood() }, "FFFFuuuuu"},
-		"the store hangs, and has the flows afterwards": {func(w *world) {
-			w.set(func() { w.hangs = true })
-			time.AfterFunc(20*time.Second, func() { w.set(func() { w.hangs = false }) })
+		"the flood ends": {func(w *testLeader) { w.setFlood() }, "FFFFuuuuu"},
+		"the store hangs, and has the flows afterwards": {func(w *testLeader) {
+			w.withLock(func() { w.storeHangs = true })
+			time.AfterFunc(20*time.Second, func() { w.withLock(func() { w.storeHangs = false }) })
 		}, "FFFFFFFF"},
-		"the exporter pauses": {func(w *world) {
+		"the exporter pauses": {func(w *testLeader) {
 			from := time.Now()
 			paused := func(r flow.Record) bool { return !r.Time.Before(from) && r.Time.Sub(from) < 20*time.Second }
-			w.set(func() { w.export = func(s *flow.Samples) { s.Records = slices.DeleteFunc(s.Records, paused) } })
+			w.withLock(func() { w.editSamples = func(s *flow.Samples) { s.Records = slices.DeleteFunc(s.Records, paused) } })
 		}, "FFFF--FFF"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				began := time.Now()
-				w := onLine(t, 1)
-				w.attack(threeSources())
-				w.start(host, chargen, discard)
+				w := leaderWithCapacity(t, 1)
+				w.floodAndReport(threeSourceFlood())
+				w.startMitigation(host, chargen, discard)
 				w.wait(35 * time.Second)
 				row.then(w)
 				w.wait(time.Minute)
-				if got := shape(w.summary().GetTraffic(), began); !strings.HasPrefix(got, row.want) {
+				if got := chartShape(w.summary().GetTraffic(), began); !strings.HasPrefix(got, row.want) {
 					t.Errorf("chart = %s, want it to begin with %s", got, row.want)
 				}
 			})
@@ -194,12 +196,12 @@ func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
 
 func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.attack(threeSources())
-		w.start(host, chargen, limit(300))
+		w := leaderWithCapacity(t, 1)
+		w.floodAndReport(threeSourceFlood())
+		w.startMitigation(host, chargen, limit(300))
 		w.wait(35 * time.Second)
 		w.write(&decide.WithdrawRequest{ID: 1})
-		w.start(host, chargen, limit(400))
+		w.startMitigation(host, chargen, limit(400))
 		w.wait(25 * time.Second)
 		points := w.summary().GetTraffic().GetPoints()
 		for _, p := range points[len(points)-4:] {
@@ -214,16 +216,16 @@ func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
 // although the mean of the last minute still includes the flood and the detector still reports it.
 func TestCurveEndsWithTheFlood(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.attack(threeSources())
-		w.start(host, chargen, discard)
+		w := leaderWithCapacity(t, 1)
+		w.floodAndReport(threeSourceFlood())
+		w.startMitigation(host, chargen, discard)
 		w.wait(35 * time.Second)
-		w.flood()
+		w.setFlood()
 		w.wait(incident.Step)
 		for i := range 7 {
 			w.wait(incident.Step)
 			w.report(host, 3)
-			if sum := w.book.Step(w.State(), nil, time.Now()).Sums[0]; sum.Arrives > 0 {
+			if sum := w.incidents.Step(w.State(), nil, time.Now()).Sums[0]; sum.Arrives > 0 {
 				t.Errorf("%d steps after the end: Arrives = %g, want at most 0", i+2, sum.Arrives)
 			}
 		}
@@ -233,15 +235,15 @@ func TestCurveEndsWithTheFlood(t *testing.T) {
 // TestCompositionIgnoresPartialLastPeriod checks that an attack's composition is not overwritten by
 // a sampling period that contains only the last seconds of the flood, which would understate its
 // rate.
-func TestCompositionIsNotThatOfTheEnd(t *testing.T) {
+func TestCompositionIgnoresPartialLastPeriod(t *testing.T) {
 	for _, lasts := range []time.Duration{47 * time.Second, 50 * time.Second, 53 * time.Second} {
 		faketime.Test(t, func(t *testing.T) {
-			w := onLine(t, 1)
-			w.attack(threeSources())
+			w := leaderWithCapacity(t, 1)
+			w.floodAndReport(threeSourceFlood())
 			w.wait(lasts)
-			w.flood()
+			w.setFlood()
 			w.wait(40 * time.Second)
-			near(t, "the flood of "+lasts.String(), parts(w.summary(), "source_port")[0].GetBitsPerSecond(), 3e9)
+			checkNear(t, "the flood of "+lasts.String(), compositionParts(w.summary(), "source_port")[0].GetBitsPerSecond(), 3e9)
 		})
 	}
 }
@@ -251,9 +253,9 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				began := time.Now()
-				w := newWorld(t)
-				w.store.Fault = func(context.Context) error { return errors.New("connection refused") }
-				w.run(map[string]flow.Sampler{"dead store": w}[name])
+				w := newTestLeader(t)
+				w.flows.Fault = func(context.Context) error { return errors.New("connection refused") }
+				w.startAnalyzer(map[string]flow.Sampler{"dead store": w}[name])
 				const attacks = 100
 				for i := range attacks {
 					w.report(fmt.Sprintf("203.0.113.%d/32", 2*i), 3)
@@ -261,7 +263,7 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 				w.wait(35 * time.Second)
 				for _, s := range w.incident().GetAttacks()[:attacks] {
 					claims := len(s.GetComposition())+len(s.GetServices()) > 0 || s.UsualBitsPerSecond != nil || s.GetTraffic().GetEstimated()
-					if claims || len(s.GetMissing()) != 1 || shape(s.GetTraffic(), began) != "F" {
+					if claims || len(s.GetMissing()) != 1 || chartShape(s.GetTraffic(), began) != "F" {
 						t.Fatalf("summary = %v, want no sampled data, one Missing reason, and a chart with one point at the reported rate", s)
 					}
 				}
@@ -274,8 +276,8 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 // suggestion all reuse the baseline that was sampled first.
 func TestOneBaselineForEachVictim(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.attack(threeSources())
+		w := leaderWithCapacity(t, 1)
+		w.floodAndReport(threeSourceFlood())
 		request := &impact.Request{Victim: impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Reported: time.Now()}}
 		w.wait(3 * time.Minute)
 		suggestion, err := w.scheduler.Session(request.Targets, request.Reported).Derive(t.Context(), request, time.Now())

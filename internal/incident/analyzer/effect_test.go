@@ -49,39 +49,39 @@ func limit(megabits float64) attack.Action {
 
 // testLeader is a single-node cluster with a simulated flow store, which starts with two minutes of
 // an office's normal traffic. It implements flow.Store.
-type world struct {
+type testLeader struct {
 	*apitest.Cluster
 	t         testing.TB
-	book      *incident.Store
-	store     *sim.Store
+	incidents *incident.Store
+	flows     *sim.Store
 	queries   atomic.Int64
 	baselines atomic.Int64 // number of baseline queries for a single host
 	scheduler *analyzer.Scheduler
 
-	mu      sync.Mutex // guards the fields below
-	changes []change
-	export  func(*flow.Samples) // modifies each query result; may be nil
-	hangs   bool
+	mu          sync.Mutex // guards the fields below
+	changes     []trafficChange
+	editSamples func(*flow.Samples) // modifies each query result; may be nil
+	storeHangs  bool
 
-	port      atomic.Pointer[pb.PortLoad]
-	probes    atomic.Pointer[congestion.Probes]
-	follows   atomic.Bool
-	neighbour atomic.Bool // if true, 198.51.100.0/24 gets the same load
+	port            atomic.Pointer[pb.PortLoad]
+	probes          atomic.Pointer[congestion.Probes]
+	isFollower      atomic.Bool
+	neighbourLoaded atomic.Bool // if true, 198.51.100.0/24 gets the same load
 }
 
-type change struct {
+type trafficChange struct {
 	at      time.Time
 	streams []sim.Stream
 	tcpLoss float64 // the share by which the office's TCP backs off
 }
 
-func (w *world) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+func (w *testLeader) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	w.queries.Add(1)
 	if q.To.Sub(q.From) == impact.BaselinePeriod && q.Targets[0].IsSingleIP() {
 		w.baselines.Add(1)
 	}
 	w.mu.Lock()
-	if w.hangs {
+	if w.storeHangs {
 		w.mu.Unlock()
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -89,26 +89,26 @@ func (w *world) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	defer w.mu.Unlock()
 	// The other addresses receive no traffic.
 	q.Targets = []netip.Prefix{netip.MustParsePrefix(host)}
-	s, err := w.store.Sample(ctx, q)
-	if err == nil && w.export != nil {
-		w.export(s)
+	s, err := w.flows.Sample(ctx, q)
+	if err == nil && w.editSamples != nil {
+		w.editSamples(s)
 	}
 	return s, err
 }
 
-func (w *world) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
-	return w.store.Coverage(ctx, targets)
+func (w *testLeader) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
+	return w.flows.Coverage(ctx, targets)
 }
 
-func (w *world) set(f func()) {
+func (w *testLeader) withLock(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
-func newWorld(t testing.TB) *world {
-	w := &world{Cluster: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}), t: t, book: incident.New(incident.Config{})}
-	w.store = &sim.Store{Since: time.Now().Truncate(time.Second).Add(-2 * time.Minute), Streams: func(at time.Time) []sim.Stream {
+func newTestLeader(t testing.TB) *testLeader {
+	w := &testLeader{Cluster: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}), t: t, incidents: incident.New(incident.Config{})}
+	w.flows = &sim.Store{Since: time.Now().Truncate(time.Second).Add(-2 * time.Minute), Streams: func(at time.Time) []sim.Stream {
 		for _, c := range slices.Backward(w.changes) {
 			if !at.Before(c.at) {
 				office := sim.Office()
@@ -129,11 +129,11 @@ func newWorld(t testing.TB) *world {
 }
 
 // startAnalyzer runs the analyzer on store until the test ends.
-func (w *world) run(store flow.Sampler) {
+func (w *testLeader) startAnalyzer(store flow.Sampler) {
 	w.probes.Store(&congestion.Probes{})
 	w.scheduler = analyzer.NewScheduler(store, time.Now)
 	analyzer.Watch(analyzer.Config{}, analyzer.Deps{
-		Cluster: w.cluster(), Scheduler: w.scheduler, Incidents: w.book, Logger: slog.New(slog.DiscardHandler),
+		Cluster: w.cluster(), Scheduler: w.scheduler, Incidents: w.incidents, Logger: slog.New(slog.DiscardHandler),
 		Port:   func(string) *pb.PortLoad { return w.port.Load() },
 		Probes: func(string) congestion.Probes { return *w.probes.Load() },
 	})
@@ -150,11 +150,11 @@ func runScheduler(t testing.TB, scheduler *analyzer.Scheduler) {
 	t.Cleanup(running.Wait)
 }
 
-func (w *world) cluster() analyzer.Cluster {
-	return analyzer.Cluster{State: w.State, Leads: func() bool { return !w.follows.Load() }}
+func (w *testLeader) cluster() analyzer.Cluster {
+	return analyzer.Cluster{State: w.State, Leads: func() bool { return !w.isFollower.Load() }}
 }
 
-func (w *world) write(r decide.Request) {
+func (w *testLeader) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -162,45 +162,45 @@ func (w *world) write(r decide.Request) {
 	}
 }
 
-func (w *world) flood(streams ...sim.Stream) {
-	w.set(func() { w.changes = append(w.changes, change{at: time.Now(), streams: streams}) })
+func (w *testLeader) setFlood(streams ...sim.Stream) {
+	w.withLock(func() { w.changes = append(w.changes, trafficChange{at: time.Now(), streams: streams}) })
 }
 
 // report reports a UDP flood, which no policy matches.
-func (w *world) report(target string, gigabits float64) {
+func (w *testLeader) report(target string, gigabits float64) {
 	s := attack.Signal{Source: "d", AttackID: target, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{netip.MustParsePrefix(target)}, BitsPerSecond: gigabits * 1e9}
 	verdicts, err := w.Node("n1").Report(w.t.Context(), "detector/d", []attack.Signal{s})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.book.Add(w.State(), &s, verdicts[0], time.Now(), incident.Facts{})
+	w.incidents.Add(w.State(), &s, verdicts[0], time.Now(), incident.Facts{})
 }
 
 // startMitigation starts a manual mitigation. If match is for UDP, the mitigation has the vector of
 // the reported attack. Otherwise only its estimated effect links it to the attack.
-func (w *world) start(target, match string, a attack.Action) {
+func (w *testLeader) startMitigation(target, match string, a attack.Action) {
 	w.t.Helper()
 	m, err := flowspec.ParseMatch("ipv4 " + match)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	order := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Match: m, Action: a, AtOnce: "test"}
+	request := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(target)}, Match: m, Action: a, AtOnce: "test"}
 	if strings.Contains(match, "udp") {
-		order.Vector = attack.VectorUDPFlood
+		request.Vector = attack.VectorUDPFlood
 	}
-	w.write(order)
+	w.write(request)
 }
 
-func (w *world) wait(d time.Duration) {
+func (w *testLeader) wait(d time.Duration) {
 	<-time.After(d)
 	w.Advance(d)
 	synctest.Wait()
 }
 
 // setForwardingStatus sets the forwarding status in the flow records of CharGen responses.
-func (w *world) status(status flow.Status) {
-	w.set(func() {
-		w.export = func(s *flow.Samples) {
+func (w *testLeader) setForwardingStatus(status flow.Status) {
+	w.withLock(func() {
+		w.editSamples = func(s *flow.Samples) {
 			for i := range s.Records {
 				if s.Records[i].SourcePort == 19 {
 					s.Records[i].Status = status
@@ -212,20 +212,20 @@ func (w *world) status(status flow.Status) {
 
 // sampleAfterFilter simulates a router that samples after filtering. From now on, it exports only
 // one in oneIn of the CharGen records.
-func (w *world) filterFirst(oneIn int) {
+func (w *testLeader) sampleAfterFilter(oneIn int) {
 	from, n := time.Now(), 0
-	w.set(func() {
-		w.export = func(s *flow.Samples) {
+	w.withLock(func() {
+		w.editSamples = func(s *flow.Samples) {
 			s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { n++; return r.SourcePort == 19 && !r.Time.Before(from) && n%oneIn != 0 })
 		}
 	})
 }
 
 // loseDatagrams makes the collector lose one in oneIn flow datagrams from now on.
-func (w *world) lose(oneIn int) {
+func (w *testLeader) loseDatagrams(oneIn int) {
 	from, n := time.Now(), 0
-	w.set(func() {
-		w.export = func(s *flow.Samples) {
+	w.withLock(func() {
+		w.editSamples = func(s *flow.Samples) {
 			s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { n++; return !r.Time.Before(from) && n%oneIn == 0 })
 			s.Lost = 1 / float64(oneIn)
 		}
@@ -233,9 +233,9 @@ func (w *world) lose(oneIn int) {
 }
 
 // metrics returns the first series of each metric, as name and value.
-func (w *world) metrics() (out []string) {
+func (w *testLeader) metrics() (out []string) {
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(analyzer.NewCollector(w.cluster(), w.book))
+	registry.MustRegister(analyzer.NewCollector(w.cluster(), w.incidents))
 	families, err := registry.Gather()
 	if err != nil {
 		w.t.Fatal(err)
@@ -249,124 +249,124 @@ func (w *world) metrics() (out []string) {
 // TestEffectEstimateAndStatePerScenario checks the effect that the analyzer estimates from flow
 // samples, and the resulting state and metrics, for various floods, rules and failures of the flow
 // export.
-func TestEstimates(t *testing.T) {
+func TestEffectEstimateAndStatePerScenario(t *testing.T) {
 	// The reflection has 2.59 Gbit/s in 350 kpps, and the resets have 128 Mbit/s in 400 kpps.
 	reflection, resets := sim.Reflection(), sim.Resets()
 	answers := dnsAnswers()
-	begin := func(w *world, streams ...sim.Stream) {
-		w.flood(streams...)
+	begin := func(w *testLeader, streams ...sim.Stream) {
+		w.setFlood(streams...)
 		w.wait(3 * time.Second)
 		w.report(host, 2.5)
 	}
-	type figures struct{ gigabits, matched, passed, lost, serviceLost float64 }
+	type estimates struct{ gigabits, matched, passed, lost, serviceLost float64 }
 	for _, row := range []struct {
 		name    string
-		do      func(*world)
-		want    figures
+		do      func(*testLeader)
+		want    estimates
 		service string
 		state   incident.State
 		hit     bool
 		why     string // substring of Why.Text or of Effect.NoAttack
 	}{
-		{"unmitigated", func(w *world) { begin(w, reflection) }, figures{2.59, 0, 1, 0, 0}, "", incident.Open, true, "no policy"},
-		{"stopped", func(w *world) {
+		{"unmitigated", func(w *testLeader) { begin(w, reflection) }, estimates{2.59, 0, 1, 0, 0}, "", incident.Open, true, "no policy"},
+		{"stopped", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
-		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "M1 lets nothing through (estimate)"},
-		{"a full rate limit starves a small service", func(w *world) {
+			w.startMitigation(host, chargen, discard)
+		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "M1 lets nothing through (estimate)"},
+		{"a full rate limit starves a small service", func(w *testLeader) {
 			begin(w, answers)
-			w.start(host, "proto udp sport 53", limit(50))
-		}, figures{2.08, 1, 0.024, 0.014, 0.976}, "udp/53 replies", incident.Held, true, "M1 drops 98 % of legitimate udp/53 replies"},
-		{"a limit on SYNs refuses new connections", func(w *world) {
+			w.startMitigation(host, "proto udp sport 53", limit(50))
+		}, estimates{2.08, 1, 0.024, 0.014, 0.976}, "udp/53 replies", incident.Held, true, "M1 drops 98 % of legitimate udp/53 replies"},
+		{"a limit on SYNs refuses new connections", func(w *testLeader) {
 			begin(w, sim.Stream{PPS: 300e3, Protocol: 6, To: sim.Values{{587}}, Size: sim.Values{{40}}, Flags: sim.Values{{2}}})
-			w.start(host, "proto tcp tcp-flags syn", limit(5))
-		}, figures{0.096, 1, 0.05, 0.007, 0.95}, "new tcp/587 connections", incident.Held, true, "M1 drops"},
-		{"a wide rate limit stops only a part", func(w *world) {
+			w.startMitigation(host, "proto tcp tcp-flags syn", limit(5))
+		}, estimates{0.096, 1, 0.05, 0.007, 0.95}, "new tcp/587 connections", incident.Held, true, "M1 drops"},
+		{"a wide rate limit stops only a part", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, limit(780))
-		}, figures{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
-		{"a discard takes precedence over a limit on the prefix", func(w *world) {
+			w.startMitigation(host, chargen, limit(780))
+		}, estimates{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
+		{"a discard takes precedence over a limit on the prefix", func(w *testLeader) {
 			begin(w, reflection)
-			w.start("203.0.113.0/24", "proto udp", limit(100))
-			w.start(host, chargen, discard)
-		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
-		{"small packets are weighted by packet rate", func(w *world) {
+			w.startMitigation("203.0.113.0/24", "proto udp", limit(100))
+			w.startMitigation(host, chargen, discard)
+		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
+		{"small packets are weighted by packet rate", func(w *testLeader) {
 			begin(w, reflection, resets)
-			w.start(host, chargen, discard)
-		}, figures{2.72, 0.47, 0.53, 0, 0}, "", incident.Open, true, "mostly RST flood"},
-		{"the vector shifts after the baseline has expired", func(w *world) {
+			w.startMitigation(host, chargen, discard)
+		}, estimates{2.72, 0.47, 0.53, 0, 0}, "", incident.Open, true, "mostly RST flood"},
+		{"the vector shifts after the baseline has expired", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
+			w.startMitigation(host, chargen, discard)
 			w.wait(20 * time.Second)
-			w.set(func() { w.store.Since = time.Now().Truncate(time.Second) })
-			w.flood(resets)
-		}, figures{0.128, 0, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through (estimate)"},
-		{"forwarding status is dropped", func(w *world) {
+			w.withLock(func() { w.flows.Since = time.Now().Truncate(time.Second) })
+			w.setFlood(resets)
+		}, estimates{0.128, 0, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through (estimate)"},
+		{"forwarding status is dropped", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
-			w.status(flow.Dropped)
-		}, figures{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
-		{"forwarding status is forwarded", func(w *world) {
+			w.startMitigation(host, chargen, discard)
+			w.setForwardingStatus(flow.Dropped)
+		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
+		{"forwarding status is forwarded", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
-			w.status(flow.Forwarded)
-		}, figures{2.59, 1, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through"},
-		{"sampled after a discard", func(w *world) {
+			w.startMitigation(host, chargen, discard)
+			w.setForwardingStatus(flow.Forwarded)
+		}, estimates{2.59, 1, 1, 0, 0}, "", incident.Open, true, "M1 lets 100 % through"},
+		{"sampled after a discard", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
-			w.filterFirst(math.MaxInt)
+			w.startMitigation(host, chargen, discard)
+			w.sampleAfterFilter(math.MaxInt)
 			w.wait(30 * time.Second)
-		}, figures{unknown, unknown, unknown, 0, 0}, "", incident.Unproven, false, "after filtering"},
-		{"sampled after a rate limit", func(w *world) {
+		}, estimates{unknown, unknown, unknown, 0, 0}, "", incident.Unproven, false, "after filtering"},
+		{"sampled after a rate limit", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, "proto udp", limit(300))
-			w.filterFirst(10)
-		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "after filtering"},
-		{"a few datagrams are lost", func(w *world) {
+			w.startMitigation(host, "proto udp", limit(300))
+			w.sampleAfterFilter(10)
+		}, estimates{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "after filtering"},
+		{"a few datagrams are lost", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, limit(780))
-			w.lose(50)
-		}, figures{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
-		{"lost datagrams hide the load of a rate limit", func(w *world) {
+			w.startMitigation(host, chargen, limit(780))
+			w.loseDatagrams(50)
+		}, estimates{2.59, 1, 0.3, 0, 0}, "", incident.Unproven, false, "% through (estimate)"},
+		{"lost datagrams hide the load of a rate limit", func(w *testLeader) {
 			begin(w, answers)
-			w.start(host, "proto udp sport 53", limit(1200))
-			w.lose(2)
-		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "50 % of the flow datagrams were lost"},
-		{"harm is found despite lost datagrams", func(w *world) {
+			w.startMitigation(host, "proto udp sport 53", limit(1200))
+			w.loseDatagrams(2)
+		}, estimates{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "50 % of the flow datagrams were lost"},
+		{"harm is found despite lost datagrams", func(w *testLeader) {
 			begin(w, answers)
-			w.start(host, "proto udp sport 53", limit(50))
-			w.lose(4)
-		}, figures{unknown, unknown, unknown, unknown, 0.976}, "udp/53 replies", incident.Unproven, true, "of legitimate udp/53 replies"},
-		{"a leak is found despite lost datagrams", func(w *world) {
+			w.startMitigation(host, "proto udp sport 53", limit(50))
+			w.loseDatagrams(4)
+		}, estimates{unknown, unknown, unknown, unknown, 0.976}, "udp/53 replies", incident.Unproven, true, "of legitimate udp/53 replies"},
+		{"a leak is found despite lost datagrams", func(w *testLeader) {
 			begin(w, reflection, resets)
-			w.start(host, chargen, discard)
-			w.lose(4)
-		}, figures{unknown, unknown, unknown, 0, 0}, "", incident.Open, true, "mostly RST flood"},
-		{"the exporter falls silent", func(w *world) {
+			w.startMitigation(host, chargen, discard)
+			w.loseDatagrams(4)
+		}, estimates{unknown, unknown, unknown, 0, 0}, "", incident.Open, true, "mostly RST flood"},
+		{"the exporter falls silent", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
+			w.startMitigation(host, chargen, discard)
 			w.wait(10 * time.Second)
-			w.set(func() { w.export = func(s *flow.Samples) { s.Records = nil } })
-		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "silent"},
-		{"no baseline", func(w *world) {
-			w.set(func() { w.store.Since = time.Now().Truncate(time.Second) })
+			w.withLock(func() { w.editSamples = func(s *flow.Samples) { s.Records = nil } })
+		}, estimates{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "silent"},
+		{"no baseline", func(w *testLeader) {
+			w.withLock(func() { w.flows.Since = time.Now().Truncate(time.Second) })
 			begin(w, reflection)
-			w.start(host, chargen, discard)
-		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "no flows from before"},
-		{"the store hangs", func(w *world) {
+			w.startMitigation(host, chargen, discard)
+		}, estimates{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "no flows from before"},
+		{"the store hangs", func(w *testLeader) {
 			begin(w, reflection)
-			w.start(host, chargen, discard)
+			w.startMitigation(host, chargen, discard)
 			w.wait(10 * time.Second)
-			w.set(func() { w.hangs = true })
-		}, figures{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "did not answer"},
+			w.withLock(func() { w.storeHangs = true })
+		}, estimates{unknown, unknown, unknown, unknown, unknown}, "", incident.Unproven, false, "did not answer"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				w.run(w)
+				w := newTestLeader(t)
+				w.startAnalyzer(w)
 				row.do(w)
 				w.wait(50 * time.Second)
-				got := w.book.List(w.State(), "", time.Now())[0]
+				got := w.incidents.List(w.State(), "", time.Now())[0]
 				e := got.Effect
 				near := func(name string, got, want, within float64) {
 					if (got < 0) != (want < 0) || want >= 0 && math.Abs(got-want) > within {
@@ -399,17 +399,17 @@ func TestEstimates(t *testing.T) {
 
 // TestManualMitigationIsMeasuredWithoutReport checks that a manual mitigation gets an effect, a
 // traffic summary and metrics although no detector reports an attack.
-func TestWithoutReport(t *testing.T) {
+func TestManualMitigationIsMeasuredWithoutReport(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.run(w)
-		w.flood(sim.Reflection())
+		w := newTestLeader(t)
+		w.startAnalyzer(w)
+		w.setFlood(sim.Reflection())
 		w.wait(20 * time.Second)
-		w.start(host, "proto udp", discard)
+		w.startMitigation(host, "proto udp", discard)
 		w.wait(30 * time.Second)
-		w.book.Step(w.State(), nil, time.Now())
+		w.incidents.Step(w.State(), nil, time.Now())
 		m, _ := w.State().Mitigation(1)
-		h := w.book.History(m).GetSummary()
+		h := w.incidents.History(m).GetSummary()
 		if h.GetPeakBitsPerSecond() < 2.3e9 || incident.FigureFrom(h.PassedShare) != 0 || h.GetServiceLostShare() != 1 ||
 			h.GetHarmed().AsDuration() != incident.Step || !h.GetEstimated() {
 			t.Errorf("summary = %v, want an estimate with peak >= 2.3e9, passed share 0, service lost share 1 and one step of harm", h)
@@ -425,7 +425,7 @@ func TestWithoutReport(t *testing.T) {
 // TestRouterCountersOverrideEstimate checks that router counters far below the estimated matching
 // traffic reveal a leak. They count only if all routers report, because the attack may enter at any
 // of them.
-func TestCountersContradict(t *testing.T) {
+func TestRouterCountersOverrideEstimate(t *testing.T) {
 	for name, row := range map[string]struct {
 		count  incident.Count
 		passed float64
@@ -438,17 +438,17 @@ func TestCountersContradict(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				w.run(w)
-				w.flood(sim.Reflection())
+				w := newTestLeader(t)
+				w.startAnalyzer(w)
+				w.setFlood(sim.Reflection())
 				w.wait(3 * time.Second)
 				w.report(host, 2.5)
-				w.start(host, chargen, discard)
+				w.startMitigation(host, chargen, discard)
 				for range 4 {
 					w.wait(incident.Step)
-					w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: row.count}, time.Now())
+					w.incidents.Step(w.State(), map[policy.MitigationID]incident.Count{1: row.count}, time.Now())
 				}
-				got := w.book.List(w.State(), "", time.Now())[0]
+				got := w.incidents.List(w.State(), "", time.Now())[0]
 				leaks := row.passed > 0
 				if math.Abs(got.Share-row.passed) > 0.03 || (got.Effect.Contradiction != "") != leaks || got.Hit != leaks {
 					t.Errorf("Share = %g, Hit = %t (%s); want share %g, and Hit and a contradiction = %t\neffect: %+v",
@@ -461,47 +461,47 @@ func TestCountersContradict(t *testing.T) {
 
 // TestDoubtfulRateRemainsAfterTrafficStops has a transfer stop under the rule of a false alarm. The
 // estimate must still report that the dropped traffic may have been legitimate.
-func TestDoubtOutlastsTheTraffic(t *testing.T) {
+func TestDoubtfulRateRemainsAfterTrafficStops(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.run(w)
-		w.flood(sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1250}}, Sources: 30})
+		w := newTestLeader(t)
+		w.startAnalyzer(w)
+		w.setFlood(sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1250}}, Sources: 30})
 		w.wait(10 * time.Second)
 		w.report(host, 0.2)
-		w.start(host, "proto udp dport 4500", discard)
+		w.startMitigation(host, "proto udp dport 4500", discard)
 		w.wait(5 * time.Second)
-		w.flood()
+		w.setFlood()
 		w.wait(90 * time.Second)
-		if e := w.book.List(w.State(), "", time.Now())[0].Effect; math.Abs(e.Doubtful/200e6-1) > 0.3 {
+		if e := w.incidents.List(w.State(), "", time.Now())[0].Effect; math.Abs(e.Doubtful/200e6-1) > 0.3 {
 			t.Errorf("effect = %+v, want Doubtful within 30%% of 200e6", e)
 		}
 	})
 }
 
-func TestEstimateOfOtherRulesExpires(t *testing.T) {
+func TestEstimateExpiresAfterRulesChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.run(w)
-		w.flood(sim.Reflection())
+		w := newTestLeader(t)
+		w.startAnalyzer(w)
+		w.setFlood(sim.Reflection())
 		w.report(host, 2.5)
 		w.wait(8 * time.Second)
-		before := w.book.List(w.State(), "", time.Now())[0].Effect
-		w.set(func() { w.hangs = true })
-		w.start(host, chargen, discard)
+		before := w.incidents.List(w.State(), "", time.Now())[0].Effect
+		w.withLock(func() { w.storeHangs = true })
+		w.startMitigation(host, chargen, discard)
 		w.wait(13 * time.Second)
-		if after := w.book.List(w.State(), "", time.Now())[0].Effect; before.Passed != 1 || after.Passed != unknown {
+		if after := w.incidents.List(w.State(), "", time.Now())[0].Effect; before.Passed != 1 || after.Passed != unknown {
 			t.Errorf("Passed = %v before the rule and %v with the rule and a hung store, want 1 and Unknown", before.Passed, after.Passed)
 		}
 	})
 }
 
-func TestWithoutStore(t *testing.T) {
+func TestEffectIsUnknownWithoutFlowStore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.run(nil)
+		w := newTestLeader(t)
+		w.startAnalyzer(nil)
 		w.report(host, 2)
 		w.wait(2 * time.Second)
-		if e := w.book.List(w.State(), "", time.Now())[0].Effect; e.NoAttack != "the leader has no flow store" || e.Passed != unknown || e.Lost != unknown {
+		if e := w.incidents.List(w.State(), "", time.Now())[0].Effect; e.NoAttack != "the leader has no flow store" || e.Passed != unknown || e.Lost != unknown {
 			t.Errorf("effect = %+v, want Passed and Lost unknown because the leader has no flow store", e)
 		}
 	})
@@ -509,16 +509,16 @@ func TestWithoutStore(t *testing.T) {
 
 // TestOnlyLargestAttacksAreSampled reports 250 attacks. The number of flow queries must stay
 // bounded, and the smallest attack must be excluded because it is not among the 200 largest.
-func TestManyAttacks(t *testing.T) {
+func TestOnlyLargestAttacksAreSampled(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.store.Fault = func(context.Context) error { return flow.ErrNoFlows }
-		w.run(w)
+		w := newTestLeader(t)
+		w.flows.Fault = func(context.Context) error { return flow.ErrNoFlows }
+		w.startAnalyzer(w)
 		for i := range 250 {
 			w.report(fmt.Sprintf("203.0.113.%d/32", i), float64(1+i))
 		}
 		w.wait(4 * time.Second)
-		list := w.book.List(w.State(), "", time.Now())
+		list := w.incidents.List(w.State(), "", time.Now())
 		if first, last := list[0].Effect.NoAttack, list[249].Effect.NoAttack; !strings.Contains(last, "200 largest") || first == last || w.queries.Load() > 3*200+5 {
 			t.Errorf("%d queries, NoAttack = %q for the largest and %q for the smallest attack; want at most 605 queries, and only the smallest to cite the 200 largest",
 				w.queries.Load(), first, last)
@@ -555,7 +555,7 @@ func BenchmarkEstimate(b *testing.B) {
 
 // TestRuleHarmsOnlyIfWorseThanNoRule checks that a rule counts as harmful only if a service is
 // worse off with it than without it. The flood imitates the responses to the office's DNS queries.
-func TestHarmIsJudgedAgainstNoRule(t *testing.T) {
+func TestRuleHarmsOnlyIfWorseThanNoRule(t *testing.T) {
 	for name, row := range map[string]struct {
 		gigabits float64
 		action   attack.Action
@@ -568,11 +568,11 @@ func TestHarmIsJudgedAgainstNoRule(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := onLine(t, row.gigabits)
-				w.attack(dnsAnswers())
-				w.start(host, "proto udp sport 53", row.action)
+				w := leaderWithCapacity(t, row.gigabits)
+				w.floodAndReport(dnsAnswers())
+				w.startMitigation(host, "proto udp sport 53", row.action)
 				w.wait(30 * time.Second)
-				if e := w.book.Effects().OfMitigation(1); e.Harms != row.harms || e.ServiceLost < 0.5 {
+				if e := w.incidents.Effects().OfMitigation(1); e.Harms != row.harms || e.ServiceLost < 0.5 {
 					t.Errorf("effect = %+v, want Harms = %t and ServiceLost >= 0.5", e, row.harms)
 				}
 			})
@@ -599,8 +599,8 @@ func TestLimitsActAtEachIngressRouter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := onLine(t, 10)
-				w.put(&inventory.Customer{ID: "uni-a", Official: official(), Capacity: 10e9 / 8, Circuit: inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}})
+				w := leaderWithCapacity(t, 10)
+				w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Capacity: 10e9 / 8, Circuit: inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}})
 				address := func(n byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, n}) }
 				for n := byte(2); n <= 4; n++ {
 					router := *slices.Collect(w.State().Routers())[0]
@@ -608,18 +608,18 @@ func TestLimitsActAtEachIngressRouter(t *testing.T) {
 					router.Address = address(n)
 					w.put(&router)
 				}
-				w.set(func() {
-					w.export = func(s *flow.Samples) {
+				w.withLock(func() {
+					w.editSamples = func(s *flow.Samples) {
 						for i := range s.Records {
 							s.Records[i].Exporter = address(row.ingress[i%len(row.ingress)])
 						}
 					}
 				})
-				w.attack(threeSources())
-				w.start(host, chargen, limit(400))
+				w.floodAndReport(threeSourceFlood())
+				w.startMitigation(host, chargen, limit(400))
 				w.wait(30 * time.Second)
-				e := w.book.Effects().OfMitigation(1)
-				near(t, "the passing rate", e.PassedBits, row.megabits*1e6)
+				e := w.incidents.Effects().OfMitigation(1)
+				checkNear(t, "the passing rate", e.PassedBits, row.megabits*1e6)
 				if capacity := w.summary().GetCapacityBitsPerSecond(); e.Leaks != (row.megabits > 1000) || capacity != 1e9 {
 					t.Errorf("capacity = %g, effect = %+v; want capacity 1e9 and Leaks = %t", capacity, e, row.megabits > 1000)
 				}
@@ -634,7 +634,7 @@ func TestLimitsActAtEachIngressRouter(t *testing.T) {
 // TestOverblockingRouterIsDetectedAndPages checks that a router that drops more than twice the
 // traffic that its rule should match causes a page, and that the finding remains while the flow
 // store hangs. The rule matches 600 Mbit/s, and there are 1.5 Gbit/s of other UDP traffic.
-func TestRouterDropsTooMuch(t *testing.T) {
+func TestOverblockingRouterIsDetectedAndPages(t *testing.T) {
 	for name, row := range map[string]struct {
 		dropped    float64
 		overblocks bool
@@ -646,25 +646,25 @@ func TestRouterDropsTooMuch(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				w := onLine(t, 10)
+				w := leaderWithCapacity(t, 10)
 				quic := sim.Stream{PPS: 150e3, Protocol: 17, To: sim.Values{{443}}, Size: sim.Values{{1250}}, Sources: 200}
-				flood := threeSources()
+				flood := threeSourceFlood()
 				flood.PPS = 60e3
-				w.set(func() { w.changes = []change{{streams: []sim.Stream{quic}}} })
-				w.attack(quic, flood)
-				w.start(host, chargen, discard)
+				w.withLock(func() { w.changes = []trafficChange{{streams: []sim.Stream{quic}}} })
+				w.floodAndReport(quic, flood)
+				w.startMitigation(host, chargen, discard)
 				for range 4 {
 					w.wait(incident.Step)
-					w.book.Step(w.State(), map[policy.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
+					w.incidents.Step(w.State(), map[policy.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
 				}
-				e := w.book.Effects().OfMitigation(1)
+				e := w.incidents.Effects().OfMitigation(1)
 				paged := w.incident().GetNeed() == pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS
 				if e.Overblocks != row.overblocks || paged != row.overblocks || (e.Lost < 0) != row.overblocks {
 					t.Errorf("paged = %v, effect = %+v; want paged, Overblocks and (Lost is unknown) all %t", paged, e, row.overblocks)
 				}
-				w.set(func() { w.hangs = true })
+				w.withLock(func() { w.storeHangs = true })
 				w.wait(time.Minute)
-				if e := w.book.Effects().OfMitigation(1); e.NoAttack != incident.NoAnswer || e.Overblocks != row.overblocks {
+				if e := w.incidents.Effects().OfMitigation(1); e.NoAttack != incident.NoAnswer || e.Overblocks != row.overblocks {
 					t.Errorf("while the flow store hangs: effect = %+v, want NoAttack = %q and Overblocks = %t", e, incident.NoAnswer, row.overblocks)
 				}
 			})

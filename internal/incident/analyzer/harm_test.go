@@ -15,11 +15,11 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-func load(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
+func gbps(gigabits float64) signature.Rate { return signature.Rate{Bits: gigabits * 1e9} }
 
 // remainingShare returns a Remainder in which the given share of steady baseline traffic is left,
 // with negligible sampling error.
-func left(share float64) impact.Remainder {
+func remainingShare(share float64) impact.Remainder {
 	return impact.Remainder{Share: share, Samples: 1e6, BaselineSamples: 1e6, Lull: 0.85}
 }
 
@@ -34,15 +34,15 @@ func (e *harmEvidence) addPort(r congestion.Reading) {
 // either side of it. The line has 1 Gbit/s, of which the baseline traffic uses a fifth. In the row
 // names, a fall is a drop in the baseline TCP traffic, and strangers are senders that are not in
 // the baseline.
-func TestHarmMargins(t *testing.T) {
+func TestClassifyHarmThresholds(t *testing.T) {
 	stream := impact.Health{Transfer: true, FullSize: true, Partners: true}
 	backup := impact.Health{Transfer: true, FullSize: true, Partners: true, TCP: true}
 	strangers := impact.Health{Transfer: true, FullSize: true, TCP: true}
-	fall := func(e *harmEvidence, v float64) { e.Left = left(v) }
+	fall := func(e *harmEvidence, v float64) { e.Left = remainingShare(v) }
 	loadLeaving := func(share float64) func(*harmEvidence, float64) {
 		return func(e *harmEvidence, v float64) {
-			e.Unusual = load(v)
-			e.Left = left(share)
+			e.Unusual = gbps(v)
+			e.Left = remainingShare(share)
 		}
 	}
 	for name, row := range map[string]struct {
@@ -63,23 +63,23 @@ func TestHarmMargins(t *testing.T) {
 		"a fall beside a small one":        {stream, 0.79, 0.81, loadLeaving(0.1)},
 		"a fall beside a large flood":      {well: 0.81, harmed: 0.79, set: func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.6) }},
 		"a fall below a load that the line has carried": {well: 0.71, harmed: 0.69, set: func(e *harmEvidence, v float64) {
-			e.Left = left(0.1)
+			e.Left = remainingShare(0.1)
 			e.lineHistory.peak.Bits = v * 1e9
 		}},
-		"a fall under the rules":             {well: 0.34, harmed: 0.32, set: func(e *harmEvidence, v float64) { e.LeftUnderRules = left(v) }},
+		"a fall under the rules":             {well: 0.34, harmed: 0.32, set: func(e *harmEvidence, v float64) { e.LeftUnderRules = remainingShare(v) }},
 		"baseline share that the rules pass": {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) { e.Kept = e.Usual.Times(v) }},
 		"the port's discards":                {well: 0.01, harmed: 0.03, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
 		"the port's speed":                   {well: 1e10, harmed: 1e8, set: func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Speed: v, Load: 1e8}) }},
 		"a port above the stated capacity": {well: 0, harmed: 0.03, set: func(e *harmEvidence, v float64) {
-			e.Unusual = load(1.5)
+			e.Unusual = gbps(1.5)
 			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9, Discards: v})
 		}},
 		"usual traffic above the stated capacity": {impact.Health{TCP: true}, 1.26, 1.24, func(e *harmEvidence, v float64) {
-			e.Usual = load(v)
-			e.Kept = load(v)
+			e.Usual = gbps(v)
+			e.Kept = gbps(v)
 		}},
 		"a lossless port without usual TCP": {well: 1, harmed: 0, set: func(e *harmEvidence, v float64) {
-			e.Unusual = load(1.5)
+			e.Unusual = gbps(1.5)
 			e.UsualTCP = v > 0
 			e.Left.Samples *= v
 			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9})
@@ -88,7 +88,7 @@ func TestHarmMargins(t *testing.T) {
 		"UDP streams beside a collapse":  {stream, 1.09, 1.11, loadLeaving(0.4)},
 		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *harmEvidence, v float64) {
 			loadLeaving(0.2)(e, v)
-			e.line.Capacity = load(10)
+			e.line.Capacity = gbps(10)
 		}},
 		"TCP that starves a line by overfilling it":      {backup, 1.09, 1.11, loadLeaving(0.3)},
 		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
@@ -97,16 +97,16 @@ func TestHarmMargins(t *testing.T) {
 		"a fall beside a limited stream":                 {impact.Health{Transfer: true, FullSize: true, Partners: true, Limited: true}, 0.67, 0.66, fall},
 		"strangers on a line that is faster than stated": {strangers, 0.76, 0.74, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 2) }},
 		"strangers without usual TCP, unless flows are lost": {strangers, 1, 0, func(e *harmEvidence, v float64) {
-			e.Unusual = load(1.2)
+			e.Unusual = gbps(1.2)
 			e.Left = impact.Remainder{}
 			e.Incomplete = v > 0
 		}},
 		"a fall in few samples": {well: 60, harmed: 90, set: func(e *harmEvidence, v float64) {
-			e.Left = left(0.6)
+			e.Left = remainingShare(0.6)
 			e.Left.Samples = v
 		}},
 		"a fall from a baseline of few samples": {well: 50, harmed: 70, set: func(e *harmEvidence, v float64) {
-			e.Left = left(0.6)
+			e.Left = remainingShare(0.6)
 			e.Left.BaselineSamples = v
 		}},
 		"a fall in few samples on a full line": {impact.Health{TCP: true}, 20, 35, func(e *harmEvidence, v float64) {
@@ -118,38 +118,38 @@ func TestHarmMargins(t *testing.T) {
 			e.alreadyHarmed = true
 		}},
 		"a fall of bursty traffic": {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) {
-			e.Left = left(v)
+			e.Left = remainingShare(v)
 			e.Left.Lull = 0.3
 		}},
 		"a fall from an old baseline": {well: 0.51, harmed: 0.49, set: func(e *harmEvidence, v float64) {
-			e.Left = left(v)
+			e.Left = remainingShare(v)
 			e.freshBaseline = false
 		}},
 		"a flood on a line whose usual TCP exceeds the stated capacity": {well: 6.3, harmed: 6.5, set: func(e *harmEvidence, v float64) {
-			e.Usual = load(2)
-			e.Kept = load(2)
-			e.Unusual = load(v)
+			e.Usual = gbps(2)
+			e.Kept = gbps(2)
+			e.Unusual = gbps(v)
 		}},
 		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *harmEvidence, v float64) {
-			e.circuit = signature.Bottleneck{Capacity: load(2), Elsewhere: load(v)}
+			e.circuit = signature.Bottleneck{Capacity: gbps(2), Elsewhere: gbps(v)}
 		}},
 	} {
-		for figure, want := range map[float64]bool{row.well: false, row.harmed: true} {
+		for value, want := range map[float64]bool{row.well: false, row.harmed: true} {
 			e := harmEvidence{
 				Health: &impact.Health{
-					Baseline: true, UsualTCP: true, Usual: load(0.2), Kept: load(0.2), Unusual: load(0.3), Left: left(1), LeftUnderRules: left(1),
+					Baseline: true, UsualTCP: true, Usual: gbps(0.2), Kept: gbps(0.2), Unusual: gbps(0.3), Left: remainingShare(1), LeftUnderRules: remainingShare(1),
 					TCP: row.senders.TCP, Transfer: row.senders.Transfer, Limited: row.senders.Limited, Requests: row.senders.Requests,
 					FullSize: row.senders.FullSize, Partners: row.senders.Partners, Pulses: row.senders.Pulses,
 				},
-				line: signature.Bottleneck{Capacity: load(1)}, defended: true, recentBaseline: true, recentRules: true, freshBaseline: true,
+				line: signature.Bottleneck{Capacity: gbps(1)}, defended: true, recentBaseline: true, recentRules: true, freshBaseline: true,
 			}
 			if row.set == nil {
-				e.Unusual = load(figure)
+				e.Unusual = gbps(value)
 			} else {
-				row.set(&e, figure)
+				row.set(&e, value)
 			}
 			if cause, text := e.classifyHarm(); (cause != 0) != want {
-				t.Errorf("%s at %g: classifyHarm() = %v, %q; want harmed = %t", name, figure, cause, text, want)
+				t.Errorf("%s at %g: classifyHarm() = %v, %q; want harmed = %t", name, value, cause, text, want)
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func TestHarmMargins(t *testing.T) {
 // TestSelectSuspects checks which customers the screening selects for a detailed check. Loads and
 // capacities are in Mbit/s. The customers whose names begin with "shares" are on one circuit of 1
 // Gbit/s.
-func TestScreening(t *testing.T) {
+func TestSelectSuspects(t *testing.T) {
 	rows := map[inventory.CustomerID]struct {
 		before, now, capacity float64
 		suspect               bool
@@ -197,7 +197,7 @@ func TestScreening(t *testing.T) {
 	}
 }
 
-func TestHarmWithFewSamples(t *testing.T) {
+func TestOverloadCheckAllowsForSamplingError(t *testing.T) {
 	for name, row := range map[string]struct {
 		loads         []float64
 		standardError float64
@@ -212,9 +212,9 @@ func TestHarmWithFewSamples(t *testing.T) {
 		now := time.Now()
 		for _, figure := range row.loads {
 			now = now.Add(checkInterval)
-			deviation := load(row.standardError).Wire()
-			h := &impact.Health{Baseline: true, Left: left(1), Unusual: load(figure), UnusualVariance: deviation * deviation}
-			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: load(1)}}, now)
+			deviation := gbps(row.standardError).Wire()
+			h := &impact.Health{Baseline: true, Left: remainingShare(1), Unusual: gbps(figure), UnusualVariance: deviation * deviation}
+			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: gbps(1)}}, now)
 		}
 		if (c.harm != nil) != row.harmed {
 			t.Errorf("%s: finding = %v, want harmed = %t", name, c.harm, row.harmed)
@@ -228,7 +228,7 @@ func TestHarmWithFewSamples(t *testing.T) {
 // TestBaselineDropNeedsIndependentSamples checks a drop to half of the baseline, which a single
 // check with 24 samples cannot prove. Several checks prove it, unless they all get the same flows,
 // as from a store on disk.
-func TestFallWithFewSamples(t *testing.T) {
+func TestBaselineDropNeedsIndependentSamples(t *testing.T) {
 	for step, want := range map[time.Duration]bool{checkInterval: true, 0: false} {
 		var c suspect
 		now := time.Now()
@@ -236,8 +236,8 @@ func TestFallWithFewSamples(t *testing.T) {
 		for i := range 6 {
 			now = now.Add(checkInterval)
 			from = from.Add(step)
-			fluctuating := load(1 + 0.1*float64(i%2))
-			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: fluctuating, Left: left(0.5)}
+			fluctuating := gbps(1 + 0.1*float64(i%2))
+			h := &impact.Health{From: from, To: from.Add(2 * checkInterval), Baseline: true, Unusual: fluctuating, Left: remainingShare(0.5)}
 			h.Left.Samples = 24
 			c.recordCheck(nil, &harmEvidence{Health: h, recentBaseline: true, freshBaseline: true}, now)
 		}
@@ -247,7 +247,7 @@ func TestFallWithFewSamples(t *testing.T) {
 	}
 }
 
-func TestHealthySuspectsMakeRoom(t *testing.T) {
+func TestAddSuspectEvictsOnlyHealthyCustomers(t *testing.T) {
 	now := time.Now()
 	h := &harmCheck{suspects: map[inventory.CustomerID]*suspect{}}
 	for i := range maxSuspects {
@@ -265,7 +265,7 @@ func TestHealthySuspectsMakeRoom(t *testing.T) {
 	}
 }
 
-func TestNoPortVerifiesWhatItDoesNotDeliver(t *testing.T) {
+func TestIsOnlineRequiresPortToDeliverTheLoad(t *testing.T) {
 	for name, row := range map[string]struct {
 		congestion.Reading
 		online bool
@@ -275,7 +275,7 @@ func TestNoPortVerifiesWhatItDoesNotDeliver(t *testing.T) {
 		"a shaper counts no drops":         {Reading: congestion.Reading{Load: 0.7e9}},
 		"the port is down":                 {Reading: congestion.Reading{Down: true}},
 	} {
-		e := unmeasured(impact.Health{TCP: true})
+		e := unmeasuredEvidence(impact.Health{TCP: true})
 		e.addPort(row.Reading)
 		if got := e.isOnline(); got != row.online {
 			t.Errorf("%s: isOnline() = %t, want %t; line assessment: %+v", name, got, row.online, e.assessLine())

@@ -17,7 +17,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func (w *world) wantStatus(after time.Duration, status string) *pb.Incident {
+func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.Incident {
 	w.t.Helper()
 	w.wait(after)
 	in := incident.Shown(w.incident())
@@ -29,18 +29,18 @@ func (w *world) wantStatus(after time.Duration, status string) *pb.Incident {
 
 func TestStatusFromPageToEnd(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.backOff(0.9, spoofed(2))
+		w := leaderWithCapacity(t, 1)
+		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
 		w.report(host, 2)
-		w.wantStatus(20*time.Second, incident.Checking)
-		w.wantStatus(40*time.Second, incident.NeedsYou)
-		w.start(host, chargen, discard)
-		w.flood(spoofed(2))
-		w.wantStatus(12*time.Second, incident.Checking)
-		w.wantStatus(30*time.Second, incident.Protected)
-		w.flood()
+		w.waitAndCheckStatus(20*time.Second, incident.Checking)
+		w.waitAndCheckStatus(40*time.Second, incident.NeedsYou)
+		w.startMitigation(host, chargen, discard)
+		w.setFlood(spoofedFlood(2))
+		w.waitAndCheckStatus(12*time.Second, incident.Checking)
+		w.waitAndCheckStatus(30*time.Second, incident.Protected)
+		w.setFlood()
 		stopped := time.Now()
-		in := w.wantStatus(30*time.Second, incident.Over)
+		in := w.waitAndCheckStatus(30*time.Second, incident.Over)
 		if late := in.GetEnded().AsTime().Sub(stopped); late.Abs() > 10*time.Second {
 			t.Errorf("incident end differs from the end of the flood by %s, want at most 10s", late)
 		}
@@ -52,33 +52,33 @@ func TestStatusFromPageToEnd(t *testing.T) {
 
 // withoutRuleOnEdge1 returns a leader with a flood whose flows come from exporter, and a rule
 // against it that only edge2 (192.0.2.2) has received.
-func withoutRuleOnEdge1(t *testing.T, exporter netip.Addr, tcpLoss float64) *world {
+func withoutRuleOnEdge1(t *testing.T, exporter netip.Addr, tcpLoss float64) *testLeader {
 	t.Helper()
-	w := onLine(t, 1)
+	w := leaderWithCapacity(t, 1)
 	first, _ := w.State().Router("edge1")
 	second := *first
 	second.Name = "edge2"
 	second.Address = first.Address.Next()
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{&second}})
-	w.set(func() {
-		w.export = func(s *flow.Samples) {
+	w.withLock(func() {
+		w.editSamples = func(s *flow.Samples) {
 			for i := range s.Records {
 				s.Records[i].Exporter = exporter
 			}
 		}
 	})
-	w.backOff(tcpLoss, spoofed(2))
+	w.setFloodWithTCPLoss(tcpLoss, spoofedFlood(2))
 	w.report(host, 2)
-	w.start(host, chargen, discard)
-	w.book.SetLacking(incident.Lacking{1: {"edge1": time.Now().Add(-time.Hour)}}, time.Now())
+	w.startMitigation(host, chargen, discard)
+	w.incidents.SetLacking(incident.Lacking{1: {"edge1": time.Now().Add(-time.Hour)}}, time.Now())
 	return w
 }
 
-func TestUnmatchedExporterProvesNothing(t *testing.T) {
+func TestUnknownExporterLeavesRuleEffectUnproven(t *testing.T) {
 	for _, exporter := range []netip.Addr{{}, netip.MustParseAddr("192.0.2.99")} {
 		for tcpLoss, want := range map[float64]string{0: incident.Checking, 0.4: incident.NeedsYou, 0.9: incident.NeedsYou} {
 			faketime.Test(t, func(t *testing.T) {
-				in := withoutRuleOnEdge1(t, exporter, tcpLoss).wantStatus(80*time.Second, want)
+				in := withoutRuleOnEdge1(t, exporter, tcpLoss).waitAndCheckStatus(80*time.Second, want)
 				a := in.GetAttacks()[0].GetAttack()
 				if a.PassedShare != nil || a.GetEffect().GetStopped() || in.GetAssessment().GetAction() != "check_routers" {
 					t.Errorf("exporter %s, TCP loss %g: attack = %v, want no passed share, Stopped false and the incident's action check_routers", exporter, tcpLoss, a)
@@ -91,26 +91,26 @@ func TestUnmatchedExporterProvesNothing(t *testing.T) {
 // TestIncidentPeriodFollowsTrafficNotReports checks that an incident's start and end are those of
 // the sampled traffic. The detector reports the attack late, and ends it before the harm check has
 // seen the recovery.
-func TestPeriodIsThatOfTheTraffic(t *testing.T) {
+func TestIncidentPeriodFollowsTrafficNotReports(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
+		w := leaderWithCapacity(t, 1)
 		w.wait(3 * time.Second)
 		began := time.Now()
-		w.backOff(0.9, spoofed(2))
+		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
 		w.wait(25 * time.Second)
 		reported := time.Now()
 		w.report(host, 2)
-		w.wantStatus(70*time.Second, incident.NeedsYou)
-		w.flood()
+		w.waitAndCheckStatus(70*time.Second, incident.NeedsYou)
+		w.setFlood()
 		stopped := time.Now()
 		w.wait(18 * time.Second)
 		end := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalEnd}
-		w.book.Add(w.State(), &end, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
+		w.incidents.Add(w.State(), &end, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
 		w.wait(5 * time.Second)
-		if rows := w.book.AllRows(w.State(), "", time.Now()); len(rows) > 0 || len(w.book.Harms()) == 0 {
-			t.Errorf("after the end signal: findings = %v, attacks = %v; want a finding and no attack", w.book.Harms(), rows)
+		if rows := w.incidents.AllRows(w.State(), "", time.Now()); len(rows) > 0 || len(w.incidents.Harms()) == 0 {
+			t.Errorf("after the end signal: findings = %v, attacks = %v; want a finding and no attack", w.incidents.Harms(), rows)
 		}
-		in := w.wantStatus(3*time.Minute, incident.Over)
+		in := w.waitAndCheckStatus(3*time.Minute, incident.Over)
 		if len(in.GetAttacks()) != 1 || !incident.FirstReported(in).Equal(reported) {
 			t.Fatalf("got %d attacks, first reported at %s; want 1, first reported at %s", len(in.GetAttacks()), incident.FirstReported(in), reported)
 		}
@@ -128,24 +128,24 @@ func TestPeriodIsThatOfTheTraffic(t *testing.T) {
 
 func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.backOff(0.9, spoofed(2))
+		w := leaderWithCapacity(t, 1)
+		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
 		w.report(host, 2)
-		w.start(host, chargen, discard)
+		w.startMitigation(host, chargen, discard)
 		w.wait(20 * time.Second)
-		w.flood()
-		in := w.wantStatus(2*time.Minute, incident.Over)
+		w.setFlood()
+		in := w.waitAndCheckStatus(2*time.Minute, incident.Over)
 		if got := incident.OutcomeOf(in); got != incident.OutcomeAnnounced || in.GetBack() == nil {
 			t.Errorf("outcome = %s, Back = %v; want OutcomeAnnounced with Back set", got, in.GetBack())
 		}
 	})
 }
 
-func TestRuleCountsOnlyWhereItIs(t *testing.T) {
+func TestRuleProtectsOnlyIfIngressRouterHasIt(t *testing.T) {
 	for ingress, want := range map[string]string{"192.0.2.1": incident.NeedsYou, "192.0.2.2": incident.Protected} {
 		faketime.Test(t, func(t *testing.T) {
 			w := withoutRuleOnEdge1(t, netip.MustParseAddr(ingress), 0)
-			in := w.wantStatus(70*time.Second, want)
+			in := w.waitAndCheckStatus(70*time.Second, want)
 			why := in.GetAssessment()
 			failed := incident.OutcomeOf(in) == incident.OutcomeFailed && why.GetAction() == "check_routers"
 			if failed != (want == incident.NeedsYou) || !strings.Contains(why.GetSentence(), "edge1") {
@@ -156,29 +156,29 @@ func TestRuleCountsOnlyWhereItIs(t *testing.T) {
 	}
 }
 
-func TestHiddenAttackIsNotOver(t *testing.T) {
+func TestAttackHiddenByFilterStaysProtected(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.flood(spoofed(2))
+		w := leaderWithCapacity(t, 1)
+		w.setFlood(spoofedFlood(2))
 		w.report(host, 2)
 		w.wait(10 * time.Second)
-		w.start(host, chargen, discard)
-		w.flood() // Simulate a router that samples after filtering.
-		w.wantStatus(2*time.Minute, incident.Protected)
+		w.startMitigation(host, chargen, discard)
+		w.setFlood() // Simulate a router that samples after filtering.
+		w.waitAndCheckStatus(2*time.Minute, incident.Protected)
 	})
 }
 
-func TestPausesOfAPulseWaveAreNoRecovery(t *testing.T) {
+func TestPageLastsThroughPausesOfPulseWave(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
+		w := leaderWithCapacity(t, 1)
 		for pulse := range 4 {
-			w.backOff(0.9, spoofed(2))
+			w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
 			w.report(host, 2)
 			w.wait(12 * time.Second)
-			w.flood()
+			w.setFlood()
 			w.wait(48 * time.Second)
 			if pulse > 0 {
-				w.wantStatus(0, incident.NeedsYou)
+				w.waitAndCheckStatus(0, incident.NeedsYou)
 			}
 		}
 	})
@@ -186,53 +186,53 @@ func TestPausesOfAPulseWaveAreNoRecovery(t *testing.T) {
 
 func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.attack(spoofed(2))
-		w.start(host, chargen, discard)
-		w.set(func() { w.hangs = true })
-		w.answer(congestion.Echo{Lost: true})
-		if evidence := w.wantStatus(time.Minute, incident.NeedsYou).GetAssessment().GetLine(); evidence.GetSource() != string(congestion.ByProbes) {
+		w := leaderWithCapacity(t, 1)
+		w.floodAndReport(spoofedFlood(2))
+		w.startMitigation(host, chargen, discard)
+		w.withLock(func() { w.storeHangs = true })
+		w.setProbeResults(congestion.Echo{Lost: true})
+		if evidence := w.waitAndCheckStatus(time.Minute, incident.NeedsYou).GetAssessment().GetLine(); evidence.GetSource() != string(congestion.ByProbes) {
 			t.Errorf("line evidence of the page = %v, want source %s", evidence, congestion.ByProbes)
 		}
 		w.report(host, 2)
-		w.answer(congestion.Echo{})
-		w.wantStatus(30*time.Second, incident.Checking)
+		w.setProbeResults(congestion.Echo{})
+		w.waitAndCheckStatus(30*time.Second, incident.Checking)
 	})
 }
 
-func TestHarmfulRulePagesUntilSamplesClearIt(t *testing.T) {
-	for name, fail := range map[string]func(*world){
-		"the store hangs":       func(w *world) { w.hangs = true },
-		"an exporter is silent": func(w *world) { w.export = func(s *flow.Samples) { s.Silent = []string{"192.0.2.2"} } },
+func TestHarmfulRuleKeepsPagingWithoutSamples(t *testing.T) {
+	for name, fail := range map[string]func(*testLeader){
+		"the store hangs":       func(w *testLeader) { w.storeHangs = true },
+		"an exporter is silent": func(w *testLeader) { w.editSamples = func(s *flow.Samples) { s.Silent = []string{"192.0.2.2"} } },
 	} {
 		faketime.Test(t, func(t *testing.T) {
-			w := onLine(t, 1)
-			w.attack(spoofed(0.5))
-			w.start(host, "proto udp sport 19|53", discard)
-			w.wantStatus(50*time.Second, incident.NeedsYou)
+			w := leaderWithCapacity(t, 1)
+			w.floodAndReport(spoofedFlood(0.5))
+			w.startMitigation(host, "proto udp sport 19|53", discard)
+			w.waitAndCheckStatus(50*time.Second, incident.NeedsYou)
 			w.report(host, 0.5)
-			w.set(func() { fail(w) })
-			if why := w.wantStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
+			w.withLock(func() { fail(w) })
+			if why := w.waitAndCheckStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
 				t.Errorf("%s: assessment = %v, want reason %s", name, why, incident.HarmsCode)
 			}
 			w.report(host, 0.5)
-			w.follows.Store(true)
+			w.isFollower.Store(true)
 			w.wait(2 * time.Second)
-			w.follows.Store(false)
-			w.wantStatus(30*time.Second, incident.NeedsYou)
+			w.isFollower.Store(false)
+			w.waitAndCheckStatus(30*time.Second, incident.NeedsYou)
 		})
 	}
 }
 
-func TestIgnoredRuleBlamesNoOtherTraffic(t *testing.T) {
+func TestIgnoredRuleFindingNamesNoTarget(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.backOff(0.9, spoofed(2), bulk(17, 0.02))
+		w := leaderWithCapacity(t, 1)
+		w.setFloodWithTCPLoss(0.9, spoofedFlood(2), bulkTransfer(17, 0.02))
 		w.report(host, 2)
-		w.start(host, chargen, discard)
-		w.answer(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
-		w.wantStatus(time.Minute, incident.NeedsYou)
-		if harm := w.book.Harms()[0]; !strings.Contains(harm.GetText(), "seems to ignore") || harm.GetTarget() != "" {
+		w.startMitigation(host, chargen, discard)
+		w.setProbeResults(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
+		w.waitAndCheckStatus(time.Minute, incident.NeedsYou)
+		if harm := w.incidents.Harms()[0]; !strings.Contains(harm.GetText(), "seems to ignore") || harm.GetTarget() != "" {
 			t.Errorf("finding = %v, want one about an ignored rule, without a target", harm)
 		}
 	})
@@ -241,19 +241,19 @@ func TestIgnoredRuleBlamesNoOtherTraffic(t *testing.T) {
 // TestTransferIsNotHarmDespiteOldManualRule checks that a manual rule from long before a transfer
 // does not count as evidence of an attack. Probe loss during the transfer therefore causes no
 // finding while the flow store hangs.
-func TestStandingRuleMakesNoAttackOfATransfer(t *testing.T) {
+func TestTransferIsNotHarmDespiteOldManualRule(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := onLine(t, 1)
-		w.start(host, chargen, discard)
+		w := leaderWithCapacity(t, 1)
+		w.startMitigation(host, chargen, discard)
 		w.wait(10 * time.Minute)
-		w.flood(bulk(6, 0.9))
+		w.setFlood(bulkTransfer(6, 0.9))
 		surge := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalStart, Targets: incident.Prefixes([]string{host}), BitsPerSecond: 9e8}
-		w.book.Add(w.State(), &surge, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{Doubtful: true})
+		w.incidents.Add(w.State(), &surge, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{Doubtful: true})
 		w.wait(20 * time.Second)
-		w.set(func() { w.hangs = true })
-		w.answer(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
+		w.withLock(func() { w.storeHangs = true })
+		w.setProbeResults(congestion.Echo{Lost: true}, congestion.Echo{Late: true})
 		w.wait(2 * time.Minute)
-		if harms := w.book.Harms(); len(harms) > 0 {
+		if harms := w.incidents.Harms(); len(harms) > 0 {
 			t.Errorf("findings = %v, want none", harms)
 		}
 	})

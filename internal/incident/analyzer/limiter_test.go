@@ -14,7 +14,7 @@ import (
 
 // TestRunQueryBoundsCallsToHungStore checks that RunQuery returns at the caller's deadline if the
 // store never responds, and that at most maxConcurrentQueries calls hang in the store.
-func TestStoreThatHangs(t *testing.T) {
+func TestRunQueryBoundsCallsToHungStore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := NewLimiter(time.Now, slog.New(slog.DiscardHandler))
 		release, calls := make(chan struct{}), atomic.Int64{}

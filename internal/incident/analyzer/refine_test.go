@@ -29,23 +29,23 @@ import (
 // refinerFixture is a Refiner in front of the real policy engine, in fake time. The policy
 // "signature" discards traffic with a clean signature, and the policy "coarse" rate-limits any
 // other UDP flood.
-type refining struct {
+type refinerFixture struct {
 	*apitest.Cluster
-	t                     *testing.T
-	refiner               *analyzer.Refiner
-	book                  *incident.Store
-	signal                attack.Signal
-	decided               atomic.Int64
-	latest                atomic.Pointer[attack.Signal]
-	follows, hangs, fails atomic.Bool
+	t                        *testing.T
+	refiner                  *analyzer.Refiner
+	incidents                *incident.Store
+	signal                   attack.Signal
+	decisions                atomic.Int64
+	latest                   atomic.Pointer[attack.Signal]
+	isFollower, hangs, fails atomic.Bool
 }
 
 // runRefinerTest runs test with a new fixture. The flood first has just begun, and the flood then
 // replaces it after ten seconds.
-func run(t *testing.T, first, then []sim.Stream, test func(*refining)) {
+func runRefinerTest(t *testing.T, first, then []sim.Stream, test func(*refinerFixture)) {
 	faketime.Test(t, func(t *testing.T) {
 		start := time.Now()
-		w := &refining{Cluster: apitest.NewCluster(start, controller.Member{ID: "n1"}), t: t, book: incident.New(incident.Config{}), signal: attack.Signal{
+		w := &refinerFixture{Cluster: apitest.NewCluster(start, controller.Member{ID: "n1"}), t: t, incidents: incident.New(incident.Config{}), signal: attack.Signal{
 			Source: "fnm", AttackID: "a", Seq: 1, Kind: attack.SignalStart, Vector: "udp_flood", Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")},
 		}}
 		if err := w.Put(&policy.PutLevel{Level: policy.LevelDefence}); err != nil {
@@ -67,11 +67,11 @@ func run(t *testing.T, first, then []sim.Stream, test func(*refining)) {
 			return sim.OfficeWith(start.Add(-3*time.Second), first...)(at)
 		}}
 		deps := analyzer.Deps{
-			Cluster:   analyzer.Cluster{State: w.State, Leads: func() bool { return !w.follows.Load() }},
-			Scheduler: analyzer.NewScheduler(store, time.Now), Incidents: w.book, Logger: slog.New(slog.DiscardHandler),
+			Cluster:   analyzer.Cluster{State: w.State, Leads: func() bool { return !w.isFollower.Load() }},
+			Scheduler: analyzer.NewScheduler(store, time.Now), Incidents: w.incidents, Logger: slog.New(slog.DiscardHandler),
 		}
 		w.refiner = analyzer.NewRefiner(deps, func(ctx context.Context, by policy.Principal, s []attack.Signal) ([]policy.Verdict, error) {
-			w.decided.Add(1)
+			w.decisions.Add(1)
 			w.latest.Store(&s[0])
 			return w.Node("n1").Report(ctx, by, s)
 		})
@@ -80,7 +80,7 @@ func run(t *testing.T, first, then []sim.Stream, test func(*refining)) {
 	})
 }
 
-func (w *refining) fault(ctx context.Context) error {
+func (w *refinerFixture) fault(ctx context.Context) error {
 	if w.fails.Load() {
 		return errors.New("connection refused")
 	}
@@ -90,7 +90,7 @@ func (w *refining) fault(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (w *refining) write(r decide.Request) {
+func (w *refinerFixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
 	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
@@ -98,7 +98,7 @@ func (w *refining) write(r decide.Request) {
 	}
 }
 
-func (w *refining) report() policy.Verdict {
+func (w *refinerFixture) report() policy.Verdict {
 	w.t.Helper()
 	signals := []attack.Signal{w.signal}
 	facts := make([]incident.Facts, 1)
@@ -106,11 +106,11 @@ func (w *refining) report() policy.Verdict {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.book.Add(w.State(), &signals[0], v[0], time.Now(), facts[0])
+	w.incidents.Add(w.State(), &signals[0], v[0], time.Now(), facts[0])
 	return v[0]
 }
 
-func (w *refining) pass(seconds int) {
+func (w *refinerFixture) advance(seconds int) {
 	for range seconds {
 		w.Advance(time.Second)
 		<-time.After(time.Second)
@@ -121,7 +121,7 @@ func (w *refining) pass(seconds int) {
 // checkActivePolicy checks that the active mitigation belongs to the named policy, or that there is
 // none if name is empty. The mitigation must match the streams in stopped. That of the policy
 // "signature" must also not match the office's traffic.
-func (w *refining) want(name string, stopped ...sim.Stream) {
+func (w *refinerFixture) checkActivePolicy(name string, stopped ...sim.Stream) {
 	w.t.Helper()
 	var got string
 	var matches []flowspec.Match
@@ -148,22 +148,22 @@ func (w *refining) want(name string, stopped ...sim.Stream) {
 func reflection() []sim.Stream { return []sim.Stream{sim.Reflection()} }
 func resets() []sim.Stream     { return []sim.Stream{sim.Resets()} }
 
-func TestVectorShift(t *testing.T) {
-	for name, between := range map[string]func(*refining){
-		"reported once": func(*refining) {},
-		"new leader":    func(w *refining) { w.follows.Store(true); w.pass(2); w.follows.Store(false) },
-		"overload":      func(w *refining) { w.Overload(true); w.pass(12); w.Overload(false) },
+func TestRefinerFollowsVectorShift(t *testing.T) {
+	for name, between := range map[string]func(*refinerFixture){
+		"reported once": func(*refinerFixture) {},
+		"new leader":    func(w *refinerFixture) { w.isFollower.Store(true); w.advance(2); w.isFollower.Store(false) },
+		"overload":      func(w *refinerFixture) { w.Overload(true); w.advance(12); w.Overload(false) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, reflection(), resets(), func(w *refining) {
+			runRefinerTest(t, reflection(), resets(), func(w *refinerFixture) {
 				w.report()
-				w.want("signature", reflection()...)
-				if w.pass(5); w.decided.Load() != 1 {
-					w.t.Errorf("got %d decisions during a steady attack, want 1", w.decided.Load())
+				w.checkActivePolicy("signature", reflection()...)
+				if w.advance(5); w.decisions.Load() != 1 {
+					w.t.Errorf("got %d decisions during a steady attack, want 1", w.decisions.Load())
 				}
 				between(w)
-				w.pass(15)
-				w.want("signature", resets()...)
+				w.advance(15)
+				w.checkActivePolicy("signature", resets()...)
 				w.signal.Kind, w.signal.Seq = attack.SignalEnd, 2
 				if v := w.report(); v.Kind != policy.Ended {
 					w.t.Errorf("verdict on the detector's end signal = %+v, want Ended", v)
@@ -173,51 +173,51 @@ func TestVectorShift(t *testing.T) {
 	}
 }
 
-func TestEndIsFinal(t *testing.T) {
-	for name, end := range map[string]func(*refining){
-		"by the detector": func(w *refining) { w.signal.Kind = attack.SignalEnd; w.report() },
-		"by an operator":  func(w *refining) { w.write(&decide.WithdrawRequest{ID: 1}) },
+func TestRefinerDoesNotRestartEndedMitigation(t *testing.T) {
+	for name, end := range map[string]func(*refinerFixture){
+		"by the detector": func(w *refinerFixture) { w.signal.Kind = attack.SignalEnd; w.report() },
+		"by an operator":  func(w *refinerFixture) { w.write(&decide.WithdrawRequest{ID: 1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, reflection(), resets(), func(w *refining) {
+			runRefinerTest(t, reflection(), resets(), func(w *refinerFixture) {
 				w.signal.Seq = 0
 				w.report()
 				end(w)
-				w.pass(20)
-				w.want("")
+				w.advance(20)
+				w.checkActivePolicy("")
 			})
 		})
 	}
 }
 
-func TestFilterHidesAttack(t *testing.T) {
-	run(t, reflection(), nil, func(w *refining) {
+func TestRefinerKeepsSignatureWhenSamplesVanish(t *testing.T) {
+	runRefinerTest(t, reflection(), nil, func(w *refinerFixture) {
 		w.report()
-		w.pass(30)
+		w.advance(30)
 		w.signal.Kind, w.signal.Seq = attack.SignalUpdate, 2
 		w.report()
-		w.want("signature", reflection()...)
+		w.checkActivePolicy("signature", reflection()...)
 	})
 }
 
 // TestRefinerAvoidsLengthAfterContradiction checks that signatures stop using the packet length
 // once router counters have contradicted the estimate, because the exporter may report more bytes
 // than the packets have.
-func TestContradiction(t *testing.T) {
+func TestRefinerAvoidsLengthAfterContradiction(t *testing.T) {
 	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
-	run(t, long, long, func(w *refining) {
+	runRefinerTest(t, long, long, func(w *refinerFixture) {
 		doubtful := func() bool {
 			return slices.ContainsFunc(w.latest.Load().Signatures, func(g attack.Signature) bool { return impact.HasCondition(g.Match, impact.DoubtfulConditions(false)) })
 		}
 		w.report()
-		w.pass(5)
+		w.advance(5)
 		if !doubtful() {
 			w.t.Fatalf("signal before the contradiction = %+v, want a signature with a packet length or TCP flags", w.latest.Load())
 		}
-		w.book.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
-		w.pass(6)
-		w.book.Publish(incident.Effects{})
-		w.pass(10)
+		w.incidents.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
+		w.advance(6)
+		w.incidents.Publish(incident.Effects{})
+		w.advance(10)
 		if doubtful() {
 			w.t.Errorf("signal after the contradiction = %+v, want no signature with a packet length or TCP flags", w.latest.Load())
 		}
@@ -227,30 +227,30 @@ func TestContradiction(t *testing.T) {
 // TestRefinerLeavesLegitimateSurgeUnmitigated checks that a surge of the baseline traffic gets no
 // rule. The coarse policy applies only if the flow store fails for long, or if the detector reports
 // far more traffic than the samples show.
-func TestSurge(t *testing.T) {
+func TestRefinerLeavesLegitimateSurgeUnmitigated(t *testing.T) {
 	surge := sim.Office()
 	for i := range surge {
 		surge[i].PPS *= 7
 	}
-	run(t, surge, surge, func(w *refining) {
+	runRefinerTest(t, surge, surge, func(w *refinerFixture) {
 		if v := w.report(); v.Reason.Code != reason.LegitimateSurge {
 			w.t.Errorf("verdict = %+v, want reason LegitimateSurge", v)
 		}
 		w.fails.Store(true)
-		w.pass(30)
-		w.want("")
-		w.pass(40)
-		w.want("coarse")
+		w.advance(30)
+		w.checkActivePolicy("")
+		w.advance(40)
+		w.checkActivePolicy("coarse")
 	})
-	run(t, surge, surge, func(w *refining) {
+	runRefinerTest(t, surge, surge, func(w *refinerFixture) {
 		w.signal.BitsPerSecond = 20e9 // This traffic arrives by a path that is not sampled.
 		w.report()
-		w.want("coarse")
+		w.checkActivePolicy("coarse")
 	})
 }
 
-func TestHungStore(t *testing.T) {
-	run(t, reflection(), reflection(), func(w *refining) {
+func TestRefinerPassesSignalsWhileStoreHangs(t *testing.T) {
+	runRefinerTest(t, reflection(), reflection(), func(w *refinerFixture) {
 		w.hangs.Store(true)
 		start := time.Now()
 		for _, w.signal.AttackID = range []string{"a", "b", "c"} {
@@ -259,36 +259,36 @@ func TestHungStore(t *testing.T) {
 		if waited := time.Since(start); waited > time.Second {
 			w.t.Errorf("three signals waited for %s in total, want at most 1s", waited)
 		}
-		w.want("coarse")
+		w.checkActivePolicy("coarse")
 		w.hangs.Store(false)
-		w.pass(55)
-		w.want("signature", reflection()...)
+		w.advance(55)
+		w.checkActivePolicy("signature", reflection()...)
 	})
 }
 
-func TestDetectorsOwnVerdictStands(t *testing.T) {
-	run(t, reflection(), resets(), func(w *refining) {
+func TestRefinerKeepsDetectorsOwnAnalysis(t *testing.T) {
+	runRefinerTest(t, reflection(), resets(), func(w *refinerFixture) {
 		w.report()
 		w.signal.Seq, w.signal.Inseparable = 2, true
 		w.report()
-		w.pass(20)
-		w.want("")
+		w.advance(20)
+		w.checkActivePolicy("")
 	})
 }
 
 // TestFewSourceFloodIsMitigatedAtEachClusterLevel checks that the policy for clean signatures
 // mitigates a flood from a few sources at every cluster level, whether or not the level supports
 // the rate limit that such a flood gets.
-func TestAFloodFromFewSourcesIsMitigatedAtEveryLevel(t *testing.T) {
-	flood := []sim.Stream{threeSources()}
+func TestFewSourceFloodIsMitigatedAtEachClusterLevel(t *testing.T) {
+	flood := []sim.Stream{threeSourceFlood()}
 	for level := policy.LevelDefence; level <= policy.LevelMax; level++ {
-		run(t, flood, flood, func(w *refining) {
+		runRefinerTest(t, flood, flood, func(w *refinerFixture) {
 			if level > w.State().Level() {
 				w.write(&decide.FinalizeRequest{Level: level})
 			}
 			w.report()
-			w.pass(8)
-			w.want("signature", flood...)
+			w.advance(8)
+			w.checkActivePolicy("signature", flood...)
 		})
 	}
 }

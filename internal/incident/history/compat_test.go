@@ -28,7 +28,7 @@ func readFile(t *testing.T, path ...string) []byte {
 // were stopped one by one during simulated attacks. Only n1 had a collector, n1 missed the last
 // attacks, and only n3 has the last mark. Each directory also holds that build's REST responses and
 // its backup.
-func storedNodes(t *testing.T) []*History {
+func openThreeNodeFixture(t *testing.T) []*History {
 	return openFixture(t, "3952a20a", "n1", "n2", "n3")
 }
 
@@ -38,17 +38,17 @@ func openFixture(t *testing.T, commit string, names ...string) (nodes []*History
 	archive := filepath.Join("../../../integration/compat/testdata", commit, "history.tgz")
 	must(t, exec.CommandContext(t.Context(), "tar", "-xzf", archive, "-C", dir).Run())
 	for _, name := range names {
-		nodes = append(nodes, open(t, filepath.Join(dir, name), today))
+		nodes = append(nodes, openHistory(t, filepath.Join(dir, name), today))
 	}
 	return nodes
 }
 
 func TestStoredHistoryKeepsEveryField(t *testing.T) {
 	// The history of 265e2f47 has one synthetic incident, which was saved with every field set.
-	for _, h := range append(storedNodes(t), openFixture(t, "265e2f47", "n1")...) {
+	for _, h := range append(openThreeNodeFixture(t), openFixture(t, "265e2f47", "n1")...) {
 		var want pb.ListIncidentsResponse
 		must(t, protojson.Unmarshal(readFile(t, h.cfg.Dir, "answers.json"), &want))
-		same(t, want.GetIncidents(), everything(h))
+		checkSameIncidents(t, want.GetIncidents(), allIncidents(h))
 		must(t, readExport(bytes.NewReader(readFile(t, h.cfg.Dir, "export")), func(e *pb.HistoryEntry) error {
 			if diff := cmp.Diff(e, h.loadEntry(entryKey(e), true), protocmp.Transform()); diff != "" {
 				t.Errorf("entry in the opened history, compared with the old backup (-want +got):\n%s", diff)
@@ -60,15 +60,15 @@ func TestStoredHistoryKeepsEveryField(t *testing.T) {
 
 func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	dir := t.TempDir()
-	h := open(t, dir, today)
-	fill(t, h, 3, day)
+	h := openHistory(t, dir, today)
+	storeIncidents(t, h, 3, day)
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return bucket(tx, metaBucket).Put([]byte(formatKey), appendChecksum([]byte("2")))
 	}))
 	must(t, h.Close())
 	before := readFile(t, dir, FileName)
 
-	h = open(t, dir, today.Add(2*DefaultKeep))
+	h = openHistory(t, dir, today.Add(2*DefaultKeep))
 	h.Save(true)
 	if h.Expire() == nil || !h.Failing() || len(h.Missing(time.Time{})) == 0 {
 		t.Fatal("a file of a newer format was accepted, want Expire to fail, Failing to be true and Missing to be non-empty")
@@ -82,18 +82,18 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	}
 }
 
-func TestStoredHistoriesUnite(t *testing.T) {
-	nodes := storedNodes(t)
+func TestHistoriesFromOlderVersionConverge(t *testing.T) {
+	nodes := openThreeNodeFixture(t)
 	sampled := nodes[0].Incident(nodes[0].List(Filter{Customer: "uni-a"}, 1)[0].GetId(), true)
-	want := everything(nodes[2])
+	want := allIncidents(nodes[2])
 	for range 2 {
 		for i, h := range nodes {
-			pull(t, h, nodes[(i+1)%len(nodes)])
+			pullAll(t, h, nodes[(i+1)%len(nodes)])
 		}
 	}
-	got := everything(nodes[0])
-	same(t, got, everything(nodes[1]))
-	same(t, got, everything(nodes[2]))
+	got := allIncidents(nodes[0])
+	checkSameIncidents(t, got, allIncidents(nodes[1]))
+	checkSameIncidents(t, got, allIncidents(nodes[2]))
 
 	// The history of n3 lacks only the flow samples of n1.
 	for _, in := range want {

@@ -35,7 +35,7 @@ const day = 24 * time.Hour
 
 var today = time.Date(2027, 1, 2, 3, 0, 0, 0, time.UTC)
 
-func open(t testing.TB, dir string, now time.Time) *History {
+func openHistory(t testing.TB, dir string, now time.Time) *History {
 	h := New(Config{Dir: dir}, Deps{Incidents: incident.New(incident.Config{}), Now: func() time.Time { return now }, Logger: slog.New(slog.DiscardHandler)})
 	h.Open()
 	t.Cleanup(func() { must(t, h.Close()) })
@@ -49,31 +49,31 @@ func must(t testing.TB, err error) {
 	}
 }
 
-const attacker = "192.0.2.66"
+const sourceAddress = "192.0.2.66"
 
 // endedIncident returns test incident number n, which ended ago before today. The incidents are
 // spread over 200 customers, and all have sourceAddress as their source.
-func past(n int, ago time.Duration) *pb.Incident {
+func endedIncident(n int, ago time.Duration) *pb.Incident {
 	began := today.Add(-ago - time.Minute)
 	return &pb.Incident{
 		Id: fmt.Sprintf("%s-%08x", began.Format("I20060102-150405"), n), Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK,
 		Customer: fmt.Sprint("c", n%200), Targets: []string{fmt.Sprintf("198.18.%d.%d/32", n%200, n%7)},
 		Vectors: []string{[]string{"udp_flood", "syn_flood", "ntp_amplification"}[n%3]},
-		Began:   timestamppb.New(began), Ended: timestamppb.New(today.Add(-ago)), Why: "M1 discards src " + attacker + "/32",
-		Sources: &pb.SampledSources{Sources: []*pb.SampledSource{{Address: attacker}}},
+		Began:   timestamppb.New(began), Ended: timestamppb.New(today.Add(-ago)), Why: "M1 discards src " + sourceAddress + "/32",
+		Sources: &pb.SampledSources{Sources: []*pb.SampledSource{{Address: sourceAddress}}},
 		Attacks: []*pb.AttackSummary{{
 			Attack:      &pb.Attack{Explanation: strings.Repeat("x", 500)},
-			Composition: []*pb.Breakdown{{Dimension: "source", Parts: []*pb.TrafficPart{{Value: attacker}}}},
+			Composition: []*pb.Breakdown{{Dimension: "source", Parts: []*pb.TrafficPart{{Value: sourceAddress}}}},
 		}},
 	}
 }
 
 // storeIncidents saves n incidents that are spread over period, and returns them, the latest first.
-func fill(t testing.TB, h *History, n int, period time.Duration) []*pb.Incident {
+func storeIncidents(t testing.TB, h *History, n int, period time.Duration) []*pb.Incident {
 	var all []*pb.Incident
 	var entries []*pb.HistoryEntry
 	for i := range n {
-		all = append(all, past(i, time.Hour+period/time.Duration(n)*time.Duration(i)))
+		all = append(all, endedIncident(i, time.Hour+period/time.Duration(n)*time.Duration(i)))
 		entries = append(entries, incident.Entry(all[i]))
 	}
 	must(t, h.storeEntries(entries))
@@ -87,14 +87,14 @@ func ids(all []*pb.Incident) (out []string) {
 	return out
 }
 
-func everything(h *History) (out []*pb.Incident) {
+func allIncidents(h *History) (out []*pb.Incident) {
 	for _, brief := range h.List(Filter{}, math.MaxInt) {
 		out = append(out, h.Incident(brief.GetId(), true))
 	}
 	return out
 }
 
-func same(t *testing.T, want, got []*pb.Incident) {
+func checkSameIncidents(t *testing.T, want, got []*pb.Incident) {
 	t.Helper()
 	if !slices.EqualFunc(want, got, func(a, b *pb.Incident) bool { return proto.Equal(a, b) }) {
 		t.Errorf("incidents (-want +got):\n%s", cmp.Diff(want, got, protocmp.Transform()))
@@ -103,7 +103,7 @@ func same(t *testing.T, want, got []*pb.Incident) {
 
 // pullAll pulls entries from one history to another until none are left, and returns the number of
 // entries sent.
-func pull(t *testing.T, to, from *History) (sent int) {
+func pullAll(t *testing.T, to, from *History) (sent int) {
 	t.Helper()
 	peer := to.AddPeer("other")
 	for more := true; more; {
@@ -123,9 +123,9 @@ func pull(t *testing.T, to, from *History) (sent int) {
 
 // TestPagedListMatchesLinearScan checks that paging through List, which uses the index, returns the
 // same incidents as applying the filter to each incident.
-func TestListAgreesWithAScan(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	all := fill(t, h, 1000, 390*day)
+func TestPagedListMatchesLinearScan(t *testing.T) {
+	h := openHistory(t, t.TempDir(), today)
+	all := storeIncidents(t, h, 1000, 390*day)
 	for _, f := range []Filter{
 		{},
 		{Customer: "c1"},
@@ -148,60 +148,60 @@ func TestListAgreesWithAScan(t *testing.T) {
 // TestSourcesAndIncidentsExpireOnSchedule checks that source addresses are deleted after 30 days,
 // also from the file, and incidents after 400 days. Storing an old copy again must not bring them
 // back.
-func TestRetention(t *testing.T) {
+func TestSourcesAndIncidentsExpireOnSchedule(t *testing.T) {
 	dir := t.TempDir()
-	h := open(t, dir, today)
-	in := fill(t, h, 1, 0)[0]
+	h := openHistory(t, dir, today)
+	in := storeIncidents(t, h, 1, 0)[0]
 	for _, row := range []struct {
 		days          time.Duration
 		kept, sources bool
 	}{{29, true, true}, {30, true, false}, {399, true, false}, {400, false, false}} {
 		must(t, h.Close())
-		h = open(t, dir, today.Add(row.days*day))
+		h = openHistory(t, dir, today.Add(row.days*day))
 		must(t, h.Expire())
 		// The copy may come from a node that was down, or from a backup.
 		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
 		got := h.Incident(in.GetId(), true)
-		if (got != nil) != row.kept || strings.Contains(got.String(), attacker) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
+		if (got != nil) != row.kept || strings.Contains(got.String(), sourceAddress) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: incident = %v, Missing() = %q; want kept = %t, sources = %t, and Missing empty only if kept",
 				row.days, got, h.Missing(in.GetEnded().AsTime()), row.kept, row.sources)
 		}
-		if onDisk := bytes.Contains(readFile(t, dir, FileName), []byte(attacker)); onDisk != row.sources {
+		if onDisk := bytes.Contains(readFile(t, dir, FileName), []byte(sourceAddress)); onDisk != row.sources {
 			t.Errorf("after %d days: source address in the file = %t, want %t", row.days, onDisk, row.sources)
 		}
 	}
 }
 
-func TestNodesConverge(t *testing.T) {
-	a := open(t, t.TempDir(), today)
-	b := open(t, t.TempDir(), today)
-	want := fill(t, a, 2000, 20*day) // These need more than one response.
+func TestPullMakesHistoriesConverge(t *testing.T) {
+	a := openHistory(t, t.TempDir(), today)
+	b := openHistory(t, t.TempDir(), today)
+	want := storeIncidents(t, a, 2000, 20*day) // These need more than one response.
 	want[0].Followed = durationpb.New(time.Hour)
 	must(t, b.storeEntries([]*pb.HistoryEntry{incident.Entry(want[0])}))
 	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
 	must(t, a.Mark(want[0].GetId(), want[0].GetMark()))
 	for range 2 {
-		pull(t, b, a)
-		pull(t, a, b)
+		pullAll(t, b, a)
+		pullAll(t, a, b)
 	}
-	same(t, want, everything(a))
-	same(t, want, everything(b))
-	if sent := pull(t, a, b) + pull(t, b, a); sent > 0 {
+	checkSameIncidents(t, want, allIncidents(a))
+	checkSameIncidents(t, want, allIncidents(b))
+	if sent := pullAll(t, a, b) + pullAll(t, b, a); sent > 0 {
 		t.Errorf("pulls after convergence sent %d entries, want 0", sent)
 	}
 
-	replaced := open(t, t.TempDir(), today)
-	want = append(want, past(0, 25*day))
+	replaced := openHistory(t, t.TempDir(), today)
+	want = append(want, endedIncident(0, 25*day))
 	must(t, replaced.storeEntries([]*pb.HistoryEntry{incident.Entry(want[len(want)-1])}))
-	pull(t, a, replaced) // This pull starts with the cursor of the node that was replaced.
-	pull(t, replaced, a)
-	same(t, want, everything(a))
-	same(t, want, everything(replaced))
+	pullAll(t, a, replaced) // This pull starts with the cursor of the node that was replaced.
+	pullAll(t, replaced, a)
+	checkSameIncidents(t, want, allIncidents(a))
+	checkSameIncidents(t, want, allIncidents(replaced))
 }
 
 func TestExportAndImport(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	want := fill(t, h, 450, 20*day)
+	h := openHistory(t, t.TempDir(), today)
+	want := storeIncidents(t, h, 450, 20*day)
 	mitigation := &pb.MitigationHistory{Mitigation: 1, Created: timestamppb.New(today), Last: timestamppb.New(today)}
 	must(t, h.storeEntries([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
 	var whole, cut bytes.Buffer
@@ -212,37 +212,37 @@ func TestExportAndImport(t *testing.T) {
 	if _, missing, err := Count(bytes.NewReader(cut.Bytes())); missing == nil || err != nil {
 		t.Errorf("CountExported(truncated export): missing = %q, error %v; want a reason and no error", missing, err)
 	}
-	restored := open(t, t.TempDir(), today)
+	restored := openHistory(t, t.TempDir(), today)
 	must(t, Restore(restored.cfg.Dir, whole.Bytes()))
-	wantMissing(t, restored, "still importing")
+	checkMissing(t, restored, "still importing")
 	interrupted, stop := context.WithCancel(t.Context())
 	stop()
 	restored.importRestores(interrupted)
-	wantMissing(t, restored, "still importing")
+	checkMissing(t, restored, "still importing")
 	restored.importRestores(t.Context())
-	wantMissing(t, restored, "")
-	same(t, want, everything(restored))
+	checkMissing(t, restored, "")
+	checkSameIncidents(t, want, allIncidents(restored))
 	if restored.loadEntry(mitigationKey(1, today), false) == nil {
 		t.Error("the restored history has no entry for M1, want one")
 	}
 
 	must(t, Restore(restored.cfg.Dir, cut.Bytes()))
 	restored.importRestores(t.Context())
-	wantMissing(t, restored, "restored from an incomplete backup on 2027-01-02")
+	checkMissing(t, restored, "restored from an incomplete backup on 2027-01-02")
 
 	must(t, Restore(restored.cfg.Dir, whole.Bytes()[:whole.Len()/2]))
 	restored.importRestores(t.Context())
-	wantMissing(t, restored, "damaged")
+	checkMissing(t, restored, "damaged")
 }
 
 // TestDamagedFileIsSalvagedAndRefilledFromPeer checks that, after any kind of damage to the file,
 // the node keeps running, reports through Missing that incidents were lost, and copies them back
 // from another node.
-func TestDamagedFile(t *testing.T) {
+func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 	const page = 4096
-	sound := open(t, t.TempDir(), today)
-	want := fill(t, sound, 60, 20*day)
-	data, err := os.ReadFile(sound.file.path)
+	intact := openHistory(t, t.TempDir(), today)
+	want := storeIncidents(t, intact, 60, 20*day)
+	data, err := os.ReadFile(intact.file.path)
 	must(t, err)
 	data = data[:(len(bytes.TrimRight(data, "\x00"))/page+1)*page]
 	damages := map[string][]byte{
@@ -260,19 +260,19 @@ func TestDamagedFile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			must(t, os.WriteFile(filepath.Join(dir, FileName), content, 0o600))
-			h := open(t, dir, today)
-			everything(h)
+			h := openHistory(t, dir, today)
+			allIncidents(h)
 			h.Save(true)
 			h.Save(true)
-			left := len(everything(h))
+			left := len(allIncidents(h))
 			if left < len(want) && len(h.Missing(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
 				t.Errorf("%d of %d incidents are left, Missing() = %q; want any loss reported, and a changed byte to lose exactly one", left, len(want), h.Missing(time.Time{}))
 			}
 			if left == 0 && strings.HasPrefix(name, "page") {
 				totalLosses++
 			}
-			pull(t, h, sound)
-			same(t, want, everything(h))
+			pullAll(t, h, intact)
+			checkSameIncidents(t, want, allIncidents(h))
 		})
 	}
 	if totalLosses > 2 { // Only the root pages of the file and of the entries may lose everything.
@@ -282,16 +282,16 @@ func TestDamagedFile(t *testing.T) {
 
 func TestInterruptedSalvageContinues(t *testing.T) {
 	dir := t.TempDir()
-	h := open(t, dir, today)
-	fill(t, h, 10, day)
-	want := everything(h)
+	h := openHistory(t, dir, today)
+	storeIncidents(t, h, 10, day)
+	want := allIncidents(h)
 	must(t, h.Close())
 	name := filepath.Join(dir, FileName)
 	must(t, os.Rename(name, name+damagedSuffix+"20270101T000000Z"+unsalvagedSuffix))
-	same(t, want, everything(open(t, dir, today)))
+	checkSameIncidents(t, want, allIncidents(openHistory(t, dir, today)))
 }
 
-func TestPeriodSelectsWhatOverlapsIt(t *testing.T) {
+func TestFilterMatchesIncidentsOverlappingPeriod(t *testing.T) {
 	in := &pb.Incident{Began: timestamppb.New(today), Ended: timestamppb.New(today.Add(3 * day))}
 	for first, want := range map[time.Duration]bool{-3: false, -1: true, 2: true, 4: false} {
 		f := Filter{Since: today.Add(first * day), Until: today.Add((first + 2) * day)}
@@ -301,21 +301,21 @@ func TestPeriodSelectsWhatOverlapsIt(t *testing.T) {
 	}
 }
 
-func TestUnwritableDisk(t *testing.T) {
+func TestIncidentIsKeptUntilDiskIsWritable(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "not yet")
-	h := open(t, dir, today)
-	in := past(0, time.Minute)
+	h := openHistory(t, dir, today)
+	in := endedIncident(0, time.Minute)
 	h.deps.Incidents.Resume(incident.Entry(in), today)
 	// The incident leaves the in-memory store.
 	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour))
 	h.Save(false)
-	if len(everything(h)) != 1 || !h.Failing() || len(h.Missing(today)) == 0 {
+	if len(allIncidents(h)) != 1 || !h.Failing() || len(h.Missing(today)) == 0 {
 		t.Errorf("without a directory: incidents = %v, Failing() = %t, Missing() = %q; want 1 incident, true and a reason",
-			everything(h), h.Failing(), h.Missing(today))
+			allIncidents(h), h.Failing(), h.Missing(today))
 	}
 	must(t, os.Mkdir(dir, 0o700))
 	must(t, h.Close())
-	h = open(t, dir, today)
+	h = openHistory(t, dir, today)
 	if h.Incident(in.GetId(), false) == nil || len(h.Missing(today)) > 0 {
 		t.Errorf("after creating the directory: incident = %v, Missing() = %q; want it saved and nothing missing", h.Incident(in.GetId(), false), h.Missing(today))
 	}
@@ -344,8 +344,8 @@ func FuzzOldFiles(f *testing.F) {
 
 // BenchmarkList filters 100,000 incidents, and reports the heap that remains with the history open.
 func BenchmarkList(b *testing.B) {
-	h := open(b, b.TempDir(), today)
-	fill(b, h, 100_000, 390*day)
+	h := openHistory(b, b.TempDir(), today)
+	storeIncidents(b, h, 100_000, 390*day)
 	for name, f := range map[string]Filter{
 		"customer":     {Customer: "c77"},
 		"target":       {Target: netip.MustParsePrefix("198.18.3.3/32")},
@@ -366,9 +366,9 @@ func BenchmarkList(b *testing.B) {
 	}
 }
 
-func TestUnrecordedTimeIsNamed(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(past(0, 7*day))}))
+func TestMissingReportsPeriodBeforeFirstRecord(t *testing.T) {
+	h := openHistory(t, t.TempDir(), today)
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(endedIncident(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
 		if got := h.Missing(today.Add(-ago)); !slices.Equal(got, want) {
 			t.Errorf("Missing(%s ago) = %q, want %q", ago, got, want)
@@ -377,9 +377,9 @@ func TestUnrecordedTimeIsNamed(t *testing.T) {
 }
 
 func TestCopiedWaitsForAnotherNode(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	other := open(t, t.TempDir(), today)
-	fill(t, h, 1, day)
+	h := openHistory(t, t.TempDir(), today)
+	other := openHistory(t, t.TempDir(), today)
+	storeIncidents(t, h, 1, day)
 	copied := h.Copied()
 	for _, want := range []bool{false, false, true} { // The second pull acknowledges the first.
 		got := false
@@ -391,13 +391,13 @@ func TestCopiedWaitsForAnotherNode(t *testing.T) {
 		if got != want {
 			t.Errorf("Copied() channel closed = %v, want %v", got, want)
 		}
-		pull(t, other, h)
+		pullAll(t, other, h)
 	}
 }
 
 func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 	dir := t.TempDir()
-	h := open(t, dir, today)
+	h := openHistory(t, dir, today)
 	name := filepath.Join(dir, FileName+damagedSuffix+"20270101T000000Z"+unsalvagedSuffix)
 	must(t, os.WriteFile(name, nil, 0o600))
 	h.removeOldFiles(time.Now().Add(2 * DefaultKeepSources))
@@ -406,7 +406,7 @@ func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 }
 
 // checkMissing checks that the result of h.Missing contains want, or is empty if want is empty.
-func wantMissing(t *testing.T, h *History, want string) {
+func checkMissing(t *testing.T, h *History, want string) {
 	t.Helper()
 	if got := strings.Join(h.Missing(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
 		t.Errorf("Missing() = %q, want it to contain %q (or nothing, if that is empty)", got, want)
@@ -414,80 +414,80 @@ func wantMissing(t *testing.T, h *History, want string) {
 }
 
 func TestFailedPurgeLosesNothing(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	fill(t, h, 300, 20*day)
+	h := openHistory(t, t.TempDir(), today)
+	storeIncidents(t, h, 300, 20*day)
 	must(t, errors.Join(h.Expire(), h.Close()))
-	h = open(t, h.cfg.Dir, today)
+	h = openHistory(t, h.cfg.Dir, today)
 	h.cfg.KeepSources = time.Minute
 	copied := h.file.path + compactSuffix
 	must(t, os.MkdirAll(filepath.Join(copied, "in the way"), 0o700))
 	if h.recordExpiryResult(h.Expire()) || !h.Failing() {
 		t.Error("with the compaction path blocked: Expire succeeded or Failing is false, want a reported failure")
 	}
-	want := everything(h)
+	want := allIncidents(h)
 
 	must(t, errors.Join(os.RemoveAll(copied), os.WriteFile(copied, []byte("left by a crash"), 0o600)))
 	done := make(chan error, 1)
 	go func() { done <- h.Expire() }()
 	for len(done) == 0 {
-		same(t, want, everything(h))
+		checkSameIncidents(t, want, allIncidents(h))
 	}
 	must(t, <-done)
-	if len(everything(h)) != 300 || bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
-		t.Errorf("after the purge: got %d incidents, want 300 and the source address gone from the file", len(everything(h)))
+	if len(allIncidents(h)) != 300 || bytes.Contains(readFile(t, h.file.path), []byte(sourceAddress)) {
+		t.Errorf("after the purge: got %d incidents, want 300 and the source address gone from the file", len(allIncidents(h)))
 	}
 }
 
-func TestEvidenceOmitsSendersOfAnEarlierFalseAlarm(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	survey := past(0, day)
-	survey.Sources.Sources[0] = &pb.SampledSource{Address: attacker, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
+func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
+	h := openHistory(t, t.TempDir(), today)
+	survey := endedIncident(0, day)
+	survey.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
 	survey.Attacks = []*pb.AttackSummary{{Attack: &pb.Attack{Targets: survey.GetTargets(), FirstReported: survey.GetBegan()}, Ended: survey.GetEnded()}}
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(survey)}))
 	for i, want := range []int{1, 2} { // The first pass sets the mark, and the second undoes it.
 		must(t, h.Mark(survey.GetId(), &pb.IncidentMark{NotAnAttack: i == 0, At: &timestamppb.Timestamp{Seconds: int64(i)}}))
-		in := past(0, time.Hour)
+		in := endedIncident(0, time.Hour)
 		in.Sources.Sources = nil
-		for _, address := range []string{"192.0.2.1", attacker} {
+		for _, address := range []string{"192.0.2.1", sourceAddress} {
 			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: address, Destination: "198.18.0.0", FirstSeen: in.GetBegan(), LastSeen: in.GetEnded()})
 		}
 		h.WithholdLegitimate(in)
-		if got := in.GetSources().GetSources(); len(got) != want || got[0].GetAddress() == attacker {
+		if got := in.GetSources().GetSources(); len(got) != want || got[0].GetAddress() == sourceAddress {
 			t.Errorf("NotAnAttack = %t: sources = %v, want %d, beginning with 192.0.2.1", i == 0, got, want)
 		}
 	}
 }
 
-func TestRunningNodePurgesWithinADay(t *testing.T) {
-	h := open(t, t.TempDir(), today)
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(past(0, DefaultKeepSources-time.Minute))}))
+func TestRunningNodePurgesExpiredSourcesWithinADay(t *testing.T) {
+	h := openHistory(t, t.TempDir(), today)
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(endedIncident(0, DefaultKeepSources-time.Minute))}))
 	for after := time.Duration(0); after < day; after += expireInterval {
 		h.deps.Now = func() time.Time { return today.Add(after) }
 		must(t, h.Expire())
 	}
-	if bytes.Contains(readFile(t, h.file.path), []byte(attacker)) {
+	if bytes.Contains(readFile(t, h.file.path), []byte(sourceAddress)) {
 		t.Error("the source address is still in the file a day after it expired, want it purged")
 	}
 }
 
-func TestEvidenceOmitsLegitimateSendersOfUnmarkedIncidents(t *testing.T) {
+func TestLegitimateSendersAreWithheldWithoutMark(t *testing.T) {
 	for name, earlier := range map[string]*pb.Incident{
 		"beside a real attack": {FalseAlarms: []string{"M1"}},
 		"under an exception":   {WhyCode: string(reason.Excepted)},
 	} {
-		h := open(t, t.TempDir(), today)
-		proto.Merge(earlier, past(0, day))
-		earlier.Sources.Sources[0] = &pb.SampledSource{Address: attacker, Destination: "198.18.0.0", LastSeen: earlier.GetEnded()}
+		h := openHistory(t, t.TempDir(), today)
+		proto.Merge(earlier, endedIncident(0, day))
+		earlier.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: earlier.GetEnded()}
 		survey := &pb.Attack{Targets: earlier.GetTargets(), FirstReported: earlier.GetBegan(), Mitigations: earlier.GetFalseAlarms(), WhyCode: earlier.GetWhyCode()}
 		earlier.Attacks = append(earlier.Attacks, &pb.AttackSummary{Attack: survey, Ended: earlier.GetEnded()})
 		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(earlier)}))
-		in := past(0, time.Hour)
+		in := endedIncident(0, time.Hour)
 		in.Sources.Sources = nil
-		for _, address := range []string{"192.0.2.1", attacker} {
+		for _, address := range []string{"192.0.2.1", sourceAddress} {
 			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: address, Destination: "198.18.0.0", FirstSeen: in.GetBegan(), LastSeen: in.GetEnded()})
 		}
 		h.WithholdLegitimate(in)
-		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() == attacker {
+		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() == sourceAddress {
 			t.Errorf("%s: sources = %v, want only 192.0.2.1", name, got)
 		}
 	}
@@ -496,12 +496,12 @@ func TestEvidenceOmitsLegitimateSendersOfUnmarkedIncidents(t *testing.T) {
 // TestDamagedFileIsKeptForADayAfterDiscovery checks that a damaged file's age counts from its
 // discovery and not from its last write. After a weekend's downtime, the operator then still has
 // time to copy the data that could not be salvaged.
-func TestDamagedFileAgesFromItsDiscovery(t *testing.T) {
+func TestDamagedFileIsKeptForADayAfterDiscovery(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, FileName)
 	written := today.Add(-2 * day)
 	must(t, errors.Join(os.WriteFile(path, []byte("no database"), 0o600), os.Chtimes(path, written, written)))
-	h := open(t, dir, today)
+	h := openHistory(t, dir, today)
 	for days, want := range []int{1, 0} {
 		h.removeOldFiles(today.AddDate(0, 0, days))
 		if kept, err := filepath.Glob(path + damagedSuffix + "*"); err != nil || len(kept) != want {

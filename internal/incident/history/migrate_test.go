@@ -21,7 +21,7 @@ import (
 
 // TestMigrationOfLegacyHistoryFiles migrates the files that commit df2c70f9 wrote, each with an
 // added damaged line. The expected values come from the API responses of that build.
-func TestMigration(t *testing.T) {
+func TestMigrationOfLegacyHistoryFiles(t *testing.T) {
 	dir := t.TempDir()
 	written := time.Date(2026, 12, 31, 8, 7, 0, 0, time.UTC)
 	for _, name := range []string{summariesFile, trafficFile} {
@@ -32,7 +32,7 @@ func TestMigration(t *testing.T) {
 	}
 	for _, after := range []time.Duration{time.Hour, 2 * time.Hour, 8 * day, 20 * day} {
 		now := written.Add(after)
-		h := open(t, dir, now)
+		h := openHistory(t, dir, now)
 		must(t, h.Expire())
 		var got []string
 		for s := range h.Attacks(h.List(Filter{}, 10), Filter{}) {
@@ -69,7 +69,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	data := readFile(t, "../../../integration/compat/testdata/df2c70f9", summariesFile)
 	entries, _ := readSummaries(data)
 	want := entries[0].GetIncident()
-	h := open(t, dir, today)
+	h := openHistory(t, dir, today)
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(overviewOf(want))}))
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
@@ -77,12 +77,12 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	path := filepath.Join(dir, summariesFile)
 	must(t, errors.Join(h.Close(), os.WriteFile(path, data, 0o600), os.Chtimes(path, today, today)))
 
-	h = open(t, dir, today)
+	h = openHistory(t, dir, today)
 	reopened := overviewOf(want) // A mitigation that is still active reopens the incident.
 	reopened.Ended = timestamppb.New(today)
 	h.deps.Incidents.Resume(incident.Entry(reopened), today)
 	got := h.Incident(want.GetId(), false)
-	same(t, []*pb.Incident{{Attacks: want.GetAttacks()}}, []*pb.Incident{{Attacks: got.GetAttacks()}})
+	checkSameIncidents(t, []*pb.Incident{{Attacks: want.GetAttacks()}}, []*pb.Incident{{Attacks: got.GetAttacks()}})
 }
 
 // migrateAttacks saves an incident built from attacks that an older node recorded, and returns its
@@ -100,35 +100,35 @@ func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 	return in.GetId()
 }
 
-func TestMigrationOfNodesThatMissedAttacks(t *testing.T) {
+func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	c := newCluster(t, 0)
 	first := migrateAttacks(t, c.nodes[0], 1, 2)
 	migrateAttacks(t, c.nodes[1], 2, 3)
 	last := migrateAttacks(t, c.nodes[2], 3, 4)
 	for range 2 {
-		c.settle()
+		c.syncAll()
 		c.nodes[1].review(policy.NewState())
 	}
-	c.settle()
+	c.syncAll()
 	for _, h := range c.nodes {
-		if all := everything(h); len(all) != 1 || len(all[0].GetAttacks()) != 4 || h.Incident(last, false).GetId() != first {
+		if all := allIncidents(h); len(all) != 1 || len(all[0].GetAttacks()) != 4 || h.Incident(last, false).GetId() != first {
 			t.Errorf("incidents = %v, want one with 4 attacks, and ID %s resolving to %s", all, last, first)
 		}
 	}
 }
 
-func TestMigratedFalseAlarm(t *testing.T) {
-	h := open(t, t.TempDir(), today)
+func TestReviewMarksMigratedFalseAlarm(t *testing.T) {
+	h := openHistory(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
 	h.review(policy.NewState()) // The raft log has not been replayed yet.
-	h.review(withFalseAlarm(t))
+	h.review(stateWithFalseAlarm(t))
 	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
 		t.Errorf("mark = %v, want NotAnAttack by operator/ann", mark)
 	}
 }
 
 // stateWithFalseAlarm returns a state in which M1 has just been withdrawn as a false alarm.
-func withFalseAlarm(t *testing.T) *policy.State {
+func stateWithFalseAlarm(t *testing.T) *policy.State {
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: today}, []policy.Change{
 		&policy.PutLevel{Level: policy.LevelMax},
 		&policy.PutMitigation{Mitigation: &policy.Mitigation{
@@ -139,28 +139,28 @@ func withFalseAlarm(t *testing.T) *policy.State {
 	return s
 }
 
-func TestReviewAwaitsTheAttacksOfOtherNodes(t *testing.T) {
+func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
 	id := migrateAttacks(t, h, 1)
 	migrateAttacks(t, c.nodes[1], 1, 2)
-	s := withFalseAlarm(t)
+	s := stateWithFalseAlarm(t)
 	h.review(s)
-	c.settle()
+	c.syncAll()
 	h.review(s)
 	if in := h.Incident(id, false); in.GetMark() != nil || len(in.GetFalseAlarms()) != 1 {
 		t.Errorf("incident = %v, want no mark and one false alarm", in)
 	}
 }
 
-func TestMarkOnADuplicateDoesNotSpread(t *testing.T) {
-	h := open(t, t.TempDir(), today)
+func TestMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
+	h := openHistory(t, t.TempDir(), today)
 	first := migrateAttacks(t, h, 1, 2)
 	duplicate := migrateAttacks(t, h, 2, 3)
 	h.review(policy.NewState())
 	must(t, h.Mark(duplicate, &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}))
 	h.review(policy.NewState())
-	if all := everything(h); len(all) != 2 || h.Incident(first, false).GetMark() != nil || h.Incident(duplicate, false).GetMark() == nil {
+	if all := allIncidents(h); len(all) != 2 || h.Incident(first, false).GetMark() != nil || h.Incident(duplicate, false).GetMark() == nil {
 		t.Errorf("incidents = %v, want 2: the original without a mark, and the duplicate with one", all)
 	}
 }
@@ -168,12 +168,12 @@ func TestMarkOnADuplicateDoesNotSpread(t *testing.T) {
 // TestLateMarkDoesNotCoverNewerStoredAttack checks a mark on a node that is cut off until the other
 // nodes have the incident only on disk. After replication, the mark must not cover an attack that
 // began after it.
-func TestLateMarkHidesNoStoredAttack(t *testing.T) {
+func TestLateMarkDoesNotCoverNewerStoredAttack(t *testing.T) {
 	c := newCluster(t, 0)
 	id := migrateAttacks(t, c.nodes[0], 1)
 	migrateAttacks(t, c.nodes[1], 1, 3)
 	must(t, c.nodes[0].Mark(id, &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today.Add(2*time.Minute - day))}))
-	c.settle()
+	c.syncAll()
 	for _, h := range c.nodes {
 		if in := h.Incident(id, false); in.GetMark().GetNotAnAttack() || incident.FalseAlarmCount(in) != 1 {
 			t.Errorf("incident = %v, want NotAnAttack false and FalseAlarmCount 1", in)

@@ -11,7 +11,7 @@ import (
 
 // TestFilterSinceComparesEndOfTraffic checks that Filter.Since is compared with the time at which
 // the traffic stopped. A filter by mitigation uses the later end of the record instead.
-func TestFiltersGoByTheEndOfTheTraffic(t *testing.T) {
+func TestFilterSinceComparesEndOfTraffic(t *testing.T) {
 	stopped := time.Unix(1_800_000_000, 0)
 	in := &pb.Incident{QuietSince: timestamppb.New(stopped), Ended: timestamppb.New(stopped.Add(time.Hour)), Mitigations: []string{"M1"}}
 	later := stopped.Add(time.Minute)

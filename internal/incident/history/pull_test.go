@@ -23,7 +23,7 @@ import (
 )
 
 // storedFacts returns the content of a history as named values that merging may only increase.
-func facts(h *History) map[string]float64 {
+func storedFacts(h *History) map[string]float64 {
 	out := map[string]float64{}
 	for key, _ := h.previousKey([]byte(afterIncidents)); key != nil; key, _ = h.previousKey(key) {
 		in := h.loadEntry(key, true).GetIncident()
@@ -52,14 +52,14 @@ func facts(h *History) map[string]float64 {
 // cluster is three histories on real files, with a simulated network and clock.
 type cluster struct {
 	*rand.Rand
-	t      *testing.T
-	now    time.Time
-	nodes  [3]*History
-	known  [3]map[string]float64 // the facts that each node has stored
-	images [3][]byte             // earlier copies of the files
-	backup []byte
-	cut    int // index of the node that is cut off, or -1
-	sent   int
+	t          *testing.T
+	now        time.Time
+	nodes      [3]*History
+	knownFacts [3]map[string]float64 // the facts that each node has stored
+	diskImages [3][]byte             // earlier copies of the files
+	backup     []byte
+	isolated   int // index of the node that is cut off, or -1
+	sent       int
 }
 
 // restart kills node i, calls meanwhile to modify its files, and starts it again.
@@ -87,7 +87,7 @@ func (c *cluster) pull(to, from int) (more bool) {
 		return false
 	}
 	more, err := c.nodes[to].peers[fmt.Sprint(from)].Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
-		if c.cut == to || c.cut == from {
+		if c.isolated == to || c.isolated == from {
 			return nil, os.ErrDeadlineExceeded
 		}
 		r, err := c.nodes[from].Serve(req)
@@ -101,9 +101,9 @@ func (c *cluster) pull(to, from int) (more bool) {
 }
 
 // storeRandomIncident saves a random version of one of 20 incidents on node i, and returns its ID.
-func (c *cluster) record(i int) string {
+func (c *cluster) storeRandomIncident(i int) string {
 	n := c.IntN(20)
-	in := past(n, time.Duration(n+1)*day)
+	in := endedIncident(n, time.Duration(n+1)*day)
 	target := fmt.Sprintf("198.18.0.%d/32", c.IntN(4))
 	in.Targets = []string{target}
 	in.PeakBitsPerSecond = c.Float64()
@@ -119,7 +119,7 @@ func (c *cluster) record(i int) string {
 
 // reportRandomAttack makes node i the leader for one tick, in which it receives an attack on one of
 // three networks. It returns the ID of an ongoing incident.
-func (c *cluster) report(i int) string {
+func (c *cluster) reportRandomAttack(i int) string {
 	h := c.nodes[i]
 	state := policy.NewState()
 	target := netip.MustParsePrefix(fmt.Sprintf("198.19.%d.%d/32", c.IntN(3), c.IntN(4)))
@@ -138,13 +138,13 @@ func (c *cluster) report(i int) string {
 	return running[c.IntN(len(running))].GetId()
 }
 
-func (c *cluster) fault(i int) {
+func (c *cluster) injectRandomFault(i int) {
 	h := c.nodes[i]
 	switch c.IntN(8) {
 	case 0:
 		c.restart(i, func(*History) error { return nil })
 	case 1:
-		c.cut = c.IntN(4) - 1
+		c.isolated = c.IntN(4) - 1
 	case 2:
 		var b bytes.Buffer
 		must(c.t, h.Export(&b, math.MaxInt))
@@ -152,29 +152,29 @@ func (c *cluster) fault(i int) {
 		c.backup = b.Bytes()
 		c.restart(i, func(h *History) error { return Restore(h.cfg.Dir, older) })
 	case 3: // The node is replaced.
-		c.known[i] = nil
+		c.knownFacts[i] = nil
 		c.restart(i, func(h *History) error { return os.Remove(h.file.path) })
 	case 4: // The disk is rolled back to a snapshot.
-		c.known[i] = nil
-		older := c.images[i]
-		c.images[i] = readFile(c.t, h.file.path)
+		c.knownFacts[i] = nil
+		older := c.diskImages[i]
+		c.diskImages[i] = readFile(c.t, h.file.path)
 		c.restart(i, func(h *History) error { return os.WriteFile(h.file.path, older, 0o600) })
 	case 5: // A mistyped retention period is applied, and then corrected.
-		c.known[i] = nil
+		c.knownFacts[i] = nil
 		h.cfg.Keep = 10 * day
 		h.cfg.KeepSources = 3 * day
 		must(c.t, h.Expire())
 		c.restart(i, func(*History) error { return nil })
 	default:
-		ids := []string{c.record(i), c.report(i)}
+		ids := []string{c.storeRandomIncident(i), c.reportRandomAttack(i)}
 		must(c.t, h.Mark(ids[c.IntN(2)], &pb.IncidentMark{NotAnAttack: c.IntN(2) == 0, At: timestamppb.New(c.now)}))
 	}
 }
 
 // checkFacts fails the test if node i lacks a fact in want or has a lower value for it. It returns
 // the node's facts.
-func (c *cluster) check(i int, want map[string]float64) map[string]float64 {
-	got := facts(c.nodes[i])
+func (c *cluster) checkFacts(i int, want map[string]float64) map[string]float64 {
+	got := storedFacts(c.nodes[i])
 	for _, fact := range slices.Sorted(maps.Keys(want)) {
 		if got[fact] < want[fact] {
 			c.t.Fatalf("at %s: node %d has %g for %s, want at least %g", c.now, i, got[fact], fact, want[fact])
@@ -185,8 +185,8 @@ func (c *cluster) check(i int, want map[string]float64) map[string]float64 {
 
 // syncAll heals the network, and lets all nodes pull from each other until no more entries are
 // sent.
-func (c *cluster) settle() {
-	c.cut = -1
+func (c *cluster) syncAll() {
+	c.isolated = -1
 	for range 6 {
 		c.sent = 0
 		c.now = c.now.Add(digestInterval)
@@ -203,7 +203,7 @@ func (c *cluster) settle() {
 }
 
 func newCluster(t *testing.T, seed uint64) *cluster {
-	c := &cluster{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, now: today, cut: -1}
+	c := &cluster{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, now: today, isolated: -1}
 	for i := range c.nodes {
 		c.start(i, t.TempDir())
 	}
@@ -224,67 +224,67 @@ func TestPropertyFaultsLoseNothing(t *testing.T) {
 			for range 200 {
 				c.now = c.now.Add(time.Second)
 				i := c.IntN(3)
-				c.record(i)
-				c.report(i)
-				c.fault(i)
+				c.storeRandomIncident(i)
+				c.reportRandomAttack(i)
+				c.injectRandomFault(i)
 				c.pull(i, c.IntN(3))
-				c.known[i] = c.check(i, c.known[i])
+				c.knownFacts[i] = c.checkFacts(i, c.knownFacts[i])
 			}
-			c.settle()
+			c.syncAll()
 			for pair := range 9 { // The incidents are still ongoing.
-				c.check(pair/3, c.known[pair%3])
+				c.checkFacts(pair/3, c.knownFacts[pair%3])
 			}
 			c.now = c.now.Add(day)
 			for _, h := range c.nodes {
 				h.deps.Incidents.Tick(policy.NewState(), true, c.now)
 				h.Save(true)
 			}
-			c.settle()
+			c.syncAll()
 			for i, h := range c.nodes {
-				same(t, everything(c.nodes[0]), everything(h))
-				c.check(0, c.known[i])
+				checkSameIncidents(t, allIncidents(c.nodes[0]), allIncidents(h))
+				c.checkFacts(0, c.knownFacts[i])
 			}
 		})
 	}
 }
 
-func TestRetentionsDiffer(t *testing.T) {
+func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 	c := newCluster(t, 0)
-	want := fill(t, c.nodes[0], 20, 20*day)
+	want := storeIncidents(t, c.nodes[0], 20, 20*day)
 	c.nodes[2].cfg.Keep = 10 * day
 	c.nodes[2].cfg.KeepSources = 3 * day
 	c.pull(2, 0)
 	if c.sent > 11 { // These are the changes, and the first range that differs.
 		t.Errorf("%d entries were sent to a node that keeps 10 days, want at most 11", c.sent)
 	}
-	c.settle()
-	same(t, want, everything(c.nodes[1]))
+	c.syncAll()
+	checkSameIncidents(t, want, allIncidents(c.nodes[1]))
 	c.restart(2, func(*History) error { return nil })
-	c.settle()
-	same(t, want, everything(c.nodes[2]))
+	c.syncAll()
+	checkSameIncidents(t, want, allIncidents(c.nodes[2]))
 }
 
-func TestUnheardPeersAreNamed(t *testing.T) {
+func TestMissingReportsUnreachablePeers(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
-	wantMissing(t, h, "not heard from 1 since 2027-01-02T03:00:00Z or earlier")
-	c.settle()
-	wantMissing(t, h, "")
+	checkMissing(t, h, "not heard from 1 since 2027-01-02T03:00:00Z or earlier")
+	c.syncAll()
+	checkMissing(t, h, "")
 	c.now = c.now.Add(time.Minute)
 	c.pull(0, 1)
-	wantMissing(t, h, "not heard from 2 since 2027-01-02T03:05:00Z,")
+	checkMissing(t, h, "not heard from 2 since 2027-01-02T03:05:00Z,")
 	var backup bytes.Buffer
 	must(t, h.Export(&backup, math.MaxInt))
 	if _, missing, err := Count(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {
 		t.Errorf("CountExported(backup): missing = %q, error %v; want %q and no error", missing, err, h.Missing(time.Time{}))
 	}
 	h.RemovePeer("2")
-	wantMissing(t, h, "")
+	checkMissing(t, h, "")
 }
 
-func TestFailedRepairIsNamed(t *testing.T) {
+func TestMissingReportsFailedPull(t *testing.T) {
 	c := newCluster(t, 0)
-	c.settle()
+	c.syncAll()
 	c.now = c.now.Add(digestInterval)
 	_, err := c.nodes[0].peers["1"].Pull(func(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 		if req.GetRange() != "" {
@@ -295,17 +295,17 @@ func TestFailedRepairIsNamed(t *testing.T) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("Pull() error = %v, want os.ErrDeadlineExceeded", err)
 	}
-	wantMissing(t, c.nodes[0], "not yet copied all incidents from 1")
+	checkMissing(t, c.nodes[0], "not yet copied all incidents from 1")
 }
 
-func TestUnsavedMarkIsNotCopied(t *testing.T) {
+func TestCopiedDoesNotFireWithUnsavedChanges(t *testing.T) {
 	c := newCluster(t, 0)
-	in := past(0, time.Minute)
-	c.record(0)
+	in := endedIncident(0, time.Minute)
+	c.storeRandomIncident(0)
 	// The entry stays pending, as on a full disk.
 	c.nodes[0].pending[in.GetId()] = incident.Entry(in)
 	copied := c.nodes[0].Copied()
-	c.settle()
+	c.syncAll()
 	select {
 	case <-copied:
 		t.Error("the Copied() channel is closed although an entry is unsaved, want it to block")

@@ -61,11 +61,11 @@ func TestEncodeAndDecode(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				heard := &pb.ShareTrafficRequest{}
-				if err := proto.Unmarshal(raw, heard); err != nil {
+				received := &pb.ShareTrafficRequest{}
+				if err := proto.Unmarshal(raw, received); err != nil {
 					t.Fatal(err)
 				}
-				if err := Decode(&got, heard); err != nil {
+				if err := Decode(&got, received); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -78,19 +78,19 @@ func TestEncodeAndDecode(t *testing.T) {
 
 // TestSendPausesAfterEachFullMessage checks that a few attacks are sent without delay, and that the
 // pauses for the maximum number add up to less than the second between two updates.
-func TestManyAttacksAreToldWithRests(t *testing.T) {
+func TestSendPausesAfterEachFullMessage(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for attacks, want := range map[int]time.Duration{maxItemsPerMessage - 1: 0, incident.MaxAttacks: 10 * pauseAfterFullMessage} {
-			news, began, told := incident.Update{Attacks: make([]*incident.SignalRecord, attacks)}, time.Now(), 0
-			for i := range news.Attacks {
-				news.Attacks[i] = &incident.SignalRecord{}
+			update, began, sent := incident.Update{Attacks: make([]*incident.SignalRecord, attacks)}, time.Now(), 0
+			for i := range update.Attacks {
+				update.Attacks[i] = &incident.SignalRecord{}
 			}
 			Send(t.Context(), func(r *pb.ShareTrafficRequest) error {
-				told += len(r.GetAttacks())
+				sent += len(r.GetAttacks())
 				return nil
-			}, Encode(news))
-			if took := time.Since(began); told != attacks || took != want || took >= time.Second {
-				t.Errorf("Send() sent %d attacks in %v, want %d in %v, which must be under 1s", told, took, attacks, want)
+			}, Encode(update))
+			if took := time.Since(began); sent != attacks || took != want || took >= time.Second {
+				t.Errorf("Send() sent %d attacks in %v, want %d in %v, which must be under 1s", sent, took, attacks, want)
 			}
 		}
 	})

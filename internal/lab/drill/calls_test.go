@@ -13,7 +13,7 @@ import (
 // TestRecordOperatorActionsRecordsEachOnce checks that each of an operator's actions is recorded
 // once, however often it is polled. A wrong action misses the objective, and a later correct one
 // still meets it.
-func TestActed(t *testing.T) {
+func TestRecordOperatorActionsRecordsEachOnce(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	after := func(s int) *timestamppb.Timestamp { return timestamppb.New(began.Add(time.Duration(s) * time.Second)) }
 	call := &CallStep{Name: "names-are-gone", Expect: Withdraw, On: "203.0.113.53", Within: 3 * time.Second}

@@ -46,14 +46,14 @@ expect:
 // of processes.
 //
 //suite:slow
-func TestDeployed(t *testing.T) {
-	possible(t)
+func TestDrillRunsInDeployedContainerlab(t *testing.T) {
+	requireLab(t)
 	where, remove, err := drill.Topology("")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = remove() }()
-	made, err := topology.Up(t.Context(), where, topology.Options{Dir: where.LabDir(), Binary: program(t)})
+	made, err := topology.Up(t.Context(), where, topology.Options{Dir: where.LabDir(), Binary: tidegateBinary(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestDeployed(t *testing.T) {
 		}
 	}()
 	file := filepath.Join(where.Dir, "own.clab.yml")
-	containers := containersOf(t, made, file)
+	containers := fakeContainers(t, made, file)
 	text, err := os.ReadFile(filepath.Join(where.Dir, "tidegate.clab.yml"))
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestDeployed(t *testing.T) {
 	t.Run("interrupted", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
-		arena, err := drill.Open(ctx, found, drill.Config{Binary: program(t), OnEvent: func(e drill.Event) {
+		testbed, err := drill.Open(ctx, found, drill.Config{Binary: tidegateBinary(t), OnEvent: func(e drill.Event) {
 			if e.Kind == drill.FaultInjected {
 				interrupt()
 			}
@@ -95,10 +95,10 @@ func TestDeployed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := arena.Play(ctx, pause); !errors.Is(err, context.Canceled) {
+		if _, err := testbed.Play(ctx, pause); !errors.Is(err, context.Canceled) {
 			t.Errorf("Play() error = %v, want context.Canceled", err)
 		}
-		if err := arena.Close(); err != nil {
+		if err := testbed.Close(); err != nil {
 			t.Error(err)
 		}
 		if calls, err := os.ReadFile(filepath.Join(containers, "calls")); err != nil || !strings.HasSuffix(string(calls), "\npause clab-tidegate-edge2\nunpause clab-tidegate-edge2\n") {
@@ -110,7 +110,7 @@ func TestDeployed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := drill.Session{Config: drill.Config{Binary: program(t)}, Store: drill.Store{Dir: t.TempDir()}, Scenarios: []*drill.Scenario{scenario}, Screen: &drill.Screen{W: t.Output()}}
+	s := drill.Session{Config: drill.Config{Binary: tidegateBinary(t)}, Store: drill.Store{Dir: t.TempDir()}, Scenarios: []*drill.Scenario{scenario}, Screen: &drill.Screen{W: t.Output()}}
 	r, _, err := s.Run(t.Context(), found)
 	if err != nil {
 		t.Fatal(err)
@@ -162,7 +162,7 @@ func TestDeployed(t *testing.T) {
 // fakeContainers puts a fake docker command into PATH. It reports a container for each node of the
 // lab, labelled as containerlab would. fakeContainers returns the directory with the command's
 // state.
-func containersOf(t *testing.T, made *topology.Network, file string) string {
+func fakeContainers(t *testing.T, made *topology.Network, file string) string {
 	t.Helper()
 	dir := t.TempDir()
 	script, err := filepath.Abs("../../../integration/lab/testdata/docker")

@@ -18,7 +18,7 @@ import (
 
 // tidegateBinary returns the path of the binary under test. It builds one unless $TIDEGATE_BIN is
 // set.
-func program(t *testing.T) string {
+func tidegateBinary(t *testing.T) string {
 	t.Helper()
 	if given := os.Getenv("TIDEGATE_BIN"); given != "" {
 		path, err := filepath.Abs(given)
@@ -38,7 +38,7 @@ func program(t *testing.T) string {
 
 // requireLab skips the test if this machine cannot create a lab, or lacks FastNetMon or BIRD. In CI
 // it fails the test instead.
-func possible(t *testing.T) {
+func requireLab(t *testing.T) {
 	t.Helper()
 	if err := topology.Possible(); err != nil {
 		routers.Missing(t, strings.TrimPrefix(err.Error(), "cannot make a lab here: it needs "))
@@ -56,7 +56,7 @@ func possible(t *testing.T) {
 //
 //suite:root
 func TestScenarios(t *testing.T) {
-	possible(t)
+	requireLab(t)
 	where, remove, err := drill.Topology("")
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestScenarios(t *testing.T) {
 		store.Dir = kept
 	}
 	s := drill.Session{
-		Config: drill.Config{Binary: program(t), Version: "under test"}, Store: store, Scenarios: all, Screen: &drill.Screen{W: t.Output()},
+		Config: drill.Config{Binary: tidegateBinary(t), Version: "under test"}, Store: store, Scenarios: all, Screen: &drill.Screen{W: t.Output()},
 	}
 	r, page, err := s.Run(t.Context(), where)
 	if err != nil {
@@ -117,7 +117,7 @@ func TestScenarios(t *testing.T) {
 // scenario to the file that the page names, and runs the page's shell blocks in order.
 //
 //suite:slow
-func TestGuide(t *testing.T) {
+func TestLabGuideScenarioAndCommandsWork(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/contributing/lab.md")
 	if err != nil {
 		t.Fatal(err)
@@ -141,9 +141,9 @@ func TestGuide(t *testing.T) {
 	if err := errors.Join(err, remove()); err != nil {
 		t.Fatal(err)
 	}
-	possible(t)
+	requireLab(t)
 	dir := t.TempDir()
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, "our-spring.yaml"), []byte(scenarios[0]), 0o600), os.Symlink(program(t), filepath.Join(dir, "tidegate"))); err != nil {
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "our-spring.yaml"), []byte(scenarios[0]), 0o600), os.Symlink(tidegateBinary(t), filepath.Join(dir, "tidegate"))); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", strings.Join(commands, ""))
@@ -153,7 +153,7 @@ func TestGuide(t *testing.T) {
 	}
 }
 
-func TestTargets(t *testing.T) {
+func TestParseTargetsRejectsInvalidPairs(t *testing.T) {
 	for _, bad := range []string{"203.0.113.10", "203.0.113.10=x", "203.0.113.0/24=192.0.2.0/25", "203.0.113.10=2001:db8::1"} {
 		if _, err := drill.ParseTargets([]string{bad}); client.ExitOf(err) != client.ExitUsage {
 			t.Errorf("ParseTargets(%q) error = %v, want a usage error", bad, err)

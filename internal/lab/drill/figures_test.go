@@ -7,7 +7,7 @@ import (
 )
 
 // findFigure returns the first statistic of the report whose name contains name.
-func measured(t *testing.T, r *Report, name string) Figure {
+func findFigure(t *testing.T, r *Report, name string) Figure {
 	t.Helper()
 	all := r.Figures()
 	i := slices.IndexFunc(all, func(f Figure) bool { return strings.Contains(f.Name, name) })
@@ -19,20 +19,20 @@ func measured(t *testing.T, r *Report, name string) Figure {
 
 // TestUnstoppedAttackCountsAsSlowest checks that an attack that was never stopped counts as the
 // slowest in the report's quantiles, instead of being left out.
-func TestNever(t *testing.T) {
-	ignored := flood()
+func TestUnstoppedAttackCountsAsSlowest(t *testing.T) {
+	ignored := floodRecord()
 	ignored.Traffic[0].Arrived = ignored.Traffic[0].Sent
 	r := &Report{}
-	for _, record := range []*Record{flood(), ignored} {
+	for _, record := range []*Record{floodRecord(), ignored} {
 		record.Detector = FastNetMon.description()
 		r.Runs = append(r.Runs, Run{Record: record, Result: Judge(record)})
 		record.Events = slices.DeleteFunc(record.Events, func(e Event) bool { return e.Kind == Called })
 	}
-	worst := measured(t, r, "FastNetMon, p99")
+	worst := findFigure(t, r, "FastNetMon, p99")
 	if worst.Over != 2 || worst.Met || worst.Got != "never" {
 		t.Errorf("p99 = %s over %d attacks, Met = %t; want never over 2, false", worst.Got, worst.Over, worst.Met)
 	}
-	if answers := measured(t, r, "signal of the detector"); answers.Over != 2 {
+	if answers := findFigure(t, r, "signal of the detector"); answers.Over != 2 {
 		t.Errorf("the time from signal to effect covers %d attacks, want 2", answers.Over)
 	}
 }
@@ -40,9 +40,9 @@ func TestNever(t *testing.T) {
 // TestObjectivesAreUnmeasuredIfReceiverCountsNothing checks that a run in which the customer's
 // receiver counts no attack packet at all is reported as not measured, and not as a successful
 // defence.
-func TestDeafReceiver(t *testing.T) {
-	deaf := flood()
-	deaf.Traffic[0].Arrived = steady(0, 0, 0)
+func TestObjectivesAreUnmeasuredIfReceiverCountsNothing(t *testing.T) {
+	deaf := floodRecord()
+	deaf.Traffic[0].Arrived = constantBuckets(0, 0, 0)
 	tried := 0
 	for _, o := range Judge(deaf).Outcomes {
 		if o.Measure != Effect && o.Measure != Answer && o.Measure != Blocked {
@@ -59,9 +59,9 @@ func TestDeafReceiver(t *testing.T) {
 
 // TestPauseBeforeDecisionIsNotAnEffect checks that a pause in the attack's arrival before any
 // mitigation was decided does not count as the defence taking effect.
-func TestStoppedByNobody(t *testing.T) {
-	r := flood()
-	r.Traffic[0].Arrived = steady(1, 1.2, 50) // A link is down from 1.2 s to 3 s.
+func TestPauseBeforeDecisionIsNotAnEffect(t *testing.T) {
+	r := floodRecord()
+	r.Traffic[0].Arrived = constantBuckets(1, 1.2, 50) // A link is down from 1.2 s to 3 s.
 	for i := int(seconds(3) / Bucket); i < int(seconds(4)/Bucket); i++ {
 		r.Traffic[0].Arrived[i] = 50
 	}

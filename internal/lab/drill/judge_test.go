@@ -20,7 +20,7 @@ func seconds(s float64) Offset { return Offset(s * float64(time.Second)) }
 
 // constantBuckets returns the buckets of an 8 s run, with the given number of packets in each
 // bucket between from and until (in seconds).
-func steady(from, until float64, packets uint32) []uint32 {
+func constantBuckets(from, until float64, packets uint32) []uint32 {
 	out := make([]uint32, int(seconds(8)/Bucket))
 	for i := int(seconds(from) / Bucket); i < int(seconds(until)/Bucket); i++ {
 		out[i] = packets
@@ -30,7 +30,7 @@ func steady(from, until float64, packets uint32) []uint32 {
 
 // floodRecord returns the record of a successful run. The attack lasts from 1 s to 6 s, and none of
 // it arrives after 2.1 s.
-func flood() *Record {
+func floodRecord() *Record {
 	return &Record{
 		Format: RecordFormat, Scenario: "dns-amplification", Title: "Reflected DNS answers on one host",
 		Story: "A flood of DNS answers that nobody asked for.", Began: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
@@ -57,40 +57,40 @@ func flood() *Record {
 			{At: seconds(6.5), Kind: Acted, Who: "operator/alice", Text: "withdraws M1", Name: "office-calls", Code: "withdraw", Played: true},
 		},
 		Traffic: []Series{
-			{Class: "flood", Side: Attack, Sent: steady(1, 6, 50), Arrived: steady(1, 2.1, 50)},
-			{Class: "office", Side: Link, Asks: true, Sent: steady(0, 8, 2), Arrived: steady(0, 8, 2)},
-			{Class: "web", Side: Wanted, Asks: true, Sent: steady(0, 8, 3), Arrived: steady(0, 8, 3)},
+			{Class: "flood", Side: Attack, Sent: constantBuckets(1, 6, 50), Arrived: constantBuckets(1, 2.1, 50)},
+			{Class: "office", Side: Link, Asks: true, Sent: constantBuckets(0, 8, 2), Arrived: constantBuckets(0, 8, 2)},
+			{Class: "web", Side: Wanted, Asks: true, Sent: constantBuckets(0, 8, 3), Arrived: constantBuckets(0, 8, 3)},
 		},
 	}
 }
 
 // poorDefenceRecord is like floodRecord, but the mitigation is late, there is a false trigger, and
 // link traffic is lost.
-func poor() *Record {
-	r := flood()
+func poorDefenceRecord() *Record {
+	r := floodRecord()
 	r.Scenario, r.Title = "mad-detector", "A detector that reports everybody"
 	r.Events[1].At = seconds(3.4)
 	r.Events[2].At, r.Events[3].At = seconds(3.5), seconds(3.6)
 	r.Events = append(r.Events, Event{At: seconds(5), Kind: Decided, Who: "policy reflected", Text: "discard", Mitigation: "M2", Targets: []string{"198.51.100.9/32"}})
-	r.Traffic[0].Arrived = steady(1, 3.7, 50)
-	r.Traffic[1].Arrived = steady(0, 6, 2)
+	r.Traffic[0].Arrived = constantBuckets(1, 3.7, 50)
+	r.Traffic[1].Arrived = constantBuckets(0, 6, 2)
 	return r
 }
 
 // TestJudge compares the results of a good, a poor, an unmitigated and an aborted run with golden
 // files.
 func TestJudge(t *testing.T) {
-	nothing := flood()
+	nothing := floodRecord()
 	nothing.Events, nothing.Traffic[0].Arrived = nil, nothing.Traffic[0].Sent
-	broken := flood()
+	broken := floodRecord()
 	broken.Broken = "interrupted"
-	for name, r := range map[string]*Record{"well": flood(), "poor": poor(), "nothing": nothing, "broken": broken} {
+	for name, r := range map[string]*Record{"well": floodRecord(), "poor": poorDefenceRecord(), "nothing": nothing, "broken": broken} {
 		t.Run(name, func(t *testing.T) {
 			got, err := json.MarshalIndent(Judge(r), "", " ")
 			if err != nil {
 				t.Fatal(err)
 			}
-			golden(t, "judge-"+name+".json", got)
+			checkGolden(t, "judge-"+name+".json", got)
 		})
 	}
 }
@@ -98,10 +98,10 @@ func TestJudge(t *testing.T) {
 // TestEffectTimeAndScoreRequireLastingStop checks that an attack counts as stopped only from when
 // it stays blocked. A run that never stops it scores at most 50, even if it meets all other
 // objectives.
-func TestStopped(t *testing.T) {
-	comesBack := flood()
+func TestEffectTimeAndScoreRequireLastingStop(t *testing.T) {
+	comesBack := floodRecord()
 	copy(comesBack.Traffic[0].Arrived[400:450], comesBack.Traffic[0].Sent[400:450])
-	never := flood()
+	never := floodRecord()
 	never.Traffic[0].Arrived = never.Traffic[0].Sent
 	for _, row := range []struct {
 		name   string
@@ -109,7 +109,7 @@ func TestStopped(t *testing.T) {
 		effect string
 		most   int // highest allowed score
 	}{
-		{"stays away", flood(), "1.10 s", 100},
+		{"stays away", floodRecord(), "1.10 s", 100},
 		{"comes back", comesBack, "3.50 s", 100},
 		{"never", never, "–", 50},
 	} {
@@ -128,7 +128,7 @@ func TestStopped(t *testing.T) {
 	}
 }
 
-func golden(t *testing.T, name string, got []byte) {
+func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if *update {
@@ -145,26 +145,26 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-func report() *Report {
+func sampleReport() *Report {
 	out := &Report{}
-	for _, r := range []*Record{flood(), poor()} {
+	for _, r := range []*Record{floodRecord(), poorDefenceRecord()} {
 		out.Runs = append(out.Runs, Run{Record: r, Result: Judge(r), Earlier: []PastRun{{Score: 80}, {Score: 40}, {Score: 95}}})
 	}
 	return out
 }
 
-func TestMarkdown(t *testing.T) {
+func TestMarkdownReportMatchesGoldenFile(t *testing.T) {
 	var b bytes.Buffer
-	if err := report().Markdown(&b); err != nil {
+	if err := sampleReport().Markdown(&b); err != nil {
 		t.Fatal(err)
 	}
-	golden(t, "report.md", b.Bytes())
+	checkGolden(t, "report.md", b.Bytes())
 }
 
 // TestHTMLReportIsSelfContainedAndEscaped checks that the HTML report loads no external resources,
 // and that it escapes text from the scenario.
-func TestHTML(t *testing.T) {
-	r := report()
+func TestHTMLReportIsSelfContainedAndEscaped(t *testing.T) {
+	r := sampleReport()
 	r.Runs[0].Record.Title = `<script>alert("x")</script>`
 	var b bytes.Buffer
 	if err := r.HTML(&b); err != nil {

@@ -19,7 +19,7 @@ func readCrowd(old, replacement string) (*Scenario, error) {
 	return Read("crowd.yaml", []byte(strings.Replace(crowdScenario, old, replacement, 1)), lab)
 }
 
-func TestWrongLineIsRefused(t *testing.T) {
+func TestReadRejectsInvalidLineScenario(t *testing.T) {
 	for _, row := range [][3]string{
 		{"customer1", "upstream", "has no line"},
 		{"10Mbps", "10Gbps", "from 1Mbps to 100Mbps"},
@@ -32,7 +32,7 @@ func TestWrongLineIsRefused(t *testing.T) {
 	}
 }
 
-func TestDiscardsObjective(t *testing.T) {
+func TestDiscardsObjectiveAllowsOnlyRateLimits(t *testing.T) {
 	s, err := readCrowd("", "")
 	if err != nil {
 		t.Fatal(err)

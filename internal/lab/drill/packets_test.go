@@ -12,19 +12,19 @@ import (
 // TestExitError checks that a process that stops after it was asked to is not an error, unless it
 // exits with a failure status, which gives a shutdownError. Before it is asked to stop, any failure
 // is an error.
-func TestExit(t *testing.T) {
-	told, tell := context.WithCancel(t.Context())
-	tell()
+func TestExitError(t *testing.T) {
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
 	failed, killed := exec.CommandContext(t.Context(), "sh", "-c", "exit 1").Run(), exec.CommandContext(t.Context(), "sh", "-c", "kill -INT $$").Run()
 	for name, row := range map[string]struct {
 		ctx         context.Context
 		err         error
 		wrong, late bool
 	}{
-		"exits cleanly after the stop":  {told, nil, false, false},
-		"context error after the stop":  {told, context.Canceled, false, false},
-		"killed by the stop signal":     {told, killed, false, false},
-		"failure status after the stop": {told, failed, true, true},
+		"exits cleanly after the stop":  {stopped, nil, false, false},
+		"context error after the stop":  {stopped, context.Canceled, false, false},
+		"killed by the stop signal":     {stopped, killed, false, false},
+		"failure status after the stop": {stopped, failed, true, true},
 		"fails while it is needed":      {t.Context(), failed, true, false},
 		"dies while it is needed":       {t.Context(), killed, true, false},
 		"read error while it is needed": {t.Context(), os.ErrClosed, true, false},
@@ -40,9 +40,9 @@ func TestExit(t *testing.T) {
 
 // TestProgressIsZeroAfterScenarioEnds checks that progress can be queried after the scenario's
 // duration, which happens when a run on a slow machine takes longer than planned.
-func TestLiveAfterTheEnd(t *testing.T) {
+func TestProgressIsZeroAfterScenarioEnds(t *testing.T) {
 	began := time.Now()
-	c := &packetCounter{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: steady(0, 8, 1), Arrived: steady(0, 8, 1)}}}
+	c := &packetCounter{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: constantBuckets(0, 8, 1), Arrived: constantBuckets(0, 8, 1)}}}
 	for after, want := range map[time.Duration]int{5 * time.Second: 100, 20 * time.Second: 0} {
 		if got := c.progress(began.Add(after)).Sides[0]; got.Sent != want || got.Arrived != want {
 			t.Errorf("progress after %s = %+v, want Sent and Arrived of %d", after, got, want)

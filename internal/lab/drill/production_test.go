@@ -14,8 +14,8 @@ import (
 // objectives.
 //
 //suite:slow
-func TestProductionRouter(t *testing.T) {
-	possible(t)
+func TestDrillPassesOnProductionLikeRouter(t *testing.T) {
+	requireLab(t)
 	where, remove, err := drill.Topology("")
 	if err != nil {
 		t.Fatal(err)
@@ -34,7 +34,7 @@ func TestProductionRouter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := drill.Session{Config: drill.Config{Binary: program(t)}, Store: drill.Store{Dir: t.TempDir()}, Scenarios: scenarios, Screen: &drill.Screen{W: t.Output()}}
+	s := drill.Session{Config: drill.Config{Binary: tidegateBinary(t)}, Store: drill.Store{Dir: t.TempDir()}, Scenarios: scenarios, Screen: &drill.Screen{W: t.Output()}}
 	report, _, err := s.Run(t.Context(), where)
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 )
 
 // testLab returns a lab with the nodes and links that the scenarios refer to.
-func nodes() Lab {
+func testLab() Lab {
 	return Lab{
 		Nodes: []string{"n1", "n2", "n3", "edge1", "edge2", "upstream", "attacker", "visitor", "customer1", "customer2", "office", "detector", "witness", "scrubber"},
 		Linked: func(a, b string) bool {
@@ -19,8 +19,8 @@ func nodes() Lab {
 	}
 }
 
-func TestBuiltIn(t *testing.T) {
-	all, err := Find([]string{"all"}, nodes())
+func TestBuiltInScenariosLoadAndCheckLinkTraffic(t *testing.T) {
+	all, err := Find([]string{"all"}, testLab())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestBuiltIn(t *testing.T) {
 	}
 }
 
-const good = `title: A flood
+const validScenario = `title: A flood
 lasts: 10s
 detector: threshold
 timeline:
@@ -63,8 +63,8 @@ expect:
 
 // TestReadErrorsNameLineKeyAndRemedy introduces one mistake at a time into a valid scenario, and
 // checks that the error names the line and the key, or explains what to write instead.
-func TestMistakes(t *testing.T) {
-	if _, err := Read("good.yaml", []byte(good), nodes()); err != nil {
+func TestReadErrorsNameLineKeyAndRemedy(t *testing.T) {
+	if _, err := Read("good.yaml", []byte(validScenario), testLab()); err != nil {
 		t.Fatal(err)
 	}
 	for _, row := range []struct{ name, in, out, want string }{
@@ -107,11 +107,11 @@ func TestMistakes(t *testing.T) {
 		{"no detector", "detector: threshold", "detector: eyes", `"eyes" reports nothing: write one of threshold, fastnetmon, flows, none`},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			text := strings.Replace(good, row.in, row.out, 1)
-			if text == good {
+			text := strings.Replace(validScenario, row.in, row.out, 1)
+			if text == validScenario {
 				t.Fatalf("the valid scenario does not contain %q, want the row to modify it", row.in)
 			}
-			_, err := Read("bad.yaml", []byte(text), nodes())
+			_, err := Read("bad.yaml", []byte(text), testLab())
 			if err == nil || !strings.Contains(regexp.MustCompile(`(bad\.yaml:\d+):\d+`).ReplaceAllString(err.Error(), "$1"), row.want) {
 				t.Errorf("Read() error = %v\nwant one that contains %s", err, row.want)
 			}
@@ -122,23 +122,23 @@ func TestMistakes(t *testing.T) {
 // TestFind checks that Find lists the known scenarios if a name is misspelled, and that it loads a
 // scenario from a file.
 func TestFind(t *testing.T) {
-	if _, err := Find([]string{"dns-amplificaton"}, nodes()); err == nil || !strings.Contains(err.Error(), "known are amplification-families") {
+	if _, err := Find([]string{"dns-amplificaton"}, testLab()); err == nil || !strings.Contains(err.Error(), "known are amplification-families") {
 		t.Errorf("Find(misspelled name) error = %v, want a list of the known scenarios", err)
 	}
 	file := filepath.Join(t.TempDir(), "my-own.yaml")
-	if err := os.WriteFile(file, []byte(good), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(validScenario), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	got, err := Find([]string{file}, nodes())
+	got, err := Find([]string{file}, testLab())
 	if err != nil || len(got) != 1 || got[0].Name != "my-own" {
 		t.Errorf("Find(my-own.yaml) = %v, %v; want one scenario named my-own", got, err)
 	}
 }
 
 func FuzzRead(f *testing.F) {
-	f.Add(good)
+	f.Add(validScenario)
 	f.Fuzz(func(t *testing.T, text string) {
-		s, err := Read("fuzz.yaml", []byte(text), nodes())
+		s, err := Read("fuzz.yaml", []byte(text), testLab())
 		if err == nil && (s.Lasts <= 0 || len(s.Steps) == 0 || len(s.Objectives) == 0) {
 			t.Errorf("Read() accepted %+v, want a positive duration, steps and objectives", s)
 		}

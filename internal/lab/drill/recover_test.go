@@ -13,8 +13,8 @@ import (
 // congestedRecord is like floodRecord, but the transit circuit is full from 1 s until the provider
 // blackholes the target at 3 s. Meanwhile it loses every other packet. Afterwards, no traffic
 // reaches the attacked address.
-func congested() *Record {
-	r := flood()
+func congestedRecord() *Record {
+	r := floodRecord()
 	r.Events = append(r.Events, Event{At: seconds(3), Kind: Installed, Who: providerActor, Text: "discards all packets to 203.0.113.10/32"})
 	r.Transit = &Load{Limit: 8e6, Rates: make([]float64, int(r.Lasted/LoadBucket))}
 	for i := range r.Transit.Rates {
@@ -24,7 +24,7 @@ func congested() *Record {
 	}
 	to := func(address string) []Series {
 		s := Series{Side: Wanted, Asks: true, Customer: "customer1", Packets: examplePackets(&traffic.Trip{Kind: traffic.TCP, To: netip.MustParseAddr(address)})}
-		s.Class, s.Sent, s.Arrived = address, steady(0, 8, 1), steady(0, 8, 1)
+		s.Class, s.Sent, s.Arrived = address, constantBuckets(0, 8, 1), constantBuckets(0, 8, 1)
 		return []Series{s}
 	}
 	r.Traffic = slices.Concat(r.Traffic, to("203.0.113.80"), to("203.0.113.10"))
@@ -38,27 +38,27 @@ func congested() *Record {
 	return r
 }
 
-func TestRecover(t *testing.T) {
-	unlimited := congested()
+func TestRecoverObjectiveOnFullTransit(t *testing.T) {
+	unlimited := congestedRecord()
 	clear(unlimited.Transit.Rates)
-	never := congested()
+	never := congestedRecord()
 	for i := range never.Traffic[2].Arrived { // the class "web"
 		never.Traffic[2].Arrived[i] = uint32(i % 2)
 	}
-	later := congested()
+	later := congestedRecord()
 	later.Traffic[1].Arrived[600] = 0 // traffic to a link address
-	unharmed := congested()
+	unharmed := congestedRecord()
 	for i := range unharmed.Traffic[1:] {
 		unharmed.Traffic[1+i].Arrived = unharmed.Traffic[1+i].Sent
 	}
-	sooner, alone := congested(), congested()
+	sooner, alone := congestedRecord(), congestedRecord()
 	sooner.Events[len(sooner.Events)-1].At = seconds(4)
 	alone.Events = alone.Events[:len(alone.Events)-1]
 	for _, tt := range []struct {
 		name, recovered, link string
 		record                *Record
 	}{
-		{"all but the attacked address", "2.09 s", "0 % (0 of 1600)", congested()},
+		{"all but the attacked address", "2.09 s", "0 % (0 of 1600)", congestedRecord()},
 		{"one class does not recover", "never", "0 % (0 of 1600)", never},
 		{"a link address loses a packet later", "2.09 s", "0.13 % (2 of 1600)", later},
 		{"no other traffic is lost", "nobody else lost a packet while the transit circuit was full", "0 % (0 of 1600)", unharmed},
@@ -79,8 +79,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-func TestArrives(t *testing.T) {
-	r := congested()
+func TestArrivesObjective(t *testing.T) {
+	r := congestedRecord()
 	for _, tt := range []struct {
 		name string
 		Objective
@@ -106,8 +106,8 @@ func TestArrives(t *testing.T) {
 // TestTransitReportHasPlotsAndRecoveryTime checks that the report of a run with a full transit
 // circuit plots the circuit, the customer and the attacked address, and compares the recovery time
 // with its target.
-func TestCurves(t *testing.T) {
-	r := congested()
+func TestTransitReportHasPlotsAndRecoveryTime(t *testing.T) {
+	r := congestedRecord()
 	report := &Report{Runs: []Run{{Record: r, Result: Judge(r)}}}
 	var b bytes.Buffer
 	if err := report.HTML(&b); err != nil {
@@ -118,7 +118,7 @@ func TestCurves(t *testing.T) {
 			t.Errorf("the report has no plot titled %q, want one", title)
 		}
 	}
-	if f := measured(t, report, "the others recovered"); f.Got != "2.09 s" || f.Target != "10.00 s" || !f.Met {
+	if f := findFigure(t, report, "the others recovered"); f.Got != "2.09 s" || f.Target != "10.00 s" || !f.Met {
 		t.Errorf("recovery figure = %+v, want Got 2.09 s, Target 10.00 s and Met", f)
 	}
 }

@@ -15,11 +15,11 @@ import (
 // TestStoreSavesRecordsAndDropsEmptySessions checks that a saved record is read back unchanged and
 // scored again, together with the scores of the scenario's earlier runs. An abandoned session
 // without records leaves nothing behind.
-func TestStore(t *testing.T) {
+func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	s := Store{Dir: filepath.Join(t.TempDir(), "drills")}
 	day := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	var last string
-	for i, r := range []*Record{poor(), flood(), flood()} {
+	for i, r := range []*Record{poorDefenceRecord(), floodRecord(), floodRecord()} {
 		r.Scenario, r.Began = "dns-amplification", day.Add(time.Duration(i)*time.Hour)
 		// Sessions that begin in the same second get distinct names.
 		dir, abandon, err := s.Begin(day)
@@ -36,7 +36,7 @@ func TestStore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := flood()
+	want := floodRecord()
 	want.Began = day.Add(2 * time.Hour)
 	if diff := cmp.Diff(want, got.Runs[0].Record); diff != "" {
 		t.Errorf("record (-want +got):\n%s", diff)
@@ -85,12 +85,12 @@ func TestStore(t *testing.T) {
 func TestFigures(t *testing.T) {
 	r := &Report{}
 	for i := range 10 {
-		one := flood()
+		one := floodRecord()
 		one.Detector = FastNetMon.description()
 		one.Events = one.Events[:5]
 		one.Events[4].Name = "kill leader"
 		if i == 9 { // One run in ten is slower, and leaks after the leader is killed.
-			one.Traffic[0].Arrived = steady(1, 3.5, 50)
+			one.Traffic[0].Arrived = constantBuckets(1, 3.5, 50)
 			one.Traffic[0].Arrived[450] = 1
 		}
 		r.Runs = append(r.Runs, Run{Record: one, Result: Judge(one)})
@@ -112,7 +112,7 @@ func TestFigures(t *testing.T) {
 
 // TestRemoveStaleTempDirs checks that the temporary directory of a drill whose process has ended is
 // removed, and that of a running drill is kept.
-func TestTidy(t *testing.T) {
+func TestRemoveStaleTempDirs(t *testing.T) {
 	in := t.TempDir()
 	ended := exec.Command("true")
 	if err := ended.Run(); err != nil {

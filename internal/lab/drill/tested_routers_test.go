@@ -32,7 +32,7 @@ func TestEvidence(t *testing.T) {
 		{"aborted run", func(r *Record) { r.Broken = "the lab was cut" }, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			record := flood()
+			record := floodRecord()
 			record.Routers = []TestedRouter{{Router: "edge1", Profile: "junos-mx", Image: "vjunos:24.2", System: "containerlab", Attacks: []string{"flood"}}}
 			tt.change(record)
 			want := map[string]profile.Evidence{}

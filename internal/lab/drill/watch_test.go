@@ -13,18 +13,18 @@ import (
 )
 
 // fakeMitigationClient returns a fixed response to List.
-type node struct {
+type fakeMitigationClient struct {
 	pb.MitigationServiceClient
 	answer *pb.ListResponse
 }
 
-func (n node) List(context.Context, *pb.ListRequest, ...grpc.CallOption) (*pb.ListResponse, error) {
+func (n fakeMitigationClient) List(context.Context, *pb.ListRequest, ...grpc.CallOption) (*pb.ListResponse, error) {
 	return n.answer, nil
 }
 
 // TestWatchMitigationsIgnoresStaleNode checks that a node whose log has stalled neither hides the
 // decisions on other nodes nor revives a mitigation that has ended.
-func TestWatchStale(t *testing.T) {
+func TestWatchMitigationsIgnoresStaleNode(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	m := func(id, phase string) *pb.Mitigation {
 		return &pb.Mitigation{Id: id, Phase: phase, Rules: []string{"dst 203.0.113.10/32 => discard"}, Created: timestamppb.New(began), EndedAt: timestamppb.New(began), End: "expired"}
@@ -33,7 +33,7 @@ func TestWatchStale(t *testing.T) {
 	fresh := &pb.ListResponse{Read: &pb.ReadInfo{Index: 9}, Mitigations: []*pb.Mitigation{m("M2", "active"), m("M1", "over")}}
 	p := &scenarioRun{began: began, scenario: &Scenario{}, record: &Record{}, rules: map[string]*expectedRules{}, testbed: &Testbed{}}
 	for _, answer := range []*pb.ListResponse{stale, fresh, stale, fresh} {
-		p.testbed.nodes = append(p.testbed.nodes, &client.Client{Mitigations: node{answer: answer}})
+		p.testbed.nodes = append(p.testbed.nodes, &client.Client{Mitigations: fakeMitigationClient{answer: answer}})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
