@@ -39,11 +39,11 @@ func TestUpstreamDocuments(t *testing.T) {
 		want              string
 	}{
 		{"apply", transitDocuments, "apply -f -", 0, "3 documents added"},
-		{"it does not help in IPv6", transitDocuments, "plan -f -", 0, "upstream transit-a does not help against attacks on IPv6"},
-		{"another capacity", strings.Replace(transitDocuments, "100G", "10G", 1), "plan -f -", 0, "capacity: 100Gbps -> 10Gbps"},
+		{"plan warns about IPv6", transitDocuments, "plan -f -", 0, "upstream transit-a does not help against attacks on IPv6"},
+		{"plan with a changed capacity", strings.Replace(transitDocuments, "100G", "10G", 1), "plan -f -", 0, "capacity: 100Gbps -> 10Gbps"},
 		{"get", "", "document get Upstream/transit-a", 0, "capacity: 100Gbps tag: 65001:9001 communities: - 65535:666 - 64510:1:666 classes: - name: ntp"},
 		{"list", "", "document list --kind Upstream", 0, "Upstream transit-a AS 64510, 100Gbps, through edge1-upstream"},
-		{"remove what a policy needs", "", "document delete Upstream/transit-a --reason x", 2, `there is no upstream "transit-a"`},
+		{"delete an upstream that a policy uses", "", "document delete Upstream/transit-a --reason x", 2, `there is no upstream "transit-a"`},
 		{"remove its router", "", "document delete Router/edge1-upstream --reason x", 2, `there is no router "edge1-upstream"`},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -55,6 +55,6 @@ func TestUpstreamDocuments(t *testing.T) {
 	}
 	_, export, _ := s.run(s.pki.Admin, "", "document", "list", "-o", "yaml")
 	if code, stdout, stderr := s.run(s.pki.Admin, export, "apply", "-f", "-", "--prune"); code != 0 || !strings.Contains(stdout, "0 changed, 0 removed") || !strings.Contains(export, "kind: Upstream") {
-		t.Errorf("the export is not what it was taken of: exit code %d, %s%s\n%s", code, stdout, stderr, export)
+		t.Errorf("applying the export: exit code %d, want 0 with nothing changed or removed: %s%s\nexport, want an Upstream in it:\n%s", code, stdout, stderr, export)
 	}
 }

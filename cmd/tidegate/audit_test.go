@@ -25,14 +25,14 @@ func TestAudit(t *testing.T) {
 	list := must(0, "audit", "list", "-o", "wide")
 	for _, want := range []string{"admin/admin", "PutDocument*3 NoteDifferences PutResult", "Customer/uni-a Router/edge1 Policy/reflected", "first inventory", "Router/edge1 max_prefix: (none) -> 100"} {
 		if !strings.Contains(list, want) {
-			t.Errorf("audit list has no %q:\n%s", want, list)
+			t.Errorf("audit list does not contain %q:\n%s", want, list)
 		}
 	}
 	if got := must(0, "audit", "list", "--by", "detector"); !strings.Contains(got, "No records.") {
-		t.Errorf("records of detectors: %s", got)
+		t.Errorf("audit list --by detector = %q, want no records", got)
 	}
 	if got := must(0, "audit", "list", "--since", "1h", "-o", "json"); !strings.Contains(got, `"request_id": "once"`) {
-		t.Errorf("since: %s", got)
+		t.Errorf("audit list --since 1h = %q, want the record with request ID once", got)
 	}
 	must(0, "audit", "verify")
 	// The file follows within a second.
@@ -41,12 +41,12 @@ func TestAudit(t *testing.T) {
 	var data []byte
 	for !bytes.Contains(data, []byte("first inventory")) {
 		if time.Now().After(deadline) {
-			t.Fatalf("the file has no record of it:\n%s", data)
+			t.Fatalf("after 20s, the audit file does not contain the record of the apply:\n%s", data)
 		}
 		data, _ = os.ReadFile(name)
 	}
 	if got := must(0, "audit", "verify", dir); !strings.Contains(got, "no line was changed, removed, added or moved") || !strings.Contains(got, "is the cluster's") {
-		t.Errorf("audit verify: %s", got)
+		t.Errorf("audit verify of the node's files = %q, want them reported as unchanged and matching the cluster", got)
 	}
 	export := filepath.Join(t.TempDir(), "export.jsonl")
 	must(0, "audit", "export", "-f", export)
@@ -63,21 +63,21 @@ func TestAudit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := must(3, "audit", "verify", "--offline", changed); !strings.Contains(got, "was changed: it does not have the hash that it states") {
-		t.Errorf("audit verify of a changed file: %s", got)
+		t.Errorf("audit verify of a modified file = %q, want a hash mismatch", got)
 	}
 	// A file that agrees with itself, from another cluster.
 	other := newShell(t)
 	foreign := filepath.Join(t.TempDir(), "foreign.jsonl")
 	for _, args := range [][]string{{"apply", "-f", "-"}, {"audit", "export", "-f", foreign}} {
 		if code, _, stderr := other.run(other.pki.Admin, inventory, args...); code != 0 {
-			t.Fatal(stderr)
+			t.Fatalf("tidegate %q on the other cluster: exit code %d, want 0: %s", args, code, stderr)
 		}
 	}
 	if got := must(3, "audit", "verify", foreign); !strings.Contains(got, "is NOT the cluster's") {
-		t.Errorf("audit verify of another cluster's export: %s", got)
+		t.Errorf("audit verify of another cluster's export = %q, want a mismatch with this cluster", got)
 	}
 	must(2, "audit", "verify", filepath.Join(dir, "nothing"))
 	if code, _, _ := s.run(s.pki.Detector, "", "audit", "list"); code != 6 {
-		t.Errorf("a detector may list: exit code %d", code)
+		t.Errorf("audit list as a detector: exit code %d, want 6", code)
 	}
 }

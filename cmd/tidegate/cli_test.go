@@ -49,7 +49,7 @@ func newShell(t *testing.T) *shell {
 	t.Cleanup(func() {
 		cancel()
 		if err := <-ended; err != nil {
-			t.Errorf("the node ended with %v", err)
+			t.Errorf("Run() = %v, want nil", err)
 		}
 	})
 	select {
@@ -146,12 +146,12 @@ func TestCommands(t *testing.T) {
 		{"apply again", admin, inventory, "apply|-f|-", 0, "0 documents added, 0 changed, 0 removed, 3 unchanged", ""},
 		{"nothing to apply", admin, inventory, "apply|-f|-", 0, "Nothing to change.", ""},
 		{"a document with host bits", admin, "kind: Customer\nid: x\nname: X\nofficial: [203.0.113.1/24]\n", "apply|-f|-", 2, "", `-:4:12: official[0]: 203.0.113.1/24 has host bits; write 203.0.113.0/24`},
-		{"a variable that is not set", admin, "", "mitigation|withdraw-all|--customer||--reason|x", 2, "", "it is empty, and would mean everything"},
+		{"an empty --customer", admin, "", "mitigation|withdraw-all|--customer||--reason|x", 2, "", "it is empty, and would mean everything"},
 		{"two matches", admin, "", "mitigation|preview|--target|203.0.113.9|--discard|--match|proto udp|--match|sport 53", 2, "", "it is given twice"},
 		{"a lifetime without a unit", admin, "", "mitigation|preview|--target|203.0.113.9|--discard|--lifetime|90", 2, "", `"90" has no unit; write 90s for seconds`},
-		{"records of all times", admin, "", "audit|list|--since|0", 0, "Customer/uni-a", ""},
-		{"records since later", admin, "", "audit|list|--since=-1h", 0, "Customer/uni-a", ""},
-		{"a port with a blank", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|udp_flood|--dport|53 123", 2, "", `--dport "53 123" is neither`},
+		{"audit list since 0", admin, "", "audit|list|--since|0", 0, "Customer/uni-a", ""},
+		{"audit list since a negative duration", admin, "", "audit|list|--since=-1h", 0, "Customer/uni-a", ""},
+		{"a port with a space", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|udp_flood|--dport|53 123", 2, "", `--dport "53 123" is neither`},
 		{"neither a duration nor a time", admin, "", "audit|list|--since|lately", 2, "", `--since "lately" is not a time; write one such as 22:00`},
 		{"an unknown key", admin, "kind: Customer\nid: x\noficial: []\n", "apply|-f|-", 2, "", `-:3:1: oficial: unknown key; did you mean "official"?`},
 		{"truncated YAML", admin, "kind: Customer\nofficial: [203.", "apply|-f|-", 2, "", "-:"},
@@ -159,40 +159,40 @@ func TestCommands(t *testing.T) {
 		{"an unknown profile", admin, edge("iosxr"), "apply|-f|-", 2, "", `profile: there is no profile "iosxr"; write one of generic, junos-mx`},
 		{"an untested profile", admin, edge("iosxr-ncs5500"), "plan|-f|-", 2, "", `profile "iosxr-ncs5500" is untested`},
 		{"an untested profile that is accepted", admin, edge("iosxr-ncs5500"), "apply|-f|-|--accept-untested", 0, "1 changed", ""},
-		{"that document", admin, "", "document|get|Router/edge1", 0, "accept_untested: true", ""},
-		{"a rule that the router does not know", operator, "", "mitigation|preview|--target|203.0.113.17|--discard|--sample", 3, "refused (router_profile)", ""},
+		{"the document records accept_untested", admin, "", "document|get|Router/edge1", 0, "accept_untested: true", ""},
+		{"a rule that the profile does not support", operator, "", "mitigation|preview|--target|203.0.113.17|--discard|--sample", 3, "refused (router_profile)", ""},
 		{
-			"preview with a price", operator, "", "mitigation|preview|--target|203.0.113.17|--match|len >=257|--discard", 0,
+			"preview shows the TCAM cost", operator, "", "mitigation|preview|--target|203.0.113.17|--match|len >=257|--discard", 0,
 			"table use edge1: 1 rule x 15 = 15 TCAM entries (iosxr-ncs5500); it holds 0 of at most 2400 rules, 0 of at most 3276 entries", "",
 		},
 		{
-			"preview with a cheaper cut", operator, "", "mitigation|preview|--target|203.0.113.17|--match|len >=257|--discard", 0,
+			"preview suggests a cheaper match", operator, "", "mitigation|preview|--target|203.0.113.17|--match|len >=257|--discard", 0,
 			"cheaper on iosxr-ncs5500: len >=256 costs 8 TCAM entries instead of 15", "",
 		},
-		{"the router as it was", admin, inventory, "apply|-f|-", 0, "1 changed", ""},
-		{"a customer of an import", admin, "{kind: Customer, id: old, official: [198.18.0.0/24], tags: [import-crm]}", "apply|-f|-", 0, "1 document added", ""},
+		{"restore the router", admin, inventory, "apply|-f|-", 0, "1 changed", ""},
+		{"apply an imported customer", admin, "{kind: Customer, id: old, official: [198.18.0.0/24], tags: [import-crm]}", "apply|-f|-", 0, "1 document added", ""},
 		{"an import", admin, "id;prefix\nnew;198.18.0.0/25\n", "import|table|-|--source|crm", 0, "kind: Customer\nid: new\nofficial:\n- 198.18.0.0/25\n", "--delete Customer/old"},
 		{"links of a router", admin, routerText, "import|routers|-", 0, "- prefix: 198.51.100.4/30 pe: pe1 interface: et1", `whose? 198.51.100.8/30 to 198.51.100.10, "Transit"`},
 		{"links that are not protected", admin, routerText, "import|routers|--check|-o|wide|-", 3, "198.51.100.4/30 link uni-a no pe1 et1 - 198.51.100.6 static route 203.0.113.0/24", "2 subnets of 3 are not protected"},
-		{"links that are", admin, "hostname pe1\ninterface et3\n ip address 203.0.113.5/30\n", "import|routers|--check|-", 0, "All subnets are protected.", ""},
+		{"links that are protected", admin, "hostname pe1\ninterface et3\n ip address 203.0.113.5/30\n", "import|routers|--check|-", 0, "All subnets are protected.", ""},
 		{"a configuration without indentation", admin, strings.ReplaceAll(routerText, "\n ", "\n"), "import|routers|--check|-", 2, "", "lost their indentation"},
 		{"an import with a mistake", admin, "id;prefix\nnew;198.18.0.0/250\n", "import|table|-|--source|crm", 2, "", "row 2, column B (prefix): "},
 		{"delete a document", admin, "", "document|delete|Customer/old|--reason|gone", 0, "1 removed", ""},
 		{"delete it again", admin, "", "document|delete|Customer/old|--reason|gone", 2, "", "there is no document Customer/old"},
 		{"prune with documents in a hidden folder", admin, "", "plan|--prune|-f|" + inventories, 2, "", ".generated is hidden and not read, so --prune would remove"},
 		{"files that are too large together", admin, "", "apply|-f|" + half + "|-f|" + half, 2, "", "more than one apply may have, 8 MiB compressed; apply the documents in several steps"},
-		{"more short documents than a request may have, and a mistake that is not reached", admin, strings.Repeat("---\nkind: Customer\nid: a\n", 800_000) + "[", "apply|-f|-", 2, "", "more memory than one request may"},
+		{"too many documents are rejected before a later syntax error", admin, strings.Repeat("---\nkind: Customer\nid: a\n", 800_000) + "[", "apply|-f|-", 2, "", "more memory than one request may"},
 		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "64 MiB uncompressed; apply the documents in several steps, without --prune"},
-		{"half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
-		{"a link to a node without a desk", operator, "", "desk", 3, "", "this node serves no web UI"},
-		{"sign somebody out", admin, "", "desk|revoke|alice|--reason|left", 0, "alice is signed out of the web UI on every node, and can sign in again.", ""},
-		{"sign out a principal", admin, "", "desk|revoke|operator/al ice|--reason|left", 2, "", "write the name without role"},
+		{"prune half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
+		{"desk on a node without a web UI", operator, "", "desk", 3, "", "this node serves no web UI"},
+		{"sign out a user", admin, "", "desk|revoke|alice|--reason|left", 0, "alice is signed out of the web UI on every node, and can sign in again.", ""},
+		{"sign out a name with a role", admin, "", "desk|revoke|operator/al ice|--reason|left", 2, "", "write the name without role"},
 		{"customer list", operator, "", "customer|list", 0, "uni-a  University A  203.0.113.0/24  1", ""},
 		{"customer show", operator, "", "customer|show|uni-a", 0, "203.0.113.4/30  pe1  xe-0/0/1", ""},
-		{"customer show nobody", operator, "", "customer|show|nobody", 4, "", "not found: "},
+		{"customer show with an unknown ID", operator, "", "customer|show|nobody", 4, "", "not found: "},
 		{"preview mail", operator, "", "customer|preview-mail|uni-a", 0, "To: noc@uni-a.example\nSubject: Attack on University A: mitigation active", ""},
 		{"lookup a link", operator, "", "customer|lookup|203.0.113.5", 0, "No rule ever acts on packets to 203.0.113.5", ""},
-		{"lookup nonsense", operator, "", "customer|lookup|203.0.113", 2, "", "malformed: "},
+		{"lookup an incomplete address", operator, "", "customer|lookup|203.0.113", 2, "", "malformed: "},
 		{"lookup a word", operator, "", "customer|lookup|foo", 2, "", `"foo" is not an IP address; write one address such as 203.0.113.5`},
 		{"lookup a prefix", operator, "", "customer|lookup|203.0.113.0/24", 2, "", `"203.0.113.0/24" is a prefix; write one address`},
 		{"documents", operator, "", "document|list", 0, "Policy reflected  priority 1: dns_amplification: discard", ""},
@@ -200,9 +200,9 @@ func TestCommands(t *testing.T) {
 		{"preview", operator, "", "mitigation|preview|--target|203.0.113.0/24|--match|proto udp sport 53|--rate|60Mbps", 0, "rate 60Mbps per router, shared by 6 rules", ""},
 		{"preview of a link", operator, "", "mitigation|preview|--target|203.0.113.5|--discard", 3, "refused (target_protected)", ""},
 		{"start", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "Caution: M1 is committed, but no router receives it yet: 0 of 1 session with edge1 is established", ""},
-		{"start, once more", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood", 0, "Nothing to change.", ""},
-		{"start, repeated", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "This request was done before", ""},
-		{"the same id for something else", operator, "", "mitigation|start|--target|203.0.113.8|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 3, "", "refused: "},
+		{"start an identical mitigation", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood", 0, "Nothing to change.", ""},
+		{"start with a repeated request ID", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "This request was done before", ""},
+		{"the same request ID for another request", operator, "", "mitigation|start|--target|203.0.113.8|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 3, "", "refused: "},
 		{"start without a reason", operator, "", "mitigation|start|--target|203.0.113.17|--discard", 2, "", "--reason is missing"},
 		{"start without a target", operator, "", "mitigation|start|--discard|--reason|x", 2, "", "--target is missing"},
 		{"start without an action", operator, "", "mitigation|start|--target|203.0.113.17|--reason|x", 2, "", "exactly one of --discard, --rate"},
@@ -215,67 +215,67 @@ func TestCommands(t *testing.T) {
 		{"preview of a redirect", operator, "", "mitigation|preview|--target|203.0.113.17|--redirect|65001:666|--sample", 0, "dst 203.0.113.17/32 => sample, redirect 65001:666", ""},
 		{"preview of a copy", operator, "", "mitigation|preview|--target|203.0.113.17|--redirect-ip|192.0.2.1|--copy", 0, "Would start: copy to 192.0.2.1", ""},
 		{"preview of a mark", operator, "", "mitigation|preview|--target|203.0.113.17|--mark|af31|--continue|-o|json", 0, `"mark": "26", "continue": true`, ""},
-		{"a blackhole that no router takes", operator, "", "mitigation|start|--target|203.0.113.17|--rtbh|--reason|x", 3, "", "(no_router)"},
+		{"a blackhole without an RTBH router", operator, "", "mitigation|start|--target|203.0.113.17|--rtbh|--reason|x", 3, "", "(no_router)"},
 		{"0.1 bps", operator, "", "mitigation|start|--target|203.0.113.17|--rate|0.1bps|--reason|x", 2, "", "action.rate"},
 		{"a negative lifetime", operator, "", "mitigation|start|--target|203.0.113.17|--discard|--lifetime|-5m|--reason|x", 2, "", "negative"},
 		{"port 70000", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp dport 70000|--discard|--reason|x", 2, "", "65535"},
-		{"everything", operator, "", "mitigation|start|--target|0.0.0.0/0|--discard|--reason|x", 3, "", "target_everything"},
-		{"nobody's target", operator, "", "mitigation|start|--target|192.0.2.1|--discard|--reason|x", 3, "", "target_not_official"},
+		{"the default route as target", operator, "", "mitigation|start|--target|0.0.0.0/0|--discard|--reason|x", 3, "", "target_everything"},
+		{"a target of no customer", operator, "", "mitigation|start|--target|192.0.2.1|--discard|--reason|x", 3, "", "target_not_official"},
 		{"multicast", operator, "", "mitigation|start|--target|224.0.0.1|--discard|--reason|x", 3, "", "refused: "},
 		{"list", operator, "", "mitigation|list", 0, "M1  uni-a     203.0.113.17/32  discard", ""},
 		{"show", operator, "", "mitigation|show|M1", 0, "why          flood", ""},
-		{"show what is not there", operator, "", "mitigation|show|M99", 4, "", "there is no mitigation M99"},
-		{"list of a customer that there is not", operator, "", "mitigation|list|--customer|nope", 4, "", `there is no customer "nope"; there is uni-a (unknown_customer)`},
-		{"rules of a router that there is not", operator, "", "rules|--router|nope", 4, "", `there is no router "nope"; there is edge1`},
-		{"extend what is not there", operator, "", "mitigation|extend|M99|--lifetime|5m|--reason|x", 4, "", "(unknown_mitigation)"},
-		{"show, like extend", operator, "", "mitigation|show|M99", 4, "", "(unknown_mitigation)"},
+		{"show an unknown mitigation", operator, "", "mitigation|show|M99", 4, "", "there is no mitigation M99"},
+		{"list for an unknown customer", operator, "", "mitigation|list|--customer|nope", 4, "", `there is no customer "nope"; there is uni-a (unknown_customer)`},
+		{"rules of an unknown router", operator, "", "rules|--router|nope", 4, "", `there is no router "nope"; there is edge1`},
+		{"extend an unknown mitigation", operator, "", "mitigation|extend|M99|--lifetime|5m|--reason|x", 4, "", "(unknown_mitigation)"},
+		{"show uses the same reason code as extend", operator, "", "mitigation|show|M99", 4, "", "(unknown_mitigation)"},
 		{"rules", operator, "", "rules", 0, "M1 dst 203.0.113.17/32 proto udp sport 53 discard no session: edge1", ""},
 		{"render", operator, "", "rules|render|--format|junos|--router|edge1", 0, "# M1: dst 203.0.113.17/32 proto udp sport 53 => discard set groups tidegate routing-options flow route tidegate-", ""},
 		{"render the undo", operator, "", "rules|render|--format|junos|--undo", 0, "delete groups tidegate", ""},
 		{"render as JSON", operator, "", "rules|render|--format|gobgp|-o|json", 0, `"problems": []`, ""},
 		{"render in an unknown format", operator, "", "rules|render|--format|cisco", 2, "", `--format: cannot render as "cisco": known formats are junos`},
-		{"render for a router that there is not", operator, "", "rules|render|--format|junos|--router|nope", 4, "", `there is no router "nope"`},
+		{"render for an unknown router", operator, "", "rules|render|--format|junos|--router|nope", 4, "", `there is no router "nope"`},
 		{"render without a format", operator, "", "rules|render", 2, "", `--format is missing; name one of junos, iosxr, bird, exabgp, gobgp, e.g. --format junos`},
-		{"a router's side", operator, "", "router|setup|edge1|--format|frr", 0, "router bgp 65010 neighbor tidegate-edge1 peer-group neighbor tidegate-edge1 remote-as 65001", ""},
-		{"as JSON", operator, "", "router|setup|edge1|--format|eos|--outside|Ethernet1|-o|json", 0, `: from which node solo connects to 127.0.0.1; --node solo=ADDRESS fills it in" ] }`, ""},
-		{"of a router that there is not", operator, "", "router|setup|nope|--format|frr", 4, "", `there is no Router named "nope"`},
-		{"without a format", operator, "", "router|setup|edge1", 2, "", "--format is missing; write junos, iosxr, eos, sros, frr, bird, gobgp or enforce"},
-		{"in an unknown format", operator, "", "router|setup|edge1|--format|ios", 2, "", `--format: there is no "ios"; write junos`},
-		{"interfaces that a format cannot name", operator, "", "router|setup|edge1|--format|iosxr|--outside|Hu0/0/0/1", 2, "", "--outside: iosxr takes the other interfaces; name them with --inside"},
-		{"interfaces of a daemon", operator, "", "router|setup|edge1|--format|bird|--inside|eth0", 2, "", "--inside: bird enforces no rules, on no interface; leave it out"},
-		{"an interface that ends the line", operator, "", "router|setup|edge1|--format|junos|--inside|ae0;reboot", 2, "", `--inside: "ae0;reboot" is not the name of an interface`},
+		{"router setup", operator, "", "router|setup|edge1|--format|frr", 0, "router bgp 65010 neighbor tidegate-edge1 peer-group neighbor tidegate-edge1 remote-as 65001", ""},
+		{"router setup as JSON", operator, "", "router|setup|edge1|--format|eos|--outside|Ethernet1|-o|json", 0, `: from which node solo connects to 127.0.0.1; --node solo=ADDRESS fills it in" ] }`, ""},
+		{"router setup for an unknown router", operator, "", "router|setup|nope|--format|frr", 4, "", `there is no Router named "nope"`},
+		{"router setup without a format", operator, "", "router|setup|edge1", 2, "", "--format is missing; write junos, iosxr, eos, sros, frr, bird, gobgp or enforce"},
+		{"router setup in an unknown format", operator, "", "router|setup|edge1|--format|ios", 2, "", `--format: there is no "ios"; write junos`},
+		{"--outside is not supported for iosxr", operator, "", "router|setup|edge1|--format|iosxr|--outside|Hu0/0/0/1", 2, "", "--outside: iosxr takes the other interfaces; name them with --inside"},
+		{"--inside is not supported for bird", operator, "", "router|setup|edge1|--format|bird|--inside|eth0", 2, "", "--inside: bird enforces no rules, on no interface; leave it out"},
+		{"an interface name with a semicolon", operator, "", "router|setup|edge1|--format|junos|--inside|ae0;reboot", 2, "", `--inside: "ae0;reboot" is not the name of an interface`},
 		{"a node's address", operator, "", "router|setup|edge1|--format|frr|--node|solo=192.0.2.1", 0, "neighbor 192.0.2.1 peer-group tidegate-edge1", ""},
 		{"a node of the other family", operator, "", "router|setup|edge1|--format|frr|--node|solo=2001:db8::1", 2, "", "--node: 2001:db8::1 cannot connect to 127.0.0.1, the address of edge1"},
-		{"no address of a node", operator, "", "router|setup|edge1|--format|frr|--node|192.0.2.1", 2, "", `--node: "192.0.2.1" is not NAME=ADDRESS`},
-		{"without a cluster", operator, inventory, "router|setup|edge1|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 0, "neighbor 192.0.2.1 as 65002", ""},
-		{"without a cluster and nodes", operator, inventory, "router|setup|edge1|--format|bird|-f|-", 2, "", "-f asks no cluster: name the nodes and their AS"},
-		{"of a file that lacks it", operator, inventory, "router|setup|edge2|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 2, "", `there is no Router document named "edge2" in -; there is edge1`},
-		{"of a file with a mistake", operator, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1", 1), "router|setup|edge1|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 2, "", "max_prefix: 1 is"},
-		{"a rule that Junos cannot say", operator, "", "mitigation|start|--target|203.0.113.33|--match|proto tcp tcp-flags syn+ack|--discard|--lifetime|10m|--reason|x", 0, "M2", ""},
-		{"render it", operator, "", "rules|render|--format|junos", 3, "NOT RENDERED, 1:", "not rendered: M2: dst 203.0.113.33/32 proto tcp tcp-flags syn+ack => discard: "},
-		{"render it for a speaker that can", operator, "", "rules|render|--format|bird", 0, "tcp flags 0x12/0x12", ""},
+		{"--node without a name", operator, "", "router|setup|edge1|--format|frr|--node|192.0.2.1", 2, "", `--node: "192.0.2.1" is not NAME=ADDRESS`},
+		{"router setup from a file", operator, inventory, "router|setup|edge1|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 0, "neighbor 192.0.2.1 as 65002", ""},
+		{"router setup from a file without --node", operator, inventory, "router|setup|edge1|--format|bird|-f|-", 2, "", "-f asks no cluster: name the nodes and their AS"},
+		{"router setup from a file without that router", operator, inventory, "router|setup|edge2|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 2, "", `there is no Router document named "edge2" in -; there is edge1`},
+		{"router setup from an invalid file", operator, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1", 1), "router|setup|edge1|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 2, "", "max_prefix: 1 is"},
+		{"start a rule that Junos cannot express", operator, "", "mitigation|start|--target|203.0.113.33|--match|proto tcp tcp-flags syn+ack|--discard|--lifetime|10m|--reason|x", 0, "M2", ""},
+		{"render that rule for Junos", operator, "", "rules|render|--format|junos", 3, "NOT RENDERED, 1:", "not rendered: M2: dst 203.0.113.33/32 proto tcp tcp-flags syn+ack => discard: "},
+		{"render that rule for BIRD", operator, "", "rules|render|--format|bird", 0, "tcp flags 0x12/0x12", ""},
 		{"extend both", operator, "", "mitigation|extend|M1|M2|--by|1m|--reason|still on|--request-id|r2", 0, "M2 now ends", ""},
-		{"repeat it for one of them", operator, "", "mitigation|extend|m2|--by|1m|--reason|still on|--request-id|r2", 0, "This request was done before", ""},
-		{"end both", operator, "", "mitigation|withdraw|M2|M99|--reason|over|--request-id|r3", 4, "", "there is no mitigation M99"},
-		{"repeat that for one of them", operator, "", "mitigation|withdraw|M2|--reason|over|--request-id|r3", 0, "This request was done before", ""},
+		{"repeat the extension for one of them", operator, "", "mitigation|extend|m2|--by|1m|--reason|still on|--request-id|r2", 0, "This request was done before", ""},
+		{"withdraw a known and an unknown mitigation", operator, "", "mitigation|withdraw|M2|M99|--reason|over|--request-id|r3", 4, "", "there is no mitigation M99"},
+		{"repeat the withdrawal for the known one", operator, "", "mitigation|withdraw|M2|--reason|over|--request-id|r3", 0, "This request was done before", ""},
 		{"peers", operator, "", "peers", 0, "solo  edge1   127.0.0.1  65010", ""},
 		{"cluster status", operator, "", "cluster|status", 0, "solo  leader", ""},
-		{"extend to less than it has", operator, "", "mitigation|extend|M1|--lifetime|6m|--reason|still on", 0, "M1 now ends", "--lifetime 6m shortened it"},
+		{"extend with a shorter lifetime", operator, "", "mitigation|extend|M1|--lifetime|6m|--reason|still on", 0, "M1 now ends", "--lifetime 6m shortened it"},
 		{"shorten", operator, "", "mitigation|extend|M1|--lifetime|5m|--shorten|--reason|nearly over", 0, "M1 now ends", ""},
 		{"extend", operator, "", "mitigation|extend|M1|--lifetime|30m|--reason|still on", 0, "M1 now ends", ""},
 		{"withdraw", operator, "", "mitigation|withdraw|M1|--reason|over", 0, "a node that is cut off stops at", ""},
 		{"withdraw again", operator, "", "mitigation|withdraw|M1|--reason|over", 3, "", "refused: "},
 		{"signal", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict      mitigated", ""},
-		{"why", operator, "", "mitigation|show|M3|--why", 0, "mitigation M3, active; it began", ""},
+		{"show --why", operator, "", "mitigation|show|M3|--why", 0, "mitigation M3, active; it began", ""},
 		{"the same sequence number with another body", detector, "", "signal|send|--attack|a|--target|203.0.113.10|--vector|dns_amplification", 3, "seq_conflict", ""},
 		{"a protocol by name", detector, "", "signal|preview|--attack|n|--target|203.0.113.9|--vector|udp_flood|--protocol|udp", 0, "verdict", ""},
-		{"a protocol that is none", detector, "", "signal|send|--attack|n|--target|203.0.113.9|--vector|udp_flood|--protocol|upd", 2, "", `--protocol "upd" is not a protocol; write tcp, udp or another name`},
+		{"an unknown protocol", detector, "", "signal|send|--attack|n|--target|203.0.113.9|--vector|udp_flood|--protocol|upd", 2, "", `--protocol "upd" is not a protocol; write tcp, udp or another name`},
 		{"an unknown vector", detector, "", "signal|send|--attack|b|--target|203.0.113.9|--vector|nope", 2, "is not a known vector", ""},
 		{"a signal by an operator", operator, "", "signal|send|--attack|c|--target|203.0.113.9|--vector|dns_amplification", 6, "", "not permitted: "},
-		{"a detector looks", detector, "", "mitigation|list", 6, "", "not permitted: "},
+		{"a detector may not list mitigations", detector, "", "mitigation|list", 6, "", "not permitted: "},
 		{"signal preview", detector, "", "signal|preview|--attack|d|--target|203.0.113.9|--vector|dns_amplification", 0, "Preview: nothing was changed.", ""},
-		{"a signal without a name", detector, "", "signal|send|--target|203.0.113.9", 2, "", "--attack is missing: your id of the attack; see tidegate signal send --help"},
-		{"end without a number", detector, "", "signal|end|--attack|a", 2, "", "--seq is missing"},
+		{"a signal without an attack ID", detector, "", "signal|send|--target|203.0.113.9", 2, "", "--attack is missing: your id of the attack; see tidegate signal send --help"},
+		{"end without a sequence number", detector, "", "signal|end|--attack|a", 2, "", "--seq is missing"},
 		{"an update", detector, "", "signal|send|--attack|a|--seq|5|--update|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict", ""},
 		{"a stale end", detector, "", "signal|end|--attack|a|--seq|3", 3, "is older", "nothing was ended"},
 		{"end of the attack", detector, "", "signal|end|--attack|a|--seq|6", 0, "verdict      ended", ""},
@@ -285,17 +285,17 @@ func TestCommands(t *testing.T) {
 		{"status while frozen", operator, "", "cluster|status", 0, "under review. Policies start, escalate and revive no mitigation", ""},
 		{"list while frozen", operator, "", "mitigation|list", 0, "FROZEN by operator/", ""},
 		{"a signal while frozen", detector, "", "signal|send|--attack|f|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict observed (frozen) the cluster is frozen", ""},
-		{"by hand while frozen", operator, "", "mitigation|start|--target|203.0.113.40|--discard|--reason|x", 0, "M4", ""},
+		{"a manual start while frozen", operator, "", "mitigation|start|--target|203.0.113.40|--discard|--reason|x", 0, "M4", ""},
 		{"withdraw all and stay frozen", operator, "", "mitigation|withdraw-all|--freeze|--reason|all wrong", 0, "FROZEN by operator/operator since", ""},
-		{"a limit without a freeze", operator, "", "mitigation|withdraw-all|--freeze-for|1h|--reason|x", 2, "", "--freeze is missing"},
+		{"--freeze-for without --freeze", operator, "", "mitigation|withdraw-all|--freeze-for|1h|--reason|x", 2, "", "--freeze is missing"},
 		{"a freeze of one customer", operator, "", "mitigation|withdraw-all|--freeze|--customer|uni-a|--reason|x", 2, "", "a freeze holds for every customer"},
 		{"unfreeze", operator, "", "cluster|unfreeze|--reason|reviewed", 0, "policies start mitigations again", ""},
 		{"unfreeze again", operator, "", "cluster|unfreeze|--reason|reviewed", 0, "The cluster is not frozen", ""},
-		{"the same signal", detector, "", "signal|send|--attack|f|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict      mitigated", ""},
+		{"the same signal after the freeze", detector, "", "signal|send|--attack|f|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict      mitigated", ""},
 		{"attacks", operator, "", "attack|list|--customer|uni-a", 0, "203.0.113.9/32 dns_amplification", ""},
 		{"detectors", operator, "", "detector|list", 0, "detector 1 4500 2 active", ""},
 		{"quarantine", operator, "", "detector|quarantine|detector|--reason|it lies", 0, "its signals start nothing new; 1 active mitigation", ""},
-		{"quarantine of no name", operator, "", "detector|quarantine|a b|--reason|x", 2, "", "detector"},
+		{"quarantine with an invalid name", operator, "", "detector|quarantine|a b|--reason|x", 2, "", "detector"},
 		{"a signal in quarantine", detector, "", "signal|send|--attack|g|--target|203.0.113.9|--vector|dns_amplification", 0, "detector is in quarantine by operator/", ""},
 		{"status with a quarantine", operator, "", "cluster|status", 0, "Quarantine: signals of detector are observed only", ""},
 		{"release", operator, "", "detector|release|detector|--reason|mended", 0, "its signals count again", ""},
@@ -304,13 +304,13 @@ func TestCommands(t *testing.T) {
 		{"withdraw-all", operator, "", "mitigation|withdraw-all|--reason|quiet", 0, "There was nothing to withdraw.", ""},
 		{"a wrong format", operator, "", "peers|-o|xml", 2, "", `"xml" is not an output format`},
 		{"a wrong range", detector, "", "signal|send|--attack|e|--sport|x-y", 2, "", `--sport "x-y" is neither a number`},
-		{"nobody at that address", operator, "", "peers|--server|127.0.0.1:1|--timeout|2s", 5, "", "unavailable: the server does not answer: 127.0.0.1:1: nobody listens there (connection refused)"},
-		{"nobody at two addresses", operator, "", "peers|--server|127.0.0.1:1,127.0.0.1:2|--timeout|2s", 5, "", "no server answers: 127.0.0.1:1: nobody listens there (connection refused) 127.0.0.1:2: nobody"},
+		{"an unreachable server", operator, "", "peers|--server|127.0.0.1:1|--timeout|2s", 5, "", "unavailable: the server does not answer: 127.0.0.1:1: nobody listens there (connection refused)"},
+		{"two unreachable servers", operator, "", "peers|--server|127.0.0.1:1,127.0.0.1:2|--timeout|2s", 5, "", "no server answers: 127.0.0.1:1: nobody listens there (connection refused) 127.0.0.1:2: nobody"},
 		{"a server without a port", operator, "", "peers|--server|localhost", 2, "", `server "localhost" is not host:port`},
-		{"a server with a great port", operator, "", "peers|--server|localhost:99999", 2, "", "has no port from 1 to 65535; write host:port, e.g. localhost:7400"},
-		{"no time", operator, "", "peers|--timeout|0s", 2, "", "--timeout 0s leaves no time"},
-		{"a preview to nobody", operator, "", "mitigation|preview|--target|203.0.113.9|--discard|--server|127.0.0.1:1|--timeout|2s", 5, "", "nobody listens there"},
-		{"a write to nobody", operator, "", "mitigation|withdraw|M1|--reason|x|--request-id|r9|--server|127.0.0.1:1|--timeout|2s", 5, "", "add --request-id r9"},
+		{"a server with a port out of range", operator, "", "peers|--server|localhost:99999", 2, "", "has no port from 1 to 65535; write host:port, e.g. localhost:7400"},
+		{"a zero timeout", operator, "", "peers|--timeout|0s", 2, "", "--timeout 0s leaves no time"},
+		{"a preview with an unreachable server", operator, "", "mitigation|preview|--target|203.0.113.9|--discard|--server|127.0.0.1:1|--timeout|2s", 5, "", "nobody listens there"},
+		{"a write with an unreachable server", operator, "", "mitigation|withdraw|M1|--reason|x|--request-id|r9|--server|127.0.0.1:1|--timeout|2s", 5, "", "add --request-id r9"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -322,10 +322,10 @@ func TestCommands(t *testing.T) {
 					strings.ReplaceAll(r.args, "|", " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
 			}
 			if stdout == "" && stderr == "" {
-				t.Error("nothing was printed at all")
+				t.Error("stdout and stderr are both empty, want some output")
 			}
 			if !strings.Contains(r.args, "--reason") && strings.Contains(stderr, "--request-id") {
-				t.Errorf("a command that writes nothing speaks of repeating a write: %s", stderr)
+				t.Errorf("stderr = %q, want no --request-id hint from a command without --reason", stderr)
 			}
 		})
 	}
@@ -337,12 +337,12 @@ func TestCommands(t *testing.T) {
 			{"pki", "issue", "operator/eve", "--dir", filepath.Join(dir, "ca"), "--out", filepath.Join(dir, "eve")},
 		} {
 			if code, _, stderr := s.run("", "", args...); code != 0 {
-				t.Fatal(stderr)
+				t.Fatalf("tidegate %q: exit code %d, want 0: %s", args, code, stderr)
 			}
 		}
 		code, _, stderr := s.run(filepath.Join(dir, "eve"), "", "peers")
 		if code != 6 || !strings.Contains(stderr, "its certificate is not signed by the CA in ca.pem") || !strings.Contains(stderr, s.server) || !strings.Contains(stderr, filepath.Base(dir)) {
-			t.Errorf("a wrong authority: exit code %d, %s", code, stderr)
+			t.Errorf("peers with another CA: exit code %d, stderr %q; want 6 and a CA error that names the server and the TLS directory", code, stderr)
 		}
 		ca, err := os.ReadFile(filepath.Join(operator, "ca.pem"))
 		if err != nil {
@@ -353,17 +353,17 @@ func TestCommands(t *testing.T) {
 		}
 		code, _, stderr = s.run(filepath.Join(dir, "eve"), "", "peers")
 		if code != 6 || !strings.Contains(stderr, "it did not accept the certificate in cert.pem") {
-			t.Errorf("a foreign certificate: exit code %d, %s", code, stderr)
+			t.Errorf("peers with a client certificate of another CA: exit code %d, stderr %q; want 6 and a rejected certificate", code, stderr)
 		}
 	})
 	t.Run("a copy of the inventory applies without a change", func(t *testing.T) {
 		code, copied, stderr := s.run(admin, "", "document", "list", "-o", "yaml")
 		if code != 0 {
-			t.Fatal(stderr)
+			t.Fatalf("document list: exit code %d, want 0: %s", code, stderr)
 		}
 		_, stdout, _ := s.run(admin, copied, "apply", "-f", "-", "--prune")
 		if want := "0 documents added, 0 changed, 0 removed, 3 unchanged"; !strings.Contains(stdout, want) {
-			t.Errorf("got %q, want it to contain %q", stdout, want)
+			t.Errorf("apply of the exported documents printed %q, want it to contain %q", stdout, want)
 		}
 	})
 	t.Run("json", func(t *testing.T) {
@@ -417,7 +417,7 @@ func TestWithoutCluster(t *testing.T) {
 		code           int
 		stdout, stderr string
 	}{
-		{"nothing", nil, 0, "On call", ""},
+		{"no arguments", nil, 0, "On call", ""},
 		{"version", []string{"version"}, 0, "tidegate ", ""},
 		{"version as a flag", []string{"--version"}, 0, "tidegate ", ""},
 		{"exit codes", []string{"help", "exit-codes"}, 0, "  3  refused", ""},
@@ -425,7 +425,7 @@ func TestWithoutCluster(t *testing.T) {
 		{"reason codes of a node", []string{"help", "reason-codes"}, 0, "no_leader ", ""},
 		{"vectors", []string{"signal", "vectors"}, 0, "dns_amplification", ""},
 		{"an unknown command", []string{"mitigaton"}, 2, "", `"mitigaton" is not a command of tidegate; did you mean "mitigation"?`},
-		{"an unknown command near to several", []string{"p"}, 2, "", `did you mean "peers" or "p`},
+		{"an unknown command with several suggestions", []string{"p"}, 2, "", `did you mean "peers" or "p`},
 		{"an unknown command of a group", []string{"mitigation", "lst"}, 2, "", `did you mean "list"?`},
 		{"an unknown flag", []string{"peers", "--frob"}, 2, "", "unknown flag: --frob; see tidegate peers --help"},
 		{"an argument too many", []string{"peers", "x"}, 2, "", `"x" is one argument too many`},
@@ -440,12 +440,12 @@ func TestWithoutCluster(t *testing.T) {
 		{"pki init again", []string{"pki", "init", "--dir", filepath.Join(dir, "pki")}, 2, "", "file exists already"},
 		{"pki issue", []string{"pki", "issue", "operator/alice", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "alice")}, 0, "Certificate of operator/alice in cluster demo", ""},
 		{"pki renew", []string{"pki", "renew", filepath.Join(dir, "alice"), "--dir", filepath.Join(dir, "pki")}, 0, "Certificate of operator/alice in cluster demo is new", ""},
-		{"pki renew of nothing", []string{"pki", "renew", dir, "--dir", filepath.Join(dir, "pki")}, 2, "", "cannot renew"},
+		{"pki renew without a certificate", []string{"pki", "renew", dir, "--dir", filepath.Join(dir, "pki")}, 2, "", "cannot renew"},
 		{"pki list", []string{"pki", "list", "--dir", filepath.Join(dir, "pki")}, 0, "operator/alice issued", "cannot tell which certificates are revoked"},
 		{"pki list without an authority", []string{"pki", "list", "--dir", dir}, 2, "", "cannot read the CA"},
 		{"pki issue a member without hosts", []string{"pki", "issue", "member/n1", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "n1")}, 2, "", "add --host, e.g. --host 192.0.2.1"},
 		{"pki issue an operator with hosts", []string{"pki", "issue", "operator/x", "--host", "192.0.2.1", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "x")}, 2, "", "leave out --host"},
-		{"the language of matches", []string{"help", "match"}, 0, "sport 53|123", ""},
+		{"help on the match syntax", []string{"help", "match"}, 0, "sport 53|123", ""},
 		{"plan's own help", []string{"plan", "--help"}, 0, "Nothing is changed.", ""},
 		{"the demo as json", []string{"demo", "-o", "json"}, 2, "", "leave out -o"},
 		{"a drill in a deployed lab without a name", []string{"drill", "run", "dns-amplification", "--deployed", ""}, 2, "", "is a variable not set?"},
@@ -454,7 +454,7 @@ func TestWithoutCluster(t *testing.T) {
 		{"serve with certificates that are not there", []string{"serve", "--config", noCert}, 2, "", "certificates are not usable"},
 		{"serve with a secret in place of the secrets", []string{"serve", "--config", pasted}, 2, "", "this is a single value"},
 		{"serve with a secret that is not there", []string{"serve", "--config", noSecret}, 2, "", "cannot read secret"},
-		{"pki issue nonsense", []string{"pki", "issue", "alice", "--dir", filepath.Join(dir, "pki")}, 2, "", "is not ROLE/NAME"},
+		{"pki issue without a role", []string{"pki", "issue", "alice", "--dir", filepath.Join(dir, "pki")}, 2, "", "is not ROLE/NAME"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -467,10 +467,10 @@ func TestWithoutCluster(t *testing.T) {
 	}
 	id, cluster, err := auth.FilesIn(filepath.Join(dir, "alice")).Identity()
 	if err != nil || id.String() != "operator/alice" || cluster != "demo" {
-		t.Errorf("issued %s of %q, %v", id, cluster, err)
+		t.Errorf("issued certificate: Identity() = %s, %q, %v; want operator/alice, demo, nil", id, cluster, err)
 	}
 	if len(client.ExitCodes()) != 8 {
-		t.Errorf("%d exit codes, want 8", len(client.ExitCodes()))
+		t.Errorf("len(ExitCodes()) = %d, want 8", len(client.ExitCodes()))
 	}
 }
 
@@ -492,9 +492,9 @@ func TestObey(t *testing.T) {
 	var codes []int
 	handleSignals(signals, cancel, clock, func(code int) { codes = append(codes, code) })
 	if context.Cause(ctx) == nil {
-		t.Error("the first signal did not end the context")
+		t.Error("context.Cause() = nil, want the context cancelled by the first signal")
 	}
 	if diff := cmp.Diff([]int{143}, codes); diff != "" {
-		t.Errorf("exits (-want +got):\n%s", diff)
+		t.Errorf("exit codes (-want +got):\n%s", diff)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func TestDetectionSetup(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, stderr := offline(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1", "--member", "127.98.1.2", "--exporter", "127.0.0.0/24"); code != 0 {
-		t.Fatal(stderr)
+		t.Fatalf("init: exit code %d, want 0: %s", code, stderr)
 	}
 	for file, want := range map[string]string{
 		"node.yaml":    `flows: {collector: {url: "https://127.98.1.1:7490"}}`,
@@ -20,11 +20,11 @@ func TestDetectionSetup(t *testing.T) {
 		"n2/flows.env": "--server 127.98.1.2:7400,127.98.1.1:7400",
 	} {
 		if text, err := os.ReadFile(filepath.Join(dir, file)); err != nil || !strings.Contains(string(text), want) {
-			t.Errorf("%s lacks %q: %s, %v", file, want, text, err)
+			t.Errorf("ReadFile(%s) = %q, %v; want it to contain %q", file, text, err, want)
 		}
 	}
 	if id, _, err := auth.FilesIn(filepath.Join(dir, "n2", "detector")).Identity(); err != nil || id.Role != auth.Detector {
-		t.Errorf("the collector is %v, %v", id, err)
+		t.Errorf("identity of n2's collector = %v, %v; want the role detector", id, err)
 	}
 	for line, want := range map[string]string{
 		"init --dir DIR --exporter 127.0.1.0/24":                      "exists with other options",
@@ -55,14 +55,14 @@ func TestCollectorNameFollowsItsData(t *testing.T) {
 	name := func(dir string) string {
 		got, err := loadOrCreateCollectorName(dir)
 		if err != nil || !isCollectorName(got) {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf("loadOrCreateCollectorName(%q) = %q, %v; want a valid name", dir, got, err)
 		}
 		return got
 	}
 	dir := filepath.Join(t.TempDir(), "flows")
 	first := name(dir)
 	if again, other := name(dir), name(t.TempDir()); again != first || other == first {
-		t.Errorf("first %q, after a restart %q, another collector %q", first, again, other)
+		t.Errorf("got name %q, then %q for the same directory and %q for another; want only the first two equal", first, again, other)
 	}
 }
 
@@ -72,6 +72,6 @@ func TestCollectorAddedLaterAuthenticates(t *testing.T) {
 	_, stdout, stderr := offline(t, "--dir", dir, "--exporter", "127.0.0.0/24")
 	options, _ := os.ReadFile(filepath.Join(dir, "flows.env"))
 	if !strings.Contains(stdout, "https://127.98.1.1:7490") || !strings.Contains(string(options), "--answer-tls") {
-		t.Errorf("%s%s%s", stdout, stderr, options)
+		t.Errorf("init --exporter: want https://127.98.1.1:7490 on stdout and --answer-tls in flows.env\nstdout: %s\nstderr: %s\nflows.env: %s", stdout, stderr, options)
 	}
 }

@@ -55,6 +55,6 @@ func TestFlowsReplayFromKafka(t *testing.T) {
 		"--since", "2025-03-04T12:00:30Z", "--until", "2025-03-04T12:01:20Z", "-o", "json")
 	var result struct{ Flows int }
 	if err := json.Unmarshal([]byte(stdout), &result); err != nil || code != 0 || result.Flows != 50 {
-		t.Errorf("exit code %d, %s, %s; want 50 flows", code, stdout, stderr)
+		t.Errorf("flows replay: exit code %d, stdout %q, stderr %q; want 0 and 50 flows", code, stdout, stderr)
 	}
 }

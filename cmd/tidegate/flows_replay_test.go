@@ -36,10 +36,10 @@ func TestFlowsReplayRefusals(t *testing.T) {
 		args := strings.Fields("flows replay " + strings.ReplaceAll(row.args, "DIR", dir))
 		code, stdout, stderr := (&shell{t: t}).run("", "", args...)
 		if code != row.code || stdout != "" || !strings.Contains(stderr, row.word) || strings.Contains(stderr, "hunter2") {
-			t.Errorf("%s: exit code %d, %q, %q; want %d and %q", row.args, code, stdout, stderr, row.code, row.word)
+			t.Errorf("flows replay %s: exit code %d, stdout %q, stderr %q; want %d, no stdout, and %q but no password on stderr", row.args, code, stdout, stderr, row.code, row.word)
 		}
 	}
 	if text, err := os.ReadFile(filepath.Join(dir, "baselines")); err != nil || string(text) != "kept" {
-		t.Errorf("the existing baselines are %q, %v", text, err)
+		t.Errorf("existing baselines file = %q, %v; want it unchanged", text, err)
 	}
 }

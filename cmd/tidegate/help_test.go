@@ -30,11 +30,11 @@ func TestHelpOpensWithRealCommands(t *testing.T) {
 	all := helpText(t, "all")
 	tasks := regexp.MustCompile(`(?m)^  ([a-z-]+(?: [a-z-]+)?)  `).FindAllStringSubmatch(helpText(t, ""), -1)
 	if len(tasks) < 12 {
-		t.Fatalf("only %q", tasks)
+		t.Fatalf("the top-level help lists %d commands, want at least 12: %q", len(tasks), tasks)
 	}
 	for _, task := range tasks {
 		if !strings.Contains(all, "\n  "+task[1]+"  ") {
-			t.Errorf("%q is no command", task[1])
+			t.Errorf("the top-level help lists %q, which is missing from help all", task[1])
 		}
 	}
 }
@@ -52,13 +52,13 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 			}
 		})
 		if flags > long && !strings.Contains(text, "Common flags:") {
-			t.Errorf("%s has %d flags in one list", c.CommandPath(), flags)
+			t.Errorf("the help of %s has %d flags in one list, want them grouped", c.CommandPath(), flags)
 		}
 	}
 }
 
 func TestNestedCommandIsSuggested(t *testing.T) {
 	if err := unknownCommandError(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
-		t.Error(err)
+		t.Errorf("unknownCommandError(status) = %q, want it to suggest cluster status", err)
 	}
 }

@@ -29,18 +29,18 @@ func TestInitFlags(t *testing.T) {
 		args []string
 		says string
 	}{
-		{"nothing", nil, "missing: --name, --asn, --address. There is no terminal to ask; write, for example, tidegate init --name n1 --asn 65001 --address "},
-		{"a part", []string{"--name", "n1", "--address", address}, "missing: --asn."},
-		{"no AS", with("--asn", "4294967296"), "--asn: "},
-		{"the AS of nobody", with("--asn", "0"), "AS 0 is reserved; write a number from 1"},
+		{"no flags", nil, "missing: --name, --asn, --address. There is no terminal to ask; write, for example, tidegate init --name n1 --asn 65001 --address "},
+		{"no --asn", []string{"--name", "n1", "--address", address}, "missing: --asn."},
+		{"an AS number out of range", with("--asn", "4294967296"), "--asn: "},
+		{"AS 0", with("--asn", "0"), "AS 0 is reserved; write a number from 1"},
 		{"a reserved AS", with("--asn", "23456"), "AS 23456 is reserved"},
-		{"a node named as the file", with("--member", "node.yaml=127.98.0.3"), "the name node.yaml is in use"},
+		{"a node named node.yaml", with("--member", "node.yaml=127.98.0.3"), "the name node.yaml is in use"},
 		{"an address of another machine", with("--address", "192.0.2.77"), "192.0.2.77 is not an address of this machine, which has 127.0.0.1"},
-		{"a name that is none", with("--name", "n 1"), "--name: character ' '"},
+		{"an invalid name", with("--name", "n 1"), "--name: character ' '"},
 		{"a name in use", with("--member", "n1=127.98.0.3"), "the name n1 is in use: write another one, as in n9=127.98.0.3"},
 		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: does this node run already? End what listens there, or write another --port"},
 		{"a directory below a file", with("--dir", "/dev/null/x"), `cannot write to "/dev/null/x"`},
-		{"a port without room", with("--port", "65500"), "--port 65500 leaves no room"},
+		{"a base port that is too high", with("--port", "65500"), "--port 65500 leaves no room"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -49,7 +49,7 @@ func TestInitFlags(t *testing.T) {
 				t.Errorf("exit code %d, want 2 and %q:\n%s", code, tt.says, stderr)
 			}
 			if left, err := filepath.Glob(filepath.Join(dir, "new", "*")); err != nil || len(left) > 0 {
-				t.Errorf("left behind: %v, %v", left, err)
+				t.Errorf("files after a failed init: %v, %v; want none", left, err)
 			}
 		})
 	}
@@ -57,23 +57,23 @@ func TestInitFlags(t *testing.T) {
 	t.Run("twice", func(t *testing.T) {
 		dir := t.TempDir()
 		if code, _, stderr := offline(t, with("--dir", dir)...); code != 0 {
-			t.Fatalf("exit code %d: %s", code, stderr)
+			t.Fatalf("first init: exit code %d, want 0: %s", code, stderr)
 		}
 		before, err := os.ReadFile(filepath.Join(dir, "node.yaml"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if code, _, stderr := offline(t, with("--dir", dir)...); code != 2 || !strings.Contains(stderr, "node n1 exists") || !strings.Contains(stderr, "--member ADDRESS") {
-			t.Errorf("exit code %d: %s", code, stderr)
+			t.Errorf("second init: exit code %d, stderr %q; want 2 and an error that node n1 exists and suggests --member", code, stderr)
 		}
 		if code, _, stderr := offline(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" is not what`) {
-			t.Errorf("another AS: exit code %d: %s", code, stderr)
+			t.Errorf("init with another AS: exit code %d, stderr %q; want 2 and an error about 65002", code, stderr)
 		}
 		if code, _, stderr := offline(t, "--dir", dir, "--member", "127.98.0.3", "--port", "8000"); code != 2 || !strings.Contains(stderr, "leave out --cluster and --port") {
-			t.Errorf("another port: exit code %d: %s", code, stderr)
+			t.Errorf("init with another port: exit code %d, stderr %q; want 2 and advice to leave out --port", code, stderr)
 		}
 		if after, err := os.ReadFile(filepath.Join(dir, "node.yaml")); err != nil || string(after) != string(before) {
-			t.Errorf("the file changed: %v\n%s", err, after)
+			t.Errorf("node.yaml after the rejected runs = %q, %v; want %q", after, err, before)
 		}
 	})
 }

@@ -25,18 +25,18 @@ func TestMayDeny(t *testing.T) {
 		want   string // in what was checked, or in the refusal
 		denied bool
 	}{
-		{name: "free for 14 days", change: func(*pb.LinkBlock) {}, want: "since 2026-12-07, by flows up to 2026-12-20"},
+		{name: "unused for 14 days", change: func(*pb.LinkBlock) {}, want: "since 2026-12-07, by flows up to 2026-12-20"},
 		{name: "a customer sends", change: func(b *pb.LinkBlock) { b.HeldBack, b.HeldBackBy = 3, []string{"uni-a", "lab-b"} }, want: "cut off: uni-a, lab-b and 1 more", denied: true},
-		{name: "no filter counts", change: func(b *pb.LinkBlock) { b.Filter, b.FilterSince = "", "" }, want: "--record counting", denied: true},
+		{name: "no counting filter", change: func(b *pb.LinkBlock) { b.Filter, b.FilterSince = "", "" }, want: "--record counting", denied: true},
 		{name: "the filter counts for 13 days", change: func(b *pb.LinkBlock) { b.FilterSince = "2026-12-08" }, want: "from 2026-12-22 on", denied: true},
 		{name: "clean for 10 days", change: func(b *pb.LinkBlock) { b.CleanSince = "2026-12-11" }, want: "from 2026-12-25 on", denied: true},
-		{name: "nobody read the counters", change: func(*pb.LinkBlock) {}, unread: true, want: "read the counters of the counting filter", denied: true},
+		{name: "--hits is not given", change: func(*pb.LinkBlock) {}, unread: true, want: "read the counters of the counting filter", denied: true},
 		{name: "unexplained packets", change: func(*pb.LinkBlock) {}, flags: filterFlags{hits: 9}, want: "9 packets are unexplained", denied: true},
 		{name: "flows of last month", change: func(*pb.LinkBlock) {}, judged: "2026-11-30", want: "as stated with --hits 0"},
-		{name: "the counters say enough", change: unclear, want: "as stated with --hits 0"},
-		{name: "it stands already", change: func(b *pb.LinkBlock) { b.Filter, b.CleanSince = "denying", "" }, want: "a denying filter is recorded for this block since 2026-12-07"},
-		{name: "it stands, and a customer sends", change: func(b *pb.LinkBlock) { b.Filter, b.HeldBack, b.HeldBackBy = "denying", 1, []string{"uni-a"} }, want: "cut off: uni-a", denied: true},
-		{name: "no date", change: func(b *pb.LinkBlock) { b.FilterSince = "" }, want: "has stood only since", denied: true},
+		{name: "--hits 0 suffices for links of unknown use", change: unclear, want: "as stated with --hits 0"},
+		{name: "a denying filter is already recorded", change: func(b *pb.LinkBlock) { b.Filter, b.CleanSince = "denying", "" }, want: "a denying filter is recorded for this block since 2026-12-07"},
+		{name: "a denying filter is recorded and a customer sends", change: func(b *pb.LinkBlock) { b.Filter, b.HeldBack, b.HeldBackBy = "denying", 1, []string{"uni-a"} }, want: "cut off: uni-a", denied: true},
+		{name: "the filter has no date", change: func(b *pb.LinkBlock) { b.FilterSince = "" }, want: "has stood only since", denied: true},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestMayDeny(t *testing.T) {
 				got = err.Error()
 			}
 			if r.denied != (err != nil) || !strings.Contains(got, r.want) {
-				t.Errorf("checked %q, error %v; want %q", checked, err, r.want)
+				t.Errorf("checkReadyToDeny() = %q, %v; want %q (refusal: %t)", checked, err, r.want, r.denied)
 			}
 		})
 	}
@@ -65,7 +65,7 @@ func TestLinksFilter(t *testing.T) {
 		"---\nkind: ProtectedBlock\nname: lb-8\npurpose: link-block\nprefixes: [198.18.8.0/24]\n" +
 		"---\nkind: ProtectedBlock\nname: dns\npurpose: resolver\nprefixes: [192.0.2.53/32]\n"
 	if code, _, stderr := s.run(s.pki.Admin, inventory+blocks, "apply", "-f", "-"); code != 0 {
-		t.Fatal(stderr)
+		t.Fatalf("apply: exit code %d, want 0: %s", code, stderr)
 	}
 	for _, r := range []struct {
 		args string
@@ -99,7 +99,7 @@ func TestLinksFilter(t *testing.T) {
 	} {
 		code, stdout, stderr := s.run(s.pki.Operator, "", append([]string{"links", "filter"}, strings.Fields(r.args)...)...)
 		if text := strings.Join(strings.Fields(stdout+stderr), " "); code != r.code || !strings.Contains(text, r.want) {
-			t.Errorf("%s: exit code %d, want %d; %q is not in %q", r.args, code, r.code, r.want, text)
+			t.Errorf("links filter %s: exit code %d, output %q; want %d and %q", r.args, code, text, r.code, r.want)
 		}
 	}
 }

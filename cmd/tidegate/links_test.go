@@ -105,35 +105,35 @@ func TestLinks(t *testing.T) {
 		asked      proto.Message
 	}{
 		{"status", "status", 0, "1 of 1 link still sends from its own address.", nil},
-		{"status for programs", "status|-o|json", 0, `"judged": "2026-12-20"`, nil},
+		{"status as JSON", "status|-o|json", 0, `"judged": "2026-12-20"`, nil},
 		{"list", "list|--use|sending,Agreed|--block|links-4", 0, "203.0.113.4/30  uni-a", &pb.ListLinksRequest{
 			Block: "links-4", Uses: []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING, pb.LinkUse_LINK_USE_AGREED}, PageSize: listPageSize,
 		}},
-		{"a use that is none", "list|--use|dirty", 2, "write unknown, sending, agreed, clean or filtered", nil},
-		{"a customer that is not set", "list|--customer|", 2, "it is empty", nil},
-		{"for a spreadsheet", "list|--csv|--separator|;", 0, "\ufefflink;customer;", &pb.ListLinksRequest{PageSize: listPageSize}},
-		{"as a format", "list|-o|csv", 0, "\ufefflink,customer,", &pb.ListLinksRequest{PageSize: listPageSize}},
-		{"the format of no other list", "status|-o|csv", 2, "write table, wide, json or yaml", nil},
-		{"a separator that is none", "list|--csv|--separator|tab", 2, "is not one character", nil},
+		{"an unknown --use", "list|--use|dirty", 2, "write unknown, sending, agreed, clean or filtered", nil},
+		{"an empty --customer", "list|--customer|", 2, "it is empty", nil},
+		{"--csv with a separator", "list|--csv|--separator|;", 0, "\ufefflink;customer;", &pb.ListLinksRequest{PageSize: listPageSize}},
+		{"-o csv", "list|-o|csv", 0, "\ufefflink,customer,", &pb.ListLinksRequest{PageSize: listPageSize}},
+		{"status does not support csv", "status|-o|csv", 2, "write table, wide, json or yaml", nil},
+		{"an invalid separator", "list|--csv|--separator|tab", 2, "is not one character", nil},
 		{"show", "show|203.0.113.4/30", 0, "203.0.113.64/28", nil},
-		{"show nothing", "show|203.0.113.9", 4, "there is no such link", nil},
-		{"plan: what is not given stays", "plan|uni-a|--due|2027-02-28|--reason|call|--request-id|r", 0, "The plan is recorded.", &pb.PlanLinksRequest{
+		{"show an unknown link", "show|203.0.113.9", 4, "there is no such link", nil},
+		{"plan keeps the fields that are not given", "plan|uni-a|--due|2027-02-28|--reason|call|--request-id|r", 0, "The plan is recorded.", &pb.PlanLinksRequest{
 			RequestId: "r", Reason: "call", Plan: &pb.LinkPlan{Customer: "uni-a", Owner: "ann", Deadline: "2027-02-28", MovesTo: []string{"203.0.113.64/28"}},
 		}},
 		{"plan a block", "plan|--block|links-4|--due|2027-03-31|--reason|project|--request-id|r", 0, "The plan is recorded.", &pb.PlanLinksRequest{
 			RequestId: "r", Reason: "project", Block: "links-4", Due: "2027-03-31",
 		}},
-		{"plan both", "plan|uni-a|--block|links-4|--due|2027-03-31|--reason|x", 2, "and not both", nil},
-		{"plan nothing", "plan|--due|2027-03-31|--reason|x", 2, "name a customer, or a block", nil},
+		{"plan with a customer and a block", "plan|uni-a|--block|links-4|--due|2027-03-31|--reason|x", 2, "and not both", nil},
+		{"plan without a customer or a block", "plan|--due|2027-03-31|--reason|x", 2, "name a customer, or a block", nil},
 		{"plan without a reason", "plan|uni-a|--due|2027-03-31", 2, "--reason is missing", nil},
-		{"plan for nobody", "plan|nobody|--due|2027-03-31|--reason|x", 4, "has no links", nil},
-		{"letters are shown", "notify|--customer|uni-a,lab-c|--limit|5", 0, "Nothing was sent.", &pb.NotifyLinksRequest{
+		{"plan for a customer without links", "plan|nobody|--due|2027-03-31|--reason|x", 4, "has no links", nil},
+		{"notify previews by default", "notify|--customer|uni-a,lab-c|--limit|5", 0, "Nothing was sent.", &pb.NotifyLinksRequest{
 			Customers: []string{"uni-a", "lab-c"}, Limit: 5, Preview: true,
 		}},
-		{"letters are sent", "notify|--block|links-4|--again|--send|--reason|batch|--request-id|r", 0, "noc@uni-a.example", &pb.NotifyLinksRequest{
+		{"notify --send", "notify|--block|links-4|--again|--send|--reason|batch|--request-id|r", 0, "noc@uni-a.example", &pb.NotifyLinksRequest{
 			RequestId: "r", Reason: "batch", Block: "links-4", Again: true,
 		}},
-		{"letters are sent without a reason", "notify|--send", 2, "--reason is missing", nil},
+		{"notify --send without a reason", "notify|--send", 2, "--reason is missing", nil},
 	} {
 		l.asked = nil
 		code, stdout, stderr := s.run(dir, "", append([]string{"links"}, strings.Split(row.args, "|")...)...)
@@ -141,7 +141,7 @@ func TestLinks(t *testing.T) {
 			t.Errorf("%s: exit code %d, want %d, and %q in\n%s%s", row.name, code, row.code, row.out, stdout, stderr)
 		}
 		if diff := cmp.Diff(row.asked, l.asked, protocmp.Transform()); row.asked != nil && diff != "" {
-			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+			t.Errorf("%s: request (-want +got):\n%s", row.name, diff)
 		}
 	}
 }

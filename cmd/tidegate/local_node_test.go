@@ -30,11 +30,11 @@ func TestOwnNode(t *testing.T) {
 		given, want       called
 	}{
 		{"made by init", cluster, "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
-		{"with an authority of its own", text, "data/pki/admin", called{}, called{[]string{"127.0.0.1:7400"}, "data/pki/admin"}},
-		{"listening everywhere", text + "api: 0.0.0.0:7444\n", "data/pki/admin", called{}, called{[]string{"127.0.0.1:7444"}, "data/pki/admin"}},
+		{"a node with its own CA", text, "data/pki/admin", called{}, called{[]string{"127.0.0.1:7400"}, "data/pki/admin"}},
+		{"a wildcard listen address", text + "api: 0.0.0.0:7444\n", "data/pki/admin", called{}, called{[]string{"127.0.0.1:7444"}, "data/pki/admin"}},
 		{"another server", cluster, "admin", called{Servers: []string{"a:1"}}, called{[]string{"a:1"}, "admin"}},
 		{"another certificate", cluster, "admin", called{TLSDir: "alice"}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "alice"}},
-		{"both", cluster, "admin", called{[]string{"a:1"}, "alice"}, called{[]string{"a:1"}, "alice"}},
+		{"another server and certificate", cluster, "admin", called{[]string{"a:1"}, "alice"}, called{[]string{"a:1"}, "alice"}},
 		{"an unknown key", cluster + "alrets: {}\n", "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
 		{"a syntax error", "alerts: {mail: [\n" + cluster + "log:\n\tx\n", "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
 		{"no certificate to read", cluster, "elsewhere", called{}, called{}},
@@ -58,7 +58,7 @@ func TestOwnNode(t *testing.T) {
 				got.TLSDir = rel
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("called (-want +got):\n%s", diff)
+				t.Errorf("after defaultToLocalNode() (-want +got):\n%s", diff)
 			}
 		})
 	}

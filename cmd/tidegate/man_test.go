@@ -10,7 +10,7 @@ import (
 func TestMan(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, errs := (&shell{t: t}).run("", "", "man", dir); code != 0 {
-		t.Fatalf("exit code %d: %s", code, errs)
+		t.Fatalf("man: exit code %d, want 0: %s", code, errs)
 	}
 	for name, wants := range map[string][]string{
 		"tidegate-mitigation-start": {
@@ -27,7 +27,7 @@ func TestMan(t *testing.T) {
 		}
 		for _, want := range wants {
 			if !strings.Contains(string(page), want) {
-				t.Errorf("%q is not in:\n%s", want, page)
+				t.Errorf("manual page %s does not contain %q:\n%s", name, want, page)
 			}
 		}
 	}

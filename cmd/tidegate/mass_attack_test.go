@@ -59,7 +59,7 @@ func (row manyRow) run(t *testing.T) {
 	}
 	r, wrong, text := api.NewRehearsal(manifest.Protos(docs))
 	if r == nil {
-		t.Fatal(wrong, text)
+		t.Fatalf("NewRehearsal rejected the documents: %v %s", wrong, text)
 	}
 	named := map[string]bool{}
 	for _, detector := range row.detectors {
@@ -69,7 +69,7 @@ func (row manyRow) run(t *testing.T) {
 					AttackId: vector + target, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: vector, Targets: []string{target}, Protocols: []uint32{17},
 				}, nil)
 				if k := v.GetKind(); k != pb.VerdictKind_VERDICT_KIND_MITIGATED && k != pb.VerdictKind_VERDICT_KIND_MERGED {
-					t.Fatalf("%s on %s, reported by %s: %s: %s", vector, target, detector, v.GetCode(), v.GetText())
+					t.Fatalf("%s on %s, reported by %s: got %s (%s), want mitigated or merged", vector, target, detector, v.GetCode(), v.GetText())
 				}
 				named[v.GetMitigation()] = true
 			}
@@ -92,7 +92,7 @@ func (row manyRow) run(t *testing.T) {
 		for _, target := range row.targets {
 			addr, _, _ := strings.Cut(target, "/")
 			if !slices.ContainsFunc(covered[vector], func(p netip.Prefix) bool { return p.Contains(netip.MustParseAddr(addr)) }) {
-				t.Fatalf("no active mitigation answers %s on %s", vector, target)
+				t.Fatalf("no active mitigation covers %s on %s", vector, target)
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func TestPropertyMassAttacks(t *testing.T) {
 			}
 			r, wrong, text := api.NewRehearsal(manifest.Protos(docs))
 			if r == nil {
-				t.Fatal(wrong, text)
+				t.Fatalf("NewRehearsal rejected the documents: %v %s", wrong, text)
 			}
 			started := map[string]bool{}
 			for i, host := range rand.New(rand.NewPCG(1, 1)).Perm(1 << 16)[:row.attacks] {
@@ -158,7 +158,7 @@ func TestPropertyMassAttacks(t *testing.T) {
 				s.AttackId, s.Seq, s.Kind = s.GetTargets()[0], 1, pb.SignalKind_SIGNAL_KIND_START
 				v, _ := r.Judge("flowmon", s, nil)
 				if k := v.GetKind(); k != pb.VerdictKind_VERDICT_KIND_MITIGATED && k != pb.VerdictKind_VERDICT_KIND_MERGED {
-					t.Fatalf("attack %d on %s: %s: %s", i+1, s.GetTargets()[0], v.GetCode(), v.GetText())
+					t.Fatalf("attack %d on %s: got %s (%s), want mitigated or merged", i+1, s.GetTargets()[0], v.GetCode(), v.GetText())
 				}
 				started[v.GetMitigation()] = true
 			}
@@ -172,20 +172,20 @@ func TestPropertyMassAttacks(t *testing.T) {
 				collateral += m.GetCollateral().GetAddresses()
 				for _, target := range m.GetTargets() {
 					if netip.MustParsePrefix(target).Bits() < 20 {
-						t.Errorf("%s acts on %s, wider than the safeguards permit", id, target)
+						t.Errorf("%s has target %s, want /20 or longer, as the safeguards require", id, target)
 					}
 				}
 				for i, rule := range m.GetRules() {
 					if !strings.Contains(rule, " "+row.matches[i%len(row.matches)]+" =>") {
-						t.Errorf("%s has %q, not the match %q", id, rule, row.matches)
+						t.Errorf("%s has rule %q, want the match %q", id, rule, row.matches[i%len(row.matches)])
 					}
 				}
 			}
 			if rules == 0 || rules > 1080 { // half of what the router leaves to policies
-				t.Errorf("%d rules", rules)
+				t.Errorf("got %d rules, want 1 to 1080", rules)
 			}
 			if collateral == 0 || collateral > row.collateral {
-				t.Errorf("%v addresses are acted on that nobody reported, want at most %v", collateral, row.collateral)
+				t.Errorf("the rules cover %v unreported addresses, want more than 0 and at most %v", collateral, row.collateral)
 			}
 			t.Logf("%d mitigations were started, %d rules, a collateral of %v addresses", len(started), rules, collateral)
 		})

@@ -30,7 +30,7 @@ func TestSaysYes(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			var out strings.Builder
 			if got := promptYesNo(row.ctx, row.in, &out); got != row.want || !strings.HasPrefix(out.String(), "Go on? [y/N] ") {
-				t.Errorf("it says yes: %t, want %t; asked %q", got, row.want, out.String())
+				t.Errorf("promptYesNo() = %t with prompt %q, want %t with the y/N prompt", got, out.String(), row.want)
 			}
 		})
 	}

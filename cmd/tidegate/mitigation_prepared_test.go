@@ -19,7 +19,7 @@ func TestPreparedRule(t *testing.T) {
 		t.Helper()
 		code, stdout, stderr := s.run(s.pki.Admin, stdin, strings.Fields(line)...)
 		if code != 0 {
-			t.Fatalf("tidegate %s: exit code %d: %s%s", line, code, stdout, stderr)
+			t.Fatalf("tidegate %s: exit code %d, want 0: %s%s", line, code, stdout, stderr)
 		}
 		return stdout
 	}
@@ -44,7 +44,7 @@ func TestPreparedRule(t *testing.T) {
 		out := strings.Join(strings.Fields(run("", line)), " ")
 		for _, number := range []string{"91.2Mbps", "93 %", "the line is full without"} {
 			if !strings.Contains(out, number) {
-				t.Errorf("tidegate %s lacks %s: %s", line, number, out)
+				t.Errorf("the output of tidegate %s does not contain %q: %s", line, number, out)
 			}
 		}
 	}
@@ -56,6 +56,6 @@ func TestPreparedRule(t *testing.T) {
 		t.Errorf("targets (-want +got):\n%s", diff)
 	}
 	if code, stdout, _ := s.run(s.pki.Admin, "", "mitigation", "preview", "--prepared", "a"); code != 3 {
-		t.Errorf("the rule is still offered: exit code %d, %s", code, stdout)
+		t.Errorf("preview of a prepared rule that was started: exit code %d, want 3: %s", code, stdout)
 	}
 }

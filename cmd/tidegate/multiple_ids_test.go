@@ -10,6 +10,6 @@ import (
 func TestDistinct(t *testing.T) {
 	got := uniqueIDs([]string{"M17", "m17", "17", "M1", "uni-a", "Uni-a", "uni-a", "A17"})
 	if diff := cmp.Diff([]string{"M17", "M1", "uni-a", "Uni-a", "A17"}, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("uniqueIDs() (-want +got):\n%s", diff)
 	}
 }

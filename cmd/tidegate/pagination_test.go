@@ -22,15 +22,15 @@ func TestLongLists(t *testing.T) {
 		fmt.Fprintf(&b, "---\nkind: Customer\nid: uni-%04d\nname: University %d\nofficial: [20.%d.%d.0/24]\ncontacts: [noc@uni.example]\n", i, i, i>>8, i&255)
 	}
 	if code, _, stderr := s.run(admin, b.String(), "apply", "-f", "-"); code != 0 {
-		t.Fatal(stderr)
+		t.Fatalf("apply: exit code %d, want 0: %s", code, stderr)
 	}
 	_, copied, _ := s.run(admin, "", "document", "list", "-o", "yaml")
 	if code, stdout, stderr := s.run(admin, copied, "plan", "-f", "-", "--prune"); code != 0 || !strings.Contains(stdout, fmt.Sprintf("0 removed, %d unchanged", customers)) {
-		t.Errorf("the list as it was printed: exit code %d, %.300s%s", code, stdout, stderr)
+		t.Errorf("plan of the exported list: exit code %d, want 0 and %d unchanged documents: %.300s%s", code, customers, stdout, stderr)
 	}
 	for _, args := range [][]string{{"document", "list", "--kind", "Customer"}, {"customer", "list"}} {
 		if _, stdout, _ := s.run(admin, "", args...); strings.Count(stdout, "\n") != 1+customers || strings.Count(stdout, "NAME") != 1 {
-			t.Errorf("%s: %d lines", strings.Join(args, " "), strings.Count(stdout, "\n"))
+			t.Errorf("%s: got %d lines and %d headers, want %d and 1", strings.Join(args, " "), strings.Count(stdout, "\n"), strings.Count(stdout, "NAME"), 1+customers)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestTimeoutOfALargeNetwork(t *testing.T) {
 		a := &app{stdin: strings.NewReader(""), stdout: &out, stderr: &out, env: func(string) string { return "" }, now: time.Now, location: time.UTC}
 		a.run(t.Context(), append([]string{"plan", "-f", file}, row.args...)) // it reads the file before it finds out that no server is named
 		if a.timeout != row.want {
-			t.Errorf("%v: %s, want %s\n%.300s", row.args, a.timeout, row.want, out.String())
+			t.Errorf("plan %v: timeout = %s, want %s\n%.300s", row.args, a.timeout, row.want, out.String())
 		}
 	}
 }

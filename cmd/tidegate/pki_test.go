@@ -40,7 +40,7 @@ func TestRevokeCommand(t *testing.T) {
 		}
 		code, out, errs := s.run(step.as, "", args...)
 		if got := strings.Join(strings.Fields(out+errs), " "); code != step.code || !strings.Contains(got, step.want) {
-			t.Errorf("%s: exit %d, want %d with %q: %s", step.line, code, step.code, step.want, got)
+			t.Errorf("%s: exit code %d, want %d and %q in: %s", step.line, code, step.code, step.want, got)
 		}
 	}
 }
@@ -53,6 +53,6 @@ func TestCAOfPackagedNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := a.readCA(&dir); err != nil || dir != want {
-		t.Errorf("found %q: %v", dir, err)
+		t.Errorf("readCA() = %v with directory %q, want nil and %q", err, dir, want)
 	}
 }

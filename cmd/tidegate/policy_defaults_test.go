@@ -24,7 +24,7 @@ func TestDefaultPolicies(t *testing.T) {
 	file := func(name string, args ...string) string {
 		code, stdout, stderr := s.run("", "", append([]string{"policy", "defaults"}, args...)...)
 		if code != 0 || stderr != "" {
-			t.Fatalf("policy defaults %q: exit code %d, %s", args, code, stderr)
+			t.Fatalf("policy defaults %q: exit code %d, stderr %q; want 0 and no stderr", args, code, stderr)
 		}
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(stdout), 0o600); err != nil {
@@ -42,15 +42,15 @@ func TestDefaultPolicies(t *testing.T) {
 		{"plan", []string{"plan", "-f", policies}, "add    Policy default-udp"},
 		{"apply", []string{"apply", "-f", policies}, "0 changed, 0 removed"},
 		{"again", []string{"apply", "-f", policies}, "Nothing to change."},
-		{"they are asked late", []string{"policy", "list"}, "default-reflection-of-wanted  -50"},
-		{"what was printed is what is there", []string{"plan", "-f", policies, "--prune"}, "0 documents added, 0 changed, 0 removed, 16 unchanged"},
+		{"they have a negative priority", []string{"policy", "list"}, "default-reflection-of-wanted  -50"},
+		{"the stored policies equal the printed ones", []string{"plan", "-f", policies, "--prune"}, "0 documents added, 0 changed, 0 removed, 16 unchanged"},
 		{"cases", []string{"policy", "test", "-f", cases, "--inventory", example, "--inventory", policies}, "cases, 0 with differences."},
 		{"with an inventory", []string{"apply", "-f", example}, "3 documents added"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			code, stdout, stderr := s.run(s.pki.Admin, "", row.args...)
 			if code != 0 || !strings.Contains(strings.Join(strings.Fields(stdout), " "), strings.Join(strings.Fields(row.want), " ")) {
-				t.Errorf("exit code %d, %q is not in:\n%s%s", code, row.want, stdout, stderr)
+				t.Errorf("exit code %d, want 0 and %q in:\n%s%s", code, row.want, stdout, stderr)
 			}
 		})
 	}
@@ -77,10 +77,10 @@ func TestDefaultPoliciesAreWhole(t *testing.T) {
 	for _, d := range docs {
 		p := d.Proto.GetPolicy()
 		if above := lines[manifest.Locate(docs, &pb.FieldViolation{Document: d.Ref()}).Line-2]; !strings.HasPrefix(above, "# ") {
-			t.Errorf("%s has no reason above it, but %q", p.GetName(), above)
+			t.Errorf("the line above policy %s is %q, want a comment", p.GetName(), above)
 		}
 		if p.GetPriority() >= 0 || !strings.HasPrefix(p.GetName(), "default-") {
-			t.Errorf("%s, priority %d: it would come before a policy of the site", p.GetName(), p.GetPriority())
+			t.Errorf("policy %s has priority %d, want the name prefix default- and a negative priority, so that a site's policies come first", p.GetName(), p.GetPriority())
 		}
 		for _, v := range p.GetVectors() {
 			taken[v] = true
@@ -89,7 +89,7 @@ func TestDefaultPoliciesAreWhole(t *testing.T) {
 			continue
 		}
 		if p.GetQuiet().AsDuration() == 0 || p.GetLifetime().AsDuration() == 0 || p.GetMaxMitigations() == 0 || len(p.GetMatchOn()) == 0 && p.GetRequire() == "" || slices.Contains(p.GetMatchOn(), "sources") {
-			t.Errorf("%s lacks a hold-down time, a lifetime, a limit or what it matches on, or trusts sources", p.GetName())
+			t.Errorf("policy %s: want quiet, lifetime, max_mitigations, and match_on or require to be set, and no sources in match_on", p.GetName())
 		}
 	}
 	list, err := policycheck.Parse("cases.yaml", []byte(defaultCases))
@@ -144,7 +144,7 @@ func TestHistory(t *testing.T) {
 	}
 	code, stdout, stderr := (&shell{t: t}).run("", "", args...)
 	if code != 0 {
-		t.Errorf("exit code %d: %s", code, stderr)
+		t.Errorf("policy test --why: exit code %d, want 0: %s", code, stderr)
 	}
 	if diff := cmp.Diff(string(want), stdout); diff != "" {
 		t.Errorf("history (-want +got):\n%s", diff)
@@ -165,7 +165,7 @@ func TestTablesInDocs(t *testing.T) {
 	}
 	listed := regexp.MustCompile("(?m)^\\| `.*$").FindAllString(section, -1)
 	if len(listed) != len(docs) {
-		t.Errorf("%d default policies, %d rows", len(docs), len(listed))
+		t.Errorf("the table has %d rows, want %d, one for each default policy", len(listed), len(docs))
 	}
 	for i, d := range docs {
 		if i < len(listed) && !strings.HasPrefix(listed[i], "| `"+d.Name+"` |") {
@@ -177,11 +177,11 @@ func TestTablesInDocs(t *testing.T) {
 func TestParseSignature(t *testing.T) {
 	g, err := parseSignature("proto gre; attack = 50%; legitimate=0; legitimate-bps=2M;")
 	if err != nil || g.GetMatch() != "proto gre" || g.GetAttackShare() != 0.5 || g.GetLegitimateShare() == nil || g.GetLegitimateBitsPerSecond() != 2e6 {
-		t.Errorf("%v, %v", g, err)
+		t.Errorf("parseSignature() = %v, %v; want match proto gre, attack share 0.5, a legitimate share, and 2e6 legitimate bit/s", g, err)
 	}
 	for _, text := range []string{"proto gre; proto esp", "proto gre; legitimate=", "proto gre; attack=150%"} {
 		if _, err := parseSignature(text); err == nil {
-			t.Errorf("%q is accepted", text)
+			t.Errorf("parseSignature(%q) succeeded, want an error", text)
 		}
 	}
 }

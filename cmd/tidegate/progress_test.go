@@ -25,7 +25,7 @@ func TestProgress(t *testing.T) {
 				time.Sleep(c.took)
 				done()
 				if out.String() != c.want {
-					t.Errorf("it wrote %q, want %q", out.String(), c.want)
+					t.Errorf("startProgressTicker wrote %q, want %q", out.String(), c.want)
 				}
 			})
 		})

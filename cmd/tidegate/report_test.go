@@ -26,7 +26,7 @@ func TestReport(t *testing.T) {
 	must(s.pki.Admin, 0, "pki issue customer/uni-a/bob --dir "+s.pki.Authority+" --out "+own)
 	for deadline := time.Now().Add(time.Minute); !strings.Contains(must(s.pki.Operator, 0, "report --since 1h"), "1 attack on link"); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("the report lacks the attacked link")
+			t.Fatal("after one minute, the report still does not list the attack on the link")
 		}
 	}
 	for _, who := range []string{s.pki.Operator, own} {
@@ -35,11 +35,11 @@ func TestReport(t *testing.T) {
 		data, err := os.ReadFile(file)
 		rows := strings.Split(strings.TrimSpace(string(data)), "\r\n")
 		if err != nil || len(rows) != 3 || !strings.Contains(rows[1], ",rate 800Mbps,") || !strings.Contains(rows[2], "203.0.113.4/30,no rule") {
-			t.Errorf("%s: %v\n%s", who, err, data)
+			t.Errorf("CSV report as %s: error %v; want a header, a row with rate 800Mbps and a row for the link, got:\n%s", who, err, data)
 		}
 	}
 	if got := must(own, 0, "report M1"); strings.Contains(got, "operator/") {
-		t.Errorf("a customer got the operator's version:\n%s", got)
+		t.Errorf("report M1 as a customer names an operator, want the customer's version:\n%s", got)
 	}
 	must(own, 4, "report --since 1h --customer other")
 	must(s.pki.Detector, 6, "report --since 1h")

@@ -13,13 +13,13 @@ func TestRoots(t *testing.T) {
 		c := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestRoots$")
 		c.Env = append(os.Environ(), "SSL_CERT_FILE="+os.DevNull, "SSL_CERT_DIR="+t.TempDir())
 		if out, err := c.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("subprocess failed: %v\n%s", err, out)
 		}
 		return
 	}
 	installFallbackRootCAs()
 	pool, err := x509.SystemCertPool()
 	if err != nil || pool.Equal(x509.NewCertPool()) {
-		t.Fatalf("no authority is trusted: %v", err)
+		t.Fatalf("SystemCertPool() is empty or failed (error: %v), want the fallback CAs", err)
 	}
 }

@@ -64,7 +64,7 @@ func TestAddUpstreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); d != "" {
-		t.Errorf("(-want +got):\n%s", d)
+		t.Errorf("config after addUpstreams (-want +got):\n%s", d)
 	}
 }
 
@@ -80,13 +80,13 @@ func TestAddUpstreamsRefusals(t *testing.T) {
 	}{
 		{"no provider", "edge3", all, "no Upstream document names router edge3"},
 		{"no official prefixes", "edge1", all[3:], "no Customer document has official prefixes"},
-		{"no community", "edge1", append(all[:3:3], bad), `Upstream/bad: "9001" is no community`},
-		{"no prefix", "edge1", append(all[:3:3], space), `Customer/uni-c: "203.0.113" is not a prefix`},
+		{"an invalid community", "edge1", append(all[:3:3], bad), `Upstream/bad: "9001" is no community`},
+		{"an invalid prefix", "edge1", append(all[:3:3], space), `Customer/uni-c: "203.0.113" is not a prefix`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			err := addUpstreams(&setup.Config{Router: wanted.Router{Name: tt.router}}, tt.docs)
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("%v, want %q", err, tt.want)
+				t.Errorf("addUpstreams() = %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}
@@ -112,7 +112,7 @@ func TestRouterSetupUpstream(t *testing.T) {
 		"seq 5 deny 203.0.113.4/31 le 32", "seq 10 permit 203.0.113.0/24 ge 32", "permit 64500:9001", "set community 65535:666", "the route-map out of the neighbour 198.51.100.9",
 	} {
 		if code != 0 || !strings.Contains(stdout, want) {
-			t.Errorf("exit code %d, want %q in:\n%s", code, want, stdout+stderr)
+			t.Errorf("exit code %d, want 0 and %q in:\n%s", code, want, stdout+stderr)
 		}
 	}
 }
@@ -145,16 +145,16 @@ func TestRouterSetupUpstreamCluster(t *testing.T) {
 	}
 	router, others, _ := strings.Cut(upstreamFiles[1:], "---\n")
 	if code, _, stderr := s.run(s.pki.Admin, router, "apply", "-f", "-"); code != 0 {
-		t.Fatal(stderr)
+		t.Fatalf("apply of the router: exit code %d, want 0: %s", code, stderr)
 	}
 	if code, text := setup(); code != 2 || !strings.Contains(text, "no Upstream document names router edge1") {
-		t.Errorf("exit code %d without a provider: %s", code, text)
+		t.Errorf("router setup without an Upstream document: exit code %d, want 2 and an error that it is missing: %s", code, text)
 	}
 	if code, _, stderr := s.run(s.pki.Admin, others, "apply", "-f", "-"); code != 0 {
-		t.Fatal(stderr)
+		t.Fatalf("apply of the other documents: exit code %d, want 0: %s", code, stderr)
 	}
 	if code, text := setup(); code != 0 || !strings.Contains(text, "203.0.113.4/31+") || !strings.Contains(text, "if (64500, 9001) ~ bgp_community then accept;") {
-		t.Errorf("exit code %d: %s", code, text)
+		t.Errorf("router setup: exit code %d, want 0 and filters for the link 203.0.113.4/31 and the tag 64500:9001: %s", code, text)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestTwoLinks(t *testing.T) {
 	s := newShell(t)
 	code, stdout, stderr := s.run(s.pki.Admin, twoLinks, "plan", "-f", "-")
 	if text := strings.ToLower(stdout + stderr); code != 0 || !strings.Contains(text, "add    upstream west") || strings.Contains(text, "caution") {
-		t.Errorf("exit code %d, want 0 and no caution: %s", code, text)
+		t.Errorf("plan: exit code %d, want 0, upstream west added and no caution: %s", code, text)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestSourceOf(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := sessionSourceAddress(tt.node, &wanted.Router{Address: netip.MustParseAddr("198.51.100.7"), Carries: tt.carries}); got.String() != tt.want {
-				t.Errorf("from %s, want %s", got, tt.want)
+				t.Errorf("sessionSourceAddress() = %s, want %s", got, tt.want)
 			}
 		})
 	}

@@ -24,9 +24,9 @@ func TestRenderItem(t *testing.T) {
 		{"an RTBH route", "any text", "020080" + "20010db8000000000000000000000009", "dst 2001:db8::9/128 => accept", true, ""},
 		// ff: for a provider
 		{"a route for a provider", "any text", "01ff20cb007101", "dst 203.0.113.1/32 => accept", true, "transit-a, transit-b"},
-		{"another key", "dst 203.0.113.2/32 => discard", "010120cb007101", `cannot use rule "dst 203.0.113.2/32 => discard": its key is 010120cb007101; is this tidegate older than the cluster?`, false, ""},
-		{"no hexadecimal", "dst 203.0.113.2/32 => discard", "x", `cannot read the key of rule "dst 203.0.113.2/32 => discard": encoding/hex: invalid byte: U+0078 'x'`, false, ""},
-		{"a text of tomorrow", "dst 203.0.113.1/32 => dance", "010120cb007101", `cannot read rule "dst 203.0.113.1/32 => dance"`, false, ""},
+		{"a key of another rule", "dst 203.0.113.2/32 => discard", "010120cb007101", `cannot use rule "dst 203.0.113.2/32 => discard": its key is 010120cb007101; is this tidegate older than the cluster?`, false, ""},
+		{"a key that is not hexadecimal", "dst 203.0.113.2/32 => discard", "x", `cannot read the key of rule "dst 203.0.113.2/32 => discard": encoding/hex: invalid byte: U+0078 'x'`, false, ""},
+		{"an unknown action", "dst 203.0.113.1/32 => dance", "010120cb007101", `cannot read rule "dst 203.0.113.1/32 => dance"`, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			item, err := parseRenderItem(&pb.Rule{Rule: c.rule, Key: c.key, Mitigations: []string{"M1", "M2"}, Actions: []string{"upstream transit-a, transit-b"}})
@@ -35,7 +35,7 @@ func TestRenderItem(t *testing.T) {
 				got = err.Error()[:min(len(c.want), len(err.Error()))]
 			}
 			if got != c.want || item.RTBH != c.rtbh || item.Upstream != c.upstream || err == nil && item.Note != "M1 M2" {
-				t.Errorf("got %s, RTBH %v, upstream %q, note %q, want %s, %v, %q", got, item.RTBH, item.Upstream, item.Note, c.want, c.rtbh, c.upstream)
+				t.Errorf("parseRenderItem() = %s, RTBH %v, upstream %q, note %q; want %s, %v, %q, and note M1 M2 on success", got, item.RTBH, item.Upstream, item.Note, c.want, c.rtbh, c.upstream)
 			}
 		})
 	}
@@ -49,12 +49,12 @@ func TestAgreed(t *testing.T) {
 		all  []netip.Addr
 		want netip.Addr
 	}{
-		{"nobody", nil, netip.Addr{}},
+		{"no addresses", nil, netip.Addr{}},
 		{"all the same", []netip.Addr{a, a}, a},
-		{"two", []netip.Addr{a, b, a}, netip.Addr{}},
+		{"different addresses", []netip.Addr{a, b, a}, netip.Addr{}},
 	} {
 		if d := cmp.Diff(c.want, commonAddress(c.all), cmp.Comparer(func(x, y netip.Addr) bool { return x == y })); d != "" {
-			t.Errorf("%s (-want +got):\n%s", c.name, d)
+			t.Errorf("commonAddress with %s (-want +got):\n%s", c.name, d)
 		}
 	}
 }

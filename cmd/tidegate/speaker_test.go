@@ -39,30 +39,30 @@ func TestSpeakerCommands(t *testing.T) {
 		{"a mitigation", "mitigation|start|--target|203.0.113.17|--discard|--reason|x", 0, "M1", ""},
 		{"status", "speaker|status|--config|" + file, 0, "node solo state advertises the active rules, for ", ""},
 		{"status by the socket", "speaker|status|--socket|" + s.socket, 0, "edge1 127.0.0.1 flowspec", ""},
-		{"both ways", "speaker|status|--socket|x|--config|y", 2, "", "config socket"},
+		{"both --socket and --config", "speaker|status|--socket|x|--config|y", 2, "", "config socket"},
 		{"no such file", "speaker|status|--config|" + file + "x", 2, "", "there is no such file"},
 		{"no such socket", "speaker|withdraw-all|--reason|x|--socket|" + dir + "/no.sock", 5, "", "unavailable: there is no such socket"},
 		{"a node that does not run", "speaker|withdraw-all|--reason|x|--socket|" + left, 5, "", "so the node does not run: it has no BGP session and announces nothing"},
-		{"a file of another kind", "speaker|withdraw-all|--reason|x|--socket|" + file, 2, "", "not a speaker's socket"},
-		{"no time", "speaker|status|--timeout|0s|--socket|" + s.socket, 2, "", "--timeout 0s leaves no time"},
+		{"a file that is not a socket", "speaker|withdraw-all|--reason|x|--socket|" + file, 2, "", "not a speaker's socket"},
+		{"a zero timeout", "speaker|status|--timeout|0s|--socket|" + s.socket, 2, "", "--timeout 0s leaves no time"},
 		{"withdraw-all without a reason", "speaker|withdraw-all|--config|" + file, 2, "", "--reason is missing"},
 		{"a reason in two lines", "speaker|withdraw-all|--reason|a\nb|--config|" + file, 2, "", "malformed: reason: "},
-		{"nothing was done", "speaker|status|--config|" + file, 0, "state advertises the active rules", ""},
-		{"resume what is not out", "speaker|resume|--config|" + file, 0, "solo was not out: nothing was changed.", ""},
+		{"the failed commands changed nothing", "speaker|status|--config|" + file, 0, "state advertises the active rules", ""},
+		{"resume a node that is not drained", "speaker|resume|--config|" + file, 0, "solo was not out: nothing was changed.", ""},
 		{"withdraw-all", "speaker|withdraw-all|--reason|it's wrong|--wait|--config|" + file, 0, "solo announces nothing, and announced nothing before the request. OUT by ", ""},
-		{"once more", "speaker|withdraw-all|--reason|again|--socket|" + s.socket, 0, "solo was already out before this request.", ""},
-		{"status while out", "speaker|status|--config|" + file, 0, "(alice by sudo)", ""},
-		{"why it is out", "speaker|status|-o|json|--config|" + file, 0, `"reason": "it's wrong"`, ""},
+		{"withdraw-all again", "speaker|withdraw-all|--reason|again|--socket|" + s.socket, 0, "solo was already out before this request.", ""},
+		{"status while drained", "speaker|status|--config|" + file, 0, "(alice by sudo)", ""},
+		{"status as JSON has the reason", "speaker|status|-o|json|--config|" + file, 0, `"reason": "it's wrong"`, ""},
 		{"cluster status", "cluster|status", 0, "solo is OUT and announces nothing, requested by ", ""},
 		{"the state in cluster status", "cluster|status", 0, " OUT\n", ""},
 		{"peers", "peers", 0, "To announce again, run on solo: tidegate speaker resume", ""},
 		{"peers as JSON", "peers|-o|json", 0, `"out": true`, ""},
 		{"rules", "rules", 0, "committed by solo (the node is out at an operator's request, so it is not announced)", ""},
 		{"resume", "speaker|resume|--config|" + file, 0, "solo advertises the active rules again. was out by ", ""},
-		{"unquarantine what is in none", "speaker|unquarantine|edge1|--config|" + file, 0, "edge1 is not quarantined on solo, has no quarantined rules there, and its messages caused no crash", ""},
-		{"unquarantine nobody", "speaker|unquarantine|--config|" + file, 2, "", "ROUTER is missing"},
-		{"status after it", "speaker|status|--config|" + file, 0, "state advertises the active rules", ""},
-		{"cluster status after it", "cluster|status", 0, "serving", ""},
+		{"unquarantine a router that is not quarantined", "speaker|unquarantine|edge1|--config|" + file, 0, "edge1 is not quarantined on solo, has no quarantined rules there, and its messages caused no crash", ""},
+		{"unquarantine without a router", "speaker|unquarantine|--config|" + file, 2, "", "ROUTER is missing"},
+		{"status after resume", "speaker|status|--config|" + file, 0, "state advertises the active rules", ""},
+		{"cluster status after resume", "cluster|status", 0, "serving", ""},
 	}
 	for _, r := range rows {
 		dir, stdin := viewer, ""
@@ -75,7 +75,7 @@ func TestSpeakerCommands(t *testing.T) {
 		}
 		for _, c := range []struct{ got, want string }{{stdout, r.stdout}, {stderr, r.stderr}} {
 			if !strings.Contains(c.got, c.want) && !strings.Contains(strings.Join(strings.Fields(c.got), " "), c.want) {
-				t.Errorf("%s: %q is not in\n%s", r.name, c.want, c.got)
+				t.Errorf("%s: output does not contain %q:\n%s", r.name, c.want, c.got)
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func TestQuoted(t *testing.T) {
 		"ticket-4711": "ticket-4711", "": "''", "two words": "'two words'", "it's": `'it'\''s'`, "$(reboot)": "'$(reboot)'", "ä": "'ä'",
 	} {
 		if got := shellQuote(text); got != want {
-			t.Errorf("quoted(%q) = %s, want %s", text, got, want)
+			t.Errorf("shellQuote(%q) = %s, want %s", text, got, want)
 		}
 	}
 }

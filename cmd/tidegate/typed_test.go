@@ -33,7 +33,7 @@ func TestTypedInput(t *testing.T) {
 		code, stdout, stderr := s.run(s.pki.Admin, documents, append(strings.Fields(row.command), row.last)...)
 		has := func(text, want string) bool { return strings.Contains(strings.Join(strings.Fields(text), " "), want) }
 		if code != row.code || !has(stdout, row.stdout) || !has(stderr, row.stderr) {
-			t.Errorf("%+v: exit code %d\n%s%s", row, code, stdout, stderr)
+			t.Errorf("tidegate %s %q: exit code %d, want %d\nstdout: %s\nwant:   %s\nstderr: %s\nwant:   %s", row.command, row.last, code, row.code, stdout, row.stdout, stderr, row.stderr)
 		}
 	}
 }

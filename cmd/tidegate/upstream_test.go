@@ -37,20 +37,20 @@ func TestUpstream(t *testing.T) {
 		code             int
 		stdout, stderr   string
 	}{
-		{"none", operator, "", "upstream list", 0, "No upstreams.", ""},
+		{"list without upstreams", operator, "", "upstream list", 0, "No upstreams.", ""},
 		{"apply", admin, inventory + transit, "apply -f -", 0, "5 documents added", ""},
-		{"nobody measures it", operator, "", "upstream list", 0, "the load of its transit circuits is not reported, so no policy asks it", ""},
-		{"no unit", operator, "", "upstream load transit-a 97", 2, "", `"97" has no unit`},
-		{"no rate", operator, "", "upstream load transit-a", 2, "", "RATE is missing"},
-		{"another name", operator, "", "upstream load transit 97Gbps", 4, "", `there is no upstream "transit"; there is transit-a`},
-		{"full", operator, "", "upstream load transit-a 97Gbps --over 10s", 0, "The transit circuits to transit-a are full: 97Gbps arrives, and they carry 100Gbps.", ""},
-		{"everybody sees it", operator, "", "upstream list", 0, "transit-a 64510 97Gbps 100Gbps FULL, 97 % 0 of 50", ""},
-		{"what it would do", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "upstream transit-a", ""},
-		{"what the edge routers do", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "and so do our edge routers that pass it on, from every side", ""},
-		{"no such provider", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit", 3, `there is no upstream "transit"`, ""},
-		{"it and a discard", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a --discard", 2, "", "--discard and --upstream exclude each other"},
-		{"give up an address", operator, "", "mitigation start --target 203.0.113.17 --upstream transit-a --reason full", 0, "M1", ""},
-		{"what the provider is asked for", operator, "", "upstream list", 0, "transit-a is asked to discard all traffic to 203.0.113.17/32 of uni-a (M1) until", ""},
+		{"list before any load is reported", operator, "", "upstream list", 0, "the load of its transit circuits is not reported, so no policy asks it", ""},
+		{"load without a unit", operator, "", "upstream load transit-a 97", 2, "", `"97" has no unit`},
+		{"load without a rate", operator, "", "upstream load transit-a", 2, "", "RATE is missing"},
+		{"load of an unknown upstream", operator, "", "upstream load transit 97Gbps", 4, "", `there is no upstream "transit"; there is transit-a`},
+		{"load of a full circuit", operator, "", "upstream load transit-a 97Gbps --over 10s", 0, "The transit circuits to transit-a are full: 97Gbps arrives, and they carry 100Gbps.", ""},
+		{"list shows the full circuit", operator, "", "upstream list", 0, "transit-a 64510 97Gbps 100Gbps FULL, 97 % 0 of 50", ""},
+		{"preview", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "upstream transit-a", ""},
+		{"preview explains the effect on edge routers", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "and so do our edge routers that pass it on, from every side", ""},
+		{"preview with an unknown upstream", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit", 3, `there is no upstream "transit"`, ""},
+		{"--upstream with --discard", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a --discard", 2, "", "--discard and --upstream exclude each other"},
+		{"start an upstream blackhole", operator, "", "mitigation start --target 203.0.113.17 --upstream transit-a --reason full", 0, "M1", ""},
+		{"list shows the requested blackhole", operator, "", "upstream list", 0, "transit-a is asked to discard all traffic to 203.0.113.17/32 of uni-a (M1) until", ""},
 	} {
 		t.Run(r.name, func(t *testing.T) {
 			code, stdout, stderr := s.run(r.dir, r.stdin, strings.Fields(r.args)...)

@@ -20,7 +20,7 @@ func TestVersion(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := versionOf("0.1.0\n", tt.info); got != tt.want {
-				t.Errorf("version %q, want %q", got, tt.want)
+				t.Errorf("versionOf() = %q, want %q", got, tt.want)
 			}
 		})
 	}

@@ -31,6 +31,6 @@ func TestImportWaitsForTheFirstLeader(t *testing.T) {
 	customer := &pb.Customer{Id: "uni", Capacity: "1Gbps", Tags: []string{importer.Mark("table")}}
 	err := a.dropImportedCapacity(t.Context(), &client.Client{Cluster: cluster}, []*pb.Document{{Document: &pb.Document_Customer{Customer: customer}}})
 	if err != nil || customer.GetCapacity() == "" || len(cluster.statuses) > 0 {
-		t.Errorf("%v, %v, with %d statuses left", customer, err, len(cluster.statuses))
+		t.Errorf("after dropImportedCapacity: customer %v, error %v, %d unread statuses; want the capacity kept, no error and 0", customer, err, len(cluster.statuses))
 	}
 }

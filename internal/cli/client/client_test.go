@@ -44,11 +44,11 @@ func TestExitOf(t *testing.T) {
 		err  error
 		want int
 	}{
-		{"nothing", nil, ExitDone},
-		{"an error of ours", errors.New("x"), ExitFailed},
+		{"nil", nil, ExitDone},
+		{"a local error", errors.New("x"), ExitFailed},
 		{"usage", &UsageError{Text: "x"}, ExitUsage},
 		{"wrapped usage", fmt.Errorf("y: %w", &UsageError{Text: "x"}), ExitUsage},
-		{"not found here", fmt.Errorf("y: %w", &NotFoundError{Text: "x"}), ExitNotFound},
+		{"a local NotFoundError", fmt.Errorf("y: %w", &NotFoundError{Text: "x"}), ExitNotFound},
 		{"mitigated", verdict(pb.VerdictKind_VERDICT_KIND_MITIGATED), ExitDone},
 		{"merged", verdict(pb.VerdictKind_VERDICT_KIND_MERGED), ExitDone},
 		{"observed", verdict(pb.VerdictKind_VERDICT_KIND_OBSERVED), ExitDone},
@@ -84,7 +84,7 @@ func TestExitOf(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			if got := ExitOf(r.err); got != r.want || !known[got] {
-				t.Errorf("got %d, want %d, documented: %v", got, r.want, known[got])
+				t.Errorf("ExitCodeFor(%v) = %d (listed in ExitCodes: %t), want the listed code %d", r.err, got, known[got], r.want)
 			}
 		})
 	}
@@ -97,10 +97,10 @@ func TestExplain(t *testing.T) {
 		err  error
 		want Explanation
 	}{
-		{"ours", errors.New("disk full"), Explanation{Text: "disk full"}},
+		{"a local error", errors.New("disk full"), Explanation{Text: "disk full"}},
 		{"a wrapped status", errors.Join(status.Error(codes.NotFound, "there is no mitigation M9")), Explanation{Text: "not found: there is no mitigation M9"}},
 		{"a refusal", withDetails(t, codes.FailedPrecondition, "a link", &errdetails.ErrorInfo{Reason: "target_protected", Domain: api.Domain}), Explanation{Text: "refused: a link (target_protected)"}},
-		{"the brake", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: api.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); write --allow-removals and that number"}},
+		{"too many removals", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: api.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); write --allow-removals and that number"}},
 		{"one field", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits", one), Explanation{Text: "malformed: targets[0]: has host bits"}},
 		{"two fields", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits (and 1 more)", one, two), Explanation{Text: "malformed: 2 things are wrong:", Fields: []*pb.FieldViolation{one, two}}},
 		{"a verdict", Judge(&pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: "c", Text: "no", Violations: []*pb.FieldViolation{two}}), Explanation{Text: "refused (c): no", Fields: []*pb.FieldViolation{two}}},
@@ -130,14 +130,14 @@ func TestLocate(t *testing.T) {
 	in := withDetails(t, codes.InvalidArgument, "x", &pb.FieldViolation{Document: "Customer/x", Field: "official[0]", Problem: "has host bits", Fix: "write 203.0.113.0/24"})
 	got := Locate(in, docs)
 	if want := "a.yaml:3:12: official[0]: has host bits; write 203.0.113.0/24"; got.Error() != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("Locate() = %q, want %q", got, want)
 	}
 	if ExitOf(got) != ExitUsage {
-		t.Errorf("exit code %d, want %d", ExitOf(got), ExitUsage)
+		t.Errorf("ExitCodeFor(Locate()) = %d, want %d", ExitOf(got), ExitUsage)
 	}
 	other := status.Error(codes.Unavailable, "x")
 	if got := Locate(other, docs); !errors.Is(got, other) {
-		t.Errorf("got %v, want the same error", got)
+		t.Errorf("Locate(%v) = %v, want the same error", other, got)
 	}
 }
 
@@ -146,8 +146,8 @@ type answerer struct {
 	pb.UnimplementedClusterServiceServer
 	name  string
 	err   error
-	hangs bool // it takes calls and does not answer in their time
-	long  string
+	hangs bool   // accept calls, but block until they are cancelled
+	long  string // returned as the cluster name, to control the size of the response
 }
 
 func (a *answerer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
@@ -235,10 +235,10 @@ func TestServersInOrder(t *testing.T) {
 		code    codes.Code
 	}{
 		{"the first answers", []string{first, second}, "n1", codes.OK},
-		{"nobody, then the second", []string{nobody(t), second}, "n2", codes.OK},
-		{"unavailable, then the second", []string{leaderless, second}, "n2", codes.OK},
-		{"a refusal is an answer", []string{refusing, first}, "", codes.FailedPrecondition},
-		{"nobody at all", []string{nobody(t), leaderless}, "", codes.Unavailable},
+		{"the first is down", []string{nobody(t), second}, "n2", codes.OK},
+		{"the first is unavailable", []string{leaderless, second}, "n2", codes.OK},
+		{"a refusal is not retried", []string{refusing, first}, "", codes.FailedPrecondition},
+		{"none is available", []string{nobody(t), leaderless}, "", codes.Unavailable},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -249,7 +249,7 @@ func TestServersInOrder(t *testing.T) {
 			defer c.Close()
 			got, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 			if status.Code(err) != r.code || got.GetLeader() != r.want {
-				t.Errorf("got %q, %v; want %q, %s", got.GetLeader(), err, r.want, r.code)
+				t.Errorf("Status() = leader %q, %v; want %q, %s", got.GetLeader(), err, r.want, r.code)
 			}
 		})
 	}
@@ -266,7 +266,7 @@ func TestServerThatHangs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if got, err := c.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil || got.GetLeader() != "n2" {
-		t.Errorf("got %q, %v", got.GetLeader(), err)
+		t.Errorf("Status() = leader %q, %v; want n2, nil", got.GetLeader(), err)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestPatience(t *testing.T) {
 		return nil
 	})
 	if err != nil || calls != 3 {
-		t.Errorf("got %v after %d calls, want none after 3", err, calls)
+		t.Errorf("tryServers() = %v after %d calls, want nil after 3", err, calls)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	err = p.tryServers(ctx, func(*grpc.ClientConn) error {
@@ -288,7 +288,7 @@ func TestPatience(t *testing.T) {
 		return status.Error(codes.Unavailable, "no leader")
 	})
 	if status.Code(err) != codes.Unavailable {
-		t.Errorf("cancelled: got %v, want the last answer", err)
+		t.Errorf("tryServers() with a cancelled context = %v, want the last error, Unavailable", err)
 	}
 }
 
@@ -307,7 +307,7 @@ func TestNewRefuses(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			_, err := New(r.cfg)
 			if err == nil || !strings.Contains(err.Error(), r.want) || ExitOf(err) != ExitUsage {
-				t.Errorf("got %v with exit code %d, want one that names %s with exit code %d", err, ExitOf(err), r.want, ExitUsage)
+				t.Errorf("New() = %v with exit code %d, want an error that names %s with exit code %d", err, ExitOf(err), r.want, ExitUsage)
 			}
 		})
 	}

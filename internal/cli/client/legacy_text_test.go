@@ -16,6 +16,6 @@ func TestPeerRejectionMatchesAuth(t *testing.T) {
 	err = cfg.VerifyConnection(tls.ConnectionState{})
 	const want = "its certificate is not that of a member of this cluster ("
 	if got := describeCertificateError(err); !strings.HasPrefix(got, want) {
-		t.Errorf("certificateTrouble(%q) = %q, want prefix %q", err, got, want)
+		t.Errorf("describeCertificateError(%q) = %q, want prefix %q", err, got, want)
 	}
 }

@@ -27,7 +27,7 @@ func TestClusterStatusAsksEveryServer(t *testing.T) {
 		}
 		got, err := (&Client{Cluster: pb.NewClusterServiceClient(p), pool: p}).ClusterStatus(t.Context())
 		if err := errors.Join(err, p.close()); err != nil || got.GetLeader() != want {
-			t.Errorf("the leader is %q, want %q: %v", got.GetLeader(), want, err)
+			t.Errorf("ClusterStatus() from servers with leaders %q = leader %q, %v; want %q, nil", leaders, got.GetLeader(), err, want)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func TestSlowLine(t *testing.T) {
 				c, began := slowly(t, row.servers...), time.Now()
 				got, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 				if took := time.Since(began); err != nil || got.GetCluster() != long || took < row.least || took > row.most {
-					t.Errorf("%d octets, %v after %s", len(got.GetCluster()), err, took)
+					t.Errorf("Status() = %d bytes, %v after %s; want %d bytes, nil after %s to %s", len(got.GetCluster()), err, took, len(long), row.least, row.most)
 				}
 			})
 		})
@@ -91,7 +91,7 @@ func TestAllHang(t *testing.T) {
 		c, began := slowly(t, &answerer{name: "n1", hangs: true}, &answerer{name: "n2", hangs: true}), time.Now()
 		_, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 		if took := time.Since(began); status.Code(err) != codes.DeadlineExceeded || took > 16*time.Second {
-			t.Errorf("%v after %s", err, took)
+			t.Errorf("Status() = %v after %s, want DeadlineExceeded within 16s", err, took)
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestStreamStandsStill(t *testing.T) {
 				}
 				took := time.Since(began)
 				if parts != 7 || hangs != (status.Code(err) == codes.DeadlineExceeded) || took < time.Minute || took > 76*time.Second {
-					t.Errorf("%v after %d parts and %s", err, parts-1, took)
+					t.Errorf("Recv() = %v after %d parts and %s; want 6 parts in 60s to 76s (DeadlineExceeded: %t)", err, parts-1, took, hangs)
 				}
 			})
 		})

@@ -34,36 +34,36 @@ func TestParse(t *testing.T) {
 		says string
 	}{
 		{"a ban", []string{"203.0.113.10", "incoming", "430", "ban"}, "", Call{v4, false, 430, Ban}, ""},
-		{"a ban by hand", []string{"203.0.113.10", "other", "0", "ban"}, "", Call{v4, false, 0, Ban}, ""},
+		{"a manual ban", []string{"203.0.113.10", "other", "0", "ban"}, "", Call{v4, false, 0, Ban}, ""},
 		{"within the network", []string{"203.0.113.10", "internal", "7", "ban"}, "", Call{v4, false, 7, Ban}, ""},
 		{"IPv6 with zeros", []string{"2001:0db8:0203::0002", "incoming", "444", "unban"}, "", Call{v6, false, 444, Unban}, ""},
 		{"outgoing", []string{"203.0.113.10", "outgoing", "0", "attack_details"}, "", Call{v4, true, 0, Details}, ""},
-		{"mapped", []string{"::ffff:203.0.113.10", "incoming", "1", "ban"}, "", Call{v4, false, 1, Ban}, ""},
-		{"a rate that is none", []string{"203.0.113.10", "incoming", "-1", "ban"}, "", Call{v4, false, 0, Ban}, ""},
-		{"a rate beyond measure", []string{"203.0.113.10", "incoming", "99999999999999999999", "ban"}, "", Call{v4, false, 0, Ban}, ""},
+		{"an IPv4-mapped address", []string{"::ffff:203.0.113.10", "incoming", "1", "ban"}, "", Call{v4, false, 1, Ban}, ""},
+		{"a negative rate", []string{"203.0.113.10", "incoming", "-1", "ban"}, "", Call{v4, false, 0, Ban}, ""},
+		{"a rate that overflows", []string{"203.0.113.10", "incoming", "99999999999999999999", "ban"}, "", Call{v4, false, 0, Ban}, ""},
 		{"JSON", nil, `{"ip":"203.0.113.10","action":"ban","alert_scope":"host","attack_details":{"initial_attack_power":430}}`, Call{v4, false, 430, Ban}, ""},
 		{"JSON and arguments", []string{"unban", "203.0.113.10"}, ` {"ip":"203.0.113.10","action":"unban"}`, Call{v4, false, 0, Unban}, ""},
-		{"JSON that goes on", nil, `{"ip":"2001:0db8:0203::0002","action":"attack_status"}`, Call{v6, false, 0, Details}, ""},
-		{"JSON with rules of its own", nil, `{"ip":"203.0.113.10","action":"partial_block"}`, Call{v4, false, 0, Details}, ""},
-		{"JSON without them", nil, `{"ip":"203.0.113.10","action":"partial_unblock"}`, Call{v4, false, 0, Unban}, ""},
+		{"JSON attack_status", nil, `{"ip":"2001:0db8:0203::0002","action":"attack_status"}`, Call{v6, false, 0, Details}, ""},
+		{"JSON partial_block", nil, `{"ip":"203.0.113.10","action":"partial_block"}`, Call{v4, false, 0, Details}, ""},
+		{"JSON partial_unblock", nil, `{"ip":"203.0.113.10","action":"partial_unblock"}`, Call{v4, false, 0, Unban}, ""},
 		{"JSON, outgoing", nil, `{"ip":"203.0.113.10","action":"ban","attack_details":{"attack_detection_threshold_direction":"outgoing"}}`, Call{v4, true, 0, Ban}, ""},
 		{"JSON with a text for a number", nil, `{"ip":"203.0.113.10","action":"ban","attack_details":{"total_incoming_pps":"many","initial_attack_power":-5}}`, Call{v4, false, 0, Ban}, ""},
-		{"JSON that was cut off", []string{"ban", "203.0.113.10"}, `{"ip":"203.0.113.10"`, Call{v4, false, 0, Ban}, ""},
+		{"truncated JSON with arguments", []string{"ban", "203.0.113.10"}, `{"ip":"203.0.113.10"`, Call{v4, false, 0, Ban}, ""},
 
 		{"JSON about a group", nil, `{"alert_scope":"hostgroup","hostgroup_name":"global","action":"ban"}`, Call{}, "names no victim"},
-		{"half of JSON", nil, `{"ip":"203.0.113.10"`, Call{}, "as JSON"},
-		{"nothing", nil, "", Call{}, "0 arguments"},
-		{"too few", []string{"203.0.113.10", "incoming", "430"}, "", Call{}, "3 arguments"},
+		{"truncated JSON without arguments", nil, `{"ip":"203.0.113.10"`, Call{}, "as JSON"},
+		{"no input", nil, "", Call{}, "0 arguments"},
+		{"too few arguments", []string{"203.0.113.10", "incoming", "430"}, "", Call{}, "3 arguments"},
 		{"a prefix", []string{"203.0.113.0/24", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
 		{"a zone", []string{"fe80::1%eth0", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
-		{"no address", []string{"0.0.0.0", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
-		{"an action", []string{"203.0.113.10", "incoming", "1", "block"}, "", Call{}, `action "block"`},
+		{"the unspecified address", []string{"0.0.0.0", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
+		{"an unknown action", []string{"203.0.113.10", "incoming", "1", "block"}, "", Call{}, `action "block"`},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			got, _, err := Parse(r.args, []byte(r.text))
 			if (err != nil) != (r.says != "") || err != nil && !strings.Contains(err.Error(), r.says) {
-				t.Fatalf("error %v, want %q", err, r.says)
+				t.Fatalf("Parse() error = %v, want %q (empty means no error)", err, r.says)
 			}
 			if diff := cmp.Diff(r.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err == nil && diff != "" {
 				t.Errorf("call (-want +got):\n%s", diff)
@@ -107,7 +107,7 @@ func TestDescribeNewer(t *testing.T) {
 	}{
 		{"1.2.9", community("udp_flood", v4, packetLines(20, v4, ntp)), []string{v4, "incoming", "120000", "ban"}, &pb.Signal{Vector: "ntp_amplification", PacketsPerSecond: 120000, BitsPerSecond: 1.2e9}},
 		{"1.2.9, IPv6", community("udp_flood", v6, packetLines(20, v6, ntp)), []string{v6, "incoming", "120000", "ban"}, &pb.Signal{Vector: "ntp_amplification", PacketsPerSecond: 120000, BitsPerSecond: 1.2e9}},
-		{"by hand", byHand, []string{v4, "other", "0", "ban"}, &pb.Signal{Vector: "unknown"}},
+		{"a manual ban", byHand, []string{v4, "other", "0", "ban"}, &pb.Signal{Vector: "unknown"}},
 		{"Advanced", advanced(v4, packetLines(20, v4, ntp)), nil, &pb.Signal{Vector: "ntp_amplification", PacketsPerSecond: 120000, BitsPerSecond: 1.2e9}},
 		{"Advanced without packets", advanced(v6, nil), []string{"ban", v6}, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 120000, BitsPerSecond: 1.2e9}},
 	}
@@ -150,7 +150,7 @@ func TestDescribeCaptured(t *testing.T) {
 	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) != len(rows) {
-		t.Errorf("%d texts for %d rows, %v", len(files), len(rows), err)
+		t.Errorf("testdata has %d reports, want %d, one for each row (error: %v)", len(files), len(rows), err)
 	}
 	for _, r := range rows {
 		t.Run(r.file, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestDescribe(t *testing.T) {
 		renamed map[string]string
 		want    *pb.Signal
 	}{
-		{"no text", Call{PPS: 70}, AttackDetails{}, nil, &pb.Signal{Vector: "unknown", PacketsPerSecond: 70}},
+		{"an empty report", Call{PPS: 70}, AttackDetails{}, nil, &pb.Signal{Vector: "unknown", PacketsPerSecond: 70}},
 		{"megabits only", Call{}, AttackDetails{Type: "udp_flood", Total: 5, Megabits: 2}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 5, BitsPerSecond: 2e6}},
 		{"a flood of ACKs", Call{}, AttackDetails{Type: "unknown", Protocol: "tcp", Total: 100, TCP: 95}, nil, &pb.Signal{Vector: "tcp_flood", PacketsPerSecond: 100}},
 		{"a mixture", Call{}, AttackDetails{Type: "unknown", Protocol: "tcp", Total: 100, TCP: 60, UDP: 40}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
@@ -195,13 +195,13 @@ func TestDescribe(t *testing.T) {
 		{"fragments of many protocols", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 60, TCP: 40, Fragments: 95}, nil, &pb.Signal{Vector: "fragment_flood", PacketsPerSecond: 100}},
 		{"a few fragments", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 100, Fragments: 60}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
 		{"from either port of one service", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 32410, 1, false), packets(50, "udp", 32414, 2, false))}, nil, &pb.Signal{Vector: "plex_amplification", PacketsPerSecond: 100}},
-		{"a half from port 53", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 53, 1, false), packets(50, "udp", 4444, 2, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"too few to tell", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: packets(9, "udp", 53, 4444, false)}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"half of the packets from port 53", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 53, 1, false), packets(50, "udp", 4444, 2, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"too few samples", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: packets(9, "udp", 53, 4444, false)}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
 		{"TCP from port 53", Call{}, AttackDetails{Type: "syn_flood", Total: 100, TCP: 100, Samples: packets(90, "tcp", 53, 80, false)}, nil, &pb.Signal{Vector: "syn_flood", PacketsPerSecond: 100, DestinationPorts: []*pb.Range{{Low: 80}}}},
 		{"UDP to one port", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(20, "udp", 5, 27015, false), packets(20, "udp", 6, 27015, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100, DestinationPorts: []*pb.Range{{Low: 27015}}}},
 		{"UDP to two ports", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(99, "udp", 5, 27015, false), packets(1, "udp", 6, 27016, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"renamed", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 100}, map[string]string{"ip_fragmentation": "carpet_bombing"}, &pb.Signal{Vector: "carpet_bombing", PacketsPerSecond: 100}},
-		{"outgoing, by what comes in", Call{Outgoing: true, PPS: 900}, AttackDetails{Type: "syn_flood", Total: 100, UDP: 100}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"a renamed attack type", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 100}, map[string]string{"ip_fragmentation": "carpet_bombing"}, &pb.Signal{Vector: "carpet_bombing", PacketsPerSecond: 100}},
+		{"an outgoing ban is classified by incoming traffic", Call{Outgoing: true, PPS: 900}, AttackDetails{Type: "syn_flood", Total: 100, UDP: 100}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -246,7 +246,7 @@ func (c *cluster) Report(_ context.Context, in *pb.ReportRequest, _ ...grpc.Call
 	for _, s := range in.GetSignals() {
 		name := strings.TrimPrefix(s.GetKind().String(), "SIGNAL_KIND_")
 		if s.GetSeq() <= c.last[s.GetAttackId()] {
-			c.t.Errorf("%s of %s has number %d, after %d", name, s.GetAttackId(), s.GetSeq(), c.last[s.GetAttackId()])
+			c.t.Errorf("%s of %s has sequence number %d, want more than %d", name, s.GetAttackId(), s.GetSeq(), c.last[s.GetAttackId()])
 		}
 		if c.last == nil {
 			c.last = map[string]uint64{}
@@ -285,10 +285,10 @@ func TestNotify(t *testing.T) {
 	fine := func(victim string, a Action, want ...string) {
 		t.Helper()
 		if _, err := call(victim, a); err != nil {
-			t.Errorf("%s: %v", a, err)
+			t.Errorf("Notify(%s, %s) = %v, want nil", victim, a, err)
 		}
 		if diff := cmp.Diff(want, c.heard()); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", a, diff)
+			t.Errorf("signals for %s (-want +got):\n%s", a, diff)
 		}
 	}
 	const v4, v6 = "203.0.113.10", "2001:db8:203::2"
@@ -298,46 +298,46 @@ func TestNotify(t *testing.T) {
 	fine(v4, Unban, "END fastnetmon-203.0.113.10-101000000000 3")
 	fine(v6, Unban, "END fastnetmon-2001:db8:203::2-102000000000 2")
 	if files, _ := filepath.Glob(dir + "/*.json"); len(files) != 0 {
-		t.Errorf("after the end of all attacks there are %v", files)
+		t.Errorf("state files after all attacks ended = %v, want none", files)
 	}
 
-	t.Run("an end of nothing", func(t *testing.T) {
+	t.Run("an unban without a ban", func(t *testing.T) {
 		if _, err := call(v4, Unban); !errors.Is(err, ErrUnknownAttack) {
-			t.Errorf("got %v", err)
+			t.Errorf("Notify(unban) = %v, want ErrUnknownAttack", err)
 		}
 	})
-	t.Run("details of nothing begin an attack", func(t *testing.T) {
+	t.Run("details without a ban start an attack", func(t *testing.T) {
 		fine(v4, Details, "START fastnetmon-203.0.113.10-107000000000 1")
 	})
-	t.Run("a ban without an end of the one before", func(t *testing.T) {
+	t.Run("a second ban ends the first attack", func(t *testing.T) {
 		fine(v4, Ban, "START fastnetmon-203.0.113.10-108000000000 1", "END fastnetmon-203.0.113.10-107000000000 2")
 	})
-	t.Run("the cluster is away", func(t *testing.T) {
+	t.Run("the cluster is unavailable", func(t *testing.T) {
 		c.err, patience = status.Error(codes.Unavailable, "nobody"), time.Second
 		if _, err := call(v4, Unban); status.Code(err) != codes.Unavailable {
-			t.Errorf("got %v", err)
+			t.Errorf("Notify(unban) = %v, want Unavailable", err)
 		}
 		if _, err := call(v4, Ban); status.Code(err) != codes.Unavailable {
-			t.Errorf("got %v", err)
+			t.Errorf("Notify(ban) = %v, want Unavailable", err)
 		}
 		c.err, patience = nil, 10*time.Second
 		// The end that was not heard, and the start, are made up for; the number of the start is used up.
 		fine(v4, Details, "UPDATE fastnetmon-203.0.113.10-110000000000 2", "END fastnetmon-203.0.113.10-108000000000 2")
 		fine(v4, Unban, "END fastnetmon-203.0.113.10-110000000000 3")
 	})
-	t.Run("come again", func(t *testing.T) {
+	t.Run("retry verdicts", func(t *testing.T) {
 		c.retry = 3
 		fine(v4, Ban, "START fastnetmon-203.0.113.10-113000000000 1")
 		fine(v4, Unban, "END fastnetmon-203.0.113.10-113000000000 2")
 	})
-	t.Run("a file that is not ours", func(t *testing.T) {
+	t.Run("a corrupt state file", func(t *testing.T) {
 		fine(v4, Ban, "START fastnetmon-203.0.113.10-115000000000 1")
 		if err := os.WriteFile(dir+"/203.0.113.10.json", []byte(`{"victim":"203.0.113.11"`), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		o, err := call(v4, Unban)
 		if !errors.Is(err, ErrUnknownAttack) || len(o.Notices) != 1 {
-			t.Errorf("got %v, %v", o, err)
+			t.Errorf("Notify(unban) = %v, %v; want one notice and ErrUnknownAttack", o, err)
 		}
 	})
 }
@@ -357,7 +357,7 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := n.Notify(ctx, Call{Victim: victim, Action: Ban}, AttackDetails{}); err == nil || !strings.Contains(err.Error(), "takes too long") {
-		t.Errorf("got %v", err)
+		t.Errorf("Notify() while the lock is held = %v, want an error that the other call takes too long", err)
 	}
 	done := make(chan error, 1)
 	go func() {
@@ -368,7 +368,7 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-done; err != nil {
-		t.Errorf("after the other one: %v", err)
+		t.Errorf("Notify() after the lock was released = %v, want nil", err)
 	}
 }
 
@@ -386,7 +386,7 @@ func TestNotifyGivesUp(t *testing.T) {
 		o, err := n.Notify(ctx, Call{Victim: victim, Action: a}, AttackDetails{})
 		cancel()
 		if err != nil || len(o.Verdicts) != 1 || o.Verdicts[0].GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
-			t.Errorf("%s: %v, %v", a, o, err)
+			t.Errorf("Notify(%s) = %v, %v; want one retry verdict and no error", a, o, err)
 		}
 	}
 	c.retry = 0
@@ -394,7 +394,7 @@ func TestNotifyGivesUp(t *testing.T) {
 		t.Error(err)
 	}
 	if diff := cmp.Diff([]string{"END fastnetmon-203.0.113.10-1000000000 2"}, c.heard()); diff != "" {
-		t.Errorf("after all (-want +got):\n%s", diff)
+		t.Errorf("signals after the cluster recovered (-want +got):\n%s", diff)
 	}
 }
 
@@ -410,14 +410,15 @@ func TestNotifyOutlastsARestart(t *testing.T) {
 		call := Call{Victim: netip.MustParseAddr("203.0.113.10"), Action: Ban}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := n.Notify(ctx, call, AttackDetails{}); err != nil || len(c.heard()) != 1 {
-			t.Errorf("after 8 s without an answer: %v, heard %q", err, c.heard())
+		_, err := n.Notify(ctx, call, AttackDetails{})
+		if got := c.heard(); err != nil || len(got) != 1 {
+			t.Errorf("Notify() after an outage of 8s = %v with signals %q, want nil and one signal", err, got)
 		}
 		c.down = 1 << 30
 		short, end := context.WithTimeout(t.Context(), 3*time.Second)
 		defer end()
 		if _, err := n.Notify(short, call, AttackDetails{}); status.Code(err) != codes.Unavailable {
-			t.Errorf("when nobody ever answers: %v", err)
+			t.Errorf("Notify() during a permanent outage = %v, want Unavailable", err)
 		}
 	})
 }
@@ -444,15 +445,15 @@ func FuzzParseReport(f *testing.F) {
 		}
 		s := VectorSignals(c, r, nil)[0]
 		if len(s.GetTargets()) != 1 || s.GetTargets()[0] != "203.0.113.10" || s.GetVector() == "" {
-			t.Fatalf("%v", s)
+			t.Fatalf("signal = %v, want a vector and the single target 203.0.113.10", s)
 		}
 		for _, n := range []float64{s.GetBitsPerSecond(), s.GetPacketsPerSecond()} {
 			if !(n >= 0 && n < 1e40) {
-				t.Fatalf("rate %v", n)
+				t.Fatalf("rate = %v, want at least 0 and below 1e40", n)
 			}
 		}
 		if len(s.GetDestinationPorts()) > 1 || len(s.GetDestinationPorts()) == 1 && s.GetDestinationPorts()[0].GetLow() == 0 {
-			t.Fatalf("ports %v", s.GetDestinationPorts())
+			t.Fatalf("destination ports = %v, want none or one non-zero port", s.GetDestinationPorts())
 		}
 	})
 }

@@ -43,7 +43,7 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 	}
 	want := oldMemory{victim.String(), &oldAttack{"dns", 2}, []oldAttack{{"over", 9}, {"gre", 6}}}
 	if diff := cmp.Diff(want, old); diff != "" {
-		t.Errorf("an older version reads (-want +got):\n%s", diff)
+		t.Errorf("state as an older version reads it (-want +got):\n%s", diff)
 	}
 
 	asOfLevel4, err := json.Marshal(e.victimState)
@@ -56,7 +56,7 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 		}
 		got, err := readVictimState(e.path, victim)
 		if diff := cmp.Diff(e.victimState, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
-			t.Errorf("the file of %s: %v (-written +read):\n%s", name, err, diff)
+			t.Errorf("readVictimState on the format of %s: error %v, want nil (-written +read):\n%s", name, err, diff)
 		}
 	}
 }

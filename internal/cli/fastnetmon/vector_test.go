@@ -34,7 +34,7 @@ func TestVectorsOfPacketDump(t *testing.T) {
 			got = append(got, s.GetVector())
 		}
 		if strings.Join(got, " ") != tt.want {
-			t.Errorf("%s: %v, want %s", name, got, tt.want)
+			t.Errorf("%s: vectors = %v, want %s", name, got, tt.want)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestFlowSpecRules(t *testing.T) {
 			got += "; " + g.GetMatch()
 		}
 		if got != want {
-			t.Errorf("%s: %q, want %q", rule, got, want)
+			t.Errorf("signal for rule %s = %q, want %q", rule, got, want)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func TestPartialBlocks(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(step.want, server.heard()); diff != "" {
-			t.Errorf("%s %s (-want +got):\n%s", step.action, step.id, diff)
+			t.Errorf("signals for %s %s (-want +got):\n%s", step.action, step.id, diff)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func TestUnbanEndsRulesOfStatusUpdates(t *testing.T) {
 	}{{"ban", ntp, 1}, {"attack_status", ntp + "," + gre, 2}, {"unban", "", 0}} {
 		c, r := advancedCall(t, step.action, "a", step.rules)
 		if n.applyCall(m, c, r); len(m.Active) != step.active {
-			t.Errorf("after %s: %v, want %d attacks", step.action, m.Active, step.active)
+			t.Errorf("after %s: active attacks = %v, want %d attacks", step.action, m.Active, step.active)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func FuzzParseRule(f *testing.F) {
 	victim := netip.MustParseAddr("203.0.113.10")
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if m, err := parseRule(text, victim); err == nil && (&AttackDetails{}).signalForRule(Call{Victim: victim}, m, 1).GetVector() == "" {
-			t.Errorf("%s has no vector", m)
+			t.Errorf("the signal for rule %s has no vector, want one", m)
 		}
 	})
 }

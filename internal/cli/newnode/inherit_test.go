@@ -37,7 +37,7 @@ func TestInheritDetection(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := fmt.Sprint(p.Exporters, p.FlowsExtra); got != tc.want {
-				t.Errorf("got %s, want %s", got, tc.want)
+				t.Errorf("inherited exporters and options = %s, want %s", got, tc.want)
 			}
 		})
 	}
@@ -48,9 +48,9 @@ func TestObserveOnlyWhenAsked(t *testing.T) {
 	questions := p.Questions(nil)
 	observes := func() bool { return strings.HasSuffix(p.FlowsOptions(p.Self), " --observe --until-live") }
 	if observes() {
-		t.Error("observe mode without the question")
+		t.Errorf("before the prompt: FlowsOptions() = %q, want no observe mode", p.FlowsOptions(p.Self))
 	}
 	if err := Ask(t.Context(), strings.NewReader("perhaps\n\n"), io.Discard, questions[len(questions)-1:]); err != nil || !observes() {
-		t.Errorf("the default answer gives %q, %v", p.FlowsOptions(p.Self), err)
+		t.Errorf("after the default answer: FlowsOptions() = %q, error %v; want the suffix --observe --until-live", p.FlowsOptions(p.Self), err)
 	}
 }

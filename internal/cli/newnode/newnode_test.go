@@ -33,14 +33,14 @@ func TestAsk(t *testing.T) {
 		fails       bool
 	}{
 		{name: "one node", typed: "edge\nAS65010\n" + at + "\n\n\n", want: ClusterSpec{ASN: 65010, Self: Node{"edge", address(at)}}},
-		{name: "none", typed: "n1\n65001\n" + at + "\nNone\nnone\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}, says: []string{"more machines [none]: "}},
+		{name: "the answer none", typed: "n1\n65001\n" + at + "\nNone\nnone\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}, says: []string{"more machines [none]: "}},
 		{name: "only Return", typed: "\n\n" + at + "\n\n\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}},
 		{
 			name: "three nodes", typed: "\n\n" + at + "\n127.99.0.2; fra=127.99.0.3\n\n",
 			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}, {"fra", address("127.99.0.3")}}},
 		},
 		{
-			name: "mistakes", typed: "a b\nn1\n0\nmine\n65001\nhere\n192.0.2.77\n" + at + "\nn1=127.99.0.2\n" + at + "\n192.0.2.2\n127.99.0.2\n\n",
+			name: "invalid answers", typed: "a b\nn1\n0\nmine\n65001\nhere\n192.0.2.77\n" + at + "\nn1=127.99.0.2\n" + at + "\n192.0.2.2\n127.99.0.2\n\n",
 			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}}},
 			says: []string{
 				`character ' ' at position 2`, "AS 0 is reserved", `"mine"`, `"here" is not the IP address of a machine`,
@@ -52,21 +52,21 @@ func TestAsk(t *testing.T) {
 			name: "exporters", typed: "\n\n" + at + "\n\n192.0.2.9 0.0.0.0/0\n192.0.2.11\n\n", says: []string{"admits forged flows"},
 			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}, Observe: true},
 		},
-		{name: "the terminal is gone", typed: "n1\n", want: ClusterSpec{Self: Node{Name: "n1"}}, says: []string{"AS number [65001]: \n"}, fails: true},
+		{name: "the input ends early", typed: "n1\n", want: ClusterSpec{Self: Node{Name: "n1"}}, says: []string{"AS number [65001]: \n"}, fails: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newPlan(t)
 			var out strings.Builder
 			if err := Ask(t.Context(), strings.NewReader(tt.typed), &out, p.Questions(nil)); (err != nil) != tt.fails {
-				t.Errorf("error %v", err)
+				t.Errorf("Ask() = %v, want error: %t", err, tt.fails)
 			}
 			tt.want.Dir, tt.want.Cluster, tt.want.Port, tt.want.Person = p.Dir, p.Cluster, p.Port, p.Person
 			if diff := cmp.Diff(tt.want, *p, cmp.AllowUnexported(ClusterSpec{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
-				t.Errorf("plan (-want +got):\n%s", diff)
+				t.Errorf("ClusterSpec (-want +got):\n%s", diff)
 			}
 			for _, want := range tt.says {
 				if !strings.Contains(out.String(), want) {
-					t.Errorf("%q is not in:\n%s", want, &out)
+					t.Errorf("output does not contain %q:\n%s", want, &out)
 				}
 			}
 		})
@@ -89,20 +89,20 @@ func TestMake(t *testing.T) {
 		}
 		ids[cfg.BGP.RouterID] = true
 		if len(cfg.Cluster.Members) != 3 || cfg.Cluster.Join {
-			t.Errorf("%s begins with %v, join %v", cfg.Node, cfg.Cluster.Members, cfg.Cluster.Join)
+			t.Errorf("%s has members %v and join %v, want 3 members and false", cfg.Node, cfg.Cluster.Members, cfg.Cluster.Join)
 		}
 		for _, f := range node.Check(cfg, time.Now()) {
 			if f.Grade != node.Good {
-				t.Errorf("%s: %v", cfg.Node, f)
+				t.Errorf("Check(%s) returned %v, want only good findings", cfg.Node, f)
 			}
 		}
 	}
 	if len(ids) != 3 {
-		t.Errorf("router ids %v", ids)
+		t.Errorf("router IDs = %v, want 3 distinct IDs", ids)
 	}
 	for _, file := range []string{"node.yaml", "tls/key.pem", "admin/key.pem", "pki/ca-key.pem", "n2/tls/key.pem", "n2/node.yaml"} {
 		if info, err := os.Stat(filepath.Join(p.Dir, file)); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v, %v", file, info, err)
+			t.Errorf("Stat(%s) = %v, %v; want mode 0600", file, info, err)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestAdd(t *testing.T) {
 		{name: "an address in use", member: at, says: "is the address of n1"},
 		{name: "a name in use", member: "n1=127.99.0.2", says: "the name n1 is in use"},
 		{name: "a node out of reach", member: "192.0.2.2", says: "they cannot reach each other"},
-		{name: "a node that was alone", member: "127.99.0.2", file: "node: n1\ndata_dir: data\ntls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}\nbgp: {asn: 65001, router_id: 192.0.2.1}\n", lacks: true},
+		{name: "a node without a cluster section", member: "127.99.0.2", file: "node: n1\ndata_dir: data\ntls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}\nbgp: {asn: 65001, router_id: 192.0.2.1}\n", lacks: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newPlan(t)
@@ -152,7 +152,7 @@ func TestAdd(t *testing.T) {
 			}
 			if tt.says != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.says) {
-					t.Errorf("got %v, want %q", err, tt.says)
+					t.Errorf("got error %v, want one containing %q", err, tt.says)
 				}
 				return
 			}
@@ -160,7 +160,7 @@ func TestAdd(t *testing.T) {
 				t.Fatal(err)
 			}
 			if (lacks.Text != "") != tt.lacks || lacks.Speaker {
-				t.Errorf("the file lacks %q, the speaker's part %v", lacks.Text, lacks.Speaker)
+				t.Errorf("AddNodes() = settings %q, AffectsSpeaker %t; want settings: %t, AffectsSpeaker false", lacks.Text, lacks.Speaker, tt.lacks)
 			}
 			if lacks.Text != "" {
 				if _, err := node.ParseConfig(p.File(), p.Dir, []byte("node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"+lacks.Text)); err != nil {
@@ -169,7 +169,7 @@ func TestAdd(t *testing.T) {
 			}
 			joining, err := node.ReadConfig(filepath.Join(p.Dir, "n2", FileName))
 			if err != nil || !joining.Cluster.Join || len(joining.Cluster.Members) != 1 || joining.BGP.ASN != 65001 {
-				t.Errorf("%+v, %v", joining, err)
+				t.Errorf("config of n2 = %+v, %v; want join set, one member and AS 65001", joining, err)
 			}
 		})
 	}
@@ -185,7 +185,7 @@ func TestAgain(t *testing.T) {
 	}{
 		{"the same member again", false, "n1", "127.99.0.2 is the address of n2, whose files are in "},
 		{"a new first node", true, "n1", "the name n2 is in use: the files of that node would be in "},
-		{"one of another name", true, "first", `names member/n1, and this node is "first"; move "`},
+		{"a first node with another name", true, "first", `names member/n1, and this node is "first"; move "`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newPlan(t)
@@ -218,7 +218,7 @@ func TestAgain(t *testing.T) {
 				err = again.Make()
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.says) {
-				t.Errorf("got %v, want %q", err, tt.says)
+				t.Errorf("got error %v, want one containing %q", err, tt.says)
 			}
 		})
 	}
@@ -242,7 +242,7 @@ func TestAddToTrial(t *testing.T) {
 	}
 	now, err := node.ParseConfig(p.File(), p.Dir, []byte("node: n1\ndata_dir: data\n"+lacks.Text))
 	if err != nil || !lacks.Speaker || now.BGP.LocalAddress != p.Self.Address {
-		t.Errorf("sessions come from %s, %v; the speaker's part %v", now.BGP.LocalAddress, err, lacks.Speaker)
+		t.Errorf("BGP local address = %s (error %v), AffectsSpeaker = %t; want %s and true", now.BGP.LocalAddress, err, lacks.Speaker, p.Self.Address)
 	}
 }
 
@@ -252,7 +252,7 @@ func TestRouterID(t *testing.T) {
 	for _, a := range []string{"192.0.2.1", "2001:db8:1::1", "2001:db8:2::1", "2001:db8:3::1"} {
 		id := routerID(netip.MustParseAddr(a))
 		if !id.Is4() || id.IsUnspecified() || seen[id] != "" {
-			t.Errorf("%s has the identifier %s, as %q", a, id, seen[id])
+			t.Errorf("routerID(%s) = %s (already used by %q), want an unused, non-zero IPv4 address", a, id, seen[id])
 		}
 		seen[id] = a
 	}

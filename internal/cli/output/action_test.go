@@ -20,7 +20,7 @@ func TestAction(t *testing.T) {
 		"upstream a, b/ntp":        {Upstream: "a,b/ntp"},
 	} {
 		if got := DescribeAction(a); got != want {
-			t.Errorf("Action(%v) = %q, want %q", a, got, want)
+			t.Errorf("DescribeAction(%v) = %q, want %q", a, got, want)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func TestWideAttacksSayWhy(t *testing.T) {
 		"uni-b, 198.51.100.1/32: not estimated: an exporter is silent.",
 	} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in\n%s", want, &out)
+			t.Errorf("output does not contain %q:\n%s", want, &out)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestAttacksFit(t *testing.T) {
 		out := printed(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{a}}) })
 		row := strings.Split(out, "\n")[1]
 		if utf8.RuneCountInString(row) > 100 || !strings.Contains(row, longest[:n]+" +199 ") || !strings.Contains(row, "needs you") {
-			t.Errorf("%d columns:\n%s", utf8.RuneCountInString(row), out)
+			t.Errorf("target %q: the row has %d columns, want at most 100 with the whole target and the status:\n%s", longest[:n], utf8.RuneCountInString(row), out)
 		}
 	}
 }

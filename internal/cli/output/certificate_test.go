@@ -18,12 +18,12 @@ func TestCertificateWarnings(t *testing.T) {
 		node *pb.Node
 		want string
 	}{
-		{"long", &pb.Node{CertificateEnds: timestamppb.New(now.Add(31 * 24 * time.Hour))}, ""},
-		{"not known", &pb.Node{}, ""},
-		{"soon", &pb.Node{CertificateEnds: timestamppb.New(now.Add(13 * 24 * time.Hour))}, "the certificate expires 2026-03-14"},
-		{"over", &pb.Node{CertificateEnds: timestamppb.New(now.Add(-time.Hour))}, "(1h ago)"},
-		{"client", &pb.Node{CertificateWarnings: []string{"refused a certificate"}}, "n1: refused a certificate."},
-		{"broken", &pb.Node{CertificateProblem: "no key"}, "cannot be used, and the node keeps its old certificate: no key"},
+		{"expires in 31 days", &pb.Node{CertificateEnds: timestamppb.New(now.Add(31 * 24 * time.Hour))}, ""},
+		{"unknown expiry", &pb.Node{}, ""},
+		{"expires in 13 days", &pb.Node{CertificateEnds: timestamppb.New(now.Add(13 * 24 * time.Hour))}, "the certificate expires 2026-03-14"},
+		{"expired", &pb.Node{CertificateEnds: timestamppb.New(now.Add(-time.Hour))}, "(1h ago)"},
+		{"a warning about a client", &pb.Node{CertificateWarnings: []string{"refused a certificate"}}, "n1: refused a certificate."},
+		{"unusable files", &pb.Node{CertificateProblem: "no key"}, "cannot be used, and the node keeps its old certificate: no key"},
 	} {
 		var b strings.Builder
 		p := &Printer{W: &b, Format: Table, Now: now, Width: 100}
@@ -33,7 +33,7 @@ func TestCertificateWarnings(t *testing.T) {
 		}
 		got := strings.Join(strings.Fields(b.String()), " ")
 		if row.want == "" && strings.Contains(got, "certificate") || !strings.Contains(got, row.want) {
-			t.Errorf("%s: %s", row.name, got)
+			t.Errorf("%s: output = %q, want %q in it (empty means no certificate warning)", row.name, got, row.want)
 		}
 	}
 }

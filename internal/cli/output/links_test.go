@@ -84,15 +84,15 @@ func TestLinksCSV(t *testing.T) {
 		"2001:db8:f2::2/127;school-b;;;;;clean;2026-11-12;;0;;;;11;0;;\r\n" +
 		"198.51.100.98/31;;;;;;unknown;;;0;;;;0;0;;exporter_silent\r\n"
 	if diff := cmp.Diff(want, b.String()); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("LinksCSV() (-want +got):\n%s", diff)
 	}
 	b.Reset()
 	if err := (&Printer{W: &b}).LinksCSV(singlePage(&pb.ListLinksResponse{}), ';'); err != nil || b.String() != head {
-		t.Errorf("without links: %v, %q", err, b.String())
+		t.Errorf("LinksCSV() without links = %q, %v; want %q", b.String(), err, head)
 	}
 	broken := func(yield func(*pb.ListLinksResponse, error) bool) { yield(nil, errors.New("no answer")) }
 	if err := (&Printer{W: &b}).LinksCSV(broken, ','); err == nil {
-		t.Error("a list that was cut off looks whole")
+		t.Error("LinksCSV() with a failed page = nil, want an error")
 	}
 }
 
@@ -102,7 +102,7 @@ func TestHarmless(t *testing.T) {
 		"": "", "University A": "University A", "=1+1": "'=1+1", "+49 30": "'+49 30", "-1": "'-1", "@SUM(A1)": "'@SUM(A1)", "\t=1": "'=1", "a\r\n=1": "a =1",
 	} {
 		if got := format.Cell(text); got != want {
-			t.Errorf("%q becomes %q, want %q", text, got, want)
+			t.Errorf("SpreadsheetCell(%q) = %q, want %q", text, got, want)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func TestDue(t *testing.T) {
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}
 	for day, want := range map[string]string{"2026-12-21": "today", "2026-12-22": "on 2026-12-22 (in 1 day)", "2026-12-19": "on 2026-12-19 (2 days late)", "soon": "soon"} {
 		if got := p.describeDay(day); !strings.EqualFold(got, want) {
-			t.Errorf("%s is %q, want %q", day, got, want)
+			t.Errorf("describeDay(%q) = %q, want %q", day, got, want)
 		}
 	}
 }

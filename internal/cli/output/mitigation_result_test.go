@@ -42,7 +42,7 @@ ends         2027-11-23 03:04:05 UTC (in 365d)
 why          ticket 4711
 `
 	if diff := cmp.Diff(want, printed(t, Printer{}, func(p *Printer) error { return p.Started(r) })); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("Started() output (-want +got):\n%s", diff)
 	}
 }
 
@@ -58,11 +58,11 @@ func TestStartHidesNoWarning(t *testing.T) {
 		above, _, _ := strings.Cut(got, "\nrules ")
 		for _, want := range []string{"place of M0", "cuts connections", "only partly enforced", "no router receives it", "n3 does not answer", "203.0.113.128/25"} {
 			if strings.Count(got, want) != 1 || !strings.Contains(above, want) {
-				t.Errorf("%q is not printed once, above the rules:\n%s", want, got)
+				t.Errorf("want %q exactly once, above the rules; got:\n%s", want, got)
 			}
 		}
 		if !strings.Contains(got, "any note") || strings.Contains(got, "ALL traffic") {
-			t.Errorf("wide %v:\n%s", wide, got)
+			t.Errorf("wide=%v: want the ordinary note and no caution about ALL traffic; got:\n%s", wide, got)
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestApprovalOfDocumentsIsNotMitigated(t *testing.T) {
 		return p.Approved(&pb.ApproveResponse{Verdict: v, Plan: plan})
 	})
 	if strings.Contains(got, "mitigated") || strings.Count(got, "remove Policy floods") != 2 {
-		t.Errorf("got:\n%s", got)
+		t.Errorf("want the removal of Policy floods twice, and not the word mitigated; got:\n%s", got)
 	}
 }
 
@@ -91,15 +91,15 @@ func TestListFits(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(printed(t, Printer{}, list)), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], m.GetTargets()[0]) {
-		t.Errorf("got %q", lines)
+		t.Errorf("got lines %q, want 3 with the whole target in the second", lines)
 	}
 	for _, l := range lines {
 		if n := utf8.RuneCountInString(l); n > 100 {
-			t.Errorf("%d columns: %q", n, l)
+			t.Errorf("line has %d columns, want at most 100: %q", n, l)
 		}
 	}
 	if got := printed(t, Printer{Wide: true}, list); !strings.Contains(got, m.GetCustomer()) || !strings.Contains(got, "END") || !strings.Contains(got, "operator/alice") {
-		t.Errorf("wide:\n%s", got)
+		t.Errorf("wide format: want the whole customer, reason and requester; got:\n%s", got)
 	}
 }
 
@@ -114,7 +114,7 @@ M1 is not in force: ` + why + ".\n"
 		return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{m}}))
 	}
 	if diff := cmp.Diff(want, printed(t, Printer{}, list)); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("Mitigations() output (-want +got):\n%s", diff)
 	}
 	for _, m.Notes = range [][]string{{"caution: " + why}, nil} { // a customer gets no notes
 		for _, show := range []func(*Printer) error{
@@ -122,7 +122,7 @@ M1 is not in force: ` + why + ".\n"
 			func(p *Printer) error { return p.Extended(&pb.ExtendResponse{Mitigation: m}) },
 		} {
 			if got := printed(t, Printer{}, show); strings.Count(got, "Caution: "+why) != 1 {
-				t.Errorf("want the caution once:\n%s", got)
+				t.Errorf("want the caution about the suspension exactly once; got:\n%s", got)
 			}
 		}
 	}
@@ -133,7 +133,7 @@ func TestConfirmedCautionIsNotRepeated(t *testing.T) {
 	r.Verdict.Caution = "cuts connections"
 	got := printed(t, Printer{Confirmed: "cuts connections"}, func(p *Printer) error { return p.Started(r) })
 	if strings.Contains(got, "cuts connections") || !strings.Contains(got, "only partly enforced") {
-		t.Errorf("got:\n%s", got)
+		t.Errorf("want only the caution that was not confirmed (only partly enforced); got:\n%s", got)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestWithShare(t *testing.T) {
 		"discard":                    "discard",
 	} {
 		if got := withLimitAndShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
-			t.Errorf("%s: %s, want %s", action, got, want)
+			t.Errorf("withLimitAndShare with action %q = %q, want the action %q", action, got, want)
 		}
 	}
 }

@@ -568,10 +568,10 @@ func TestTablesFit(t *testing.T) {
 			}
 			for l := range strings.SplitSeq(plain.String(), "\n") {
 				if n := utf8.RuneCountInString(l); n > 100 && !strings.HasPrefix(l, "    tidegate ") { // a command stays whole, to be copied
-					t.Errorf("%d columns: %q", n, l)
+					t.Errorf("line has %d columns, want at most 100: %q", n, l)
 				}
 				if strings.TrimRight(l, " ") != l {
-					t.Errorf("trailing spaces: %q", l)
+					t.Errorf("line %q has trailing spaces, want none", l)
 				}
 			}
 			if diff := cmp.Diff(plain.String(), uncolour(coloured.String())); diff != "" {
@@ -595,7 +595,7 @@ func TestTerminal(t *testing.T) {
 	}
 	defer f.Close()
 	if colour, width := Terminal(f, func(string) string { return "" }); colour || width != 0 {
-		t.Errorf("a file: colour %v, width %d; want none of either", colour, width)
+		t.Errorf("Terminal(regular file) = %v, %d; want false, 0", colour, width)
 	}
 }
 
@@ -606,7 +606,7 @@ func TestShort(t *testing.T) {
 		365*24*time.Hour - time.Second: "365d", 58 * time.Hour: "2d10h",
 	} {
 		if got := Short(d); got != want {
-			t.Errorf("Short(%v) = %q, want %q", d, got, want)
+			t.Errorf("FormatDuration(%v) = %q, want %q", d, got, want)
 		}
 	}
 }
@@ -623,16 +623,16 @@ func TestUnreached(t *testing.T) {
 		peers []*pb.Peer
 		want  string
 	}{
-		{"one hears it", m, []*pb.Peer{peer("edge1", "connecting"), peer("edge1", "established")}, ""},
+		{"one session is established", m, []*pb.Peer{peer("edge1", "connecting"), peer("edge1", "established")}, ""},
 		{"only another router is up", m, []*pb.Peer{peer("edge1", "connecting"), peer("edge2", "established")}, "M17 is committed, but no router receives it yet: 0 of 1 session with edge1 is established; see tidegate peers."},
 		{
-			"up, and out at request", m,
+			"established, but the node is drained", m,
 			[]*pb.Peer{{Node: "n1", Router: "edge1", State: "established", Out: true}},
 			"M17 is committed, but no router receives it: every node that has a session with edge1 is out; see tidegate peers.",
 		},
-		{"up, without the family", six, []*pb.Peer{peer("edge1", "established")}, "M18 is committed, but no router receives it: no session with edge1 carries ipv6 rules; see tidegate peers."},
+		{"established without the family", six, []*pb.Peer{peer("edge1", "established")}, "M18 is committed, but no router receives it: no session with edge1 carries ipv6 rules; see tidegate peers."},
 		{
-			"one of two hears it", &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}, Routers: []string{"edge1", "edge2"}},
+			"one of two routers is established", &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}, Routers: []string{"edge1", "edge2"}},
 			[]*pb.Peer{peer("edge1", "established"), peer("edge2", "connecting")},
 			"M17 does not reach edge2: no session there carries ipv4 rules now; see tidegate peers.",
 		},
@@ -642,7 +642,7 @@ func TestUnreached(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			if diff := cmp.Diff(r.want, UnreachedWarning(r.m, r.peers)); diff != "" {
-				t.Errorf("text (-want +got):\n%s", diff)
+				t.Errorf("UnreachedWarning() (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -660,7 +660,7 @@ func TestOneZone(t *testing.T) {
 	local := stamp(0).AsTime().In(p.Location).Format("15:04:05 MST")
 	for _, want := range []string{"frozen since " + local, "until " + local + ": x"} {
 		if !strings.Contains(b.String(), want) {
-			t.Errorf("no %q in:\n%s", want, b.String())
+			t.Errorf("output does not contain %q:\n%s", want, b.String())
 		}
 	}
 }

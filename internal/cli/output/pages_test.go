@@ -70,6 +70,6 @@ func TestListAsJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want.String(), got.String()); diff != "" {
-		t.Errorf("(-message +list):\n%s", diff)
+		t.Errorf("JSON (-message +list):\n%s", diff)
 	}
 }

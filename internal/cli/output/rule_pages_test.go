@@ -58,7 +58,7 @@ func TestRuleSummaries(t *testing.T) {
 	}
 	for _, want := range []string{"    48 routers: sent by n1, n2\n", "    through 50 routers, to 5000 clients: sent by n3\n", "    edge3, edge4: refused by n1 (no room)\n"} {
 		if !strings.Contains(b.String(), want) {
-			t.Errorf("%q is missing in:\n%s", want, b.String())
+			t.Errorf("output does not contain %q:\n%s", want, b.String())
 		}
 	}
 }

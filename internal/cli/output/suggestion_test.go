@@ -27,12 +27,12 @@ func TestAttackedLink(t *testing.T) {
 	p.AttackedLink(r)
 	for text, want := range map[string]bool{"proto udp sport 123": true, "tcp/443": true, "29.7Mbps": true, "JUNOS": true, "NFT": true, "EOS": false} {
 		if strings.Contains(b.String(), text) != want {
-			t.Errorf("has %q: %v, want %v\n%s", text, !want, want, &b)
+			t.Errorf("output contains %q: %v, want %v\n%s", text, !want, want, &b)
 		}
 	}
 	b.Reset()
 	p.AttackedLink(&pb.SuggestResponse{})
 	if !strings.Contains(b.String(), "unknown") {
-		t.Errorf("without a baseline the link seems unused:\n%s", &b)
+		t.Errorf("without a baseline: want the legitimate traffic shown as unknown; got:\n%s", &b)
 	}
 }

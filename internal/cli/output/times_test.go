@@ -16,7 +16,7 @@ func TestTimesInUserText(t *testing.T) {
 	}
 	for _, want := range []string{why, "until 2026-12-21 05:00:00 UTC"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("%q is missing in:\n%s", want, &out)
+			t.Errorf("output does not contain %q:\n%s", want, &out)
 		}
 	}
 }

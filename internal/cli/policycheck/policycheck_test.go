@@ -90,42 +90,42 @@ func TestRun(t *testing.T) {
 	for _, r := range results {
 		got[r.Name] = r.Differences
 		if r.Name == "an attack that pulses does not climb" && r.Place != "cases.yaml:55:3" {
-			t.Errorf("%s stands at %s", r.Name, r.Place)
+			t.Errorf("case %q: Place = %s, want cases.yaml:55:3", r.Name, r.Place)
 		}
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("differences (-want +got):\n%s", d)
 	}
 	if n := policycheck.Failed(results); n != 1 {
-		t.Errorf("%d failed, want 1", n)
+		t.Errorf("CountFailed() = %d, want 1", n)
 	}
 }
 
 // TestParseRefuses holds that a slip in a file of cases is named, so that no case says less than its author meant.
 func TestParseRefuses(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
-		{"nothing", "", "there is no case in it"},
+		{"an empty file", "", "there is no case in it"},
 		{"no name", "- signals: [{vector: a}]\n  expect: {verdict: refused}", "give each case a name of its own"},
 		{"one name twice", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: refused}\n- name: x", ":4:9: name: give each case a name of its own"},
 		{"unknown key", "- name: x\n  signal: []", `signal: unknown key; did you mean "signals"?`},
 		{"unknown field of a signal", "- name: x\n  signals: [{vektor: a}]\n  expect: {verdict: refused}", `vektor: unknown key; did you mean "vector"?`},
 		{"no signals", "- name: x\n  expect: {verdict: refused}", "it has no signals"},
 		{"nothing expected", "- name: x\n  signals: [{vector: a}]", "it expects nothing"},
-		{"no verdict", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: maybe}", `"maybe" is not a verdict`},
-		{"no duration", "- name: x\n  signals: [{vector: a, after: 9}]\n  expect: {verdict: refused}", `after: "9" has no unit; write 9s`},
+		{"an unknown verdict", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: maybe}", `"maybe" is not a verdict`},
+		{"a duration without a unit", "- name: x\n  signals: [{vector: a, after: 9}]\n  expect: {verdict: refused}", `after: "9" has no unit; write 9s`},
 		{"time before any signal", "- name: x\n  signals: [{after: 5m}]\n  expect: {verdict: refused}", "begin with a signal"},
 		{"not YAML", "- name: [", "this is not valid YAML"},
-		{"place of a word", "- name: a\n  signals:\n    - {vector: dns_amplification,\n       vectr: x}\n  expect: {verdict: merged}\n", ":4:8: signals[0].vectr: "},
-		{"place of a verdict", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    verdict: great\n", `:4:14: expect.verdict: "great" is not a verdict`},
-		{"place of a rule", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    rules:\n      - dst 203.0.113.9/32 => rtbh\n      - dst 203.0.113.9/32 prto udp => discard\n", `:6:9: expect.rules[1]: "dst 203.0.113.9/32 prto udp => discard" is not a rule`},
-		{"a second list", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: merged}\n---\n- name: a\n", ":5:9: name: give each case a name of its own"},
-		{"a list for a word", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: [merged]}\n", ":3:21: expect.verdict: must be a single value, this is a list"},
-		{"place of a key", "- name: a\n  signals: [{vector: udp_flood}]\n  expects: {}\n", ":3:"},
+		{"position of a key in a signal", "- name: a\n  signals:\n    - {vector: dns_amplification,\n       vectr: x}\n  expect: {verdict: merged}\n", ":4:8: signals[0].vectr: "},
+		{"position of a verdict", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    verdict: great\n", `:4:14: expect.verdict: "great" is not a verdict`},
+		{"position of a rule", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    rules:\n      - dst 203.0.113.9/32 => rtbh\n      - dst 203.0.113.9/32 prto udp => discard\n", `:6:9: expect.rules[1]: "dst 203.0.113.9/32 prto udp => discard" is not a rule`},
+		{"a duplicate name in a second document", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: merged}\n---\n- name: a\n", ":5:9: name: give each case a name of its own"},
+		{"a list instead of a single value", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: [merged]}\n", ":3:21: expect.verdict: must be a single value, this is a list"},
+		{"position of a key in a case", "- name: a\n  signals: [{vector: udp_flood}]\n  expects: {}\n", ":3:"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := policycheck.Parse("cases.yaml", []byte(c.text))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("error %v, want one with %q", err, c.want)
+				t.Errorf("Parse() error = %v, want one containing %q", err, c.want)
 			}
 		})
 	}
@@ -138,12 +138,12 @@ func TestRunRefusesInventory(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ name, change, want string }{
-		{"a document by itself", strings.Replace(inventory, "203.0.113.0/24", "203.0.113.1/24", 1), "Customer/uni-a: official"},
-		{"documents together", inventory + "---\nkind: Customer\nid: b\nofficial: [203.0.113.0/25]\n", "Customer/"},
+		{"an invalid document", strings.Replace(inventory, "203.0.113.0/24", "203.0.113.1/24", 1), "Customer/uni-a: official"},
+		{"conflicting documents", inventory + "---\nkind: Customer\nid: b\nofficial: [203.0.113.0/25]\n", "Customer/"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if _, err := policycheck.Run(cases, begin(t, c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("error %v, want one with %q", err, c.want)
+				t.Errorf("Run() error = %v, want one containing %q", err, c.want)
 			}
 		})
 	}
