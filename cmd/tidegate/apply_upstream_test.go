@@ -30,7 +30,9 @@ ladder:
   - {action: {upstream: [transit-a]}, after: 20s}
 `
 
-// TestUpstreamDocuments: an upstream goes through apply, plan and export, and each answer says what is to be known.
+// TestUpstreamDocumentApplyPlanAndExport runs apply, plan and the document commands on an Upstream
+// document, and checks their output. It then checks that applying the exported documents changes
+// nothing.
 func TestUpstreamDocuments(t *testing.T) {
 	s := newShell(t)
 	for _, row := range []struct {

@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-// TestAudit: what was done is listed, written to the node's file, and checked there against the cluster.
+// TestAuditListExportAndVerify checks that an apply appears in audit list and in the node's audit
+// file. It also checks that audit verify accepts that file and an export, and rejects a modified
+// file and the export of another cluster.
 func TestAudit(t *testing.T) {
 	s := newShell(t)
 	dir := filepath.Join(filepath.Dir(filepath.Dir(s.pki.Admin)), "audit")
@@ -35,7 +37,7 @@ func TestAudit(t *testing.T) {
 		t.Errorf("audit list --since 1h = %q, want the record with request ID once", got)
 	}
 	must(0, "audit", "verify")
-	// The file follows within a second.
+	// The node appends the record to its audit file within a second.
 	name := filepath.Join(dir, "audit-000001.jsonl")
 	deadline := time.Now().Add(20 * time.Second)
 	var data []byte
@@ -51,7 +53,8 @@ func TestAudit(t *testing.T) {
 	export := filepath.Join(t.TempDir(), "export.jsonl")
 	must(0, "audit", "export", "-f", export)
 	must(0, "audit", "verify", export)
-	for ending, mark := range map[string]string{"\r\n": "", "\n": "\ufeff"} { // as Windows saves it
+	for ending, mark := range map[string]string{"\r\n": "", "\n": "\ufeff"} {
+		// Windows tools may add CRLF or a byte order mark.
 		saved := filepath.Join(t.TempDir(), "saved.jsonl")
 		if err := os.WriteFile(saved, append([]byte(mark), bytes.ReplaceAll(data, []byte("\n"), []byte(ending))...), 0o600); err != nil {
 			t.Fatal(err)
@@ -65,7 +68,7 @@ func TestAudit(t *testing.T) {
 	if got := must(3, "audit", "verify", "--offline", changed); !strings.Contains(got, "was changed: it does not have the hash that it states") {
 		t.Errorf("audit verify of a modified file = %q, want a hash mismatch", got)
 	}
-	// A file that agrees with itself, from another cluster.
+	// The export of another cluster is consistent in itself, but does not match this cluster.
 	other := newShell(t)
 	foreign := filepath.Join(t.TempDir(), "foreign.jsonl")
 	for _, args := range [][]string{{"apply", "-f", "-"}, {"audit", "export", "-f", foreign}} {

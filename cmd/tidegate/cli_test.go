@@ -29,9 +29,10 @@ type shell struct {
 	server string
 	pki    node.OwnPKI
 	socket string
-	env    map[string]string // besides
+	env    map[string]string // additional environment variables
 }
 
+// newShell starts a single node that runs until the test ends, and returns a shell for it.
 func newShell(t *testing.T) *shell {
 	t.Helper()
 	cfg := node.Config{
@@ -61,7 +62,7 @@ func newShell(t *testing.T) *shell {
 	}
 }
 
-// run runs one command line with a role's certificate.
+// run runs one command line with the client certificate in dir.
 func (s *shell) run(dir, stdin string, args ...string) (code int, stdout, stderr string) {
 	s.t.Helper()
 	var out, errs bytes.Buffer
@@ -96,7 +97,8 @@ vectors: [dns_amplification]
 action: {discard: true}
 `
 
-// routerText is the configuration of a router with the link of the inventory, another one of its customer, and one of nobody known.
+// routerText is a router configuration with three subnets: another link of uni-a (et1), a subnet of
+// no known customer (et2), and the link that the inventory lists (et3).
 const routerText = `hostname pe1
 interface et1
  ip address 198.51.100.5/30
@@ -108,7 +110,8 @@ interface et3
 ip route 203.0.113.0/24 198.51.100.6
 `
 
-// edge is the router of the inventory with another profile.
+// routerWithProfile returns the inventory's Router document with the given profile and a max_prefix
+// of 3000.
 func edge(profile string) string {
 	text := "kind: Router\nname: edge1\naddress: 127.0.0.1\n"
 	if profile != "" {
@@ -117,11 +120,13 @@ func edge(profile string) string {
 	return text + "port: 1\nasn: 65010\ngroup: edge\nvalidation: disabled-by-import-policy\nmax_prefix: 3000\n"
 }
 
-// TestCommands tells one story, line by line, with the exit code and a piece of what each line prints.
+// TestCommandsAgainstSingleNode runs a sequence of command lines against one node, and checks the
+// exit code and a substring of the output of each. Later rows depend on the state that earlier rows
+// create.
 func TestCommands(t *testing.T) {
 	s := newShell(t)
 	admin, operator, detector := s.pki.Admin, s.pki.Operator, s.pki.Detector
-	noise := make([]byte, 5<<20) // no document: it is refused before it is parsed
+	noise := make([]byte, 5<<20) // not YAML, because the size check comes before parsing
 	_, _ = rand.Read(noise)      // never fails
 	half, huge := filepath.Join(t.TempDir(), "half.yaml"), filepath.Join(t.TempDir(), "huge.yaml")
 	inventories := t.TempDir()
@@ -315,7 +320,7 @@ func TestCommands(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			code, stdout, stderr := s.run(r.dir, r.stdin, strings.Split(r.args, "|")...)
-			// A sentence may be wrapped anywhere.
+			// Collapse white space, because the output may be wrapped at any word.
 			flat := func(s string) string { return strings.Join(strings.Fields(s), " ") }
 			if code != r.code || !strings.Contains(flat(stdout), flat(r.stdout)) || !strings.Contains(flat(stderr), flat(r.stderr)) {
 				t.Errorf("tidegate %s: exit code %d, want %d\nstdout: %s\nwant:   %s\nstderr: %s\nwant:   %s",
@@ -387,7 +392,8 @@ func TestCommands(t *testing.T) {
 	})
 }
 
-// TestWithoutCluster are command lines that need no node.
+// TestCommandsWithoutCluster checks the exit code and output of command lines that need no running
+// node.
 func TestWithoutCluster(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "n.yaml")
@@ -474,7 +480,8 @@ func TestWithoutCluster(t *testing.T) {
 	}
 }
 
-// TestObey: the first signal ends in order, one shortly after it is the same one, a later one ends at once.
+// TestHandleSignalsCancelsThenExits checks that the first signal cancels the context, that a signal
+// within duplicateSignalWindow is ignored, and that a later one exits immediately.
 func TestObey(t *testing.T) {
 	signals := make(chan os.Signal, 3)
 	for range 3 {

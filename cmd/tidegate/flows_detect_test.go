@@ -9,6 +9,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
+// TestDetectionSetupAndFlagErrors checks that init --exporter writes a collector's settings and a
+// detector certificate, and that init and flows reject invalid detection flags with exit code 2.
 func TestDetectionSetup(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, stderr := offline(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1", "--member", "127.98.1.2", "--exporter", "127.0.0.0/24"); code != 0 {
@@ -51,6 +53,8 @@ func TestDetectionSetup(t *testing.T) {
 	}
 }
 
+// TestCollectorNameIsStoredInDataDir checks that a collector keeps its generated name across
+// restarts, and that a collector with another data directory gets a different name.
 func TestCollectorNameFollowsItsData(t *testing.T) {
 	name := func(dir string) string {
 		got, err := loadOrCreateCollectorName(dir)
@@ -66,6 +70,8 @@ func TestCollectorNameFollowsItsData(t *testing.T) {
 	}
 }
 
+// TestCollectorAddedLaterAuthenticates checks that a collector that init adds to an existing node
+// serves its queries over TLS.
 func TestCollectorAddedLaterAuthenticates(t *testing.T) {
 	dir := t.TempDir()
 	offline(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1")

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// rawFlow is the message in which akvorado's inlet passes on a datagram of NetFlow.
+// rawFlow returns the Kafka message in which akvorado's inlet forwards a NetFlow datagram.
 func rawFlow(at time.Time, from netip.Addr, datagram []byte) []byte {
 	source := from.As16()
 	b := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), uint64(at.Unix()))
@@ -24,6 +24,9 @@ func rawFlow(at time.Time, from netip.Addr, datagram []byte) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, 5, protowire.VarintType), 1)
 }
 
+// TestFlowsReplayFromKafka checks that flows replay reads only the flows between --since and
+// --until, from all partitions. The topic has one flow per second, and the range is 50 seconds
+// long.
 func TestFlowsReplayFromKafka(t *testing.T) {
 	const partitions = 4
 	brokers := kfake.MustCluster(kfake.NumBrokers(2), kfake.SeedTopics(partitions, "flows-v5"))

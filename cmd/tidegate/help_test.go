@@ -39,8 +39,10 @@ func TestHelpOpensWithRealCommands(t *testing.T) {
 	}
 }
 
+// TestLongFlagListsAreGrouped checks that each command's help lists all of its visible flags, and
+// splits them into groups if there are more than 15.
 func TestLongFlagListsAreGrouped(t *testing.T) {
-	const long = 15 // more fill a screen
+	const long = 15 // more flags than this fill a screen
 	root := commandsForHelp()
 	for _, c := range commandTree(root)[1:] {
 		text := helpText(t, relativeCommandPath(root, c))

@@ -8,7 +8,9 @@ import (
 	"testing"
 )
 
-// TestImport is the way from a source to documents and back: what an import may do alone, and what plan and customer show say of the inventory.
+// TestImportCommands runs a sequence of imports from tables and router backups against one node. It
+// checks which changes an import applies itself, and the warnings of plan and customer show about
+// unprotected subnets and the RPKI.
 func TestImport(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()

@@ -8,13 +8,14 @@ import (
 	"testing"
 )
 
-// offline runs a command line without a terminal and without a server.
+// runInit runs tidegate init with args, without a terminal and without a server.
 func offline(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	return (&shell{t: t}).run("", "", append([]string{"init"}, args...)...)
 }
 
-// TestInitFlags: without a terminal nothing is asked, and each mistake is answered with what to do. Nothing is written then.
+// TestInitFlags checks that init does not prompt without a terminal. It must reject each missing or
+// invalid flag with a message that explains the fix, and write no files.
 func TestInitFlags(t *testing.T) {
 	const address = "127.98.0.1" // no other test listens there
 	l, err := net.Listen("tcp", "127.98.0.2:7400")
@@ -23,7 +24,8 @@ func TestInitFlags(t *testing.T) {
 	}
 	defer l.Close()
 	full := []string{"--name", "n1", "--asn", "65001", "--address", address}
-	with := func(args ...string) []string { return append(full[:len(full):len(full)], args...) } // of a flag that is given twice the last counts
+	// The last value of a repeated flag wins.
+	with := func(args ...string) []string { return append(full[:len(full):len(full)], args...) }
 	for _, tt := range []struct {
 		name string
 		args []string

@@ -12,7 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestMayDeny: a denying filter is printed only for links that nobody uses, and whoever waits learns for whom and until when.
+// TestCheckReadyToDeny checks that a denying filter is allowed only for a block whose links are
+// unused. A refusal must explain the cause, such as the customers that still send or the earliest
+// date.
 func TestMayDeny(t *testing.T) {
 	now := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
 	free := &pb.LinkBlock{Name: "lb-7", Filter: "counting", FilterSince: "2026-12-07", CleanSince: "2026-12-07", Links: &pb.LinkCounts{Clean: 7}}
@@ -21,8 +23,8 @@ func TestMayDeny(t *testing.T) {
 		change func(*pb.LinkBlock)
 		flags  filterFlags
 		unread bool   // --hits is not given
-		judged string // the last day; empty: yesterday
-		want   string // in what was checked, or in the refusal
+		judged string // last day with evaluated flows; empty means yesterday
+		want   string // substring of the passed checks, or of the refusal
 		denied bool
 	}{
 		{name: "unused for 14 days", change: func(*pb.LinkBlock) {}, want: "since 2026-12-07, by flows up to 2026-12-20"},
@@ -55,10 +57,11 @@ func TestMayDeny(t *testing.T) {
 	}
 }
 
-// unclear is what the ledger says of a block with backup links.
+// addUnknownLinks gives b two links whose use is unknown, as is the case for backup links.
 func unclear(b *pb.LinkBlock) { b.CleanSince, b.Links = "", &pb.LinkCounts{Clean: 5, Unknown: 2} }
 
-// TestLinksFilter: the way from the first filter to the record of one that stands, and what is refused on it.
+// TestLinksFilterFromCountingToDenying takes a link block from its first counting filter to a
+// recorded denying filter, and checks the output or the refusal of links filter at each step.
 func TestLinksFilter(t *testing.T) {
 	s := newShell(t)
 	const blocks = "---\nkind: ProtectedBlock\nname: lb-7\npurpose: link-block\nprefixes: [203.0.113.0/29]\n" +
@@ -70,7 +73,7 @@ func TestLinksFilter(t *testing.T) {
 	for _, r := range []struct {
 		args string
 		code int
-		want string // on standard output, or in an error
+		want string // substring of stdout or stderr
 	}{
 		{"lb-7", 2, "--format is missing; write junos, iosxr, eos, sros or nftables"},
 		{"lb-7 --format ios", 2, `there is no "ios"`},

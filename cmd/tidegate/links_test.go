@@ -20,7 +20,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ledger is a server that knows one link, and keeps the last request that was more than a question.
+// fakeLinkServer is a link service with one link. It records the last ListLinks, PlanLinks or
+// NotifyLinks request.
 type ledger struct {
 	pb.UnimplementedLinkServiceServer
 	asked proto.Message
@@ -88,12 +89,13 @@ func serveLinks(t *testing.T, l *ledger) (*shell, string) {
 	}
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(cfg)))
 	pb.RegisterLinkServiceServer(g, l)
-	go func() { _ = g.Serve(listener) }() // it ends with the server
+	go func() { _ = g.Serve(listener) }() // Serve returns when the server stops.
 	t.Cleanup(g.Stop)
 	return &shell{t: t, server: listener.Addr().String()}, filepath.Join(dir, "olga")
 }
 
-// TestLinks: what each command asks the server for, and how it ends.
+// TestLinksCommandsSendExpectedRequests checks the request, the exit code and the output of the
+// links commands against a fake server.
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	l := &ledger{}
@@ -101,7 +103,7 @@ func TestLinks(t *testing.T) {
 	for _, row := range []struct {
 		name, args string // split at |
 		code       int
-		out        string // in what is printed
+		out        string // substring of stdout or stderr
 		asked      proto.Message
 	}{
 		{"status", "status", 0, "1 of 1 link still sends from its own address.", nil},

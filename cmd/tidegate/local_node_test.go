@@ -11,7 +11,9 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// TestOwnNode: who can read the files of this machine's node calls that one, and needs to name neither server nor certificate.
+// TestDefaultToLocalNode checks that a user who can read the local node's files connects to that
+// node by default, with its admin certificate. A server or TLS directory that the user gives takes
+// precedence.
 func TestOwnNode(t *testing.T) {
 	const text = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"
 	const cluster = text + "api: 0.0.0.0:7400\ntls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}\n" + `cluster:
@@ -23,10 +25,10 @@ func TestOwnNode(t *testing.T) {
 `
 	type called struct {
 		Servers []string
-		TLSDir  string // below the directory of the node, or as given
+		TLSDir  string // relative to the node's directory, or as given
 	}
 	for _, tt := range []struct {
-		name, file, admin string // admin has the certificate
+		name, file, admin string // admin is the directory of the admin key
 		given, want       called
 	}{
 		{"made by init", cluster, "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},

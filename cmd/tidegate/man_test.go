@@ -15,8 +15,8 @@ func TestMan(t *testing.T) {
 	for name, wants := range map[string][]string{
 		"tidegate-mitigation-start": {
 			"\\fB--discard\\fP", "\\fB--match\\fP=", "\\fB--target\\fP=", "\\fB-o\\fP, \\fB--output\\fP=\"table\"",
-			"\n.EX\n  tidegate mitigation start --target", // an example keeps its lines
-			" \\\\\n      --discard",                      // and the backslash that goes on with a command
+			"\n.EX\n  tidegate mitigation start --target", // an example keeps its line breaks
+			" \\\\\n      --discard",                      // and its line continuations
 			"\\fBtidegate-mitigation(1)\\fP",
 		},
 		"tidegate-router-setup": {"<PASSWORD>"},

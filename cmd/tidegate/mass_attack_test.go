@@ -14,17 +14,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// manyRow are attacks that come all at once, and must all end mitigated.
+// manyAttacksCase describes simultaneous attacks that must all be mitigated. Each detector reports
+// each vector on each target.
 type manyRow struct {
 	name, inventory string
 	vectors         []string
 	detectors       []string
 	targets         []string
-	ends            string // the detector that then reports the end of each attack
+	// If set, this detector then reports the end of the first vector on each target.
+	ends string
 }
 
-// TestPropertyManyAttacks: with the default policies and safeguards attacks on many customers, of several vectors, in IPv6, beyond a quota, or reported
-// by two detectors of which one ends, all end mitigated while the routers have room.
+// TestPropertyVariedAttacksAreAllMitigated checks that the default policies and safeguards mitigate
+// every attack while the routers have capacity. The cases cover many customers, several vectors,
+// IPv6, more attacks than a customer's quota, and two detectors of which one reports the end.
 func TestPropertyManyAttacks(t *testing.T) {
 	var customers strings.Builder
 	var each, hosts, hosts6, subnets []string
@@ -80,7 +83,7 @@ func (row manyRow) run(t *testing.T) {
 			r.Judge(row.ends, &pb.Signal{AttackId: row.vectors[0] + target, Seq: 2, Kind: pb.SignalKind_SIGNAL_KIND_END}, nil)
 		}
 	}
-	covered := map[string][]netip.Prefix{} // by vector
+	covered := map[string][]netip.Prefix{} // active targets, keyed by vector
 	for id := range named {
 		if m := r.Mitigation(id); m.GetPhase() == "active" {
 			for _, p := range m.GetTargets() {
@@ -98,7 +101,7 @@ func (row manyRow) run(t *testing.T) {
 	}
 }
 
-// massRouter is of a common size.
+// massRouter is a router with a typical rule capacity.
 const massRouter = `
 ---
 kind: Router
@@ -121,15 +124,16 @@ name: Campus
 official: [10.0.0.0/16]
 `
 
-// TestPropertyMassAttacks: with the default policies and safeguards many attacks at once, each on one host and reported by one detector within
-// a minute, all end mitigated: where rules run out, hosts are answered by prefixes, with the match of their vector.
+// TestPropertyMassAttacksAreAggregated checks that the default policies and safeguards mitigate
+// many single-host attacks that one detector reports within a minute. When rules run short, hosts
+// must be aggregated into prefixes that keep the match of their vector.
 func TestPropertyMassAttacks(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		signal     *pb.Signal
 		attacks    int
-		matches    []string // of the rules, without the destination
-		collateral float64  // addresses at most that nobody reported
+		matches    []string // expected matches of the rules, without the destination
+		collateral float64  // maximum number of covered addresses that were not reported
 	}{
 		{
 			"1,000 attacks", &pb.Signal{Vector: "dns_amplification"}, 1000,
@@ -181,7 +185,7 @@ func TestPropertyMassAttacks(t *testing.T) {
 					}
 				}
 			}
-			if rules == 0 || rules > 1080 { // half of what the router leaves to policies
+			if rules == 0 || rules > 1080 { // half of the router's rule budget for policies
 				t.Errorf("got %d rules, want 1 to 1080", rules)
 			}
 			if collateral == 0 || collateral > row.collateral {

@@ -7,12 +7,13 @@ import (
 	"testing"
 )
 
-// TestSaysYes: only a yes is a yes.
+// TestPromptYesNo checks that only "y" or "yes" confirms. Any other input, the end of the input and
+// a cancelled context decline.
 func TestSaysYes(t *testing.T) {
 	over, end := context.WithCancel(t.Context())
 	end()
 	silent, typist := io.Pipe()
-	defer typist.Close() // nobody reads any more
+	defer typist.Close() // unblocks the pending read
 	for _, row := range []struct {
 		name string
 		ctx  context.Context

@@ -12,7 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The list, the preview and the start of a prepared rule give the same numbers, and it starts on all targets.
+// TestPreparedRuleListPreviewAndStart checks that attack list, mitigation preview and mitigation
+// start show the same numbers for a prepared rule. The started mitigation must cover all targets,
+// and the rule must not be offered again.
 func TestPreparedRule(t *testing.T) {
 	s := newShell(t)
 	run := func(stdin, line string) string {
@@ -28,7 +30,7 @@ func TestPreparedRule(t *testing.T) {
 		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood", Inseparable: true, Doubtful: true,
 		Proposal: &pb.Proposal{Matches: []string{"proto udp"}, LimitBitsPerSecond: 91.2e6, DeliveredWith: 0.93, DeliveredWithout: 0.61},
 	}
-	signal.Targets = []string{"203.0.113.0/28"} // around the link
+	signal.Targets = []string{"203.0.113.0/28"} // contains the link 203.0.113.4/30
 	for i := range 20 {
 		signal.Targets = append(signal.Targets, fmt.Sprintf("203.0.113.%d/32", 130+2*i))
 	}

@@ -6,7 +6,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestDistinct: a mitigation that is named twice is meant once, and names that only look alike are not one.
+// TestUniqueIDs checks that M17, m17 and 17 count as one mitigation ID, while other names are
+// compared exactly.
 func TestDistinct(t *testing.T) {
 	got := uniqueIDs([]string{"M17", "m17", "17", "M1", "uni-a", "Uni-a", "uni-a", "A17"})
 	if diff := cmp.Diff([]string{"M17", "M1", "uni-a", "Uni-a", "A17"}, got); diff != "" {

@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// TestOrders are orders by hand, one after the other, as somebody types them under attack.
+// TestManualMitigationCommands runs a sequence of commands that an operator might type during an
+// attack, and checks the exit code and output of each. In args, "=" represents a space within an
+// argument.
 func TestOrders(t *testing.T) {
 	s := newShell(t)
 	admin, operator := s.pki.Admin, s.pki.Operator
@@ -86,7 +88,8 @@ func TestOrders(t *testing.T) {
 			code, stdout, stderr := s.run(r.dir, r.stdin, args...)
 			flat := func(s string) string { return strings.Join(strings.Fields(s), " ") }
 			if code != r.code || !strings.Contains(flat(stdout), r.stdout) || !strings.Contains(flat(stderr), r.stderr) ||
-				strings.Contains(stdout, "Caution: this discards") && stderr != "" { // once on a terminal
+				// A caution on stdout must not be repeated on stderr.
+				strings.Contains(stdout, "Caution: this discards") && stderr != "" {
 				t.Errorf("tidegate %s: exit code %d, want %d\nstdout: %s\nwant:   %s\nstderr: %s\nwant:   %s", r.args, code, r.code, stdout, r.stdout, stderr, r.stderr)
 			}
 		})

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/api"
 )
 
-// TestLongLists: a list that does not fit on a page is complete, and says the same in every form.
+// TestListsSpanningPagesAreComplete checks that a list longer than one page is printed completely,
+// both as YAML and as a table with a single header.
 func TestLongLists(t *testing.T) {
 	s := newShell(t)
 	admin := s.pki.Admin
@@ -35,7 +36,8 @@ func TestLongLists(t *testing.T) {
 	}
 }
 
-// TestTimeoutOfALargeNetwork: its documents get more time, unless the user says how much.
+// TestLargePlanRaisesDefaultTimeout checks that plan raises the timeout to api.PartsTimeout for
+// large documents, unless --timeout is given.
 func TestTimeoutOfALargeNetwork(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "long.yaml")
 	text := "kind: ProtectedBlock\nname: b\npurpose: infrastructure\nprefixes: [192.0.2.0/24]\nnote: " + strings.Repeat("x", 600<<10)
@@ -51,7 +53,8 @@ func TestTimeoutOfALargeNetwork(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		a := &app{stdin: strings.NewReader(""), stdout: &out, stderr: &out, env: func(string) string { return "" }, now: time.Now, location: time.UTC}
-		a.run(t.Context(), append([]string{"plan", "-f", file}, row.args...)) // it reads the file before it finds out that no server is named
+		// Plan reads the file before it fails for lack of a server.
+		a.run(t.Context(), append([]string{"plan", "-f", file}, row.args...))
 		if a.timeout != row.want {
 			t.Errorf("plan %v: timeout = %s, want %s\n%.300s", row.args, a.timeout, row.want, out.String())
 		}

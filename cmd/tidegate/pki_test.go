@@ -8,6 +8,9 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
+// TestRevokeCommand issues, revokes and renews an operator's certificate, and checks the output of
+// the pki commands at each step. Revoking the caller's own certificate or that of a running node
+// must be refused.
 func TestRevokeCommand(t *testing.T) {
 	s := newShell(t)
 	dave := filepath.Join(t.TempDir(), "dave")

@@ -16,8 +16,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestDefaultPolicies does with the default policies what the page tells to do: they are applied to a node that has
-// nothing, and their cases come out as written, by the command that users run in their own CI.
+// TestDefaultPoliciesApplyAndPassTheirCases uses the default policies as the manual describes. It
+// applies them to an empty node, and runs their cases with policy test, as users do in their own
+// CI.
 func TestDefaultPolicies(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
@@ -65,8 +66,9 @@ func TestDefaultPolicies(t *testing.T) {
 	}
 }
 
-// TestDefaultPoliciesAreWhole: each vector is answered by a default policy, and has cases in both families; each policy has
-// its reasons above it, and bounds.
+// TestDefaultPoliciesCoverEveryVector checks that each vector has a default policy, and test cases
+// for IPv4 and IPv6. Each policy must also have a comment above it and a negative priority, and
+// must be bounded unless it only observes.
 func TestDefaultPoliciesAreWhole(t *testing.T) {
 	docs, err := manifest.Parse("policies.yaml", []byte(defaultPolicies))
 	if err != nil {
@@ -127,7 +129,8 @@ func family(target string) string {
 	return " in IPv4"
 }
 
-// TestHistory: what `policy test --why` prints of a mitigation that takes a step, relaxes and ends.
+// TestHistory compares the output of policy test --why with testdata/TestHistory.txt, for a
+// mitigation that escalates, relaxes and ends.
 func TestHistory(t *testing.T) {
 	want, err := os.ReadFile("testdata/TestHistory.txt")
 	if err != nil {
@@ -151,7 +154,7 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestTablesInDocs: docs/reference/policies.md lists the default policies.
+// TestTablesInDocs checks that docs/reference/policies.md lists all default policies, in order.
 func TestTablesInDocs(t *testing.T) {
 	raw, err := os.ReadFile("../../docs/reference/policies.md")
 	if err != nil {

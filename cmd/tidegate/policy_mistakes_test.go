@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestPolicyMistakes holds that a slip in a policy is answered with the place and with what to write instead.
+// TestPolicyErrorsShowPositionAndFix checks that apply rejects an invalid policy with the position
+// of the mistake and advice on what to write instead.
 func TestPolicyMistakes(t *testing.T) {
 	s := newShell(t)
 	for _, r := range []struct{ name, text, want string }{

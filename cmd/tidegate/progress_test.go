@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestProgress: what takes less than a second says nothing, and what was said is gone in the end.
+// TestProgressTickerShowsOnlySlowOperations checks that the ticker prints nothing in the first
+// second, and erases its line when it stops.
 func TestProgress(t *testing.T) {
 	for _, c := range []struct {
 		name string

@@ -8,7 +8,9 @@ import (
 	"time"
 )
 
-// TestReport: the file's name selects the format, a rate is that of the mitigation, and an attacked link is listed.
+// TestReportCommandContentsAndPermissions checks that the file name selects the report's format,
+// that the report shows the rate of the whole mitigation, and that it lists an attacked link. It
+// also checks what customers and detectors may read.
 func TestReport(t *testing.T) {
 	s, dir := newShell(t), t.TempDir()
 	must := func(who string, want int, args string) string {

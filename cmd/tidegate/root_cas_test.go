@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestRoots: a system without certificate authorities has ours. A process reads them once, so this needs one of its own.
+// TestRoots checks that installFallbackRootCAs provides root CAs on a system that has none. A
+// process loads the system's roots only once, so the test runs itself in a subprocess.
 func TestRoots(t *testing.T) {
 	if os.Getenv("SSL_CERT_FILE") != os.DevNull {
 		c := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestRoots$")

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// twoRouters have a session for rules and one for blackholes; there is a route reflector besides, and a router that reaches a provider.
+// routerDocuments defines a FlowSpec router, an RTBH router, a route reflector, a router with an
+// upstream provider, and a customer.
 const twoRouters = `
 {kind: Router, name: edge1, address: 198.51.100.7, asn: 64501, group: edge, validation: disabled-by-import-policy, profile: frr, max_prefix: 100}
 ---
@@ -22,7 +23,8 @@ const twoRouters = `
 {kind: Customer, id: uni-a, official: [203.0.113.0/24]}
 `
 
-// TestRouterSetupFlags: what would give a configuration that cannot work is refused.
+// TestRouterSetupFlags checks the flags of router setup. Flags that would produce a configuration
+// that cannot work must be rejected.
 func TestRouterSetupFlags(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "routers.yaml")
 	if err := os.WriteFile(file, []byte(twoRouters), 0o600); err != nil {
@@ -30,8 +32,8 @@ func TestRouterSetupFlags(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name  string
-		flags string // after router setup
-		want  string // of what is printed, or of the refusal
+		flags string // the arguments that follow "router setup"
+		want  string // substring of stdout or stderr
 		code  int
 	}{
 		{"rules", "edge1 --format frr --node n1=198.51.100.1", "neighbor 198.51.100.1 peer-group tidegate-edge1", 0},

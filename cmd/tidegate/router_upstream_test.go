@@ -35,7 +35,8 @@ func upstreamDocuments() []*pb.Document {
 	}
 }
 
-// TestAddUpstreams: a router hears of the providers that it reaches, and of space as few prefixes.
+// TestAddUpstreams checks that a router's configuration gets only the providers that the router
+// connects to, and that adjacent official prefixes are merged.
 func TestAddUpstreams(t *testing.T) {
 	c := func(form community.Form, asn uint32, local ...uint32) community.Community {
 		x := community.Community{Form: form, ASN: asn}
@@ -68,7 +69,8 @@ func TestAddUpstreams(t *testing.T) {
 	}
 }
 
-// TestAddUpstreamsRefusals: what is missing, and in which document, is said.
+// TestAddUpstreamsRejectsBadDocuments checks that the error names the missing kind of document, or
+// the invalid document and value.
 func TestAddUpstreamsRefusals(t *testing.T) {
 	all := upstreamDocuments()
 	bad := &pb.Document{Document: &pb.Document_Upstream{Upstream: &pb.Upstream{Name: "bad", Tag: "9001", Routers: []*pb.UpstreamRouter{{Router: "edge1"}}}}}
@@ -92,7 +94,8 @@ func TestAddUpstreamsRefusals(t *testing.T) {
 	}
 }
 
-// upstreamFiles is a router that passes blackholes on, its provider, and a customer.
+// upstreamFiles defines a router that forwards blackhole routes to a provider, that provider, and a
+// customer.
 const upstreamFiles = `
 {kind: Router, name: edge1, address: 198.51.100.7, asn: 64500, carries: upstream, max_prefix: 100, discard_ipv4: 192.0.2.66}
 ---
@@ -101,7 +104,8 @@ const upstreamFiles = `
 {kind: Customer, id: uni-a, name: Uni A, official: [203.0.113.0/24], links: [{prefix: 203.0.113.4/31}]}
 `
 
-// TestRouterSetupUpstream prints such a router from files, without a cluster.
+// TestRouterSetupUpstreamFromFiles checks the configuration that router setup prints for an
+// upstream router from files, without a cluster.
 func TestRouterSetupUpstream(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.yaml")
 	if err := os.WriteFile(file, []byte(upstreamFiles), 0o600); err != nil {
@@ -117,7 +121,9 @@ func TestRouterSetupUpstream(t *testing.T) {
 	}
 }
 
-// TestRouterSetupUpstreamRefused: what a cluster would refuse is not printed, nor an eBGP session with the nodes.
+// TestRouterSetupRejectsInvalidUpstream checks that router setup prints no configuration for
+// documents that a cluster would reject, or if the nodes' sessions with the upstream router would
+// be eBGP.
 func TestRouterSetupUpstreamRefused(t *testing.T) {
 	for _, tt := range []struct{ name, tag, asn, want string }{
 		{"a well-known tag", "65535:666", "64500", "all.yaml:4:65: tag: 65535:666"},
@@ -136,7 +142,8 @@ func TestRouterSetupUpstreamRefused(t *testing.T) {
 	}
 }
 
-// TestRouterSetupUpstreamCluster: the cluster says the same as the files, and what is missing there.
+// TestRouterSetupUpstreamFromCluster checks that router setup reads an upstream router's documents
+// from the cluster, and fails while the Upstream document is missing.
 func TestRouterSetupUpstreamCluster(t *testing.T) {
 	s := newShell(t)
 	setup := func() (int, string) {
@@ -158,7 +165,8 @@ func TestRouterSetupUpstreamCluster(t *testing.T) {
 	}
 }
 
-// twoLinks are documents for two links to one provider, each of which can fill by itself.
+// twoCircuitDocuments defines two transit circuits to one provider, each of which can be full
+// independently.
 const twoLinks = `
 {kind: Router, name: edge1-transit, address: 127.0.0.31, asn: 65001, carries: upstream, max_prefix: 100, discard_ipv4: 192.0.2.1, discard_ipv6: "100::1"}
 ---
@@ -171,7 +179,8 @@ const twoLinks = `
 {kind: Policy, name: floods, ladder: [{action: {discard: true}}, {action: {upstream: "east,west"}, after: 10s}]}
 `
 
-// TestTwoLinks: a provider may have an Upstream document for each link, and nothing is to be said against it.
+// TestPlanAcceptsTwoUpstreamsOfOneProvider checks that a provider may have one Upstream document
+// per circuit, and that plan prints no caution about it.
 func TestTwoLinks(t *testing.T) {
 	s := newShell(t)
 	code, stdout, stderr := s.run(s.pki.Admin, twoLinks, "plan", "-f", "-")
@@ -180,7 +189,8 @@ func TestTwoLinks(t *testing.T) {
 	}
 }
 
-// TestSourceOf: sessions for providers come from the address that the node has for them; an older node has none.
+// TestSessionSourceAddress checks that each kind of session uses the node's address for that kind.
+// An older node has no upstream address, and uses its RTBH address instead.
 func TestSourceOf(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

@@ -9,20 +9,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRenderItem: a rule is read from its text and its key, and not at all if the two disagree.
+// TestParseRenderItem checks that a FlowSpec rule is parsed from its text and rejected if its key
+// does not match, and that an RTBH or upstream route is decoded from its key.
 func TestRenderItem(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		rule, key string
-		want      string // or the error
+		want      string // the rule, or a prefix of the error
 		rtbh      bool
 		upstream  string
 	}{
-		// 01: IPv4; 01 20 …: destination /32
+		// In the key, 01 is IPv4, and 01 20 begins a /32 destination.
 		{"a rule", "dst 203.0.113.1/32 => discard", "010120cb007101", "dst 203.0.113.1/32 => discard", false, ""},
-		// 02: IPv6; 00: RTBH; 80: /128
+		// 02 is IPv6, 00 is RTBH, and 80 is the length 128.
 		{"an RTBH route", "any text", "020080" + "20010db8000000000000000000000009", "dst 2001:db8::9/128 => accept", true, ""},
-		// ff: for a provider
+		// ff marks a route for a provider.
 		{"a route for a provider", "any text", "01ff20cb007101", "dst 203.0.113.1/32 => accept", true, "transit-a, transit-b"},
 		{"a key of another rule", "dst 203.0.113.2/32 => discard", "010120cb007101", `cannot use rule "dst 203.0.113.2/32 => discard": its key is 010120cb007101; is this tidegate older than the cluster?`, false, ""},
 		{"a key that is not hexadecimal", "dst 203.0.113.2/32 => discard", "x", `cannot read the key of rule "dst 203.0.113.2/32 => discard": encoding/hex: invalid byte: U+0078 'x'`, false, ""},
@@ -41,7 +42,8 @@ func TestRenderItem(t *testing.T) {
 	}
 }
 
-// TestAgreed: routers that discard at different addresses have none in common.
+// TestCommonAddress checks that commonAddress returns the zero address unless all routers have the
+// same discard next hop.
 func TestAgreed(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	for _, c := range []struct {

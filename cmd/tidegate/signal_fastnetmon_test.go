@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 )
 
-// The calls that FastNetMon makes, against a node: the texts are captured ones.
+// TestSignalFastNetMon runs the calls that FastNetMon makes to its notify script against a node.
+// The files in testdata were captured from FastNetMon.
 func TestSignalFastNetMon(t *testing.T) {
 	s := newShell(t)
 	if code, _, errs := s.run(s.pki.Admin, inventory, "apply", "-f", "-", "--reason", "test"); code != 0 {

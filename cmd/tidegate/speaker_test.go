@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// TestSpeakerCommands: the order to withdraw everything, from the command line to where it shows, and back.
+// TestSpeakerCommands drains a node with speaker withdraw-all, checks that the status commands show
+// it, and resumes the node. It also checks the errors for invalid flags and unusable sockets.
 func TestSpeakerCommands(t *testing.T) {
 	s := newShell(t)
 	s.env = map[string]string{"SUDO_USER": "alice"}

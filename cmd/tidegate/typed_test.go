@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// TestTypedInput: scripts keep working with ambiguous input, and are told how it is read.
+// TestAmbiguousInputIsExplained checks the handling of ambiguous matches, rates and times. Most are
+// accepted, so that scripts keep working, with a warning about how they were interpreted. The rest
+// are rejected with the unambiguous spelling.
 func TestTypedInput(t *testing.T) {
 	s := newShell(t)
 	documents := strings.Replace(inventory, "noc@uni-a.example", `"NOC <noc@uni-a.example>"`, 1) +

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// transit is a provider that discards, and the session with the router that asks it.
+// upstreamInventory defines a provider that accepts blackhole routes, and the router that forwards
+// them to it.
 const transit = `---
 kind: Router
 name: edge1-transit
@@ -27,7 +28,8 @@ communities: ["65535:666"]
 max_routes: 50
 `
 
-// TestUpstream: a script reports a full link, somebody sees it, and gives up an address.
+// TestUpstreamLoadAndBlackholeCommands reports that a transit circuit is full, checks that upstream
+// list shows it, and asks the provider to blackhole an address.
 func TestUpstream(t *testing.T) {
 	s := newShell(t)
 	admin, operator := s.pki.Admin, s.pki.Operator

@@ -13,7 +13,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// startingCluster gives each status once.
+// startingCluster is a fake cluster client that returns the next of its statuses on each call.
 type startingCluster struct {
 	pb.ClusterServiceClient
 	statuses []*pb.StatusResponse
@@ -25,6 +25,8 @@ func (c *startingCluster) Status(context.Context, *pb.StatusRequest, ...grpc.Cal
 	return next, nil
 }
 
+// TestImportWaitsForTheFirstLeader checks that dropImportedCapacity polls until a new cluster has a
+// leader and its real cluster level. At the initial level 1, it would drop the customer's capacity.
 func TestImportWaitsForTheFirstLeader(t *testing.T) {
 	a := &app{stderr: io.Discard, timeout: time.Minute}
 	cluster := &startingCluster{statuses: []*pb.StatusResponse{{Level: 1}, {Leader: "n1", Level: 1}, {Leader: "n1", Level: 6}}}

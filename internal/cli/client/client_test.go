@@ -115,6 +115,8 @@ func TestExplain(t *testing.T) {
 	}
 }
 
+// TestExplainReadOmitsWriteWarning checks that the timeout of a read does not warn, as Explain
+// does, that a write may have been applied.
 func TestExplainReadLeavesNothingInDoubt(t *testing.T) {
 	err := status.Error(codes.DeadlineExceeded, "too slow")
 	if got, want := ExplainRead(err).Text, "no answer in time: too slow"; got != want {
@@ -141,7 +143,7 @@ func TestLocate(t *testing.T) {
 	}
 }
 
-// answerer answers Status with its own name, or with an error.
+// fakeClusterServer responds to Status with its own name as the leader, or with err.
 type answerer struct {
 	pb.UnimplementedClusterServiceServer
 	name  string
@@ -152,13 +154,13 @@ type answerer struct {
 
 func (a *answerer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if a.hangs {
-		<-ctx.Done() // which may be here before it is at the client
+		<-ctx.Done() // The deadline may expire here before it does at the client.
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 	return &pb.StatusResponse{Leader: a.name, Cluster: a.long}, a.err
 }
 
-// lab is an authority and a client's directory.
+// newCAAndClientDir returns a new CA and a directory with a viewer's certificate from it.
 func lab(t *testing.T) (*pki.CA, string) {
 	t.Helper()
 	ca, err := pki.NewCA("demo")
@@ -186,7 +188,7 @@ func serve(t *testing.T, ca *pki.CA, a *answerer) string {
 	return l.Addr().String()
 }
 
-// serveOn serves on a listener, with a certificate for host.
+// serveOn serves a on l until the test ends, with a certificate for host.
 func serveOn(t *testing.T, ca *pki.CA, a *answerer, l net.Listener, host string) {
 	t.Helper()
 	b, err := ca.Issue(auth.Member, a.name, host)
@@ -211,7 +213,7 @@ func serveOn(t *testing.T, ca *pki.CA, a *answerer, l net.Listener, host string)
 	})
 }
 
-// nobody is an address that nobody listens on.
+// unusedAddress returns a loopback address with no listener.
 func nobody(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -255,7 +257,8 @@ func TestServersInOrder(t *testing.T) {
 	}
 }
 
-// A server that hangs has its share of the time, and the next one has the rest.
+// TestClientFailsOverFromHungServer checks that a server that hangs uses only its share of the
+// deadline, so that the next server can still respond.
 func TestServerThatHangs(t *testing.T) {
 	ca, dir := lab(t)
 	c, err := New(Config{Servers: []string{serve(t, ca, &answerer{name: "n1", hangs: true}), serve(t, ca, &answerer{name: "n2"})}, TLSDir: dir})
@@ -270,6 +273,8 @@ func TestServerThatHangs(t *testing.T) {
 	}
 }
 
+// TestTryServersRetriesUntilCancelled checks that tryServers retries after Unavailable until a call
+// succeeds, and returns the last error if the context is cancelled.
 func TestPatience(t *testing.T) {
 	calls := 0
 	p := &serverPool{conns: []*grpc.ClientConn{nil}, servers: []string{"127.0.0.1:7400"}, retryFor: time.Minute}

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestPeerRejectionMatchesAuth fails if package auth rewords its rejection of a certificate.
+// TestPeerRejectionMatchesAuth checks that describeCertificateError recognises the error text with
+// which package auth rejects a certificate. It fails if that text is reworded.
 func TestPeerRejectionMatchesAuth(t *testing.T) {
 	_, dir := lab(t)
 	cfg, _, err := loadTLS(dir)

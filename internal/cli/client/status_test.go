@@ -11,6 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestClusterStatusAsksEveryServer checks that ClusterStatus tries the servers until one knows a
+// leader, and still returns a status if none does.
 func TestClusterStatusAsksEveryServer(t *testing.T) {
 	for want, leaders := range map[string][]string{"n2": {"", "", "n2"}, "": {"", ""}} {
 		p := &serverPool{servers: leaders}

@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// slowConn brings 1 Mbit/s.
+// slowConn limits reads to 1 Mbit/s.
 type slowConn struct{ net.Conn }
 
 func (c slowConn) Read(b []byte) (int, error) {
@@ -24,7 +24,8 @@ func (c slowConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Backup sends a part every ten seconds, and after the sixth none.
+// Backup sends six parts, one every ten seconds. It then ends the stream, or blocks if a.hangs is
+// set.
 func (a *answerer) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
 	for range 6 {
 		time.Sleep(10 * time.Second)
@@ -38,7 +39,7 @@ func (a *answerer) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupSe
 	return nil
 }
 
-// slowly makes a client with 15 s for an answer, and a slow line to each server.
+// newSlowClient returns a client with a timeout of 15 s and a slowConn to each server.
 func slowly(t *testing.T, servers ...*answerer) *Client {
 	t.Helper()
 	ca, dir := lab(t)
@@ -61,9 +62,10 @@ func slowly(t *testing.T, servers ...*answerer) *Client {
 	return c
 }
 
-// TestSlowLine: a server that answers slowly is heard to the end, and one that hangs is left after its share of the time.
+// TestSlowResponseMayOutlastTimeout checks that a response that has begun is read to the end, even
+// after the timeout, and that a server that hangs is skipped after its share of the timeout.
 func TestSlowLine(t *testing.T) {
-	long := strings.Repeat("x", 3<<20) // 25 s
+	long := strings.Repeat("x", 3<<20) // takes 25 s at 1 Mbit/s
 	for _, row := range []struct {
 		name    string
 		servers []*answerer
@@ -85,7 +87,6 @@ func TestSlowLine(t *testing.T) {
 	}
 }
 
-// TestAllHang: nobody waits for longer than the timeout.
 func TestAllHang(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		c, began := slowly(t, &answerer{name: "n1", hangs: true}, &answerer{name: "n2", hangs: true}), time.Now()
@@ -96,7 +97,8 @@ func TestAllHang(t *testing.T) {
 	})
 }
 
-// TestStreamStandsStill: a stream may take long, and ends when nothing comes for the timeout.
+// TestStreamTimesOutOnlyWhenIdle checks that a stream may last longer than the timeout, and fails
+// only if no message arrives for that long.
 func TestStreamStandsStill(t *testing.T) {
 	for name, hangs := range map[string]bool{"it ends": false, "it hangs": true} {
 		t.Run(name, func(t *testing.T) {

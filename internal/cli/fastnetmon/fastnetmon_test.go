@@ -72,7 +72,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// packetLines are lines of a list of packets, n of them to the victim, as every version writes them.
+// packetLines returns the lines of a packet dump in the format of all FastNetMon versions: one
+// packet from the victim, and n packets to it.
 func packetLines(n int, victim, details string) []string {
 	out := []string{"2026-11-24 16:07:43.000000 " + victim + ":80 > 198.51.100.9:4444 protocol: tcp flags: ack frag: 0  packets: 1 size: 60 bytes ttl: 64 sample ratio: 1  "}
 	for i := range n {
@@ -81,8 +82,9 @@ func packetLines(n int, victim, details string) []string {
 	return out
 }
 
-// What newer versions and FastNetMon Advanced write, after their source and documentation: there is no average size of packets,
-// and the ban has the packets itself.
+// TestVectorSignalsFromNewerVersions checks the reports of newer FastNetMon versions and of
+// FastNetMon Advanced. The inputs follow their source code and documentation: they have no average
+// packet size, and the ban itself includes the packet dump.
 func TestDescribeNewer(t *testing.T) {
 	const ntp = "123 > %s:4000 protocol: udp frag: 0  packets: 1 size: 468 bytes ttl: 60 sample ratio: 1000  "
 	community := func(kind, victim string, packets []string) string {
@@ -125,8 +127,9 @@ func TestDescribeNewer(t *testing.T) {
 	}
 }
 
-// captured are the calls of FastNetMon 1.2.4 whose texts are in testdata: 1,500 packets a second each, of which it had
-// measured less when it banned.
+// TestVectorSignalsFromCapturedReports checks the reports in testdata, which were captured from
+// FastNetMon 1.2.4. Each attack sent 1,500 packets per second, but FastNetMon had measured less at
+// the time of the ban.
 func TestDescribeCaptured(t *testing.T) {
 	rows := []struct {
 		file, victim string
@@ -139,13 +142,14 @@ func TestDescribeCaptured(t *testing.T) {
 		{"syn-attack_details", "203.0.113.11", 327, &pb.Signal{Vector: "syn_flood", PacketsPerSecond: 327, BitsPerSecond: 141787, DestinationPorts: []*pb.Range{{Low: 443}}}},
 		{"icmp-ban", "203.0.113.12", 446, &pb.Signal{Vector: "icmp_flood", PacketsPerSecond: 446, BitsPerSecond: 350734}},
 		{"icmp-attack_details", "203.0.113.12", 446, &pb.Signal{Vector: "icmp_flood", PacketsPerSecond: 446, BitsPerSecond: 350734}},
-		// The list of flows shows octets of the payload as ports; neither may become one.
+		// For fragments, the flow list shows payload bytes as ports. They must not appear in the
+		// signal.
 		{"fragments-ban", "203.0.113.13", 483, &pb.Signal{Vector: "fragment_flood", Protocols: []uint32{17}, PacketsPerSecond: 483, BitsPerSecond: 4004263}},
 		{"fragments-attack_details", "203.0.113.13", 483, &pb.Signal{Vector: "fragment_flood", Protocols: []uint32{17}, PacketsPerSecond: 483, BitsPerSecond: 4004263}},
-		// GRE: "Attack protocol: tcp", and not one TCP packet.
+		// For GRE, the report has "Attack protocol: tcp" but no TCP packets.
 		{"gre-ban", "203.0.113.14", 443, &pb.Signal{Vector: "unknown", PacketsPerSecond: 443, BitsPerSecond: 831777}},
 		{"gre-attack_details", "203.0.113.14", 443, &pb.Signal{Vector: "unknown", PacketsPerSecond: 443, BitsPerSecond: 831777}},
-		// The text of an IPv6 attack says "IP: 0.0.0.0" and has no samples.
+		// The report of an IPv6 attack has "IP: 0.0.0.0" and no samples.
 		{"udp6-ban", "2001:0db8:0203::0002", 444, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 444, BitsPerSecond: 3062534}},
 	}
 	files, err := filepath.Glob("testdata/*.txt")
@@ -213,16 +217,17 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// cluster answers signals by their numbers, as policy does.
+// fakeCluster is a Reporter that records signals. It fails the test if the sequence numbers of an
+// attack do not increase.
 type cluster struct {
 	t *testing.T
 
-	mu    sync.Mutex // guards what is below
+	mu    sync.Mutex // guards the fields below
 	last  map[string]uint64
 	got   []string
-	retry int   // so many times every signal is to come again
-	err   error // instead of an answer
-	down  int   // so many times nobody answers
+	retry int   // number of calls to answer with a retry verdict
+	err   error // if set, returned by every call
+	down  int   // number of calls to fail with Unavailable
 }
 
 func (c *cluster) Report(_ context.Context, in *pb.ReportRequest, _ ...grpc.CallOption) (*pb.ReportResponse, error) {
@@ -258,6 +263,7 @@ func (c *cluster) Report(_ context.Context, in *pb.ReportRequest, _ ...grpc.Call
 	return out, nil
 }
 
+// popReceived returns the signals recorded since its last call, as "KIND ID SEQ".
 func (c *cluster) heard() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -266,13 +272,15 @@ func (c *cluster) heard() []string {
 	return out
 }
 
+// TestNotify checks the kinds, attack IDs and sequence numbers of the signals that a series of
+// calls sends. Only the state directory is shared between the calls.
 func TestNotify(t *testing.T) {
 	c := &cluster{t: t}
 	dir := t.TempDir()
 	seconds, patience := int64(100), 10*time.Second
 	call := func(victim string, a Action) (Outcome, error) {
 		t.Helper()
-		store, err := OpenStore(dir) // each call is a process of its own
+		store, err := OpenStore(dir) // FastNetMon starts a new process for each call.
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -321,7 +329,8 @@ func TestNotify(t *testing.T) {
 			t.Errorf("Notify(ban) = %v, want Unavailable", err)
 		}
 		c.err, patience = nil, 10*time.Second
-		// The end that was not heard, and the start, are made up for; the number of the start is used up.
+		// The next call makes up for the failed end and the failed start. The start has used
+		// sequence number 1, so the new attack is reported as an update.
 		fine(v4, Details, "UPDATE fastnetmon-203.0.113.10-110000000000 2", "END fastnetmon-203.0.113.10-108000000000 2")
 		fine(v4, Unban, "END fastnetmon-203.0.113.10-110000000000 3")
 	})
@@ -342,7 +351,8 @@ func TestNotify(t *testing.T) {
 	})
 }
 
-// A call that meets another one of the same victim waits, and gives up in time.
+// TestNotifyWaitsForTheLock checks that Notify waits while another call holds the victim's lock,
+// and fails if its context ends first.
 func TestNotifyWaitsForTheLock(t *testing.T) {
 	store, err := OpenStore(t.TempDir())
 	if err != nil {
@@ -372,7 +382,8 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 	}
 }
 
-// What never stops coming again is given up when time is up, and remembered.
+// TestNotifyStopsRetryingAtDeadline checks that Notify returns the retry verdict when its context
+// ends, and that the next call sends the unacknowledged end signal again.
 func TestNotifyGivesUp(t *testing.T) {
 	store, err := OpenStore(t.TempDir())
 	if err != nil {
@@ -398,7 +409,8 @@ func TestNotifyGivesUp(t *testing.T) {
 	}
 }
 
-// FastNetMon does not call again: while no node answers, as when one is started anew, the signal is sent until time is up.
+// TestNotifyRetriesWhileClusterIsDown checks that Notify retries until its deadline while no node
+// responds, as during a restart. FastNetMon does not repeat a failed call.
 func TestNotifyOutlastsARestart(t *testing.T) {
 	store, err := OpenStore(t.TempDir())
 	if err != nil {
@@ -423,6 +435,8 @@ func TestNotifyOutlastsARestart(t *testing.T) {
 	})
 }
 
+// FuzzParseReport checks that any report yields a signal for the victim with a vector, finite
+// non-negative rates, and at most one non-zero destination port.
 func FuzzParseReport(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil {
@@ -440,7 +454,7 @@ func FuzzParseReport(f *testing.F) {
 	victim := netip.MustParseAddr("203.0.113.10")
 	f.Fuzz(func(t *testing.T, text []byte) {
 		c, r, err := Parse([]string{"ban", "203.0.113.10"}, text)
-		if err != nil || c.Victim != victim { // JSON about somebody else
+		if err != nil || c.Victim != victim { // The JSON may name another victim.
 			c, r = Call{Victim: victim, PPS: 1}, ParseReport(text, victim)
 		}
 		s := VectorSignals(c, r, nil)[0]

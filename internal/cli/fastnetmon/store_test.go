@@ -11,7 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestStateSurvivesDowngrade reads a state file as ba5567d7 does: one JSON value, with no unknown field.
+// TestStateSurvivesDowngrade checks that an older version, which decodes one JSON value and rejects
+// unknown fields, can read a state file. It also checks that this version reads both its own format
+// and the full state as a single JSON value, which another earlier version writes.
 func TestStateSurvivesDowngrade(t *testing.T) {
 	type oldAttack struct {
 		ID  string

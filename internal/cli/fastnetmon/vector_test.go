@@ -39,6 +39,8 @@ func TestVectorsOfPacketDump(t *testing.T) {
 	}
 }
 
+// advancedCall parses a FastNetMon Advanced call with the given action, attack UUID and FlowSpec
+// rules.
 func advancedCall(t *testing.T, action, id, rules string) (Call, AttackDetails) {
 	t.Helper()
 	c, r, err := Parse(nil, fmt.Appendf(nil, `{"ip":"203.0.113.10","action":%q,"attack_details":{"attack_uuid":%q},"flow_spec_rules":[%s]}`, action, id, rules))
@@ -48,6 +50,8 @@ func advancedCall(t *testing.T, action, id, rules string) (Call, AttackDetails) 
 	return c, r
 }
 
+// TestSignalsFromFlowSpecRules checks the vector and signatures that are derived from a FlowSpec
+// rule of FastNetMon Advanced. A rule that cannot be used yields the vector "unknown".
 func TestFlowSpecRules(t *testing.T) {
 	for rule, want := range map[string]string{
 		`{"protocols":["udp"],"source_ports":[123]}`:                             "ntp_amplification",
@@ -72,13 +76,15 @@ func TestFlowSpecRules(t *testing.T) {
 	}
 }
 
+// TestPartialBlocksAreSeparateAttacks checks that each partial block of a victim starts its own
+// attack, that a status call updates all of them, and that each partial unblock ends one.
 func TestPartialBlocks(t *testing.T) {
 	const (
 		ntp, gre      = `{"protocols":["udp"],"source_ports":[123]}`, `{"protocols":["gre"]}`
 		first, second = "fastnetmon-203.0.113.10-7", "fastnetmon-203.0.113.10-7-1"
 	)
 	dir, server := t.TempDir(), &cluster{t: t}
-	// The state file of an older version.
+	// Begin with a state file in the format of an older version.
 	if err := os.WriteFile(dir+"/203.0.113.10.json", []byte(`{"victim":"203.0.113.10","current":{"id":"old","seq":1}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +110,8 @@ func TestPartialBlocks(t *testing.T) {
 	}
 }
 
-// A status update with rules belongs to the ban, so the unban leaves no attack running.
+// TestUnbanEndsRulesOfStatusUpdates checks that rules from a status update belong to the ban, so
+// that the unban leaves no attack active.
 func TestUnbanEndsRulesOfStatusUpdates(t *testing.T) {
 	const ntp, gre = `{"protocols":["udp"],"source_ports":[123]}`, `{"protocols":["gre"]}`
 	n, m := &Notifier{Now: time.Now}, &victimState{}
@@ -119,6 +126,7 @@ func TestUnbanEndsRulesOfStatusUpdates(t *testing.T) {
 	}
 }
 
+// FuzzParseRule checks that every rule that parseRule accepts yields a signal with a vector.
 func FuzzParseRule(f *testing.F) {
 	f.Add([]byte(`{"protocols":["tcp"],"tcp_flags":["push|ack"],"source_ports":[0,80],"fragmentation_flags":["not-a-fragment"]}`))
 	victim := netip.MustParseAddr("203.0.113.10")

@@ -10,6 +10,8 @@ import (
 	"testing"
 )
 
+// TestInheritDetection checks which exporters and extra options new nodes inherit from the options
+// file of the local collector.
 func TestInheritDetection(t *testing.T) {
 	for _, tc := range []struct {
 		name, file string
@@ -43,6 +45,8 @@ func TestInheritDetection(t *testing.T) {
 	}
 }
 
+// TestObserveModeIsDefaultOnlyAtPrompt checks that observe mode is off unless the user is prompted,
+// and that the default answer at the prompt turns it on.
 func TestObserveOnlyWhenAsked(t *testing.T) {
 	p := &ClusterSpec{Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}}
 	questions := p.Questions(nil)

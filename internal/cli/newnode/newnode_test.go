@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// at is a loopback address at which no other test listens.
+// selfAddress is a loopback address on which no other test listens.
 const at = "127.99.0.1"
 
 func newPlan(t *testing.T) *ClusterSpec {
@@ -23,7 +23,8 @@ func newPlan(t *testing.T) *ClusterSpec {
 	return &ClusterSpec{Dir: t.TempDir(), Cluster: node.DefaultCluster, Port: DefaultPort, Person: "alice"}
 }
 
-// TestAsk: answers as somebody types them, with what is asked again.
+// TestAsk checks the ClusterSpec that results from the answers typed at the prompts. An invalid
+// answer must be explained, and the question repeated.
 func TestAsk(t *testing.T) {
 	address := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	for _, tt := range []struct {
@@ -73,7 +74,8 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// TestMake: three nodes whose files and certificates fit together, readable by their owner only.
+// TestCreateClusterWritesValidNodes checks that CreateCluster writes three nodes that pass
+// node.Check and have distinct router IDs. Only the owner may read their keys and config files.
 func TestMake(t *testing.T) {
 	p := newPlan(t)
 	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(at)}
@@ -107,13 +109,14 @@ func TestMake(t *testing.T) {
 	}
 }
 
-// TestAdd: nodes that join one that exists, with what its own file must say first.
+// TestAddNodes checks the files of a node that joins an existing one, the rejection of invalid
+// members, and the settings that the existing node needs first.
 func TestAdd(t *testing.T) {
 	for _, tt := range []struct {
 		name, member string
-		file         string // the node's own, in place of the one that was made
+		file         string // if set, replaces the existing node's config file
 		lacks        bool
-		says         string // what is wrong
+		says         string // substring of the expected error
 	}{
 		{name: "one more", member: "127.99.0.2"},
 		{name: "an address in use", member: at, says: "is the address of n1"},
@@ -175,12 +178,13 @@ func TestAdd(t *testing.T) {
 	}
 }
 
-// TestAgain: what an earlier run left in the directory is neither taken for something else nor passed by.
+// TestInitDetectsFilesOfEarlierRun checks that a node is rejected if it conflicts with the files
+// that an earlier run left in the directory.
 func TestAgain(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		gone bool   // the file of the first node
-		self string // who begins now
+		gone bool   // remove the first node's config file
+		self string // name of the local node in the second run
 		says string
 	}{
 		{"the same member again", false, "n1", "127.99.0.2 is the address of n2, whose files are in "},
@@ -224,7 +228,8 @@ func TestAgain(t *testing.T) {
 	}
 }
 
-// TestAddToTrial: a node that was tried at 127.0.0.1 reaches routers, too, from its new address.
+// TestAddNodesMovesBGPOffLoopback checks that a node that was created on a loopback address, for a
+// trial, is required to use its new address for BGP sessions too.
 func TestAddToTrial(t *testing.T) {
 	p := newPlan(t)
 	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(at)}
@@ -246,7 +251,8 @@ func TestAddToTrial(t *testing.T) {
 	}
 }
 
-// TestRouterID: nodes with IPv6 addresses have BGP identifiers, too, which differ where the last octets do not.
+// TestRouterIDsAreDistinctIPv4 checks that nodes with IPv6 addresses get non-zero BGP identifiers,
+// which differ even if the addresses end in the same octets.
 func TestRouterID(t *testing.T) {
 	seen := map[netip.Addr]string{}
 	for _, a := range []string{"192.0.2.1", "2001:db8:1::1", "2001:db8:2::1", "2001:db8:3::1"} {

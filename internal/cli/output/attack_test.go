@@ -9,6 +9,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// estimatedAttacks prints a list of attacks with estimates of their mitigations' effects.
 func estimatedAttacks(p *Printer) error {
 	effect := func(passed, lost float64, service string) *pb.Effect {
 		return &pb.Effect{
@@ -49,7 +50,8 @@ func TestWideAttacksSayWhy(t *testing.T) {
 	}
 }
 
-// Whatever the lengths, a row is one line of at most 100 columns, with the whole target and the outcome.
+// TestAttackRowsFit100Columns checks that an attack's row is one line of at most 100 columns for
+// targets of any length, and keeps the whole target and the status.
 func TestAttacksFit(t *testing.T) {
 	const longest = "2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff/128"
 	for n := 10; n <= len(longest); n++ {

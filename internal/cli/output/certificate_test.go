@@ -10,7 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestCertificateWarnings: from 14 days before its end, and when its files cannot be used.
+// TestCertificateWarnings checks that the cluster status warns about a node's certificate from 14
+// days before it expires and if its files cannot be used, and prints the node's own certificate
+// warnings.
 func TestCertificateWarnings(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	for _, row := range []struct {

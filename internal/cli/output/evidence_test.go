@@ -12,7 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestEvidence: a router that says something is quoted, one that does not is not made to.
+// TestEvidence checks that the rule list and a mitigation's details show the state that each router
+// reports for a rule, and omit a router whose state is unknown.
 func TestEvidence(t *testing.T) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	says := []*pb.RouterEvidence{

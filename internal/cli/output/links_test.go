@@ -14,7 +14,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// sampleLinks are a link of each kind, with names that people type.
+// sampleLinks returns links in four different states. One customer name is a spreadsheet formula.
 func sampleLinks() []*pb.LinkRecord {
 	return []*pb.LinkRecord{
 		{
@@ -32,6 +32,7 @@ func sampleLinks() []*pb.LinkRecord {
 	}
 }
 
+// linkGoldenCases returns the golden cases of the link printers.
 func linkAnswers() map[string]func(p *Printer) error {
 	read := &pb.ReadInfo{Index: 21, Node: "n1"}
 	links := sampleLinks()
@@ -70,7 +71,8 @@ func linkAnswers() map[string]func(p *Printer) error {
 	}
 }
 
-// TestLinksCSV: a spreadsheet shows each name as it is, and carries out none of them.
+// TestLinksCSV checks the CSV export of links. A name that looks like a formula must be escaped, an
+// empty list must still have a header, and a failed page must be an error.
 func TestLinksCSV(t *testing.T) {
 	t.Parallel()
 	const head = "\ufefflink;customer;name;interface;block;due;state;since;last_sent;bits_per_second;services;agreed;owner;clean_days;letters;last_letter;note\r\n"
@@ -107,7 +109,6 @@ func TestHarmless(t *testing.T) {
 	}
 }
 
-// TestDue: how far away a day is.
 func TestDue(t *testing.T) {
 	t.Parallel()
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}

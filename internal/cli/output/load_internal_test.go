@@ -6,6 +6,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestFormatUtilizationFromOlderNode checks that the offered load, capped at the capacity, is shown
+// as an upper bound if the node reports no delivered load.
 func TestUsedShareFromAnOlderNode(t *testing.T) {
 	for offered, want := range map[float64]string{4e8: "up to 40 %", 3e9: "up to 100 %"} {
 		if got := formatUtilization(&pb.LineLoad{BitsPerSecond: offered, CapacityBitsPerSecond: 1e9}); got != want {

@@ -11,6 +11,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// renderTable returns the output of show on p, in table format and at the fixed time now.
 func printed(t *testing.T, p Printer, show func(*Printer) error) string {
 	t.Helper()
 	var b strings.Builder
@@ -32,7 +33,8 @@ func start(rule string, notes ...string) *pb.StartResponse {
 	}
 }
 
-// TestStartIsShort: the outcome, then the worst consequence.
+// TestStartedPrintsBriefSummary checks that Started prints the outcome first, then the most serious
+// consequence, and then only the rules, the end time and the reason.
 func TestStartIsShort(t *testing.T) {
 	r := start("dst 203.0.113.0/24 => discard", "every packet to the destinations is taken, whatever its protocol")
 	want := `M1 started: discard for 203.0.113.0/24 (uni-a), 1 rule on edge1.
@@ -46,7 +48,8 @@ why          ticket 4711
 	}
 }
 
-// TestStartHidesNoWarning: each is printed once, and the urgent ones above the rules.
+// TestStartedPrintsEachWarningOnce checks that Started prints each urgent warning once, above the
+// rules, and does not omit ordinary notes.
 func TestStartHidesNoWarning(t *testing.T) {
 	r := start("dst 203.0.113.0/24 proto tcp => discard", "cuts connections", "any note", "caution: only partly enforced", "takes the place of M0")
 	r.Verdict.Caution = "cuts connections"
@@ -67,6 +70,9 @@ func TestStartHidesNoWarning(t *testing.T) {
 	}
 }
 
+// TestApplyApprovalShowsPlanInsteadOfVerdict checks that the output for an approval of an apply
+// lists the document changes. It must not contain the word "mitigated", although that is the kind
+// of the verdict.
 func TestApprovalOfDocumentsIsNotMitigated(t *testing.T) {
 	v := &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED, Text: "1 document removed"}
 	plan := &pb.Plan{Removed: []*pb.DocumentRef{{Kind: "Policy", Name: "floods"}}}
@@ -81,7 +87,9 @@ func TestApprovalOfDocumentsIsNotMitigated(t *testing.T) {
 	}
 }
 
-// TestListFits: long names and reasons make no row wider or longer, and never shorten an address. The wide format has all.
+// TestMitigationRowsFit100Columns checks that long names and reasons do not make a row wrap or
+// exceed 100 columns, and that an address is never truncated. The wide format must show them in
+// full.
 func TestListFits(t *testing.T) {
 	m := overMitigation()
 	m.Policy, m.Customer, m.Reason = "", strings.Repeat("université-", 5), "line\nbreak "+strings.Repeat("reason ", 30)+"END"
@@ -103,6 +111,8 @@ func TestListFits(t *testing.T) {
 	}
 }
 
+// TestSuspendedMitigationIsFlagged checks that the list marks a mitigation as suspended while its
+// scrubber is down, and that the details and the result of an extension show the caution once.
 func TestSuspendedIsNotInForce(t *testing.T) {
 	const why = "suspended, no rules are advertised: scrubber dc1 is down (timeout)"
 	m := start("").GetMitigation()

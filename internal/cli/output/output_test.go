@@ -49,7 +49,8 @@ func sampleMitigation() *pb.Mitigation {
 	}
 }
 
-// speaker is n1's with two sessions.
+// sampleSpeaker returns the speaker of node n1 with two sessions. If out is set, the node is
+// drained.
 func speaker(out bool) *speakerv1.Speaker {
 	s := &speakerv1.Speaker{
 		Node: "n1", Revision: 7, LeaseRemaining: durationpb.New(58 * time.Minute),
@@ -76,7 +77,7 @@ func overMitigation() *pb.Mitigation {
 	return m
 }
 
-// climbing is a mitigation at the second step of its ladder.
+// escalatedMitigation returns a mitigation at the second of its three escalation steps.
 func climbing() *pb.Mitigation {
 	m := sampleMitigation()
 	m.Origin, m.Policy, m.Vector, m.By, m.Reason, m.ReasonCode = "policy", "reflected", "dns_amplification", "detector/flowmon", "policy reflected: flowmon reports dns_amplification", "mitigated"
@@ -97,7 +98,8 @@ func climbing() *pb.Mitigation {
 	return m
 }
 
-// probing is a mitigation whose third step is lifted to see whether the link fills again.
+// probingMitigation returns a mitigation whose third step is lifted to test whether the transit
+// circuit fills again.
 func probing() *pb.Mitigation {
 	m := climbing()
 	m.Ladder = []*pb.Step{
@@ -109,7 +111,8 @@ func probing() *pb.Mitigation {
 	return m
 }
 
-// holding is a mitigation that has a provider discard the attack, so that its detector says that it is over.
+// heldMitigation returns a mitigation that is held although its detector reports the end of the
+// attack, because a provider discards the attack traffic.
 func holding() *pb.Mitigation {
 	m := probing()
 	m.Rules = []string{"dst 203.0.113.9/32 => upstream transit-a"}
@@ -118,7 +121,7 @@ func holding() *pb.Mitigation {
 	return m
 }
 
-// lifted is a mitigation whose only step is lifted, so that it does nothing.
+// liftedMitigation returns a mitigation whose only step is lifted, so that it has no rules.
 func lifted() *pb.Mitigation {
 	m := holding()
 	m.Ladder, m.Rules, m.Step, m.HeldUntil = []*pb.Step{{Action: m.GetAction()}}, nil, 0, stamp(4*time.Minute)
@@ -126,14 +129,14 @@ func lifted() *pb.Mitigation {
 	return m
 }
 
-// quietened is a mitigation whose attack is over for the third time.
+// endingMitigation returns a mitigation whose attack has stopped for the third time.
 func quietened() *pb.Mitigation {
 	m := climbing()
 	m.Phase, m.EndsAt, m.Pulses, m.QuietTime, m.NextStep, m.Next = "ending", stamp(4*time.Minute), 2, durationpb.New(20*time.Minute), nil, 0
 	return m
 }
 
-// ended is a mitigation that is over since the day before.
+// endedMitigation returns a mitigation that started on the previous day and ended three hours ago.
 func ended() *pb.Mitigation {
 	m := climbing()
 	m.Phase, m.End, m.Created, m.EndedAt, m.NextStep, m.Next, m.BlockedCode, m.Blocked = "over", "attack-over", stamp(-5*time.Hour), stamp(-3*time.Hour), nil, 0, "", ""
@@ -146,7 +149,8 @@ func ended() *pb.Mitigation {
 	return m
 }
 
-// answers are one call of each printer; their name is that of the golden file.
+// goldenCases returns calls of the Printer's methods with sample responses, keyed by the base name
+// of their golden files.
 func answers() map[string]func(p *Printer) error {
 	read := &pb.ReadInfo{Index: 21, Age: durationpb.New(0), Node: "n1"}
 	old := &pb.ReadInfo{Index: 21, Age: durationpb.New(90 * time.Second), Node: "n3"}
@@ -439,7 +443,8 @@ func answers() map[string]func(p *Printer) error {
 		},
 		"speaker-withdrawn": func(p *Printer) error {
 			s := speaker(true)
-			s.Out.Since = stamp(12 * time.Millisecond) // the order came into force after the command began
+			// The drain took effect after the command began.
+			s.Out.Since = stamp(12 * time.Millisecond)
 			return p.SpeakerWithdrawn(&speakerv1.WithdrawAllResponse{Speaker: s, Complete: true, Withdrawn: []string{"dst 203.0.113.0/25", "dst 203.0.113.7/32 (blackhole)"}})
 		},
 		"speaker-withdrawing": func(p *Printer) error {
@@ -528,7 +533,8 @@ func allAnswers() map[string]func(p *Printer) error {
 	return all
 }
 
-// TestGolden prints every answer in every format and compares with testdata/NAME.FORMAT.
+// TestGolden prints every golden case in every format, and compares the output with
+// testdata/NAME.FORMAT.
 func TestGolden(t *testing.T) {
 	for name, print := range allAnswers() {
 		for _, f := range []Format{Table, JSON, YAML} {
@@ -555,7 +561,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestTablesFit: what people read fits into 100 columns, has no trailing spaces, and is the same text with colour.
+// TestTableOutputWidthAndColour checks that the table format of every golden case fits into 100
+// columns, has no trailing spaces, and has the same text with and without colour.
 func TestTablesFit(t *testing.T) {
 	for name, print := range allAnswers() {
 		t.Run(name, func(t *testing.T) {
@@ -567,7 +574,8 @@ func TestTablesFit(t *testing.T) {
 				t.Fatal(err)
 			}
 			for l := range strings.SplitSeq(plain.String(), "\n") {
-				if n := utf8.RuneCountInString(l); n > 100 && !strings.HasPrefix(l, "    tidegate ") { // a command stays whole, to be copied
+				if n := utf8.RuneCountInString(l); n > 100 && !strings.HasPrefix(l, "    tidegate ") {
+					// Commands are not wrapped, so that they can be copied.
 					t.Errorf("line has %d columns, want at most 100: %q", n, l)
 				}
 				if strings.TrimRight(l, " ") != l {
@@ -648,7 +656,8 @@ func TestUnreached(t *testing.T) {
 	}
 }
 
-// TestOneZone: a story has one time zone, also in the sentences that the cluster wrote.
+// TestWhyPrintsAllTimesInLocalZone checks that Why converts the timestamps inside the cluster's
+// notes and event texts to the printer's time zone.
 func TestOneZone(t *testing.T) {
 	var b bytes.Buffer
 	p := &Printer{W: &b, Format: Table, Now: stamp(0).AsTime(), Location: time.FixedZone("CET", 3600)}

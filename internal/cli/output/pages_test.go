@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Lists that come in pages are printed as the one answer that they are in place of.
+// TestPagedListsPrintLikeSingleResponse checks that a list that arrives in two pages is printed
+// exactly like the same list in one response, in every format.
 func TestPages(t *testing.T) {
 	node := &pb.ReadInfo{Index: 7, Node: "n1"}
 	documents := func(first, to int, next string) *pb.ListDocumentsResponse {
@@ -49,7 +50,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// inTwo prints an answer whole, and in two pages.
+// wholeAndPaged returns two functions that call show: the first with the single response all, and
+// the second with the pages one and two.
 func inTwo[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two M) [2]func(*Printer) error {
 	return [2]func(*Printer) error{
 		func(p *Printer) error { return show(p, singlePage(all)) },
@@ -59,7 +61,8 @@ func inTwo[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two 
 	}
 }
 
-// JSON of a list is that of the message.
+// TestListJSONMatchesMessageJSON checks that the JSON of a list that is printed page by page equals
+// the JSON of the response message.
 func TestListAsJSON(t *testing.T) {
 	r := &pb.ListResponse{Mitigations: []*pb.Mitigation{{Id: "M1"}, {Id: "M2"}}, Read: &pb.ReadInfo{Node: "n1"}, Total: 2}
 	var want, got strings.Builder

@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Pages are printed as the one answer that they are in place of.
+// TestRulePagesPrintLikeSingleResponse checks that rules that arrive in two pages are printed
+// exactly like the same rules in one response, in every format.
 func TestRulePages(t *testing.T) {
 	answer := func(first, to int) *pb.ListRulesResponse {
 		r := &pb.ListRulesResponse{Read: &pb.ReadInfo{Index: 7, Node: "n1"}, Silent: []*pb.SilentNode{{Node: "n2", Detail: "no answer in time"}}}
@@ -28,7 +29,7 @@ func TestRulePages(t *testing.T) {
 			var whole, pages strings.Builder
 			one, two := answer(0, min(rules, 2)), answer(min(rules, 2), rules)
 			one.NextPageToken, two.Silent = "02", nil
-			if f != Table { // whose form is that of a message, and nobody's own
+			if f != Table { // JSON and YAML must match the plain encoding of the message.
 				if _, err := (&Printer{W: &whole, Format: f}).printIfStructured(answer(0, rules)); err != nil {
 					t.Fatal(err)
 				}
@@ -45,7 +46,8 @@ func TestRulePages(t *testing.T) {
 	}
 }
 
-// Many routers in one state have one line.
+// TestRulesGroupRoutersByState checks that the wide format prints one line for each group of
+// routers in which a rule has the same state.
 func TestRuleSummaries(t *testing.T) {
 	var b strings.Builder
 	r := &pb.Rule{Rule: "dst 203.0.113.9/32 => discard", Mitigations: []string{"M1"}, Kind: "flowspec", Customer: "uni-a", Summaries: []*pb.SessionSummary{

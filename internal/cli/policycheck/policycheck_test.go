@@ -46,6 +46,7 @@ quiet: 2m
 lifetime: 10m
 `
 
+// rehearsalFactory returns a function that starts a new rehearsal with the documents in text.
 func begin(t *testing.T, text string) func() (*api.Rehearsal, []*pb.FieldViolation, string) {
 	t.Helper()
 	docs, err := manifest.Parse("inventory.yaml", []byte(text))
@@ -55,7 +56,8 @@ func begin(t *testing.T, text string) func() (*api.Rehearsal, []*pb.FieldViolati
 	return func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(manifest.Protos(docs)) }
 }
 
-// TestRun holds what is told of cases that come out as expected, and of those that do not.
+// TestRunReportsDifferences runs testdata/cases.yaml. It checks that the passing cases have no
+// differences, and that the one failing case lists each unmet expectation.
 func TestRun(t *testing.T) {
 	text, err := os.ReadFile("testdata/cases.yaml")
 	if err != nil {
@@ -101,7 +103,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestParseRefuses holds that a slip in a file of cases is named, so that no case says less than its author meant.
+// TestParseRejectsInvalidCases checks that Parse reports each mistake in a file of cases, so that
+// no case silently checks less than its author intended.
 func TestParseRefuses(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"an empty file", "", "there is no case in it"},
@@ -131,7 +134,8 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// TestRunRefusesInventory holds that cases are not judged on documents that a cluster would not take.
+// TestRunRejectsInvalidInventory checks that Run returns an error for documents that a cluster
+// would reject.
 func TestRunRefusesInventory(t *testing.T) {
 	cases, err := policycheck.Parse("c", []byte("- name: x\n  signals: [{vector: dns_amplification}]\n  expect: {verdict: refused}"))
 	if err != nil {

@@ -44,8 +44,9 @@ ladder:
 lifetime: 10m
 `
 
-// TestUpstreamSteps holds that a test of policies says when a step that asks an upstream would be taken, and takes it while a case says that the
-// link is full.
+// TestUpstreamStepWaitsForFullCircuit checks that an upstream step is taken only when a case
+// declares the transit circuit full, and that the result otherwise describes the pending step.
+// Declaring an unknown upstream or one without a capacity full is reported as a difference.
 func TestUpstreamSteps(t *testing.T) {
 	cases, err := policycheck.Parse("cases.yaml", []byte(`
 - name: room is left
