@@ -33,7 +33,7 @@ ladder:
 // TestUpstreamDocumentApplyPlanAndExport runs apply, plan and the document commands on an Upstream
 // document, and checks their output. It then checks that applying the exported documents changes
 // nothing.
-func TestUpstreamDocuments(t *testing.T) {
+func TestUpstreamDocumentApplyPlanAndExport(t *testing.T) {
 	s := newShell(t)
 	for _, row := range []struct {
 		name, stdin, args string

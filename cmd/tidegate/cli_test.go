@@ -112,7 +112,7 @@ ip route 203.0.113.0/24 198.51.100.6
 
 // routerWithProfile returns the inventory's Router document with the given profile and a max_prefix
 // of 3000.
-func edge(profile string) string {
+func routerWithProfile(profile string) string {
 	text := "kind: Router\nname: edge1\naddress: 127.0.0.1\n"
 	if profile != "" {
 		text += "profile: " + profile + "\n"
@@ -123,7 +123,7 @@ func edge(profile string) string {
 // TestCommandsAgainstSingleNode runs a sequence of command lines against one node, and checks the
 // exit code and a substring of the output of each. Later rows depend on the state that earlier rows
 // create.
-func TestCommands(t *testing.T) {
+func TestCommandsAgainstSingleNode(t *testing.T) {
 	s := newShell(t)
 	admin, operator, detector := s.pki.Admin, s.pki.Operator, s.pki.Detector
 	noise := make([]byte, 5<<20) // not YAML, because the size check comes before parsing
@@ -161,9 +161,9 @@ func TestCommands(t *testing.T) {
 		{"an unknown key", admin, "kind: Customer\nid: x\noficial: []\n", "apply|-f|-", 2, "", `-:3:1: oficial: unknown key; did you mean "official"?`},
 		{"truncated YAML", admin, "kind: Customer\nofficial: [203.", "apply|-f|-", 2, "", "-:"},
 		{"overlap without nesting", admin, "kind: Customer\nid: x\nname: X\nofficial: [203.0.113.64/27]\ncontacts: [a@b.example]\n", "apply|-f|-", 2, "", `203.0.113.0/24 of customer "uni-a"`},
-		{"an unknown profile", admin, edge("iosxr"), "apply|-f|-", 2, "", `profile: there is no profile "iosxr"; write one of generic, junos-mx`},
-		{"an untested profile", admin, edge("iosxr-ncs5500"), "plan|-f|-", 2, "", `profile "iosxr-ncs5500" is untested`},
-		{"an untested profile that is accepted", admin, edge("iosxr-ncs5500"), "apply|-f|-|--accept-untested", 0, "1 changed", ""},
+		{"an unknown profile", admin, routerWithProfile("iosxr"), "apply|-f|-", 2, "", `profile: there is no profile "iosxr"; write one of generic, junos-mx`},
+		{"an untested profile", admin, routerWithProfile("iosxr-ncs5500"), "plan|-f|-", 2, "", `profile "iosxr-ncs5500" is untested`},
+		{"an untested profile that is accepted", admin, routerWithProfile("iosxr-ncs5500"), "apply|-f|-|--accept-untested", 0, "1 changed", ""},
 		{"the document records accept_untested", admin, "", "document|get|Router/edge1", 0, "accept_untested: true", ""},
 		{"a rule that the profile does not support", operator, "", "mitigation|preview|--target|203.0.113.17|--discard|--sample", 3, "refused (router_profile)", ""},
 		{
@@ -394,7 +394,7 @@ func TestCommands(t *testing.T) {
 
 // TestCommandsWithoutCluster checks the exit code and output of command lines that need no running
 // node.
-func TestWithoutCluster(t *testing.T) {
+func TestCommandsWithoutCluster(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "n.yaml")
 	if err := os.WriteFile(file, []byte("node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nfoo: 1\n"), 0o600); err != nil {
@@ -482,7 +482,7 @@ func TestWithoutCluster(t *testing.T) {
 
 // TestHandleSignalsCancelsThenExits checks that the first signal cancels the context, that a signal
 // within duplicateSignalWindow is ignored, and that a later one exits immediately.
-func TestObey(t *testing.T) {
+func TestHandleSignalsCancelsThenExits(t *testing.T) {
 	signals := make(chan os.Signal, 3)
 	for range 3 {
 		signals <- syscall.SIGTERM

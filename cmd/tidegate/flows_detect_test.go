@@ -11,9 +11,9 @@ import (
 
 // TestDetectionSetupAndFlagErrors checks that init --exporter writes a collector's settings and a
 // detector certificate, and that init and flows reject invalid detection flags with exit code 2.
-func TestDetectionSetup(t *testing.T) {
+func TestDetectionSetupAndFlagErrors(t *testing.T) {
 	dir := t.TempDir()
-	if code, _, stderr := offline(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1", "--member", "127.98.1.2", "--exporter", "127.0.0.0/24"); code != 0 {
+	if code, _, stderr := runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1", "--member", "127.98.1.2", "--exporter", "127.0.0.0/24"); code != 0 {
 		t.Fatalf("init: exit code %d, want 0: %s", code, stderr)
 	}
 	for file, want := range map[string]string{
@@ -55,7 +55,7 @@ func TestDetectionSetup(t *testing.T) {
 
 // TestCollectorNameIsStoredInDataDir checks that a collector keeps its generated name across
 // restarts, and that a collector with another data directory gets a different name.
-func TestCollectorNameFollowsItsData(t *testing.T) {
+func TestCollectorNameIsStoredInDataDir(t *testing.T) {
 	name := func(dir string) string {
 		got, err := loadOrCreateCollectorName(dir)
 		if err != nil || !isCollectorName(got) {
@@ -74,8 +74,8 @@ func TestCollectorNameFollowsItsData(t *testing.T) {
 // serves its queries over TLS.
 func TestCollectorAddedLaterAuthenticates(t *testing.T) {
 	dir := t.TempDir()
-	offline(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1")
-	_, stdout, stderr := offline(t, "--dir", dir, "--exporter", "127.0.0.0/24")
+	runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1")
+	_, stdout, stderr := runInit(t, "--dir", dir, "--exporter", "127.0.0.0/24")
 	options, _ := os.ReadFile(filepath.Join(dir, "flows.env"))
 	if !strings.Contains(stdout, "https://127.98.1.1:7490") || !strings.Contains(string(options), "--answer-tls") {
 		t.Errorf("init --exporter: want https://127.98.1.1:7490 on stdout and --answer-tls in flows.env\nstdout: %s\nstderr: %s\nflows.env: %s", stdout, stderr, options)

@@ -26,7 +26,7 @@ func helpText(t *testing.T, topic string) string {
 	return out.String()
 }
 
-func TestHelpOpensWithRealCommands(t *testing.T) {
+func TestTopLevelHelpListsOnlyRealCommands(t *testing.T) {
 	all := helpText(t, "all")
 	tasks := regexp.MustCompile(`(?m)^  ([a-z-]+(?: [a-z-]+)?)  `).FindAllStringSubmatch(helpText(t, ""), -1)
 	if len(tasks) < 12 {

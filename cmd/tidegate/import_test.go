@@ -11,7 +11,7 @@ import (
 // TestImportCommands runs a sequence of imports from tables and router backups against one node. It
 // checks which changes an import applies itself, and the warnings of plan and customer show about
 // unprotected subnets and the RPKI.
-func TestImport(t *testing.T) {
+func TestImportCommands(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
 	file := func(name, text string) string {

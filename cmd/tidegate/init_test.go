@@ -9,7 +9,7 @@ import (
 )
 
 // runInit runs tidegate init with args, without a terminal and without a server.
-func offline(t *testing.T, args ...string) (code int, stdout, stderr string) {
+func runInit(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	return (&shell{t: t}).run("", "", append([]string{"init"}, args...)...)
 }
@@ -46,7 +46,7 @@ func TestInitFlags(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
-			code, _, stderr := offline(t, append([]string{"--dir", filepath.Join(dir, "new")}, tt.args...)...)
+			code, _, stderr := runInit(t, append([]string{"--dir", filepath.Join(dir, "new")}, tt.args...)...)
 			if code != 2 || !strings.Contains(strings.Join(strings.Fields(stderr), " "), tt.says) {
 				t.Errorf("exit code %d, want 2 and %q:\n%s", code, tt.says, stderr)
 			}
@@ -58,20 +58,20 @@ func TestInitFlags(t *testing.T) {
 
 	t.Run("twice", func(t *testing.T) {
 		dir := t.TempDir()
-		if code, _, stderr := offline(t, with("--dir", dir)...); code != 0 {
+		if code, _, stderr := runInit(t, with("--dir", dir)...); code != 0 {
 			t.Fatalf("first init: exit code %d, want 0: %s", code, stderr)
 		}
 		before, err := os.ReadFile(filepath.Join(dir, "node.yaml"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if code, _, stderr := offline(t, with("--dir", dir)...); code != 2 || !strings.Contains(stderr, "node n1 exists") || !strings.Contains(stderr, "--member ADDRESS") {
+		if code, _, stderr := runInit(t, with("--dir", dir)...); code != 2 || !strings.Contains(stderr, "node n1 exists") || !strings.Contains(stderr, "--member ADDRESS") {
 			t.Errorf("second init: exit code %d, stderr %q; want 2 and an error that node n1 exists and suggests --member", code, stderr)
 		}
-		if code, _, stderr := offline(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" is not what`) {
+		if code, _, stderr := runInit(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" is not what`) {
 			t.Errorf("init with another AS: exit code %d, stderr %q; want 2 and an error about 65002", code, stderr)
 		}
-		if code, _, stderr := offline(t, "--dir", dir, "--member", "127.98.0.3", "--port", "8000"); code != 2 || !strings.Contains(stderr, "leave out --cluster and --port") {
+		if code, _, stderr := runInit(t, "--dir", dir, "--member", "127.98.0.3", "--port", "8000"); code != 2 || !strings.Contains(stderr, "leave out --cluster and --port") {
 			t.Errorf("init with another port: exit code %d, stderr %q; want 2 and advice to leave out --port", code, stderr)
 		}
 		if after, err := os.ReadFile(filepath.Join(dir, "node.yaml")); err != nil || string(after) != string(before) {

@@ -15,7 +15,7 @@ import (
 // TestCheckReadyToDeny checks that a denying filter is allowed only for a block whose links are
 // unused. A refusal must explain the cause, such as the customers that still send or the earliest
 // date.
-func TestMayDeny(t *testing.T) {
+func TestCheckReadyToDeny(t *testing.T) {
 	now := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
 	free := &pb.LinkBlock{Name: "lb-7", Filter: "counting", FilterSince: "2026-12-07", CleanSince: "2026-12-07", Links: &pb.LinkCounts{Clean: 7}}
 	rows := []struct {
@@ -35,7 +35,7 @@ func TestMayDeny(t *testing.T) {
 		{name: "--hits is not given", change: func(*pb.LinkBlock) {}, unread: true, want: "read the counters of the counting filter", denied: true},
 		{name: "unexplained packets", change: func(*pb.LinkBlock) {}, flags: filterFlags{hits: 9}, want: "9 packets are unexplained", denied: true},
 		{name: "flows of last month", change: func(*pb.LinkBlock) {}, judged: "2026-11-30", want: "as stated with --hits 0"},
-		{name: "--hits 0 suffices for links of unknown use", change: unclear, want: "as stated with --hits 0"},
+		{name: "--hits 0 suffices for links of unknown use", change: addUnknownLinks, want: "as stated with --hits 0"},
 		{name: "a denying filter is already recorded", change: func(b *pb.LinkBlock) { b.Filter, b.CleanSince = "denying", "" }, want: "a denying filter is recorded for this block since 2026-12-07"},
 		{name: "a denying filter is recorded and a customer sends", change: func(b *pb.LinkBlock) { b.Filter, b.HeldBack, b.HeldBackBy = "denying", 1, []string{"uni-a"} }, want: "cut off: uni-a", denied: true},
 		{name: "the filter has no date", change: func(b *pb.LinkBlock) { b.FilterSince = "" }, want: "has stood only since", denied: true},
@@ -58,11 +58,13 @@ func TestMayDeny(t *testing.T) {
 }
 
 // addUnknownLinks gives b two links whose use is unknown, as is the case for backup links.
-func unclear(b *pb.LinkBlock) { b.CleanSince, b.Links = "", &pb.LinkCounts{Clean: 5, Unknown: 2} }
+func addUnknownLinks(b *pb.LinkBlock) {
+	b.CleanSince, b.Links = "", &pb.LinkCounts{Clean: 5, Unknown: 2}
+}
 
 // TestLinksFilterFromCountingToDenying takes a link block from its first counting filter to a
 // recorded denying filter, and checks the output or the refusal of links filter at each step.
-func TestLinksFilter(t *testing.T) {
+func TestLinksFilterFromCountingToDenying(t *testing.T) {
 	s := newShell(t)
 	const blocks = "---\nkind: ProtectedBlock\nname: lb-7\npurpose: link-block\nprefixes: [203.0.113.0/29]\n" +
 		"---\nkind: ProtectedBlock\nname: lb-8\npurpose: link-block\nprefixes: [198.18.8.0/24]\n" +

@@ -22,24 +22,24 @@ import (
 
 // fakeLinkServer is a link service with one link. It records the last ListLinks, PlanLinks or
 // NotifyLinks request.
-type ledger struct {
+type fakeLinkServer struct {
 	pb.UnimplementedLinkServiceServer
-	asked proto.Message
+	lastRequest proto.Message
 }
 
-func (l *ledger) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
+func (l *fakeLinkServer) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
 	return &pb.GetLinkSummaryResponse{Links: &pb.LinkCounts{Sending: 1}, Judged: "2026-12-20"}, nil
 }
 
-func (l *ledger) ListLinks(_ context.Context, r *pb.ListLinksRequest) (*pb.ListLinksResponse, error) {
+func (l *fakeLinkServer) ListLinks(_ context.Context, r *pb.ListLinksRequest) (*pb.ListLinksResponse, error) {
 	if r.GetCustomer() == "nobody" {
 		return &pb.ListLinksResponse{}, nil
 	}
-	l.asked = r
+	l.lastRequest = r
 	return &pb.ListLinksResponse{Links: []*pb.LinkRecord{{Prefix: "203.0.113.4/30", Customer: "uni-a", Use: pb.LinkUse_LINK_USE_SENDING}}, Total: 1}, nil
 }
 
-func (l *ledger) GetLink(_ context.Context, r *pb.GetLinkRequest) (*pb.GetLinkResponse, error) {
+func (l *fakeLinkServer) GetLink(_ context.Context, r *pb.GetLinkRequest) (*pb.GetLinkResponse, error) {
 	if r.GetLink() != "203.0.113.4/30" {
 		return nil, status.Error(codes.NotFound, "there is no such link")
 	}
@@ -48,18 +48,18 @@ func (l *ledger) GetLink(_ context.Context, r *pb.GetLinkRequest) (*pb.GetLinkRe
 	}, nil
 }
 
-func (l *ledger) PlanLinks(_ context.Context, r *pb.PlanLinksRequest) (*pb.PlanLinksResponse, error) {
-	l.asked = r
+func (l *fakeLinkServer) PlanLinks(_ context.Context, r *pb.PlanLinksRequest) (*pb.PlanLinksResponse, error) {
+	l.lastRequest = r
 	return &pb.PlanLinksResponse{Text: "the plan is recorded", Write: &pb.WriteInfo{Index: 7}}, nil
 }
 
-func (l *ledger) NotifyLinks(_ context.Context, r *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
-	l.asked = r
+func (l *fakeLinkServer) NotifyLinks(_ context.Context, r *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
+	l.lastRequest = r
 	return &pb.NotifyLinksResponse{Letters: []*pb.LinkLetter{{Customer: "uni-a", Kind: "first", To: []string{"noc@uni-a.example"}, Subject: "S", Text: "T"}}}, nil
 }
 
 // serveLinks serves l, and returns a shell for it and the directory of an operator's certificate.
-func serveLinks(t *testing.T, l *ledger) (*shell, string) {
+func serveLinks(t *testing.T, l *fakeLinkServer) (*shell, string) {
 	t.Helper()
 	ca, err := pki.NewCA("lab")
 	if err != nil {
@@ -96,9 +96,9 @@ func serveLinks(t *testing.T, l *ledger) (*shell, string) {
 
 // TestLinksCommandsSendExpectedRequests checks the request, the exit code and the output of the
 // links commands against a fake server.
-func TestLinks(t *testing.T) {
+func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 	t.Parallel()
-	l := &ledger{}
+	l := &fakeLinkServer{}
 	s, dir := serveLinks(t, l)
 	for _, row := range []struct {
 		name, args string // split at |
@@ -137,12 +137,12 @@ func TestLinks(t *testing.T) {
 		}},
 		{"notify --send without a reason", "notify|--send", 2, "--reason is missing", nil},
 	} {
-		l.asked = nil
+		l.lastRequest = nil
 		code, stdout, stderr := s.run(dir, "", append([]string{"links"}, strings.Split(row.args, "|")...)...)
 		if code != row.code || !strings.Contains(stdout+stderr, row.out) {
 			t.Errorf("%s: exit code %d, want %d, and %q in\n%s%s", row.name, code, row.code, row.out, stdout, stderr)
 		}
-		if diff := cmp.Diff(row.asked, l.asked, protocmp.Transform()); row.asked != nil && diff != "" {
+		if diff := cmp.Diff(row.asked, l.lastRequest, protocmp.Transform()); row.asked != nil && diff != "" {
 			t.Errorf("%s: request (-want +got):\n%s", row.name, diff)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // TestDefaultToLocalNode checks that a user who can read the local node's files connects to that
 // node by default, with its admin certificate. A server or TLS directory that the user gives takes
 // precedence.
-func TestOwnNode(t *testing.T) {
+func TestDefaultToLocalNode(t *testing.T) {
 	const text = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"
 	const cluster = text + "api: 0.0.0.0:7400\ntls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}\n" + `cluster:
   name: lab
@@ -23,24 +23,24 @@ func TestOwnNode(t *testing.T) {
     - {id: n2, raft: "192.0.2.2:7500", api: "192.0.2.2:7400"}
     - {id: n1, raft: "192.0.2.1:7500", api: "192.0.2.1:7400"}
 `
-	type called struct {
+	type target struct {
 		Servers []string
 		TLSDir  string // relative to the node's directory, or as given
 	}
 	for _, tt := range []struct {
 		name, file, admin string // admin is the directory of the admin key
-		given, want       called
+		given, want       target
 	}{
-		{"made by init", cluster, "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
-		{"a node with its own CA", text, "data/pki/admin", called{}, called{[]string{"127.0.0.1:7400"}, "data/pki/admin"}},
-		{"a wildcard listen address", text + "api: 0.0.0.0:7444\n", "data/pki/admin", called{}, called{[]string{"127.0.0.1:7444"}, "data/pki/admin"}},
-		{"another server", cluster, "admin", called{Servers: []string{"a:1"}}, called{[]string{"a:1"}, "admin"}},
-		{"another certificate", cluster, "admin", called{TLSDir: "alice"}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "alice"}},
-		{"another server and certificate", cluster, "admin", called{[]string{"a:1"}, "alice"}, called{[]string{"a:1"}, "alice"}},
-		{"an unknown key", cluster + "alrets: {}\n", "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
-		{"a syntax error", "alerts: {mail: [\n" + cluster + "log:\n\tx\n", "admin", called{}, called{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
-		{"no certificate to read", cluster, "elsewhere", called{}, called{}},
-		{"no file to read", "", "admin", called{}, called{}},
+		{"made by init", cluster, "admin", target{}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
+		{"a node with its own CA", text, "data/pki/admin", target{}, target{[]string{"127.0.0.1:7400"}, "data/pki/admin"}},
+		{"a wildcard listen address", text + "api: 0.0.0.0:7444\n", "data/pki/admin", target{}, target{[]string{"127.0.0.1:7444"}, "data/pki/admin"}},
+		{"another server", cluster, "admin", target{Servers: []string{"a:1"}}, target{[]string{"a:1"}, "admin"}},
+		{"another certificate", cluster, "admin", target{TLSDir: "alice"}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "alice"}},
+		{"another server and certificate", cluster, "admin", target{[]string{"a:1"}, "alice"}, target{[]string{"a:1"}, "alice"}},
+		{"an unknown key", cluster + "alrets: {}\n", "admin", target{}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
+		{"a syntax error", "alerts: {mail: [\n" + cluster + "log:\n\tx\n", "admin", target{}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
+		{"no certificate to read", cluster, "elsewhere", target{}, target{}},
+		{"no file to read", "", "admin", target{}, target{}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -55,7 +55,7 @@ func TestOwnNode(t *testing.T) {
 			}
 			a := &app{systemNodeDir: dir, servers: tt.given.Servers, tlsDir: tt.given.TLSDir}
 			a.defaultToLocalNode()
-			got := called{a.servers, a.tlsDir}
+			got := target{a.servers, a.tlsDir}
 			if rel, err := filepath.Rel(dir, a.tlsDir); err == nil {
 				got.TLSDir = rel
 			}

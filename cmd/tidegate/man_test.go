@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestMan(t *testing.T) {
+func TestManWritesManualPages(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, errs := (&shell{t: t}).run("", "", "man", dir); code != 0 {
 		t.Fatalf("man: exit code %d, want 0: %s", code, errs)

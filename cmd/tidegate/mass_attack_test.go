@@ -16,19 +16,19 @@ import (
 
 // manyAttacksCase describes simultaneous attacks that must all be mitigated. Each detector reports
 // each vector on each target.
-type manyRow struct {
+type manyAttacksCase struct {
 	name, inventory string
 	vectors         []string
 	detectors       []string
 	targets         []string
 	// If set, this detector then reports the end of the first vector on each target.
-	ends string
+	endingDetector string
 }
 
 // TestPropertyVariedAttacksAreAllMitigated checks that the default policies and safeguards mitigate
 // every attack while the routers have capacity. The cases cover many customers, several vectors,
 // IPv6, more attacks than a customer's quota, and two detectors of which one reports the end.
-func TestPropertyManyAttacks(t *testing.T) {
+func TestPropertyVariedAttacksAreAllMitigated(t *testing.T) {
 	var customers strings.Builder
 	var each, hosts, hosts6, subnets []string
 	for i := range 1000 {
@@ -42,7 +42,7 @@ func TestPropertyManyAttacks(t *testing.T) {
 	}
 	const dns, udp, memcached, carpet = "dns_amplification", "udp_flood", "memcached_amplification", "carpet_bombing"
 	one := "---\nkind: Customer\nid: campus\nofficial: [10.0.0.0/16, '2001:db8:1::/48']\n"
-	for _, row := range []manyRow{
+	for _, row := range []manyAttacksCase{
 		{"1,000 customers", customers.String(), []string{dns}, []string{"a"}, each, ""},
 		{"1,000 customers, discards", customers.String(), []string{memcached}, []string{"a"}, each, ""},
 		{"IPv6 hosts", one, []string{carpet}, []string{"a"}, hosts6, ""},
@@ -55,7 +55,7 @@ func TestPropertyManyAttacks(t *testing.T) {
 	}
 }
 
-func (row manyRow) run(t *testing.T) {
+func (row manyAttacksCase) run(t *testing.T) {
 	docs, err := manifest.Parse("many.yaml", []byte(defaultPolicies+massRouter+row.inventory))
 	if err != nil {
 		t.Fatal(err)
@@ -79,8 +79,8 @@ func (row manyRow) run(t *testing.T) {
 		}
 	}
 	for _, target := range row.targets {
-		if row.ends != "" {
-			r.Judge(row.ends, &pb.Signal{AttackId: row.vectors[0] + target, Seq: 2, Kind: pb.SignalKind_SIGNAL_KIND_END}, nil)
+		if row.endingDetector != "" {
+			r.Judge(row.endingDetector, &pb.Signal{AttackId: row.vectors[0] + target, Seq: 2, Kind: pb.SignalKind_SIGNAL_KIND_END}, nil)
 		}
 	}
 	covered := map[string][]netip.Prefix{} // active targets, keyed by vector
@@ -127,7 +127,7 @@ official: [10.0.0.0/16]
 // TestPropertyMassAttacksAreAggregated checks that the default policies and safeguards mitigate
 // many single-host attacks that one detector reports within a minute. When rules run short, hosts
 // must be aggregated into prefixes that keep the match of their vector.
-func TestPropertyMassAttacks(t *testing.T) {
+func TestPropertyMassAttacksAreAggregated(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		signal     *pb.Signal

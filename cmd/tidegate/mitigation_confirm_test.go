@@ -9,11 +9,11 @@ import (
 
 // TestPromptYesNo checks that only "y" or "yes" confirms. Any other input, the end of the input and
 // a cancelled context decline.
-func TestSaysYes(t *testing.T) {
-	over, end := context.WithCancel(t.Context())
-	end()
-	silent, typist := io.Pipe()
-	defer typist.Close() // unblocks the pending read
+func TestPromptYesNo(t *testing.T) {
+	cancelled, cancel := context.WithCancel(t.Context())
+	cancel()
+	silent, writer := io.Pipe()
+	defer writer.Close() // unblocks the pending read
 	for _, row := range []struct {
 		name string
 		ctx  context.Context
@@ -26,7 +26,7 @@ func TestSaysYes(t *testing.T) {
 		{"return", t.Context(), strings.NewReader("\n"), false},
 		{"something else", t.Context(), strings.NewReader("yesterday\n"), false},
 		{"the end of the input", t.Context(), strings.NewReader(""), false},
-		{"interrupted", over, silent, false},
+		{"interrupted", cancelled, silent, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			var out strings.Builder

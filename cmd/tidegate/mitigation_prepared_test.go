@@ -15,7 +15,7 @@ import (
 // TestPreparedRuleListPreviewAndStart checks that attack list, mitigation preview and mitigation
 // start show the same numbers for a prepared rule. The started mitigation must cover all targets,
 // and the rule must not be offered again.
-func TestPreparedRule(t *testing.T) {
+func TestPreparedRuleListPreviewAndStart(t *testing.T) {
 	s := newShell(t)
 	run := func(stdin, line string) string {
 		t.Helper()

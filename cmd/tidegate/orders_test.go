@@ -8,7 +8,7 @@ import (
 // TestManualMitigationCommands runs a sequence of commands that an operator might type during an
 // attack, and checks the exit code and output of each. In args, "=" represents a space within an
 // argument.
-func TestOrders(t *testing.T) {
+func TestManualMitigationCommands(t *testing.T) {
 	s := newShell(t)
 	admin, operator := s.pki.Admin, s.pki.Operator
 	const host = "203.0.113.17"

@@ -14,7 +14,7 @@ import (
 
 // TestListsSpanningPagesAreComplete checks that a list longer than one page is printed completely,
 // both as YAML and as a table with a single header.
-func TestLongLists(t *testing.T) {
+func TestListsSpanningPagesAreComplete(t *testing.T) {
 	s := newShell(t)
 	admin := s.pki.Admin
 	var b strings.Builder
@@ -38,7 +38,7 @@ func TestLongLists(t *testing.T) {
 
 // TestLargePlanRaisesDefaultTimeout checks that plan raises the timeout to api.PartsTimeout for
 // large documents, unless --timeout is given.
-func TestTimeoutOfALargeNetwork(t *testing.T) {
+func TestLargePlanRaisesDefaultTimeout(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "long.yaml")
 	text := "kind: ProtectedBlock\nname: b\npurpose: infrastructure\nprefixes: [192.0.2.0/24]\nnote: " + strings.Repeat("x", 600<<10)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -48,7 +48,7 @@ func TestRevokeCommand(t *testing.T) {
 	}
 }
 
-func TestCAOfPackagedNode(t *testing.T) {
+func TestReadCAFallsBackToLocalNode(t *testing.T) {
 	a, dir := &app{systemNodeDir: t.TempDir()}, ""
 	want := filepath.Join(a.systemNodeDir, "pki")
 	err := pki.Provide(want, "lab")

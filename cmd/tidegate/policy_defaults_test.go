@@ -19,7 +19,7 @@ import (
 // TestDefaultPoliciesApplyAndPassTheirCases uses the default policies as the manual describes. It
 // applies them to an empty node, and runs their cases with policy test, as users do in their own
 // CI.
-func TestDefaultPolicies(t *testing.T) {
+func TestDefaultPoliciesApplyAndPassTheirCases(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
 	file := func(name string, args ...string) string {
@@ -69,13 +69,13 @@ func TestDefaultPolicies(t *testing.T) {
 // TestDefaultPoliciesCoverEveryVector checks that each vector has a default policy, and test cases
 // for IPv4 and IPv6. Each policy must also have a comment above it and a negative priority, and
 // must be bounded unless it only observes.
-func TestDefaultPoliciesAreWhole(t *testing.T) {
+func TestDefaultPoliciesCoverEveryVector(t *testing.T) {
 	docs, err := manifest.Parse("policies.yaml", []byte(defaultPolicies))
 	if err != nil {
 		t.Fatal(err)
 	}
 	lines := strings.Split(defaultPolicies, "\n")
-	taken := map[string]bool{}
+	hasPolicy := map[string]bool{}
 	for _, d := range docs {
 		p := d.Proto.GetPolicy()
 		if above := lines[manifest.Locate(docs, &pb.FieldViolation{Document: d.Ref()}).Line-2]; !strings.HasPrefix(above, "# ") {
@@ -85,7 +85,7 @@ func TestDefaultPoliciesAreWhole(t *testing.T) {
 			t.Errorf("policy %s has priority %d, want the name prefix default- and a negative priority, so that a site's policies come first", p.GetName(), p.GetPriority())
 		}
 		for _, v := range p.GetVectors() {
-			taken[v] = true
+			hasPolicy[v] = true
 		}
 		if p.GetMode() == "observe" {
 			continue
@@ -98,21 +98,21 @@ func TestDefaultPoliciesAreWhole(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	said := map[string]bool{}
+	hasCase := map[string]bool{}
 	for _, c := range list {
 		if c.Expects.Verdict != "mitigated" || len(c.Expects.Rules) == 0 {
 			continue
 		}
 		s := c.Steps[len(c.Steps)-1].Signal
-		said[s.GetVector()+family(s.GetTargets()[0])] = true
+		hasCase[s.GetVector()+familySuffix(s.GetTargets()[0])] = true
 	}
 	var missing []string
 	for _, v := range attack.Vectors() {
-		if !taken[string(v.Name)] {
+		if !hasPolicy[string(v.Name)] {
 			missing = append(missing, "a policy for "+string(v.Name))
 		}
 		for _, f := range []string{" in IPv4", " in IPv6"} {
-			if !said[string(v.Name)+f] {
+			if !hasCase[string(v.Name)+f] {
 				missing = append(missing, "a case of "+string(v.Name)+f)
 			}
 		}
@@ -122,7 +122,7 @@ func TestDefaultPoliciesAreWhole(t *testing.T) {
 	}
 }
 
-func family(target string) string {
+func familySuffix(target string) string {
 	if strings.Contains(target, ":") {
 		return " in IPv6"
 	}

@@ -7,7 +7,7 @@ import (
 
 // TestPolicyErrorsShowPositionAndFix checks that apply rejects an invalid policy with the position
 // of the mistake and advice on what to write instead.
-func TestPolicyMistakes(t *testing.T) {
+func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 	s := newShell(t)
 	for _, r := range []struct{ name, text, want string }{
 		{"a misspelt vector", "vectors: [udpflood]\naction: {discard: true}", `-:3:11: vectors[0]: there is no vector "udpflood"; write udp_flood`},

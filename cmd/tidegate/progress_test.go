@@ -10,7 +10,7 @@ import (
 
 // TestProgressTickerShowsOnlySlowOperations checks that the ticker prints nothing in the first
 // second, and erases its line when it stops.
-func TestProgress(t *testing.T) {
+func TestProgressTickerShowsOnlySlowOperations(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		took time.Duration

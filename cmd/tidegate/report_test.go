@@ -11,7 +11,7 @@ import (
 // TestReportCommandContentsAndPermissions checks that the file name selects the report's format,
 // that the report shows the rate of the whole mitigation, and that it lists an attacked link. It
 // also checks what customers and detectors may read.
-func TestReport(t *testing.T) {
+func TestReportCommandContentsAndPermissions(t *testing.T) {
 	s, dir := newShell(t), t.TempDir()
 	must := func(who string, want int, args string) string {
 		t.Helper()

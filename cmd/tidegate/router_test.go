@@ -9,7 +9,7 @@ import (
 
 // routerDocuments defines a FlowSpec router, an RTBH router, a route reflector, a router with an
 // upstream provider, and a customer.
-const twoRouters = `
+const routerDocuments = `
 {kind: Router, name: edge1, address: 198.51.100.7, asn: 64501, group: edge, validation: disabled-by-import-policy, profile: frr, max_prefix: 100}
 ---
 {kind: Router, name: holes, address: 198.51.100.8, asn: 64501, group: edge, carries: rtbh, profile: frr, max_prefix: 100, discard_ipv4: 192.0.2.1}
@@ -27,7 +27,7 @@ const twoRouters = `
 // that cannot work must be rejected.
 func TestRouterSetupFlags(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "routers.yaml")
-	if err := os.WriteFile(file, []byte(twoRouters), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(routerDocuments), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {

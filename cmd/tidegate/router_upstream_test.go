@@ -71,7 +71,7 @@ func TestAddUpstreams(t *testing.T) {
 
 // TestAddUpstreamsRejectsBadDocuments checks that the error names the missing kind of document, or
 // the invalid document and value.
-func TestAddUpstreamsRefusals(t *testing.T) {
+func TestAddUpstreamsRejectsBadDocuments(t *testing.T) {
 	all := upstreamDocuments()
 	bad := &pb.Document{Document: &pb.Document_Upstream{Upstream: &pb.Upstream{Name: "bad", Tag: "9001", Routers: []*pb.UpstreamRouter{{Router: "edge1"}}}}}
 	space := &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "uni-c", Official: []string{"203.0.113"}}}}
@@ -106,7 +106,7 @@ const upstreamFiles = `
 
 // TestRouterSetupUpstreamFromFiles checks the configuration that router setup prints for an
 // upstream router from files, without a cluster.
-func TestRouterSetupUpstream(t *testing.T) {
+func TestRouterSetupUpstreamFromFiles(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.yaml")
 	if err := os.WriteFile(file, []byte(upstreamFiles), 0o600); err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestRouterSetupUpstream(t *testing.T) {
 // TestRouterSetupRejectsInvalidUpstream checks that router setup prints no configuration for
 // documents that a cluster would reject, or if the nodes' sessions with the upstream router would
 // be eBGP.
-func TestRouterSetupUpstreamRefused(t *testing.T) {
+func TestRouterSetupRejectsInvalidUpstream(t *testing.T) {
 	for _, tt := range []struct{ name, tag, asn, want string }{
 		{"a well-known tag", "65535:666", "64500", "all.yaml:4:65: tag: 65535:666"},
 		{"nodes in another AS", "64500:9001", "64499", "put the nodes into AS 64500"},
@@ -144,7 +144,7 @@ func TestRouterSetupUpstreamRefused(t *testing.T) {
 
 // TestRouterSetupUpstreamFromCluster checks that router setup reads an upstream router's documents
 // from the cluster, and fails while the Upstream document is missing.
-func TestRouterSetupUpstreamCluster(t *testing.T) {
+func TestRouterSetupUpstreamFromCluster(t *testing.T) {
 	s := newShell(t)
 	setup := func() (int, string) {
 		code, stdout, stderr := s.run(s.pki.Admin, "", "router", "setup", "edge1", "--format", "bird", "--asn", "64500")
@@ -167,7 +167,7 @@ func TestRouterSetupUpstreamCluster(t *testing.T) {
 
 // twoCircuitDocuments defines two transit circuits to one provider, each of which can be full
 // independently.
-const twoLinks = `
+const twoCircuitDocuments = `
 {kind: Router, name: edge1-transit, address: 127.0.0.31, asn: 65001, carries: upstream, max_prefix: 100, discard_ipv4: 192.0.2.1, discard_ipv6: "100::1"}
 ---
 {kind: Router, name: edge2-transit, address: 127.0.0.32, asn: 65001, carries: upstream, max_prefix: 100, discard_ipv4: 192.0.2.1, discard_ipv6: "100::1"}
@@ -181,9 +181,9 @@ const twoLinks = `
 
 // TestPlanAcceptsTwoUpstreamsOfOneProvider checks that a provider may have one Upstream document
 // per circuit, and that plan prints no caution about it.
-func TestTwoLinks(t *testing.T) {
+func TestPlanAcceptsTwoUpstreamsOfOneProvider(t *testing.T) {
 	s := newShell(t)
-	code, stdout, stderr := s.run(s.pki.Admin, twoLinks, "plan", "-f", "-")
+	code, stdout, stderr := s.run(s.pki.Admin, twoCircuitDocuments, "plan", "-f", "-")
 	if text := strings.ToLower(stdout + stderr); code != 0 || !strings.Contains(text, "add    upstream west") || strings.Contains(text, "caution") {
 		t.Errorf("plan: exit code %d, want 0, upstream west added and no caution: %s", code, text)
 	}
@@ -191,7 +191,7 @@ func TestTwoLinks(t *testing.T) {
 
 // TestSessionSourceAddress checks that each kind of session uses the node's address for that kind.
 // An older node has no upstream address, and uses its RTBH address instead.
-func TestSourceOf(t *testing.T) {
+func TestSessionSourceAddress(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		node    *pb.Node

@@ -8,7 +8,7 @@ import (
 
 // TestRulesShowsRateLimitOfEveryMitigation checks that the rules command shows every shared rate
 // limit, even with more mitigations than newMitigationLookup fetches one by one.
-func TestRulesNameEveryLimit(t *testing.T) {
+func TestRulesShowsRateLimitOfEveryMitigation(t *testing.T) {
 	s := newShell(t)
 	if code, _, stderr := s.run(s.pki.Admin, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1000", 1), "apply", "-f", "-"); code != 0 {
 		t.Fatalf("apply: exit code %d, want 0: %s", code, stderr)

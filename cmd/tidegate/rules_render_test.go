@@ -11,7 +11,7 @@ import (
 
 // TestParseRenderItem checks that a FlowSpec rule is parsed from its text and rejected if its key
 // does not match, and that an RTBH or upstream route is decoded from its key.
-func TestRenderItem(t *testing.T) {
+func TestParseRenderItem(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		rule, key string
@@ -44,7 +44,7 @@ func TestRenderItem(t *testing.T) {
 
 // TestCommonAddress checks that commonAddress returns the zero address unless all routers have the
 // same discard next hop.
-func TestAgreed(t *testing.T) {
+func TestCommonAddress(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	for _, c := range []struct {
 		name string

@@ -20,8 +20,8 @@ func TestSpeakerCommands(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	left := filepath.Join(dir, "left.sock")
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: left, Net: "unix"})
+	staleSocket := filepath.Join(dir, "left.sock")
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: staleSocket, Net: "unix"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestSpeakerCommands(t *testing.T) {
 		{"both --socket and --config", "speaker|status|--socket|x|--config|y", 2, "", "config socket"},
 		{"no such file", "speaker|status|--config|" + file + "x", 2, "", "there is no such file"},
 		{"no such socket", "speaker|withdraw-all|--reason|x|--socket|" + dir + "/no.sock", 5, "", "unavailable: there is no such socket"},
-		{"a node that does not run", "speaker|withdraw-all|--reason|x|--socket|" + left, 5, "", "so the node does not run: it has no BGP session and announces nothing"},
+		{"a node that does not run", "speaker|withdraw-all|--reason|x|--socket|" + staleSocket, 5, "", "so the node does not run: it has no BGP session and announces nothing"},
 		{"a file that is not a socket", "speaker|withdraw-all|--reason|x|--socket|" + file, 2, "", "not a speaker's socket"},
 		{"a zero timeout", "speaker|status|--timeout|0s|--socket|" + s.socket, 2, "", "--timeout 0s leaves no time"},
 		{"withdraw-all without a reason", "speaker|withdraw-all|--config|" + file, 2, "", "--reason is missing"},
@@ -82,7 +82,7 @@ func TestSpeakerCommands(t *testing.T) {
 	}
 }
 
-func TestQuoted(t *testing.T) {
+func TestShellQuote(t *testing.T) {
 	for text, want := range map[string]string{
 		"ticket-4711": "ticket-4711", "": "''", "two words": "'two words'", "it's": `'it'\''s'`, "$(reboot)": "'$(reboot)'", "ä": "'ä'",
 	} {

@@ -8,7 +8,7 @@ import (
 // TestAmbiguousInputIsExplained checks the handling of ambiguous matches, rates and times. Most are
 // accepted, so that scripts keep working, with a warning about how they were interpreted. The rest
 // are rejected with the unambiguous spelling.
-func TestTypedInput(t *testing.T) {
+func TestAmbiguousInputIsExplained(t *testing.T) {
 	s := newShell(t)
 	documents := strings.Replace(inventory, "noc@uni-a.example", `"NOC <noc@uni-a.example>"`, 1) +
 		"---\n{kind: Profile, name: small, base: gobgp, without: [frag, 'sport:range']}\n"

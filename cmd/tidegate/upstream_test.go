@@ -7,7 +7,7 @@ import (
 
 // upstreamInventory defines a provider that accepts blackhole routes, and the router that forwards
 // them to it.
-const transit = `---
+const upstreamInventory = `---
 kind: Router
 name: edge1-transit
 address: 127.0.0.2
@@ -30,7 +30,7 @@ max_routes: 50
 
 // TestUpstreamLoadAndBlackholeCommands reports that a transit circuit is full, checks that upstream
 // list shows it, and asks the provider to blackhole an address.
-func TestUpstream(t *testing.T) {
+func TestUpstreamLoadAndBlackholeCommands(t *testing.T) {
 	s := newShell(t)
 	admin, operator := s.pki.Admin, s.pki.Operator
 	for _, r := range []struct {
@@ -40,7 +40,7 @@ func TestUpstream(t *testing.T) {
 		stdout, stderr   string
 	}{
 		{"list without upstreams", operator, "", "upstream list", 0, "No upstreams.", ""},
-		{"apply", admin, inventory + transit, "apply -f -", 0, "5 documents added", ""},
+		{"apply", admin, inventory + upstreamInventory, "apply -f -", 0, "5 documents added", ""},
 		{"list before any load is reported", operator, "", "upstream list", 0, "the load of its transit circuits is not reported, so no policy asks it", ""},
 		{"load without a unit", operator, "", "upstream load transit-a 97", 2, "", `"97" has no unit`},
 		{"load without a rate", operator, "", "upstream load transit-a", 2, "", "RATE is missing"},

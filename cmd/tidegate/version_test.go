@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestVersion(t *testing.T) {
+func TestVersionOf(t *testing.T) {
 	commit := debug.BuildSetting{Key: "vcs.revision", Value: "43d801412ab3f20c1d7b6a5e9c8d7f6a5b4c3d2e"}
 	for _, tt := range []struct {
 		name string

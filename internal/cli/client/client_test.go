@@ -35,7 +35,7 @@ func withDetails(t *testing.T, c codes.Code, text string, details ...protoadapt.
 	return st.Err()
 }
 
-func TestExitOf(t *testing.T) {
+func TestExitCodeFor(t *testing.T) {
 	verdict := func(k pb.VerdictKind, fields ...*pb.FieldViolation) error {
 		return Judge(&pb.Verdict{Kind: k, Code: "c", Text: "t", Violations: fields})
 	}
@@ -117,7 +117,7 @@ func TestExplain(t *testing.T) {
 
 // TestExplainReadOmitsWriteWarning checks that the timeout of a read does not warn, as Explain
 // does, that a write may have been applied.
-func TestExplainReadLeavesNothingInDoubt(t *testing.T) {
+func TestExplainReadOmitsWriteWarning(t *testing.T) {
 	err := status.Error(codes.DeadlineExceeded, "too slow")
 	if got, want := ExplainRead(err).Text, "no answer in time: too slow"; got != want {
 		t.Errorf("ExplainRead(%v) = %q, want %q", err, got, want)
@@ -144,24 +144,24 @@ func TestLocate(t *testing.T) {
 }
 
 // fakeClusterServer responds to Status with its own name as the leader, or with err.
-type answerer struct {
+type fakeClusterServer struct {
 	pb.UnimplementedClusterServiceServer
-	name  string
-	err   error
-	hangs bool   // accept calls, but block until they are cancelled
-	long  string // returned as the cluster name, to control the size of the response
+	name    string
+	err     error
+	hangs   bool   // accept calls, but block until they are cancelled
+	payload string // returned as the cluster name, to control the size of the response
 }
 
-func (a *answerer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+func (a *fakeClusterServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if a.hangs {
 		<-ctx.Done() // The deadline may expire here before it does at the client.
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
-	return &pb.StatusResponse{Leader: a.name, Cluster: a.long}, a.err
+	return &pb.StatusResponse{Leader: a.name, Cluster: a.payload}, a.err
 }
 
 // newCAAndClientDir returns a new CA and a directory with a viewer's certificate from it.
-func lab(t *testing.T) (*pki.CA, string) {
+func newCAAndClientDir(t *testing.T) (*pki.CA, string) {
 	t.Helper()
 	ca, err := pki.NewCA("demo")
 	if err != nil {
@@ -178,7 +178,7 @@ func lab(t *testing.T) (*pki.CA, string) {
 	return ca, dir
 }
 
-func serve(t *testing.T, ca *pki.CA, a *answerer) string {
+func serve(t *testing.T, ca *pki.CA, a *fakeClusterServer) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -189,7 +189,7 @@ func serve(t *testing.T, ca *pki.CA, a *answerer) string {
 }
 
 // serveOn serves a on l until the test ends, with a certificate for host.
-func serveOn(t *testing.T, ca *pki.CA, a *answerer, l net.Listener, host string) {
+func serveOn(t *testing.T, ca *pki.CA, a *fakeClusterServer, l net.Listener, host string) {
 	t.Helper()
 	b, err := ca.Issue(auth.Member, a.name, host)
 	if err != nil {
@@ -214,7 +214,7 @@ func serveOn(t *testing.T, ca *pki.CA, a *answerer, l net.Listener, host string)
 }
 
 // unusedAddress returns a loopback address with no listener.
-func nobody(t *testing.T) string {
+func unusedAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -224,12 +224,12 @@ func nobody(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func TestServersInOrder(t *testing.T) {
-	ca, dir := lab(t)
-	first := serve(t, ca, &answerer{name: "n1"})
-	second := serve(t, ca, &answerer{name: "n2"})
-	leaderless := serve(t, ca, &answerer{name: "n3", err: status.Error(codes.Unavailable, "there is no leader")})
-	refusing := serve(t, ca, &answerer{name: "n4", err: status.Error(codes.FailedPrecondition, "no")})
+func TestClientTriesServersInOrder(t *testing.T) {
+	ca, dir := newCAAndClientDir(t)
+	first := serve(t, ca, &fakeClusterServer{name: "n1"})
+	second := serve(t, ca, &fakeClusterServer{name: "n2"})
+	leaderless := serve(t, ca, &fakeClusterServer{name: "n3", err: status.Error(codes.Unavailable, "there is no leader")})
+	refusing := serve(t, ca, &fakeClusterServer{name: "n4", err: status.Error(codes.FailedPrecondition, "no")})
 	rows := []struct {
 		name    string
 		servers []string
@@ -237,10 +237,10 @@ func TestServersInOrder(t *testing.T) {
 		code    codes.Code
 	}{
 		{"the first answers", []string{first, second}, "n1", codes.OK},
-		{"the first is down", []string{nobody(t), second}, "n2", codes.OK},
+		{"the first is down", []string{unusedAddress(t), second}, "n2", codes.OK},
 		{"the first is unavailable", []string{leaderless, second}, "n2", codes.OK},
 		{"a refusal is not retried", []string{refusing, first}, "", codes.FailedPrecondition},
-		{"none is available", []string{nobody(t), leaderless}, "", codes.Unavailable},
+		{"none is available", []string{unusedAddress(t), leaderless}, "", codes.Unavailable},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -259,9 +259,9 @@ func TestServersInOrder(t *testing.T) {
 
 // TestClientFailsOverFromHungServer checks that a server that hangs uses only its share of the
 // deadline, so that the next server can still respond.
-func TestServerThatHangs(t *testing.T) {
-	ca, dir := lab(t)
-	c, err := New(Config{Servers: []string{serve(t, ca, &answerer{name: "n1", hangs: true}), serve(t, ca, &answerer{name: "n2"})}, TLSDir: dir})
+func TestClientFailsOverFromHungServer(t *testing.T) {
+	ca, dir := newCAAndClientDir(t)
+	c, err := New(Config{Servers: []string{serve(t, ca, &fakeClusterServer{name: "n1", hangs: true}), serve(t, ca, &fakeClusterServer{name: "n2"})}, TLSDir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestServerThatHangs(t *testing.T) {
 
 // TestTryServersRetriesUntilCancelled checks that tryServers retries after Unavailable until a call
 // succeeds, and returns the last error if the context is cancelled.
-func TestPatience(t *testing.T) {
+func TestTryServersRetriesUntilCancelled(t *testing.T) {
 	calls := 0
 	p := &serverPool{conns: []*grpc.ClientConn{nil}, servers: []string{"127.0.0.1:7400"}, retryFor: time.Minute}
 	err := p.tryServers(t.Context(), func(*grpc.ClientConn) error {
@@ -297,8 +297,8 @@ func TestPatience(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
-	_, dir := lab(t)
+func TestNewRejectsIncompleteConfig(t *testing.T) {
+	_, dir := newCAAndClientDir(t)
 	rows := []struct {
 		name string
 		cfg  Config

@@ -9,7 +9,7 @@ import (
 // TestPeerRejectionMatchesAuth checks that describeCertificateError recognises the error text with
 // which package auth rejects a certificate. It fails if that text is reworded.
 func TestPeerRejectionMatchesAuth(t *testing.T) {
-	_, dir := lab(t)
+	_, dir := newCAAndClientDir(t)
 	cfg, _, err := loadTLS(dir)
 	if err != nil {
 		t.Fatal(err)

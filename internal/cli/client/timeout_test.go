@@ -26,7 +26,7 @@ func (c slowConn) Read(b []byte) (int, error) {
 
 // Backup sends six parts, one every ten seconds. It then ends the stream, or blocks if a.hangs is
 // set.
-func (a *answerer) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
+func (a *fakeClusterServer) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
 	for range 6 {
 		time.Sleep(10 * time.Second)
 		if err := stream.Send(&pb.BackupResponse{Part: []byte(a.name)}); err != nil {
@@ -40,9 +40,9 @@ func (a *answerer) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupSe
 }
 
 // newSlowClient returns a client with a timeout of 15 s and a slowConn to each server.
-func slowly(t *testing.T, servers ...*answerer) *Client {
+func newSlowClient(t *testing.T, servers ...*fakeClusterServer) *Client {
 	t.Helper()
-	ca, dir := lab(t)
+	ca, dir := newCAAndClientDir(t)
 	cfg := Config{TLSDir: dir, Timeout: 15 * time.Second}
 	lines := map[string]*bufconn.Listener{}
 	cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
@@ -64,20 +64,20 @@ func slowly(t *testing.T, servers ...*answerer) *Client {
 
 // TestSlowResponseMayOutlastTimeout checks that a response that has begun is read to the end, even
 // after the timeout, and that a server that hangs is skipped after its share of the timeout.
-func TestSlowLine(t *testing.T) {
+func TestSlowResponseMayOutlastTimeout(t *testing.T) {
 	long := strings.Repeat("x", 3<<20) // takes 25 s at 1 Mbit/s
 	for _, row := range []struct {
 		name    string
-		servers []*answerer
+		servers []*fakeClusterServer
 		least   time.Duration
 		most    time.Duration
 	}{
-		{"all are slow", []*answerer{{name: "n1", long: long}, {name: "n2", long: "no"}, {name: "n3", long: "no"}}, 25 * time.Second, 28 * time.Second},
-		{"two hang", []*answerer{{name: "n1", hangs: true}, {name: "n2", hangs: true}, {name: "n3", long: long}}, 35 * time.Second, 38 * time.Second},
+		{"all are slow", []*fakeClusterServer{{name: "n1", payload: long}, {name: "n2", payload: "no"}, {name: "n3", payload: "no"}}, 25 * time.Second, 28 * time.Second},
+		{"two hang", []*fakeClusterServer{{name: "n1", hangs: true}, {name: "n2", hangs: true}, {name: "n3", payload: long}}, 35 * time.Second, 38 * time.Second},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				c, began := slowly(t, row.servers...), time.Now()
+				c, began := newSlowClient(t, row.servers...), time.Now()
 				got, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 				if took := time.Since(began); err != nil || got.GetCluster() != long || took < row.least || took > row.most {
 					t.Errorf("Status() = %d bytes, %v after %s; want %d bytes, nil after %s to %s", len(got.GetCluster()), err, took, len(long), row.least, row.most)
@@ -87,9 +87,9 @@ func TestSlowLine(t *testing.T) {
 	}
 }
 
-func TestAllHang(t *testing.T) {
+func TestCallTimesOutWhenAllServersHang(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		c, began := slowly(t, &answerer{name: "n1", hangs: true}, &answerer{name: "n2", hangs: true}), time.Now()
+		c, began := newSlowClient(t, &fakeClusterServer{name: "n1", hangs: true}, &fakeClusterServer{name: "n2", hangs: true}), time.Now()
 		_, err := c.Cluster.Status(t.Context(), &pb.StatusRequest{})
 		if took := time.Since(began); status.Code(err) != codes.DeadlineExceeded || took > 16*time.Second {
 			t.Errorf("Status() = %v after %s, want DeadlineExceeded within 16s", err, took)
@@ -99,11 +99,11 @@ func TestAllHang(t *testing.T) {
 
 // TestStreamTimesOutOnlyWhenIdle checks that a stream may last longer than the timeout, and fails
 // only if no message arrives for that long.
-func TestStreamStandsStill(t *testing.T) {
+func TestStreamTimesOutOnlyWhenIdle(t *testing.T) {
 	for name, hangs := range map[string]bool{"it ends": false, "it hangs": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				c, began := slowly(t, &answerer{name: "n1", hangs: hangs}), time.Now()
+				c, began := newSlowClient(t, &fakeClusterServer{name: "n1", hangs: hangs}), time.Now()
 				stream, err := c.Cluster.Backup(t.Context(), &pb.BackupRequest{})
 				parts := 0
 				for ; err == nil; parts++ {

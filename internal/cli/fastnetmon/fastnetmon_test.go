@@ -85,7 +85,7 @@ func packetLines(n int, victim, details string) []string {
 // TestVectorSignalsFromNewerVersions checks the reports of newer FastNetMon versions and of
 // FastNetMon Advanced. The inputs follow their source code and documentation: they have no average
 // packet size, and the ban itself includes the packet dump.
-func TestDescribeNewer(t *testing.T) {
+func TestVectorSignalsFromNewerVersions(t *testing.T) {
 	const ntp = "123 > %s:4000 protocol: udp frag: 0  packets: 1 size: 468 bytes ttl: 60 sample ratio: 1000  "
 	community := func(kind, victim string, packets []string) string {
 		return "IP: 0.0.0.0\nAttack type: " + kind + "\nInitial attack power: 120000 packets per second\nAttack direction: incoming\nAttack protocol: udp\n" +
@@ -130,7 +130,7 @@ func TestDescribeNewer(t *testing.T) {
 // TestVectorSignalsFromCapturedReports checks the reports in testdata, which were captured from
 // FastNetMon 1.2.4. Each attack sent 1,500 packets per second, but FastNetMon had measured less at
 // the time of the ban.
-func TestDescribeCaptured(t *testing.T) {
+func TestVectorSignalsFromCapturedReports(t *testing.T) {
 	rows := []struct {
 		file, victim string
 		pps          float64
@@ -172,7 +172,7 @@ func TestDescribeCaptured(t *testing.T) {
 	}
 }
 
-func TestDescribe(t *testing.T) {
+func TestVectorSignals(t *testing.T) {
 	victim := netip.MustParseAddr("203.0.113.10")
 	packets := func(n int, protocol string, sport, dport uint16, fragment bool) []Sample {
 		return []Sample{{Protocol: protocol, SourcePort: sport, DestinationPort: dport, Fragment: fragment, Packets: uint64(n)}}
@@ -219,7 +219,7 @@ func TestDescribe(t *testing.T) {
 
 // fakeCluster is a Reporter that records signals. It fails the test if the sequence numbers of an
 // attack do not increase.
-type cluster struct {
+type fakeCluster struct {
 	t *testing.T
 
 	mu    sync.Mutex // guards the fields below
@@ -230,7 +230,7 @@ type cluster struct {
 	down  int   // number of calls to fail with Unavailable
 }
 
-func (c *cluster) Report(_ context.Context, in *pb.ReportRequest, _ ...grpc.CallOption) (*pb.ReportResponse, error) {
+func (c *fakeCluster) Report(_ context.Context, in *pb.ReportRequest, _ ...grpc.CallOption) (*pb.ReportResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
@@ -264,7 +264,7 @@ func (c *cluster) Report(_ context.Context, in *pb.ReportRequest, _ ...grpc.Call
 }
 
 // popReceived returns the signals recorded since its last call, as "KIND ID SEQ".
-func (c *cluster) heard() []string {
+func (c *fakeCluster) popReceived() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	out := c.got
@@ -275,9 +275,9 @@ func (c *cluster) heard() []string {
 // TestNotify checks the kinds, attack IDs and sequence numbers of the signals that a series of
 // calls sends. Only the state directory is shared between the calls.
 func TestNotify(t *testing.T) {
-	c := &cluster{t: t}
+	c := &fakeCluster{t: t}
 	dir := t.TempDir()
-	seconds, patience := int64(100), 10*time.Second
+	seconds, timeout := int64(100), 10*time.Second
 	call := func(victim string, a Action) (Outcome, error) {
 		t.Helper()
 		store, err := OpenStore(dir) // FastNetMon starts a new process for each call.
@@ -286,25 +286,25 @@ func TestNotify(t *testing.T) {
 		}
 		seconds++
 		n := &Notifier{Store: store, Reporter: c, Now: func() time.Time { return time.Unix(seconds, 0) }}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		return n.Notify(ctx, Call{Victim: netip.MustParseAddr(victim), PPS: 1, Action: a}, AttackDetails{})
 	}
-	fine := func(victim string, a Action, want ...string) {
+	mustSend := func(victim string, a Action, want ...string) {
 		t.Helper()
 		if _, err := call(victim, a); err != nil {
 			t.Errorf("Notify(%s, %s) = %v, want nil", victim, a, err)
 		}
-		if diff := cmp.Diff(want, c.heard()); diff != "" {
+		if diff := cmp.Diff(want, c.popReceived()); diff != "" {
 			t.Errorf("signals for %s (-want +got):\n%s", a, diff)
 		}
 	}
 	const v4, v6 = "203.0.113.10", "2001:db8:203::2"
-	fine(v4, Ban, "START fastnetmon-203.0.113.10-101000000000 1")
-	fine(v6, Ban, "START fastnetmon-2001:db8:203::2-102000000000 1")
-	fine(v4, Details, "UPDATE fastnetmon-203.0.113.10-101000000000 2")
-	fine(v4, Unban, "END fastnetmon-203.0.113.10-101000000000 3")
-	fine(v6, Unban, "END fastnetmon-2001:db8:203::2-102000000000 2")
+	mustSend(v4, Ban, "START fastnetmon-203.0.113.10-101000000000 1")
+	mustSend(v6, Ban, "START fastnetmon-2001:db8:203::2-102000000000 1")
+	mustSend(v4, Details, "UPDATE fastnetmon-203.0.113.10-101000000000 2")
+	mustSend(v4, Unban, "END fastnetmon-203.0.113.10-101000000000 3")
+	mustSend(v6, Unban, "END fastnetmon-2001:db8:203::2-102000000000 2")
 	if files, _ := filepath.Glob(dir + "/*.json"); len(files) != 0 {
 		t.Errorf("state files after all attacks ended = %v, want none", files)
 	}
@@ -315,32 +315,32 @@ func TestNotify(t *testing.T) {
 		}
 	})
 	t.Run("details without a ban start an attack", func(t *testing.T) {
-		fine(v4, Details, "START fastnetmon-203.0.113.10-107000000000 1")
+		mustSend(v4, Details, "START fastnetmon-203.0.113.10-107000000000 1")
 	})
 	t.Run("a second ban ends the first attack", func(t *testing.T) {
-		fine(v4, Ban, "START fastnetmon-203.0.113.10-108000000000 1", "END fastnetmon-203.0.113.10-107000000000 2")
+		mustSend(v4, Ban, "START fastnetmon-203.0.113.10-108000000000 1", "END fastnetmon-203.0.113.10-107000000000 2")
 	})
 	t.Run("the cluster is unavailable", func(t *testing.T) {
-		c.err, patience = status.Error(codes.Unavailable, "nobody"), time.Second
+		c.err, timeout = status.Error(codes.Unavailable, "nobody"), time.Second
 		if _, err := call(v4, Unban); status.Code(err) != codes.Unavailable {
 			t.Errorf("Notify(unban) = %v, want Unavailable", err)
 		}
 		if _, err := call(v4, Ban); status.Code(err) != codes.Unavailable {
 			t.Errorf("Notify(ban) = %v, want Unavailable", err)
 		}
-		c.err, patience = nil, 10*time.Second
+		c.err, timeout = nil, 10*time.Second
 		// The next call makes up for the failed end and the failed start. The start has used
 		// sequence number 1, so the new attack is reported as an update.
-		fine(v4, Details, "UPDATE fastnetmon-203.0.113.10-110000000000 2", "END fastnetmon-203.0.113.10-108000000000 2")
-		fine(v4, Unban, "END fastnetmon-203.0.113.10-110000000000 3")
+		mustSend(v4, Details, "UPDATE fastnetmon-203.0.113.10-110000000000 2", "END fastnetmon-203.0.113.10-108000000000 2")
+		mustSend(v4, Unban, "END fastnetmon-203.0.113.10-110000000000 3")
 	})
 	t.Run("retry verdicts", func(t *testing.T) {
 		c.retry = 3
-		fine(v4, Ban, "START fastnetmon-203.0.113.10-113000000000 1")
-		fine(v4, Unban, "END fastnetmon-203.0.113.10-113000000000 2")
+		mustSend(v4, Ban, "START fastnetmon-203.0.113.10-113000000000 1")
+		mustSend(v4, Unban, "END fastnetmon-203.0.113.10-113000000000 2")
 	})
 	t.Run("a corrupt state file", func(t *testing.T) {
-		fine(v4, Ban, "START fastnetmon-203.0.113.10-115000000000 1")
+		mustSend(v4, Ban, "START fastnetmon-203.0.113.10-115000000000 1")
 		if err := os.WriteFile(dir+"/203.0.113.10.json", []byte(`{"victim":"203.0.113.11"`), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -363,7 +363,7 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &Notifier{Store: store, Reporter: &cluster{t: t}, Now: time.Now}
+	n := &Notifier{Store: store, Reporter: &fakeCluster{t: t}, Now: time.Now}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := n.Notify(ctx, Call{Victim: victim, Action: Ban}, AttackDetails{}); err == nil || !strings.Contains(err.Error(), "takes too long") {
@@ -384,12 +384,12 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 
 // TestNotifyStopsRetryingAtDeadline checks that Notify returns the retry verdict when its context
 // ends, and that the next call sends the unacknowledged end signal again.
-func TestNotifyGivesUp(t *testing.T) {
+func TestNotifyStopsRetryingAtDeadline(t *testing.T) {
 	store, err := OpenStore(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &cluster{t: t, retry: 1 << 30}
+	c := &fakeCluster{t: t, retry: 1 << 30}
 	n := &Notifier{Store: store, Reporter: c, Now: func() time.Time { return time.Unix(1, 0) }}
 	victim := netip.MustParseAddr("203.0.113.10")
 	for _, a := range []Action{Ban, Unban} {
@@ -404,26 +404,26 @@ func TestNotifyGivesUp(t *testing.T) {
 	if _, err := n.Notify(t.Context(), Call{Victim: victim, Action: Unban}, AttackDetails{}); err != nil {
 		t.Error(err)
 	}
-	if diff := cmp.Diff([]string{"END fastnetmon-203.0.113.10-1000000000 2"}, c.heard()); diff != "" {
+	if diff := cmp.Diff([]string{"END fastnetmon-203.0.113.10-1000000000 2"}, c.popReceived()); diff != "" {
 		t.Errorf("signals after the cluster recovered (-want +got):\n%s", diff)
 	}
 }
 
 // TestNotifyRetriesWhileClusterIsDown checks that Notify retries until its deadline while no node
 // responds, as during a restart. FastNetMon does not repeat a failed call.
-func TestNotifyOutlastsARestart(t *testing.T) {
+func TestNotifyRetriesWhileClusterIsDown(t *testing.T) {
 	store, err := OpenStore(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	faketime.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, down: 8}
+		c := &fakeCluster{t: t, down: 8}
 		n := &Notifier{Store: store, Reporter: c, Now: time.Now}
 		call := Call{Victim: netip.MustParseAddr("203.0.113.10"), Action: Ban}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		_, err := n.Notify(ctx, call, AttackDetails{})
-		if got := c.heard(); err != nil || len(got) != 1 {
+		if got := c.popReceived(); err != nil || len(got) != 1 {
 			t.Errorf("Notify() after an outage of 8s = %v with signals %q, want nil and one signal", err, got)
 		}
 		c.down = 1 << 30

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestVectorsOfPacketDump(t *testing.T) {
+func TestVectorSignalsFromPacketDump(t *testing.T) {
 	dump := func(n, sport, dport int, rest string) string {
 		return strings.Repeat(fmt.Sprintf("2026-01-01 10:00:00.0 198.51.100.1:%d > 203.0.113.10:%d protocol: %s packets: 1 sample ratio: 500\n", sport, dport, rest), n)
 	}
@@ -52,7 +52,7 @@ func advancedCall(t *testing.T, action, id, rules string) (Call, AttackDetails) 
 
 // TestSignalsFromFlowSpecRules checks the vector and signatures that are derived from a FlowSpec
 // rule of FastNetMon Advanced. A rule that cannot be used yields the vector "unknown".
-func TestFlowSpecRules(t *testing.T) {
+func TestSignalsFromFlowSpecRules(t *testing.T) {
 	for rule, want := range map[string]string{
 		`{"protocols":["udp"],"source_ports":[123]}`:                             "ntp_amplification",
 		`{"protocols":["udp"],"source_ports":[0]}`:                               "udp_flood; ipv4 proto udp sport 0; ipv4 proto udp frag any:is-fragment",
@@ -78,12 +78,12 @@ func TestFlowSpecRules(t *testing.T) {
 
 // TestPartialBlocksAreSeparateAttacks checks that each partial block of a victim starts its own
 // attack, that a status call updates all of them, and that each partial unblock ends one.
-func TestPartialBlocks(t *testing.T) {
+func TestPartialBlocksAreSeparateAttacks(t *testing.T) {
 	const (
 		ntp, gre      = `{"protocols":["udp"],"source_ports":[123]}`, `{"protocols":["gre"]}`
 		first, second = "fastnetmon-203.0.113.10-7", "fastnetmon-203.0.113.10-7-1"
 	)
-	dir, server := t.TempDir(), &cluster{t: t}
+	dir, server := t.TempDir(), &fakeCluster{t: t}
 	// Begin with a state file in the format of an older version.
 	if err := os.WriteFile(dir+"/203.0.113.10.json", []byte(`{"victim":"203.0.113.10","current":{"id":"old","seq":1}}`), 0o600); err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestPartialBlocks(t *testing.T) {
 		if _, err := n.Notify(t.Context(), c, r); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(step.want, server.heard()); diff != "" {
+		if diff := cmp.Diff(step.want, server.popReceived()); diff != "" {
 			t.Errorf("signals for %s %s (-want +got):\n%s", step.action, step.id, diff)
 		}
 	}

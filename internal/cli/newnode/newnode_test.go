@@ -16,9 +16,9 @@ import (
 )
 
 // selfAddress is a loopback address on which no other test listens.
-const at = "127.99.0.1"
+const selfAddress = "127.99.0.1"
 
-func newPlan(t *testing.T) *ClusterSpec {
+func newSpec(t *testing.T) *ClusterSpec {
 	t.Helper()
 	return &ClusterSpec{Dir: t.TempDir(), Cluster: node.DefaultCluster, Port: DefaultPort, Person: "alice"}
 }
@@ -33,30 +33,30 @@ func TestAsk(t *testing.T) {
 		says        []string
 		fails       bool
 	}{
-		{name: "one node", typed: "edge\nAS65010\n" + at + "\n\n\n", want: ClusterSpec{ASN: 65010, Self: Node{"edge", address(at)}}},
-		{name: "the answer none", typed: "n1\n65001\n" + at + "\nNone\nnone\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}, says: []string{"more machines [none]: "}},
-		{name: "only Return", typed: "\n\n" + at + "\n\n\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}},
+		{name: "one node", typed: "edge\nAS65010\n" + selfAddress + "\n\n\n", want: ClusterSpec{ASN: 65010, Self: Node{"edge", address(selfAddress)}}},
+		{name: "the answer none", typed: "n1\n65001\n" + selfAddress + "\nNone\nnone\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(selfAddress)}}, says: []string{"more machines [none]: "}},
+		{name: "only Return", typed: "\n\n" + selfAddress + "\n\n\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(selfAddress)}}},
 		{
-			name: "three nodes", typed: "\n\n" + at + "\n127.99.0.2; fra=127.99.0.3\n\n",
-			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}, {"fra", address("127.99.0.3")}}},
+			name: "three nodes", typed: "\n\n" + selfAddress + "\n127.99.0.2; fra=127.99.0.3\n\n",
+			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(selfAddress)}, Others: []Node{{"n2", address("127.99.0.2")}, {"fra", address("127.99.0.3")}}},
 		},
 		{
-			name: "invalid answers", typed: "a b\nn1\n0\nmine\n65001\nhere\n192.0.2.77\n" + at + "\nn1=127.99.0.2\n" + at + "\n192.0.2.2\n127.99.0.2\n\n",
-			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}}},
+			name: "invalid answers", typed: "a b\nn1\n0\nmine\n65001\nhere\n192.0.2.77\n" + selfAddress + "\nn1=127.99.0.2\n" + selfAddress + "\n192.0.2.2\n127.99.0.2\n\n",
+			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(selfAddress)}, Others: []Node{{"n2", address("127.99.0.2")}}},
 			says: []string{
 				`character ' ' at position 2`, "AS 0 is reserved", `"mine"`, `"here" is not the IP address of a machine`,
-				"192.0.2.77 is not an address of this machine, which has 127.0.0.1", "the name n1 is in use", at + " is the address of n1",
+				"192.0.2.77 is not an address of this machine, which has 127.0.0.1", "the name n1 is in use", selfAddress + " is the address of n1",
 				"they cannot reach each other",
 			},
 		},
 		{
-			name: "exporters", typed: "\n\n" + at + "\n\n192.0.2.9 0.0.0.0/0\n192.0.2.11\n\n", says: []string{"admits forged flows"},
-			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}, Observe: true},
+			name: "exporters", typed: "\n\n" + selfAddress + "\n\n192.0.2.9 0.0.0.0/0\n192.0.2.11\n\n", says: []string{"admits forged flows"},
+			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(selfAddress)}, Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}, Observe: true},
 		},
 		{name: "the input ends early", typed: "n1\n", want: ClusterSpec{Self: Node{Name: "n1"}}, says: []string{"AS number [65001]: \n"}, fails: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p := newPlan(t)
+			p := newSpec(t)
 			var out strings.Builder
 			if err := Ask(t.Context(), strings.NewReader(tt.typed), &out, p.Questions(nil)); (err != nil) != tt.fails {
 				t.Errorf("Ask() = %v, want error: %t", err, tt.fails)
@@ -76,9 +76,9 @@ func TestAsk(t *testing.T) {
 
 // TestCreateClusterWritesValidNodes checks that CreateCluster writes three nodes that pass
 // node.Check and have distinct router IDs. Only the owner may read their keys and config files.
-func TestMake(t *testing.T) {
-	p := newPlan(t)
-	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(at)}
+func TestCreateClusterWritesValidNodes(t *testing.T) {
+	p := newSpec(t)
+	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
 	p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}, {"n3", netip.MustParseAddr("127.99.0.3")}}
 	if err := p.Make(); err != nil {
 		t.Fatal(err)
@@ -111,7 +111,7 @@ func TestMake(t *testing.T) {
 
 // TestAddNodes checks the files of a node that joins an existing one, the rejection of invalid
 // members, and the settings that the existing node needs first.
-func TestAdd(t *testing.T) {
+func TestAddNodes(t *testing.T) {
 	for _, tt := range []struct {
 		name, member string
 		file         string // if set, replaces the existing node's config file
@@ -119,14 +119,14 @@ func TestAdd(t *testing.T) {
 		says         string // substring of the expected error
 	}{
 		{name: "one more", member: "127.99.0.2"},
-		{name: "an address in use", member: at, says: "is the address of n1"},
+		{name: "an address in use", member: selfAddress, says: "is the address of n1"},
 		{name: "a name in use", member: "n1=127.99.0.2", says: "the name n1 is in use"},
 		{name: "a node out of reach", member: "192.0.2.2", says: "they cannot reach each other"},
 		{name: "a node without a cluster section", member: "127.99.0.2", file: "node: n1\ndata_dir: data\ntls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}\nbgp: {asn: 65001, router_id: 192.0.2.1}\n", lacks: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p := newPlan(t)
-			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(at)}
+			p := newSpec(t)
+			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
 			if err := p.Make(); err != nil {
 				t.Fatal(err)
 			}
@@ -142,7 +142,7 @@ func TestAdd(t *testing.T) {
 			again := &ClusterSpec{Dir: p.Dir}
 			answers := map[string]string{"member": tt.member}
 			if tt.lacks {
-				answers["address"] = at
+				answers["address"] = selfAddress
 			}
 			for _, q := range again.Questions(&cfg) {
 				if answer := answers[q.Flag]; answer != "" && err == nil {
@@ -180,7 +180,7 @@ func TestAdd(t *testing.T) {
 
 // TestInitDetectsFilesOfEarlierRun checks that a node is rejected if it conflicts with the files
 // that an earlier run left in the directory.
-func TestAgain(t *testing.T) {
+func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		gone bool   // remove the first node's config file
@@ -192,8 +192,8 @@ func TestAgain(t *testing.T) {
 		{"a first node with another name", true, "first", `names member/n1, and this node is "first"; move "`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p := newPlan(t)
-			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(at)}
+			p := newSpec(t)
+			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
 			if err := p.Make(); err != nil {
 				t.Fatal(err)
 			}
@@ -212,7 +212,7 @@ func TestAgain(t *testing.T) {
 				}
 				there = nil
 			}
-			again := newPlan(t)
+			again := newSpec(t)
 			again.Dir, again.ASN, again.Self = p.Dir, 65001, Node{tt.self, p.Self.Address}
 			questions := again.Questions(there)
 			if tt.self == "n1" {
@@ -230,9 +230,9 @@ func TestAgain(t *testing.T) {
 
 // TestAddNodesMovesBGPOffLoopback checks that a node that was created on a loopback address, for a
 // trial, is required to use its new address for BGP sessions too.
-func TestAddToTrial(t *testing.T) {
-	p := newPlan(t)
-	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(at)}
+func TestAddNodesMovesBGPOffLoopback(t *testing.T) {
+	p := newSpec(t)
+	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
 	if err := p.Make(); err != nil {
 		t.Fatal(err)
 	}
@@ -253,7 +253,7 @@ func TestAddToTrial(t *testing.T) {
 
 // TestRouterIDsAreDistinctIPv4 checks that nodes with IPv6 addresses get non-zero BGP identifiers,
 // which differ even if the addresses end in the same octets.
-func TestRouterID(t *testing.T) {
+func TestRouterIDsAreDistinctIPv4(t *testing.T) {
 	seen := map[netip.Addr]string{}
 	for _, a := range []string{"192.0.2.1", "2001:db8:1::1", "2001:db8:2::1", "2001:db8:3::1"} {
 		id := routerID(netip.MustParseAddr(a))

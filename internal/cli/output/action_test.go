@@ -6,7 +6,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestAction(t *testing.T) {
+func TestDescribeAction(t *testing.T) {
 	for want, a := range map[string]*pb.Action{
 		"-":                        nil,
 		"discard":                  {Discard: true},

@@ -35,7 +35,7 @@ func estimatedAttacks(p *Printer) error {
 	})
 }
 
-func TestWideAttacksSayWhy(t *testing.T) {
+func TestWideAttackListShowsEstimatesAndReasons(t *testing.T) {
 	var out strings.Builder
 	if err := estimatedAttacks(&Printer{W: &out, Format: Table, Wide: true, Now: now}); err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestWideAttacksSayWhy(t *testing.T) {
 
 // TestAttackRowsFit100Columns checks that an attack's row is one line of at most 100 columns for
 // targets of any length, and keeps the whole target and the status.
-func TestAttacksFit(t *testing.T) {
+func TestAttackRowsFit100Columns(t *testing.T) {
 	const longest = "2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff/128"
 	for n := 10; n <= len(longest); n++ {
 		a := &pb.Attack{
@@ -60,7 +60,7 @@ func TestAttacksFit(t *testing.T) {
 			State: pb.AttackState_ATTACK_STATE_OPEN, Mitigation: "M12345", WhyCode: "gets_through", FirstReported: stamp(-150 * time.Second), Estimated: true,
 			PassedShare: new(1.0), Effect: &pb.Effect{AttackBitsPerSecond: new(9.12e9), ServiceLostShare: new(1.0), Harms: true},
 		}
-		out := printed(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{a}}) })
+		out := renderTable(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{a}}) })
 		row := strings.Split(out, "\n")[1]
 		if utf8.RuneCountInString(row) > 100 || !strings.Contains(row, longest[:n]+" +199 ") || !strings.Contains(row, "needs you") {
 			t.Errorf("target %q: the row has %d columns, want at most 100 with the whole target and the status:\n%s", longest[:n], utf8.RuneCountInString(row), out)

@@ -33,7 +33,7 @@ func sampleLinks() []*pb.LinkRecord {
 }
 
 // linkGoldenCases returns the golden cases of the link printers.
-func linkAnswers() map[string]func(p *Printer) error {
+func linkGoldenCases() map[string]func(p *Printer) error {
 	read := &pb.ReadInfo{Index: 21, Node: "n1"}
 	links := sampleLinks()
 	blocks := []*pb.LinkBlock{
@@ -98,7 +98,7 @@ func TestLinksCSV(t *testing.T) {
 	}
 }
 
-func TestHarmless(t *testing.T) {
+func TestSpreadsheetCellEscapesFormulas(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"": "", "University A": "University A", "=1+1": "'=1+1", "+49 30": "'+49 30", "-1": "'-1", "@SUM(A1)": "'@SUM(A1)", "\t=1": "'=1", "a\r\n=1": "a =1",
@@ -109,7 +109,7 @@ func TestHarmless(t *testing.T) {
 	}
 }
 
-func TestDue(t *testing.T) {
+func TestDescribeDay(t *testing.T) {
 	t.Parallel()
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}
 	for day, want := range map[string]string{"2026-12-21": "today", "2026-12-22": "on 2026-12-22 (in 1 day)", "2026-12-19": "on 2026-12-19 (2 days late)", "soon": "soon"} {

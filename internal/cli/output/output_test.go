@@ -51,7 +51,7 @@ func sampleMitigation() *pb.Mitigation {
 
 // sampleSpeaker returns the speaker of node n1 with two sessions. If out is set, the node is
 // drained.
-func speaker(out bool) *speakerv1.Speaker {
+func sampleSpeaker(out bool) *speakerv1.Speaker {
 	s := &speakerv1.Speaker{
 		Node: "n1", Revision: 7, LeaseRemaining: durationpb.New(58 * time.Minute),
 		Sessions: []*speakerv1.Session{
@@ -70,7 +70,7 @@ func speaker(out bool) *speakerv1.Speaker {
 	return s
 }
 
-func overMitigation() *pb.Mitigation {
+func withdrawnMitigation() *pb.Mitigation {
 	m := sampleMitigation()
 	m.Id, m.Phase, m.End, m.EndedAt, m.EndedBy, m.EndNote = "M16", "over", "withdrawn", stamp(-time.Hour), "operator/bob", "false alarm"
 	m.Policy, m.Vector, m.Action = "reflected", "dns_amplification", &pb.Action{Discard: true}
@@ -78,7 +78,7 @@ func overMitigation() *pb.Mitigation {
 }
 
 // escalatedMitigation returns a mitigation at the second of its three escalation steps.
-func climbing() *pb.Mitigation {
+func escalatedMitigation() *pb.Mitigation {
 	m := sampleMitigation()
 	m.Origin, m.Policy, m.Vector, m.By, m.Reason, m.ReasonCode = "policy", "reflected", "dns_amplification", "detector/flowmon", "policy reflected: flowmon reports dns_amplification", "mitigated"
 	m.Action, m.Rules = &pb.Action{Discard: true}, m.GetRules()[:1]
@@ -100,8 +100,8 @@ func climbing() *pb.Mitigation {
 
 // probingMitigation returns a mitigation whose third step is lifted to test whether the transit
 // circuit fills again.
-func probing() *pb.Mitigation {
-	m := climbing()
+func probingMitigation() *pb.Mitigation {
+	m := escalatedMitigation()
 	m.Ladder = []*pb.Step{
 		{Action: &pb.Action{Discard: true}},
 		{Action: &pb.Action{Upstream: "transit-a/ntp"}, After: durationpb.New(time.Minute)},
@@ -113,8 +113,8 @@ func probing() *pb.Mitigation {
 
 // heldMitigation returns a mitigation that is held although its detector reports the end of the
 // attack, because a provider discards the attack traffic.
-func holding() *pb.Mitigation {
-	m := probing()
+func heldMitigation() *pb.Mitigation {
+	m := probingMitigation()
 	m.Rules = []string{"dst 203.0.113.9/32 => upstream transit-a"}
 	m.Action, m.Phase, m.Step, m.NextStep, m.Next = m.GetLadder()[2].GetAction(), "ending", 3, nil, 0
 	m.HeldUntil, m.EndsAt, m.Expires = stamp(29*time.Minute), stamp(29*time.Minute), stamp(89*time.Minute)
@@ -122,23 +122,23 @@ func holding() *pb.Mitigation {
 }
 
 // liftedMitigation returns a mitigation whose only step is lifted, so that it has no rules.
-func lifted() *pb.Mitigation {
-	m := holding()
+func liftedMitigation() *pb.Mitigation {
+	m := heldMitigation()
 	m.Ladder, m.Rules, m.Step, m.HeldUntil = []*pb.Step{{Action: m.GetAction()}}, nil, 0, stamp(4*time.Minute)
 	m.Phase, m.EndsAt, m.NextStep, m.Next = "active", nil, m.GetStepSince(), 1
 	return m
 }
 
 // endingMitigation returns a mitigation whose attack has stopped for the third time.
-func quietened() *pb.Mitigation {
-	m := climbing()
+func endingMitigation() *pb.Mitigation {
+	m := escalatedMitigation()
 	m.Phase, m.EndsAt, m.Pulses, m.QuietTime, m.NextStep, m.Next = "ending", stamp(4*time.Minute), 2, durationpb.New(20*time.Minute), nil, 0
 	return m
 }
 
 // endedMitigation returns a mitigation that started on the previous day and ended three hours ago.
-func ended() *pb.Mitigation {
-	m := climbing()
+func endedMitigation() *pb.Mitigation {
+	m := escalatedMitigation()
 	m.Phase, m.End, m.Created, m.EndedAt, m.NextStep, m.Next, m.BlockedCode, m.Blocked = "over", "attack-over", stamp(-5*time.Hour), stamp(-3*time.Hour), nil, 0, "", ""
 	m.Notes = append(m.Notes, "extended by operator/alice at 2026-11-23T03:04:05Z to end in 1h: to be sure")
 	m.History = []*pb.Event{
@@ -151,7 +151,7 @@ func ended() *pb.Mitigation {
 
 // goldenCases returns calls of the Printer's methods with sample responses, keyed by the base name
 // of their golden files.
-func answers() map[string]func(p *Printer) error {
+func goldenCases() map[string]func(p *Printer) error {
 	read := &pb.ReadInfo{Index: 21, Age: durationpb.New(0), Node: "n1"}
 	old := &pb.ReadInfo{Index: 21, Age: durationpb.New(90 * time.Second), Node: "n3"}
 	verdict := &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED, Code: "started", Text: "M17: 2 rules for customer uni-a", Mitigation: "M17"}
@@ -168,7 +168,7 @@ func answers() map[string]func(p *Printer) error {
 		{Document: &pb.Document_Router{Router: &pb.Router{Name: "edge1-upstream", Address: "192.0.2.31", Asn: 65010, Carries: "upstream"}}},
 		{Document: &pb.Document_Upstream{Upstream: &pb.Upstream{Name: "transit-a", Asn: 64510, Capacity: "100Gbps", Routers: []*pb.UpstreamRouter{{Router: "edge1-upstream"}}}}},
 		{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "reflected", Priority: 20, Vectors: []string{"dns_amplification"}, Action: &pb.Action{Discard: true}}}},
-		{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "stepwise", Ladder: climbing().GetLadder()}}},
+		{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "stepwise", Ladder: escalatedMitigation().GetLadder()}}},
 		{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default"}}},
 	}
 	plan := &pb.Plan{
@@ -217,20 +217,30 @@ func answers() map[string]func(p *Printer) error {
 	quarantine := &pb.Quarantine{Detector: "flowmon", By: "member/n1", Automatic: true, Since: stamp(-time.Minute), Until: stamp(59 * time.Minute), Reason: "100 signals within ten minutes had the sequence number of another one (threshold 100)"}
 	return map[string]func(p *Printer) error{
 		"mitigations": func(p *Printer) error {
-			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation(), overMitigation()}, Read: old}))
+			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation(), withdrawnMitigation()}, Read: old}))
 		},
 		"mitigations-held": func(p *Printer) error {
-			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{holding(), lifted(), quietened()}, Read: read}))
+			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{heldMitigation(), liftedMitigation(), endingMitigation()}, Read: read}))
 		},
 		"mitigations-none": func(p *Printer) error { return p.Mitigations(singlePage(&pb.ListResponse{Read: read})) },
-		"mitigation":       func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: overMitigation(), Read: read}) },
-		"ending":           func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: quietened(), Read: read}) },
-		"climbing":         func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: climbing(), Read: read}) },
-		"probing":          func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: probing(), Read: read}) },
-		"holding":          func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: holding(), Read: read}) },
-		"lifted":           func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: lifted(), Read: read}) },
-		"why-over":         func(p *Printer) error { return p.Why(&pb.GetResponse{Mitigation: ended(), Read: read}) },
-		"why":              func(p *Printer) error { return p.Why(&pb.GetResponse{Mitigation: climbing(), Read: read}) },
+		"mitigation": func(p *Printer) error {
+			return p.Mitigation(&pb.GetResponse{Mitigation: withdrawnMitigation(), Read: read})
+		},
+		"ending": func(p *Printer) error {
+			return p.Mitigation(&pb.GetResponse{Mitigation: endingMitigation(), Read: read})
+		},
+		"climbing": func(p *Printer) error {
+			return p.Mitigation(&pb.GetResponse{Mitigation: escalatedMitigation(), Read: read})
+		},
+		"probing": func(p *Printer) error {
+			return p.Mitigation(&pb.GetResponse{Mitigation: probingMitigation(), Read: read})
+		},
+		"holding": func(p *Printer) error { return p.Mitigation(&pb.GetResponse{Mitigation: heldMitigation(), Read: read}) },
+		"lifted": func(p *Printer) error {
+			return p.Mitigation(&pb.GetResponse{Mitigation: liftedMitigation(), Read: read})
+		},
+		"why-over": func(p *Printer) error { return p.Why(&pb.GetResponse{Mitigation: endedMitigation(), Read: read}) },
+		"why":      func(p *Printer) error { return p.Why(&pb.GetResponse{Mitigation: escalatedMitigation(), Read: read}) },
 		"started": func(p *Printer) error {
 			return p.Started(&pb.StartResponse{Verdict: verdict, Mitigation: sampleMitigation(), Write: &pb.WriteInfo{Index: 21}})
 		},
@@ -254,10 +264,10 @@ func answers() map[string]func(p *Printer) error {
 			return p.Extended(&pb.ExtendResponse{Mitigation: sampleMitigation(), Write: &pb.WriteInfo{Index: 22, RepeatedRequest: true}})
 		},
 		"withdrawn": func(p *Printer) error {
-			return p.Withdrawn(&pb.WithdrawResponse{Mitigation: overMitigation(), Write: &pb.WriteInfo{Index: 23}, GoneAtLatest: stamp(8 * time.Minute)})
+			return p.Withdrawn(&pb.WithdrawResponse{Mitigation: withdrawnMitigation(), Write: &pb.WriteInfo{Index: 23}, GoneAtLatest: stamp(8 * time.Minute)})
 		},
 		"withdrawn-cut-off": func(p *Printer) error {
-			return p.Withdrawn(&pb.WithdrawResponse{Mitigation: overMitigation(), Write: &pb.WriteInfo{Index: 23}, GoneAtLatest: stamp(8 * time.Minute), StillCarried: []*pb.Carrier{
+			return p.Withdrawn(&pb.WithdrawResponse{Mitigation: withdrawnMitigation(), Write: &pb.WriteInfo{Index: 23}, GoneAtLatest: stamp(8 * time.Minute), StillCarried: []*pb.Carrier{
 				{Node: "n3", Routers: []string{"edge1", "edge2"}, Detail: "does not answer (no answer in time); it last answered at 2026-11-24T02:58:00Z", Until: stamp(8 * time.Minute)},
 			}})
 		},
@@ -442,13 +452,13 @@ func answers() map[string]func(p *Printer) error {
 			}, Out: []*pb.SpeakerOut{{Node: "n1", Since: stamp(-4 * time.Minute), By: "root (alice by sudo)", Reason: "wrong rule"}}})
 		},
 		"speaker-withdrawn": func(p *Printer) error {
-			s := speaker(true)
+			s := sampleSpeaker(true)
 			// The drain took effect after the command began.
 			s.Out.Since = stamp(12 * time.Millisecond)
 			return p.SpeakerWithdrawn(&speakerv1.WithdrawAllResponse{Speaker: s, Complete: true, Withdrawn: []string{"dst 203.0.113.0/25", "dst 203.0.113.7/32 (blackhole)"}})
 		},
 		"speaker-withdrawing": func(p *Printer) error {
-			s := speaker(true)
+			s := sampleSpeaker(true)
 			s.Sessions[1].Announced = 3
 			s.Out.Trouble = "the request will be lost at a restart: no space left on device"
 			var many []string
@@ -458,18 +468,22 @@ func answers() map[string]func(p *Printer) error {
 			return p.SpeakerWithdrawn(&speakerv1.WithdrawAllResponse{Speaker: s, Already: true, Withdrawn: many})
 		},
 		"speaker-withdrawn-nothing": func(p *Printer) error {
-			return p.SpeakerWithdrawn(&speakerv1.WithdrawAllResponse{Speaker: &speakerv1.Speaker{Node: "n1", Out: speaker(true).GetOut()}, Complete: true})
+			return p.SpeakerWithdrawn(&speakerv1.WithdrawAllResponse{Speaker: &speakerv1.Speaker{Node: "n1", Out: sampleSpeaker(true).GetOut()}, Complete: true})
 		},
 		"speaker-resumed": func(p *Printer) error {
-			return p.SpeakerResumed(&speakerv1.ResumeResponse{Speaker: speaker(false), Ended: speaker(true).GetOut()})
+			return p.SpeakerResumed(&speakerv1.ResumeResponse{Speaker: sampleSpeaker(false), Ended: sampleSpeaker(true).GetOut()})
 		},
 		"speaker-resumed-nothing": func(p *Printer) error {
 			return p.SpeakerResumed(&speakerv1.ResumeResponse{Speaker: &speakerv1.Speaker{Node: "n1"}})
 		},
-		"speaker-status":     func(p *Printer) error { return p.SpeakerStatus(&speakerv1.StatusResponse{Speaker: speaker(false)}) },
-		"speaker-status-out": func(p *Printer) error { return p.SpeakerStatus(&speakerv1.StatusResponse{Speaker: speaker(true)}) },
+		"speaker-status": func(p *Printer) error {
+			return p.SpeakerStatus(&speakerv1.StatusResponse{Speaker: sampleSpeaker(false)})
+		},
+		"speaker-status-out": func(p *Printer) error {
+			return p.SpeakerStatus(&speakerv1.StatusResponse{Speaker: sampleSpeaker(true)})
+		},
 		"speaker-status-lease": func(p *Printer) error {
-			s := speaker(false)
+			s := sampleSpeaker(false)
 			s.LeaseRemaining = durationpb.New(0)
 			return p.SpeakerStatus(&speakerv1.StatusResponse{Speaker: s})
 		},
@@ -488,7 +502,7 @@ func answers() map[string]func(p *Printer) error {
 			return p.Mitigation(&pb.GetResponse{Mitigation: m, Read: read})
 		},
 		"over-rate": func(p *Printer) error {
-			m := overMitigation()
+			m := withdrawnMitigation()
 			m.Action, m.Routers, m.RateTotal = &pb.Action{Rate: "20Mbps"}, nil, ""
 			return p.Mitigation(&pb.GetResponse{Mitigation: m, Read: read})
 		},
@@ -517,7 +531,7 @@ func answers() map[string]func(p *Printer) error {
 			return p.Rehearsed([]policycheck.Result{
 				{Name: "as expected", Place: "cases.yaml:1:3", Verdict: "mitigated", Code: "mitigated", Policy: "reflected", Rules: []string{"dst 203.0.113.9/32 => discard"}},
 				{Name: "otherwise", Place: "cases.yaml:7:3", Verdict: "observed", Code: "no_policy", Text: "there is no policy at all, so that nothing is done about any signal: tidegate policy defaults prints some", Differences: []string{`verdict: expected "mitigated", got "observed"`}},
-				{Name: "with its story", Place: "cases.yaml:13:3", Verdict: "ended", Code: "attack_over", Mitigation: ended(), Now: stamp(0).AsTime()},
+				{Name: "with its story", Place: "cases.yaml:13:3", Verdict: "ended", Code: "attack_over", Mitigation: endedMitigation(), Now: stamp(0).AsTime()},
 			}, true)
 		},
 		"version": func(p *Printer) error { return p.Version(Version{"v0.1.0", "go1.26", "linux/amd64"}) },
@@ -527,16 +541,16 @@ func answers() map[string]func(p *Printer) error {
 	}
 }
 
-func allAnswers() map[string]func(p *Printer) error {
-	all := answers()
-	maps.Copy(all, linkAnswers())
+func allGoldenCases() map[string]func(p *Printer) error {
+	all := goldenCases()
+	maps.Copy(all, linkGoldenCases())
 	return all
 }
 
 // TestGolden prints every golden case in every format, and compares the output with
 // testdata/NAME.FORMAT.
 func TestGolden(t *testing.T) {
-	for name, print := range allAnswers() {
+	for name, print := range allGoldenCases() {
 		for _, f := range []Format{Table, JSON, YAML} {
 			file := filepath.Join("testdata", name+"."+string(f))
 			t.Run(name+"/"+string(f), func(t *testing.T) {
@@ -563,8 +577,8 @@ func TestGolden(t *testing.T) {
 
 // TestTableOutputWidthAndColour checks that the table format of every golden case fits into 100
 // columns, has no trailing spaces, and has the same text with and without colour.
-func TestTablesFit(t *testing.T) {
-	for name, print := range allAnswers() {
+func TestTableOutputWidthAndColour(t *testing.T) {
+	for name, print := range allGoldenCases() {
 		t.Run(name, func(t *testing.T) {
 			var plain, coloured bytes.Buffer
 			if err := print(&Printer{W: &plain, Format: Table, Width: 100, Now: now}); err != nil {
@@ -596,7 +610,7 @@ func uncolour(s string) string {
 	return s
 }
 
-func TestTerminal(t *testing.T) {
+func TestTerminalReportsNoColourForFile(t *testing.T) {
 	f, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
@@ -607,7 +621,7 @@ func TestTerminal(t *testing.T) {
 	}
 }
 
-func TestShort(t *testing.T) {
+func TestFormatDuration(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 350 * time.Millisecond: "350ms", 2345 * time.Millisecond: "2.3s", 10 * time.Minute: "10m", 9*time.Minute + 58*time.Second: "9m58s",
 		time.Hour: "1h", 25*time.Hour + 2*time.Minute + 3*time.Second: "25h2m", -time.Minute: "-1m",
@@ -619,7 +633,7 @@ func TestShort(t *testing.T) {
 	}
 }
 
-func TestUnreached(t *testing.T) {
+func TestUnreachedWarning(t *testing.T) {
 	m := &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}, Routers: []string{"edge1"}}
 	six := &pb.Mitigation{Id: "M18", Rules: []string{"r"}, Pieces: []string{"2001:db8::/48"}, Routers: []string{"edge1"}}
 	peer := func(router, state string) *pb.Peer {
@@ -658,7 +672,7 @@ func TestUnreached(t *testing.T) {
 
 // TestWhyPrintsAllTimesInLocalZone checks that Why converts the timestamps inside the cluster's
 // notes and event texts to the printer's time zone.
-func TestOneZone(t *testing.T) {
+func TestWhyPrintsAllTimesInLocalZone(t *testing.T) {
 	var b bytes.Buffer
 	p := &Printer{W: &b, Format: Table, Now: stamp(0).AsTime(), Location: time.FixedZone("CET", 3600)}
 	at := stamp(0).AsTime().Format(time.RFC3339)

@@ -13,7 +13,7 @@ import (
 
 // TestPagedListsPrintLikeSingleResponse checks that a list that arrives in two pages is printed
 // exactly like the same list in one response, in every format.
-func TestPages(t *testing.T) {
+func TestPagedListsPrintLikeSingleResponse(t *testing.T) {
 	node := &pb.ReadInfo{Index: 7, Node: "n1"}
 	documents := func(first, to int, next string) *pb.ListDocumentsResponse {
 		r := &pb.ListDocumentsResponse{Read: node, NextPageToken: next}
@@ -33,9 +33,9 @@ func TestPages(t *testing.T) {
 		for _, n := range []int{0, 5} {
 			half := min(n, 2)
 			for name, show := range map[string][2]func(*Printer) error{
-				"documents":   inTwo((*Printer).DocumentPages, documents(0, n, ""), documents(0, half, "next"), documents(half, n, "")),
-				"customers":   inTwo((*Printer).Customers, documents(0, n, ""), documents(0, half, "next"), documents(half, n, "")),
-				"mitigations": inTwo((*Printer).Mitigations, mitigations(0, n, ""), mitigations(0, half, "next"), mitigations(half, n, "")),
+				"documents":   wholeAndPaged((*Printer).DocumentPages, documents(0, n, ""), documents(0, half, "next"), documents(half, n, "")),
+				"customers":   wholeAndPaged((*Printer).Customers, documents(0, n, ""), documents(0, half, "next"), documents(half, n, "")),
+				"mitigations": wholeAndPaged((*Printer).Mitigations, mitigations(0, n, ""), mitigations(0, half, "next"), mitigations(half, n, "")),
 			} {
 				var one, two strings.Builder
 				if err := show[0](&Printer{W: &one, Format: f}); err != nil {
@@ -52,7 +52,7 @@ func TestPages(t *testing.T) {
 
 // wholeAndPaged returns two functions that call show: the first with the single response all, and
 // the second with the pages one and two.
-func inTwo[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two M) [2]func(*Printer) error {
+func wholeAndPaged[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two M) [2]func(*Printer) error {
 	return [2]func(*Printer) error{
 		func(p *Printer) error { return show(p, singlePage(all)) },
 		func(p *Printer) error {
@@ -63,7 +63,7 @@ func inTwo[M any](show func(*Printer, iter.Seq2[M, error]) error, all, one, two 
 
 // TestListJSONMatchesMessageJSON checks that the JSON of a list that is printed page by page equals
 // the JSON of the response message.
-func TestListAsJSON(t *testing.T) {
+func TestListJSONMatchesMessageJSON(t *testing.T) {
 	r := &pb.ListResponse{Mitigations: []*pb.Mitigation{{Id: "M1"}, {Id: "M2"}}, Read: &pb.ReadInfo{Node: "n1"}, Total: 2}
 	var want, got strings.Builder
 	if _, err := (&Printer{W: &want, Format: JSON}).printIfStructured(r); err != nil {

@@ -13,7 +13,7 @@ import (
 
 // TestRulePagesPrintLikeSingleResponse checks that rules that arrive in two pages are printed
 // exactly like the same rules in one response, in every format.
-func TestRulePages(t *testing.T) {
+func TestRulePagesPrintLikeSingleResponse(t *testing.T) {
 	answer := func(first, to int) *pb.ListRulesResponse {
 		r := &pb.ListRulesResponse{Read: &pb.ReadInfo{Index: 7, Node: "n1"}, Silent: []*pb.SilentNode{{Node: "n2", Detail: "no answer in time"}}}
 		for i := first; i < to; i++ {
@@ -48,7 +48,7 @@ func TestRulePages(t *testing.T) {
 
 // TestRulesGroupRoutersByState checks that the wide format prints one line for each group of
 // routers in which a rule has the same state.
-func TestRuleSummaries(t *testing.T) {
+func TestRulesGroupRoutersByState(t *testing.T) {
 	var b strings.Builder
 	r := &pb.Rule{Rule: "dst 203.0.113.9/32 => discard", Mitigations: []string{"M1"}, Kind: "flowspec", Customer: "uni-a", Summaries: []*pb.SessionSummary{
 		{State: pb.RuleState_RULE_STATE_SENT, Nodes: []string{"n1", "n2"}, Routers: []string{"edge1", "edge2"}, RouterCount: 48},

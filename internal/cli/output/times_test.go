@@ -9,7 +9,7 @@ import (
 
 // TestTimesInUserTextAreNotReformatted checks that Why leaves a timestamp in the user's reason
 // unchanged, and reformats one in a text of the cluster.
-func TestTimesInUserText(t *testing.T) {
+func TestTimesInUserTextAreNotReformatted(t *testing.T) {
 	const why = "flow log 2026-12-21T04:03:42Z"
 	var out strings.Builder
 	m := &pb.Mitigation{Reason: why, History: []*pb.Event{{What: "started", Text: why}, {What: "extended", Text: "until 2026-12-21T05:00:00Z"}}}

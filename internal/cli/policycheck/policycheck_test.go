@@ -47,7 +47,7 @@ lifetime: 10m
 `
 
 // rehearsalFactory returns a function that starts a new rehearsal with the documents in text.
-func begin(t *testing.T, text string) func() (*api.Rehearsal, []*pb.FieldViolation, string) {
+func rehearsalFactory(t *testing.T, text string) func() (*api.Rehearsal, []*pb.FieldViolation, string) {
 	t.Helper()
 	docs, err := manifest.Parse("inventory.yaml", []byte(text))
 	if err != nil {
@@ -58,7 +58,7 @@ func begin(t *testing.T, text string) func() (*api.Rehearsal, []*pb.FieldViolati
 
 // TestRunReportsDifferences runs testdata/cases.yaml. It checks that the passing cases have no
 // differences, and that the one failing case lists each unmet expectation.
-func TestRun(t *testing.T) {
+func TestRunReportsDifferences(t *testing.T) {
 	text, err := os.ReadFile("testdata/cases.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	results, err := policycheck.Run(cases, begin(t, inventory))
+	results, err := policycheck.Run(cases, rehearsalFactory(t, inventory))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestRun(t *testing.T) {
 
 // TestParseRejectsInvalidCases checks that Parse reports each mistake in a file of cases, so that
 // no case silently checks less than its author intended.
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidCases(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"an empty file", "", "there is no case in it"},
 		{"no name", "- signals: [{vector: a}]\n  expect: {verdict: refused}", "give each case a name of its own"},
@@ -136,7 +136,7 @@ func TestParseRefuses(t *testing.T) {
 
 // TestRunRejectsInvalidInventory checks that Run returns an error for documents that a cluster
 // would reject.
-func TestRunRefusesInventory(t *testing.T) {
+func TestRunRejectsInvalidInventory(t *testing.T) {
 	cases, err := policycheck.Parse("c", []byte("- name: x\n  signals: [{vector: dns_amplification}]\n  expect: {verdict: refused}"))
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +146,7 @@ func TestRunRefusesInventory(t *testing.T) {
 		{"conflicting documents", inventory + "---\nkind: Customer\nid: b\nofficial: [203.0.113.0/25]\n", "Customer/"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if _, err := policycheck.Run(cases, begin(t, c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
+			if _, err := policycheck.Run(cases, rehearsalFactory(t, c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("Run() error = %v, want one containing %q", err, c.want)
 			}
 		})

@@ -47,7 +47,7 @@ lifetime: 10m
 // TestUpstreamStepWaitsForFullCircuit checks that an upstream step is taken only when a case
 // declares the transit circuit full, and that the result otherwise describes the pending step.
 // Declaring an unknown upstream or one without a capacity full is reported as a difference.
-func TestUpstreamSteps(t *testing.T) {
+func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 	cases, err := policycheck.Parse("cases.yaml", []byte(`
 - name: room is left
   signals:
@@ -77,25 +77,25 @@ func TestUpstreamSteps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	results, err := policycheck.Run(cases, begin(t, transit))
+	results, err := policycheck.Run(cases, rehearsalFactory(t, transit))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const next = "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a, from 1m after the start on"
-	type came struct {
+	type outcome struct {
 		Next        string
 		Differences []string
 	}
-	want := []came{
+	want := []outcome{
 		{next, nil},
 		{"", nil},
 		{"", nil},
 		{next, []string{`full: there is no upstream "transit-z" in the inventory`}},
 		{next, []string{`full: upstream "transit-b" has no capacity, so its transit circuits never count as full: add capacity to its document`}},
 	}
-	var got []came
+	var got []outcome
 	for _, r := range results {
-		got = append(got, came{r.Next, r.Differences})
+		got = append(got, outcome{r.Next, r.Differences})
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("results (-want +got):\n%s", diff)
