@@ -95,7 +95,9 @@ func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) 
 // next is the share with the most urgent route that is over the budget and fits; nil if none does.
 func (b *budget) next() (best *share) {
 	for i := range b.shares {
-		if s := &b.shares[i]; s.over.size > 0 && b.room(s) > 0 && (best == nil || mostUrgent(s.over.first(), best.over.first()) < 0) {
+		s := &b.shares[i]
+		hasCandidate := s.over.size > 0 && b.room(s) > 0
+		if hasCandidate && (best == nil || mostUrgent(s.over.first(), best.over.first()) < 0) {
 			best = s
 		}
 	}

@@ -93,7 +93,9 @@ func (s *Speaker) obey(o *wanted.Out) {
 // obey makes out the order that the plans obey, nil for none, and tells the log of it every minute.
 func (b *board) obey(out *wanted.Out, now wanted.Instant) {
 	if out != b.out {
-		b.out, b.reminded, b.inForce = out, 0, false
+		b.out = out
+		b.reminded = 0
+		b.inForce = false
 	}
 	if b.out == nil || b.reminded != 0 && now < b.reminded+remindEvery {
 		return

@@ -134,7 +134,10 @@ func (g *guard) mayAsk(dst netip.Prefix, ask *request) *refusal {
 		}
 	}
 	for _, tag := range ask.tags {
-		if read, err := community.Parse(tag.String()); err != nil || read != tag || tag.Form != community.Standard && tag.Form != community.Large {
+		read, err := community.Parse(tag.String())
+		roundTrips := err == nil && read == tag
+		supportedForm := tag.Form == community.Standard || tag.Form == community.Large
+		if !roundTrips || !supportedForm {
 			return no("tag %s is neither a standard nor a large community: correct it in the Upstream document", tag)
 		}
 		if tag.WellKnown() {
@@ -172,7 +175,9 @@ func onlyDestination(m flowspec.Match) (netip.Prefix, *refusal) {
 		return dst, refuse(wanted.RefusedNoDestination, "the rule has no destination and would act on all traffic")
 	}
 	is4 := dst.Addr().Is4()
-	if is4 != (m.Family == flowspec.IPv4) || !is4 && (m.Family != flowspec.IPv6 || dst.Addr().Is4In6()) {
+	validIPv4 := is4 && m.Family == flowspec.IPv4
+	validIPv6 := !is4 && m.Family == flowspec.IPv6 && !dst.Addr().Is4In6()
+	if !validIPv4 && !validIPv6 {
 		return dst, refuse(wanted.RefusedNoDestination, "destination %s is not of the rule's family", dst)
 	}
 	return dst, nil

@@ -47,7 +47,8 @@ func (l *limit) open() bool { return l.most+1 < l.over }
 
 // due reports whether a probe ends now, or begins since routes of the family's share wait for room.
 func (l *limit) due(now time.Time, s *share) bool {
-	return !l.probeAt.IsZero() && !now.Before(l.probeAt) && (l.probing || s.over.size > 0)
+	timeReached := !l.probeAt.IsZero() && !now.Before(l.probeAt)
+	return timeReached && (l.probing || s.over.size > 0)
 }
 
 // why says what the router did, and what to do.
@@ -177,10 +178,14 @@ func (n *neighbour) probe(now time.Time) {
 		switch {
 		case !l.due(now, n.rib.budget.of(f)):
 		case !l.probing:
-			l.most, l.probing, l.probeAt = (l.most+l.over+1)/2, true, now.Add(2*n.limits.objectsAfter())
+			l.most = (l.most + l.over + 1) / 2
+			l.probing = true
+			l.probeAt = now.Add(2 * n.limits.objectsAfter())
 			n.log.Info("the router is tried with more routes", "family", f, "routes", l.most)
 		default:
-			l.probing, l.wait, l.probeAt = false, firstProbe, now.Add(firstProbe)
+			l.probing = false
+			l.wait = firstProbe
+			l.probeAt = now.Add(firstProbe)
 			if l.open() {
 				l.probeAt = now
 			}

@@ -156,17 +156,27 @@ func (n *neighbour) takeAssignment(now time.Time) {
 			n.down(failure{text: "the router's configuration changed"}, now)
 		}
 		n.peer.disconnect()
-		n.peer.connectAt, n.peer.failures, n.peer.attempts = now, 0, 0 // it is not the router's failure
+		// Reconnect without backoff, because the router did not cause the disconnect.
+		n.peer.connectAt = now
+		n.peer.failures = 0
+		n.peer.attempts = 0
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
-		*n.suspicion, n.limits.taken, n.limits.slowness = suspicion{}, nil, 0 // another router, perhaps
+		// The new settings may refer to a different router, so discard what was learned about the old
+		// one, and learn nothing from the end of its last session.
+		*n.suspicion = suspicion{}
+		n.limits.taken = nil
+		n.limits.slowness = 0
 		n.suspicion.forgetProofs(n.rib)
-		n.peer.end, n.peer.oldRecords = nil, true // nothing is learned from its last session
+		n.peer.end = nil
+		n.peer.oldRecords = true
 	}
 	if n.assigned != nil && n.assigned.router != a.router {
-		n.limits.byFamily, n.rib.backlog = nil, 0 // its document was corrected
+		// The Router document has changed, which may have corrected its limit.
+		n.limits.byFamily = nil
+		n.rib.backlog = 0
 		if end := n.peer.end; end != nil && end.Received.MaxPrefix() {
 			end.Received = nil // the NOTIFICATION was about the old document
 		}
@@ -274,7 +284,10 @@ func (n *neighbour) followEnd(now time.Time) bool {
 // confirmed follows the start of a session.
 func (n *neighbour) confirmed(ev session.Established, now time.Time) {
 	s := n.peer
-	s.awaited, s.attempts, s.upSince, s.awaitsTurn = awaited{}, 0, now, &ev
+	s.awaited = awaited{}
+	s.attempts = 0
+	s.upSince = now
+	s.awaitsTurn = &ev
 	if ev.HoldTime == 0 {
 		n.down(endedByUs("the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s"), now)
 	}
@@ -336,7 +349,8 @@ func (n *neighbour) markDown(why failure, ceased bool, now time.Time) {
 		rib.confirm.lost(n.elapsed()+wanted.Instant(n.peer.retention()), rib.confirm.revision < n.assigned.plan.revision || n.peer.endDeferred)
 		rib.resync.kept = cmp.Or(rib.resync.kept, n.assigned.plan)
 	}
-	n.rib.stale, n.rib.unread = n.rib.stale || n.peer.established && n.peer.lacksFamily(), nil
+	n.rib.stale = n.rib.stale || n.peer.established && n.peer.lacksFamily()
+	n.rib.unread = nil
 	for _, a := range n.rib.leaving {
 		n.rib.progress.release(a, superseded)
 	}

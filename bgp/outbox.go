@@ -114,7 +114,9 @@ func (o *outbox) run(stop <-chan struct{}, first []change) {
 		case <-o.woken:
 		}
 		o.mu.Lock()
-		changes, ends, releases := o.waiting, o.ends, o.endTurn != nil
+		changes := o.waiting
+		ends := o.ends
+		releases := o.endTurn != nil
 		o.waiting, o.ends = nil, false
 		o.mu.Unlock()
 		if err = o.write(changes, change.overtaken); err == nil && ends {

@@ -26,7 +26,11 @@ func (p *pacer) set(perSecond int, now time.Time) {
 }
 
 // fill lets one second's worth leave at once.
-func (p *pacer) fill(now time.Time) { p.tokens, p.last, p.next = p.rate, now, time.Time{} }
+func (p *pacer) fill(now time.Time) {
+	p.tokens = p.rate
+	p.last = now
+	p.next = time.Time{}
+}
 
 // saved is how many announcements the rate allows now.
 func (p *pacer) saved(now time.Time) int {

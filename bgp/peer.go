@@ -101,7 +101,10 @@ func (s *peer) disconnect() {
 		close(s.stopOutbox)
 		s.writer.Wait()
 	}
-	s.conn, s.awaited, s.awaitsTurn, s.stopOutbox = nil, awaited{}, nil, nil
+	s.conn = nil
+	s.awaited = awaited{}
+	s.awaitsTurn = nil
+	s.stopOutbox = nil
 }
 
 // notUp notes why an attempt came to no session, and when the next one is made.
@@ -123,7 +126,12 @@ func (s *peer) enterDown(why failure, ceased bool, now time.Time) {
 	} else {
 		s.connectAt, s.failures = now, 0
 	}
-	s.established, s.stuck, s.ceased, s.outbox, s.refresh, s.repeats = false, false, ceased, nil, nil, nil
+	s.established = false
+	s.stuck = false
+	s.ceased = ceased
+	s.outbox = nil
+	s.refresh = nil
+	s.repeats = nil
 	s.families = nil
 	s.fail(why)
 	s.enter(wanted.SessionConnecting)

@@ -114,7 +114,9 @@ func (p *plan) heldBack(j *judged, no *refusal) wanted.RouteState {
 		return wanted.RouteRefused
 	case p != nil && p.out:
 		return wanted.RouteOut
-	case p != nil && (p.ended || j.refusal == nil && slices.Contains(p.gone[j.route.Key], j)):
+	case p == nil:
+		return ""
+	case p.ended || j.refusal == nil && slices.Contains(p.gone[j.route.Key], j):
 		return wanted.RouteExpired
 	default:
 		return ""
@@ -151,7 +153,9 @@ type board struct {
 func (b *board) update(ctx context.Context) time.Duration {
 	s := b.speaker
 	s.mu.Lock()
-	set, change, out := s.newest, s.change, s.out
+	set := s.newest
+	change := s.change
+	out := s.out
 	s.mu.Unlock()
 	now := s.deps.Elapsed()
 	b.obey(out, now)
@@ -198,9 +202,11 @@ func (b *board) since(set *wanted.Set, d *difference) *difference {
 
 // sameGuard reports whether the guard of b is that of set.
 func (b *board) sameGuard(set *wanted.Set) bool {
-	return b.set != nil && b.guard != nil &&
-		wanted.SamePrefixes(b.set.Protected, set.Protected) && wanted.SamePrefixes(b.set.Official, set.Official) &&
-		b.set.ShortestRTBH == set.ShortestRTBH && wanted.SameServices(b.set.Upstreams, set.Upstreams)
+	if b.set == nil || b.guard == nil {
+		return false
+	}
+	samePrefixes := wanted.SamePrefixes(b.set.Protected, set.Protected) && wanted.SamePrefixes(b.set.Official, set.Official)
+	return samePrefixes && b.set.ShortestRTBH == set.ShortestRTBH && wanted.SameServices(b.set.Upstreams, set.Upstreams)
 }
 
 // use makes set the one whose verdicts b has.
@@ -241,7 +247,9 @@ func (b *board) take(set *wanted.Set) {
 	slices.SortFunc(b.sorted, mostUrgent)
 	b.classes = classes(nil).with(b.verdicts, 1)
 	b.first = firstEnd(routes)
-	b.removed, b.added, b.unknown = allowed(missing(b.verdicts, old)), allowed(missing(old, b.verdicts)), !same
+	b.removed = allowed(missing(b.verdicts, old))
+	b.added = allowed(missing(old, b.verdicts))
+	b.unknown = !same
 	b.use(set)
 }
 
@@ -306,7 +314,8 @@ func (b *board) plan(now wanted.Instant) *plan {
 	late := now >= b.set.LeaseUntil
 	p := &plan{number: b.plans, revision: b.set.Revision, guard: b.guard, out: b.out != nil, ended: late || b.out != nil, verdicts: b.verdicts, classes: b.classes}
 	last := b.planned
-	b.planned, b.deadline = p, wanted.Instant(1<<63-1)
+	b.planned = p
+	b.deadline = wanted.Instant(1<<63 - 1)
 	if p.ended {
 		if late && len(b.set.Routes) > 0 {
 			b.speaker.log.Error("lease has ended, all routes are withdrawn", "revision", p.revision)
@@ -335,7 +344,9 @@ func (b *board) plan(now wanted.Instant) *plan {
 	default: // routes end by themselves, too
 		p.follow(last, planStep{missing(p.routes, last.routes), missing(last.routes, p.routes)})
 	}
-	b.removed, b.added, b.unknown = nil, nil, false
+	b.removed = nil
+	b.added = nil
+	b.unknown = false
 	return p
 }
 
@@ -380,7 +391,9 @@ func (b *board) publish(ctx context.Context, p *plan) {
 		if m == nil {
 			m = &member{neighbour: newNeighbour(r.Name, s.cfg, s.deps, s.log)}
 			b.routers++
-			m.peer.label, m.turns, m.peer.updates = strconv.Itoa(b.routers), s.turns, &s.updates
+			m.peer.label = strconv.Itoa(b.routers)
+			m.turns = s.turns
+			m.peer.updates = &s.updates
 			if s.cfg.Restarted && p.number == 1 {
 				m.rib.confirm.lost(s.deps.Elapsed()+wanted.Instant(s.cfg.holdTime(r)+s.cfg.RestartTime), true)
 			}

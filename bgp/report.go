@@ -203,7 +203,8 @@ func (rib *ribOut) waitingState() wanted.RouteState {
 // withdraws reports whether the router may still have the rule of a withdrawal, which is one of leaving.
 func (rib *ribOut) withdraws(k flowspec.Key, a *announcement) bool {
 	d := a.state.Load()
-	return rib.table[k] == nil && (d == withdrawQueued || d == withdrawSent && rib.peer.receipt.known)
+	inProgress := d == withdrawQueued || d == withdrawSent && rib.peer.receipt.known
+	return rib.table[k] == nil && inProgress
 }
 
 // unread reports whether the rule is announced and not known to be at the router.
@@ -329,9 +330,16 @@ func (r *records) catchUp() {
 func (r *records) describe() {
 	out, n := r.out, r.n
 	s, c := n.peer, &n.counts
-	out.State, out.Since, out.Families, out.Settled = s.state, r.wall(s.since), slices.Clone(n.peer.families), n.rib.reached
-	out.LastError, out.LastErrorAt, out.EndedInOrder = s.lastError, r.wall(s.lastErrorAt), s.ceased
-	out.Announced, out.Withdrawn, out.Resets = c.announced, c.withdrawn, c.resets
+	out.State = s.state
+	out.Since = r.wall(s.since)
+	out.Families = slices.Clone(n.peer.families)
+	out.Settled = n.rib.reached
+	out.LastError = s.lastError
+	out.LastErrorAt = r.wall(s.lastErrorAt)
+	out.EndedInOrder = s.ceased
+	out.Announced = c.announced
+	out.Withdrawn = c.withdrawn
+	out.Resets = c.resets
 	for _, why := range r.limits {
 		if s.established {
 			out.LastError = why

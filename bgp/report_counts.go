@@ -76,10 +76,18 @@ func (r *records) count() {
 // ahead is what the newest plan changes for the router's goroutine. It reports false if that is far behind, or if the router may
 // refuse some routes of a class and take others.
 func (r *records) ahead() (planStep, bool) {
-	n, p, to := r.n, r.plan, &r.out.Router
-	if n.assigned == nil || p == nil || p.ended || !sameList(p.verdicts, r.verdicts) || n.assigned.router.Group != to.Group ||
-		to.Carries == wanted.Upstream || // routes may be refused at one router
-		to.Carries == wanted.RTBH && (to.IPv4 && !to.DiscardIPv4.IsValid() || to.IPv6 && !to.DiscardIPv6.IsValid()) { // routes without a next hop are refused
+	n, p := r.n, r.plan
+	to := &r.out.Router
+	if n.assigned == nil || p == nil || p.ended {
+		return planStep{}, false
+	}
+	otherRoutes := !sameList(p.verdicts, r.verdicts) || n.assigned.router.Group != to.Group
+	// Upstream routes may be refused at a single router, and RTBH routes are refused without a next
+	// hop.
+	lacksIPv4NextHop := to.IPv4 && !to.DiscardIPv4.IsValid()
+	lacksIPv6NextHop := to.IPv6 && !to.DiscardIPv6.IsValid()
+	lacksNextHop := to.Carries == wanted.RTBH && (lacksIPv4NextHop || lacksIPv6NextHop)
+	if otherRoutes || to.Carries == wanted.Upstream || lacksNextHop {
 		return planStep{}, false
 	}
 	return p.since(n.assigned.plan)
@@ -213,8 +221,15 @@ func (r *records) countAll() {
 }
 
 func copyNumbers(to, from *wanted.SessionStatus) {
-	to.Wanted, to.Sent, to.Queued, to.Withdrawing, to.OverBudget = from.Wanted, from.Sent, from.Queued, from.Withdrawing, from.OverBudget
-	to.Refused, to.Expired, to.Out, to.Heard = from.Refused, from.Expired, from.Out, from.Heard
+	to.Wanted = from.Wanted
+	to.Sent = from.Sent
+	to.Queued = from.Queued
+	to.Withdrawing = from.Withdrawing
+	to.OverBudget = from.OverBudget
+	to.Refused = from.Refused
+	to.Expired = from.Expired
+	to.Out = from.Out
+	to.Heard = from.Heard
 }
 
 // addNumber adds a route to the numbers of a session.

@@ -24,7 +24,9 @@ type confirmation struct {
 
 // lost notes the end of a session whose routes the router may hold until then.
 func (c *confirmation) lost(until wanted.Instant, diverged bool) {
-	c.written, c.staleUntil, c.diverged = 0, until, diverged
+	c.written = 0
+	c.staleUntil = until
+	c.diverged = diverged
 }
 
 func (c *confirmation) advance(revision uint64) {
@@ -39,7 +41,10 @@ func (s *peer) retention() time.Duration { return s.holdTime + s.cfg.RestartTime
 
 // confirmSent advances the confirmed revision. It runs under mu.
 func (rib *ribOut) confirmSent() {
-	c, s, now, revision := &rib.confirm, rib.peer, rib.elapsed(), rib.assigned.plan.revision
+	c := &rib.confirm
+	s := rib.peer
+	now := rib.elapsed()
+	revision := rib.assigned.plan.revision
 	replaced := len(rib.obsolete) == 0 && !slices.ContainsFunc(rib.outdated, func(e *entry) bool { return rib.table[e.j.route.Key] == e })
 	if !s.established {
 		if now >= c.staleUntil || replaced && !c.diverged {
@@ -50,7 +55,10 @@ func (rib *ribOut) confirmSent() {
 			c.advance(c.written)
 		}
 		complete := s.outbox.endSent.Load() || !s.retains
-		if c.written <= c.revision && replaced && complete && rib.progress.queued.Load() == 0 && rib.progress.sent.Load() == s.receipt.sent {
+		// The ackTracker must have seen the last write for its lastWriteAt to be valid.
+		allWritten := rib.progress.queued.Load() == 0 && rib.progress.sent.Load() == s.receipt.sent
+		readyToConfirm := replaced && complete && allWritten
+		if c.written <= c.revision && readyToConfirm {
 			if c.written, c.writtenAt = revision, s.receipt.leftAt; s.receipt.has(c.writtenAt) {
 				c.advance(revision)
 			}

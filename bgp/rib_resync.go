@@ -22,8 +22,11 @@ type resync struct {
 func (rib *ribOut) beginResync(gracefulRestart bool) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	s, now, kept := rib.peer, rib.elapsed(), cmp.Or(rib.resync.kept, rib.assigned.plan)
-	rib.resync, s.retains = resync{}, gracefulRestart && now < rib.confirm.staleUntil
+	s := rib.peer
+	now := rib.elapsed()
+	kept := cmp.Or(rib.resync.kept, rib.assigned.plan)
+	rib.resync = resync{}
+	s.retains = gracefulRestart && now < rib.confirm.staleUntil
 	if gracefulRestart && rib.pace.rate > 0 && rib.todo.size > 0 {
 		rib.resync.until = now + wanted.Instant(rib.pace.duration(rib.todo.size)+resyncSlack)
 		if s.retains {
@@ -35,7 +38,9 @@ func (rib *ribOut) beginResync(gracefulRestart bool) {
 
 // withdrawKept makes the kept routes obsolete that are no longer planned, so that their withdrawal does not wait for End-of-RIB.
 func (rib *ribOut) withdrawKept(now time.Time) {
-	kept, p, r := rib.resync.kept, rib.assigned.plan, &rib.assigned.router
+	kept := rib.resync.kept
+	p := rib.assigned.plan
+	r := &rib.assigned.router
 	if !rib.peer.established || kept == nil || kept == p {
 		return
 	}
@@ -46,9 +51,13 @@ func (rib *ribOut) withdrawKept(now time.Time) {
 		candidates = d.removed
 	}
 	for _, j := range candidates {
-		if k := j.route.Key; isFor(r, j) && rib.peer.carries(j) && rib.table[k] == nil && rib.leaving[k] == nil && rib.planned(k) == nil {
+		if !isFor(r, j) || !rib.peer.carries(j) {
+			continue
+		}
+		if k := j.route.Key; rib.table[k] == nil && rib.leaving[k] == nil && rib.planned(k) == nil {
 			e := newEntry(j, r)
-			e.kept, rib.table[k] = true, e
+			e.kept = true
+			rib.table[k] = e
 			rib.inTable[j.family()]++
 			rib.addObsolete(e, now)
 		}
@@ -60,11 +69,17 @@ func (rib *ribOut) withdrawKept(now time.Time) {
 // endResync queues a deferred End-of-RIB once the plan is complete and the whole table is queued.
 func (rib *ribOut) endResync() {
 	s, now := rib.peer, rib.elapsed()
-	if !s.established || !s.endDeferred || now < rib.assigned.plan.incompleteUntil || rib.todo.size > 0 && now < rib.resync.until {
+	if !s.established || !s.endDeferred {
+		return
+	}
+	planIncomplete := now < rib.assigned.plan.incompleteUntil
+	tablePending := rib.todo.size > 0 && now < rib.resync.until
+	if planIncomplete || tablePending {
 		return
 	}
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	s.endDeferred, rib.resync = false, resync{}
+	s.endDeferred = false
+	rib.resync = resync{}
 	s.outbox.addEnd()
 }

@@ -16,7 +16,9 @@ func (rib *ribOut) chooseRules(now time.Time) {
 	}
 	p, r := rib.assigned.plan, &rib.assigned.router
 	rib.sweep++
-	rib.todo, rib.outdated, rib.stale = ranked{}, nil, false
+	rib.todo = ranked{}
+	rib.outdated = nil
+	rib.stale = false
 	rib.budget = newBudget(r.MaxRoutes, rib.limits.byFamily)
 	rib.coverage.clear()
 	rib.withhold()
@@ -56,7 +58,10 @@ func (rib *ribOut) want(j *judged, e *entry) bool {
 // mayHear reports whether the router should hear j, whatever its budget. It runs under mu.
 func (rib *ribOut) mayHear(j *judged) bool {
 	r := &rib.assigned.router
-	return hears(r, &j.route) && rib.wantsFamily(j) && rib.withheld.why[j.route.Key] == nil && refusalAt(r, j) == nil
+	if !hears(r, &j.route) || !rib.wantsFamily(j) {
+		return false
+	}
+	return rib.withheld.why[j.route.Key] == nil && refusalAt(r, j) == nil
 }
 
 // hears reports whether route is for r, as far as kind and group say.
@@ -67,7 +72,9 @@ func hears(r *wanted.Router, route *wanted.Route) bool {
 // isFor reports whether j is for r, as far as its document says.
 func isFor(r *wanted.Router, j *judged) bool {
 	f := j.family()
-	return hears(r, &j.route) && (f != flowspec.IPv4 || r.IPv4) && (f != flowspec.IPv6 || r.IPv6)
+	ipv4Disabled := f == flowspec.IPv4 && !r.IPv4
+	ipv6Disabled := f == flowspec.IPv6 && !r.IPv6
+	return hears(r, &j.route) && !ipv4Disabled && !ipv6Disabled
 }
 
 // wantsFamily reports whether routes of the family of j are for this router: in a session those that both sides want.
@@ -92,7 +99,10 @@ func (rib *ribOut) planned(k flowspec.Key) *judged {
 // routes changed. A busy speaker gives each router ten plans a second, so this looks up only the routes that change. It runs under mu.
 func (rib *ribOut) adjust(last *assignment, now time.Time) bool {
 	a := rib.assigned
-	if last == nil || rib.stale || a.router != last.router || !slices.Equal(a.keptOff, last.keptOff) {
+	if last == nil || rib.stale {
+		return false
+	}
+	if a.router != last.router || !slices.Equal(a.keptOff, last.keptOff) {
 		return false
 	}
 	d, known := a.plan.since(last.plan)

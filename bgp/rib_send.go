@@ -229,15 +229,23 @@ func (rib *ribOut) timePhase(now time.Time) {
 
 // mayLeave reports whether obsolete e can be withdrawn without a gap, or must be in spite of one.
 func (rib *ribOut) mayLeave(e *entry, now time.Time) bool {
-	return !rib.peer.established || e.hurry || !now.Before(rib.deadlines[e]) || e.j.route.NotAfter <= rib.elapsed() ||
-		!rib.coverage.overlaps(e.j.dst)
+	if !rib.peer.established || e.hurry {
+		return true
+	}
+	overdue := !now.Before(rib.deadlines[e]) || e.j.route.NotAfter <= rib.elapsed()
+	return overdue || !rib.coverage.overlaps(e.j.dst)
 }
 
 // forceCount is how many obsolete rules have to make room although what replaces them has not left: when the router
 // is full, nothing else can leave and nothing is on its way. A gap of one message cannot be avoided then.
 func (rib *ribOut) forceCount(leaving int) int {
-	if leaving > 0 || !rib.peer.established || rib.todo.size == 0 || len(rib.obsolete) == 0 ||
-		len(rib.inflight) > 0 || rib.table[rib.todo.first().route.Key] != nil {
+	updatesInProgress := leaving > 0 || len(rib.inflight) > 0
+	nothingToExchange := rib.todo.size == 0 || len(rib.obsolete) == 0
+	if !rib.peer.established || updatesInProgress || nothingToExchange {
+		return 0
+	}
+	// A route that replaces an entry with the same key needs no room.
+	if rib.table[rib.todo.first().route.Key] != nil {
 		return 0
 	}
 	most := rib.assigned.router.MaxRoutes
@@ -284,7 +292,10 @@ func (rib *ribOut) conclude() {
 	defer rib.mu.Unlock()
 	rib.confirmSent()
 	loaded := rib.todo.size == 0 || !rib.peer.established
-	if rib.peer.awaitsTurn == nil && loaded && len(rib.obsolete) == 0 && len(rib.leaving) == 0 && (len(rib.inflight) == 0 || !rib.peer.established) {
+	written := len(rib.inflight) == 0 || !rib.peer.established
+	withdrawn := len(rib.obsolete) == 0 && len(rib.leaving) == 0
+	settled := loaded && written && withdrawn
+	if rib.peer.awaitsTurn == nil && settled {
 		rib.reached = rib.assigned.plan.revision
 	}
 }

@@ -186,7 +186,8 @@ func (j *judged) reuse(r *wanted.Route) *judged {
 // sameRule is Rule.Equal, quicker for two copies of one rule, which share their memory.
 func sameRule(a, b *flowspec.Rule) bool {
 	x, y := a.Match.Components, b.Match.Components
-	if len(x) > 0 && len(x) == len(y) && &x[0] == &y[0] && a.Match.Family == b.Match.Family {
+	sharedComponents := len(x) > 0 && len(x) == len(y) && &x[0] == &y[0]
+	if sharedComponents && a.Match.Family == b.Match.Family {
 		return slices.Equal(a.Actions, b.Actions)
 	}
 	return a.Equal(*b)

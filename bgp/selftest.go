@@ -44,8 +44,11 @@ func selfTest(judge judgeFunc) error {
 			continue
 		}
 		// The set question, which looks at no table, must agree: what passes reaches nothing that no rule may act on.
-		switch acts := reaches(c.match, never); {
-		case got == "" && acts, !acts && (got == wanted.RefusedProtected || got == wanted.RefusedBuiltIn):
+		acts := reaches(c.match, never)
+		refusedAsProtected := got == wanted.RefusedProtected || got == wanted.RefusedBuiltIn
+		wronglyPassed := got == "" && acts
+		wronglyRefused := refusedAsProtected && !acts
+		if wronglyPassed || wronglyRefused {
 			return fmt.Errorf("cannot trust guard on %q: it says %q, and that it acts on protected space is %t: %w", c.match, got, acts, ErrGuardToothless)
 		}
 	}

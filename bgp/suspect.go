@@ -122,17 +122,21 @@ func (s *suspicion) suspect(keys []flowspec.Key, why suspectReason, now time.Tim
 	if !alone || s.failed != tried[0] {
 		s.failures = 0
 	}
-	s.trial, s.why = nil, why
+	s.trial = nil
+	s.why = why
 	if alone {
 		s.failed, s.failures = tried[0], s.failures+1
 	}
+	// A close without a NOTIFICATION may be a coincidence, so it must repeat.
 	confirmed := !why.silent || s.failures >= closesToQuarantine
+	isolated := len(others) == 0 || s.failures == mostFailures
 	switch {
-	case alone && confirmed && (len(others) == 0 || s.failures == mostFailures):
+	case alone && confirmed && isolated:
 		if s.quarantined == nil {
 			s.quarantined = make(map[flowspec.Key]string)
 		}
-		s.quarantined[tried[0]], s.failures = why.text, 0
+		s.quarantined[tried[0]] = why.text
+		s.failures = 0
 		s.holdBack(others)
 		return tried[0], true
 	case len(tried) == 0:
@@ -335,7 +339,9 @@ func (n *neighbour) releaseRules(now time.Time) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	*n.suspicion, n.limits.byFamily, n.limits.slowness = suspicion{}, nil, 0
+	*n.suspicion = suspicion{}
+	n.limits.byFamily = nil
+	n.limits.slowness = 0
 	n.suspicion.forgetProofs(n.rib)
 	n.rib.chooseRules(now)
 }

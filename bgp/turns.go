@@ -89,7 +89,8 @@ func (t *turns) pass() {
 		return
 	}
 	next := t.waiting[0]
-	t.waiting, t.called = rest(t.waiting), append(t.called, next)
+	t.waiting = rest(t.waiting)
+	t.called = append(t.called, next)
 	next.wake()
 }
 

@@ -105,8 +105,10 @@ func checkDiscard(r *wanted.Router) error {
 		if !a.IsValid() {
 			continue
 		}
-		if a.Is4() != (f == flowspec.IPv4) || a.Is4In6() || a.Zone() != "" || a.IsUnspecified() || a.IsLoopback() ||
-			a.IsMulticast() || a.IsLinkLocalUnicast() {
+		wrongFamily := a.Is4() != (f == flowspec.IPv4) || a.Is4In6()
+		localScope := a.Zone() != "" || a.IsLoopback() || a.IsLinkLocalUnicast()
+		notUnicast := a.IsUnspecified() || a.IsMulticast()
+		if wrongFamily || localScope || notUnicast {
 			return fmt.Errorf("cannot use router %q: discard next hop %q: %w", r.Name, a, ErrInvalidSet)
 		}
 	}

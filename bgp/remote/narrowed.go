@@ -38,7 +38,9 @@ func (v *View) narrow(w wanted.Set) wanted.Set {
 		n.add(r)
 	}
 	slices.SortStableFunc(n.routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
-	w.Revision, w.Routes, w.Withheld = v.Revision, n.routes, n.withheld
+	w.Revision = v.Revision
+	w.Routes = n.routes
+	w.Withheld = n.withheld
 	return w
 }
 
@@ -126,7 +128,8 @@ func (n *narrowing) add(r *wanted.Route) {
 // told, or earlier with r. It goes to the groups that hear both and lack r, unless they have or get another route of that key.
 func (n *narrowing) announce(m, t, r *wanted.Route) {
 	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !hasNoRule(r) && !slices.Contains(r.Upstreams, name) })
-	same := m == t && (hasNoRule(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)) && len(upstreams) == len(t.Upstreams)
+	sameActions := hasNoRule(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
+	same := m == t && sameActions && len(upstreams) == len(t.Upstreams)
 	switch {
 	case !same && r.NotAfter == 0:
 		return // nobody knows when it ends
@@ -134,8 +137,14 @@ func (n *narrowing) announce(m, t, r *wanted.Route) {
 		return // others are asked now
 	}
 	groups := slices.DeleteFunc(slices.Clone(t.Groups), func(g string) bool {
-		return len(r.Groups) > 0 && !slices.Contains(r.Groups, g) || n.taken[heardKey{r.Key, g}] ||
-			m.Key != r.Key && (n.taken[heardKey{m.Key, g}] || n.wanted[heardKey{m.Key, g}] || n.wanted[heardKey{key: m.Key}])
+		notInViewRoute := len(r.Groups) > 0 && !slices.Contains(r.Groups, g)
+		if notInViewRoute || n.taken[heardKey{r.Key, g}] {
+			return true
+		}
+		if m.Key == r.Key {
+			return false
+		}
+		return n.taken[heardKey{m.Key, g}] || n.wanted[heardKey{m.Key, g}] || n.wanted[heardKey{key: m.Key}]
 	})
 	if len(groups) == 0 {
 		return
@@ -156,9 +165,13 @@ func (n *narrowing) announce(m, t, r *wanted.Route) {
 		return
 	}
 	out := *t
-	out.Groups, out.NotAfter, out.Upstreams = groups, end, upstreams
+	out.Groups = groups
+	out.NotAfter = end
+	out.Upstreams = upstreams
 	if !same {
-		out.Key, out.Rule, out.MED = m.Key, flowspec.Rule{Match: m.Rule.Match, Actions: r.Rule.Actions}, r.MED
+		out.Key = m.Key
+		out.Rule = flowspec.Rule{Match: m.Rule.Match, Actions: r.Rule.Actions}
+		out.MED = r.MED
 	}
 	n.routes = append(n.routes, &out)
 }
@@ -228,7 +241,8 @@ func (n *Narrowed) Set(ctx context.Context, w wanted.Set) error {
 	if err := n.Announcer.Set(ctx, set); err != nil {
 		return err
 	}
-	n.told, n.now = w, len(set.Routes)
+	n.told = w
+	n.now = len(set.Routes)
 	return nil
 }
 
@@ -243,7 +257,8 @@ func (n *Narrowed) Follow(ctx context.Context, v View) error {
 	if err := n.Announcer.Set(ctx, set); err != nil {
 		return err
 	}
-	n.view, n.now = v, len(set.Routes)
+	n.view = v
+	n.now = len(set.Routes)
 	return nil
 }
 

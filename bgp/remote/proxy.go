@@ -271,7 +271,10 @@ func (p *Proxy) standing(ctx context.Context, opts ...grpc.CallOption) (*speaker
 	if p.instance != "" && p.instance != st.GetInstance() {
 		p.log.Warn("the speaker is another process than before", "version", st.GetVersion())
 	}
-	p.out, p.lost, p.instance, p.ownQuarantined = out, "", st.GetInstance(), each(st.GetConvictions(), withheld)
+	p.out = out
+	p.lost = ""
+	p.instance = st.GetInstance()
+	p.ownQuarantined = each(st.GetConvictions(), withheld)
 	return st, nil
 }
 

@@ -105,8 +105,10 @@ func (st *Store) Set(ctx context.Context, w wanted.Set) error {
 // onlyAdds reports whether next is known to keep all routes of last as they are.
 func onlyAdds(last, next *wanted.Set) bool {
 	hunks, few := wanted.Diff(last.Routes, next.Routes, maxChanges)
-	return few && sameFrame(last, next) && slices.Equal(last.Withheld, next.Withheld) &&
-		!slices.ContainsFunc(hunks, func(h wanted.Hunk) bool { return h.Before.To > h.Before.From })
+	if !few || !sameFrame(last, next) || !slices.Equal(last.Withheld, next.Withheld) {
+		return false
+	}
+	return !slices.ContainsFunc(hunks, func(h wanted.Hunk) bool { return h.Before.To > h.Before.From })
 }
 
 // record has the file follow w, and may wait for that up to appendWait.

@@ -31,9 +31,13 @@ func (s *Session) Unacknowledged() (o SendQueue, known bool) {
 
 // limitHops sets the TTL with which a socket sends to r, and with TTL security the least that it takes (RFC 5082 section 3).
 func limitHops(c syscall.RawConn, r *wanted.Router, own *Config) error {
-	level, ttl, least := unix.IPPROTO_IP, unix.IP_TTL, unix.IP_MINTTL
+	level := unix.IPPROTO_IP
+	ttl := unix.IP_TTL
+	least := unix.IP_MINTTL
 	if r.Address.Is6() {
-		level, ttl, least = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS, unix.IPV6_MINHOPCOUNT
+		level = unix.IPPROTO_IPV6
+		ttl = unix.IPV6_UNICAST_HOPS
+		least = unix.IPV6_MINHOPCOUNT
 	}
 	var set error
 	err := c.Control(func(fd uintptr) {

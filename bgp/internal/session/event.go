@@ -122,7 +122,10 @@ func (n *Notification) HoldTimerExpired() bool { return n.is(gobgp.BGP_ERROR_HOL
 
 // is reports whether n has that code and one of the subcodes; without subcodes any will do.
 func (n *Notification) is(code uint8, subcodes ...uint8) bool {
-	return n != nil && n.Code == code && (len(subcodes) == 0 || slices.Contains(subcodes, n.Subcode))
+	if n == nil || n.Code != code {
+		return false
+	}
+	return len(subcodes) == 0 || slices.Contains(subcodes, n.Subcode)
 }
 
 // RejectsMessage reports whether the router did not accept a message of ours: an error in a message header or in an UPDATE. One

@@ -84,7 +84,9 @@ func (c Update) sharing() sharing {
 	if c.Withdraw {
 		return s
 	}
-	s.med, s.actions, s.nextHop = c.med, c.actions, c.NextHop
+	s.med = c.med
+	s.actions = c.actions
+	s.nextHop = c.NextHop
 	if c.kind == wanted.Upstream {
 		s.alone = c.Path
 	}
@@ -106,7 +108,9 @@ func (e *encoder) encode(changes []Update) (messages []byte, err error) {
 		s := c.sharing()
 		g, found := groupOf[s]
 		if !found {
-			g, groupOf[s], groups = len(groups), len(groups), append(groups, nil)
+			g = len(groups)
+			groupOf[s] = g
+			groups = append(groups, nil)
 		}
 		groups[g] = append(groups[g], c)
 	}
@@ -287,5 +291,6 @@ func (u *UpdateCache) put(form pathForm, changes []Update, messages []byte) {
 	w := cachedWrite{form, slices.Clone(changes), messages}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.writes[u.next], u.next = w, (u.next+1)%cachedWrites
+	u.writes[u.next] = w
+	u.next = (u.next + 1) % cachedWrites
 }
