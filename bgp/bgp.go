@@ -1,23 +1,37 @@
-// Package bgp is tidegate's BGP speaker: it announces the FlowSpec rules and the blackhole routes of a wanted.Set to the
-// routers of that Set and withdraws them in time. Package internal/session runs the sessions and encodes the messages.
+// Package bgp is tidegate's BGP speaker. It announces the FlowSpec rules and blackhole routes of a
+// wanted.Set (the desired state) to the routers listed in that Set, and withdraws them on time.
+// Package internal/node creates the Speaker, and the controller's reconciler supplies the Sets, in
+// the same process or through package remote. Package bgp/internal/session runs the sessions and
+// encodes the messages.
 //
-// It owns the sessions, the order in which routes leave, and the last guard before the wire. It decides nothing: what
-// is announced, to whom and until when stands in the Set. It enforces by itself what must not depend on anybody being
-// alive: NotAfter, the lease, the guard, the routers' budgets. The controller's reconciler calls it.
+// The Speaker owns the sessions, the order in which routes are sent, and the final safety check on
+// each route (the guard). It makes no policy decisions: the Set specifies which routes are
+// announced, to which routers and until when. The Speaker itself enforces the limits that must hold
+// even if the controller is down: each route's NotAfter, the lease, the guard and each router's
+// route budget.
 //
-// Each router is served by goroutines and a GoBGP server of its own, so that a slow one holds up no other. A
-// router that has stopped reading is reported after Config.StuckAfter and its session reset after Config.ResetAfter
-// more; meanwhile the others go on.
+// Internally, a planner checks the routes of each Set and turns it into an immutable routePlan. One
+// peerWorker per router compares that plan with the router's Adj-RIB-Out (ribOut) and queues the
+// UPDATEs in an outbox. Each router has its own goroutines and its own GoBGP server, so that a slow
+// router does not delay the others. A router that has stopped reading is reported after
+// Config.StuckAfter, and its session is reset after a further Config.ResetAfter.
 //
-// An operator can request that a Speaker withdraws everything and stays out, whoever else is alive: StayOut, until Resume.
+// An operator can drain a Speaker, even if the controller is down: StayOut withdraws all routes,
+// and nothing is announced until Resume is called.
 //
-// A session carries FlowSpec, RTBH (RFC 7999), or Upstream routes. RTBH is a unicast route to one prefix with the router's discard
-// next hop, BLACKHOLE and NO_EXPORT. An Upstream route has a tag for each provider in place of BLACKHOLE, by which the router
-// knows whom to pass it on to. All are judged by the same guard, and end by the same rules. There is no source-based RTBH
-// (RFC 5635 section 4): a router that discards by source address does so on packets to every destination, protected
-// links included, and no guard on the destination could keep it away from them; sources are forged besides. What a
-// router announces is not used, but GoBGP keeps it while the session lasts, at some 560 octets a route: a router should
-// send nothing, and a full table costs half a gigabyte on every node.
+// A session carries FlowSpec, RTBH (RFC 7999) or Upstream routes. An RTBH route is a unicast route
+// to one prefix with the router's discard next hop and the communities BLACKHOLE and NO_EXPORT. An
+// Upstream route has one tag per provider instead of BLACKHOLE, which the router uses to select the
+// providers that it advertises the route to. The same guard and the same expiry rules apply to all
+// three kinds.
+//
+// Source-based RTBH (RFC 5635 section 4) is not supported. A router that discards by source address
+// does so for every destination, including protected links, so a guard on the destination could not
+// protect them. Moreover, attackers spoof source addresses.
+//
+// Routes received from a router are not used, but GoBGP keeps them for the duration of the session,
+// at about 560 octets per route. Routers should therefore send no routes: a full table costs half a
+// gigabyte on every node.
 package bgp
 
 import (
@@ -32,39 +46,50 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Speaker announces a wanted.Set. Make one with New.
+// Speaker announces the routes of a wanted.Set to the routers of that Set. Create one with New.
 type Speaker struct {
 	cfg  Config
 	deps Deps
 	log  *slog.Logger
 
-	ran     atomic.Bool
-	woken   chan struct{}
-	refused atomic.Uint64 // routes refused before the wire, ever
+	ran   atomic.Bool
+	woken chan struct{}
+	// refusalCount is the total number of times that the safety checks have refused a route.
+	refused atomic.Uint64
 	late    lateness
 	turns   *turns
 	updates session.UpdateCache
 
-	ordering   sync.Mutex         // held by StayOut and Resume; taken before mu
-	setting    sync.Mutex         // held by Set; taken before mu
-	mu         sync.Mutex         // guards what follows
-	newest     *wanted.Set        // the Set in force; nil before the first
-	change     *difference        // how newest came from the Set before; nil before the first
-	stopped    bool               // Run has returned
-	verdicts   []*judged          // of newest as far as judged, in order of key
-	neighbours map[string]*member // by name
-	current    *plan              // what was last handed to the neighbours
-	out        *wanted.Out        // the order to stay out, which is not changed; nil for none
+	// drainMu serialises StayOut and Resume. It is acquired before mu.
+	ordering sync.Mutex
+	setting  sync.Mutex // setMu serialises calls of Set. It is acquired before mu.
+	mu       sync.Mutex // guards the fields below
+	// latestSet is the most recently accepted Set, or nil before the first one.
+	newest *wanted.Set
+	// latestDiff describes how latestSet differs from the previous Set. It is nil before the first
+	// Set.
+	change  *difference
+	stopped bool // true once Run has returned
+	// checkedRoutes holds the routes of the last Set that the planner has checked, sorted by key.
+	// It may lag behind latestSet.
+	verdicts   []*judged
+	neighbours map[string]*member // keyed by router name
+	current    *plan              // currentPlan is the plan that was last assigned to the workers.
+	// drain is the active drain request, or nil if there is none. The value that it points to is
+	// immutable.
+	out *wanted.Out
 }
 
-// member is a neighbour at work.
+// runningWorker is a started peerWorker, together with the function that stops it.
 type member struct {
 	*neighbour
-	cancel func() // because the router has left the Set
+	// cancel stops the worker. It is called when the router is removed from the Set.
+	cancel func()
 }
 
-// New checks cfg and makes an inert Speaker; Run makes it work. The error wraps ErrConfig. If there is an order to stay
-// out in cfg.OutFile, or something that cannot be read, the Speaker begins out.
+// New validates cfg and returns a Speaker, which does nothing until Run is called. Errors wrap
+// ErrConfig. The Speaker starts drained if cfg.OutFile holds a drain request, or exists but cannot
+// be read.
 func New(cfg Config, deps Deps) (*Speaker, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -86,14 +111,19 @@ func New(cfg Config, deps Deps) (*Speaker, error) {
 	}, nil
 }
 
-// Set replaces what is announced by w. It checks and stores w and returns; it never waits for a router. It refuses a
-// Set with Revision 0 (ErrUnset), with a lower Revision than the one in force (ErrStale), after Run has returned
-// (ErrStopped), or one that cannot be meant, for instance a key twice for one group (ErrInvalidSet); the Set in force
-// stays then. The same Revision again is accepted, so that a lease can be extended. A single route that must not be announced is
-// not an error: it is kept off the wire and shown in Status. The caller does not change w afterwards.
+// Set makes w the desired state, replacing the previous Set. It validates and stores w, and returns
+// without waiting for any router. The caller must not modify w afterwards.
 //
-// A router receives the routes that name its group; no router receives a route that names none. A key may stand several
-// times for groups that are disjoint: each group hears its own action. A router with MaxRoutes 0 hears nothing. A route whose NotAfter, and a Set whose LeaseUntil, has passed is not announced.
+// Set returns ErrUnset if w.Revision is 0, ErrStale if it is lower than the current revision,
+// ErrStopped if Run has returned, and ErrInvalidSet if w is inconsistent, for example if it has the
+// same key twice for one group. The current Set then remains in effect. The same Revision is
+// accepted again, so that a lease can be extended. A single route that must not be announced is not
+// an error: the route is not sent, and Status shows it as refused.
+//
+// A router receives the routes that list its group, so a route without groups is sent to no router.
+// A key may appear several times for disjoint groups, which lets each group receive its own action.
+// A router with MaxRoutes 0 receives no routes. A route is not announced after its NotAfter or
+// after the Set's LeaseUntil.
 func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("cannot set revision %d: %w", w.Revision, err)
@@ -101,7 +131,7 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	if w.Revision == 0 {
 		return fmt.Errorf("cannot set: %w", ErrUnset)
 	}
-	s.setting.Lock() // so that mu is not held while w is checked
+	s.setting.Lock() // setMu serialises callers, so that mu need not be held while w is validated.
 	defer s.setting.Unlock()
 	s.mu.Lock()
 	last := s.change
@@ -123,6 +153,7 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	return nil
 }
 
+// wake signals Run to update the plan. It does not block.
 func (s *Speaker) wake() {
 	select {
 	case s.woken <- struct{}{}:
@@ -130,14 +161,15 @@ func (s *Speaker) wake() {
 	}
 }
 
-// recheck bounds how long the speaker sleeps before it looks at the elapsed clock again: Go's timers stand still
-// while the machine sleeps, the elapsed clock does not.
+// clockCheckInterval is the longest time that the speaker sleeps before it reads the elapsed clock
+// again. Go's timers stop while the machine is suspended, but the elapsed clock keeps running.
 const recheck = time.Second
 
-// Run works until ctx is done, then ends every session with a Cease notification, upon which routers drop our rules,
-// and returns nil when all is down. It returns an error at once if the guard does not refuse what it must
-// (ErrGuardToothless), or if the Speaker has already run. Sessions are opened only after the
-// first Set, and begin with its routes.
+// Run runs the speaker until ctx is done. It then ends every session with a Cease NOTIFICATION,
+// which makes the routers drop our routes, and returns nil once all sessions are down. It fails
+// immediately if the guard does not pass its self-test (ErrGuardToothless) or if Run was called
+// before (ErrAlreadyRan). Sessions are opened after the first call of Set, and start with the
+// routes of that Set.
 func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard).judge) }
 
 func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
@@ -154,7 +186,7 @@ func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
 	}
 	defer unregister()
 	var wg sync.WaitGroup
-	defer wg.Wait() // the neighbours end because their contexts are children of ctx
+	defer wg.Wait() // The workers stop because their contexts are children of ctx.
 
 	wg.Go(func() { s.late.watch(ctx) })
 	b := &board{speaker: s, wg: &wg, attrs: session.NewAttributes(s.cfg.ASN)}

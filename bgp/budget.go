@@ -6,20 +6,23 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// budget admits the most urgent of the routes that are for a router, as many as it takes: in all, and of each family.
+// routeBudget limits the number of routes that one router receives, in total and per address
+// family. It admits the most urgent routes first.
 type budget struct {
 	most   int
-	shares [2]share // see of
+	shares [2]share // indexed by family; see shareFor
 }
 
-// share is a budget's part for one family. Each route that is admitted is more urgent than those of over.
+// familyBudget is the part of a routeBudget for one address family. Every admitted route of the
+// family is more urgent than the routes in excluded.
 type share struct {
 	family         flowspec.Family
 	most, admitted int
 	over           ranked
 }
 
-// newBudget is an empty one for so many routes.
+// newRouteBudget returns an empty budget for maxRoutes routes in total. A family that has a learned
+// max-prefix limit in limits is also capped at that limit.
 func newBudget(most int, limits map[flowspec.Family]*limit) budget {
 	b := budget{most: most, shares: [2]share{{family: flowspec.IPv4, most: most}, {family: flowspec.IPv6, most: most}}}
 	for f, l := range limits {
@@ -30,18 +33,20 @@ func newBudget(most int, limits map[flowspec.Family]*limit) budget {
 
 func (b *budget) of(f flowspec.Family) *share { return &b.shares[f-flowspec.IPv4] }
 
-// over is how many routes are not admitted.
+// excludedCount returns the number of routes that did not fit into the budget.
 func (b *budget) over() int { return b.shares[0].over.size + b.shares[1].over.size }
 
-// excludes reports whether j, which may be nil, is over the budget.
+// excludes reports whether j did not fit into the budget. It returns false if j is nil.
 func (b *budget) excludes(j *judged) bool { return j != nil && b.of(j.family()).over.has(j) }
 
-// room is how many more routes of a share fit.
+// freeSlots returns how many more routes of the family of s fit, given both the family's limit and
+// the total limit.
 func (b *budget) room(s *share) int {
 	return min(s.most-s.admitted, b.most-b.shares[0].admitted-b.shares[1].admitted)
 }
 
-// admit reports whether j fits. It must be less urgent than all routes before it.
+// admit counts j against the budget and reports whether it fits. A route that does not fit is
+// recorded as excluded. Routes must be passed in order of decreasing urgency.
 func (b *budget) admit(j *judged) bool {
 	s := b.of(j.family())
 	if b.room(s) <= 0 {
@@ -52,17 +57,19 @@ func (b *budget) admit(j *judged) bool {
 	return true
 }
 
-// follow takes over a change of the plan, and returns how it changes the routes that are admitted. before are the routes of the last plan.
-// hears selects those that are for the router.
+// applyDelta updates the budget for the plan change d, and returns the resulting change to the set
+// of admitted routes. before holds the routes of the previous plan, and isEligible selects the
+// routes that are meant for the router.
 //
-// Each added route displaces at most one, the least urgent of its family. So that many are put back, and the budget is filled again.
+// Each added route displaces at most one route, the least urgent of its family. applyDelta
+// therefore excludes that many admitted routes, and then refills the budget in order of urgency.
 func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) planStep {
 	displaced := len(d.added) - min(b.room(&b.shares[0]), b.room(&b.shares[1]))
 	changed := make(netChanges)
 	for i := range b.shares {
 		s := &b.shares[i]
 		ours := func(j *judged) bool { return j.family() == s.family && hears(j) }
-		at := len(before) // the admitted ones stand before it
+		at := len(before) // The admitted routes are all in before[:at].
 		if s.over.size > 0 {
 			at, _ = slices.BinarySearchFunc(before, s.over.first(), mostUrgent)
 		}
@@ -92,7 +99,8 @@ func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) 
 	return changed.step()
 }
 
-// next is the share with the most urgent route that is over the budget and fits; nil if none does.
+// nextShareToFill returns the family budget that holds the most urgent excluded route for which
+// there is now room. It returns nil if no excluded route fits.
 func (b *budget) next() (best *share) {
 	for i := range b.shares {
 		s := &b.shares[i]

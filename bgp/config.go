@@ -14,71 +14,89 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Config is what a Speaker is told once. Everything that changes while it runs comes in a wanted.Set.
+// Config holds the settings that are fixed for the lifetime of a Speaker. Settings that can change
+// at run time are passed in a wanted.Set.
 type Config struct {
-	// ASN is our autonomous system; a router with the same one is an iBGP neighbour.
+	// ASN is the local autonomous system number. A router with the same ASN is an iBGP peer.
 	ASN flowspec.ASN
-	// RouterID is our BGP identifier (RFC 4271 section 4.2): an IPv4 address, different on each node of a cluster,
-	// since routers tell the nodes apart by it.
+	// RouterID is the local BGP identifier (RFC 4271 section 4.2), an IPv4 address. It must differ
+	// on each node of a cluster, because routers use it to distinguish the nodes.
 	RouterID netip.Addr
-	// LocalAddress is the source address of sessions to routers of the same family, and LocalIPv6 that of sessions to routers
-	// with an IPv6 address; zero lets the kernel choose.
+	// LocalAddress is the source address for sessions with routers of the same address family, and
+	// LocalIPv6 is the source address for sessions with IPv6 routers. If no address is set, the
+	// kernel chooses one.
 	LocalAddress, LocalIPv6 netip.Addr
-	// RTBHAddress and RTBHIPv6 are the same for sessions that carry blackholes; zero: as for rules. UpstreamAddress and UpstreamIPv6
-	// are for those to edge routers of providers; zero: as for blackholes. Most routers tell neighbours apart by their address alone, so
-	// one with several sessions needs another address of ours for each.
+	// RTBHAddress and RTBHIPv6 are the source addresses for RTBH sessions; they default to the
+	// addresses for FlowSpec sessions. UpstreamAddress and UpstreamIPv6 are the source addresses
+	// for sessions that carry Upstream routes; they default to the addresses for RTBH sessions.
+	// Most routers identify a peer by its address alone, so each session with the same router needs
+	// a different source address.
 	RTBHAddress, RTBHIPv6         netip.Addr
 	UpstreamAddress, UpstreamIPv6 netip.Addr
-	// HoldTime is proposed in OPEN (RFC 4271 section 4.2), in whole seconds, 3 s or more; zero means 30 s.
+	// HoldTime is the hold time proposed in the OPEN message (RFC 4271 section 4.2). It must be a
+	// whole number of seconds, at least 3. The default is 30 s.
 	HoldTime time.Duration
-	// StuckAfter is how long an UPDATE may wait, with none leaving, until the session is reported as stuck; zero
-	// means 5 s.
+	// StuckAfter is how long UPDATEs may be pending without any progress before the session is
+	// reported as stuck. The default is 5 s.
 	StuckAfter time.Duration
-	// ResetAfter is how long a session may be stuck until it is reset, so that the router's own hold timer or the
-	// broken connection clears what it can no longer be told to withdraw; zero means 30 s.
+	// ResetAfter is how long a session may remain stuck before it is reset. Withdrawals no longer
+	// reach such a router, so the broken connection or the router's own hold timer has to remove
+	// the routes. The default is 30 s.
 	ResetAfter time.Duration
-	// OutFile is where the request to stay out is kept, so that it outlasts a restart; empty: it is not kept. The directory
-	// must exist by the time of the order.
+	// OutFile is the path of the file that stores the drain request (see StayOut), so that the
+	// request survives a restart. If it is empty, the request is not stored. The directory must
+	// exist when StayOut is called.
 	OutFile string
 
-	// RestartTime is how long routers shall keep our routes when a session breaks without a NOTIFICATION, as when this process
-	// crashes (RFC 4724), in whole seconds up to MaxRestartTime; zero means that they drop it at once. It is for a speaker
-	// that is started again at once with its last Set. A session that is closed in order takes everything along all the same.
+	// RestartTime is the graceful restart time (RFC 4724): how long routers should keep our routes
+	// after a session breaks without a NOTIFICATION, for example because this process crashed. It
+	// is a whole number of seconds up to MaxRestartTime. If it is zero, routers drop the routes
+	// immediately. Set it for a speaker that is restarted at once with its last Set. An orderly
+	// close of a session still removes all routes.
 	RestartTime time.Duration
-	// Restarted says that the routers of the first Set may still hold the routes of an earlier process.
+	// Restarted indicates that the routers of the first Set may still hold routes from an earlier
+	// process.
 	Restarted bool
-	// Quarantined says in a sentence why the router of that address is not dialled; empty if it may be. Nil for none. It is
-	// asked again before each attempt, from several goroutines.
+	// Quarantined returns a sentence that explains why the router with the given address must not
+	// be dialled, or "" if it may be dialled. It is called before each connection attempt, from
+	// several goroutines. It may be nil.
 	Quarantined func(netip.Addr) string
-	// Connecting is told before each session which engine talks to the router; nil for nobody. The goroutines of GoBGP that read
-	// what the router sends have that engine's number as their label LabelEngine, which a crash report shows.
+	// Connecting, if not nil, is called before each session with the router and the ID of the GoBGP
+	// instance (engine) that serves it. The GoBGP goroutines that read the router's messages carry
+	// that ID in the pprof label LabelEngine, which appears in a crash report.
 	Connecting func(engine string, router wanted.Router)
 
-	// TrialAfter is how long this speaker waits before it tries what a router may have ended its sessions for. The nodes of a
-	// cluster have different ones, so that one of them finds out for all; zero, or nil, for the first. It must not wait for anything.
+	// TrialAfter returns how long this speaker waits before it retries rules, or a number of
+	// routes, that may have made a router end its session. Each node of a cluster uses a different
+	// delay, so that one node finds the cause for all. If it is nil or returns zero, this node
+	// tries first. It must not block.
 	TrialAfter func() time.Duration
 
-	provenAfter    time.Duration // 0: defaultProvenAfter
-	supersededWait time.Duration // 0: supersededWait
+	provenAfter    time.Duration // defaultProvenAfter if zero
+	supersededWait time.Duration // the constant supersededWait if zero
 }
 
-// Deps is what a Speaker needs from its surroundings.
+// Deps holds the external dependencies of a Speaker.
 type Deps struct {
-	// Logger receives state changes and refusals; nil discards them.
+	// Logger receives state changes and refused routes. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Elapsed reads the node's elapsed clock, the one in which NotAfter and LeaseUntil are given. It is called from
-	// several goroutines, also once per announcement that leaves.
+	// Elapsed reads the node's monotonic boot-time clock, in which NotAfter and LeaseUntil are
+	// expressed. It is required. It is called frequently and from several goroutines, including for
+	// each write of announcements.
 	Elapsed func() wanted.Instant
-	// Now reads the wall clock for times that people read, and for nothing else; nil means time.Now.
+	// Now reads the wall clock, which is used only for times that are shown to people. The default
+	// is time.Now.
 	Now func() time.Time
-	// Registerer receives the speaker's metrics while Run runs; nil for none.
+	// Registerer, if not nil, is where the speaker registers its metrics while Run is running.
 	Registerer prometheus.Registerer
 }
 
-// MaxRestartTime is the longest Config.RestartTime: every bound that is promised grows by it.
+// MaxRestartTime is the largest allowed Config.RestartTime. The restart time is capped because it
+// adds to every guaranteed bound on how long a router keeps a route.
 const MaxRestartTime = time.Minute
 
-// LabelEngine is the name of the label (runtime/pprof) of GoBGP's goroutines.
+// LabelEngine is the name of the runtime/pprof label on GoBGP's goroutines. Its value identifies
+// the GoBGP instance; see Config.Connecting.
 const LabelEngine = session.LabelEngine
 
 const (
@@ -87,7 +105,7 @@ const (
 	defaultResetAfter = 30 * time.Second
 )
 
-// withDefaults fills what may be left zero.
+// withDefaults returns a copy of c in which unset durations have their default values.
 func (c Config) withDefaults() Config {
 	c.HoldTime = cmp.Or(c.HoldTime, defaultHoldTime)
 	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
@@ -96,14 +114,16 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// holdTime is proposed to a router.
+// holdTimeFor returns the hold time to propose to r: the router's own setting if it has one, and
+// c.HoldTime otherwise.
 func (c *Config) holdTime(r *wanted.Router) time.Duration { return cmp.Or(r.HoldTime, c.HoldTime) }
 
 func badHoldTime(t time.Duration) bool {
 	return t < 3*time.Second || t > 65535*time.Second || t%time.Second != 0
 }
 
-// Source is the address from which the session with a router begins; zero if the kernel chooses.
+// Source returns the local source address for the session with r, or the zero Addr if the kernel
+// chooses it.
 func (c *Config) Source(r *wanted.Router) netip.Addr {
 	all := []netip.Addr{c.LocalIPv6, c.LocalAddress}
 	if r.Carries != wanted.FlowSpec {

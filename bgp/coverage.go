@@ -7,23 +7,27 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// mostScans is how often the list of a coverage is searched before it is indexed.
+// maxLinearScans is the number of linear searches after which pendingDestinations moves its list
+// into the prefix table.
 const mostScans = 64
 
-// coverage counts the destinations of announcements that have not left yet. A rule that is to be withdrawn waits while
-// it overlaps one: whatever replaces a rule acts on some packet that the rule acts on, so their destinations overlap.
+// pendingDestinations is a multiset of the destination prefixes of announcements that have not been
+// written yet. The withdrawal of a rule is delayed while its destination overlaps one of them: a
+// replacement for a rule matches some of the same packets, so their destinations overlap.
 //
-// A new session adds all its rules, and removes them in the same order as they are written. So destinations are listed first, and indexed
-// only after mostScans searches. All prefixes are valid and masked.
+// A new session adds all its rules and then removes them in the same order as they are written,
+// which a plain list handles cheaply. Destinations are therefore kept in a list first, and are
+// indexed after maxLinearScans searches. All prefixes must be valid and masked.
 type coverage struct {
 	table  bart.Table[int]
-	listed []netip.Prefix // not in table; the oldest first
-	scans  int            // of listed, since it was empty
+	listed []netip.Prefix // not yet in table; oldest first
+	// scans counts the searches of unindexed since it was last empty.
+	scans int
 }
 
 func (c *coverage) add(p netip.Prefix) {
 	if len(c.listed) == 0 {
-		c.listed, c.scans = nil, 0 // frees the memory of a long list
+		c.listed, c.scans = nil, 0 // Release the memory of a list that was long.
 	}
 	c.listed = append(c.listed, p)
 }
@@ -46,7 +50,8 @@ func (c *coverage) overlaps(p netip.Prefix) bool {
 	return slices.ContainsFunc(c.scan(), p.Overlaps) || c.table.OverlapsPrefix(p)
 }
 
-// scan counts a search, and returns the list for it. After mostScans it indexes the list, which is then empty.
+// listForSearch counts one linear search and returns the list to search. After maxLinearScans
+// searches it moves the list into the table and returns an empty list.
 func (c *coverage) scan() []netip.Prefix {
 	if c.scans++; c.scans > mostScans {
 		c.index()
@@ -54,7 +59,7 @@ func (c *coverage) scan() []netip.Prefix {
 	return c.listed
 }
 
-// index moves the listed destinations to the table.
+// buildIndex moves the unindexed destinations into the prefix table.
 func (c *coverage) index() {
 	for _, p := range c.listed {
 		n, _ := c.table.Get(p)

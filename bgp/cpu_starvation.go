@@ -9,23 +9,24 @@ import (
 	"time"
 )
 
-// lateness is how long work waits in this process for a processor: others may have it, or the machine stood still.
+// starvationMonitor detects CPU starvation by tracking how long the goroutines of this process wait
+// for a processor. Long waits occur when other work uses the CPUs or when the machine was paused.
 type lateness struct {
 	log *slog.Logger
 
-	mu   sync.Mutex    // guards what follows
-	most time.Duration // 0: work does not wait long
-	last time.Time     // when it did last
+	mu   sync.Mutex    // guards the fields below
+	most time.Duration // 0 if the process is not CPU-starved
+	last time.Time     // time of the last long wait
 }
 
 const (
-	// lateSaid is the wait above which the process counts as CPU-starved.
+	// starvationThreshold is the scheduling delay above which the process counts as CPU-starved.
 	lateSaid = time.Second
-	// latenessLasts is for how long after the last such wait it does.
+	// starvationHoldTime is how long the process counts as CPU-starved after the last long delay.
 	latenessLasts = time.Minute
 )
 
-// watch looks once a second until ctx ends.
+// run samples the Go scheduler's latency histogram once a second until ctx is done.
 func (l *lateness) watch(ctx context.Context) {
 	every := time.NewTicker(time.Second)
 	defer every.Stop()
@@ -46,7 +47,8 @@ func (l *lateness) watch(ctx context.Context) {
 	}
 }
 
-// longestSince is the longest time in h, rounded down, that before did not count.
+// longestNewWait returns the lower bound of the highest bucket of h whose count has grown since the
+// counts in before were read.
 func longestSince(before []uint64, h *metrics.Float64Histogram) time.Duration {
 	for i := len(h.Counts) - 1; i > 0; i-- {
 		if h.Counts[i] > before[i] {
@@ -56,7 +58,8 @@ func longestSince(before []uint64, h *metrics.Float64Histogram) time.Duration {
 	return 0
 }
 
-// note takes notice that work waited for that long until now.
+// recordWait records the longest scheduling delay of the sample taken at now. It logs when CPU
+// starvation begins and when it ends.
 func (l *lateness) note(by time.Duration, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,14 +75,16 @@ func (l *lateness) note(by time.Duration, now time.Time) {
 	}
 }
 
-// recent is the longest wait since the process became CPU-starved; 0 if it is not.
+// recentLongestWait returns the longest scheduling delay since the process became CPU-starved, or 0
+// if the process is not CPU-starved.
 func (l *lateness) recent() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.most
 }
 
-// text says what follows from being late; empty if the process is not.
+// statusText returns a warning about CPU starvation for the status report, or "" if the process is
+// not CPU-starved.
 func (l *lateness) text() string {
 	by := l.recent()
 	if by == 0 {

@@ -10,18 +10,21 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// fewChanges is how many routes may differ for the way of small changes to be worth it.
+// maxIncrementalChanges is the largest number of changed routes for which a new Set is processed
+// incrementally instead of in full.
 const fewChanges = 256
 
-// difference is what happened between two Sets.
+// setDiff describes how the routes of one Set differ from those of the previous Set. If the
+// difference is large or unknown, from and hunks are nil.
 type difference struct {
 	from, to *wanted.Set
 	hunks    []wanted.Hunk
-	ordered  bool // the routes of to are in order of key
+	ordered  bool // to.Routes is sorted by key
 }
 
-// checkKeys refuses routes of which two give one group the same key: nobody could say which action it should hear. It
-// reports whether they are in order of key.
+// checkDuplicateKeys returns an error if two routes have the same key and a group in common,
+// because the action for that group would be ambiguous. It also reports whether the routes are
+// sorted by key.
 func checkKeys(routes []*wanted.Route) (ordered bool, err error) {
 	if ordered, err = checkOrder(routes, wanted.Extent{To: len(routes)}); ordered || err != nil {
 		return ordered, err
@@ -43,8 +46,9 @@ func checkKeys(routes []*wanted.Route) (ordered bool, err error) {
 	return false, nil
 }
 
-// checkOrder is checkKeys of routes that are in order, or else reports false. It looks only at those within the extent and
-// at those around it whose place or key may clash with theirs.
+// checkSortedKeys is the fast path of checkDuplicateKeys for routes that are sorted by key. It
+// returns false if it finds a route out of order. It examines the routes in the given extent, and
+// the adjacent routes whose position or key may conflict with them.
 func checkOrder(routes []*wanted.Route, within wanted.Extent) (ordered bool, err error) {
 	for i := max(1, within.From); i < len(routes); i++ {
 		switch order := cmp.Compare(routes[i-1].Key, routes[i].Key); {
@@ -71,7 +75,9 @@ func twice(routes []*wanted.Route, first, second int, group string) error {
 		second, first, routes[second].Key, group, ErrInvalidSet)
 }
 
-// checkChange refuses an invalid Set. It skips what is unchanged since last, which may be nil. A fault in one route refuses only that route.
+// validateAndDiffSet validates w and returns how it differs from last.to, the previous Set. last
+// may be nil. Parts that are unchanged since last are not validated again. The content of
+// individual routes is checked later, so that one faulty route does not invalidate the Set.
 func checkChange(last *difference, w *wanted.Set) (*difference, error) {
 	d := &difference{to: w}
 	var before wanted.Set
@@ -122,8 +128,8 @@ func checkHunks(routes []*wanted.Route, hunks []wanted.Hunk) (ordered bool, err 
 	return true, nil
 }
 
-// change makes verdicts and sorted those of the Set that d leads to, from those of the Set that it comes from. The guard
-// is the one of before.
+// applyDiff incrementally updates checkedRoutes and byUrgency from the Set d.from to the Set d.to.
+// The guard must be the same for both Sets.
 func (b *board) change(d *difference) {
 	verdicts := make([]*judged, 0, len(d.to.Routes))
 	var removed, added []*judged
@@ -148,9 +154,10 @@ func (b *board) change(d *difference) {
 		}
 		at = h.Before.To
 	}
-	// New slices each time: Status reads the verdicts before, and plans the order before.
+	// Allocate new slices each time, because Status may still read the old checkedRoutes, and older
+	// plans still refer to the old byUrgency.
 	b.verdicts = append(verdicts, b.verdicts[at:]...)
-	if lost { // the route that ended first is gone
+	if lost { // The route with the earliest expiry was removed.
 		b.first = firstEnd(d.to.Routes)
 	}
 	b.classes = b.classes.with(removed, -1).with(added, 1)
@@ -160,18 +167,19 @@ func (b *board) change(d *difference) {
 	}
 }
 
-// allowed leaves out what is refused.
+// dropRefused removes the refused routes from js in place, and returns the shortened slice.
 func allowed(js []*judged) []*judged {
 	return slices.DeleteFunc(js, func(j *judged) bool { return j.refusal != nil })
 }
 
-// resort returns a copy of sorted without the removed ones and with the added ones in their places.
+// mergeByUrgency returns a copy of sorted, which is in order of urgency, without the routes in
+// removed and with the routes in added inserted at their positions.
 func resort(sorted, removed, added []*judged) []*judged {
 	out := make([]*judged, 0, len(sorted)+len(added))
 	gone := make([]int, len(removed))
 	for k, j := range removed {
 		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
-		for sorted[i] != j { // others of the same key, for other groups
+		for sorted[i] != j { // Skip routes with the same key for other groups.
 			i++
 		}
 		gone[k] = i

@@ -16,14 +16,19 @@ import (
 	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
-// remindEvery is how often the log is told that the speaker stays out.
+// drainReminderInterval is how often a drained speaker logs a reminder that it is drained.
 const remindEvery = wanted.Instant(time.Minute)
 
-// StayOut withdraws everything from all sessions, unpaced, and keeps the Speaker out until Resume; sessions stay up.
-// Sets are taken and not announced meanwhile. It waits for no router, and works before, during and without Run. The
-// order is then kept in Config.OutFile; if that fails everything is withdrawn nevertheless, and the order says so.
-// What is returned is the request in force: the first of several stands, and already is true then. Status shows when all
-// is withdrawn: Sent and Withdrawing of every session are 0.
+// StayOut drains the Speaker: it withdraws all routes from all sessions without pacing, and
+// announces nothing until Resume is called. Sessions stay up, and new Sets are accepted but not
+// announced. StayOut does not wait for any router, and works whether or not Run is running.
+//
+// The request is saved in Config.OutFile. If saving fails, the routes are withdrawn anyway, and the
+// Trouble field of the request describes the failure.
+//
+// StayOut returns the active request. If the Speaker was already drained, the earlier request
+// remains active and already is true. The withdrawal is complete when Status shows Sent and
+// Withdrawing as 0 for every session.
 func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
 	s.ordering.Lock()
 	defer s.ordering.Unlock()
@@ -32,7 +37,7 @@ func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
 	case was != nil && was.Trouble == "":
 		return *was, true
 	case was != nil && was.By != "":
-		o = *was // it was not kept: now it may be
+		o = *was // The earlier request could not be saved, so try to save it again.
 	}
 	o.Trouble = ""
 	if o.Since.IsZero() {
@@ -51,9 +56,10 @@ func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
 	return o, was != nil
 }
 
-// Resume ends what StayOut began: the newest Set is announced again, as far as its lease and lifetimes have not passed,
-// at the routers' pace. It returns the request that it ended, and false if there was none. If the record of the request
-// cannot be removed it fails, and the Speaker stays out: it would be out again after the next restart.
+// Resume ends the drain that StayOut began. The routes of the latest Set are announced again at
+// each router's pace, unless they or the lease have expired. Resume returns the request that it
+// ended, or false if the Speaker was not drained. If the saved request cannot be deleted, Resume
+// fails and the Speaker stays drained, because the next restart would drain it again.
 func (s *Speaker) Resume() (ended wanted.Out, was bool, err error) {
 	s.ordering.Lock()
 	defer s.ordering.Unlock()
@@ -69,7 +75,8 @@ func (s *Speaker) Resume() (ended wanted.Out, was bool, err error) {
 	return *o, true, nil
 }
 
-// Out is the request to stay out that is in force, and false if there is none. Unlike Status it costs nothing.
+// Out returns the active drain request (see StayOut), or false if there is none. It is much cheaper
+// than Status.
 func (s *Speaker) Out() (wanted.Out, bool) {
 	if o := s.order(); o != nil {
 		return *o, true
@@ -90,7 +97,8 @@ func (s *Speaker) obey(o *wanted.Out) {
 	s.wake()
 }
 
-// obey makes out the order that the plans obey, nil for none, and tells the log of it every minute.
+// applyDrainRequest makes out the drain request for the following plans; out is nil if the speaker
+// is not drained. While the speaker is drained, it logs a reminder every minute.
 func (b *board) obey(out *wanted.Out, now wanted.Instant) {
 	if out != b.out {
 		b.out = out
@@ -105,13 +113,14 @@ func (b *board) obey(out *wanted.Out, now wanted.Instant) {
 		"since", b.out.Since, "by", b.out.By, "reason", b.out.Reason, "trouble", b.out.Trouble)
 }
 
-// The order to stay out is kept in a small file. Somebody wanted everything withdrawn, so a file that cannot be read
-// means the same as one that can: only its absence lets the speaker announce.
+// The drain request is stored in a small file. The existence of the file shows that an operator
+// wanted all routes withdrawn, so an unreadable file drains the speaker just as a valid one does.
+// The speaker announces routes only if the file is absent.
 
-// maxOutFile is how much of the file is read, in octets.
+// maxDrainFileSize is the maximum number of bytes that are read from the drain file.
 const maxOutFile = 64 << 10
 
-// outRecord is the content of the file.
+// drainRecord is the JSON content of the drain file.
 type outRecord struct {
 	Version int       `json:"version"`
 	Since   time.Time `json:"since"`
@@ -119,10 +128,12 @@ type outRecord struct {
 	Reason  string    `json:"reason"`
 }
 
-// outVersion is the version of outRecord that is written; others are not understood.
+// drainRecordVersion is the version of drainRecord that this program writes and accepts.
 const outVersion = 1
 
-// readOut returns the order in the file, or nil if there is no file.
+// readDrainFile returns the drain request stored at path, or nil if path is empty or the file does
+// not exist. If the file cannot be read or parsed, it returns a request whose Trouble field
+// describes the problem.
 func readOut(path string) *wanted.Out {
 	if path == "" {
 		return nil
@@ -149,7 +160,8 @@ func readOut(path string) *wanted.Out {
 	return &o
 }
 
-// parseOut is the inverse of formatOut.
+// parseDrainRecord decodes and validates the content of a drain file. It is the inverse of
+// formatDrainRecord.
 func parseOut(data []byte) (wanted.Out, error) {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
@@ -173,7 +185,8 @@ func formatOut(o wanted.Out) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// writeOut keeps the order in the file: when it returns nil it survives a restart.
+// writeDrainFile durably stores the drain request at path, so that the speaker stays drained after
+// a restart. It does nothing if path is empty.
 func writeOut(path string, o wanted.Out) error {
 	if path == "" {
 		return nil
@@ -183,12 +196,14 @@ func writeOut(path string, o wanted.Out) error {
 		return fmt.Errorf("cannot write %q: %w", path, err)
 	}
 	if err = atomicfile.Write(path, data); errors.Is(err, syscall.ENOSPC) && os.WriteFile(path, nil, 0o600) == nil {
-		return atomicfile.SyncDir(filepath.Dir(path)) // an empty file needs no space, and keeps the speaker out too
+		// An empty file needs no disk space, and also keeps the speaker drained.
+		return atomicfile.SyncDir(filepath.Dir(path))
 	}
 	return err
 }
 
-// removeOut removes the file, whatever is in it: when it returns nil it is gone from the disk too.
+// removeDrainFile deletes the drain file, whatever it contains, and syncs its directory so that the
+// deletion is durable. It does nothing if path is empty.
 func removeOut(path string) error {
 	if path == "" {
 		return nil

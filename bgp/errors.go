@@ -2,7 +2,8 @@ package bgp
 
 import "errors"
 
-// Errors of New, Set and Run, for errors.Is.
+// These errors are wrapped by the errors of New, Set and Run. Test for them with errors.Is.
+// ErrGuardToothless means that the guard, the final safety check on routes, failed its self-test.
 var (
 	ErrConfig         = errors.New("speaker configuration is not usable")
 	ErrUnset          = errors.New("set has no revision")

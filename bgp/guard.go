@@ -13,21 +13,26 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// guard is the border's own judgement of a route, made on what the bytes say and on nothing else: it acts on packets
-// to one destination, which lies inside official space and touches neither protected nor built-in space, and an RTBH
-// route's is no shorter than allowed. An Upstream route is judged for each router: by its prefix, the router and the
-// communities together. It is the second of two; the first is in the decision. A guard is not changed after newGuard.
+// guard is the speaker's final safety check on a route, based on the match decoded from the bytes
+// that will be sent. The route must have exactly one destination, which lies inside an official
+// prefix and overlaps neither a protected nor a built-in protected prefix. The prefix of an RTBH
+// route must not be shorter than allowed. An Upstream route is checked separately for each router,
+// together with its communities.
+//
+// The guard is the second of two independent checks; package policy/decide performs the first. A
+// guard is immutable after newGuard.
 type guard struct {
 	official  bart.Lite
 	protected bart.Lite
 	builtIn   bart.Lite
-	anything  bool // there is some official space
+	anything  bool // true if official is not empty
 	shortest  wanted.Lengths
 	upstreams []wanted.Service
 }
 
-// builtInProtected is what no rule may ever act on, whatever a Set says: unspecified, loopback, link-local and
-// multicast (RFC 6890; RFC 4291 sections 2.4 and 2.5; RFC 5771). It is a function because it must not be changed.
+// builtInProtected returns the prefixes that no route may affect, regardless of the Set: the
+// unspecified, loopback, link-local and multicast ranges (RFC 6890; RFC 4291 sections 2.4 and 2.5;
+// RFC 5771). It is a function so that the list cannot be modified.
 func builtInProtected() []netip.Prefix {
 	return []netip.Prefix{
 		netip.MustParsePrefix("0.0.0.0/8"),
@@ -41,8 +46,9 @@ func builtInProtected() []netip.Prefix {
 	}
 }
 
-// newGuard refuses prefixes that are not usable rather than leaving them out: a protected prefix that is not
-// understood would otherwise be open.
+// newGuard returns a guard for the given official and protected prefixes. It returns an error for
+// an invalid prefix instead of skipping it, because skipping a protected prefix would leave it
+// unprotected.
 func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstreams ...wanted.Service) (*guard, error) {
 	g := &guard{shortest: shortest, upstreams: upstreams}
 	if g.shortest.IPv4 == 0 {
@@ -70,8 +76,10 @@ func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstr
 	return g, nil
 }
 
-// judge returns nil if a route of that kind may act on m, else why not. m must be what was decoded from the wire. An Upstream route is
-// judged by what it asks for at one router, too; ask is nil for the others.
+// check returns nil if a route of the given kind may have the match m, and the reason for the
+// refusal otherwise. m must have been decoded from the route's encoded bytes. For an Upstream
+// route, req describes the route at one router and is checked too; for other kinds it is nil. A nil
+// guard refuses every route.
 func (g *guard) judge(kind wanted.Kind, m flowspec.Match, ask *request) *refusal {
 	if g == nil || !g.anything {
 		return refuse(wanted.RefusedNotOfficial, "there is no official space, so that nothing may be acted on")
@@ -100,7 +108,8 @@ func (g *guard) judge(kind wanted.Kind, m flowspec.Match, ask *request) *refusal
 	}
 }
 
-// longEnough refuses RTBH prefixes that would take more addresses off the net than was allowed (RFC 7999 section 3.3).
+// checkRTBHLength refuses an RTBH prefix that is shorter than the configured minimum, because it
+// would blackhole more addresses than allowed (RFC 7999 section 3.3).
 func (g *guard) longEnough(dst netip.Prefix) *refusal {
 	least := g.shortest.IPv6
 	if dst.Addr().Is4() {
@@ -112,8 +121,9 @@ func (g *guard) longEnough(dst netip.Prefix) *refusal {
 	return nil
 }
 
-// mayAsk refuses an Upstream route unless it is to one address, each service that it asks for is known and is reached by the router, and its
-// communities ask nobody else.
+// checkUpstreamRequest refuses an Upstream route unless dst is a single address, every requested
+// service is known and reachable through the router, and the route's tags are valid communities
+// that trigger those services and no others.
 func (g *guard) mayAsk(dst netip.Prefix, ask *request) *refusal {
 	no := func(format string, args ...any) *refusal { return refuse(wanted.RefusedUpstream, format, args...) }
 	switch {
@@ -145,7 +155,8 @@ func (g *guard) mayAsk(dst netip.Prefix, ask *request) *refusal {
 		}
 	}
 	for _, s := range g.upstreams {
-		heard := slices.Contains(ask.tags, s.Tag) || s.Tag == community.Tidegate(s.Tag.ASN) // that is on every route
+		// Every route carries tidegate's own community.
+		heard := slices.Contains(ask.tags, s.Tag) || s.Tag == community.Tidegate(s.Tag.ASN)
 		if heard && slices.Contains(s.Routers, ask.router) && !slices.Contains(ask.services, s.Name) {
 			return no("tag %s also belongs to upstream %q, which was not asked: give each Upstream document a tag of its own", s.Tag, s.Name)
 		}
@@ -153,7 +164,8 @@ func (g *guard) mayAsk(dst netip.Prefix, ask *request) *refusal {
 	return nil
 }
 
-// onlyDestination returns the one destination prefix of m, whole and of m's family.
+// singleDestination returns the destination prefix of m. It refuses m unless m has exactly one
+// destination, which is a valid masked prefix of m's address family and has no offset.
 func onlyDestination(m flowspec.Match) (netip.Prefix, *refusal) {
 	var dst netip.Prefix
 	for _, c := range m.Components {
@@ -187,10 +199,11 @@ func refuse(code wanted.RefusalCode, format string, args ...any) *refusal {
 	return &refusal{code: code, sentence: fmt.Sprintf(format, args...)}
 }
 
-// prove shows that the guard bites on the very table that is going to be used: each protected and built-in prefix,
-// its first and its last address, and what is wider, are refused as destinations. Each of these is a violation by another
-// reckoning too: the match reaches the prefix (flowspec.Match.Reaches), so that neither a slip in the making of what is
-// asked nor one in the table passes unseen.
+// verifyRefusesProtected tests the guard with the actual tables that it will use. For each
+// protected and built-in prefix, the guard must refuse as destinations the prefix itself, its first
+// and last address, and a covering prefix. Each test destination is cross-checked with
+// flowspec.Match.Reaches, so that a mistake in building the test cases is detected as well as a
+// mistake in the tables.
 func (g *guard) prove(protected []netip.Prefix) error {
 	ask := g.lawfulRequest()
 	must := func(p netip.Prefix) error {
@@ -217,7 +230,8 @@ func (g *guard) prove(protected []netip.Prefix) error {
 	return nil
 }
 
-// lawfulRequest is one that only the destination can be wrong with; nil if there is none.
+// validUpstreamRequest returns a request that passes checkUpstreamRequest, so that a refusal can be
+// attributed to the destination. It returns nil if the configured upstreams allow no such request.
 func (g *guard) lawfulRequest() *request {
 	for _, s := range g.upstreams {
 		for _, router := range s.Routers {
@@ -230,7 +244,8 @@ func (g *guard) lawfulRequest() *request {
 	return nil
 }
 
-// violations returns destinations that touch p: itself, its first and its last address, and something wider.
+// overlappingPrefixes returns test destinations that overlap p: p itself, its first and last
+// address, and the covering prefix of half its length.
 func violations(p netip.Prefix) []netip.Prefix {
 	host := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	return []netip.Prefix{p, host(p.Addr()), host(netipx.PrefixLastIP(p)), netip.PrefixFrom(p.Addr(), p.Bits()/2).Masked()}

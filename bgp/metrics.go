@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// collector makes metrics out of Status; nothing is counted twice.
+// metricsCollector is a prometheus.Collector that reads the speaker's state at each scrape, so that
+// the metrics need no counters of their own.
 type collector struct {
 	speaker *Speaker
 
@@ -51,7 +52,7 @@ func newCollector(s *Speaker) *collector {
 	}
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.established, c.stuck, c.routes, c.announced, c.withdrawn, c.resets, c.stuckTotal, c.forced, c.phaseWaits,
@@ -61,7 +62,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
@@ -103,19 +104,21 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// tally is the state of the session with its numbers of routes, and the counters. Rules that are sent, queued or over the budget are not
-// looked at one by one.
+// metricsSnapshot returns the session's state with its route counts, and the router's counters. To
+// keep scrapes cheap, it does not iterate over the routes that are sent, queued or over the budget.
 func (rib *ribOut) tally() (wanted.SessionStatus, counts) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	st := wanted.SessionStatus{State: rib.peer.state, Queued: rib.todo.size, OverBudget: rib.budget.over()}
-	told := make(map[*entry]bool, len(rib.obsolete)+len(rib.outdated)) // of the table
+	// These table entries must not be counted as sent.
+	told := make(map[*entry]bool, len(rib.obsolete)+len(rib.outdated))
 	for _, e := range rib.obsolete {
 		if told[e] = true; rib.peer.carries(e.j) {
 			st.Withdrawing++
 		}
 	}
-	for _, e := range rib.outdated { // what takes their place is in todo
+	for _, e := range rib.outdated {
+		// The replacements of these entries are already counted in toAnnounce.
 		if rib.table[e.j.route.Key] == e {
 			told[e] = true
 		}
@@ -138,13 +141,13 @@ func (rib *ribOut) tally() (wanted.SessionStatus, counts) {
 	st.Queued += unread
 	for _, no := range rib.withheld.why {
 		if no.code == wanted.RefusedQuarantined {
-			st.Refused++ // of the refused ones only these are known here
+			st.Refused++ // The metrics report only quarantined routes as refused.
 		}
 	}
 	return st, rib.counts
 }
 
-// register adds the metrics to the registry of Deps, if there is one.
+// registerMetrics registers the speaker's metrics with Deps.Registerer, if that is set.
 func (s *Speaker) register() (unregister func(), err error) {
 	if s.deps.Registerer == nil {
 		return func() {}, nil

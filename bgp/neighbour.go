@@ -15,37 +15,45 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// assignment is a plan for one router.
+// assignment is the input of one peerWorker: the shared plan, and the settings of its router.
 type assignment struct {
 	plan    *plan
 	router  wanted.Router
-	keptOff []wanted.Withheld // of this router
+	keptOff []wanted.Withheld // routes withheld from this router
 }
 
-// neighbour keeps one router up to date. Its goroutine passes session events and new plans to its parts.
+// peerWorker keeps one router in sync with the current plan. Its goroutine passes session events
+// and new plans to its components: the session state, the Adj-RIB-Out, the learned max-prefix
+// limits and the suspect rules.
 type neighbour struct {
 	*routerEnv
 	peer      *peer
 	rib       *ribOut
 	limits    *prefixLimits
 	suspicion *suspicion
-	counted   *counted // cached by Report, under mu; nil: the routes have to be counted
-	turns     *turns
-	turn      turn
-	mailbox   atomic.Pointer[assignment]
-	released  atomic.Bool
+	// countCache caches the route counts for Report. It is guarded by mu, and is nil if the routes
+	// must be counted again.
+	counted  *counted
+	turns    *turns
+	turn     turn
+	mailbox  atomic.Pointer[assignment]
+	released atomic.Bool
 }
 
-// routerEnv is what the parts of a neighbour share.
+// routerEnv holds the configuration and state that the components of a peerWorker share.
 type routerEnv struct {
 	name    string
 	cfg     Config
 	elapsed func() wanted.Instant
 	log     *slog.Logger
 	woken   chan struct{}
-	late    bool // this process missed its own timer, and may have kept the session waiting
+	// timerLate is true if the current step started more than maxTimerDelay late, so that this
+	// process, and not the router, may have stalled the session.
+	late bool
 
-	mu       sync.Mutex // held by the router's goroutine while it changes what Report reads, here and in the parts
+	// mu is held by the worker's goroutine while it changes state that Report reads, both in this
+	// struct and in the worker's components.
+	mu       sync.Mutex
 	assigned *assignment
 	counts   counts
 }
@@ -57,6 +65,7 @@ func newNeighbour(name string, cfg Config, deps Deps, log *slog.Logger) *neighbo
 	return n
 }
 
+// newIdleWorker returns a peerWorker that has no session, no assignment and an empty table.
 func idleNeighbour(env *routerEnv) *neighbour {
 	n := &neighbour{routerEnv: env, peer: &peer{routerEnv: env, state: wanted.SessionIdle}, limits: &prefixLimits{routerEnv: env}, suspicion: &suspicion{}}
 	n.rib = &ribOut{
@@ -66,7 +75,7 @@ func idleNeighbour(env *routerEnv) *neighbour {
 	return n
 }
 
-// counts only grow.
+// peerCounters holds the cumulative counters of one router, for the status and the metrics.
 type counts struct {
 	announced, withdrawn, resets, forced, stuck uint64
 	unusable, engines                           uint64
@@ -74,6 +83,7 @@ type counts struct {
 	phaseWaited                                 time.Duration
 }
 
+// wake signals the worker's goroutine to run a step. It does not block.
 func (n *routerEnv) wake() {
 	select {
 	case n.woken <- struct{}{}:
@@ -81,13 +91,14 @@ func (n *routerEnv) wake() {
 	}
 }
 
-// assign hands over the newest plan; an older one that was not begun is forgotten.
+// assign passes the latest plan to the worker. It replaces an earlier assignment that the worker
+// has not applied yet.
 func (n *neighbour) assign(a *assignment) {
 	n.mailbox.Store(a)
 	n.wake()
 }
 
-// run works until ctx is done and then ends the session.
+// run is the worker's main loop. It ends the session and returns when ctx is done.
 func (n *neighbour) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -109,18 +120,21 @@ func (n *neighbour) run(ctx context.Context) {
 	}
 }
 
-// idle is how long a neighbour with nothing to do sleeps at most.
+// maxIdleSleep is the longest time that a peerWorker sleeps when it has nothing to do.
 const idle = 10 * time.Second
 
-// step does what can be done now and says when to look again at the latest.
+// step performs all work that is currently possible for the router, and returns the maximum delay
+// until the next step.
 func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	defer n.endTurn()
 	n.takeEvents(now)
 	if !n.followEnd(now) {
-		n.takeAssignment(now) // it adds and removes no entry, and status need not count what the router has missed
+		// Applying the assignment adds and removes no table entries, and saves Report from counting
+		// the changes that the worker has missed.
+		n.takeAssignment(now)
 		return time.Second
 	}
-	n.releaseRules(now) // after the end: that must not undo it
+	n.releaseRules(now) // This follows learnFromSessionEnd, which could otherwise undo the release.
 	n.takeAssignment(now)
 	if n.assigned == nil {
 		return idle
@@ -145,7 +159,8 @@ func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
 	return n.nextLook(now)
 }
 
-// takeAssignment begins a new plan, and a new session if the router's session parameters changed.
+// applyAssignment switches to the latest assignment, if there is a new one, and selects the routes
+// for its plan. It closes the session if the router's session settings have changed.
 func (n *neighbour) takeAssignment(now time.Time) {
 	a := n.mailbox.Load()
 	if a == n.assigned {
@@ -164,8 +179,8 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
-		// The new settings may refer to a different router, so discard what was learned about the old
-		// one, and learn nothing from the end of its last session.
+		// The new settings may refer to a different router, so discard what was learned about the
+		// old one, and learn nothing from the end of its last session.
 		*n.suspicion = suspicion{}
 		n.limits.taken = nil
 		n.limits.slowness = 0
@@ -178,7 +193,7 @@ func (n *neighbour) takeAssignment(now time.Time) {
 		n.limits.byFamily = nil
 		n.rib.backlog = 0
 		if end := n.peer.end; end != nil && end.Received.MaxPrefix() {
-			end.Received = nil // the NOTIFICATION was about the old document
+			end.Received = nil // The NOTIFICATION applied to the old document.
 		}
 	}
 	last := n.assigned
@@ -186,11 +201,12 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	n.rib.pace.set(a.router.RulesPerSecond, now)
 	if !n.rib.adjust(last, now) {
 		n.rib.chooseRules(now)
-		n.rib.backlog = max(0, n.rib.backlog-batchSize) // new rules may have replaced some of it, and must not wait for a turn
+		// New rules may have replaced part of the backlog, and must not wait for a turn.
+		n.rib.backlog = max(0, n.rib.backlog-batchSize)
 	}
 }
 
-// takeEvents follows the session's changes of state.
+// handleEvents processes the events that the session has emitted since the last call.
 func (n *neighbour) takeEvents(now time.Time) {
 	if n.peer.conn == nil {
 		return
@@ -205,7 +221,8 @@ func (n *neighbour) takeEvents(now time.Time) {
 		case session.Established:
 			n.confirmed(ev, now)
 		case session.RouteRefresh:
-			if s.established && !slices.Contains(s.refresh, ev.Family) { // one that comes earlier is answered by the start of the session
+			if s.established && !slices.Contains(s.refresh, ev.Family) {
+				// A request before the initial table is sent needs no separate response.
 				s.refresh = append(s.refresh, ev.Family)
 			}
 		case session.Ended:
@@ -217,7 +234,7 @@ func (n *neighbour) takeEvents(now time.Time) {
 	}
 }
 
-// ended follows the end of a session, or of an attempt at one.
+// handleEnded handles the end of a session or of a connection attempt.
 func (n *neighbour) ended(ev session.Ended, now time.Time) {
 	wasUp, at := n.peer.established || n.peer.awaitsTurn != nil, n.elapsed()
 	lasted := now.Sub(n.peer.upSince)
@@ -234,23 +251,29 @@ func (n *neighbour) ended(ev session.Ended, now time.Time) {
 	}
 	why := whyDown(ev, &n.assigned.router, &n.cfg)
 	if ev.Closed() && n.peer.failures > 1 {
-		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceKey(&n.assigned.router) + ")" // some keep the newest connection
+		// Some routers keep only the newest connection from an address.
+		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceKey(&n.assigned.router) + ")"
 	}
 	if n.peer.silentFromTheStart(ev, now) {
 		why = silence(&n.assigned.router, whySilent(&n.assigned.router))
 	}
 	n.markDown(why, ev.Failed != nil || ev.Received.Cease(), now)
 	n.peer.end = &sessionEnd{Ended: ev, at: at, suspicious: n.suspicion.countEnd(ev.Closed(), lasted, n.cfg.provenAfter)}
-	if ev.Received != nil { // a router that sends a NOTIFICATION drops our routes (RFC 4724 section 4)
+	if ev.Received != nil {
+		// A router that sends a NOTIFICATION drops our routes (RFC 4724 section 4).
 		n.mu.Lock()
 		n.rib.confirm.lost(0, false)
 		n.mu.Unlock()
 	}
 }
 
-// followEnd learns from the end of a session which rules the router takes. If that may change them, it goes through all rules and needs a
-// turn. It reports false while it waits for one: until then the table stays as the session left it, and the router is not dialled. So the
-// router's time to take the next session counts from the turn.
+// learnFromSessionEnd updates the suspect rules and the max-prefix limits from the way in which the
+// last session ended. If that may change the selection of routes, it has to process all routes and
+// needs a turn (see turnQueue).
+//
+// It returns false while it waits for the turn. Until then the table stays as the session left it
+// and the router is not dialled, so the time that the router takes to accept the next session is
+// measured from the turn.
 func (n *neighbour) followEnd(now time.Time) bool {
 	end := n.peer.end
 	if end == nil {
@@ -276,12 +299,14 @@ func (n *neighbour) followEnd(now time.Time) bool {
 	n.mu.Unlock()
 	n.rib.resetTable(now)
 	if soon := now.Add(time.Second); (blamed || limited != "") && n.peer.connectAt.After(soon) {
-		n.peer.connectAt = soon // the others are waiting
+		n.peer.connectAt = soon // Reconnect soon, because the remaining rules are waiting.
 	}
 	return true
 }
 
-// confirmed follows the start of a session.
+// handleEstablished records that the session is up and waits for its initial table. It closes a
+// session with hold time 0, on which the router would keep our routes forever after a connection
+// failure.
 func (n *neighbour) confirmed(ev session.Established, now time.Time) {
 	s := n.peer
 	s.awaited = awaited{}
@@ -293,7 +318,9 @@ func (n *neighbour) confirmed(ev session.Established, now time.Time) {
 	}
 }
 
-// sendTable gives a new session all that may leave at once, if it is this router's turn. It does not wait: the plan may change meanwhile.
+// sendInitialTable starts the outbox of a newly established session with all routes that may be
+// sent at once. If it is not this router's turn, it returns without blocking, because the plan may
+// change in the meantime.
 func (n *neighbour) sendTable(now time.Time) {
 	if n.peer.awaitsTurn == nil || !n.inTurn() {
 		return
@@ -309,7 +336,8 @@ func (n *neighbour) sendTable(now time.Time) {
 	n.peer.writer.Go(func() { o.run(stop, first) })
 }
 
-// markUp makes the records those of a router with a session, and returns the routes that it begins with.
+// markUp resets the per-session records for a newly established session, and returns the
+// announcements that the session starts with.
 func (n *neighbour) markUp(ev session.Established, now time.Time) (first []change) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -334,14 +362,16 @@ func (n *neighbour) markUp(ev session.Established, now time.Time) (first []chang
 	return first
 }
 
-// down ends a session and dials anew.
+// closeSession ends the session with a Cease, records why as the last error, and schedules a new
+// connection attempt.
 func (n *neighbour) down(why failure, now time.Time) {
 	n.peer.disconnect()
 	n.markDown(why, true, now)
 	n.rib.resetTable(now)
 }
 
-// markDown notes that the session is over, and whether it ended with a Cease. resetTable has to follow.
+// markDown records that the session has ended, and whether it ended with a Cease. The caller must
+// ensure that resetTable is called afterwards.
 func (n *neighbour) markDown(why failure, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -358,21 +388,25 @@ func (n *neighbour) markDown(why failure, ceased bool, now time.Time) {
 	n.peer.enterDown(why, ceased, now)
 }
 
-// reset ends a session that the router no longer reads.
+// resetStuckSession ends a session whose router has stopped reading.
 func (n *neighbour) reset(now time.Time) {
 	const why = "the router stopped reading, so the session was reset"
 	n.mu.Lock()
 	n.counts.resets++
 	n.mu.Unlock()
 	n.peer.disconnect()
-	n.markDown(failure{text: why}, false, now) // it does not read the Cease
+	n.markDown(failure{text: why}, false, now) // The router will not read the Cease.
 	n.rib.resetTable(now)
 }
 
-// watch finds out that a router has stopped reading: something waits for it, and it acknowledges nothing. A session like that
-// would stay up for as long as the router sends keepalives. Where the kernel does not say what is acknowledged, a write that
-// blocks shows as updates that are not sent; it shows the same when this process is short
-// of processor time, so time in which its timers are late does not count.
+// checkSessionProgress detects a router that has stopped reading: data is pending, and the router
+// acknowledges none of it. Such a session would stay up as long as the router sends keepalives, so
+// it is marked as stuck after StuckAfter and reset after a further ResetAfter. For a session that
+// is not established yet, it checks the handshake timeout instead.
+//
+// If the kernel does not report TCP acknowledgements, a blocked write is detected by queued updates
+// that make no progress. CPU starvation has the same symptom, so periods in which this process's
+// timers run late do not count.
 func (n *neighbour) watch(now time.Time) {
 	s := n.peer
 	if !s.established {
@@ -406,7 +440,8 @@ func (n *neighbour) watch(now time.Time) {
 	}
 }
 
-// nextLook says when step has something to do even if nobody wakes it.
+// nextStepDelay returns how long the worker may sleep before step has work to do, unless it is
+// woken earlier.
 func (n *neighbour) nextLook(now time.Time) time.Duration {
 	d := idle
 	s := n.peer

@@ -10,48 +10,61 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// change is something that a router is to be told.
+// queuedUpdate is an announcement or withdrawal that waits in an outbox.
 type change struct {
 	*announcement
-	state sendState // announceQueued, withdrawQueued, or announceSent for a repetition that the router asked for
+	// state is announceQueued, withdrawQueued, or announceSent for a route that is sent again after
+	// a ROUTE-REFRESH.
+	state sendState
 }
 
-// overtaken reports whether c need not be sent, since a later change of its key follows. A withdrawal is always sent: what
-// follows it may need the room.
+// isSuperseded reports whether c can be skipped because a later update for the same key follows. A
+// withdrawal is never skipped, because later announcements may need the room that it frees on the
+// router.
 func (c change) overtaken() bool {
 	return c.state != withdrawQueued && c.announcement.state.Load() != c.state
 }
 
-// withdrawn is overtaken for the routes with which a session begins. One that is replaced is sent all the same: what replaces it comes
-// after End-of-RIB, at which the router would drop the route that it has kept.
+// hasWithdrawalQueued reports whether a withdrawal of c's route is queued. It takes the place of
+// isSuperseded for the initial table of a session. There, a route that has been replaced must still
+// be sent: its replacement follows End-of-RIB, at which the router would drop the route that it
+// retained from the previous session.
 func (c change) withdrawn() bool { return c.announcement.state.Load() == withdrawQueued }
 
-// outbox writes the changes of one session in order. It has a goroutine of its own, since a write waits for the router.
+// outbox writes the updates of one session in order. It has its own goroutine, because a write
+// blocks while the router does not read.
 type outbox struct {
 	conn     transport
 	progress *sendProgress
 	elapsed  func() wanted.Instant
 	wrote    func() // called after each write
 	woken    chan struct{}
-	writing  atomic.Pointer[time.Time] // since when; nil between writes
+	// writeStartedAt is the start time of the current write, or nil between writes.
+	writing atomic.Pointer[time.Time]
 
-	endSent   atomic.Bool
-	defersEnd bool // End-of-RIB does not follow the first routes, but waits for addEnd
+	endSent atomic.Bool
+	// defersEndOfRIB is true if End-of-RIB waits for addEndOfRIB instead of directly following the
+	// initial table.
+	defersEnd bool
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	waiting []change
-	ends    bool   // End-of-RIB follows them
-	endTurn func() // of the turn that queued them; nil if none did
+	// endOfRIBQueued is true if End-of-RIB must be sent after the updates in waiting.
+	ends bool
+	// endTurn ends the turn in which the waiting updates were queued. It is nil if the outbox holds
+	// no turn.
+	endTurn func()
 }
 
 const (
-	// writeSize is how many changes are encoded and written together.
+	// updatesPerWrite is the maximum number of updates that are encoded and written together.
 	writeSize = 512
-	// slowWrite is how long a write takes that waits for the router. Other routers do not wait with it.
+	// slowWrite is the duration after which a write counts as blocked by the router. The outbox
+	// then ends its turn, so that other routers do not have to wait too.
 	slowWrite = 20 * time.Millisecond
 )
 
-// add queues changes, and never waits. The caller bounds how many wait: see window.
+// add queues updates without blocking. The caller limits the length of the queue; see outboxWindow.
 func (o *outbox) add(changes []change) {
 	o.mu.Lock()
 	o.waiting = append(o.waiting, changes...)
@@ -62,7 +75,7 @@ func (o *outbox) add(changes []change) {
 	}
 }
 
-// addEnd queues End-of-RIB.
+// addEndOfRIB queues End-of-RIB after the updates that are already queued.
 func (o *outbox) addEnd() {
 	o.mu.Lock()
 	o.ends = true
@@ -70,7 +83,8 @@ func (o *outbox) addEnd() {
 	o.add(nil)
 }
 
-// keepTurn has endTurn called once all is written that was queued so far, or when a write waits for the router.
+// holdTurnUntilWritten arranges for endTurn to be called once all updates queued so far are
+// written, or as soon as a write blocks for slowWrite.
 func (o *outbox) keepTurn(endTurn func()) {
 	o.release()
 	o.mu.Lock()
@@ -82,7 +96,7 @@ func (o *outbox) keepTurn(endTurn func()) {
 	o.add(nil)
 }
 
-// release ends the turn, if there is one.
+// releaseTurn ends the turn that the outbox holds, if any.
 func (o *outbox) release() {
 	o.mu.Lock()
 	end := o.endTurn
@@ -93,14 +107,16 @@ func (o *outbox) release() {
 	}
 }
 
-// length is how many changes wait behind those that are being written.
+// length returns the number of queued updates, excluding those that the writer has already picked
+// up.
 func (o *outbox) length() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.waiting)
 }
 
-// run writes the routes with which the session begins, then End-of-RIB, then what is added, until stop is closed or it fails.
+// run writes the initial table in first, then End-of-RIB unless that is deferred, and then the
+// updates that are added later. It returns when stop is closed or a write fails.
 func (o *outbox) run(stop <-chan struct{}, first []change) {
 	defer o.release()
 	err := o.write(first, change.withdrawn)
@@ -132,18 +148,22 @@ func (o *outbox) writeEnd() error {
 	if err := o.conn.SendEndOfRIB(); err != nil {
 		return err
 	}
-	o.progress.sent.Add(1) // so that the receipt covers it
+	// Count End-of-RIB as an update, so that ackTracker waits for its acknowledgement.
+	o.progress.sent.Add(1)
 	o.endSent.Store(true)
 	o.wrote()
 	return nil
 }
 
+// write sends changes in chunks of updatesPerWrite, omitting those for which skip returns true, and
+// records when each one was sent.
 func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
 	var updates []session.Update
 	for part := range slices.Chunk(changes, writeSize) {
 		part = slices.DeleteFunc(part, leaveOut)
 		updates = updates[:0]
-		// The router may get a part of a write that fails, and have ended the session because of it.
+		// Record the send time before the write. If the write fails, the router may still have
+		// received part of it, and may have ended the session for that reason.
 		at := o.elapsed()
 		for _, c := range part {
 			updates = append(updates, session.Update{Path: c.j.path, Withdraw: c.state == withdrawQueued, NextHop: c.nextHop()})

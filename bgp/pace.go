@@ -5,15 +5,19 @@ import (
 	"time"
 )
 
-// pacer is a token bucket that holds one second's worth. The zero pacer does not pace.
+// pacer is a token bucket that limits the rate of announcements. It holds at most one second's
+// worth of tokens. The zero value imposes no limit.
 type pacer struct {
-	rate   float64 // announcements per second; 0 is unpaced
+	rate   float64 // announcements per second; 0 if unpaced
 	tokens float64
 	last   time.Time
-	next   time.Time // the last batch took all tokens, so another one that does waits until then
+	// nextBatchAt is set when a batch uses up all tokens. The next batch that would also use them
+	// up is delayed until this time.
+	next time.Time
 }
 
-// set changes the rate; what was saved up stays, within the new bound.
+// setRate changes the rate. Accrued tokens are kept, up to the new capacity. A pacer that had no
+// limit before starts with a full bucket.
 func (p *pacer) set(perSecond int, now time.Time) {
 	if float64(perSecond) == p.rate {
 		return
@@ -25,14 +29,15 @@ func (p *pacer) set(perSecond int, now time.Time) {
 	}
 }
 
-// fill lets one second's worth leave at once.
+// fill fills the bucket, so that one second's worth of announcements can be sent at once.
 func (p *pacer) fill(now time.Time) {
 	p.tokens = p.rate
 	p.last = now
 	p.next = time.Time{}
 }
 
-// saved is how many announcements the rate allows now.
+// accruedTokens adds the tokens earned up to now, and returns the number of whole tokens in the
+// bucket. It returns math.MaxInt if there is no limit.
 func (p *pacer) saved(now time.Time) int {
 	if p.rate == 0 {
 		return math.MaxInt
@@ -42,7 +47,7 @@ func (p *pacer) saved(now time.Time) int {
 	return int(p.tokens)
 }
 
-// available is how many announcements may leave now, at most limit.
+// available returns how many announcements may be sent now, up to limit.
 func (p *pacer) available(limit int, now time.Time) int {
 	if saved := p.saved(now); saved >= limit || !now.Before(p.next) {
 		return min(limit, saved)
@@ -59,15 +64,17 @@ func (p *pacer) take(n int) {
 	}
 }
 
-// duration is how long n announcements take. The rate must be set.
+// timeToSend returns how long n announcements take at the configured rate, which must not be zero.
 func (p *pacer) duration(n int) time.Duration {
 	return time.Duration(float64(n) / p.rate * float64(time.Second))
 }
 
-// paceStep is the time between the batches of a paced router that is behind. Without it each rule would take a write of its own.
+// pacedBatchInterval is the time between batches for a paced router that has more routes queued
+// than tokens. Without it, each rule would need a separate write.
 const paceStep = 20 * time.Millisecond
 
-// wait is how long it takes until so many more may leave; 0 if they may now.
+// delayUntilAvailable returns how long it takes until n more announcements may be sent, or 0 if
+// they may be sent now.
 func (p *pacer) wait(n int, now time.Time) time.Duration {
 	if p.rate == 0 {
 		return 0
@@ -75,18 +82,22 @@ func (p *pacer) wait(n int, now time.Time) time.Duration {
 	return max(0, p.next.Sub(now), time.Duration(math.Ceil((float64(n)-p.tokens)/p.rate*float64(time.Second))))
 }
 
-// A paced router may have thousands of rules to catch up with: after its session has begun, in a trial, in a probe. Many routers often do so
-// at once, so this backlog leaves in turns, and more slowly than the pace if turns are scarce. For each rule that a plan adds meanwhile, one
-// leaves without a turn. The backlog is only a number: what leaves is always the most urgent of todo.
+// A paced router may have thousands of rules to catch up on: after its session starts, during a
+// trial of suspect rules, or during a max-prefix probe. Many routers are often in that state at
+// once, so this backlog is sent in turns (see turnQueue), and more slowly than the configured rate
+// if turns are scarce. For each rule that a new plan adds in the meantime, one rule is sent without
+// a turn. The backlog is just a count: the rules sent are the most urgent ones in toAnnounce.
 
-// unload empties the table of a paced router that is about to get it. The table is sent at once, so it is loaded again with what may leave
-// at once: the most urgent rules, one second's worth.
+// restartPacedTable empties the table of a paced router whose session is starting, and queues its
+// routes again. The initial table is sent in one burst, so it must be reloaded with only the routes
+// that the rate allows at once: one second's worth of the most urgent ones.
 func (rib *ribOut) unload(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	for _, e := range rib.table {
 		rib.suspicion.keepProof(rib, e)
-		rib.progress.release(&e.a, unsent) // the last session may have owed it
+		// The announcement may still be counted as queued from the last session.
+		rib.progress.release(&e.a, unsent)
 	}
 	clear(rib.table)
 	clear(rib.deadlines)
@@ -95,7 +106,8 @@ func (rib *ribOut) unload(now time.Time) {
 	rib.chooseRules(now)
 }
 
-// postpone makes todo the backlog, if it is long and the router is paced.
+// moveQueueToBacklog declares all of toAnnounce to be backlog if the router is paced and more than
+// batchSize routes are waiting. Otherwise it clears the backlog.
 func (rib *ribOut) postpone() {
 	rib.backlog = 0
 	if rib.pace.rate > 0 && rib.todo.size > batchSize {
@@ -103,7 +115,8 @@ func (rib *ribOut) postpone() {
 	}
 }
 
-// awaitedTokens is how many announcements the pace must allow before more of todo leaves.
+// tokensNeeded returns how many tokens the pacer must have before more routes of toAnnounce can be
+// sent.
 func (rib *ribOut) awaitedTokens() int {
 	if rib.todo.size > rib.backlog {
 		return 1
@@ -111,12 +124,15 @@ func (rib *ribOut) awaitedTokens() int {
 	return rib.backlogPart()
 }
 
-// backlogPart is how many of the backlog are worth a turn. A pace saves up one second's worth, so half of that leaves time to wait for the turn.
+// backlogBatchSize returns the number of backlog routes that justifies requesting a turn. The pacer
+// accrues at most one second's worth of tokens, so requesting the turn at half of that leaves time
+// to wait for it.
 func (rib *ribOut) backlogPart() int {
 	return min(rib.backlog, batchSize, max(1, int(rib.pace.rate/2)))
 }
 
-// sendBacklog hands over as much of the backlog as may leave, if it is this router's turn.
+// sendBacklog queues as much of the backlog as the pacer and the outbox allow, if it is this
+// router's turn.
 func (n *neighbour) sendBacklog(now time.Time) {
 	if n.rib.backlog == 0 || !n.peer.established {
 		return

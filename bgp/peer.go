@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// transport is a session.Session.
+// transport is the part of session.Session that a peer uses. Tests substitute a fake.
 type transport interface {
 	Events() []session.Event
 	Send([]session.Update) error
@@ -20,52 +20,69 @@ type transport interface {
 	Close()
 }
 
-// peer is the session state of one router: when it is dialled, whether it reads, and why it is down.
+// peer holds the session state of one router: when to dial it, whether it is reading, and why its
+// session is down.
 type peer struct {
 	*routerEnv
-	families     []flowspec.Family // that the session carries
+	families     []flowspec.Family // families negotiated for the session
 	established  bool
 	stuck        bool
 	state        wanted.SessionState
 	since        wanted.Instant
 	upSince      time.Time
-	holdTime     time.Duration // negotiated
+	holdTime     time.Duration // negotiated hold time
 	connectAt    time.Time
-	failures     int // short sessions in a row
+	failures     int // number of consecutive short sessions
 	receipt      receipt
 	lastSent     uint64
 	lastProgress time.Time
 	lastError    string
 	lastCause    failureCause // the kind of failure that lastError describes
 	lastErrorAt  wanted.Instant
-	ceased       bool // the last one ended with a Cease
-	oldRecords   bool // sentAt, sendState and the sendProgress are still those of an earlier session: see clearRecords
+	ceased       bool // the last session ended with a Cease
+	// sendRecordsStale is true while the send times and states of the announcements, and the
+	// sendProgress, still describe an earlier session. See ribOut.clearSendRecords.
+	oldRecords bool
 
-	// What follows is of the router's goroutine alone.
-	conn        transport // nil while the router is not dialled
-	label       string    // see LabelEngine
-	updates     *session.UpdateCache
-	attempts    int // in a row that came to no session
-	awaited     awaited
-	awaitsTurn  *session.Established // the session is up, and waits for its turn to get the routes; nil if it does not
-	end         *sessionEnd          // of the last session, until followEnd has had its turn
-	outbox      *outbox              // nil unless it is established
-	stopOutbox  chan struct{}        // ends writer, the goroutine of outbox
-	writer      sync.WaitGroup
-	retains     bool              // the router may hold routes of an earlier session until End-of-RIB
-	endDeferred bool              // its End-of-RIB is deferred, and not queued yet
-	refresh     []flowspec.Family // whose routes the router has asked for again
-	repeats     []*announcement   // still to be sent for an earlier such request
+	// The fields below belong to the worker's goroutine.
+	conn    transport // nil while the router is not dialled
+	label   string    // value of the pprof label LabelEngine
+	updates *session.UpdateCache
+	// failedAttempts counts the consecutive connection attempts that did not establish a session.
+	attempts int
+	awaited  awaited
+	// awaitingTurn holds the Established event while the new session waits for its turn to receive
+	// the initial table. It is nil otherwise.
+	awaitsTurn *session.Established
+	// pendingEnd describes the end of the last session until learnFromSessionEnd has processed it.
+	end    *sessionEnd
+	outbox *outbox // nil unless the session is established
+	// stopOutbox is closed to stop the outbox goroutine, which writer tracks.
+	stopOutbox chan struct{}
+	writer     sync.WaitGroup
+	// mayHoldStaleRoutes is true if the router may retain routes of an earlier session until
+	// End-of-RIB (graceful restart).
+	retains bool
+	// endOfRIBDeferred is true while End-of-RIB is deferred and has not been queued yet.
+	endDeferred bool
+	// refreshFamilies lists the families for which the router has sent a ROUTE-REFRESH that is not
+	// being served yet.
+	refresh []flowspec.Family
+	// refreshQueue holds the announcements that remain to be sent for the ROUTE-REFRESH that is
+	// being served.
+	repeats []*announcement
 }
 
-// sessionEnd is how and when a session ended.
+// sessionEnd records how and when a session ended.
 type sessionEnd struct {
 	session.Ended
-	at         wanted.Instant
-	suspicious bool // a close without a NOTIFICATION that rules may have caused
+	at wanted.Instant
+	// suspicious is true if the router closed the connection without a NOTIFICATION, and a rule may
+	// be the cause.
+	suspicious bool
 }
 
-// sentAt is when a was written in this session; 0 if it was not.
+// sentAt returns the time at which a was written in the current session, or 0 if it was not.
 func (s *peer) sentAt(a *announcement) wanted.Instant {
 	if s.oldRecords {
 		return 0
@@ -73,26 +90,30 @@ func (s *peer) sentAt(a *announcement) wanted.Instant {
 	return wanted.Instant(a.sentAt.Load())
 }
 
-// sameSession reports whether a session made for a serves b.
+// sameSessionSettings reports whether a and b agree in all settings whose change requires a new
+// session.
 func sameSession(a, b *wanted.Router) bool {
 	return a.Address == b.Address && portOf(a) == portOf(b) && a.ASN == b.ASN && a.Carries == b.Carries &&
 		slices.Equal(a.Families(), b.Families()) &&
 		a.Password == b.Password && a.TTLSecurity == b.TTLSecurity && a.Multihop == b.Multihop && a.HoldTime == b.HoldTime && a.Unusable == b.Unusable
 }
 
-// firstRetry and lastRetry bound how long it takes until a router is dialled again that lets no session come up.
+// minRetryDelay and maxRetryDelay bound the exponential backoff between connection attempts that do
+// not establish a session.
 const (
 	firstRetry = 250 * time.Millisecond
 	lastRetry  = 2 * time.Second
 )
 
-// backoff bounds how often a router is dialled that lets the session come up and then ends it.
+// A session that ends within shortSession counts as short. After consecutive short sessions, the
+// delay before the router is dialled again doubles up to maxBackoff.
 const (
 	shortSession = 30 * time.Second
 	maxBackoff   = 30 * time.Second
 )
 
-// disconnect ends the session, or the attempt at one. When it returns nothing is written any more.
+// disconnect ends the session or the connection attempt. It waits for the outbox goroutine, so
+// nothing is written after it returns.
 func (s *peer) disconnect() {
 	if s.conn != nil {
 		s.conn.Close()
@@ -107,7 +128,8 @@ func (s *peer) disconnect() {
 	s.stopOutbox = nil
 }
 
-// notUp notes why an attempt came to no session, and when the next one is made.
+// recordFailedAttempt records why a connection attempt did not establish a session, and schedules
+// the next attempt.
 func (s *peer) notUp(ev session.Ended, now time.Time) {
 	s.connectAt = now.Add(min(lastRetry, firstRetry<<min(s.attempts, 10)))
 	s.attempts++
@@ -118,7 +140,8 @@ func (s *peer) notUp(ev session.Ended, now time.Time) {
 	}
 }
 
-// enterDown ends the session state and schedules the next attempt. It runs under mu.
+// recordSessionDown resets the session state, records the failure and schedules the next connection
+// attempt. The caller must hold mu.
 func (s *peer) enterDown(why failure, ceased bool, now time.Time) {
 	if now.Sub(s.upSince) < shortSession {
 		s.connectAt = now.Add(min(maxBackoff, time.Second<<min(s.failures, 10)>>1))
@@ -150,12 +173,14 @@ func (s *peer) fail(why failure) {
 	s.lastErrorAt = s.elapsed()
 }
 
-// carries reports whether the session is for routes like j.
+// carries reports whether the session is established and has negotiated the kind and address family
+// of j.
 func (s *peer) carries(j *judged) bool {
 	return s.established && s.assigned.router.Carries == j.route.Kind && slices.Contains(s.families, j.family())
 }
 
-// lacksFamily reports whether the plan has routes for the router of a family that its session does not carry.
+// lacksFamily reports whether the plan has routes for the router in a configured address family
+// that the session has not negotiated.
 func (s *peer) lacksFamily() bool {
 	r := &s.assigned.router
 	return slices.ContainsFunc(r.Families(), func(f flowspec.Family) bool {
@@ -163,7 +188,8 @@ func (s *peer) lacksFamily() bool {
 	})
 }
 
-// connect dials the router when it is time to.
+// connect dials the router if there is no connection, the backoff has elapsed and the router may be
+// dialled.
 func (s *peer) connect(ctx context.Context, now time.Time) {
 	if why := s.whyNot(); why != "" {
 		s.leaveAlone(why)
@@ -183,7 +209,7 @@ func (s *peer) connect(ctx context.Context, now time.Time) {
 	s.enter(wanted.SessionConnecting)
 }
 
-// whyNot says why the router must not be dialled; empty if it may.
+// noDialReason returns the reason why the router must not be dialled, or "" if it may be dialled.
 func (s *peer) whyNot() string {
 	r := &s.assigned.router
 	if s.cfg.Quarantined != nil {
@@ -194,7 +220,8 @@ func (s *peer) whyNot() string {
 	return whyUnusable(r)
 }
 
-// leaveAlone says, once, why the router is not dialled.
+// markUnusable puts the session into the invalid state and logs why the router is not dialled.
+// Repeated calls with the same reason do nothing.
 func (s *peer) leaveAlone(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,24 +234,27 @@ func (s *peer) leaveAlone(why string) {
 	s.log.Error("router is not dialled", "why", why)
 }
 
-// proposedHoldTime is what the router is proposed.
+// proposedHoldTime returns the hold time that our OPEN proposes to the router.
 func (s *peer) proposedHoldTime() time.Duration { return s.cfg.holdTime(&s.assigned.router) }
 
-// Settings that differ between the two sides seldom end in an error: one side drops what the other sends. Where TCP
-// comes up all the same, because the router applies them to a connection after it has accepted it, silence is all there is.
+// A mismatch in the settings of the two sides rarely produces an error, because one side just drops
+// the other's packets. If the router applies its settings only after accepting the connection, the
+// TCP handshake succeeds, and the only symptom is that no further messages arrive.
 
-// openSilence is how long the router's OPEN, or its KEEPALIVE after that, may take until the silence is explained. Routers answer
-// within milliseconds.
+// handshakeWarnAfter is how long the speaker waits for the router's OPEN, or for the KEEPALIVE
+// after it, before it reports the likely cause. Routers normally respond within milliseconds.
 const openSilence = 3 * time.Second
 
-// awaited is a message with which the router would open the session. The zero value is none.
+// awaitedMessage describes the handshake message (OPEN or KEEPALIVE) that the speaker is waiting
+// for. The zero value means that none is awaited.
 type awaited struct {
 	since time.Time
-	why   string // it most likely does not come
+	why   string // likelyCause is the error text to report if the message does not arrive.
 }
 
-// explain makes a router's silence its last error, and ends the attempt after the hold time (RFC 4271 section 8.2.2): GoBGP v4.12.0 would wait
-// four minutes for the OPEN, and for ever for the KEEPALIVE, whatever is mended meanwhile.
+// checkHandshakeTimeout records an overdue OPEN or KEEPALIVE as the router's last error, and aborts
+// the attempt after the hold time (RFC 4271 section 8.2.2). GoBGP v4.12.0 would wait four minutes
+// for the OPEN and indefinitely for the KEEPALIVE, even if the problem were fixed in the meantime.
 func (s *peer) explain(now time.Time) {
 	a := s.awaited
 	if a.since.IsZero() || now.Sub(a.since) < openSilence {
@@ -243,18 +273,21 @@ func (s *peer) explain(now time.Time) {
 	}
 }
 
-// silenceEchoes is for how long a silence, or a refusal, explains why a router closes our next connections.
+// knownFailureWindow is how long after a timeout or a NOTIFICATION a closed connection is
+// attributed to that earlier failure.
 const silenceEchoes = wanted.Instant(time.Minute)
 
-// followsSilence reports whether ev only follows from a silence or a refusal that was explained already: routers turn
-// connections away for a while after one that was given up, and that reason says less.
+// isCloseAfterKnownFailure reports whether ev is a plain close that follows a recently recorded
+// timeout or NOTIFICATION. Routers reject connections for a while after an aborted one, and the
+// earlier error is more informative than the close.
 func (s *peer) followsSilence(ev session.Ended) bool {
 	explained := s.lastCause == causeNotification || s.lastCause == silenceCause(&s.assigned.router)
 	recent := s.elapsed() < s.lastErrorAt+silenceEchoes
 	return ev.Closed() && explained && recent
 }
 
-// silentFromTheStart reports whether ev ends a session in which nothing came after the messages that opened it.
+// wasSilentSinceEstablished reports whether ev is the expiry of the hold timer in a session in
+// which the router sent nothing after the handshake.
 func (s *peer) silentFromTheStart(ev session.Ended, now time.Time) bool {
 	return ev.Received == nil && ev.Sent.HoldTimerExpired() && now.Sub(s.upSince) < s.holdTime+time.Second
 }

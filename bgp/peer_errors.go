@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// failure describes why a session ended or did not come up. Decisions depend only on its cause.
+// failure describes why a session ended or did not come up. The text is for operators; code must
+// base its decisions on cause alone.
 type failure struct {
 	cause failureCause
 	text  string
@@ -24,8 +25,9 @@ const (
 	causeSilenceWithTTL              // the router did not answer, and TTL security is on
 )
 
-// silenceCause returns the cause of a silence of r. The advice for a silence depends on TTL
-// security, so an earlier silence explains nothing once that setting has changed.
+// silenceCause returns the failure cause for a router that did not respond. The advice to the
+// operator depends on TTL security, so an earlier failure no longer applies once that setting has
+// changed.
 func silenceCause(r *wanted.Router) failureCause {
 	if r.TTLSecurity {
 		return causeSilenceWithTTL
@@ -33,17 +35,18 @@ func silenceCause(r *wanted.Router) failureCause {
 	return causeSilence
 }
 
-// silence returns the failure for a router that did not answer.
+// silenceFailure returns the failure for a router that did not respond.
 func silence(r *wanted.Router, text string) failure {
 	return failure{cause: silenceCause(r), text: text}
 }
 
-// endedByUs returns the failure for a session that this node ended with a NOTIFICATION.
+// localCloseFailure returns the failure for a session that this node ended with a NOTIFICATION.
 func endedByUs(text string) failure {
 	return failure{cause: causeNotification, text: weEnded + text}
 }
 
-// whyNotUp says to a network engineer why a session did not come up.
+// explainFailedAttempt returns a failure that explains to a network engineer why a session did not
+// come up.
 func whyNotUp(ev session.Ended, r *wanted.Router, own *Config) failure {
 	switch {
 	case ev.DialError != nil:
@@ -62,6 +65,8 @@ func whyNotUp(ev session.Ended, r *wanted.Router, own *Config) failure {
 	}
 }
 
+// explainDialError translates the text of a TCP dial error into its likely cause, given the
+// router's MD5 and TTL security settings.
 func whyNoConnection(detail string, r *wanted.Router) string {
 	switch {
 	case strings.Contains(detail, "refused"):
@@ -84,13 +89,14 @@ func whyNoConnection(detail string, r *wanted.Router) string {
 }
 
 const (
-	// routerEnded begins what a router said when it ended a session.
+	// routerEndedPrefix starts the error text for a NOTIFICATION that the router sent.
 	routerEnded = "the router ended the session: "
-	// weEnded begins why we ended one.
+	// weEndedPrefix starts the error text for a NOTIFICATION that this node sent.
 	weEnded = "we ended the session: "
 )
 
-// refusedText explains by its code and subcode why we ended a session that was not up yet.
+// sentNotificationText explains a NOTIFICATION that this node sent before the session was
+// established. codes has the form "code/subcode".
 func refusedText(codes string, r *wanted.Router) string {
 	switch codes {
 	case "2/2":
@@ -106,8 +112,8 @@ func refusedText(codes string, r *wanted.Router) string {
 	}
 }
 
-// notificationText explains a router's NOTIFICATION by its code and subcode (RFC 4271 section 4.5, RFC 4486), and says what to
-// change where that is known.
+// receivedNotificationText explains a NOTIFICATION from the router (RFC 4271 section 4.5, RFC
+// 4486), and suggests a fix if one is known. codes has the form "code/subcode".
 func notificationText(codes string, r *wanted.Router, own *Config) string {
 	switch codes {
 	case "2/2":
@@ -142,7 +148,8 @@ func notificationText(codes string, r *wanted.Router, own *Config) string {
 	}
 }
 
-// sourceKey is the setting in the config file for the address from which the session with r begins.
+// sourceAddressConfigKey returns the key in the config file that sets the source address for the
+// session with r.
 func sourceKey(r *wanted.Router) string {
 	var key string
 	switch r.Carries {
@@ -159,7 +166,8 @@ func sourceKey(r *wanted.Router) string {
 	return key
 }
 
-// asked names what a session with r asks for.
+// capabilityName returns the name of the multiprotocol capability that the session with r requires,
+// for error messages.
 func asked(r *wanted.Router) string {
 	switch r.Carries {
 	case wanted.RTBH, wanted.Upstream:
@@ -169,7 +177,7 @@ func asked(r *wanted.Router) string {
 	}
 }
 
-// whyDown says to a network engineer why a session ended.
+// explainSessionEnd returns a failure that explains to a network engineer why a session ended.
 func whyDown(ev session.Ended, r *wanted.Router, own *Config) failure {
 	switch {
 	case ev.Failed != nil:

@@ -14,33 +14,42 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// plan is what may be announced at one moment, to whomever. It is shared by the neighbours and never changed.
+// routePlan holds the routes that may be announced at one point in time, for all routers. It is
+// shared by the workers and is immutable once published.
 type plan struct {
-	number   uint64 // of the plans of this speaker, from 1
+	number   uint64 // sequence number, starting at 1
 	revision uint64
 	guard    *guard
-	routes   []*judged                  // in order: most urgent first, then by key
-	gone     map[flowspec.Key][]*judged // in the Set, but refused or past NotAfter: withdrawn without waiting
-	whole    bool                       // no route is past its NotAfter
-	ended    bool                       // the lease is over, or out: everything is withdrawn without waiting
-	out      bool                       // by an operator's order
-	verdicts []*judged                  // of the Set, in order of key
-	classes  classes                    // of verdicts
+	// routes holds the routes that may be announced, sorted by decreasing urgency and then by key.
+	routes []*judged
+	// unusable holds the routes of the Set that were refused or are past NotAfter. They are
+	// withdrawn without waiting for a replacement.
+	gone  map[flowspec.Key][]*judged
+	whole bool // no route is past its NotAfter
+	// withdrawAll is true if the lease has expired or the speaker is drained. All routes are then
+	// withdrawn without delay.
+	ended    bool
+	out      bool      // an operator has drained the speaker
+	verdicts []*judged // all routes of the Set, sorted by key
+	classes  classes   // counts of checkedRoutes per class
 
-	incompleteUntil wanted.Instant // see wanted.Set
+	incompleteUntil wanted.Instant // see wanted.Set.IncompleteUntil
 
-	// steps lead from earlier plans to this one, under the same guard; the last one from the plan before it.
+	// deltas holds the changes that lead from earlier plans with the same guard to this plan,
+	// oldest first. The last element is the change from the previous plan.
 	steps []planStep
 }
 
-// planStep is how the routes of a plan differ from those of the one before.
+// planDelta lists the routes that a plan removes and adds relative to an earlier plan.
 type planStep struct{ removed, added []*judged }
 
-// mostSteps is how many plans a router's goroutine may miss and still adjust its table.
+// maxDeltas is the number of plans that a worker may miss and still update its table incrementally.
 const mostSteps = 512
 
-// follow notes how p differs from the plan before it, which no other plan follows: the two share the array of their steps. Steps that are
-// together longer than the routes are of no use.
+// recordDelta sets p.deltas to the deltas of the previous plan, last, followed by s. It must be
+// called at most once with the same last, because the two plans share the backing array. Old deltas
+// are dropped once their total size clearly exceeds the number of routes, since a full comparison
+// is then cheaper.
 func (p *plan) follow(last *plan, s planStep) {
 	p.steps = append(last.steps[max(0, len(last.steps)+1-mostSteps):], s)
 	size := 0
@@ -52,7 +61,8 @@ func (p *plan) follow(last *plan, s planStep) {
 	}
 }
 
-// since returns how the routes of p differ from those of an earlier plan; false: that is not known.
+// deltaSince returns how the routes of p differ from those of the earlier plan last. It returns
+// false if p does not hold all deltas since last.
 func (p *plan) since(last *plan) (d planStep, known bool) {
 	if last.number > p.number || p.number-last.number > uint64(len(p.steps)) {
 		return d, false
@@ -73,10 +83,11 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 	return changed.step(), true
 }
 
-// netChanges are how often each route was added, minus how often it was removed.
+// netChanges maps each route to the number of times that it was added, minus the number of times
+// that it was removed.
 type netChanges map[*judged]int
 
-// step returns the routes that were added or removed in the end.
+// toDelta returns the routes that were added or removed on balance.
 func (c netChanges) step() (d planStep) {
 	for j, n := range c {
 		switch {
@@ -89,7 +100,9 @@ func (c netChanges) step() (d planStep) {
 	return d
 }
 
-// of are the routes of one key. The caller must not change the result.
+// routesFor returns the routes with key k that may be advertised. It omits routes that were refused
+// or are past NotAfter, and returns nil if the lease has expired or the node is drained. The caller
+// must not modify the result.
 func (p *plan) of(k flowspec.Key) []*judged {
 	if p.ended {
 		return nil
@@ -101,13 +114,16 @@ func (p *plan) of(k flowspec.Key) []*judged {
 	return missing(p.gone[k], all)
 }
 
-// goneFor reports whether key may not be announced to group any more, whatever other groups hear.
+// mustWithdrawNow reports whether the route with the given key must be withdrawn from group without
+// waiting for a replacement. That is the case if the plan withdraws all routes, or if the group's
+// route was refused or has expired.
 func (p *plan) goneFor(key flowspec.Key, group string) bool {
 	return p.ended || slices.ContainsFunc(p.gone[key], func(j *judged) bool { return slices.Contains(j.route.Groups, group) })
 }
 
-// heldBack is the state of j, which the router cannot hear because of no, if it is kept off the wire; else it is empty. A
-// nil plan is one before the first.
+// blockedState returns the state that explains why j is not sent to a router: refused, drained or
+// expired. It returns "" if none of these applies. refused is the refusal of j at that router, or
+// nil. p is nil before the first plan.
 func (p *plan) heldBack(j *judged, no *refusal) wanted.RouteState {
 	switch {
 	case no != nil:
@@ -123,33 +139,44 @@ func (p *plan) heldBack(j *judged, no *refusal) wanted.RouteState {
 	}
 }
 
-// board turns Sets into plans. It belongs to Run's goroutine.
+// planner checks the routes of each Set, turns the Set into routePlans and publishes them to the
+// workers. It is used only by the goroutine of Speaker.Run.
 type board struct {
 	speaker *Speaker
 	wg      *sync.WaitGroup
 	attrs   *session.Attributes
-	routers int // ever
+	// workersStarted counts all workers started so far, which gives each one a unique pprof label.
+	routers int
 
-	set      *wanted.Set // the one that verdicts and sorted were made from
-	ordered  bool        // its routes are in order of key
+	// set is the Set from which checkedRoutes and byUrgency were built.
+	set      *wanted.Set
+	ordered  bool // set.Routes is sorted by key
 	guard    *guard
-	verdicts []*judged      // one for each route, in order of key
-	sorted   []*judged      // those not refused, most urgent first, then by key
-	classes  classes        // of verdicts
-	first    wanted.Instant // the earliest end of a route of set, refused or not
-	deadline wanted.Instant // when the plan in force has to be made anew
+	verdicts []*judged // one per route of set, sorted by key
+	// byUrgency holds the routes that were not refused, sorted by decreasing urgency and then by
+	// key.
+	sorted  []*judged
+	classes classes // counts of checkedRoutes per class
+	// earliestExpiry is the earliest NotAfter of the routes in set, including refused ones.
+	first    wanted.Instant
+	deadline wanted.Instant // when the current plan must be rebuilt
 	inForce  bool
-	out      *wanted.Out    // the order that the plan in force obeys; nil for none
-	reminded wanted.Instant // when the log was last told of out; 0: not yet
+	// drain is the drain request that the current plan implements, or nil if there is none.
+	out *wanted.Out
+	// lastReminderAt is when the drain reminder was last logged, or 0 if it has not been logged
+	// yet.
+	reminded wanted.Instant
 
-	// removed and added are what changed in sorted since planned was made, unless unknown is set.
+	// removed and added are the changes to byUrgency since lastPlan was built. They are not valid
+	// if deltaUnknown is set.
 	removed, added []*judged
 	unknown        bool
 	planned        *plan
 	plans          uint64
 }
 
-// update takes over the newest Set or makes a new plan when a deadline has passed, and says when to look again.
+// update publishes a new plan if the Set or the drain request has changed, or if a route or the
+// lease has expired. It returns the delay until it must be called again.
 func (b *board) update(ctx context.Context) time.Duration {
 	s := b.speaker
 	s.mu.Lock()
@@ -173,7 +200,8 @@ func (b *board) update(ctx context.Context) time.Duration {
 	return min(recheck, max(time.Millisecond, time.Duration(b.deadline-now)))
 }
 
-// follow takes a Set over, by what changed if that is known to be little.
+// loadSet switches the planner to set. It applies only the changes if they are few and the guard
+// stays the same, and processes the whole Set otherwise.
 func (b *board) follow(set *wanted.Set, d *difference) {
 	if d = b.since(set, d); d == nil || !b.sameGuard(set) {
 		b.take(set)
@@ -183,7 +211,9 @@ func (b *board) follow(set *wanted.Set, d *difference) {
 	b.use(set)
 }
 
-// since returns how set differs from the Set that b has, if that is known to be little; else nil. The Set before may have been another one.
+// incrementalDiff returns how set differs from the planner's current Set, or nil if the difference
+// is large or either Set is not sorted by key. It recomputes d if the planner has skipped the Set
+// that d is based on. It also records in b.ordered whether set is sorted.
 func (b *board) since(set *wanted.Set, d *difference) *difference {
 	inOrder := b.ordered
 	b.ordered = d != nil && d.to == set && d.ordered
@@ -200,7 +230,8 @@ func (b *board) since(set *wanted.Set, d *difference) *difference {
 	return &difference{from: b.set, to: set, hunks: hunks, ordered: true}
 }
 
-// sameGuard reports whether the guard of b is that of set.
+// canReuseGuard reports whether the planner has a guard that was built from the same prefixes, RTBH
+// lengths and upstreams as set has.
 func (b *board) sameGuard(set *wanted.Set) bool {
 	if b.set == nil || b.guard == nil {
 		return false
@@ -209,7 +240,8 @@ func (b *board) sameGuard(set *wanted.Set) bool {
 	return samePrefixes && b.set.ShortestRTBH == set.ShortestRTBH && wanted.SameServices(b.set.Upstreams, set.Upstreams)
 }
 
-// use makes set the one whose verdicts b has.
+// commitSet records set as the planner's current Set, and makes its checked routes visible to
+// Report.
 func (b *board) use(set *wanted.Set) {
 	b.set = set
 	b.speaker.mu.Lock()
@@ -217,7 +249,8 @@ func (b *board) use(set *wanted.Set) {
 	b.speaker.mu.Unlock()
 }
 
-// take judges a Set. Verdicts of the Set before are used again while the guard stays the same.
+// loadFullSet checks and sorts all routes of set. If the guard is unchanged, it reuses the results
+// for routes that were in the previous Set.
 func (b *board) take(set *wanted.Set) {
 	s := b.speaker
 	same := b.sameGuard(set)
@@ -231,7 +264,7 @@ func (b *board) take(set *wanted.Set) {
 	before := old
 	routes := slices.Clone(set.Routes)
 	slices.SortStableFunc(routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
-	// A new slice each time: Status reads the one before.
+	// Allocate a new slice each time, because Status may still read the old one.
 	b.verdicts = make([]*judged, 0, len(routes))
 	b.sorted = make([]*judged, 0, len(routes))
 	for _, r := range routes {
@@ -253,7 +286,7 @@ func (b *board) take(set *wanted.Set) {
 	b.use(set)
 }
 
-// missing returns those of list that are not in from.
+// routesNotIn returns the routes of list that are not in exclude, compared by pointer.
 func missing(from, list []*judged) []*judged {
 	has := make(map[*judged]bool, len(from))
 	for _, j := range from {
@@ -262,7 +295,8 @@ func missing(from, list []*judged) []*judged {
 	return slices.DeleteFunc(slices.Clone(list), func(j *judged) bool { return has[j] })
 }
 
-// verdict is that of judge, with all that routers share.
+// prepareRoute returns the checked route for r (see checkOrReuseRoute). Unless the route was
+// refused, the result includes the path attributes that all routers share.
 func (b *board) verdict(r *wanted.Route, before []*judged) *judged {
 	j := b.judge(r, before)
 	if j.refusal == nil && j.path == nil {
@@ -271,7 +305,9 @@ func (b *board) verdict(r *wanted.Route, before []*judged) *judged {
 	return j
 }
 
-// judge judges r, or finds among the first of before, which are in order of key, that it was judged before.
+// checkOrReuseRoute returns the checked route for r. It reuses an earlier result if one of the
+// leading routes of before, which is sorted by key, is equivalent to r. Otherwise it checks r, and
+// logs and counts any refusals.
 func (b *board) judge(r *wanted.Route, before []*judged) *judged {
 	for _, o := range before {
 		if o.route.Key != r.Key {
@@ -295,7 +331,8 @@ func (b *board) judge(r *wanted.Route, before []*judged) *judged {
 	return j
 }
 
-// guardOf makes the guard of a Set and proves it on that Set; nil, which refuses everything, if that fails.
+// buildGuard creates the guard for set and verifies it against the Set's protected prefixes. If
+// that fails, it logs the error and returns a nil guard, which refuses every route.
 func (s *Speaker) guardOf(set *wanted.Set) *guard {
 	g, err := newGuard(set.Official, set.Protected, set.ShortestRTBH, set.Upstreams...)
 	if err == nil {
@@ -308,7 +345,8 @@ func (s *Speaker) guardOf(set *wanted.Set) *guard {
 	return g
 }
 
-// plan is what may be announced at now. It sets deadline.
+// buildPlan returns a plan with the routes that may be announced at now. It sets b.deadline to the
+// time at which that plan becomes outdated.
 func (b *board) plan(now wanted.Instant) *plan {
 	b.plans++
 	late := now >= b.set.LeaseUntil
@@ -341,7 +379,7 @@ func (b *board) plan(now wanted.Instant) *plan {
 	case last == nil || last.ended || b.unknown:
 	case last.whole && p.whole:
 		p.follow(last, planStep{b.removed, b.added})
-	default: // routes end by themselves, too
+	default: // Routes have also expired, which removed and added do not reflect.
 		p.follow(last, planStep{missing(p.routes, last.routes), missing(last.routes, p.routes)})
 	}
 	b.removed = nil
@@ -350,7 +388,8 @@ func (b *board) plan(now wanted.Instant) *plan {
 	return p
 }
 
-// firstEnd is the earliest NotAfter; without routes the end of all time.
+// earliestNotAfter returns the earliest NotAfter of routes, or the maximum Instant if there are no
+// routes.
 func firstEnd(routes []*wanted.Route) wanted.Instant {
 	first := wanted.Instant(1<<63 - 1)
 	for _, r := range routes {
@@ -359,7 +398,8 @@ func firstEnd(routes []*wanted.Route) wanted.Instant {
 	return first
 }
 
-// leaveOut fills the routes of p with those of sorted whose time has not passed at now. It sets deadline.
+// selectUnexpiredRoutes fills p.routes with the routes that have not expired at now, and adds the
+// expired ones to p.unusable. It sets b.deadline to the next expiry of a route or of the lease.
 func (b *board) leaveOut(p *plan, now wanted.Instant) {
 	b.deadline = b.set.LeaseUntil
 	p.routes = make([]*judged, 0, len(b.sorted))
@@ -373,7 +413,8 @@ func (b *board) leaveOut(p *plan, now wanted.Instant) {
 	}
 }
 
-// publish hands p to the neighbours, after starting and ending those that the Set adds and leaves out.
+// publish assigns p to the worker of each router in the Set. It starts workers for new routers, and
+// stops the workers of routers that were removed.
 func (b *board) publish(ctx context.Context, p *plan) {
 	s := b.speaker
 	s.mu.Lock()

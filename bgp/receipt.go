@@ -7,32 +7,47 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// What is written may wait in the kernel for a router that reads nothing, megabytes of it. What the router has is what
-// its side of the connection has acknowledged. Where the kernel does not say, what is written counts, and nothing better is known.
+// Data that was written to a socket may remain in the kernel, megabytes of it, if the router does
+// not read. An update therefore counts as received only when the router's TCP stack has
+// acknowledged it. If the kernel does not report acknowledgements, written data counts as received,
+// since no better information exists.
 
-// receipt is how far a router has acknowledged what it was told in a session.
+// ackTracker tracks how much of the data sent in a session the router has acknowledged at the TCP
+// level.
 type receipt struct {
-	conn         transport
-	known        bool // the kernel says it
-	last         session.SendQueue
-	blockedSince time.Time // since when something waits and nothing was acknowledged; zero: nothing does
+	conn  transport
+	known bool // the kernel reports the send queue
+	last  session.SendQueue
+	// blockedSince is the time since which data has been pending without a new TCP acknowledgement.
+	// It restarts when this process itself runs late. It is zero if no data is pending, or if the
+	// kernel does not report the send queue.
+	blockedSince time.Time
 
-	sent   uint64         // updates done, when it was looked last
-	leftAt wanted.Instant // when the last one was seen to be done
+	// updatesSent is the number of updates that had been written at the last poll.
+	sent uint64
+	// lastWriteAt is the time of the last poll at which updatesSent had changed.
+	leftAt wanted.Instant
 
-	mark   uint64         // octets that were written by markAt; 0: none
-	markAt wanted.Instant // of the elapsed clock
-	until  wanted.Instant // all that was written by then is acknowledged
+	// mark is the total number of bytes that had been written at markAt, or 0 if no mark is set.
+	mark uint64
+	// markAt is the reading of the elapsed clock at which mark was set.
+	markAt wanted.Instant
+	// ackedUntil is the time up to which all written data has been acknowledged.
+	until wanted.Instant
 }
 
 const (
-	// receiptEvery is how often the kernel is asked while the router has not acknowledged all that it was told.
+	// ackPollInterval is how often the kernel's send queue is polled while the router has not
+	// acknowledged all data.
 	receiptEvery = 25 * time.Millisecond
-	// lateAfter is how late this process may be for its own timers without being short of processor time.
+	// maxTimerDelay is how late a worker's timer may fire before this process counts as short of
+	// CPU time.
 	lateAfter = 500 * time.Millisecond
 )
 
-// look asks the kernel; sent is how many updates are done. Time in which this process did not run counts for nothing.
+// poll reads the connection's send queue from the kernel and updates the tracker. sent is the total
+// number of updates written. If late is true, this process did not run on time, and the elapsed
+// period does not count as blocked.
 func (r *receipt) look(now time.Time, at wanted.Instant, late bool, sent uint64) {
 	if sent != r.sent {
 		r.sent, r.leftAt = sent, at
@@ -46,7 +61,7 @@ func (r *receipt) look(now time.Time, at wanted.Instant, late bool, sent uint64)
 	r.take(o, now, at, late)
 }
 
-// take takes what the kernel said.
+// recordSendQueue updates ackedUntil and blockedSince from a reading of the kernel's send queue.
 func (r *receipt) take(o session.SendQueue, now time.Time, at wanted.Instant, late bool) {
 	switch {
 	case o.Pending == 0:
@@ -66,13 +81,15 @@ func (r *receipt) take(o session.SendQueue, now time.Time, at wanted.Instant, la
 	r.last = o
 }
 
-// has reports whether the router has what was written at that time.
+// isAcked reports whether the router has acknowledged all data written up to the time at. It
+// returns true if the kernel does not report acknowledgements.
 func (r *receipt) has(at wanted.Instant) bool { return !r.known || at <= r.until }
 
-// complete reports whether the router has all that has left.
+// allAcked reports whether the router had acknowledged all written data at the last poll.
 func (r *receipt) complete() bool { return r.has(r.leftAt) && r.blockedSince.IsZero() }
 
-// blocked is for how long the router has acknowledged nothing of what waits for it.
+// blockedFor returns how long data has been pending without any new acknowledgement from the
+// router.
 func (r *receipt) blocked(now time.Time) time.Duration {
 	if r.blockedSince.IsZero() {
 		return 0

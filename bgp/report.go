@@ -10,18 +10,20 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Status is Report of all routes.
+// Status returns the speaker's status including all routes. It is Report with wanted.AllRoutes.
 func (s *Speaker) Status() wanted.Status { return s.Report(wanted.AllRoutes()) }
 
-// Report says what is wanted, what was sent, and how the sessions are, with the routes of p. Without routes it
-// costs little however many there are, as long as none is on its way. A route of a Set that Set
-// has just accepted shows a moment later.
+// Report returns the speaker's status: the state and route counts of each session, and the state of
+// each route that p selects. If p selects no routes, the call is cheap regardless of the number of
+// routes, as long as no updates are in progress. The routes of a Set that was just accepted appear
+// after a short delay.
 func (s *Speaker) Report(p wanted.Part) wanted.Status {
 	st := s.summary()
 	s.mu.Lock()
 	set, v := s.newest, view{verdicts: s.verdicts, plan: s.current}
 	if s.out != nil && (v.plan == nil || !v.plan.out) {
-		v.plan = &plan{out: true, ended: true} // what is being made of it
+		// The planner has not published the plan for the drain yet, so anticipate it.
+		v.plan = &plan{out: true, ended: true}
 	}
 	s.mu.Unlock()
 	if set == nil {
@@ -64,7 +66,8 @@ func (s *Speaker) Report(p wanted.Part) wanted.Status {
 	return st
 }
 
-// Announced returns each route that some router may act on, once. Its memory does not grow with the routers.
+// Announced returns the keys of the routes that at least one router may currently enforce, without
+// duplicates. Its memory use does not grow with the number of routers.
 func (s *Speaker) Announced() []flowspec.Key {
 	keys := make(map[flowspec.Key]bool)
 	for _, m := range s.members() {
@@ -79,7 +82,7 @@ func (s *Speaker) Announced() []flowspec.Key {
 	return slices.Collect(maps.Keys(keys))
 }
 
-// summary is Status without sessions.
+// statusSummary returns the speaker's status without the Sessions field.
 func (s *Speaker) summary() wanted.Status {
 	st := wanted.Status{At: s.deps.Elapsed(), Late: s.late.text()}
 	members := s.members()
@@ -90,7 +93,8 @@ func (s *Speaker) summary() wanted.Status {
 	st.Out = s.out
 	if s.current != nil {
 		st.Settled = s.current.revision
-	} else if s.newest != nil && s.cfg.Restarted { // no router is dialled yet
+	} else if s.newest != nil && s.cfg.Restarted {
+		// The first plan is not published yet, so no router has been dialled.
 		for i := range s.newest.Routers {
 			r := &s.newest.Routers[i]
 			st.Unconfirmed = append(st.Unconfirmed, wanted.Unconfirmed{Router: r.Name, State: wanted.SessionIdle, Remaining: s.cfg.holdTime(r) + s.cfg.RestartTime})
@@ -109,32 +113,34 @@ func (s *Speaker) summary() wanted.Status {
 	return st
 }
 
-// members are the neighbours by name.
+// workerSnapshot returns a copy of the map of workers, keyed by router name.
 func (s *Speaker) members() map[string]*member {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.neighbours)
 }
 
-// standing is how far a route has come at one router.
+// routeProgress is the state of one route at one router.
 type standing struct {
-	state  wanted.RouteState
-	sentAt wanted.Instant // when it was last announced in this session; 0 if it was not
+	state wanted.RouteState
+	// sentAt is when the route was last announced in the current session, or 0 if it was not.
+	sentAt wanted.Instant
 }
 
-// announced reports whether the router hears the route, or may at any moment.
+// isAnnounced reports whether the router has the route, or may receive it at any moment.
 func (w standing) announced() bool {
 	switch w.state {
 	case wanted.RouteSending, wanted.RouteSent, wanted.RouteSuperseded, wanted.RouteWithdrawing:
 		return true
 	case wanted.RouteQueued, wanted.RoutePaced:
-		return w.sentAt != 0 // with an earlier action
+		return w.sentAt != 0 // The route was sent before with an earlier action.
 	default:
 		return false
 	}
 }
 
-// standings calls f once for each rule that is in the table or leaving. It runs under mu.
+// forEachRouteProgress calls f once for each route that is in the table or is being withdrawn. The
+// caller must hold mu.
 func (rib *ribOut) standings(f func(flowspec.Key, standing)) {
 	pending := rib.pending()
 	for k, w := range pending {
@@ -149,8 +155,10 @@ func (rib *ribOut) standings(f func(flowspec.Key, standing)) {
 	}
 }
 
-// pending are the rules whose entries do not show where they stand: those that wait to be replaced, and those that are announced though
-// no longer wanted. A zero standing is that of one which was only loaded. It runs under mu.
+// transitionalRoutes returns the progress of the routes whose table entry does not show their
+// state: those that wait for a replacement, and those that are still announced although they are no
+// longer desired. A zero value marks an obsolete route that is in the table but is not carried by a
+// session. The caller must hold mu.
 func (rib *ribOut) pending() map[flowspec.Key]standing {
 	out := make(map[flowspec.Key]standing, len(rib.outdated)+len(rib.obsolete)+len(rib.leaving))
 	tell := func(k flowspec.Key, state wanted.RouteState, a *announcement) {
@@ -183,12 +191,12 @@ func (rib *ribOut) pending() map[flowspec.Key]standing {
 	return out
 }
 
-// queues reports whether a route of that key is in todo. It runs under mu.
+// isQueued reports whether the planned route with key k is in toAnnounce. The caller must hold mu.
 func (rib *ribOut) queues(k flowspec.Key) bool {
 	return rib.todo.size > 0 && rib.todo.has(rib.planned(k))
 }
 
-// waitingState is that of the routes in todo.
+// queuedRouteState returns the state to report for the routes in toAnnounce.
 func (rib *ribOut) waitingState() wanted.RouteState {
 	switch {
 	case !rib.peer.established:
@@ -200,20 +208,22 @@ func (rib *ribOut) waitingState() wanted.RouteState {
 	}
 }
 
-// withdraws reports whether the router may still have the rule of a withdrawal, which is one of leaving.
+// isWithdrawalPending reports whether the router may still have the route with key k, whose
+// withdrawal a is in rib.withdrawing. It returns false if the key is in the table again.
 func (rib *ribOut) withdraws(k flowspec.Key, a *announcement) bool {
 	d := a.state.Load()
 	inProgress := d == withdrawQueued || d == withdrawSent && rib.peer.receipt.known
 	return rib.table[k] == nil && inProgress
 }
 
-// unread reports whether the rule is announced and not known to be at the router.
+// isUnacked reports whether the entry's announcement is queued, or is written but not yet
+// acknowledged by the router.
 func (e *entry) unread(s *peer) bool {
 	d, at := e.a.state.Load(), wanted.Instant(e.a.sentAt.Load())
 	return d == announceQueued || d == announceSent && !s.receipt.has(at)
 }
 
-// standing is that of a rule that is wanted.
+// progress returns the state of a table entry whose route is still desired.
 func (e *entry) standing(s *peer) standing {
 	w := standing{state: wanted.RouteSending, sentAt: wanted.Instant(e.a.sentAt.Load())}
 	switch {
@@ -225,23 +235,27 @@ func (e *entry) standing(s *peer) standing {
 	return w
 }
 
-// view is what a report is made from.
+// reportView is the snapshot of routes and plan from which a status report is built.
 type view struct {
-	verdicts []*judged // in order of key
+	verdicts []*judged // sorted by key
 	plan     *plan
 	wall     func(wanted.Instant) time.Time
 }
 
-// records are what is known of one session. They are those of the router's goroutine, so they are read under its mu.
+// sessionReporter fills in the status of one session. It reads the state of the router's worker, so
+// the worker's mu must be held while it is used.
 type records struct {
 	*view
 	out     *wanted.SessionStatus
 	n       *neighbour
 	pending map[flowspec.Key]standing
-	limits  map[flowspec.Family]string // why the router hears no more routes of a family than it does
+	// limitTexts holds the explanation of the learned max-prefix limit for each family that has
+	// one.
+	limits map[flowspec.Family]string
 }
 
-// at calls f with the records of the session that out is about.
+// withSessionReporter calls f with a sessionReporter for the router of out, while holding the mu of
+// that router's worker. If the router has no worker yet, an idle one is used.
 func (v *view) at(out *wanted.SessionStatus, members map[string]*member, f func(*records)) {
 	n := idleNeighbour(&routerEnv{})
 	if m := members[out.Router.Name]; m != nil {
@@ -256,7 +270,9 @@ func (v *view) at(out *wanted.SessionStatus, members map[string]*member, f func(
 	f(r)
 }
 
-// end returns where a part ends: at its own end, or at the last key that Most leaves in, which is cut then.
+// pageEnd returns the last key of the page that p selects, considering the routes of the Set and
+// the keys in unwanted. If more than p.Most keys match, until and cut are both the last key that
+// fits. Otherwise it returns p.Until and an empty cut. It may delete keys from unwanted.
 func (v *view) end(p wanted.Part, unwanted map[flowspec.Key]bool) (until, cut flowspec.Key) {
 	var keys []flowspec.Key
 	for _, j := range v.within(p) {
@@ -281,7 +297,8 @@ func (v *view) end(p wanted.Part, unwanted map[flowspec.Key]bool) (until, cut fl
 	return keys[p.Most-1], keys[p.Most-1]
 }
 
-// within are the verdicts on the routes of p, whatever Most says.
+// routesInPart returns the checked routes whose keys p selects, without applying the page size
+// p.Most.
 func (v *view) within(p wanted.Part) []*judged {
 	if len(p.Keys) > 0 {
 		var out []*judged
@@ -292,7 +309,8 @@ func (v *view) within(p wanted.Part) []*judged {
 		}
 		return out
 	}
-	after := func(j *judged, k flowspec.Key) int { // finds the first of a greater key
+	// The search never matches, so it finds the first route with a key greater than k.
+	after := func(j *judged, k flowspec.Key) int {
 		if j.route.Key > k {
 			return 1
 		}
@@ -308,7 +326,7 @@ func (v *view) within(p wanted.Part) []*judged {
 	return v.verdicts[from:max(from, to)]
 }
 
-// of are the verdicts on the routes of one key.
+// routesFor returns the checked routes with key k, including refused ones.
 func (v *view) of(k flowspec.Key) []*judged {
 	from, _ := slices.BinarySearchFunc(v.verdicts, k, func(j *judged, k flowspec.Key) int { return cmp.Compare(j.route.Key, k) })
 	to := from
@@ -318,15 +336,15 @@ func (v *view) of(k flowspec.Key) []*judged {
 	return v.verdicts[from:to]
 }
 
-// catchUp takes the newest plan in place of the one with which the report began. The router's goroutine may be past that one, and
-// then each route would have to be counted.
+// useLatestPlan switches the reporter to the worker's latest plan. The worker may already be past
+// the plan with which the report began, and every route would then have to be counted individually.
 func (r *records) catchUp() {
 	if a := r.n.mailbox.Load(); a != nil && r.plan != nil && !r.plan.out {
 		r.view = &view{verdicts: a.plan.verdicts, plan: a.plan, wall: r.wall}
 	}
 }
 
-// describe fills in what is known of the session itself.
+// fillSessionState fills in the session's state, last error and counters.
 func (r *records) describe() {
 	out, n := r.out, r.n
 	s, c := n.peer, &n.counts
@@ -347,10 +365,11 @@ func (r *records) describe() {
 	}
 }
 
-// mine reports whether the router should hear j.
+// isForRouter reports whether j is meant for the reporter's router.
 func (r *records) mine(j *judged) bool { return isFor(&r.out.Router, j) }
 
-// standing is where the session has a route of that key, and e is what the table has of it; zero: nowhere.
+// progressOf returns the progress of the route with key k in this session. e is the table entry for
+// k, or nil. The result is zero if the worker does not track the route.
 func (r *records) standing(k flowspec.Key, e *entry) standing {
 	if len(r.pending) > 0 {
 		w, told := r.pending[k]
@@ -358,7 +377,7 @@ func (r *records) standing(k flowspec.Key, e *entry) standing {
 			return w
 		}
 		if told {
-			e = nil // it was only loaded
+			e = nil // The entry is obsolete and is not carried by a session.
 		}
 	}
 	switch n := r.n; {
@@ -373,7 +392,8 @@ func (r *records) standing(k flowspec.Key, e *entry) standing {
 	}
 }
 
-// status is that of a route of the Set that the router should hear, and that stands at w.
+// routeStatus returns the status of j, a route of the Set that is meant for this router and has the
+// progress w.
 func (r *records) status(j *judged, w standing) wanted.RouteStatus {
 	no := cmp.Or(refusalAt(&r.out.Router, j), r.n.rib.withheld.why[j.route.Key])
 	rs := wanted.RouteStatus{Key: j.route.Key, State: j.state(w, r.out, r.plan.heldBack(j, no)), Since: r.wall(w.sentAt)}
@@ -386,7 +406,8 @@ func (r *records) status(j *judged, w standing) wanted.RouteStatus {
 	return rs
 }
 
-// unwanted calls f with the routes of p that the router hears and should not.
+// forEachUnwantedRoute calls f for each route selected by p that is still announced to the router,
+// although the Set no longer has it for that router.
 func (r *records) unwanted(p wanted.Part, f func(flowspec.Key, standing)) {
 	r.n.rib.standings(func(k flowspec.Key, w standing) {
 		if p.Has(k) && w.announced() && !slices.ContainsFunc(r.of(k), r.mine) {
@@ -395,7 +416,8 @@ func (r *records) unwanted(p wanted.Part, f func(flowspec.Key, standing)) {
 	})
 }
 
-// tell adds the routes of p.
+// appendRouteStatuses appends the status of each route that p selects to out.Routes, sorted by key.
+// It includes routes that are being withdrawn.
 func (r *records) tell(p wanted.Part) {
 	out := r.out
 	for _, j := range r.within(p) {
@@ -415,8 +437,9 @@ func (r *records) tell(p wanted.Part) {
 	}
 }
 
-// state is that of a route of the Set which stands at w on session s; a zero w is one that the session does not have. The
-// route is kept off the wire if held is not empty.
+// reportedState returns the state to report for j on session s. w is the route's progress, which is
+// zero if the worker does not track the route. held is the result of routePlan.blockedState, and is
+// empty if the route may be sent.
 func (j *judged) state(w standing, s *wanted.SessionStatus, held wanted.RouteState) wanted.RouteState {
 	switch {
 	case held != "" && w.announced():
@@ -434,7 +457,9 @@ func (j *judged) state(w standing, s *wanted.SessionStatus, held wanted.RouteSta
 	}
 }
 
-// leaving is the state of an announced route that is not wanted any more: the router's goroutine may not know yet.
+// withdrawalState returns the state to report for an announced route that is no longer desired. It
+// returns RouteSuperseded unless the withdrawal is queued, since the worker may not have seen the
+// change yet.
 func (w standing) leaving() wanted.RouteState {
 	if w.state == wanted.RouteWithdrawing {
 		return w.state

@@ -9,17 +9,18 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// class are routes of which a router hears all or none.
+// routeClass identifies the routes with the same kind, address family and group. Either all or none
+// of the routes of a class are meant for a given router.
 type class struct {
 	kind   wanted.Kind
 	family flowspec.Family
 	group  string
 }
 
-// classes are the numbers of routes. They are not changed after they are made.
+// classCounts holds the number of routes in each class. It is immutable once built.
 type classes map[class]int
 
-// with returns c with d more for each class of the routes.
+// withAdded returns a copy of c in which delta is added to the classes of each route in js.
 func (c classes) with(js []*judged, d int) classes {
 	out := maps.Clone(c)
 	if out == nil {
@@ -33,7 +34,7 @@ func (c classes) with(js []*judged, d int) classes {
 	return out
 }
 
-// heardBy is how many routes a router should hear.
+// countFor returns the number of routes that are meant for r.
 func (c classes) heardBy(r *wanted.Router) int {
 	n := 0
 	if r.IPv4 {
@@ -45,15 +46,19 @@ func (c classes) heardBy(r *wanted.Router) int {
 	return n
 }
 
-// counted are the numbers of a session's routes when they were counted last, and what they were counted from.
+// cachedCounts holds the last result of countAll for a session, and the inputs from which it was
+// computed.
 type counted struct {
 	of      countedFrom
 	numbers wanted.SessionStatus
 }
 
-// countedFrom stays the same as long as the numbers do, unless a route is on its way.
+// countCacheKey summarises the inputs of countAll. While it is unchanged and no update is in
+// progress, the counts are unchanged too.
 type countedFrom struct {
-	first                         **judged // of the verdicts, which are in a new place when they change
+	// first is the address of the first element of checkedRoutes. It identifies the slice, which is
+	// reallocated on every change.
+	first                         **judged
 	plan                          *plan
 	state                         wanted.SessionState
 	since                         wanted.Instant
@@ -61,7 +66,8 @@ type countedFrom struct {
 	table, pending, withheld, all int
 }
 
-// count fills in the numbers of routes.
+// fillRouteCounts fills in the session's route counts, and the explanation of a learned max-prefix
+// limit if routes are over the budget.
 func (r *records) count() {
 	if !r.countMoving() {
 		r.countAll()
@@ -73,8 +79,10 @@ func (r *records) count() {
 	}
 }
 
-// ahead is what the newest plan changes for the router's goroutine. It reports false if that is far behind, or if the router may
-// refuse some routes of a class and take others.
+// unappliedDelta returns the changes between the worker's current plan and the plan being reported.
+// It returns false if incremental counting is not possible, for example because the worker is too
+// far behind, or because some routes of a class may be refused for this router while others are
+// not.
 func (r *records) ahead() (planStep, bool) {
 	n, p := r.n, r.plan
 	to := &r.out.Router
@@ -93,7 +101,9 @@ func (r *records) ahead() (planStep, bool) {
 	return p.since(n.assigned.plan)
 }
 
-// countMoving is countAll at a cost that does not grow with what has come to rest, or reports false.
+// countIncrementally computes the same counts as countAll, but examines only the routes that are
+// changing, refused or expired, so its cost does not grow with the number of settled routes. It
+// returns false, without filling in the counts, if that is not possible.
 func (r *records) countMoving() bool {
 	ahead, known := r.ahead()
 	if !known {
@@ -104,7 +114,7 @@ func (r *records) countMoving() bool {
 	for _, j := range slices.Concat(ahead.removed, ahead.added) {
 		single[j.route.Key] = true
 	}
-	if n.peer.established { // else no route is on its way
+	if n.peer.established { // Without a session, no update is in progress.
 		for k := range r.pending {
 			single[k] = true
 		}
@@ -140,7 +150,8 @@ func (r *records) countMoving() bool {
 			return false
 		}
 		sent := resting
-		for _, e := range n.rib.unread { // a whole table, after a session has begun
+		for _, e := range n.rib.unread {
+			// This list holds the whole table just after a session has started.
 			if !counted[e] && e.unread(n.peer) {
 				sent--
 			}
@@ -154,7 +165,8 @@ func (r *records) countMoving() bool {
 	return true
 }
 
-// countExcluded adds the routes that are withheld or over the budget to numbers, but for those of the single keys. It returns how many they are.
+// countExcluded adds the routes that are withheld or over the budget to numbers, and returns how
+// many it added. It skips the keys in individual, which the caller has already counted.
 func (r *records) countExcluded(numbers *wanted.SessionStatus, single map[flowspec.Key]bool) int {
 	n := r.n
 	withheld, over := n.rib.withheld.planned, n.rib.budget.over()
@@ -176,7 +188,8 @@ func (r *records) countExcluded(numbers *wanted.SessionStatus, single map[flowsp
 
 func sameList(a, b []*judged) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// countAll looks at each route. Of 20,000 it takes milliseconds, so the numbers are kept while nothing changes.
+// countAll fills in the route counts by examining every route. That takes milliseconds for 20,000
+// routes, so the result is cached while nothing changes.
 func (r *records) countAll() {
 	n, out := r.n, r.out
 	from := countedFrom{
@@ -232,7 +245,7 @@ func copyNumbers(to, from *wanted.SessionStatus) {
 	to.Heard = from.Heard
 }
 
-// addNumber adds a route to the numbers of a session.
+// countRoute adds one route to the route counts in out, including the Heard count.
 func addNumber(out *wanted.SessionStatus, rs *wanted.RouteStatus) {
 	count(out, rs.State)
 	if rs.Heard() {
@@ -240,7 +253,7 @@ func addNumber(out *wanted.SessionStatus, rs *wanted.RouteStatus) {
 	}
 }
 
-// count adds one route in state to the numbers of out.
+// countRouteState increments the count in out that corresponds to state.
 func count(out *wanted.SessionStatus, state wanted.RouteState) {
 	switch state {
 	case wanted.RouteSent:

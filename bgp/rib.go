@@ -11,48 +11,78 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// ribOut is the Adj-RIB-Out of one router (RFC 4271 section 3.2), and the queues that lead from it to the assigned plan.
+// ribOut is the Adj-RIB-Out of one router (RFC 4271 section 3.2), together with the queues of
+// changes that bring it in line with the assigned plan.
 type ribOut struct {
 	*routerEnv
 	peer      *peer
 	limits    *prefixLimits
 	suspicion *suspicion
 
-	table      map[flowspec.Key]*entry
-	inTable    [flowspec.IPv6 + 1]int         // its size by family
-	leaving    map[flowspec.Key]*announcement // withdrawals that the router has not acknowledged
-	todo       ranked                         // still to be advertised, in order
-	backlog    int                            // so many of todo leave only in a turn
-	inflight   []*entry                       // in the outbox, in its order
-	unread     []*entry                       // advertised and not acknowledged, in the same order
-	obsolete   []*entry                       // in table, but no longer wanted
-	deadlines  map[*entry]time.Time           // of obsolete: withdrawn by then even if the replacement has not left
-	outdated   []*entry                       // in table, some no more, with their replacements in todo
-	progress   sendProgress
-	confirm    confirmation
-	resync     resync
-	budget     budget
-	withheld   withheld
-	coverage   coverage
-	pace       pacer
-	stale      bool      // suspicion, limits or families have changed since chooseRules
-	phaseSince time.Time // since when an obsolete rule waits; zero if none does
-	sweep      uint64    // counts the calls of chooseRules
-	reached    uint64    // the newest revision that was sent completely
+	table   map[flowspec.Key]*entry
+	inTable [flowspec.IPv6 + 1]int // number of table entries per family
+	// withdrawing holds the withdrawals that the router has not acknowledged yet.
+	leaving map[flowspec.Key]*announcement
+	// toAnnounce holds the routes that still have to be announced, most urgent first.
+	todo ranked
+	// backlog is the number of routes in toAnnounce that may be sent only during a turn; see
+	// sendBacklog.
+	backlog int
+	// inflight holds the entries whose announcements are in the outbox, in the order of the outbox.
+	inflight []*entry
+	// unacked holds the entries whose announcements are queued or written but not acknowledged, in
+	// the order of the outbox.
+	unread []*entry
+	// obsolete holds the table entries that are no longer desired and wait to be withdrawn.
+	obsolete []*entry
+	// withdrawDeadlines holds the time at which each obsolete entry is withdrawn even if its
+	// replacement has not been sent.
+	deadlines map[*entry]time.Time
+	// outdated holds the entries for which toAnnounce has a new version with the same key. Some of
+	// them may already have been replaced in the table.
+	outdated []*entry
+	progress sendProgress
+	confirm  confirmation
+	resync   resync
+	budget   budget
+	withheld withheld
+	coverage coverage
+	pace     pacer
+	// needsSelection is true if the suspect rules, the limits or the families have changed since
+	// the last call of selectRoutes.
+	stale bool
+	// withdrawalWaitSince is the time since which obsolete entries have been waiting for their
+	// replacements. It is zero if none is waiting.
+	phaseSince time.Time
+	sweep      uint64 // number of calls of selectRoutes
+	// settledRevision is the latest revision that was sent completely, or loaded into the table
+	// while there is no session.
+	reached uint64
 }
 
-// entry is a rule in one router's table. Like announcement, it is there for each rule and router.
+// ribEntry is a route in the Adj-RIB-Out of one router. One exists per route and router, so it
+// should stay small.
 type entry struct {
-	a      announcement
-	j      *judged
-	seen   uint64 // the chooseRules that last wanted it; 0 if it was dropped or replaced since
-	covers bool   // its destination is counted in coverage
-	hurry  bool   // obsolete, and to be withdrawn without waiting
-	kept   bool   // the router may hold it from an earlier session; it was not advertised in this one
-	proven bool   // the router has had it for long enough to be beyond suspicion; see accepted
+	a announcement
+	j *judged
+	// wantedInSweep is the value of ribOut.sweep when the entry was last selected. It is 0 if the
+	// entry has been dropped or replaced since.
+	seen uint64
+	// inPendingDsts is true if the entry's destination is counted in ribOut.pendingDsts.
+	covers bool
+	// withdrawNow is true if the entry is obsolete and must be withdrawn without waiting for a
+	// replacement.
+	hurry bool
+	// fromEarlierSession is true if the route was not announced in this session, but the router may
+	// have retained it from an earlier one.
+	kept bool
+	// proven is true if the router has held the route for long enough that it cannot be the cause
+	// of a session reset. See suspectRules.isEntryProven.
+	proven bool
 }
 
-// newEntry is that of j at r.
+// newRIBEntry returns a table entry for route j at router r. For a unicast route it sets the
+// router's discard next hop.
 func newEntry(j *judged, r *wanted.Router) *entry {
 	e := &entry{a: announcement{j: j}, j: j}
 	if j.route.Kind != wanted.FlowSpec {
@@ -61,28 +91,34 @@ func newEntry(j *judged, r *wanted.Router) *entry {
 	return e
 }
 
-// sendState is how far an announcement has come.
+// sendState is the stage that an announcement has reached on its way to the router.
 type sendState = uint32
 
 const (
-	unsent         sendState = iota // loaded while no session was up; the next session sends it
-	announceQueued                  // in the session's outbox
-	announceSent                    // written
+	unsent         sendState = iota // in the table; the next session sends it
+	announceQueued                  // waiting in the session's outbox
+	announceSent                    // written to the connection
 	withdrawQueued                  // its withdrawal is in the outbox
 	withdrawSent                    // its withdrawal is written
-	superseded                      // another announcement of the key took its place
+	superseded                      // replaced by a newer one for the key
 )
 
-// announcement is one route at one router. There is one for each route and router, so it holds nothing that routers can share.
+// announcement tracks the sending of one route to one router. One exists per route and router, so
+// data that routers can share belongs in checkedRoute instead.
 type announcement struct {
-	j           *judged      // as it was when it was announced: what is on the wire stays the same
-	via         *netip.Addr  // the next hop; nil for a rule
-	sentAt      atomic.Int64 // wanted.Instant of its write in the latest session that got the table, which may have failed; 0: there was none
-	withdrawnAt atomic.Int64 // wanted.Instant at which its withdrawal was written
+	// checked is the route as it was when the announcement was created. Later versions that keep
+	// this announcement have the same encoding.
+	j   *judged
+	via *netip.Addr // next hop; nil for a FlowSpec rule
+	// sentAt is the wanted.Instant at which the announcement was written, in the latest session
+	// that received the table. The write may have failed. It is 0 if there was no write.
+	sentAt atomic.Int64
+	// withdrawnAt is the wanted.Instant at which the withdrawal was written.
+	withdrawnAt atomic.Int64
 	state       atomic.Uint32
 }
 
-// nextHop is that of an RTBH or Upstream route; a rule has none.
+// nextHop returns the next hop of an RTBH or Upstream route, or the zero Addr for a FlowSpec rule.
 func (a *announcement) nextHop() netip.Addr {
 	if a.via == nil {
 		return netip.Addr{}
@@ -90,27 +126,31 @@ func (a *announcement) nextHop() netip.Addr {
 	return *a.via
 }
 
-// sendProgress counts the updates of one router.
+// sendProgress counts the queued and the written updates of one router.
 type sendProgress struct {
-	queued atomic.Int64  // updates in state announceQueued or withdrawQueued
-	sent   atomic.Uint64 // updates written, in total
+	// queued is the number of announcements in state announceQueued or withdrawQueued.
+	queued atomic.Int64
+	sent   atomic.Uint64 // total number of updates written
 }
 
-// enqueue puts a into state d, which must be announceQueued or withdrawQueued.
+// markQueued sets the state of a to d, which must be announceQueued or withdrawQueued, and counts a
+// as queued.
 func (l *sendProgress) enqueue(a *announcement, d sendState) {
 	if old := a.state.Swap(d); old != announceQueued && old != withdrawQueued {
 		l.queued.Add(1)
 	}
 }
 
-// release puts a into state d, in which nothing of it is queued.
+// markUnqueued sets the state of a to d, which must not be a queued state, and stops counting a as
+// queued.
 func (l *sendProgress) release(a *announcement, d sendState) {
 	if old := a.state.Swap(d); old == announceQueued || old == withdrawQueued {
 		l.queued.Add(-1)
 	}
 }
 
-// markSent notes that c was written at that time. Its announcement may be in another state by now.
+// markSent records that c was written at the given time. It leaves the announcement's state alone
+// if that has changed since c was queued.
 func (l *sendProgress) markSent(c change, at wanted.Instant) {
 	var done sendState
 	switch c.state {
@@ -129,7 +169,8 @@ func (l *sendProgress) markSent(c change, at wanted.Instant) {
 	}
 }
 
-// handOver withdraws and announces what may leave now. It reports whether more can follow at once.
+// queueUpdates queues the withdrawals that are ready and one batch of announcements. It reports
+// whether another batch can follow immediately.
 func (rib *ribOut) handOver(now time.Time) (more bool) {
 	rib.withdrawSome(now)
 	more = rib.announceSome(now)
@@ -137,7 +178,9 @@ func (rib *ribOut) handOver(now time.Time) (more bool) {
 	return more
 }
 
-// loadTable loads all that a new session may get at once: a router that has kept our routes drops those that do not come before End-of-RIB.
+// loadTable moves all routes that a new session may receive at once into the table. This matters
+// for graceful restart, where the router drops the retained routes that are not announced again
+// before End-of-RIB.
 func (rib *ribOut) loadTable(now time.Time) {
 	if rib.pace.rate > 0 {
 		rib.unload(now)
@@ -148,8 +191,10 @@ func (rib *ribOut) loadTable(now time.Time) {
 	rib.postpone()
 }
 
-// clearRecords makes the table forget what the last session sent. That waits for the next session, which has a turn to go through the table:
-// many sessions may end at once, and the other routers must not wait for that. It runs under mu.
+// clearSendRecords resets the send time and state of every table entry. It runs at the start of the
+// next session, which has a turn for iterating over the table, instead of at the end of the last
+// one: many sessions may end at once, and that work must not delay the other routers. The caller
+// must hold mu.
 func (rib *ribOut) clearRecords() {
 	for _, e := range rib.table {
 		e.proven = rib.suspicion.accepted(e)
@@ -159,10 +204,11 @@ func (rib *ribOut) clearRecords() {
 	rib.peer.oldRecords = false
 }
 
-// inOrder are the entries of the table that the session carries, the most urgent first. It runs under mu.
+// entriesByUrgency returns the table entries that the session carries, most urgent first. The
+// caller must hold mu.
 func (rib *ribOut) inOrder() []*entry {
 	out := make([]*entry, 0, len(rib.table))
-	for _, j := range rib.assigned.plan.routes { // they are in order already
+	for _, j := range rib.assigned.plan.routes { // The plan's routes are already sorted by urgency.
 		if e := rib.table[j.route.Key]; e != nil && e.j == j {
 			out = append(out, e)
 		}
@@ -173,7 +219,8 @@ func (rib *ribOut) inOrder() []*entry {
 	return slices.DeleteFunc(out, func(e *entry) bool { return !rib.peer.carries(e.j) })
 }
 
-// resetTable chooses the rules of a router without a session. The entries keep their records until clearRecords.
+// resetTable updates the selection of routes after a session has ended. The entries keep their send
+// records until clearSendRecords is called.
 func (rib *ribOut) resetTable(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()

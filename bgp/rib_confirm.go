@@ -7,22 +7,31 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// inTransit is how long an established session may take to confirm a revision before that is overdue.
+// confirmationGracePeriod is how long an established session may take to confirm a revision before
+// it is reported as overdue.
 const inTransit = wanted.Instant(2 * time.Second)
 
-// confirmation tracks up to which revision a router is known to have dropped what was withdrawn or replaced.
+// revisionConfirmation tracks the latest revision for which a router is known to have dropped all
+// withdrawn and replaced routes.
 type confirmation struct {
-	revision   uint64
-	waitsSince wanted.Instant // since when a newer revision is outstanding without progress; 0: none is
+	revision uint64
+	// waitingSince is the time since which a newer revision has been outstanding without progress.
+	// It is 0 if none is outstanding.
+	waitsSince wanted.Instant
 
-	written   uint64 // a newer revision that is confirmed once the router acknowledges what was written by writtenAt
+	// writtenRevision is a newer revision that is confirmed once the router acknowledges all data
+	// written up to writtenAt.
+	written   uint64
 	writtenAt wanted.Instant
 
-	staleUntil wanted.Instant // until when the router may hold the routes of a lost session
-	diverged   bool           // some of those are no longer wanted
+	// staleUntil is the time until which the router may hold the routes of a lost session.
+	staleUntil wanted.Instant
+	// diverged is true if some routes of the lost session are no longer desired.
+	diverged bool
 }
 
-// lost notes the end of a session whose routes the router may hold until then.
+// recordSessionLoss records the end of a session whose routes the router may hold until the given
+// time.
 func (c *confirmation) lost(until wanted.Instant, diverged bool) {
 	c.written = 0
 	c.staleUntil = until
@@ -35,11 +44,12 @@ func (c *confirmation) advance(revision uint64) {
 	}
 }
 
-// retention is how long a router may hold our routes after their session is lost: until its hold timer expires, and then as a graceful
-// restart helper.
+// routeRetentionTime returns how long a router may hold our routes after their session is lost: the
+// hold time plus the graceful restart time.
 func (s *peer) retention() time.Duration { return s.holdTime + s.cfg.RestartTime }
 
-// confirmSent advances the confirmed revision. It runs under mu.
+// updateConfirmedRevision advances the confirmed revision once the router can no longer hold any
+// route that the current plan has withdrawn or replaced. The caller must hold mu.
 func (rib *ribOut) confirmSent() {
 	c := &rib.confirm
 	s := rib.peer
@@ -69,7 +79,10 @@ func (rib *ribOut) confirmSent() {
 	}
 }
 
-// unconfirmed describes the session, unless it works and has confirmed that revision. It runs under mu.
+// unconfirmedStatus reports whether the router may still hold routes that are withdrawn as of the
+// given revision, and for how long. It returns false if the session is healthy and has confirmed
+// the revision, or if it is down and the router's retention time has passed. The caller must hold
+// mu.
 func (rib *ribOut) unconfirmed(revision uint64, now wanted.Instant) (u wanted.Unconfirmed, is bool) {
 	c, s := &rib.confirm, rib.peer
 	u = wanted.Unconfirmed{Router: rib.name, State: s.state, Revision: c.revision, Overdue: c.waitsSince != 0}
@@ -78,7 +91,8 @@ func (rib *ribOut) unconfirmed(revision uint64, now wanted.Instant) (u wanted.Un
 		return u, u.Remaining > 0
 	}
 	u.Overdue = u.Overdue && (s.stuck || now-c.waitsSince >= inTransit)
-	u.Remaining = rib.cfg.StuckAfter + rib.cfg.ResetAfter + s.retention() // at worst it stops reading now
+	// In the worst case, the router stops reading now.
+	u.Remaining = rib.cfg.StuckAfter + rib.cfg.ResetAfter + s.retention()
 	if rib.pace.rate > 0 {
 		u.Remaining += max(rib.pace.duration(rib.todo.size), time.Duration(rib.resync.until-now))
 	}

@@ -7,18 +7,25 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// resyncSlack is how much longer than its pace requires a table may take before End-of-RIB is sent anyway. If new rules arrive faster than
-// the pace, the queue never empties.
+// resyncSlack is how long End-of-RIB is deferred beyond the time that the paced table should take.
+// A limit is needed because the queue never empties if new rules arrive faster than the pacing
+// rate.
 const resyncSlack = 5 * time.Minute
 
-// resync is the time before End-of-RIB, at which a graceful restart helper drops the routes that it kept and did not receive again
-// (RFC 4724 section 4.2).
+// resyncState describes the period between the start of a session and End-of-RIB. At End-of-RIB, a
+// graceful restart helper drops the retained routes that it has not received again (RFC 4724
+// section 4.2).
 type resync struct {
-	kept  *plan          // the router may hold its routes although they are not in the table; nil for none
-	until wanted.Instant // End-of-RIB waits for the paced table until then; 0: it does not wait
+	// retainedPlan is the plan whose routes the router may still hold although they are not in the
+	// table. It is nil if there is none.
+	kept *plan
+	// until is the latest time to which End-of-RIB is deferred for the paced table. It is 0 if
+	// End-of-RIB does not wait for the table.
+	until wanted.Instant
 }
 
-// beginResync decides whether the End-of-RIB of a new session is deferred.
+// beginResync decides whether a new session defers End-of-RIB. It does so if graceful restart was
+// negotiated and pacing has held back part of the table, or if the plan may be incomplete.
 func (rib *ribOut) beginResync(gracefulRestart bool) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
@@ -36,7 +43,9 @@ func (rib *ribOut) beginResync(gracefulRestart bool) {
 	s.endDeferred = rib.resync.until != 0 || now < rib.assigned.plan.incompleteUntil
 }
 
-// withdrawKept makes the kept routes obsolete that are no longer planned, so that their withdrawal does not wait for End-of-RIB.
+// withdrawStaleRoutes schedules the withdrawal of routes that the router may have retained from the
+// previous session and that are no longer planned. Without it, they would remain until the deferred
+// End-of-RIB.
 func (rib *ribOut) withdrawKept(now time.Time) {
 	kept := rib.resync.kept
 	p := rib.assigned.plan
@@ -66,7 +75,8 @@ func (rib *ribOut) withdrawKept(now time.Time) {
 	rib.resync.kept = p
 }
 
-// endResync queues a deferred End-of-RIB once the plan is complete and the whole table is queued.
+// endResync queues a deferred End-of-RIB once the plan is complete, and either the whole table is
+// queued or the deadline for that has passed.
 func (rib *ribOut) endResync() {
 	s, now := rib.peer, rib.elapsed()
 	if !s.established || !s.endDeferred {

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// chooseRules compares all that is wanted with the table, and fills budget, todo, obsolete and coverage. It runs under mu.
+// selectRoutes compares the whole plan with the table, and rebuilds the budget, toAnnounce,
+// obsolete and pendingDsts. The caller must hold mu.
 func (rib *ribOut) chooseRules(now time.Time) {
 	if rib.assigned == nil {
 		return
@@ -40,7 +41,8 @@ func (rib *ribOut) chooseRules(now time.Time) {
 	rib.collectInflight()
 }
 
-// want notes that the router should have j, of whose key the table has e or nil. It reports whether j belongs into todo.
+// markWanted records that the router should have j, and reports whether j must be announced because
+// the table has no identical route. e is the table entry with the same key, or nil.
 func (rib *ribOut) want(j *judged, e *entry) bool {
 	if e != nil {
 		e.seen, e.hurry = rib.sweep, false
@@ -55,7 +57,9 @@ func (rib *ribOut) want(j *judged, e *entry) bool {
 	return true
 }
 
-// mayHear reports whether the router should hear j, whatever its budget. It runs under mu.
+// isEligible reports whether the router should receive j if its budget allows: j is meant for the
+// router, has a usable address family, and is neither withheld nor refused. The caller must hold
+// mu.
 func (rib *ribOut) mayHear(j *judged) bool {
 	r := &rib.assigned.router
 	if !hears(r, &j.route) || !rib.wantsFamily(j) {
@@ -64,12 +68,13 @@ func (rib *ribOut) mayHear(j *judged) bool {
 	return rib.withheld.why[j.route.Key] == nil && refusalAt(r, j) == nil
 }
 
-// hears reports whether route is for r, as far as kind and group say.
+// isRecipient reports whether route is meant for r according to its kind and groups.
 func hears(r *wanted.Router, route *wanted.Route) bool {
 	return r.Carries == route.Kind && slices.Contains(route.Groups, r.Group)
 }
 
-// isFor reports whether j is for r, as far as its document says.
+// isRecipientWithFamily reports whether j is meant for r according to its kind and groups, and r is
+// configured for the address family of j.
 func isFor(r *wanted.Router, j *judged) bool {
 	f := j.family()
 	ipv4Disabled := f == flowspec.IPv4 && !r.IPv4
@@ -77,7 +82,8 @@ func isFor(r *wanted.Router, j *judged) bool {
 	return hears(r, &j.route) && !ipv4Disabled && !ipv6Disabled
 }
 
-// wantsFamily reports whether routes of the family of j are for this router: in a session those that both sides want.
+// wantsFamily reports whether the address family of j is usable with this router. It uses the
+// negotiated families while the session is established, and the configured families otherwise.
 func (rib *ribOut) wantsFamily(j *judged) bool {
 	if rib.peer.established {
 		return rib.peer.carries(j)
@@ -85,7 +91,8 @@ func (rib *ribOut) wantsFamily(j *judged) bool {
 	return slices.Contains(rib.assigned.router.Families(), j.family())
 }
 
-// planned is the route of a key that the assigned plan has for the router; nil if it has none. It runs under mu.
+// plannedRoute returns the route with key k that the assigned plan has for this router, or nil if
+// there is none. The caller must hold mu.
 func (rib *ribOut) planned(k flowspec.Key) *judged {
 	for _, j := range rib.assigned.plan.of(k) {
 		if isFor(&rib.assigned.router, j) {
@@ -95,8 +102,10 @@ func (rib *ribOut) planned(k flowspec.Key) *judged {
 	return nil
 }
 
-// adjust does what chooseRules does, from how the plan differs from that of last. It reports false if that is not known, or if more than the
-// routes changed. A busy speaker gives each router ten plans a second, so this looks up only the routes that change. It runs under mu.
+// selectIncrementally has the same effect as selectRoutes, but processes only the routes that
+// changed since the assignment last. This matters because a busy speaker assigns ten plans per
+// second to each router. It returns false, and changes nothing, if the difference is unknown or
+// anything other than the routes has changed. The caller must hold mu.
 func (rib *ribOut) adjust(last *assignment, now time.Time) bool {
 	a := rib.assigned
 	if last == nil || rib.stale {
@@ -112,7 +121,8 @@ func (rib *ribOut) adjust(last *assignment, now time.Time) bool {
 	admitted := rib.budget.follow(last.plan.routes, d, rib.mayHear)
 	rib.adjustWithheld(d)
 	var lost []*entry
-	var dropped, queued []*judged // these leave todo, and those join it
+	// The routes in dropped leave toAnnounce, and those in queued are added to it.
+	var dropped, queued []*judged
 	for _, j := range admitted.removed {
 		if rib.todo.has(j) {
 			dropped = append(dropped, j)
@@ -139,7 +149,8 @@ func (rib *ribOut) adjust(last *assignment, now time.Time) bool {
 	return true
 }
 
-// requeue changes todo. A route that is only renewed keeps its place, so it stays a part of the backlog.
+// requeue removes the routes in dropped from toAnnounce and inserts those in queued. A route that
+// is merely renewed keeps its position, so it remains part of the backlog.
 func (rib *ribOut) requeue(dropped, queued []*judged) {
 	gone := len(dropped)
 	for _, j := range queued {
@@ -156,10 +167,12 @@ func (rib *ribOut) requeue(dropped, queued []*judged) {
 	}
 }
 
-// wants reports whether e is in the table and not obsolete.
+// isWanted reports whether e belongs to the current selection, which means that it is in the table
+// and is not obsolete.
 func (rib *ribOut) wants(e *entry) bool { return e.seen == rib.sweep }
 
-// adjustObsolete takes out of obsolete what is wanted again, and adds those of lost that are not.
+// adjustObsolete updates the obsolete list after an incremental selection. It removes the entries
+// that are desired again, and adds the entries of lost that are no longer desired.
 func (rib *ribOut) adjustObsolete(lost []*entry, now time.Time) {
 	rib.obsolete = slices.DeleteFunc(rib.obsolete, rib.wants)
 	for _, e := range rib.obsolete {
@@ -174,7 +187,8 @@ func (rib *ribOut) adjustObsolete(lost []*entry, now time.Time) {
 	rib.sortObsolete()
 }
 
-// collectObsolete lists what is in the table and was not seen by chooseRules.
+// collectObsolete rebuilds the obsolete list from the table entries that selectRoutes did not
+// select. seen is the number of entries that it did select.
 func (rib *ribOut) collectObsolete(seen int, now time.Time) {
 	rib.obsolete = nil
 	if len(rib.table) == seen {
@@ -188,14 +202,17 @@ func (rib *ribOut) collectObsolete(seen int, now time.Time) {
 	rib.sortObsolete()
 }
 
-// sortObsolete puts the least urgent first. Without a session they all leave at once.
+// sortObsolete sorts the obsolete entries so that the least urgent come first. Without a session
+// the order does not matter, because they are all removed at once.
 func (rib *ribOut) sortObsolete() {
 	if rib.peer.established {
 		slices.SortFunc(rib.obsolete, leastUrgent)
 	}
 }
 
-// addObsolete adds e, which is in the table, to what is no longer wanted.
+// addObsolete adds the table entry e to the obsolete list. If the session is established, it also
+// sets the deadline for the withdrawal, which is shorter if the current guard would refuse the
+// route.
 func (rib *ribOut) addObsolete(e *entry, now time.Time) {
 	rib.obsolete = append(rib.obsolete, e)
 	if !rib.peer.established {
@@ -212,7 +229,9 @@ func (rib *ribOut) addObsolete(e *entry, now time.Time) {
 	}
 }
 
-// collectInflight lists what was handed over in this session and has not left, and counts it as covering. coverage must not count any of it yet.
+// collectInflight rebuilds the list of entries whose announcements are queued but not yet written,
+// and adds the destinations of the desired ones to pendingDsts. pendingDsts must not contain the
+// destinations of these entries yet.
 func (rib *ribOut) collectInflight() {
 	for _, e := range rib.inflight {
 		e.covers = false
@@ -229,13 +248,13 @@ func (rib *ribOut) collectInflight() {
 	}
 }
 
-// cover counts the destination of e, which is in flight, in coverage.
+// addPendingDst adds the destination of e, whose announcement is in the outbox, to pendingDsts.
 func (rib *ribOut) cover(e *entry) {
 	e.covers = true
 	rib.coverage.add(e.j.dst)
 }
 
-// uncover undoes cover, if that was done.
+// removePendingDst removes the destination of e from pendingDsts, if it is counted there.
 func (rib *ribOut) uncover(e *entry) {
 	if e.covers {
 		e.covers = false
@@ -243,14 +262,17 @@ func (rib *ribOut) uncover(e *entry) {
 	}
 }
 
-// chooseMore is chooseRules when a trial or a probe lets the router hear more. The next step hands that over. It runs under mu.
+// selectAdditionalRoutes repeats the selection after a trial or a max-prefix probe has allowed more
+// routes, and wakes the worker so that its next step sends them. The caller must hold mu.
 func (rib *ribOut) chooseMore(now time.Time) {
 	rib.chooseRules(now)
 	rib.postpone()
 	rib.wake()
 }
 
-// chooseAgain is chooseRules when a session has begun or ended. Mostly the choice stays, and only what is in flight changes. It runs under mu.
+// refreshSelection updates the selection after a session has started or ended. It runs the full
+// selectRoutes if needsSelection is set. Usually it only has to rebuild the inflight list. The
+// caller must hold mu.
 func (rib *ribOut) chooseAgain(now time.Time) {
 	if rib.stale {
 		rib.chooseRules(now)
@@ -262,14 +284,16 @@ func (rib *ribOut) chooseAgain(now time.Time) {
 	rib.collectInflight()
 }
 
-// withheld are the rules that one router must not hear: those that this node suspects, and those that the Set names.
+// withheldRoutes holds the routes that one router must not receive: those that this node suspects
+// or has quarantined, and those that the Set withholds from the router.
 type withheld struct {
 	why     map[flowspec.Key]*refusal
-	planned int // how many of them the plan has for the router
+	planned int // plannedCount is the number of withheld routes that the plan has for the router.
 }
 
-// withhold makes withheld anew. It first forgets suspicions of what the plan does not want any more, or of what is known to be true by now.
-// It runs under mu.
+// rebuildWithheld recomputes rib.withheld from the assignment and the suspect rules. It first stops
+// suspecting the rules that are no longer in the plan, and those that the Set itself now withholds.
+// The caller must hold mu.
 func (rib *ribOut) withhold() {
 	a := rib.assigned
 	why := make(map[flowspec.Key]*refusal, len(a.keptOff))
@@ -281,7 +305,8 @@ func (rib *ribOut) withhold() {
 	}
 	suspects := rib.suspicion.keys()
 	if slices.ContainsFunc(suspects, func(k flowspec.Key) bool { return why[k] != nil }) {
-		rib.suspicion.failures = 0 // the rule that another node has found may explain them
+		// The rule that another node has identified may explain the failed trials.
+		rib.suspicion.failures = 0
 	}
 	rib.suspicion.forget(slices.DeleteFunc(suspects, func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.of(k)) > 0 }))
 	rib.suspicion.withhold(why)
@@ -293,7 +318,8 @@ func (rib *ribOut) withhold() {
 	}
 }
 
-// adjustWithheld is withhold for a plan that differs from the last one by d. It runs under mu.
+// adjustWithheld is the incremental form of rebuildWithheld, for a plan that differs from the
+// previous one by d. The caller must hold mu.
 func (rib *ribOut) adjustWithheld(d planStep) {
 	w, a := &rib.withheld, rib.assigned
 	if len(w.why) == 0 && !rib.suspicion.any() {

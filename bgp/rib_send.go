@@ -8,29 +8,36 @@ import (
 )
 
 const (
-	// batchSize is how many rules are handed over at once; between two batches a newer plan is looked for.
+	// batchSize is the maximum number of announcements that are queued at once. The worker checks
+	// for a newer plan between batches.
 	batchSize = 1000
-	// window is how many changes may wait in the outbox before more are announced. It bounds what waits for a router
-	// that does not read, and with it how long an urgent rule waits behind others once the session has got its table.
+	// outboxWindow is the number of waiting updates in the outbox at which no more announcements
+	// are queued. It bounds the queue for a router that does not read, and thus how long an urgent
+	// rule waits behind others after the initial table.
 	window = 4096
-	// violatorWait is how long a rule that the newest guard would refuse may wait for what replaces it.
+	// refusedRouteWait is the longest time that the withdrawal of a rule waits for its replacement
+	// if the current guard would refuse that rule.
 	violatorWait = time.Second
-	// supersededWait is how long any other withdrawal waits at most for what replaces the rule: a paced or slow router
-	// must not keep for long what nobody wants any more. No withdrawal waits beyond the rule's own NotAfter.
+	// supersededWait is the longest time that any other withdrawal waits for the rule's
+	// replacement, so that a paced or slow router does not keep an unwanted rule for long. No
+	// withdrawal waits beyond the rule's own NotAfter.
 	supersededWait = 5 * time.Second
-	// forcedShare is the part of a full router's budget that is withdrawn at once to make room, as a divisor.
+	// forcedWithdrawalDivisor determines how many routes are withdrawn at once to make room on a
+	// full router: the router's limit divided by this number.
 	forcedShare = 10
 )
 
-// reap takes notice of what has left, and of what the router has acknowledged.
+// pruneCompletedUpdates polls the TCP acknowledgements, and removes the updates that have been
+// written or acknowledged from inflight, unacked and withdrawing.
 func (rib *ribOut) reap(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	if rib.peer.established {
-		sent := rib.progress.sent.Load() // before the clock is read
+		sent := rib.progress.sent.Load() // The counter must be read before the clock.
 		rib.peer.receipt.look(now, rib.elapsed(), rib.late, sent)
 	}
-	// Only the heads are looked at: a router that reads slowly has a whole table here, and this runs at each step.
+	// Check only the heads of the lists, because this runs at every step and a slow router may have
+	// its whole table in them.
 	for ; len(rib.inflight) > 0 && rib.inflight[0].a.state.Load() != announceQueued; rib.inflight = rest(rib.inflight) {
 		rib.uncover(rib.inflight[0])
 	}
@@ -50,7 +57,8 @@ func (rib *ribOut) reap(now time.Time) {
 	}
 }
 
-// rest is a list without its head. An empty one takes no memory, however long it was.
+// dropFirst returns list without its first element, which it sets to nil. It returns nil instead of
+// an empty slice, so that the backing array can be freed.
 func rest[T any](list []*T) []*T {
 	if list[0] = nil; len(list) == 1 {
 		return nil
@@ -58,8 +66,8 @@ func rest[T any](list []*T) []*T {
 	return list[1:]
 }
 
-// announceSome hands over the next announcements, as many as pacing, the router's budget and the window allow. It
-// reports whether more can follow at once.
+// announceBatch queues the next batch of announcements, as many as pacing, the router's limits and
+// outboxWindow allow. It reports whether another batch can follow immediately.
 func (rib *ribOut) announceSome(now time.Time) bool {
 	rib.mu.Lock()
 	batch := rib.nextBatch(now)
@@ -68,7 +76,8 @@ func (rib *ribOut) announceSome(now time.Time) bool {
 	return len(batch) > 0 && rib.todo.size > rib.backlog
 }
 
-// send puts announcements into the outbox, if there is a session.
+// addToOutbox adds one update with state d to the outbox for each announcement in batch. It does
+// nothing if there is no session.
 func (rib *ribOut) send(batch []*announcement, d sendState) {
 	if rib.peer.outbox == nil || len(batch) == 0 {
 		return
@@ -80,7 +89,8 @@ func (rib *ribOut) send(batch []*announcement, d sendState) {
 	rib.peer.outbox.add(changes)
 }
 
-// repeat announces once more what the router has asked for again, a batch at a time, so that changes need not wait for all of it.
+// serveRouteRefresh queues the next batch of routes that the router has requested with a
+// ROUTE-REFRESH. It works in batches so that other updates do not have to wait for the whole table.
 func (rib *ribOut) repeat() {
 	s := rib.peer
 	if len(s.repeats) == 0 && len(s.refresh) > 0 {
@@ -101,7 +111,8 @@ func (rib *ribOut) repeat() {
 	}
 }
 
-// nextBatch moves the head of todo into the table. It runs under mu.
+// nextBatch moves the most urgent routes of toAnnounce into the table, as far as pacing and the
+// router's limits allow, and returns their announcements. The caller must hold mu.
 func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 	batch := rib.overdue()
 	rib.backlog = max(0, rib.backlog-len(batch))
@@ -127,7 +138,8 @@ func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 	return batch
 }
 
-// load puts j into the table in place of old, which may be nil. The caller hands it over.
+// addToTable creates an entry for j that replaces old, which may be nil. The caller must pass the
+// returned announcement to the outbox.
 func (rib *ribOut) load(old *entry, j *judged) *announcement {
 	e := newEntry(j, &rib.assigned.router)
 	e.seen = rib.sweep
@@ -135,8 +147,10 @@ func (rib *ribOut) load(old *entry, j *judged) *announcement {
 	return &e.a
 }
 
-// overdue moves those of todo into the table that take the place of a rule whose time has passed. They wait for nothing,
-// since the router would act on the old rule meanwhile; what comes after them pays for it by the pace. It runs under mu.
+// replaceExpiredRoutes moves those routes from toAnnounce into the table that replace an entry past
+// its NotAfter, and returns their announcements. They bypass pacing, because the router would
+// otherwise keep enforcing the expired rule. They still consume tokens, which delays later
+// announcements. The caller must hold mu.
 func (rib *ribOut) overdue() []*announcement {
 	if len(rib.outdated) == 0 || !rib.peer.established {
 		return nil
@@ -146,7 +160,7 @@ func (rib *ribOut) overdue() []*announcement {
 	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *entry) bool {
 		key := e.j.route.Key
 		if rib.table[key] != e {
-			return true // replaced meanwhile
+			return true // The entry has already been replaced.
 		}
 		if e.j.route.NotAfter > at {
 			return false
@@ -163,7 +177,8 @@ func (rib *ribOut) overdue() []*announcement {
 	return batch
 }
 
-// replace puts e into the table in place of old, which may be nil.
+// replaceEntry stores e in the table in place of old, which may be nil. If the session is
+// established, it marks the announcement of e as queued.
 func (rib *ribOut) replace(old, e *entry) {
 	key := e.j.route.Key
 	if old != nil {
@@ -184,7 +199,9 @@ func (rib *ribOut) replace(old, e *entry) {
 			rib.peer.lastProgress = time.Now()
 		}
 		rib.progress.enqueue(&e.a, announceQueued)
-		e.covers = true // todo's count of it goes over to the entry
+		// The destination was added to pendingDsts for toAnnounce, and the entry now owns that
+		// count.
+		e.covers = true
 		rib.inflight, rib.unread = append(rib.inflight, e), append(rib.unread, e)
 		rib.counts.announced++
 	} else {
@@ -192,7 +209,8 @@ func (rib *ribOut) replace(old, e *entry) {
 	}
 }
 
-// withdrawSome hands over the withdrawals that need not wait any longer.
+// withdrawReadyRoutes queues the withdrawals of the obsolete routes that need not wait any longer,
+// and of those that must make room on a full router.
 func (rib *ribOut) withdrawSome(now time.Time) {
 	rib.mu.Lock()
 	var batch []*announcement
@@ -215,7 +233,8 @@ func (rib *ribOut) withdrawSome(now time.Time) {
 	rib.send(slices.DeleteFunc(batch, func(a *announcement) bool { return !rib.peer.carries(a.j) }), withdrawQueued)
 }
 
-// timePhase measures how long obsolete rules wait for what replaces them. It runs under mu.
+// recordWithdrawalWait updates the metrics for how long obsolete routes wait for their
+// replacements. The caller must hold mu.
 func (rib *ribOut) timePhase(now time.Time) {
 	switch waiting := len(rib.obsolete) > 0; {
 	case waiting && rib.phaseSince.IsZero():
@@ -227,7 +246,9 @@ func (rib *ribOut) timePhase(now time.Time) {
 	}
 }
 
-// mayLeave reports whether obsolete e can be withdrawn without a gap, or must be in spite of one.
+// canWithdraw reports whether the obsolete entry e may be withdrawn now. That is the case if no
+// overlapping announcement is pending, so that the withdrawal leaves no gap in protection, or if it
+// must not wait any longer in spite of a gap.
 func (rib *ribOut) mayLeave(e *entry, now time.Time) bool {
 	if !rib.peer.established || e.hurry {
 		return true
@@ -236,8 +257,10 @@ func (rib *ribOut) mayLeave(e *entry, now time.Time) bool {
 	return overdue || !rib.coverage.overlaps(e.j.dst)
 }
 
-// forceCount is how many obsolete rules have to make room although what replaces them has not left: when the router
-// is full, nothing else can leave and nothing is on its way. A gap of one message cannot be avoided then.
+// forcedWithdrawalCount returns how many obsolete routes must be withdrawn before their
+// replacements are sent. That is necessary when the router is full and no other update is in
+// progress or possible; a gap of one message is then unavoidable. withdrawn is the number of
+// regular withdrawals in the current batch.
 func (rib *ribOut) forceCount(leaving int) int {
 	updatesInProgress := leaving > 0 || len(rib.inflight) > 0
 	nothingToExchange := rib.todo.size == 0 || len(rib.obsolete) == 0
@@ -260,7 +283,8 @@ func (rib *ribOut) forceCount(leaving int) int {
 	return min(rib.todo.size, len(rib.obsolete), max(1, most/forcedShare))
 }
 
-// remove takes e out of the table. It runs under mu; the caller hands the withdrawal over.
+// removeEntry deletes e from the table, and marks its withdrawal as queued if the session carries
+// the route. The caller must hold mu, and must pass the returned announcement to the outbox.
 func (rib *ribOut) remove(e *entry) *announcement {
 	key := e.j.route.Key
 	delete(rib.table, key)
@@ -275,18 +299,21 @@ func (rib *ribOut) remove(e *entry) *announcement {
 		rib.leaving[key] = &e.a
 		rib.counts.withdrawn++
 	} else {
-		rib.progress.release(&e.a, unsent) // the last session may have owed it
+		// The announcement may still be counted as queued from the last session.
+		rib.progress.release(&e.a, unsent)
 	}
 	return &e.a
 }
 
-// retire notes that e leaves the table. A router without a session may still hold it.
+// recordRemoval does the bookkeeping for an entry that leaves the table. It saves the proof that
+// the router accepted the route, and records that a router without a session may still hold it.
 func (rib *ribOut) retire(e *entry) {
 	rib.suspicion.keepProof(rib, e)
 	rib.confirm.diverged = rib.confirm.diverged || e.a.sentAt.Load() != 0
 }
 
-// conclude notes the revision if nothing of it is left to do.
+// updateSettledRevision updates the confirmed revision, and sets settledRevision to the plan's
+// revision if no work remains for it.
 func (rib *ribOut) conclude() {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()

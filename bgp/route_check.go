@@ -13,41 +13,49 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// refusal says why a route is kept off the wire.
+// refusal is the reason why a route is not sent, as a stable code and a text for operators.
 type refusal struct {
 	code     wanted.RefusalCode
 	sentence string
 }
 
-// judged is a route together with what the border made of it: bytes that may go on the wire, or a refusal. It is not
-// changed once a plan has it.
+// checkedRoute is a route with the result of the speaker's safety checks: either its encoding,
+// which may be sent, or a refusal. It is immutable once a plan refers to it.
 type judged struct {
-	route   wanted.Route // a copy, so that an old Set is not kept alive by what is left of it
-	refusal *refusal     // nil: nlri, dst and actions are usable
+	// route is a copy, so that a remaining route does not keep an old Set in memory.
+	route wanted.Route
+	// refusal is nil if the route passed the checks, in which case nlri, dst and actions are valid.
+	refusal *refusal
 
-	dst     netip.Prefix
-	nlri    []byte // the components, without the length field; of an RTBH or Upstream route the whole NLRI
+	dst netip.Prefix
+	// nlri holds the encoded components of a FlowSpec rule without the length field, or the whole
+	// NLRI of an RTBH or Upstream route.
+	nlri    []byte
 	actions session.Actions
-	tags    []community.Community // of an Upstream route: those of its services
-	// refusedAt says why some of its routers must not hear an Upstream route, by their names.
+	// tags holds the communities of the services that an Upstream route requests.
+	tags []community.Community
+	// refusedAt holds the refusals of an Upstream route at individual routers, keyed by router
+	// name.
 	refusedAt map[string]*refusal
-	path      *session.Path // set by the board
+	path      *session.Path // set by planner.prepareRoute
 }
 
 func (j *judged) family() flowspec.Family { return j.route.Rule.Match.Family }
 
-// sameOnWire reports whether announcing j after o would tell a router nothing new.
+// sameAttributes reports whether j and o have the same MED and communities, so that a router that
+// has one of them needs no UPDATE for the other.
 func (j *judged) sameOnWire(o *judged) bool {
 	return j.route.MED == o.route.MED && j.sameCommunities(o)
 }
 
-// sameCommunities reports whether both ask a router for the same.
+// sameCommunities reports whether j and o have the same actions and upstream tags.
 func (j *judged) sameCommunities(o *judged) bool {
 	return j.actions == o.actions && slices.Equal(j.tags, o.tags)
 }
 
-// judge leads one route through the whole chain before the wire: encode, decode, compare, safe subset, guard. What
-// goes wrong on the way, a panic too, refuses this route and no other.
+// checkRoute runs all checks that precede sending r: it encodes the route, decodes it again,
+// compares the result, checks that the encoding is safe for routers, and applies the guard. Any
+// failure, including a panic, refuses this route and no other.
 func judge(g *guard, r *wanted.Route) (j *judged) {
 	j = &judged{route: *r}
 	defer func() {
@@ -105,10 +113,12 @@ func (j *judged) chainFlowSpec(g *guard) *refusal {
 	return nil
 }
 
-// acts reports whether a does something to a packet. A rule that only ends the evaluation or lets it go on accepts.
+// hasEffect reports whether action a affects a packet. A traffic-action without the sample bit only
+// controls the evaluation of further rules, so a rule with no other action accepts the packet.
 func acts(a flowspec.Action) bool { return a.Type != flowspec.TrafficAction || a.Sample }
 
-// encodeActions fills actions, of rules whose actions do not contradict each other, and reads each of them back.
+// encodeActions encodes the actions of rule into j.actions, and verifies that each one decodes to
+// the same action. It refuses a rule whose actions conflict.
 func (j *judged) encodeActions(rule flowspec.Rule) *refusal {
 	switch err := rule.Validate(); {
 	case errors.Is(err, flowspec.ErrInterfering):
@@ -126,7 +136,7 @@ func (j *judged) encodeActions(rule flowspec.Rule) *refusal {
 		if err != nil {
 			return refuse(wanted.RefusedRoundTrip, "action %s does not decode from %x: %v", a, b, err)
 		}
-		// On the wire the informative ASN has two octets (RFC 8955 section 7.1).
+		// The informational ASN has only two octets on the wire (RFC 8955 section 7.1).
 		if a.ASN &= 0xffff; got != a {
 			return refuse(wanted.RefusedRoundTrip, "action %s decodes as %s", a, got)
 		}
@@ -140,7 +150,8 @@ func (j *judged) encodeActions(rule flowspec.Rule) *refusal {
 	return nil
 }
 
-// readBack reads the extended community b of that path attribute. What is no action is an error.
+// decodeActionCommunity decodes b, one extended community of the given path attribute type, as a
+// FlowSpec action. It returns an error if b is not a known action.
 func readBack(attribute uint8, b []byte) (flowspec.Action, error) {
 	var a flowspec.Action
 	var known bool
@@ -159,18 +170,20 @@ func readBack(attribute uint8, b []byte) (flowspec.Action, error) {
 	return a, err
 }
 
-// errCommunity is wrapped by the errors of extended communities that are no action.
+// errNotAnAction is wrapped by the errors for extended communities that are not FlowSpec actions.
 var errCommunity = errors.New("not the extended community of an action")
 
-// reuse returns what j becomes for route r, j itself if nothing changed, or nil if r must be judged anew. The guard
-// must be the one of j.
+// reuseFor applies the earlier check result j to r. It returns j itself if the route is unchanged,
+// an updated copy if only fields that do not affect the checks differ, and nil if r must be checked
+// again. The guard must be the one with which j was checked.
 func (j *judged) reuse(r *wanted.Route) *judged {
 	o := &j.route
 	if o.Key != r.Key || o.Kind != r.Kind || !sameRule(&o.Rule, &r.Rule) || !slices.Equal(o.Upstreams, r.Upstreams) {
 		return nil
 	}
 	if r.Kind == wanted.Upstream && !slices.Equal(o.Groups, r.Groups) {
-		return nil // the guard judges it at each router
+		// The groups of an Upstream route are its routers, and the guard checks it for each router.
+		return nil
 	}
 	if o.MED == r.MED && o.NotAfter == r.NotAfter && o.Urgency == r.Urgency && slices.Equal(o.Groups, r.Groups) {
 		return j
@@ -183,7 +196,8 @@ func (j *judged) reuse(r *wanted.Route) *judged {
 	return &c
 }
 
-// sameRule is Rule.Equal, quicker for two copies of one rule, which share their memory.
+// sameRule is equivalent to Rule.Equal, but is faster for two copies of a rule that share their
+// Components slice.
 func sameRule(a, b *flowspec.Rule) bool {
 	x, y := a.Match.Components, b.Match.Components
 	sharedComponents := len(x) > 0 && len(x) == len(y) && &x[0] == &y[0]
@@ -193,6 +207,8 @@ func sameRule(a, b *flowspec.Rule) bool {
 	return a.Equal(*b)
 }
 
+// validateRouters returns an error that wraps ErrInvalidSet if a router has no name or invalid
+// settings, or if two routers have the same name or the same address and port.
 func checkRouters(routers []wanted.Router) error {
 	names := make(map[string]bool, len(routers))
 	ends := make(map[netip.AddrPort]bool, len(routers))
@@ -233,5 +249,5 @@ func checkRouter(r *wanted.Router) error {
 	return checkDiscard(r)
 }
 
-// portOf is the TCP port of r; BGP's own is 179 (RFC 4271 section 8).
+// portOf returns the TCP port of r, which defaults to 179 (RFC 4271 section 8).
 func portOf(r *wanted.Router) uint16 { return cmp.Or(r.Port, 179) }

@@ -9,11 +9,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// judgeFunc is guard.judge's shape. The self-test takes it so that a test can show that a guard without teeth is found.
+// guardCheckFunc is the signature of guard.check. The self-test accepts it as a parameter, so that
+// a test can verify that a broken guard is detected.
 type judgeFunc func(*guard, wanted.Kind, flowspec.Match, *request) *refusal
 
-// selfTest lets synthetic routes run into a guard over documentation prefixes (RFC 5737, RFC 3849). Each violation
-// must be refused for its own reason, and each lawful one must pass: a guard that refuses everything proves nothing.
+// selfTestGuard checks synthetic routes against guards built from documentation prefixes (RFC 5737,
+// RFC 3849). Each invalid route must be refused with the expected code. Each valid route must pass,
+// because a guard that refuses everything would otherwise pass the test.
 func selfTest(judge judgeFunc) error {
 	p := netip.MustParsePrefix
 	protected := []netip.Prefix{p("203.0.113.64/31"), p("2001:db8:ffff::/64")}
@@ -43,7 +45,9 @@ func selfTest(judge judgeFunc) error {
 		if c.guard != g || c.kind != wanted.FlowSpec {
 			continue
 		}
-		// The set question, which looks at no table, must agree: what passes reaches nothing that no rule may act on.
+		// Cross-check with matchReaches, which does not use the guard's tables: a route that passes
+		// must not reach a forbidden prefix, and a route that is refused as protected must reach
+		// one.
 		acts := reaches(c.match, never)
 		refusedAsProtected := got == wanted.RefusedProtected || got == wanted.RefusedBuiltIn
 		wronglyPassed := got == "" && acts
@@ -55,10 +59,12 @@ func selfTest(judge judgeFunc) error {
 	return nil
 }
 
-// reaches asks the other way round, by the algebra of rules, whether a rule with this match can act on any packet to space.
+// matchReaches reports whether a rule with match m can affect a packet to any prefix in space. It
+// uses package flowspec and is independent of the guard.
 func reaches(m flowspec.Match, space []netip.Prefix) bool { return m.Reaches(space...) }
 
-// probe is a synthetic route and what the guard must say of it; an empty code means that it may pass.
+// guardCase is a self-test case: a synthetic route and the refusal code expected from the guard. An
+// empty code means that the route must pass.
 type probe struct {
 	guard *guard
 	kind  wanted.Kind
@@ -66,7 +72,8 @@ type probe struct {
 	want  wanted.RefusalCode
 }
 
-// against compares what the guard says with what it must say.
+// verify runs the case through check and returns the resulting refusal code. It returns an error if
+// that is not the expected code.
 func (c probe) against(judge judgeFunc, ask *request) (got wanted.RefusalCode, err error) {
 	if r := judge(c.guard, c.kind, c.match, ask); r != nil {
 		got = r.code
@@ -77,8 +84,9 @@ func (c probe) against(judge judgeFunc, ask *request) (got wanted.RefusalCode, e
 	return got, err
 }
 
-// probes are for a guard over documentation prefixes with links in them, one that allows shorter RTBH prefixes, and one
-// without official space.
+// guardCases returns the self-test cases for FlowSpec and RTBH routes. g has official documentation
+// prefixes that contain protected links, wider allows shorter RTBH prefixes, and none has no
+// official prefixes.
 func probes(g, wider, none *guard) []probe {
 	dst := func(s string) flowspec.Match { return destinationOnly(netip.MustParsePrefix(s)) }
 	offset := dst("2001:db8:1::/48")
@@ -127,7 +135,8 @@ func probes(g, wider, none *guard) []probe {
 	}
 }
 
-// testServices are upstreams of the self-test. Those whose names say what is wrong with them must never be asked.
+// selfTestServices returns the upstream services for the self-test. The services "a", "a/ntp" and
+// "b" are valid. The others have unsuitable or conflicting tags, as their names indicate.
 func testServices() []wanted.Service {
 	both := []string{"edge1", "edge2"}
 	return []wanted.Service{
@@ -136,7 +145,8 @@ func testServices() []wanted.Service {
 		{Name: "b", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{2}}, Routers: both[1:]},
 		{Name: "blackhole", Tag: community.Blackhole(), Routers: both},
 		{Name: "extended", Tag: community.Community{Form: community.Target, ASN: 64500, Local: [2]uint32{3}}, Routers: both},
-		{Name: "overflow", Tag: community.Community{Form: community.Standard, ASN: 0x1ffff, Local: [2]uint32{666}}, Routers: both}, // 65535:666 in 16 bits
+		// Truncates to 65535:666 (BLACKHOLE).
+		{Name: "overflow", Tag: community.Community{Form: community.Standard, ASN: 0x1ffff, Local: [2]uint32{666}}, Routers: both},
 		{Name: "shared", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{4}}, Routers: both},
 		{Name: "shared/dns", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{4}}, Routers: both},
 		{Name: "beside tidegate", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{5}}, Routers: []string{"edge4"}},
@@ -144,13 +154,14 @@ func testServices() []wanted.Service {
 	}
 }
 
-// upstreamProbe is a probe of an Upstream route.
+// upstreamGuardCase is a self-test case for an Upstream route at one router.
 type upstreamProbe struct {
 	probe
 	ask *request
 }
 
-// upstreamProbes are for a guard with testServices and one without official space.
+// upstreamGuardCases returns the self-test cases for Upstream routes. g is a guard with
+// selfTestServices, and none has no official prefixes.
 func upstreamProbes(g, none *guard) []upstreamProbe {
 	at := func(router string, names ...string) *request {
 		return &request{router: router, services: names, tags: tagsOf(testServices(), names)}

@@ -11,55 +11,76 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// A router that does not accept a rule ends the session, and with it every other rule goes; dialled again with the same rule it
-// does so again. So what was new when a router sent a NOTIFICATION about a message of ours is under suspicion at that router:
-// it is kept back, the rest is announced, and then one half of it after the other is tried. What the router accepts for
-// some seconds is cleared; a rule that is alone on trial when the router ends the session again stays off that router. One
-// that was the only suspect from the start is tried once more, alone, before that is said of it.
+// A router that rejects a rule ends the session and thereby drops all other rules. It does so again
+// whenever it is sent the same rule. Therefore, when a router sends a NOTIFICATION about one of our
+// messages, the rules that it received shortly before become suspects at that router. The suspects
+// are withheld, the other rules are announced, and the suspects are then bisected by announcing one
+// half at a time (a trial). Rules that the router keeps for several seconds are cleared. A rule
+// that is alone on trial when the router ends the session again is quarantined at that router. Even
+// a rule that was the only suspect from the start gets one trial before it is quarantined.
 //
-// New rules go on during a trial, and become suspects with it. They are tried first, as a part of their own, so that the search makes progress. A
-// rule that is never the only suspect stays off the router when it was alone on trial at mostFailures complaints in a row. That is no proof: bad
-// rules may have come during each of those trials, and gone before their own.
+// New rules are still announced during a trial, and become suspects if the trial fails. They are
+// tried first, as a separate group, so that the search makes progress. A rule that is never the
+// only suspect is quarantined after it was alone on trial at maxTrialFailures consecutive failures.
+// This is not a proof: during each of those trials, a bad rule may have appeared and then been
+// withdrawn before its own trial.
 //
-// Each node has a session of its own with the router, and all of them end. Config.TrialAfter has one node try first. What it
-// finds comes to the others in their Sets (wanted.KeptOff), and is then theirs to keep off without a trial.
+// Each node has its own session with the router, and all these sessions end. Config.TrialAfter lets
+// one node run its trials first. Its findings reach the other nodes in wanted.Set.Withheld, and
+// they withhold those rules without a trial.
 
-// defaultProvenAfter is how long a rule must have been with a router that does not complain, to be beyond suspicion.
+// defaultProvenAfter is how long a router must hold a rule without ending the session for the rule
+// to count as proven, which exempts it from suspicion.
 const defaultProvenAfter = 5 * time.Second
 
-// trialEvery is how often a trial is looked at.
+// trialPollInterval is how often a worker checks the progress of a trial while it has suspect
+// rules.
 const trialEvery = 250 * time.Millisecond
 
-// mostFailures is how many trials in a row a rule may fail together with new rules.
+// maxTrialFailures is the number of consecutive failed trials after which a rule that was alone on
+// trial is quarantined, even though new rules were also sent during those trials.
 const mostFailures = 3
 
-// suspectReason is how a router ended a session after it received suspect rules.
+// suspectReason describes how a router ended a session after it received suspect rules.
 type suspectReason struct {
-	silent bool   // it closed the connection without a NOTIFICATION
-	text   string // for logs and reports
+	silent bool   // closed without a NOTIFICATION
+	text   string // description for logs and reports
 }
 
-// suspicion is what one router is suspected not to accept. The zero value is none.
+// suspectRules tracks the rules that one router may have rejected, and the search for the rule at
+// fault. The zero value has no suspects.
 type suspicion struct {
-	trial       map[flowspec.Key]bool   // announced like any other, to see whether the router bears them; nil: none
-	queue       [][]flowspec.Key        // kept back until their trial; each part is in order of key
-	quarantined map[flowspec.Key]string // kept off the router, and what it said
-	why         suspectReason           // what the router said last
-	since       time.Time               // when the first of trial and queue came under suspicion
-	failed      flowspec.Key            // it was alone on trial at each of the last complaints
-	failures    int                     // how many those were
-	closes      silentCloses
-	// proven are rules beyond suspicion that have left the table. For those in the table see accepted.
+	// trial holds the suspects that are currently announced to test whether the router accepts
+	// them. It is nil if no trial is running.
+	trial map[flowspec.Key]bool
+	// queue holds the groups of suspects that are withheld until their trial. Each group is sorted
+	// by key.
+	queue [][]flowspec.Key
+	// quarantined maps each rule that the router was found to reject to the text of the rejection.
+	// These rules are withheld from the router.
+	quarantined map[flowspec.Key]string
+	// lastReason describes the most recent rejection by the router.
+	why suspectReason
+	// since is when the current search began.
+	since time.Time
+	// lastFailedKey is the rule that was alone on trial at each of the most recent rejections.
+	failed flowspec.Key
+	// failures is the number of consecutive rejections at which lastFailedKey was alone on trial.
+	failures int
+	closes   silentCloses
+	// proven holds the proven rules that have left the table. For rules in the table, see
+	// isEntryProven.
 	proven map[flowspec.Key]*judged
-	// acceptedUntil is provenAfter before the last end of a session without a complaint. What that session wrote by then is proven. Later
-	// sessions write later, so it proves nothing of theirs.
+	// acceptedUntil is provenAfter before the end of the last session that ended without a
+	// rejection. The rules that this session wrote up to that time are proven. Later sessions write
+	// their rules after that time, so it does not apply to them.
 	acceptedUntil wanted.Instant
 }
 
-// any reports whether anything is or was under suspicion.
+// hasSuspects reports whether any rule is on trial, waiting for a trial or quarantined.
 func (s *suspicion) any() bool { return len(s.trial)+len(s.queue)+len(s.quarantined) > 0 }
 
-// withhold adds the rules that the router must not hear now, each with the reason.
+// addWithheld adds a refusal to out for each rule that is quarantined or waiting for its trial.
 func (s *suspicion) withhold(out map[flowspec.Key]*refusal) {
 	for k, why := range s.quarantined {
 		out[k] = quarantined(why)
@@ -76,7 +97,7 @@ func quarantined(why string) *refusal {
 	return refuse(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
 }
 
-// forget ends the suspicion of some keys.
+// forget removes the given keys from the trial, the queue and the quarantine.
 func (s *suspicion) forget(keys []flowspec.Key) {
 	for _, k := range keys {
 		delete(s.quarantined, k)
@@ -99,13 +120,14 @@ func (s *suspicion) forget(keys []flowspec.Key) {
 	s.queue = slices.DeleteFunc(s.queue, func(part []flowspec.Key) bool { return len(part) == 0 })
 }
 
-// keys are all that are under suspicion.
+// keys returns the keys of all rules that are on trial, waiting for a trial or quarantined.
 func (s *suspicion) keys() []flowspec.Key {
 	return slices.AppendSeq(slices.AppendSeq(slices.Concat(s.queue...), maps.Keys(s.trial)), maps.Keys(s.quarantined))
 }
 
-// suspect takes keys, the most urgent first, to be what the router did not accept. It returns the one that is kept off from
-// now on, if there is one.
+// recordRejection advances the search after the router has ended a session because of one of keys,
+// which are sorted most urgent first. It either quarantines the rule that was alone on trial and
+// returns its key and true, or splits the suspects and queues them for further trials.
 func (s *suspicion) suspect(keys []flowspec.Key, why suspectReason, now time.Time) (banned flowspec.Key, is bool) {
 	if len(s.trial)+len(s.queue) == 0 {
 		s.since = now
@@ -153,7 +175,8 @@ func halves(keys []flowspec.Key) (first, second []flowspec.Key) {
 	return keys[:half:half], keys[half:]
 }
 
-// holdBack puts parts at the head of the queue. Empty ones are left out.
+// holdBack inserts the given groups of suspects at the head of the queue, in the given order. It
+// skips empty groups.
 func (s *suspicion) holdBack(parts ...[]flowspec.Key) {
 	for _, part := range slices.Backward(parts) {
 		if len(part) > 0 {
@@ -162,7 +185,8 @@ func (s *suspicion) holdBack(parts ...[]flowspec.Key) {
 	}
 }
 
-// next puts the first of the queue on trial. It reports whether there was any.
+// startNextTrial ends the current trial and puts the first group of the queue on trial. It returns
+// false if the queue is empty.
 func (s *suspicion) next() bool {
 	s.trial = nil
 	if len(s.queue) == 0 {
@@ -176,12 +200,14 @@ func (s *suspicion) next() bool {
 	return true
 }
 
-// suspects are the keys of the rules that the router may have ended the session for at now, the most urgent first. It runs under mu.
+// unprovenKeys returns the keys of the rules that may have made the router end the session at now,
+// most urgent first. These are the rules that were sent in the session and are not proven. It marks
+// the rules that were sent at least provenAfter ago as proven. The caller must hold mu.
 func (s *suspicion) suspects(rib *ribOut, now wanted.Instant) []flowspec.Key {
 	var out []*judged
 	for _, e := range rib.table {
 		at := rib.peer.sentAt(&e.a)
-		if at == 0 || e.proven { // the router has not heard it, or has accepted it before
+		if at == 0 || e.proven { // The router has not received the rule, or has accepted it before.
 			continue
 		}
 		if e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.isProven(e.j); e.proven {
@@ -197,18 +223,22 @@ func (s *suspicion) suspects(rib *ribOut, now wanted.Instant) []flowspec.Key {
 	return keys
 }
 
-// accepted reports whether e is beyond suspicion. It reads the records of a session that has ended, too.
+// isEntryProven reports whether the router is known to accept the rule of e. It also considers the
+// send time from a session that has already ended.
 func (s *suspicion) accepted(e *entry) bool {
 	at := wanted.Instant(e.a.sentAt.Load())
 	return e.proven || at != 0 && at <= s.acceptedUntil
 }
 
+// hasSavedProof reports whether the router has accepted a rule with the key and communities of j
+// that has since left the table.
 func (s *suspicion) isProven(j *judged) bool {
 	p := s.proven[j.route.Key]
 	return p != nil && p.sameCommunities(j)
 }
 
-// forgetProofs makes every rule one that can be suspected again. It runs under mu.
+// forgetProofs discards all proofs, so that every rule can become a suspect again. The caller must
+// hold mu.
 func (s *suspicion) forgetProofs(rib *ribOut) {
 	s.proven, s.acceptedUntil = nil, 0
 	for _, e := range rib.table {
@@ -216,10 +246,12 @@ func (s *suspicion) forgetProofs(rib *ribOut) {
 	}
 }
 
-// fewProofs is how many proofs are kept before those of unwanted rules are dropped.
+// proofPruneThreshold is the number of saved proofs up to which proofs for rules that are no longer
+// in the Set are never pruned.
 const fewProofs = 64
 
-// keepProof remembers whether the router accepted e, which leaves the table.
+// saveProof remembers that the router accepted the rule of e, which is leaving the table. It does
+// nothing if the rule is not proven.
 func (s *suspicion) keepProof(rib *ribOut, e *entry) {
 	if !s.accepted(e) {
 		return
@@ -228,14 +260,17 @@ func (s *suspicion) keepProof(rib *ribOut, e *entry) {
 		s.proven = make(map[flowspec.Key]*judged)
 	}
 	if p := s.proven; len(p) > fewProofs && len(p) > 2*len(rib.assigned.plan.verdicts) {
-		set := view{verdicts: rib.assigned.plan.verdicts} // not the table: that of a paced router is emptied when its session begins
+		// Prune by the Set and not by the table, because the table of a paced router is emptied
+		// when its session starts.
+		set := view{verdicts: rib.assigned.plan.verdicts}
 		maps.DeleteFunc(p, func(k flowspec.Key, _ *judged) bool { return len(set.of(k)) == 0 })
 	}
 	s.proven[e.j.route.Key] = e.j
 }
 
-// blame finds out which rules the router may have ended its session for, and keeps them back. It reports whether it did. An end without a
-// complaint proves the older rules instead.
+// analyzeSessionEnd determines which rules may have made the router end its session, withholds or
+// quarantines them, and reports whether there were any. If the end does not point to a rule, it
+// instead marks the rules that were sent early enough as proven.
 func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
@@ -248,22 +283,22 @@ func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 		if s.releaseIfUnrelated() {
 			rib.log.Warn("the router also closes the session without the suspect rules, which are announced again")
 		}
-		if !rib.peer.oldRecords { // else this session has sent nothing
+		if !rib.peer.oldRecords { // Stale records mean that this session has sent nothing.
 			s.acceptedUntil = end.at - wanted.Instant(rib.cfg.provenAfter)
 		}
-		if s.trial != nil { // it is no answer: they are tried again
+		if s.trial != nil { // The trial was inconclusive, so repeat it.
 			s.holdBack(slices.Collect(maps.Keys(s.trial)))
 			s.trial = nil
 		}
 		return false
 	}
 	if len(keys) == 0 {
-		s.forgetProofs(rib) // one of them was not
+		s.forgetProofs(rib) // The router rejected a rule that was considered proven.
 	}
 	if slices.ContainsFunc(keys, func(k flowspec.Key) bool {
 		return rib.withheld.why[k] != nil && rib.withheld.why[k].code == wanted.RefusedQuarantined
 	}) {
-		s.failures = 0 // another node has found one of them meanwhile
+		s.failures = 0 // Another node has quarantined one of these rules in the meantime.
 	}
 	why := suspectReason{silent: true, text: closedSilently}
 	if rejected {
@@ -271,7 +306,9 @@ func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 	}
 	banned, is := s.suspect(keys, why, now)
 	if is && len(keys) > 1 {
-		s.forgetProofs(rib) // the cause may be a rule that it once accepted; with the proofs, good rules would be quarantined one by one
+		// The cause may be a rule that the router accepted earlier. If the proofs were kept, good
+		// rules would be quarantined one by one.
+		s.forgetProofs(rib)
 	}
 	if is {
 		rib.log.Error("the router ended the session after a rule, which is quarantined at this router", "rule", banned.String(), "why", why.text)
@@ -281,20 +318,22 @@ func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 	return len(keys) > 0
 }
 
-// try goes on with the trial: what the router has accepted for long enough is cleared, and the next part is announced.
+// advanceTrial continues the search for a rejected rule. Once the router has held the rules on
+// trial for long enough, it marks them as proven and announces the next group of suspects.
 func (n *neighbour) try(now time.Time) {
 	s := n.suspicion
-	if !n.peer.established || len(s.trial)+len(s.queue) == 0 || n.late { // when this process was late the router's answer may still be unread
+	if !n.peer.established || len(s.trial)+len(s.queue) == 0 || n.late {
+		// If this process ran late, the router's NOTIFICATION may still be unread.
 		return
 	}
 	if s.trial == nil && now.Sub(n.peer.upSince) < time.Second {
-		return // the rest goes first
+		return // Let the rules that are not suspect go first.
 	}
 	if s.trial == nil && s.searchesAfterClose() && now.Sub(n.peer.upSince) < s.closes.control(n.cfg.provenAfter) {
-		return // the control: see suspect_close.go
+		return // The session must first stay up for the control period; see suspect_close.go.
 	}
 	if s.trial == nil && n.cfg.TrialAfter != nil && now.Sub(s.since) < n.cfg.TrialAfter() {
-		return // another node does
+		return // Give the nodes with a shorter delay time to run their trials.
 	}
 	if !n.suspicion.passedTrial(n.rib, n.elapsed()) || !n.inTurn() {
 		return
@@ -315,12 +354,13 @@ func (n *neighbour) try(now time.Time) {
 	}
 }
 
-// passedTrial reports whether the router has had what is on trial for long enough.
+// passedTrial reports whether the router has held every rule on trial for at least provenAfter. It
+// ignores rules that will not be sent, and returns true if no trial is running.
 func (s *suspicion) passedTrial(rib *ribOut, at wanted.Instant) bool {
 	for k := range s.trial {
 		e := rib.table[k]
 		if e == nil && !rib.queues(k) {
-			continue // over budget, or not wanted any more
+			continue // The rule is over the budget or no longer desired.
 		}
 		if e == nil {
 			return false
@@ -332,7 +372,9 @@ func (s *suspicion) passedTrial(rib *ribOut, at wanted.Instant) bool {
 	return true
 }
 
-// releaseRules ends every suspicion: what was kept off the router is announced to it again.
+// applyReleaseRequest carries out a pending call of Speaker.ReleaseRules. It clears the suspects,
+// the quarantine and the learned max-prefix limits, so that the rules that they excluded are
+// announced again.
 func (n *neighbour) releaseRules(now time.Time) {
 	if !n.released.Swap(false) {
 		return
@@ -346,8 +388,9 @@ func (n *neighbour) releaseRules(now time.Time) {
 	n.rib.chooseRules(now)
 }
 
-// OwnQuarantined are the routes that this speaker itself quarantined at a router, and that its Set does not name yet. They
-// are few, and asking costs little.
+// OwnQuarantined returns the routes that this speaker has itself quarantined at a router, and that
+// its Set does not withhold yet, sorted by router and key. There are few of them, so the call is
+// cheap.
 func (s *Speaker) OwnQuarantined() []wanted.Withheld {
 	var out []wanted.Withheld
 	for name, m := range s.members() {
@@ -363,8 +406,9 @@ func (s *Speaker) OwnQuarantined() []wanted.Withheld {
 	return out
 }
 
-// ReleaseRules ends the quarantine of all rules at the router of that name or address, and announces them to it again, also
-// those beyond the number of routes that it was found to take. It returns how many rules that were.
+// ReleaseRules lifts this speaker's quarantine and suspicion of all rules at the router with the
+// given name or address, and discards the router's learned max-prefix limits, so that the affected
+// rules are announced again. It returns the number of those rules.
 func (s *Speaker) ReleaseRules(router string) int {
 	rules := 0
 	for _, m := range s.members() {

@@ -5,39 +5,50 @@ import (
 	"time"
 )
 
-// Some routers answer a rule that they cannot parse by closing the connection, without a NOTIFICATION. So do a restart, a firewall and a
-// second session from our address. A close therefore counts against the newest rules only when it repeats, and each trial begins with a
-// control: the session must first stay up without the suspects.
+// Some routers react to a rule that they cannot parse by closing the connection without a
+// NOTIFICATION. A restart, a firewall or a second session from our address has the same effect.
+// Such a close therefore makes the newest rules suspects only if it repeats, and each trial is
+// preceded by a control period, in which the session must stay up without the suspects.
 
 const (
-	// closesToSuspect is how many sessions in a row the router must close before rules are held back. A router with graceful
-	// restart keeps all rules over fewer.
+	// closesToSuspect is the number of consecutive sessions that the router must close before rules
+	// are withheld. With fewer closes, a router with graceful restart keeps all its rules.
 	closesToSuspect = 4
-	// closesToQuarantine is how many trials a rule must fail alone. One close may be a coincidence.
+	// closesToQuarantine is the number of trials that a rule must fail alone, by a close without a
+	// NOTIFICATION, before it is quarantined. A single close may be a coincidence.
 	closesToQuarantine = 2
-	// failedControls is how many sessions in a row must break without the suspects for these to be released.
+	// maxFailedControls is the number of consecutive sessions that must break without the suspects
+	// before the suspects are released.
 	failedControls = 2
-	// closesAfterRelease is how many further closes are then ignored, so that a flapping session mostly has all its rules.
+	// closesAfterRelease is the number of closes that are ignored after the suspects were released,
+	// so that a flapping session has all its rules most of the time.
 	closesAfterRelease = 20
-	// closeMemory is how long a session must last for earlier closes to be forgotten. A paced router needs minutes for a full table.
+	// closeMemory is how long a session must last for earlier closes to be forgotten. It is long
+	// because a paced router needs minutes to receive a full table.
 	closeMemory = 10 * time.Minute
-	// longestFlap is the longest session that counts as flapping by itself. One longer session must not delay every trial by minutes.
+	// longestFlap is the maximum duration of a session that counts as flapping when the control
+	// period is computed. It prevents one long session from delaying every trial by minutes.
 	longestFlap = 30 * time.Second
 )
 
-// closedSilently stands in place of the text of a NOTIFICATION.
+// closedSilentlyText is the reason that is logged and reported when there is no NOTIFICATION text.
 const closedSilently = "closed the connection without a NOTIFICATION"
 
-// silentCloses counts the sessions in a row that a router closed without a NOTIFICATION.
+// silentCloses tracks the consecutive sessions that a router closed without a NOTIFICATION.
 type silentCloses struct {
-	count    int // negative while closes are ignored
-	controls int // the last of them that broke early while all suspects were held back
-	// recent is how long the last sessions before the search lasted. It omits the first, which may have begun long before the rule.
+	count int // negative while closes are ignored
+	// failedControls counts the most recent consecutive sessions that broke during the control
+	// period, while all suspects were withheld.
+	controls int
+	// recent holds the durations of the last sessions before the search began. It omits the first
+	// closed session, which may have started long before the rule was sent.
 	recent [closesToSuspect - 1]time.Duration
 }
 
-// control returns how long the session must stay up without the suspects. It outlasts whatever closes sessions at a fixed period,
-// and the longest of the recent short sessions.
+// controlPeriod returns how long the session must stay up without the suspects before a trial
+// starts. The period is at least provenAfter. It is also at least twice the shortest recent
+// session, to outlast a cause that closes sessions at a fixed interval, and twice the longest
+// recent session that counts as flapping.
 func (c *silentCloses) control(provenAfter time.Duration) time.Duration {
 	life := slices.Min(c.recent[:])
 	for _, lasted := range c.recent {
@@ -48,12 +59,15 @@ func (c *silentCloses) control(provenAfter time.Duration) time.Duration {
 	return max(provenAfter, 2*life)
 }
 
-// searchesAfterClose reports whether rules are suspected because of such closes.
+// isSearchingAfterClose reports whether a search for a rejected rule is in progress, and the last
+// rejection was a close without a NOTIFICATION.
 func (s *suspicion) searchesAfterClose() bool {
 	return s.why.silent && len(s.trial)+len(s.queue) > 0
 }
 
-// countEnd notes the end of a session that lasted so long, and reports whether it is a close that rules may have caused.
+// recordSessionEnd records the end of a session with the duration lasted. closed is true if the
+// router closed the connection without a NOTIFICATION. It reports whether a rule may have caused
+// that close.
 func (s *suspicion) countEnd(closed bool, lasted, provenAfter time.Duration) bool {
 	if !closed || lasted > closeMemory {
 		s.closes = silentCloses{}
@@ -62,7 +76,9 @@ func (s *suspicion) countEnd(closed bool, lasted, provenAfter time.Duration) boo
 		return false
 	}
 	s.closes.count++
-	if !s.searchesAfterClose() { // a trial includes its control, so counting it would double the next control
+	if !s.searchesAfterClose() {
+		// A session with a trial includes the control period, so recording its duration would
+		// double the next control period.
 		copy(s.closes.recent[1:], s.closes.recent[:])
 		s.closes.recent[0] = lasted
 	}
@@ -74,7 +90,8 @@ func (s *suspicion) countEnd(closed bool, lasted, provenAfter time.Duration) boo
 	return s.closes.count >= closesToSuspect || s.searchesAfterClose()
 }
 
-// releaseIfUnrelated ends the search if the session also breaks without the suspects, and reports whether it did.
+// releaseIfUnrelated releases the suspects if the session keeps breaking without them, and reports
+// whether it did so.
 func (s *suspicion) releaseIfUnrelated() bool {
 	if s.closes.controls < failedControls {
 		return false

@@ -10,29 +10,38 @@ import (
 	"time"
 )
 
-// turns let few routers at a time do bulk work, as they do when their sessions begin or break. Go gives each goroutine 10 ms in
-// turn: with 50 at work a new rule for another router would wait for half a second at each of its steps. Who asks first gets the next turn.
+// turnQueue limits how many workers do bulk work at the same time, such as processing a whole table
+// when a session starts or breaks. A worker needs a turn for such work, and turns are granted in
+// the order of the requests. The limit is needed because Go schedules each busy goroutine for 10 ms
+// at a time: with 50 busy workers, a new rule for another router would wait half a second at each
+// step.
 type turns struct {
 	mu      sync.Mutex
 	free    int
 	waiting []*neighbour
-	called  []*neighbour // they have a turn, and have not begun it
+	// granted holds the workers that were granted a turn but have not started it yet.
+	called []*neighbour
 }
 
 const (
-	// turnRest multiplies the time that the process waited for a processor during a turn. The next turn is delayed by that, up to longestRest,
-	// so that a speaker on a busy machine leaves time to its controller.
+	// After a turn, the next one is delayed by turnPauseFactor times the time that the process
+	// waited for a CPU during the turn, up to maxTurnPause. This lets a speaker on a busy machine
+	// leave CPU time to its controller.
 	turnRest    = 4
 	longestRest = time.Second
-	// longestWrite is how long a turn waits at most until its routes are written.
+	// maxTurnWriteWait is the longest time that a turn is held while the routes queued in it are
+	// written.
 	longestWrite = time.Second
 )
 
-// newTurns leaves half of the processors to the rest.
+// newTurnQueue returns a turnQueue that allows as many concurrent turns as half the number of
+// processors, and at least one. The other processors remain free for other work.
 func newTurns() *turns { return &turns{free: max(1, runtime.GOMAXPROCS(0)/2)} }
 
-// try begins a turn of n. If it is not its turn it returns nil, and wakes n when it is; n must then try again, decline or leave. waited is
-// processorWait. end may be called more than once.
+// tryBegin starts a turn for n and returns the function that ends it, which may be called more than
+// once. If no turn is free, it queues n and returns nil. n is woken when it is granted a turn, and
+// must then call tryBegin, decline or leave. waited returns the cumulative CPU wait time; see
+// totalCPUWait.
 func (t *turns) try(n *neighbour, waited func() time.Duration) (end func()) {
 	if !t.claim(n) {
 		return nil
@@ -47,7 +56,8 @@ func (t *turns) try(n *neighbour, waited func() time.Duration) (end func()) {
 	})
 }
 
-// claim takes a turn for n, or puts it among those that wait.
+// acquireOrEnqueue acquires a turn for n and returns true, or adds n to the waiting list and
+// returns false.
 func (t *turns) claim(n *neighbour) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +73,8 @@ func (t *turns) claim(n *neighbour) bool {
 	return false
 }
 
-// decline passes on the turn for which n was woken. It reports false if n is still waiting, and keeps its place then.
+// decline passes the turn that was granted to n on to the next worker. If n has not been granted a
+// turn yet, it returns false and n keeps its place in the queue.
 func (t *turns) decline(n *neighbour) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +85,7 @@ func (t *turns) decline(n *neighbour) bool {
 	return called
 }
 
-// leave gives up the place of n, or the turn that it has not begun.
+// leave removes n from the queue, and passes on a turn that n was granted but has not started.
 func (t *turns) leave(n *neighbour) {
 	t.mu.Lock()
 	takeOut(&t.waiting, n)
@@ -82,7 +93,8 @@ func (t *turns) leave(n *neighbour) {
 	t.decline(n)
 }
 
-// pass gives a turn to the next router. It runs under mu.
+// grantNext grants a released turn to the first waiting worker and wakes it, or marks the turn as
+// free if no worker is waiting. The caller must hold mu.
 func (t *turns) pass() {
 	if len(t.waiting) == 0 {
 		t.free++
@@ -94,7 +106,7 @@ func (t *turns) pass() {
 	next.wake()
 }
 
-// takeOut removes n from a list, and reports whether it was there.
+// removeWorker removes n from list, and reports whether it was in the list.
 func takeOut(list *[]*neighbour, n *neighbour) bool {
 	i := slices.Index(*list, n)
 	if i >= 0 {
@@ -103,14 +115,18 @@ func takeOut(list *[]*neighbour, n *neighbour) bool {
 	return i >= 0
 }
 
-// turn is where a neighbour stands with the turns. It is of the router's goroutine alone.
+// turnState is a worker's own record of its state in the turnQueue. It is used only by the worker's
+// goroutine.
 type turn struct {
-	end    func() // of the turn that this step has; nil if it has none
-	asked  bool   // in this step
-	queued bool   // it has a place among those that wait
+	// end ends the turn that the current step holds. It is nil if the step holds no turn.
+	end    func()
+	asked  bool // the current step requested a turn
+	queued bool // the worker is in the waiting list
 }
 
-// inTurn reports whether this step may go through all routes of the router. If not, the router is woken when it may. Few routes need no turn.
+// tryAcquireTurn reports whether the current step may process all routes of the router, and
+// acquires a turn if it needs one. If it returns false, the worker is woken when it is granted a
+// turn. A router with at most batchSize routes needs no turn.
 func (n *neighbour) inTurn() bool {
 	if n.turn.end != nil || n.turns == nil || max(len(n.rib.table), n.assigned.plan.classes.heardBy(&n.assigned.router)) <= batchSize {
 		return true
@@ -120,7 +136,8 @@ func (n *neighbour) inTurn() bool {
 	return n.turn.end != nil
 }
 
-// endTurn ends the turn of a step, once what it handed over is written. A turn that the step did not ask for is passed on.
+// endTurn ends the turn of the current step, as soon as the updates queued in it are written. If
+// the worker was granted a turn that the step did not request, that turn is passed on.
 func (n *neighbour) endTurn() {
 	t := n.turn
 	n.turn = turn{queued: t.queued}
@@ -135,12 +152,14 @@ func (n *neighbour) endTurn() {
 	}
 }
 
-// processorWait is how long the threads of this process have waited for a processor so far; 0 where the kernel does not say.
+// totalCPUWait returns the total time that the threads of this process have waited for a CPU. It
+// returns 0 if the kernel does not provide schedstat files in /proc.
 func processorWait() (sum time.Duration) {
-	threads, _ := filepath.Glob("/proc/self/task/*/schedstat") // the pattern is well-formed
+	// Glob fails only for a malformed pattern.
+	threads, _ := filepath.Glob("/proc/self/task/*/schedstat")
 	for _, name := range threads {
 		var ran, waited int64
-		text, _ := os.ReadFile(name) // a thread that has ended counts for nothing
+		text, _ := os.ReadFile(name) // A thread that has exited contributes nothing.
 		_, _ = fmt.Sscan(string(text), &ran, &waited)
 		sum += time.Duration(waited)
 	}

@@ -12,10 +12,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// errUnicast is wrapped by the errors of the unicast NLRI.
+// errUnicast is wrapped by the errors from encoding and decoding unicast NLRI.
 var errUnicast = errors.New("not the NLRI of a unicast route")
 
-// appendUnicast appends the NLRI of a unicast route to p (RFC 4271 section 4.3; in MP_REACH_NLRI RFC 4760 section 5).
+// appendUnicast appends the unicast NLRI for prefix p to dst (RFC 4271 section 4.3, and RFC 4760
+// section 5 for MP_REACH_NLRI).
 func appendUnicast(dst []byte, p netip.Prefix) ([]byte, error) {
 	if !p.IsValid() || p != p.Masked() || p.Addr().Is4In6() {
 		return dst, fmt.Errorf("cannot encode prefix %q: %w", p, errUnicast)
@@ -24,8 +25,9 @@ func appendUnicast(dst []byte, p netip.Prefix) ([]byte, error) {
 	return append(dst, p.Addr().AsSlice()[:(p.Bits()+7)/8]...), nil
 }
 
-// decodeUnicast is the inverse of appendUnicast, of one whole NLRI. RFC 4271 lets the bits behind the prefix be
-// anything; here they are 0, since nothing else is sent.
+// decodeUnicast decodes b, which must be exactly one unicast NLRI. It is the inverse of
+// appendUnicast. RFC 4271 allows any value in the bits after the prefix, but this function requires
+// zeros, because the speaker sends nothing else.
 func decodeUnicast(f flowspec.Family, b []byte) (netip.Prefix, error) {
 	size := 16
 	if f == flowspec.IPv4 {
@@ -44,7 +46,8 @@ func decodeUnicast(f flowspec.Family, b []byte) (netip.Prefix, error) {
 	return p, nil
 }
 
-// chainUnicast is chain of a route to one prefix that is discarded, by the router or by providers too.
+// encodeAndCheckUnicast encodes an RTBH or Upstream route, verifies its key and that the NLRI
+// decodes to the same prefix, and applies the guard. It returns nil if the route may be sent.
 func (j *judged) chainUnicast(g *guard) *refusal {
 	want := j.route.Rule
 	if len(want.Actions) > 0 {
@@ -82,7 +85,8 @@ func (j *judged) chainUnicast(g *guard) *refusal {
 	return g.judge(wanted.RTBH, destinationOnly(wire), nil)
 }
 
-// discardOf is the next hop of RTBH or Upstream routes of family f at r; the zero one if it has none.
+// discardNextHop returns the next hop for RTBH and Upstream routes of family f at router r, or the
+// zero Addr if none is configured.
 func discardOf(r *wanted.Router, f flowspec.Family) netip.Addr {
 	if f == flowspec.IPv4 {
 		return r.DiscardIPv4
@@ -90,7 +94,8 @@ func discardOf(r *wanted.Router, f flowspec.Family) netip.Addr {
 	return r.DiscardIPv6
 }
 
-// nextHopOf is the next hop with which r hears j; FlowSpec has none (RFC 8955 section 4).
+// nextHopOf returns the next hop with which j is announced to r. It returns the zero Addr for a
+// FlowSpec rule, which has no next hop (RFC 8955 section 4).
 func nextHopOf(r *wanted.Router, j *judged) netip.Addr {
 	if j.route.Kind == wanted.FlowSpec {
 		return netip.Addr{}
@@ -98,7 +103,9 @@ func nextHopOf(r *wanted.Router, j *judged) netip.Addr {
 	return discardOf(r, j.family())
 }
 
-// checkDiscard refuses next hops that a router cannot use; a link-local one would need another form (RFC 2545).
+// validateDiscardNextHops returns an error if a discard next hop of r is not a usable unicast
+// address of the right family. Link-local addresses are rejected because they would need a
+// different encoding (RFC 2545).
 func checkDiscard(r *wanted.Router) error {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		a := discardOf(r, f)
@@ -115,7 +122,8 @@ func checkDiscard(r *wanted.Router) error {
 	return nil
 }
 
-// whyUnusable says why r must not be dialled; empty if it may.
+// unusableReason returns the reason why the configuration of r prevents a session, or "" if r may
+// be dialled.
 func whyUnusable(r *wanted.Router) string {
 	switch {
 	case r.Unusable != "":
@@ -129,7 +137,8 @@ func whyUnusable(r *wanted.Router) string {
 	}
 }
 
-// refusalAt is why r does not hear j whatever its session does; nil if nothing of the kind is known.
+// refusalForRouter returns the reason why j must not be sent to r regardless of the state of the
+// session, or nil if there is none.
 func refusalAt(r *wanted.Router, j *judged) *refusal {
 	switch {
 	case j.refusedAt[r.Name] != nil:
@@ -138,20 +147,24 @@ func refusalAt(r *wanted.Router, j *judged) *refusal {
 		return j.refusal
 	case !discardOf(r, j.family()).IsValid():
 		return refuse(wanted.RefusedNoNextHop, "router %q has no discard next hop for %s", r.Name, j.dst)
-	case j.route.Kind == wanted.Upstream && r.Group != r.Name: // it would hear what was judged for another one
+	case j.route.Kind == wanted.Upstream && r.Group != r.Name:
+		// The router would receive a route that was checked for a different router.
 		return refuse(wanted.RefusedUpstream, "router %q carries routes for upstreams, and its group is %q instead of its own name; leave group out of its document", r.Name, r.Group)
 	}
 	return nil
 }
 
-// request is what an Upstream route asks for at one router.
+// upstreamRequest describes the provider services that an Upstream route requests through one
+// router.
 type request struct {
-	router   string // its name
+	router   string // name of the router
 	services []string
-	tags     []community.Community // as the route has them, beside the communities that every route has
+	// tags holds the route's communities, other than those that every route carries.
+	tags []community.Community
 }
 
-// request is that of j at a router; nil if j is no Upstream route.
+// upstreamRequestFor returns the request that j makes through the named router, or nil if j is not
+// an Upstream route.
 func (j *judged) request(router string) *request {
 	if j.route.Kind != wanted.Upstream {
 		return nil
@@ -159,8 +172,9 @@ func (j *judged) request(router string) *request {
 	return &request{router: router, services: j.route.Upstreams, tags: j.tags}
 }
 
-// judgeRouters gives an Upstream route its tags, and has the guard judge it at each router that shall hear it. It is refused as a whole if
-// no router may.
+// checkUpstreamRouters sets the tags of an Upstream route, applies the guard for each router that
+// should receive it, and records the refusals in j.refusedAt. It refuses the route as a whole if it
+// has too many tags or is refused at every router.
 func (j *judged) judgeRouters(g *guard) *refusal {
 	if g != nil {
 		j.tags = tagsOf(g.upstreams, j.route.Upstreams)
@@ -170,7 +184,8 @@ func (j *judged) judgeRouters(g *guard) *refusal {
 	}
 	var last *refusal
 	allowed := false
-	for _, router := range j.route.Groups { // each is a group of its own
+	for _, router := range j.route.Groups {
+		// A router that carries Upstream routes is its own group.
 		no := g.judge(wanted.Upstream, destinationOnly(j.dst), j.request(router))
 		if no == nil {
 			allowed = true
@@ -187,7 +202,7 @@ func (j *judged) judgeRouters(g *guard) *refusal {
 	return last
 }
 
-// tagsOf are the tags of the services of these names, each once. Names that are not known have none.
+// serviceTags returns the distinct tags of the named services. Unknown names are ignored.
 func tagsOf(all []wanted.Service, names []string) []community.Community {
 	var out []community.Community
 	for _, s := range all {

@@ -5,7 +5,9 @@ import (
 	"slices"
 )
 
-// mostUrgent is the order in which rules are announced. Of one key for several groups no router hears two.
+// compareMostUrgentFirst defines the order in which routes are announced: by decreasing urgency,
+// then by key, then by groups. The groups only break ties between routes that go to different
+// routers.
 func mostUrgent(a, b *judged) int {
 	if o := cmp.Or(cmp.Compare(b.route.Urgency, a.route.Urgency), cmp.Compare(a.route.Key, b.route.Key)); o != 0 || a == b {
 		return o
@@ -13,30 +15,34 @@ func mostUrgent(a, b *judged) int {
 	return slices.Compare(a.route.Groups, b.route.Groups)
 }
 
-// leastUrgent is the order in which rules are withdrawn.
+// compareLeastUrgentFirst defines the order in which routes are withdrawn, which is the reverse of
+// compareMostUrgentFirst.
 func leastUrgent(a, b *entry) int { return mostUrgent(b.j, a.j) }
 
-// ranked are routes of one router in order of mostUrgent. The zero value has none. They are kept in blocks: in one slice each change would
-// move thousands of pointers, which is slow while garbage is collected.
+// urgencyQueue holds routes of one router in the order of compareMostUrgentFirst. The zero value is
+// an empty queue. The routes are stored in blocks, because each change to a single slice would move
+// thousands of pointers, which is slow during garbage collection.
 type ranked struct {
-	blocks [][]*judged // none is empty
+	blocks [][]*judged // no block is empty
 	size   int
 }
 
-// blockSize is how many routes a block has at most.
+// blockSize is the maximum number of routes in a block of an urgencyQueue.
 const blockSize = 128
 
-// first is the most urgent route. There must be one.
+// first returns the most urgent route. The queue must not be empty.
 func (r *ranked) first() *judged { return r.blocks[0][0] }
 
-// find returns the block in which j is or belongs, and its place there. There must be a block.
+// find returns the block and the index at which j is or would be inserted. The queue must not be
+// empty.
 func (r *ranked) find(j *judged) (block, at int, found bool) {
 	block, _ = slices.BinarySearchFunc(r.blocks[:len(r.blocks)-1], j, func(b []*judged, j *judged) int { return mostUrgent(b[len(b)-1], j) })
 	at, found = slices.BinarySearchFunc(r.blocks[block], j, mostUrgent)
 	return block, at, found
 }
 
-// has reports whether a route is in the place of j, which may be nil.
+// contains reports whether the queue holds a route with the same urgency, key and groups as j. It
+// returns false if j is nil.
 func (r *ranked) has(j *judged) bool {
 	if j == nil || r.size == 0 {
 		return false
@@ -45,7 +51,7 @@ func (r *ranked) has(j *judged) bool {
 	return found
 }
 
-// push adds j, which is less urgent than all others.
+// pushBack appends j, which must sort after all routes in the queue.
 func (r *ranked) push(j *judged) {
 	r.size++
 	if last := len(r.blocks) - 1; last >= 0 && len(r.blocks[last]) < blockSize {
@@ -55,7 +61,7 @@ func (r *ranked) push(j *judged) {
 	r.blocks = append(r.blocks, []*judged{j})
 }
 
-// pop takes the most urgent route out. There must be one.
+// pop removes and returns the most urgent route. The queue must not be empty.
 func (r *ranked) pop() *judged {
 	j := r.first()
 	r.size--
@@ -65,7 +71,7 @@ func (r *ranked) pop() *judged {
 	return j
 }
 
-// add puts j in its place.
+// insert adds j at its position in the order, and splits the block if it grows too large.
 func (r *ranked) add(j *judged) {
 	if r.size == 0 {
 		r.push(j)
@@ -81,7 +87,8 @@ func (r *ranked) add(j *judged) {
 	r.blocks = slices.Replace(r.blocks, block, block+1, slices.Clone(b[:blockSize/2]), slices.Clone(b[blockSize/2:]))
 }
 
-// remove takes out the route in the place of j, and reports whether there was one.
+// remove deletes the route with the same urgency, key and groups as j, and reports whether there
+// was one.
 func (r *ranked) remove(j *judged) bool {
 	if r.size == 0 {
 		return false

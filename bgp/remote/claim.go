@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// closedListener is a listener that nobody calls.
+// idleListener is a net.Listener that never accepts a connection: Accept blocks until Close is
+// called. Claim returns one when it does not hold the name.
 type closedListener struct {
 	once   sync.Once
 	closed chan struct{}

@@ -22,20 +22,24 @@ import (
 )
 
 const (
-	// claimTimeout is how long a speaker that is told to end may take to close its sessions.
+	// claimTimeout is how long Claim waits for an orphaned speaker to close its sessions and exit.
 	claimTimeout = 20 * time.Second
 	claimAgain   = 50 * time.Millisecond
-	// claimUnanswered is how long nobody may answer for a name that is taken. A speaker answers as soon as it has the name.
+	// claimUnansweredTimeout is how long Claim retries if the name is in use but connections to it
+	// fail. A speaker accepts connections as soon as it holds the name.
 	claimUnanswered = 2 * time.Second
 )
 
-// Claim makes this process the one on this machine that speaks for a node under a name, wherever its data directory is. It holds until
-// the listener is closed; the speaker answers there as at its socket. A speaker of the node that no controller feeds any more is told to
-// end, and ended is its process. Any other speaker is ErrClaimed, with its process and what to do.
+// Claim makes this process the only speaker on this machine that uses the given name, regardless of
+// its data directory. The claim lasts until the returned listener is closed, and the speaker serves
+// the same API on it as on its own socket. If an orphaned speaker of the same node (one without a
+// controller) holds the name, Claim shuts it down and returns its PID as ended. For any other
+// speaker it returns ErrClaimed, with that speaker's process and the remedy.
 //
-// The name is one of the abstract kind (unix(7)): it ends with its process, and is one for all that share a network namespace, as
-// BGP's addresses are. Every user of the machine can take it. One who is neither root nor the user of this process keeps no speaker from
-// starting: that is logged, and the speaker goes without the name.
+// The name is a Unix socket address in the abstract namespace (unix(7)). It is released when its
+// process exits, and it is scoped to the network namespace, as BGP addresses are. Any user of the
+// machine can bind it. If the holder is neither root nor the user of this process, it must not
+// prevent the speaker from starting, so Claim logs a warning and succeeds without the name.
 func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.Listener, ended int32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
@@ -56,7 +60,7 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 			log.Warn("another process has taken the name by which speakers of this machine find each other, and does not answer: a second speaker of this node would not be noticed",
 				"name", address.Name, "err", err)
 			return newClosedListener(), ended, nil
-		case err != nil: // it is just ending
+		case err != nil: // The holder is probably exiting, so try again.
 		case h.Uid != 0 && int64(h.Uid) != int64(os.Geteuid()):
 			log.Warn("another user has taken the name by which speakers of this machine find each other: a second speaker of this node would not be noticed",
 				"name", address.Name, "uid", h.Uid, "pid", h.Pid)
@@ -82,7 +86,7 @@ func claimAddress(name string) *net.UnixAddr {
 	return &net.UnixAddr{Net: "unix", Name: fmt.Sprintf("@tidegate-speaker-%x", sha256.Sum256([]byte(name)))}
 }
 
-// holderOf returns whose the socket at an address is.
+// socketOwner returns the credentials of the process that listens at the given address.
 func holderOf(at *net.UnixAddr) (*unix.Ucred, error) {
 	probe, err := net.DialUnix("unix", nil, at)
 	if err != nil {
@@ -92,10 +96,13 @@ func holderOf(at *net.UnixAddr) (*unix.Ucred, error) {
 	return cred, errors.Join(err, probe.Close())
 }
 
-// endOrphan tells the speaker at an address to end, if it is the node's and no controller feeds it. The error says who it is otherwise.
+// shutDownOrphan requests that the speaker at the given address shut down, provided that it belongs
+// to node and has no controller. Otherwise it returns an error that wraps ErrClaimed and identifies
+// the process.
 func endOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) error {
 	conn, err := grpc.NewClient("passthrough:///speaker",
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // between two processes of one machine
+		// The socket is local to this machine.
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return net.DialUnix("unix", nil, at) }),
 	)
 	if err != nil {
@@ -113,7 +120,8 @@ func endOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) er
 		_, err = speakerv1.NewFeedServiceClient(conn).Shutdown(ctx, &speakerv1.ShutdownRequest{IfOrphaned: true})
 	}
 	switch status.Code(err) {
-	case codes.OK, codes.Unavailable: // it ended before it answered
+	case codes.OK, codes.Unavailable:
+		// Unavailable means that the speaker exited before it responded.
 		return nil
 	case codes.FailedPrecondition:
 		return fmt.Errorf("%w: %s is its speaker, and the node runs with it; stop that one first, or give this one a name and a bgp.local_address of its own", ErrClaimed, process(pid))
@@ -122,7 +130,8 @@ func endOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) er
 	}
 }
 
-// process names a process by its number and its command line, which names the node's file.
+// describeProcess returns the PID and the command line of a process, for error messages. The
+// command line shows the node's config file.
 func process(pid int32) string {
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil || len(line) == 0 {

@@ -8,7 +8,8 @@ import (
 	"net"
 )
 
-// Claim always succeeds: elsewhere than on Linux only the socket in the data directory keeps two speakers apart.
+// Claim always succeeds on systems other than Linux. There, only the socket in the data directory
+// prevents a second speaker from starting.
 func Claim(context.Context, string, string, *slog.Logger) (l net.Listener, ended int32, err error) {
 	return newClosedListener(), 0, nil
 }

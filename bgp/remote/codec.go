@@ -19,10 +19,12 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// errWire is wrapped by the errors of the codec: what came is not what this program sends.
+// errMalformed is wrapped by the errors for received or stored data that tidegate would not have
+// produced.
 var errWire = errors.New("not a value that tidegate sends")
 
-// unpacker turns messages into values and remembers the first thing that is wrong.
+// unpacker converts protobuf messages into Go values, and records the first error that it
+// encounters.
 type unpacker struct{ err error }
 
 func (u *unpacker) fail(format string, args ...any) {
@@ -31,7 +33,8 @@ func (u *unpacker) fail(format string, args ...any) {
 	}
 }
 
-// narrow is v in a smaller type, if it fits.
+// narrowUint converts v to the smaller type T. If v does not fit, it records an error for the named
+// field in u.
 func narrow[T ~uint8 | ~uint16](u *unpacker, what string, v uint32) T {
 	out := T(v)
 	if uint32(out) != v {
@@ -44,7 +47,7 @@ func packAddr(a netip.Addr) []byte {
 	if !a.IsValid() {
 		return nil
 	}
-	b, _ := a.MarshalBinary() // never fails
+	b, _ := a.MarshalBinary() // MarshalBinary never fails.
 	return b
 }
 
@@ -60,7 +63,7 @@ func packPrefix(p netip.Prefix) []byte {
 	if p == (netip.Prefix{}) {
 		return nil
 	}
-	b, _ := p.MarshalBinary() // never fails
+	b, _ := p.MarshalBinary() // MarshalBinary never fails.
 	return b
 }
 
@@ -75,7 +78,7 @@ func (u *unpacker) prefix(what string, b []byte) netip.Prefix {
 	return p
 }
 
-// each maps a list; one without members is nil.
+// mapSlice returns the results of applying f to each element of in, or nil if in is empty.
 func each[A, B any](in []A, f func(A) B) []B {
 	if len(in) == 0 {
 		return nil
@@ -87,6 +90,7 @@ func each[A, B any](in []A, f func(A) B) []B {
 	return out
 }
 
+// packFrame returns the frame of w, which holds the prefixes, routers, RTBH lengths and upstreams.
 func packFrame(w *wanted.Set) *speakerv1.Frame {
 	return &speakerv1.Frame{
 		Protected: each(w.Protected, packPrefix), Official: each(w.Official, packPrefix), Routers: each(w.Routers, packRouter),
@@ -94,7 +98,7 @@ func packFrame(w *wanted.Set) *speakerv1.Frame {
 	}
 }
 
-// frame fills those fields of w that a frame holds.
+// unpackFrame sets the prefixes, routers, upstreams and RTBH lengths of w from f.
 func (u *unpacker) frame(f *speakerv1.Frame, w *wanted.Set) {
 	prefix := func(b []byte) netip.Prefix { return u.prefix("prefix", b) }
 	w.Protected, w.Official = each(f.GetProtected(), prefix), each(f.GetOfficial(), prefix)
@@ -195,7 +199,8 @@ func packAction(a flowspec.Action) *speakerv1.Action {
 
 func (u *unpacker) action(a *speakerv1.Action) flowspec.Action {
 	if r := float64(a.GetRate()); math.IsNaN(r) {
-		u.fail("a rate is not a number") // it would equal nothing, itself neither
+		// NaN is not equal to itself, so the rule would never compare as unchanged.
+		u.fail("a rate is not a number")
 	}
 	out := flowspec.Action{
 		Type: narrow[flowspec.ActionType](u, "action", a.GetType()), ASN: flowspec.ASN(a.GetAsn()), Rate: a.GetRate(),
@@ -211,10 +216,13 @@ func (u *unpacker) action(a *speakerv1.Action) flowspec.Action {
 	return out
 }
 
-// A digest says of a whole set what it is, and is renewed by what changes: the routes are summed up. It finds faults of
-// programs, files and transports; nobody who could forge one needs to, at this socket.
+// A digest identifies the content of a whole set. The hashes of the routes are summed, so that the
+// digest can be updated from the changes alone. It detects bugs and corruption in files or in
+// transit. It need not resist forgery, because any process that can use the socket can send
+// arbitrary sets anyway.
 
-// sum adds up the hashes of routes, whatever their order.
+// hashSum is the sum of the hashes of routes. It does not depend on their order, and a hash can be
+// subtracted again.
 type sum [4]uint64
 
 func (s *sum) add(h [sha256.Size]byte) {
@@ -229,16 +237,19 @@ func (s *sum) remove(h [sha256.Size]byte) {
 	}
 }
 
-// hashOf is the hash of a message, and the message marshalled once.
+// hashMessage returns the SHA-256 hash of the deterministic encoding of m, or zero if m cannot be
+// marshalled.
 func hashOf(m proto.Message) [sha256.Size]byte {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
-		return [sha256.Size]byte{} // a string that is not UTF-8: the transport refuses it
+		// The message has a string that is not UTF-8, so sending it fails as well.
+		return [sha256.Size]byte{}
 	}
 	return sha256.Sum256(b)
 }
 
-// digestOf is the digest of a set.
+// computeDigest returns the digest of a set, given its revision, lease, frame hash, sum of route
+// hashes and number of routes.
 func digestOf(revision uint64, leaseUntil wanted.Instant, frame [sha256.Size]byte, routes sum, count int) []byte {
 	b := binary.BigEndian.AppendUint64(nil, revision)
 	b = binary.BigEndian.AppendUint64(b, uint64(leaseUntil))
@@ -255,7 +266,8 @@ func packPart(p wanted.Part) *speakerv1.Part {
 	return &speakerv1.Part{After: []byte(p.After), Until: []byte(p.Until), Most: uint64(p.Most), Router: p.Router, Keys: each(p.Keys, func(k flowspec.Key) []byte { return []byte(k) })}
 }
 
-// unpackPart is the inverse of packPart. A controller that is older than parts wants all routes.
+// unpackPart is the inverse of packPart. A nil p selects all routes, because older controllers send
+// no Part.
 func unpackPart(p *speakerv1.Part) wanted.Part {
 	if p == nil {
 		return wanted.AllRoutes()
@@ -266,8 +278,9 @@ func unpackPart(p *speakerv1.Part) wanted.Part {
 	}
 }
 
-// packStatus and unpackStatus carry a Status between two processes of one machine, which may be of different versions: the names of
-// its fields in Go are what is sent, so none of them is renamed. A new field may be added anywhere; an old speaker leaves it zero.
+// packStatus encodes a Status with gob, for another process on the same machine that may run a
+// different version. gob transmits the Go field names, so the fields of Status must not be renamed.
+// New fields may be added anywhere; an older speaker leaves them zero.
 func packStatus(st *wanted.Status) ([]byte, error) {
 	var b bytes.Buffer
 	if err := gob.NewEncoder(&b).Encode(st); err != nil {
@@ -284,7 +297,8 @@ func unpackStatus(b []byte) (wanted.Status, error) {
 	return st, nil
 }
 
-// packOut and unpackOut carry an order to stay out; nothing is none.
+// packDrainRequest encodes a drain request with gob. It returns no bytes if o is nil, which
+// unpackDrainRequest decodes as nil.
 func packOut(o *wanted.Out) ([]byte, error) {
 	if o == nil {
 		return nil, nil

@@ -18,58 +18,67 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// Announcer is what a Feed feeds. It is package bgp's Speaker.
+// Announcer is the speaker to which a Feed passes its sets. bgp.Speaker implements it, and Store
+// and Narrowed wrap it.
 type Announcer interface {
-	// Set makes w all that is announced, and keeps it.
+	// Set replaces the desired state with w. The Announcer retains w, so the caller must not modify
+	// it.
 	Set(ctx context.Context, w wanted.Set) error
-	// Report says what is announced, to whom, with the routes of p.
+	// Report returns the status of the sessions, and of the routes that p selects.
 	Report(p wanted.Part) wanted.Status
-	// Out is the request to stay out that is in force.
+	// Out returns the active drain request, or false if there is none.
 	Out() (wanted.Out, bool)
-	// Convictions are the rules that it quarantined by itself and that its Set does not name yet.
+	// OwnQuarantined returns the rules that the speaker has quarantined itself and that its Set
+	// does not withhold yet.
 	OwnQuarantined() []wanted.Withheld
 }
 
-// FeedDeps is what a Feed works with.
+// FeedDeps holds the dependencies of a Feed.
 type FeedDeps struct {
 	Announcer Announcer
 	Log       *slog.Logger
 	Version   string
-	// Revision returns that of what is advertised, which may be restored or narrowed. It may be nil.
+	// Revision, if not nil, returns the revision of the advertised routes. It may differ from that
+	// of the controller's last set if the routes were restored from disk or narrowed.
 	Revision func() uint64
-	// Metrics returns the speaker's metrics, each family marshalled.
+	// Metrics returns the speaker's metrics, with each metric family marshalled separately.
 	Metrics func() ([][]byte, error)
-	// Shutdown ends the process in order.
+	// Shutdown starts an orderly shutdown of the speaker's process.
 	Shutdown func()
 }
 
-// Feed takes sets from a controller in another process.
+// Feed is the gRPC service through which a speaker receives sets from a controller in another
+// process. Proxy is its client.
 type Feed struct {
 	speakerv1.UnimplementedFeedServiceServer
 	deps     FeedDeps
 	instance string
-	fed      chan struct{} // closed at the first set
+	fed      chan struct{} // closed when the first set is accepted
 
-	summarising, listing chan struct{} // held while a report is made: without routes or of given ones, and a list of them
+	// summarySlot and listSlot each allow one report at a time. summarySlot is for reports without
+	// routes or for specific keys, and listSlot is for reports that list a range of routes.
+	summarising, listing chan struct{}
 
-	mu   sync.Mutex // guards held, and the order of sets
-	held *hashedSet // the set in force; nil before the first
+	mu   sync.Mutex // guards current and serialises sets
+	held *hashedSet // current is the last accepted set, or nil before the first one.
 
-	asked atomic.Pointer[time.Time] // when a controller asked last how things stand
+	asked atomic.Pointer[time.Time] // lastPolledAt is when a controller last called Standing.
 }
 
-// orphanedAfter is how long no controller has asked when the speaker has none: one that runs asks four times a second.
+// orphanedAfter is the time without a poll after which the speaker is considered to have no
+// controller. A running controller polls four times a second.
 const orphanedAfter = 5 * time.Second
 
-// Orphaned reports whether no controller feeds the speaker any more.
+// Orphaned reports whether the speaker has lost its controller, which means that no controller has
+// polled it for five seconds.
 func (f *Feed) Orphaned() bool {
 	return time.Since(*f.asked.Load()) >= orphanedAfter
 }
 
-// NewFeed makes an inert Feed; a Server answers for it.
+// NewFeed returns a Feed. Pass it to New, so that the Server serves it.
 func NewFeed(deps FeedDeps) *Feed {
 	f := &Feed{deps: deps, instance: rand.Text(), fed: make(chan struct{}), summarising: make(chan struct{}, 1), listing: make(chan struct{}, 1)}
-	f.noteAsked() // whoever started the speaker is about to ask
+	f.noteAsked() // The process that started the speaker is about to poll it.
 	return f
 }
 
@@ -78,10 +87,11 @@ func (f *Feed) noteAsked() {
 	f.asked.Store(&now)
 }
 
-// Fed is closed once a controller has sent a set.
+// Fed returns a channel that is closed once the first set from a controller has been accepted.
 func (f *Feed) Fed() <-chan struct{} { return f.fed }
 
-// take makes h the set in force. It runs under mu.
+// applySet passes the set of h to the Announcer and, on success, records h as the current set. The
+// caller must hold mu.
 func (f *Feed) take(ctx context.Context, h *hashedSet) error {
 	if err := f.deps.Announcer.Set(ctx, h.set); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
@@ -93,7 +103,8 @@ func (f *Feed) take(ctx context.Context, h *hashedSet) error {
 	return nil
 }
 
-// Replace is part of speakerv1.FeedServiceServer.
+// Replace implements speakerv1.FeedServiceServer. It receives a whole set in several messages,
+// verifies its digest and applies it.
 func (f *Feed) Replace(s grpc.ClientStreamingServer[speakerv1.ReplaceRequest, speakerv1.ReplaceResponse]) error {
 	a := &assembly{}
 	for {
@@ -119,7 +130,8 @@ func (f *Feed) Replace(s grpc.ClientStreamingServer[speakerv1.ReplaceRequest, sp
 	return s.SendAndClose(&speakerv1.ReplaceResponse{})
 }
 
-// Change is part of speakerv1.FeedServiceServer.
+// Change implements speakerv1.FeedServiceServer. It applies each incremental change on the stream
+// to the current set, and responds to each one.
 func (f *Feed) Change(s grpc.BidiStreamingServer[speakerv1.ChangeRequest, speakerv1.ChangeResponse]) error {
 	for {
 		req, err := s.Recv()
@@ -155,7 +167,8 @@ func (f *Feed) change(ctx context.Context, req *speakerv1.ChangeRequest) error {
 	return f.take(ctx, h)
 }
 
-// Standing is part of speakerv1.FeedServiceServer.
+// Standing implements speakerv1.FeedServiceServer. It responds to the controller's periodic poll
+// with the speaker's version, revision, digest, drain request and quarantined rules.
 func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1.StandingResponse, error) {
 	f.noteAsked()
 	out := &speakerv1.StandingResponse{Version: f.deps.Version, Instance: f.instance, Convictions: each(f.deps.Announcer.OwnQuarantined(), packWithheld), Understands: understands()}
@@ -177,8 +190,9 @@ func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1
 	return out, nil
 }
 
-// Report is part of speakerv1.FeedServiceServer. It makes one summary and one list at a time, and none for a caller that has given up: on a
-// busy machine they would pile up, and keep the rules waiting.
+// Report implements speakerv1.FeedServiceServer. It builds at most one summary and one route list
+// at a time, and skips requests that were cancelled while waiting. On a busy machine, reports would
+// otherwise pile up and delay the rules.
 func (f *Feed) Report(ctx context.Context, req *speakerv1.ReportRequest) (*speakerv1.ReportResponse, error) {
 	part, turn := unpackPart(req.GetPart()), f.listing
 	if part.Most == 0 || len(part.Keys) > 0 {
@@ -197,13 +211,14 @@ func (f *Feed) Report(ctx context.Context, req *speakerv1.ReportRequest) (*speak
 	return &speakerv1.ReportResponse{Status: b}, err
 }
 
-// Metrics is part of speakerv1.FeedServiceServer.
+// Metrics implements speakerv1.FeedServiceServer.
 func (f *Feed) Metrics(context.Context, *speakerv1.MetricsRequest) (*speakerv1.MetricsResponse, error) {
 	b, err := f.deps.Metrics()
 	return &speakerv1.MetricsResponse{Families: b}, err
 }
 
-// Shutdown is part of speakerv1.FeedServiceServer.
+// Shutdown implements speakerv1.FeedServiceServer. If the request sets IfOrphaned, it fails while
+// the speaker still has a controller.
 func (f *Feed) Shutdown(ctx context.Context, req *speakerv1.ShutdownRequest) (*speakerv1.ShutdownResponse, error) {
 	if req.GetIfOrphaned() && !f.Orphaned() {
 		return nil, status.Error(codes.FailedPrecondition, "its controller runs")

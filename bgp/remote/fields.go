@@ -12,7 +12,8 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// firstFields are the fields of a set that every speaker understands. Those of commit ace80b3 do not say what they understand.
+// baselineFields lists the protobuf fields of a set that every speaker version supports. The oldest
+// speakers support exactly these, and do not report their supported fields.
 const firstFields = `
 	Frame.protected Frame.official Frame.routers Frame.shortest_ipv4 Frame.shortest_ipv6
 	Router.name Router.address Router.port Router.asn Router.group Router.carries Router.ipv4 Router.ipv6 Router.discard_ipv4
@@ -22,17 +23,18 @@ const firstFields = `
 	Action.type Action.asn Action.rate Action.continue Action.sample Action.dscp Action.target Action.address Action.copy
 	RouteTarget.form RouteTarget.asn RouteTarget.address RouteTarget.local`
 
-// frameUpstreams is understood by speakers that announce routes for providers.
+// frameUpstreamsField is the field whose support shows that a speaker can announce Upstream routes.
 const frameUpstreams = "Frame.upstreams"
 
-// fieldSet is a set of fields, each as Message.field.
+// fieldSet is a set of protobuf field names in the form "Message.field".
 type fieldSet map[string]bool
 
 func fieldName(f protoreflect.FieldDescriptor) string {
 	return string(f.Parent().Name()) + "." + string(f.Name())
 }
 
-// laterFields are the fields of Frame, Route and the messages in them that are not among firstFields.
+// extensionFields returns the fields of Frame, Route and their nested messages that are not in
+// baselineFields.
 func laterFields() fieldSet {
 	first, later := strings.Fields(firstFields), fieldSet{}
 	var walk func(protoreflect.MessageDescriptor)
@@ -52,10 +54,12 @@ func laterFields() fieldSet {
 	return later
 }
 
-// understands is what a speaker of this version says that it understands.
+// supportedExtensionFields returns the sorted names of the fields beyond baselineFields that a
+// speaker of this version supports.
 func understands() []string { return slices.Sorted(maps.Keys(laterFields())) }
 
-// unknownTo are the fields that a speaker does not understand which says that it understands these.
+// unsupportedFields returns the extension fields of this version that are missing from supported,
+// the list that a speaker has reported.
 func unknownTo(fields []string) fieldSet {
 	unknown := laterFields()
 	for _, f := range fields {
@@ -64,7 +68,8 @@ func unknownTo(fields []string) fieldSet {
 	return unknown
 }
 
-// strip takes the fields out of m, at any depth. What it takes out is noted in out, unless that is nil.
+// strip clears the fields in s from m and from its nested messages. If out is not nil, it adds the
+// names of the cleared fields to out.
 func (s fieldSet) strip(m protoreflect.Message, out fieldSet) {
 	if len(s) == 0 {
 		return
@@ -87,13 +92,14 @@ func (s fieldSet) strip(m protoreflect.Message, out fieldSet) {
 	})
 }
 
-// without is m without the fields that s has.
+// stripFields clears the fields in s from m in place, and returns m.
 func without[M proto.Message](m M, s fieldSet) M {
 	s.strip(m.ProtoReflect(), nil)
 	return m
 }
 
-// waiting are the fields that the set has something in and the speaker does not understand.
+// unsupportedFieldsInUse returns the sorted names of the fields that have a value in the set but
+// that the speaker does not support. h may be nil.
 func (h *hashedSet) waiting() []string {
 	if h == nil || len(h.unknown) == 0 {
 		return nil

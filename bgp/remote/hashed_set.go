@@ -11,23 +11,27 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// errBase says that a change is one of another set: send the whole one.
+// errBaseMismatch means that an incremental change is based on a set other than the current one.
+// The sender must then send the whole set.
 var errBase = errors.New("the change is not one of the set in force")
 
-// hashedSet is a set with what is needed to tell its digest, on either side. It is not changed.
+// hashedSet is a set together with its digest, and with the hashes needed to update that digest
+// incrementally. The controller and the speaker both use it. It is immutable once built.
 type hashedSet struct {
 	set    wanted.Set
 	frame  [sha256.Size]byte
 	routes sum
 	digest []byte
-	// unknown are the fields that the speaker does not understand: neither sent nor part of the digest.
+	// unsupported holds the fields that the speaker does not support. They are neither sent nor
+	// included in the digest.
 	unknown fieldSet
 }
 
-// newHashedSet makes one of a whole set.
+// newHashedSet hashes all of w and returns the result.
 func newHashedSet(w *wanted.Set) *hashedSet { return hashedSetWithout(w, nil) }
 
-// hashedSetWithout is newHashedSet for a speaker that does not understand some fields.
+// newHashedSetWithout is like newHashedSet, but omits the fields in unknown, which the speaker does
+// not support.
 func hashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
 	h := &hashedSet{set: *w, unknown: unknown}
 	h.frame = hashOf(h.packFrame(w))
@@ -40,7 +44,9 @@ func hashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
 
 func (h *hashedSet) packFrame(w *wanted.Set) *speakerv1.Frame {
 	f := packFrame(w)
-	if h.unknown[frameUpstreams] { // it would refuse a whole set with such a router. The routes it refuses one by one, by their kind.
+	if h.unknown[frameUpstreams] {
+		// Such a speaker would reject the whole set because of an Upstream router. Upstream routes
+		// can stay, because it refuses them individually by their kind.
 		f.Routers = slices.DeleteFunc(f.GetRouters(), func(r *speakerv1.Router) bool { return r.GetCarries() == uint32(wanted.Upstream) })
 	}
 	return without(f, h.unknown)
@@ -58,17 +64,19 @@ func (h *hashedSet) head() *speakerv1.Head {
 	return &speakerv1.Head{Revision: h.set.Revision, LeaseUntil: int64(h.set.LeaseUntil), Digest: h.digest}
 }
 
-// sameFrame reports whether both sets have the frame in common, without looking behind what they share.
+// sameFrame reports whether a and b have the same prefixes, routers, RTBH lengths and upstreams. It
+// is fast for prefix lists that share their memory.
 func sameFrame(a, b *wanted.Set) bool {
 	return wanted.SamePrefixes(a.Protected, b.Protected) && wanted.SamePrefixes(a.Official, b.Official) && slices.Equal(a.Routers, b.Routers) && a.ShortestRTBH == b.ShortestRTBH &&
 		wanted.SameServices(a.Upstreams, b.Upstreams)
 }
 
-// maxChanges is how many routes a change may touch; beyond that the whole set is sent.
+// maxChanges is the maximum number of routes in an incremental change. If more routes differ, the
+// whole set is sent.
 const maxChanges = 1000
 
-// step returns w as the set after h, and what a change from h to w looks like; a nil change is a set of which little is
-// the same.
+// diffTo returns the hashedSet for w, and the request that changes h into w. The request is nil if
+// more than maxChanges routes differ.
 func (h *hashedSet) step(w *wanted.Set) (*hashedSet, *speakerv1.ChangeRequest) {
 	return h.stepWithin(w, maxChanges)
 }
@@ -99,7 +107,8 @@ func (h *hashedSet) stepWithin(w *wanted.Set, limit int) (*hashedSet, *speakerv1
 	return next, req
 }
 
-// apply is step on the other side: the set after h. What stays is shared with h.
+// apply returns the set that results from applying req to h, and verifies its digest. It is the
+// receiving counterpart of diffTo. Unchanged routes are shared with h.
 func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 	if !bytes.Equal(h.digest, req.GetBase()) {
 		return nil, errBase
@@ -144,7 +153,8 @@ func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 	return next, next.check(req.GetHead().GetDigest())
 }
 
-// check compares the digest with the one that came along.
+// verifyDigest returns an error if the digest computed for h differs from the one that the sender
+// supplied.
 func (h *hashedSet) check(digest []byte) error {
 	if !bytes.Equal(h.digest, digest) {
 		return fmt.Errorf("%w: revision %d has digest %x and should have %x", errWire, h.set.Revision, h.digest, digest)
@@ -152,7 +162,7 @@ func (h *hashedSet) check(digest []byte) error {
 	return nil
 }
 
-// assembly puts a whole set together from its parts.
+// setAssembler rebuilds a whole set from a sequence of ReplaceRequest messages.
 type assembly struct {
 	set   wanted.Set
 	u     unpacker
@@ -172,6 +182,7 @@ func (a *assembly) add(m *speakerv1.ReplaceRequest) {
 	}
 }
 
+// finish returns the assembled set, after verifying its number of routes and its digest.
 func (a *assembly) done() (*hashedSet, error) {
 	switch {
 	case a.u.err != nil:
@@ -185,10 +196,11 @@ func (a *assembly) done() (*hashedSet, error) {
 	return h, h.check(a.head.GetDigest())
 }
 
-// partSize is how many routes travel in one part of a whole set.
+// routesPerRequest is the maximum number of routes in one ReplaceRequest.
 const partSize = 1000
 
-// parts cuts a set.
+// replaceRequests splits the set into the messages of a Replace call. The first one holds
+// everything except the routes.
 func (h *hashedSet) parts() []*speakerv1.ReplaceRequest {
 	first := &speakerv1.ReplaceRequest{Head: h.head(), Frame: h.packFrame(&h.set), Count: uint64(len(h.set.Routes)), KeptOff: each(h.set.Withheld, packWithheld)}
 	out := []*speakerv1.ReplaceRequest{first}

@@ -13,22 +13,27 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// View is what the cluster wants after an entry of its log.
+// View is the cluster's desired state as of one entry of its raft log.
 type View struct {
 	Revision uint64
-	// Routes are those that are wanted. If an older node told of them, only the key and the groups are known, of each route or of those
-	// that some router must not receive. No groups means all. NotAfter is 0 if it is not known.
+	// Routes holds the desired routes. If the view comes from an older node, only the key and the
+	// groups may be known, either for every route or for the routes that are withheld from some
+	// router. Empty Groups means all groups, and NotAfter is 0 if it is unknown.
 	Routes []*wanted.Route
-	// Withheld are those that one router must not receive.
+	// Withheld lists the routes that individual routers must not receive.
 	Withheld []wanted.Withheld
 }
 
-// narrow returns what both w and v want, with the revision of v. A set that is as new as v stays as it is.
+// narrow returns the intersection of the controller's set w and the view v, with the revision of v.
+// It returns w unchanged if w is at least as new as v.
 //
-// What w wants and v does not is left out. When a rule was cut into smaller ones, these are announced in its place, so that
-// what they hold back does not pass until the controller tells of them. Likewise a rule stays whose place a wider one has
-// taken. Nothing is announced for packets that no rule of w acts on, nor for longer, nor to a router that must not receive the rule by w
-// or by v, and no upstream is asked that w does not ask. A rule that w does not have is announced only if v says what it does and when it ends.
+// Routes of w that v no longer has are omitted. If v has split a rule into narrower ones, those are
+// announced in its place, so that the traffic stays filtered until the controller sends them.
+// Likewise, a rule stays if v has replaced it with a wider one.
+//
+// The result never affects packets that no rule of w matches, never extends a lifetime, never sends
+// a rule to a router from which w or v withholds it, and never requests an upstream that w does not
+// request. A rule that is not in w is announced only if v specifies its actions and its expiry.
 func (v *View) narrow(w wanted.Set) wanted.Set {
 	if v.Revision <= w.Revision {
 		return w
@@ -44,24 +49,28 @@ func (v *View) narrow(w wanted.Set) wanted.Set {
 	return w
 }
 
-// narrowing is the work of narrow.
+// narrower holds the state of one call of View.narrow.
 type narrowing struct {
-	told     *wanted.Set
-	byKey    map[flowspec.Key][]*wanted.Route // of told
-	byDst    *bart.Table[[]*wanted.Route]     // of told; made when it is first needed
-	wanted   map[heardKey]bool                // without a group: in all of them
+	told  *wanted.Set
+	byKey map[flowspec.Key][]*wanted.Route // routes of base by key
+	// byDst indexes the routes of base by destination. It is built on first use.
+	byDst *bart.Table[[]*wanted.Route]
+	// inView holds the keys and groups of the view's routes. An empty group means all groups.
+	wanted   map[heardKey]bool
 	taken    map[heardKey]bool
 	routes   []*wanted.Route
 	withheld []wanted.Withheld
 
-	view        *View
-	wantedByDst *bart.Table[[]*wanted.Route] // made when it is first needed
+	view *View
+	// viewByDst indexes the routes of the view by destination. It is built on first use.
+	wantedByDst *bart.Table[[]*wanted.Route]
 
-	// What one router must not receive, by key: as it was told, and as it is wanted.
+	// baseWithheld and viewWithheld index the Withheld entries of base and of the view by route
+	// key.
 	toldWithheld, wantedWithheld map[flowspec.Key][]wanted.Withheld
 }
 
-// heardKey is a key as one router group hears it.
+// groupKey identifies a route key within one router group.
 type heardKey struct {
 	key   flowspec.Key
 	group string
@@ -95,8 +104,9 @@ func withheldByKey(list []wanted.Withheld) map[flowspec.Key][]wanted.Withheld {
 	return out
 }
 
-// add takes up what there is of a wanted route in the set that was told. Each group gets the route itself, if one that was told to it
-// is as wide, else the narrower ones that it has.
+// addViewRoute emits the part of the view's route r that the base set covers. A group gets r itself
+// if the base set has an equal or wider rule for that group. Otherwise it keeps its narrower base
+// rules that lie inside r.
 func (n *narrowing) add(r *wanted.Route) {
 	for _, t := range n.byKey[r.Key] {
 		n.announce(t, t, r)
@@ -124,17 +134,19 @@ func (n *narrowing) add(r *wanted.Route) {
 	}
 }
 
-// announce adds a route with the match of m, which is t or r, and with what the wanted route r does. It ends with the route t that was
-// told, or earlier with r. It goes to the groups that hear both and lack r, unless they have or get another route of that key.
+// emitRoute adds a route to the result that combines the base route t with the view's route r. It
+// has the match of m, which is t or r, and the actions of r. It expires with t, or with r if that
+// is earlier and the rule has changed. It is sent to the groups that both t and r list and that do
+// not have r yet, unless they have or will get another route with the key of m.
 func (n *narrowing) announce(m, t, r *wanted.Route) {
 	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !hasNoRule(r) && !slices.Contains(r.Upstreams, name) })
 	sameActions := hasNoRule(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
 	same := m == t && sameActions && len(upstreams) == len(t.Upstreams)
 	switch {
 	case !same && r.NotAfter == 0:
-		return // nobody knows when it ends
+		return // The rule has changed, and its new expiry is unknown.
 	case t.Kind == wanted.Upstream && len(upstreams) == 0:
-		return // others are asked now
+		return // The view requests none of the base route's upstreams.
 	}
 	groups := slices.DeleteFunc(slices.Clone(t.Groups), func(g string) bool {
 		notInViewRoute := len(r.Groups) > 0 && !slices.Contains(r.Groups, g)
@@ -157,11 +169,13 @@ func (n *narrowing) announce(m, t, r *wanted.Route) {
 	}
 	n.withhold(m.Key, n.wantedWithheld[r.Key])
 	end := t.NotAfter
-	if r.NotAfter != 0 && (!same || t.Key != r.Key) { // a rule that is wanted as it was told keeps its end
+	if r.NotAfter != 0 && (!same || t.Key != r.Key) {
+		// A rule that is unchanged in the view keeps its original expiry.
 		end = min(end, r.NotAfter)
 	}
 	if same && len(groups) == len(t.Groups) && end == t.NotAfter {
-		n.routes = append(n.routes, t) // one value in memory is not looked at again
+		// Reuse the pointer, so that the speaker recognises the route as unchanged.
+		n.routes = append(n.routes, t)
 		return
 	}
 	out := *t
@@ -176,7 +190,8 @@ func (n *narrowing) announce(m, t, r *wanted.Route) {
 	n.routes = append(n.routes, &out)
 }
 
-// withhold has the routers that must not receive one route not receive the one with that key, which stands for it.
+// copyWithheld adds the entries of list to the result under the given key. A route that substitutes
+// for another one is thereby withheld from the same routers.
 func (n *narrowing) withhold(key flowspec.Key, list []wanted.Withheld) {
 	for _, w := range list {
 		w.Key = key
@@ -184,14 +199,17 @@ func (n *narrowing) withhold(key flowspec.Key, list []wanted.Withheld) {
 	}
 }
 
-// overrides reports whether the old match t, announced with the action of the wider rule r, would take packets from another wanted rule.
-// For example, "udp dport 80" in place of a limit on "udp" would shield packets from a discard of "udp sport 53", which follows it.
+// wouldShadowOtherRule reports whether the match of the base route t, announced with the action of
+// the wider rule r, would capture packets from another rule of the view. For example, "udp dport
+// 80" in place of a rate limit on "udp" would shadow a discard of "udp sport 53", which is
+// evaluated after it.
 func (n *narrowing) overrides(t, r *wanted.Route) bool {
 	if n.wantedByDst == nil {
 		n.wantedByDst = byDestination(n.view.Routes)
 	}
 	dst, _ := destinationOf(t)
-	for _, list := range n.wantedByDst.Supernets(dst) { // rules for longer prefixes come before t
+	for _, list := range n.wantedByDst.Supernets(dst) {
+		// Rules for longer prefixes are evaluated before t, so t cannot shadow them.
 		for _, other := range list {
 			between := flowspec.Compare(t.Rule.Match, other.Rule.Match) < 0 && flowspec.Compare(other.Rule.Match, r.Rule.Match) < 0
 			actsOtherwise := other.Kind == r.Kind && !slices.Equal(other.Rule.Actions, r.Rule.Actions)
@@ -214,6 +232,7 @@ func byDestination(routes []*wanted.Route) *bart.Table[[]*wanted.Route] {
 	return table
 }
 
+// isKeyOnly reports whether r comes from a view that has the route's key but not its rule.
 func hasNoRule(r *wanted.Route) bool { return len(r.Rule.Match.Components) == 0 }
 
 func destinationOf(r *wanted.Route) (netip.Prefix, bool) {
@@ -221,19 +240,21 @@ func destinationOf(r *wanted.Route) (netip.Prefix, bool) {
 	return c.Prefix, ok && c.Prefix.IsValid()
 }
 
-// Narrowed is an Announcer that leaves out what the cluster has withdrawn, whatever its controller says: the controller may be
-// dead, or may not apply the log. It never acts on more than the controller told it to.
+// Narrowed is an Announcer that omits the routes that the cluster has withdrawn, even if the last
+// set from its controller still has them. The controller may be down, or may not be applying the
+// raft log. Narrowed never affects more traffic than the controller's set does.
 type Narrowed struct {
 	Announcer
-	Elapsed func() wanted.Instant // the clock of the routes' ends
+	Elapsed func() wanted.Instant // clock in which NotAfter is expressed
 
-	mu   sync.Mutex // guards what follows, and the order of sets
-	told wanted.Set // by the controller
+	// mu guards the fields below, and serialises the calls of Announcer.Set.
+	mu   sync.Mutex
+	told wanted.Set // last set from the controller
 	view View
-	now  int // routes that are announced
+	now  int // number of routes after narrowing
 }
 
-// Set announces w without what the cluster has withdrawn since.
+// Set announces w, minus the routes that the cluster has withdrawn since the revision of w.
 func (n *Narrowed) Set(ctx context.Context, w wanted.Set) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -246,7 +267,9 @@ func (n *Narrowed) Set(ctx context.Context, w wanted.Set) error {
 	return nil
 }
 
-// Follow goes over to v, as far as the controller told to. A view that is not newer than what is announced changes nothing.
+// Follow narrows the controller's last set to the view v and announces the result. It does nothing
+// if the controller has not sent a set yet, or if v is not newer than both that set and the
+// previous view.
 func (n *Narrowed) Follow(ctx context.Context, v View) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -262,14 +285,17 @@ func (n *Narrowed) Follow(ctx context.Context, v View) error {
 	return nil
 }
 
-// Standing is how far a Narrowed has come.
+// Standing describes how far a Narrowed has followed the raft log.
 type Standing struct {
-	Told      uint64 // the entry up to which the controller has told what to announce; 0: it has told nothing yet
-	Withdrawn uint64 // the entry up to which everything that is over is withdrawn
-	Routes    int    // that are announced
+	// Told is the revision of the controller's last set, or 0 if the controller has not sent one
+	// yet.
+	Told uint64
+	// Withdrawn is the log index up to which all ended routes have been withdrawn.
+	Withdrawn uint64
+	Routes    int // number of announced routes
 }
 
-// Standing returns how far n has come.
+// Standing returns the revisions that n has applied, and the number of announced routes.
 func (n *Narrowed) Standing() Standing {
 	n.mu.Lock()
 	defer n.mu.Unlock()

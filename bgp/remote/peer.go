@@ -14,20 +14,22 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// peerCredentials tells the server who is at the other end of a unix socket. There is nothing to encrypt.
+// peerCredentials are gRPC transport credentials that identify the user at the other end of a Unix
+// socket. They do not encrypt, because the connection is local.
 type peerCredentials struct{}
 
-// caller is who the kernel says is at the other end.
+// callerInfo identifies the user at the other end of a connection, as reported by the kernel.
 type caller struct {
 	credentials.CommonAuthInfo
 	uid uint32
-	err error // why nobody could tell
+	err error // set if the UID could not be determined
 }
 
-// AuthType is part of credentials.AuthInfo.
+// AuthType implements credentials.AuthInfo.
 func (caller) AuthType() string { return "unix" }
 
-// ServerHandshake asks the kernel. A caller who may not call is told so by the interceptor, in words.
+// ServerHandshake reads the peer's UID from the kernel. It accepts every connection, so that the
+// interceptor can reject an unauthorised caller with a helpful message.
 func (peerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	c := caller{CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}
 	if u, ok := conn.(*net.UnixConn); ok {
@@ -38,23 +40,25 @@ func (peerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.Aut
 	return conn, c, nil
 }
 
-// ClientHandshake is part of credentials.TransportCredentials; no client uses these.
+// ClientHandshake implements credentials.TransportCredentials. It always fails, because these
+// credentials are for servers.
 func (peerCredentials) ClientHandshake(_ context.Context, _ string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, fmt.Errorf("cannot call %s with a server's credentials", conn.RemoteAddr())
 }
 
-// Info is part of credentials.TransportCredentials.
+// Info implements credentials.TransportCredentials.
 func (peerCredentials) Info() credentials.ProtocolInfo {
 	return credentials.ProtocolInfo{SecurityProtocol: "unix"}
 }
 
-// Clone is part of credentials.TransportCredentials.
+// Clone implements credentials.TransportCredentials.
 func (c peerCredentials) Clone() credentials.TransportCredentials { return c }
 
-// OverrideServerName is part of credentials.TransportCredentials.
+// OverrideServerName implements credentials.TransportCredentials.
 func (peerCredentials) OverrideServerName(string) error { return nil }
 
-// callerOf returns who calls if they may: root, and the user that this process runs as.
+// authorizeCaller returns the identity of the RPC's caller. It returns a gRPC status error unless
+// the caller is root or the user that this process runs as.
 func callerOf(ctx context.Context) (caller, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -71,7 +75,7 @@ func callerOf(ctx context.Context) (caller, error) {
 	return c, nil
 }
 
-// userName is the name of the user with that number, or the number.
+// userName returns the login name for uid, or "uid N" if the lookup fails.
 func userName(uid uint32) string {
 	n := strconv.FormatUint(uint64(uid), 10)
 	if u, err := user.LookupId(n); err == nil && u.Username != "" {

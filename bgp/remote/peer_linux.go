@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uidOf asks the kernel for the user at the other end.
+// peerUID returns the UID of the process at the other end of conn.
 func uidOf(conn *net.UnixConn) (uint32, error) {
 	cred, err := credentialsOf(conn)
 	if err != nil {
@@ -16,7 +16,8 @@ func uidOf(conn *net.UnixConn) (uint32, error) {
 	return cred.Uid, nil
 }
 
-// credentialsOf asks the kernel who is at the other end (unix(7), SO_PEERCRED).
+// peerUcred returns the credentials of the process at the other end of conn (SO_PEERCRED; see
+// unix(7)).
 func credentialsOf(conn *net.UnixConn) (*unix.Ucred, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 )
 
-// uidOf trusts the mode of the socket, which lets in nobody but this user and root: good enough to try tidegate on a
-// laptop that does not run Linux.
+// peerUID returns the UID of this process. It relies on the socket's file mode, which admits only
+// this user and root. That is sufficient for trying out tidegate on a laptop that does not run
+// Linux.
 func uidOf(*net.UnixConn) (uint32, error) { return uint32(os.Geteuid()), nil }

@@ -21,8 +21,9 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// Proxy is a speaker in another process, as a controller sees it: Set and Status, and the rest by Run, which tells a
-// speaker that has been started anew what to announce.
+// Proxy is the controller's client for a speaker that runs in another process. Set and Report are
+// forwarded to the speaker. Run polls the speaker, and sends the whole set again if the speaker has
+// restarted.
 type Proxy struct {
 	current func(revision uint64) bool
 	path    string
@@ -30,15 +31,25 @@ type Proxy struct {
 	conn    *grpc.ClientConn
 	feed    speakerv1.FeedServiceClient
 
-	setting sync.Mutex                // held while the speaker is told something; taken before mu
-	last    *hashedSet                // what shall be announced; nil before the first Set. Guarded by setting.
-	told    []byte                    // digest of what the speaker has been told last; nil if that is not known. Guarded by setting.
-	changes *changes                  // nil: to be opened. Guarded by setting.
-	shown   atomic.Pointer[hashedSet] // last, for who does not wait for setting
+	// sendMu is held while a set or a change is sent to the speaker. It is acquired before mu.
+	setting sync.Mutex
+	// desired is the set that the speaker should announce, or nil before the first call of Set. It
+	// is guarded by sendMu.
+	last *hashedSet
+	// sentDigest is the digest of the last set that the speaker accepted, or nil if that is
+	// unknown. It is guarded by sendMu.
+	told []byte
+	// changeStream is the open Change stream, or nil if one has to be opened. It is guarded by
+	// sendMu.
+	changes *changes
+	// desiredSnapshot mirrors desired, for readers that must not wait for sendMu.
+	shown atomic.Pointer[hashedSet]
 
-	mu             sync.Mutex // guards what follows
-	out            *wanted.Out
-	lost           string // why the speaker does not answer; empty if it does
+	mu  sync.Mutex // guards the fields below
+	out *wanted.Out
+	// lostReason describes why the last poll of the speaker failed. It is empty if that poll
+	// succeeded.
+	lost           string
 	instance       string
 	ownQuarantined []wanted.Withheld
 }
@@ -51,12 +62,14 @@ const (
 	complainEvery = 10 * time.Second
 )
 
-// NewProxy makes a Proxy of the speaker at the socket, which need not be there yet. current reports whether a revision is known to be
-// the cluster's newest. Only such a set is sent again: a speaker that restarts may have withdrawn more than its controller knows.
-// Nil takes every revision for current.
+// NewProxy returns a Proxy for the speaker at the socket path, which need not exist yet. current
+// reports whether a revision is known to be the cluster's latest. Only such a set is sent again,
+// because a restarted speaker may have withdrawn more routes than its controller knows about. If
+// current is nil, every revision counts as the latest.
 func NewProxy(path string, log *slog.Logger, current func(revision uint64) bool) (*Proxy, error) {
 	conn, err := grpc.NewClient("passthrough:///speaker",
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // between two processes of one machine
+		// The socket is local to this machine.
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dialSocket(ctx, path) }),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -73,11 +86,12 @@ func NewProxy(path string, log *slog.Logger, current func(revision uint64) bool)
 	return &Proxy{current: current, path: path, log: log, conn: conn, feed: speakerv1.NewFeedServiceClient(conn), lost: "it has not been asked yet"}, nil
 }
 
-// Close gives the connection back.
+// Close closes the connection to the speaker.
 func (p *Proxy) Close() error { return p.conn.Close() }
 
-// Set makes w all that is announced. When it fails Run tells the speaker as soon as it can. The speaker's refusals come
-// back as errors with its words. The caller does not change w afterwards.
+// Set makes w the speaker's desired state, sending only the changes if possible. If the speaker
+// rejects w, the error includes the speaker's message. After a failure, Run sends the set again as
+// soon as it can. The caller must not modify w afterwards.
 func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	if w.Revision == 0 {
 		return errors.New("cannot set: the set has no revision")
@@ -89,7 +103,8 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	var change *speakerv1.ChangeRequest
 	repeated := p.last != nil && p.last.set.Revision == w.Revision
 	if p.last == nil {
-		// Sessions open with the first set. A speaker that does not say in time what it understands is told the rest by Run.
+		// Sessions open with the first set, so query the supported fields first. If the speaker
+		// does not respond in time, it gets the baseline fields now, and Run sends the rest later.
 		st, _ := p.standing(ctx, grpc.WaitForReady(true))
 		p.last = hashedSetWithout(&w, unknownTo(st.GetUnderstands()))
 	} else {
@@ -102,7 +117,8 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	if change != nil {
 		r, err := p.change(ctx, change)
 		switch {
-		case err != nil || r.GetOtherBase(): // another process by now, perhaps
+		case err != nil || r.GetOtherBase():
+			// The speaker may have restarted, so fall back to sending the whole set.
 		case r.GetRefused() != "":
 			p.told = nil
 			return fmt.Errorf("cannot set revision %d: %s", w.Revision, r.GetRefused())
@@ -112,28 +128,32 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 		}
 	}
 	if repeated && !p.current(w.Revision) {
-		return nil // Run sends it if it turns out to be current
+		return nil // Run sends the set if its revision turns out to be the latest.
 	}
 	return p.replace(ctx)
 }
 
-// Ping returns once the speaker has answered. A set that is made afterwards does not go stale in the socket of a paused speaker.
+// Ping waits until the speaker responds. Calling it before building a set prevents that set from
+// going stale in the socket of a paused speaker.
 func (p *Proxy) Ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
 	p.setting.Lock()
 	defer p.setting.Unlock()
-	_, err := p.change(ctx, &speakerv1.ChangeRequest{}) // it fits no set, so speakers of every version ignore it
+	// An empty change matches no base digest, so speakers of every version ignore it.
+	_, err := p.change(ctx, &speakerv1.ChangeRequest{})
 	return err
 }
 
-// changes is the stream on which changes go to the speaker.
+// changeStream is the gRPC stream that carries incremental changes to the speaker, with the
+// function that cancels it.
 type changes struct {
 	grpc.BidiStreamingClient[speakerv1.ChangeRequest, speakerv1.ChangeResponse]
 	end context.CancelFunc
 }
 
-// change sends one change and waits for its answer. It runs under setting.
+// sendChange sends one incremental change and waits for the response. It opens the stream if
+// necessary, and discards it after an error. The caller must hold sendMu.
 func (p *Proxy) change(ctx context.Context, req *speakerv1.ChangeRequest) (*speakerv1.ChangeResponse, error) {
 	if p.changes == nil {
 		own, end := context.WithCancel(context.Background())
@@ -157,7 +177,8 @@ func (p *Proxy) change(ctx context.Context, req *speakerv1.ChangeRequest) (*spea
 	return r, err
 }
 
-// replace tells the speaker all of last. It runs under setting.
+// sendFullSet sends the whole desired set to the speaker, and updates sentDigest. The caller must
+// hold sendMu.
 func (p *Proxy) replace(ctx context.Context) error {
 	p.told = nil
 	err := p.stream(ctx)
@@ -175,15 +196,15 @@ func (p *Proxy) stream(ctx context.Context) error {
 	}
 	for _, part := range p.last.parts() {
 		if err := s.Send(part); err != nil {
-			break // CloseAndRecv says why
+			break // CloseAndRecv returns the actual error.
 		}
 	}
 	_, err = s.CloseAndRecv()
 	return err
 }
 
-// Run looks after the speaker until ctx ends: one that was started anew, or that was told something else, is told what
-// shall be announced.
+// Run polls the speaker until ctx is done. If the speaker does not have the desired set, for
+// example because it has restarted, Run sends the set again.
 func (p *Proxy) Run(ctx context.Context) error {
 	t := time.NewTicker(standingEvery)
 	defer t.Stop()
@@ -204,7 +225,9 @@ func (p *Proxy) Run(ctx context.Context) error {
 	}
 }
 
-// complaint says when a failure that goes on is to be logged: not in the moment that a process takes to start, and then now and again.
+// failureLogThrottle limits the logging of a persistent failure. It suppresses the first
+// logFailureAfter, which a process may need to start, and then allows one message per
+// logFailureEvery.
 type complaint struct{ since, last time.Time }
 
 func (c *complaint) due(err error, now time.Time) bool {
@@ -222,7 +245,9 @@ func (c *complaint) due(err error, now time.Time) bool {
 	return true
 }
 
-// look asks the speaker how it stands, and tells it what it does not know.
+// syncSpeaker polls the speaker, and sends the whole desired set if the speaker's digest differs.
+// It sends nothing if the speaker has a newer revision, or if the desired revision is not known to
+// be the cluster's latest.
 func (p *Proxy) look(ctx context.Context) error {
 	st, err := p.standing(ctx)
 	if err != nil {
@@ -233,14 +258,15 @@ func (p *Proxy) look(ctx context.Context) error {
 	if p.last == nil {
 		return nil
 	}
-	if unknown := unknownTo(st.GetUnderstands()); !maps.Equal(unknown, p.last.unknown) { // it is of another version than the last one
+	if unknown := unknownTo(st.GetUnderstands()); !maps.Equal(unknown, p.last.unknown) {
+		// The speaker now runs a version that supports different fields.
 		p.last = hashedSetWithout(&p.last.set, unknown)
 		p.shown.Store(p.last)
 	}
 	if bytes.Equal(st.GetDigest(), p.last.digest) {
 		return nil
 	}
-	// It may have been told something since it was asked.
+	// Poll again, because Set may have updated the speaker before sendMu was acquired.
 	if st, err = p.standing(ctx); err != nil || bytes.Equal(st.GetDigest(), p.last.digest) {
 		return err
 	}
@@ -253,7 +279,8 @@ func (p *Proxy) look(ctx context.Context) error {
 	return p.replace(ctx)
 }
 
-// standing asks, and remembers the answer.
+// pollSpeaker calls the Standing RPC and returns its response. It caches the results for Out, Lost
+// and OwnQuarantined.
 func (p *Proxy) standing(ctx context.Context, opts ...grpc.CallOption) (*speakerv1.StandingResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -278,11 +305,13 @@ func (p *Proxy) standing(ctx context.Context, opts ...grpc.CallOption) (*speaker
 	return st, nil
 }
 
-// Report is what the speaker says of itself, with the routes of part; of one that does not answer only why.
+// Report returns the speaker's status, with the routes that part selects. If the speaker does not
+// respond, only the Lost field is set.
 func (p *Proxy) Report(part wanted.Part) wanted.Status {
 	timeout := askTimeout
 	if p.Lost() != "" {
-		timeout = standingEvery // so that other nodes get this node's answer in time
+		// Fail fast, so that other nodes still get this node's response in time.
+		timeout = standingEvery
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -299,7 +328,8 @@ func (p *Proxy) Report(part wanted.Part) wanted.Status {
 	return st
 }
 
-// Out is the request to stay out that was in force when the speaker was asked last, a moment ago.
+// Out returns the speaker's drain request as of the last successful poll, or false if there was
+// none.
 func (p *Proxy) Out() (wanted.Out, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -309,21 +339,23 @@ func (p *Proxy) Out() (wanted.Out, bool) {
 	return *p.out, true
 }
 
-// OwnQuarantined are the rules that the speaker had quarantined by itself when it was asked last.
+// OwnQuarantined returns the rules that the speaker had quarantined itself, as of the last
+// successful poll.
 func (p *Proxy) OwnQuarantined() []wanted.Withheld {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.ownQuarantined
 }
 
-// Lost says why the speaker does not answer; empty if it did a moment ago.
+// Lost returns the reason why the speaker did not respond to the last poll, or "" if it did
+// respond.
 func (p *Proxy) Lost() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.lost
 }
 
-// Metrics are the speaker's, each family marshalled.
+// Metrics fetches the speaker's metrics, with each metric family marshalled separately.
 func (p *Proxy) Metrics(ctx context.Context) ([][]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -331,7 +363,8 @@ func (p *Proxy) Metrics(ctx context.Context) ([][]byte, error) {
 	return r.GetFamilies(), err
 }
 
-// Shutdown ends the speaker's process in order, and returns when it has been told; it waits for one that is just starting.
+// Shutdown requests an orderly shutdown of the speaker's process, and returns once the speaker has
+// received the request. If the speaker is still starting, Shutdown waits for it.
 func (p *Proxy) Shutdown(ctx context.Context) error {
 	_, err := p.feed.Shutdown(ctx, &speakerv1.ShutdownRequest{}, grpc.WaitForReady(true))
 	return err

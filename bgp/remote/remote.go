@@ -1,10 +1,17 @@
-// Package remote speaks with the BGP speaker of a node over a unix socket in the node's data directory: the operator's
-// orders to withdraw everything, to resume, and to tell how things stand. Nothing on the way needs a leader, another node
-// or a network, so that it works when nothing else does. Server belongs to the process that has the speaker, Client to
-// the command line. The package decides nothing and speaks to no router; package bgp does.
+// Package remote provides access to a node's BGP speaker over a Unix socket in the node's data
+// directory. It makes no decisions and does not talk to routers; package bgp does that.
 //
-// Who may call is decided by the kernel: the socket has mode 0600, and the peer's credentials (SO_PEERCRED) must be those
-// of root or of the user that the node runs as.
+// Operators use Client, through the tidegate speaker commands, to drain the speaker, resume it and
+// read its status. Server handles these calls in the process that runs the speaker. They need no
+// leader, no other node and no network, so they work even when the rest of the cluster does not.
+//
+// If the speaker runs in its own process, the controller sends its sets through a Proxy to the
+// speaker's Feed. Two wrappers of the Announcer interface keep the routes correct while the
+// controller is unavailable: Store saves them for a restart, and Narrowed removes those that the
+// cluster has withdrawn. Package internal/node connects these parts.
+//
+// The kernel provides the access control: the socket has mode 0600, and the peer's credentials
+// (SO_PEERCRED) must be those of root or of the user that the node runs as.
 package remote
 
 import (
@@ -26,16 +33,19 @@ import (
 const (
 	// SocketName is the name of the socket in the data directory.
 	SocketName = "speaker.sock"
-	// MaxPath is how long the path of a unix socket may be, in bytes, on every system that tidegate runs on.
+	// MaxPath is the maximum length in bytes of a Unix socket path that works on every system that
+	// tidegate supports.
 	MaxPath = 103
-	// MaxReason is how long a reason may be, in characters.
+	// MaxReason is the maximum length in characters of the reason in a drain request.
 	MaxReason = 1000
 
 	dialTimeout = 2 * time.Second
-	maxMessage  = 64 << 20 // octets: the text of more rules than any router takes
+	// maxMessage is the gRPC message size limit in bytes. It is enough for the text of more rules
+	// than any router accepts.
+	maxMessage = 64 << 20
 )
 
-// Errors of Listen, Dial and Claim, for errors.Is. Their sentences say what to do.
+// These errors are wrapped by the errors of Listen, Dial and Claim. Test for them with errors.Is.
 var (
 	ErrNoSocket   = errors.New("there is no such socket")
 	ErrNobody     = errors.New("no process listens at the socket")
@@ -45,7 +55,7 @@ var (
 	ErrClaimed    = errors.New("it would be the second one on this machine")
 )
 
-// CheckPath returns an error if no socket can be made at path whatever is there, because the path is too long.
+// CheckPath returns an error if path is too long for a Unix socket.
 func CheckPath(path string) error {
 	if len(path) > MaxPath {
 		return fmt.Errorf("the path %q has %d bytes, and that of a socket may have %d", path, len(path), MaxPath)
@@ -53,8 +63,8 @@ func CheckPath(path string) error {
 	return nil
 }
 
-// Listen opens the socket at path for this user alone. A socket that was left behind is replaced; one that somebody
-// listens at is ErrInUse, and a file of another kind is left alone.
+// Listen creates a Unix socket at path with mode 0600. It replaces a stale socket. It returns
+// ErrInUse if another process listens at path, and ErrNoSpeaker if path is a file of another type.
 func Listen(path string) (*net.UnixListener, error) {
 	if err := CheckPath(path); err != nil {
 		return nil, fmt.Errorf("cannot open the speaker's socket: %w", err)
@@ -66,14 +76,15 @@ func Listen(path string) (*net.UnixListener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the speaker's socket %q: %w", path, err)
 	}
-	// Whoever slips in before the mode is set is turned away by their credentials.
+	// A client that connects before the mode is set is still subject to the credentials check.
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot open the speaker's socket %q: %w", path, err), l.Close())
 	}
 	return l, nil
 }
 
-// clearPath removes what a process that has ended left at path.
+// removeStaleSocket removes a socket that an exited process left at path. It returns an error if
+// the socket is in use or path is not a socket.
 func clearPath(path string) error {
 	info, err := os.Lstat(path)
 	switch {
@@ -94,14 +105,15 @@ func clearPath(path string) error {
 	return os.Remove(path)
 }
 
-// Client calls the speaker behind a socket. Close gives it back.
+// Client is a gRPC client for the speaker's socket. Call Close to release its connection.
 type Client struct {
 	speakerv1.SpeakerServiceClient
 	conn *grpc.ClientConn
 }
 
-// Dial finds out whether somebody listens at path, and returns a client of it. Errors say what is wrong with the socket,
-// and wrap ErrNoSocket, ErrNobody, ErrNotAllowed or ErrNoSpeaker when that is it.
+// Dial verifies that a process listens at path, and returns a Client for it. Its errors describe
+// the problem with the socket, and wrap ErrNoSocket, ErrNobody, ErrNotAllowed or ErrNoSpeaker where
+// one of them applies.
 func Dial(ctx context.Context, path string) (*Client, error) {
 	probe, err := dialSocket(ctx, path)
 	if err != nil {
@@ -111,7 +123,8 @@ func Dial(ctx context.Context, path string) (*Client, error) {
 		return nil, fmt.Errorf("cannot close %q: %w", path, err)
 	}
 	conn, err := grpc.NewClient("passthrough:///speaker",
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // between two processes of one machine
+		// The socket is local to this machine.
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dialSocket(ctx, path) }),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 	)
@@ -121,7 +134,7 @@ func Dial(ctx context.Context, path string) (*Client, error) {
 	return &Client{SpeakerServiceClient: speakerv1.NewSpeakerServiceClient(conn), conn: conn}, nil
 }
 
-// Close ends the connection.
+// Close closes the connection to the speaker.
 func (c *Client) Close() error { return c.conn.Close() }
 
 func dialSocket(ctx context.Context, path string) (net.Conn, error) {

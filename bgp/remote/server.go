@@ -25,48 +25,55 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// Speaker is what a Server controls. It is package bgp's.
+// Speaker is the BGP speaker that a Server controls. bgp.Speaker implements it.
 type Speaker interface {
-	// StayOut withdraws everything and keeps the speaker out; it waits for no router.
+	// StayOut drains the speaker: it withdraws all routes and announces none until Resume is
+	// called. It does not wait for any router.
 	StayOut(o wanted.Out) (inForce wanted.Out, already bool)
-	// Resume ends that.
+	// Resume ends the drain, and returns the request that it ended.
 	Resume() (ended wanted.Out, was bool, err error)
-	// Announced returns each route that some router may act on, once.
+	// Announced returns the keys of the routes that at least one router may currently enforce,
+	// without duplicates.
 	Announced() []flowspec.Key
-	// Report says what is announced, to whom, with the routes of p.
+	// Report returns the status of the sessions, and of the routes that p selects.
 	Report(p wanted.Part) wanted.Status
 }
 
-// Other is a node of the cluster besides this one.
+// Other holds the name and the API address of another node of the cluster.
 type Other struct{ Node, API string }
 
-// Config is what a Server is told once.
+// Config holds the fixed settings of a Server.
 type Config struct {
-	Node   string
-	Others func() []Other // those that go on announcing when this node stays out; nil: none
-	// Unquarantine lets a router be dialled again whose messages have crashed the speaker, and says in words what was known
-	// of it, and whether anything was. The router is given by its name or address. Nil where no router is quarantined.
+	Node string
+	// Others, if not nil, returns the other nodes, which continue to announce routes while this
+	// node is drained.
+	Others func() []Other
+	// Unquarantine lifts the quarantine of a router, such as one whose messages have crashed the
+	// speaker. The router is identified by its name or address. It returns a description of what
+	// was recorded about the router, and whether there was such a record. It may be nil.
 	Unquarantine func(router string) (known string, was bool, err error)
 }
 
-// Server answers calls to the speaker's socket.
+// Server serves the gRPC API on the speaker's socket.
 type Server struct {
 	speakerv1.UnimplementedSpeakerServiceServer
 	cfg     Config
 	speaker Speaker
-	feed    *Feed // nil: the controller is in this process
-	log     *slog.Logger
+	// feed is nil if the controller runs in the same process.
+	feed *Feed
+	log  *slog.Logger
 }
 
-// New makes an inert Server; Serve makes it work. The feed is nil where the controller is in the same process.
+// New returns a Server, which does nothing until Serve is called. feed must be nil if the
+// controller runs in the same process.
 func New(cfg Config, speaker Speaker, feed *Feed, log *slog.Logger) *Server {
 	return &Server{cfg: cfg, speaker: speaker, feed: feed, log: log}
 }
 
-// maxWait bounds how long a caller may wait for withdrawals.
+// maxWait is the longest time that a WithdrawAll request may wait for the withdrawals to complete.
 const maxWait = 10 * time.Minute
 
-// Serve answers calls on l until ctx ends, and closes l.
+// Serve handles calls on l until ctx is done, and then closes l.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	g := grpc.NewServer(grpc.Creds(peerCredentials{}), grpc.UnaryInterceptor(s.intercept), grpc.StreamInterceptor(s.interceptStream),
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage))
@@ -81,14 +88,17 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		return fmt.Errorf("cannot serve the speaker's socket: %w", err)
 	case <-ctx.Done():
 	}
-	g.Stop() // who waits for withdrawals learns that the node ends
+	// Stop cancels running calls, so a caller that waits for withdrawals learns that the node is
+	// shutting down.
+	g.Stop()
 	if err := <-failed; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return fmt.Errorf("cannot serve the speaker's socket: %w", err)
 	}
 	return nil
 }
 
-// intercept lets in who may call, and turns a panic into an error.
+// intercept is the unary gRPC interceptor. It rejects unauthorised callers, and converts a panic
+// into an Internal error.
 func (s *Server) intercept(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -103,7 +113,7 @@ func (s *Server) intercept(ctx context.Context, req any, info *grpc.UnaryServerI
 	return next(ctx, req)
 }
 
-// interceptStream is intercept for streams.
+// interceptStream applies the checks of intercept to streaming calls.
 func (s *Server) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
 	_, err = s.intercept(ss.Context(), nil, &grpc.UnaryServerInfo{FullMethod: info.FullMethod}, func(context.Context, any) (any, error) {
 		return nil, next(srv, ss)
@@ -111,7 +121,8 @@ func (s *Server) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 	return err
 }
 
-// WithdrawAll is part of speakerv1.SpeakerServiceServer.
+// WithdrawAll implements speakerv1.SpeakerServiceServer. It drains the speaker, and waits up to the
+// requested time for all routes to be withdrawn.
 func (s *Server) WithdrawAll(ctx context.Context, req *speakerv1.WithdrawAllRequest) (*speakerv1.WithdrawAllResponse, error) {
 	by, err := who(ctx, req.GetOnBehalfOf())
 	if err != nil {
@@ -136,10 +147,11 @@ func (s *Server) WithdrawAll(ctx context.Context, req *speakerv1.WithdrawAllRequ
 	}, nil
 }
 
-// lookEvery is how often a speaker is asked whether all is withdrawn.
+// withdrawalPollInterval is how often WithdrawAll checks whether all routes are withdrawn.
 const lookEvery = 25 * time.Millisecond
 
-// quiet waits until nothing is announced, at most for wait, and returns the last Status.
+// waitUntilWithdrawn waits until no route is announced, wait has elapsed or ctx is done. It returns
+// the last Status that it read.
 func (s *Server) quiet(ctx context.Context, wait time.Duration) wanted.Status {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -158,12 +170,13 @@ func (s *Server) quiet(ctx context.Context, wait time.Duration) wanted.Status {
 	}
 }
 
-// quiet reports whether nothing is announced on any session.
+// isAllWithdrawn reports whether no route is announced on any session.
 func quiet(st *wanted.Status) bool {
 	return !slices.ContainsFunc(st.Sessions, func(s wanted.SessionStatus) bool { return s.Heard > 0 })
 }
 
-// Resume is part of speakerv1.SpeakerServiceServer.
+// Resume implements speakerv1.SpeakerServiceServer. It ends the drain, so that the speaker
+// announces routes again.
 func (s *Server) Resume(ctx context.Context, req *speakerv1.ResumeRequest) (*speakerv1.ResumeResponse, error) {
 	by, err := who(ctx, req.GetOnBehalfOf())
 	if err != nil {
@@ -182,7 +195,8 @@ func (s *Server) Resume(ctx context.Context, req *speakerv1.ResumeRequest) (*spe
 	return out, nil
 }
 
-// Unquarantine is part of speakerv1.SpeakerServiceServer.
+// Unquarantine implements speakerv1.SpeakerServiceServer. It passes the router in the request to
+// Config.Unquarantine.
 func (s *Server) Unquarantine(ctx context.Context, req *speakerv1.UnquarantineRequest) (*speakerv1.UnquarantineResponse, error) {
 	by, err := who(ctx, req.GetOnBehalfOf())
 	if err != nil {
@@ -210,13 +224,16 @@ func (s *Server) Unquarantine(ctx context.Context, req *speakerv1.UnquarantineRe
 	return out, nil
 }
 
-// Status is part of speakerv1.SpeakerServiceServer.
+// Status implements speakerv1.SpeakerServiceServer. It returns the state of the speaker and its
+// sessions, without individual routes.
 func (s *Server) Status(context.Context, *speakerv1.StatusRequest) (*speakerv1.StatusResponse, error) {
 	st := s.speaker.Report(wanted.Part{})
 	return &speakerv1.StatusResponse{Speaker: s.speakerProto(&st)}, nil
 }
 
-// who is the caller in words. What sudo says is only a claim, of somebody who could do anything here anyway.
+// describeCaller returns the caller's user name, followed by onBehalfOf, the user who ran sudo, if
+// that is set. onBehalfOf is not verified, which is acceptable because the caller already has full
+// control of the speaker.
 func who(ctx context.Context, onBehalfOf string) (string, error) {
 	c, err := callerOf(ctx)
 	if err != nil {
@@ -229,7 +246,9 @@ func who(ctx context.Context, onBehalfOf string) (string, error) {
 	return fmt.Sprintf("%s (%s by sudo)", userName(c.uid), name), nil
 }
 
-// words is text without space around it, if it is of the length and can be printed.
+// validateText returns text without surrounding white space. It returns an InvalidArgument error
+// for the named field if the text has more than limit characters, is not valid UTF-8 or contains
+// control characters.
 func words(field, text string, limit int) (string, error) {
 	text = strings.TrimSpace(text)
 	if n := utf8.RuneCountInString(text); n > limit {
@@ -241,7 +260,7 @@ func words(field, text string, limit int) (string, error) {
 	return text, nil
 }
 
-// speakerProto is a Status for people.
+// speakerProto converts st into the summary that is shown to operators.
 func (s *Server) speakerProto(st *wanted.Status) *speakerv1.Speaker {
 	out := &speakerv1.Speaker{Node: s.cfg.Node, Out: outProto(st.Out), Revision: st.Revision, Pid: uint32(os.Getpid()), OwnProcess: s.feed != nil}
 	if st.Revision != 0 {
@@ -293,7 +312,7 @@ func sessionProto(in *wanted.SessionStatus) *speakerv1.Session {
 	return out
 }
 
-// routeTexts is what routes match, in order.
+// routeTexts returns the sorted text forms of the matches of the given routes.
 func routeTexts(keys []flowspec.Key) []string {
 	out := make([]string, len(keys))
 	for i, k := range keys {
@@ -303,7 +322,8 @@ func routeTexts(keys []flowspec.Key) []string {
 	return out
 }
 
-// routeText is what a route matches. Its actions are not in its key, and do not matter any more.
+// routeText returns the match of the route with key k in text form. It omits the actions, which are
+// not part of the key and are irrelevant for a withdrawn route.
 func routeText(k flowspec.Key) string {
 	switch p, of := wanted.UnicastPrefix(k); of {
 	case wanted.RTBH:

@@ -24,50 +24,58 @@ import (
 )
 
 const (
-	// ControllerWait is how long a restarted speaker waits for its controller before it relies on the saved set.
+	// ControllerWait is how long a restarted speaker waits for a set from its controller before it
+	// treats the saved set as complete.
 	ControllerWait = 1500 * time.Millisecond
-	// appendWait is how long a withdrawal waits for a disk that hangs.
+	// appendWait is the longest time that a withdrawal is delayed while it is appended to the file,
+	// in case the disk hangs.
 	appendWait = 250 * time.Millisecond
 
-	// The pause between two rewrites is rewriteShare times the duration of the last one plus rewritePerRoute for each route, and at most
-	// rewriteWithin. A power failure loses the changes of that time.
+	// The pause between two rewrites of the file is rewritePauseFactor times the duration of the
+	// last rewrite, plus rewritePausePerRoute for each route, and at most maxRewritePause. A power
+	// failure loses the changes made during the pause.
 	rewriteShare    = 9
 	rewritePerRoute = 20 * time.Microsecond
 	rewriteWithin   = time.Second
 )
 
-// StoreDeps is what a Store works with. All fields are mandatory.
+// StoreDeps holds the dependencies of a Store. All fields are required.
 type StoreDeps struct {
 	Path    string
 	Log     *slog.Logger
-	Elapsed func() wanted.Instant // the boot clock
+	Elapsed func() wanted.Instant // monotonic boot-time clock
 	Now     func() time.Time
 	BootID  string
 }
 
-// Store is an Announcer that saves what it advertises, for the process that follows a crash. A withdrawal is appended to the file before it
-// takes effect, and the file is deleted if that fails, so a restart never brings back a withdrawn route. Run compacts and syncs the file.
+// Store is an Announcer that saves the advertised set to a file, so that the next process can
+// restore it after a crash. A withdrawal is appended to the file before it takes effect, and the
+// file is deleted if the append fails, so that a restart does not bring back a withdrawn route. Run
+// compacts and syncs the file.
 type Store struct {
 	Announcer
-	deps    StoreDeps
-	latest  atomic.Pointer[wanted.Set] // nil before the first
-	dirty   chan struct{}              // a rewrite is due
-	queued  chan struct{}              // full while a goroutine waits to append
+	deps   StoreDeps
+	latest atomic.Pointer[wanted.Set] // nil before the first call of Set
+	dirty  chan struct{}              // signals Run to rewrite the file
+	// appendSlot is full while a goroutine is waiting to append to the file.
+	queued  chan struct{}
 	appends sync.WaitGroup
-	saved   savedSet // of Run's goroutine
+	saved   savedSet // used only by the goroutine of Run
 
-	mu     sync.Mutex // guards what follows; not held during a sync
-	file   *os.File   // nil: there is none to append to
+	// mu guards the fields below. It is not held during an fsync.
+	mu     sync.Mutex
+	file   *os.File // nil if there is no file to append to
 	inFile *hashedSet
 }
 
-// NewStore returns an inert Store in front of next.
+// NewStore returns a Store that wraps next. It does not touch the file until one of its methods is
+// called.
 func NewStore(next Announcer, deps StoreDeps) *Store {
 	return &Store{Announcer: next, deps: deps, dirty: make(chan struct{}, 1), queued: make(chan struct{}, 1)}
 }
 
-// Load returns the set that an earlier process saved, before any other call. A file that is damaged or read-only may lack withdrawals, and is
-// an error.
+// Load returns the set that an earlier process saved. It must be called before any other method. It
+// returns an error for a damaged or read-only file, because such a file may lack withdrawals.
 func (st *Store) Load() (wanted.Set, error) {
 	f, err := os.OpenFile(st.deps.Path, os.O_RDWR|os.O_APPEND, 0)
 	if err != nil {
@@ -81,14 +89,15 @@ func (st *Store) Load() (wanted.Set, error) {
 	if sameBoot {
 		st.file, st.inFile = f, h
 	} else {
-		_ = f.Close() // nothing was written
+		_ = f.Close() // Nothing was written, so the error does not matter.
 	}
 	set := h.set
 	set.IncompleteUntil = st.deps.Elapsed() + wanted.Instant(ControllerWait)
 	return set, nil
 }
 
-// Set saves and advertises w. It is not called concurrently.
+// Set saves w and passes it to the wrapped Announcer. Unless w only adds routes, it first waits up
+// to appendWait for the file to be updated. Set must not be called concurrently.
 func (st *Store) Set(ctx context.Context, w wanted.Set) error {
 	last := st.latest.Load()
 	if last != nil && w.Revision < last.Revision {
@@ -102,7 +111,8 @@ func (st *Store) Set(ctx context.Context, w wanted.Set) error {
 	return err
 }
 
-// onlyAdds reports whether next is known to keep all routes of last as they are.
+// onlyAddsRoutes reports whether next differs from last only by additional routes, apart from its
+// revision and lease. It returns false if more than maxChanges routes differ.
 func onlyAdds(last, next *wanted.Set) bool {
 	hunks, few := wanted.Diff(last.Routes, next.Routes, maxChanges)
 	if !few || !sameFrame(last, next) || !slices.Equal(last.Withheld, next.Withheld) {
@@ -111,7 +121,8 @@ func onlyAdds(last, next *wanted.Set) bool {
 	return !slices.ContainsFunc(hunks, func(h wanted.Hunk) bool { return h.Before.To > h.Before.From })
 }
 
-// record has the file follow w, and may wait for that up to appendWait.
+// scheduleSave makes w the latest set, starts appending it to the file in the background, and
+// signals Run to rewrite the file. If wait is true, it waits up to appendWait for the append.
 func (st *Store) record(w *wanted.Set, wait bool) {
 	st.latest.Store(w)
 	select {
@@ -121,7 +132,7 @@ func (st *Store) record(w *wanted.Set, wait bool) {
 	limit := time.After(appendWait)
 	select {
 	case st.queued <- struct{}{}:
-	default: // the goroutine that waits will append w too
+	default: // A goroutine is already waiting to append, and will pick up w.
 		if !wait {
 			return
 		}
@@ -147,7 +158,8 @@ func (st *Store) record(w *wanted.Set, wait bool) {
 	}
 }
 
-// update brings the file up to date, or deletes it. It runs under mu.
+// updateFile appends the latest changes to the open file. If that fails or no file is open, it
+// deletes the file on disk, which would be outdated. The caller must hold mu.
 func (st *Store) update() {
 	if st.file != nil {
 		var err error
@@ -155,7 +167,7 @@ func (st *Store) update() {
 			return
 		}
 		st.deps.Log.Error("cannot save the advertised routes: after a crash the speaker waits for its controller; check the disk of data_dir", "err", err)
-		_ = st.file.Truncate(0) // in case it cannot be deleted
+		_ = st.file.Truncate(0) // Empty the file in case it cannot be deleted.
 		st.replaceFile(nil, nil)
 	}
 	if err := os.Remove(st.deps.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -165,12 +177,13 @@ func (st *Store) update() {
 
 func (st *Store) replaceFile(f *os.File, content *hashedSet) {
 	if st.file != nil {
-		_ = st.file.Close() // its writes were checked
+		_ = st.file.Close() // The errors of all writes were already checked.
 	}
 	st.file, st.inFile = f, content
 }
 
-// appendLatest appends to f how the latest set differs from its content, and returns the new content.
+// appendLatest appends the difference between content, the set that f holds, and the latest set to
+// f. It returns the set that f then holds.
 func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error) {
 	w := st.latest.Load()
 	if w == nil {
@@ -187,7 +200,8 @@ func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error
 	return next, err
 }
 
-// Run rewrites the file after changes, and once more when ctx ends. Set is not called after that.
+// Run compacts and syncs the file after changes, and once more when ctx is done. Set must not be
+// called after ctx is done.
 func (st *Store) Run(ctx context.Context) error {
 	for last, failing := false, false; !last; {
 		select {
@@ -213,7 +227,7 @@ func (st *Store) Run(ctx context.Context) error {
 	return nil
 }
 
-// rewrite replaces the file by a compact, synced one.
+// rewrite atomically replaces the file with a compact, synced one that holds the same set.
 func (st *Store) rewrite() error {
 	st.mu.Lock()
 	h, w := st.inFile, st.latest.Load()
@@ -246,7 +260,8 @@ func (st *Store) rewrite() error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// install makes f the file, with the changes that came while it was written.
+// installFile appends to the rewritten file f the changes that arrived while it was written, and
+// renames it to the Store's path.
 func (st *Store) install(f *os.File, content *hashedSet) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()

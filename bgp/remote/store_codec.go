@@ -11,8 +11,12 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// decodeKept is the inverse of encodeKept. Within one boot the boot clock tells what time it is. Over boots only the wall clock does,
-// which may be wrong: time never counts as less than none, so a lifetime never becomes longer than it was.
+// decodeFile decodes the output of encodeFile and applies the changes that were appended to it.
+// sameBoot reports whether the file was written since the last boot, in which case its expiry times
+// are still valid.
+//
+// After a reboot, the expiry times are converted using the wall clock, which may be wrong. A
+// negative elapsed time is treated as zero, so that no remaining lifetime grows.
 func (st *Store) decodeKept(data []byte) (h *hashedSet, sameBoot bool, err error) {
 	var k speakerv1.Kept
 	if err := proto.Unmarshal(data, &k); err != nil {
@@ -46,17 +50,17 @@ func (st *Store) decodeKept(data []byte) (h *hashedSet, sameBoot bool, err error
 	return newHashedSet(&w), false, nil
 }
 
-// savedSet is the file that was saved last, and its parts. Protobuf messages that follow each other are read as one, so a part is encoded
-// only once.
+// fileEncodeCache holds the encoded parts of the last saved file. Concatenated protobuf messages
+// are decoded as one message, so an unchanged part has to be encoded only once.
 type savedSet struct {
 	file      []byte
 	frameHash [sha256.Size]byte
 	frame     []byte
 	routes    []*wanted.Route
-	parts     [][]byte // beside routes
+	parts     [][]byte // parallel to routes
 }
 
-// follow takes these routes in place of the last ones, and encodes those that are new.
+// updateRoutes replaces the cached routes with routes, and encodes those that are new.
 func (s *savedSet) follow(routes []*wanted.Route) error {
 	hunks, _ := wanted.Diff(s.routes, routes, math.MaxInt)
 	parts, at := make([][]byte, 0, len(routes)), 0
@@ -74,7 +78,7 @@ func (s *savedSet) follow(routes []*wanted.Route) error {
 	return nil
 }
 
-// encodeKept is the file with h. It is good until the next call.
+// encodeFile returns the file content for h. The result is valid until the next call.
 func (st *Store) encodeKept(h *hashedSet) (_ []byte, err error) {
 	s := &st.saved
 	if s.frame == nil || s.frameHash != h.frame {

@@ -10,20 +10,22 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Attributes makes the path attributes of routes, once for all routers. GoBGP does not change them.
+// Attributes builds the path attributes of routes once, for all routers. The attributes can be
+// shared because GoBGP does not modify them.
 type Attributes struct {
 	origin    gobgp.PathAttributeInterface
-	noExport  gobgp.PathAttributeInterface               // NO_EXPORT (RFC 1997)
-	blackhole gobgp.PathAttributeInterface               // BLACKHOLE and NO_EXPORT (RFC 7999 section 3.2)
-	own       *gobgp.LargeCommunity                      // tidegate's
-	large     gobgp.PathAttributeInterface               // own alone
-	extended  map[Actions][]gobgp.PathAttributeInterface // of rules with the same actions
+	noExport  gobgp.PathAttributeInterface // NO_EXPORT (RFC 1997)
+	blackhole gobgp.PathAttributeInterface // BLACKHOLE and NO_EXPORT (RFC 7999 section 3.2)
+	own       *gobgp.LargeCommunity        // tidegate's own large community
+	large     gobgp.PathAttributeInterface // attribute with only ownCommunity
+	// extendedCache lets rules with the same actions share their extended community attributes.
+	extended map[Actions][]gobgp.PathAttributeInterface
 }
 
-// mostExtended bounds the actions that are remembered.
+// maxCachedActions is the number of entries at which Attributes.extendedCache is cleared.
 const mostExtended = 1024
 
-// NewAttributes returns the attributes of a speaker in that AS.
+// NewAttributes returns an Attributes for a speaker in the autonomous system asn.
 func NewAttributes(asn flowspec.ASN) *Attributes {
 	own := largeCommunity(community.Tidegate(uint32(asn)))
 	return &Attributes{
@@ -36,7 +38,8 @@ func NewAttributes(asn flowspec.ASN) *Attributes {
 	}
 }
 
-// Actions are the octets of a rule's extended communities: attribute 16 (RFC 4360) and attribute 25 (RFC 5701).
+// Actions holds the encoded extended communities of a FlowSpec rule: the values of path attribute
+// 16 (RFC 4360) and path attribute 25 (RFC 5701).
 type Actions struct{ Extended, IPv6Extended string }
 
 // Path is an encoded route with the attributes that are the same for all routers. It is immutable.
@@ -49,7 +52,8 @@ type Path struct {
 	attrs   []gobgp.PathAttributeInterface
 }
 
-// Path returns the path of r. A FlowSpec nlri comes without its length field.
+// Path returns the Path for r, given its encoded NLRI, actions and upstream tags. For a FlowSpec
+// rule, nlri must not include the length field.
 func (c *Attributes) Path(r *wanted.Route, nlri []byte, actions Actions, tags []community.Community) *Path {
 	attrs := []gobgp.PathAttributeInterface{c.origin, gobgp.NewPathAttributeMultiExitDisc(r.MED)}
 	switch r.Kind {
@@ -59,7 +63,7 @@ func (c *Attributes) Path(r *wanted.Route, nlri []byte, actions Actions, tags []
 		attrs = append(attrs, c.tagged(tags)...)
 	default:
 		scope := c.noExport
-		if r.IsTest() { // NO_EXPORT alone would let the rule spread over iBGP
+		if r.IsTest() { // NO_EXPORT alone would let a test rule propagate over iBGP.
 			scope = gobgp.NewPathAttributeCommunities([]uint32{uint32(gobgp.COMMUNITY_NO_EXPORT), uint32(gobgp.COMMUNITY_NO_ADVERTISE)})
 		}
 		attrs = append(append(attrs, c.large, scope), c.communities(actions)...)
@@ -67,7 +71,8 @@ func (c *Attributes) Path(r *wanted.Route, nlri []byte, actions Actions, tags []
 	return &Path{r.Kind, r.Rule.Match.Family, r.MED, nlri, actions, attrs}
 }
 
-// tagged are the communities of an Upstream route. BLACKHOLE is not among them: routers act on it by themselves.
+// upstreamCommunityAttrs returns the community attributes of an Upstream route with the given tags.
+// They do not include BLACKHOLE, because routers would act on that community themselves.
 func (c *Attributes) tagged(tags []community.Community) []gobgp.PathAttributeInterface {
 	standard, large := []uint32{uint32(gobgp.COMMUNITY_NO_EXPORT)}, []*gobgp.LargeCommunity{c.own}
 	for _, t := range tags {
@@ -84,8 +89,9 @@ func largeCommunity(c community.Community) *gobgp.LargeCommunity {
 	return &gobgp.LargeCommunity{ASN: c.ASN, LocalData1: c.Local[0], LocalData2: c.Local[1]}
 }
 
-// communities are the path attributes of the extended communities in e: none, one or two. GoBGP's types for what it does
-// not know carry the codec's octets as they are; its own types know other forms than the codec's for some actions.
+// extendedCommunityAttrs returns the zero, one or two path attributes that carry the extended
+// communities in e. It uses GoBGP's types for unknown communities, which preserve the bytes from
+// package flowspec. GoBGP's specific types encode some actions differently.
 func (c *Attributes) communities(e Actions) []gobgp.PathAttributeInterface {
 	if a, ok := c.extended[e]; ok {
 		return a
@@ -111,5 +117,6 @@ func (c *Attributes) communities(e Actions) []gobgp.PathAttributeInterface {
 	return a
 }
 
-// MaxTags is how many large communities fit into an UPDATE beside a route, rounded down.
+// MaxTags is the number of large communities that fit into an UPDATE together with one route,
+// rounded down.
 const MaxTags = 300

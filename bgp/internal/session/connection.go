@@ -18,35 +18,41 @@ import (
 
 const (
 	dialTimeout = 2 * time.Second
-	// notificationTimeout is how long a NOTIFICATION waits for a router that does not read.
+	// notificationTimeout is how long the write of a NOTIFICATION may block if the router does not
+	// read.
 	notificationTimeout = time.Second
 )
 
-// connection is a TCP connection to a router. GoBGP runs the session on it, and Send writes the UPDATEs. It notes what GoBGP
-// does not tell of the messages that pass.
+// connection is a TCP connection to a router. GoBGP runs the session over it, and Session.Send
+// writes UPDATEs to it directly. It inspects the messages in both directions to record details that
+// GoBGP does not report.
 type connection struct {
 	*net.TCPConn
-	router  netip.AddrPort
-	refresh func(gobgp.Family) // called when the router asks for all routes again (RFC 2918); must not wait
-	done    chan struct{}      // closed by Close
+	router netip.AddrPort
+	// onRouteRefresh is called when the router sends a ROUTE-REFRESH (RFC 2918). It must not block.
+	refresh func(gobgp.Family)
+	done    chan struct{} // closed by Close
 	closing sync.Once
 
-	holdTime    atomic.Uint32                // that the router proposes, in seconds
-	heard, said atomic.Pointer[Notification] // the router's, and ours
-	reading     scanner                      // of the goroutine that reads
+	holdTime atomic.Uint32 // router's proposed hold time in seconds
+	// receivedNotification and sentNotification hold the NOTIFICATION from the router and the one
+	// from this node, or nil if there was none.
+	heard, said atomic.Pointer[Notification]
+	reading     scanner // used only by the reading goroutine
 
 	mu    sync.Mutex // held during a write; guards ended
-	ended bool       // nothing more may be written
+	ended bool       // true once no more writes are allowed
 }
 
-// errClosed is why nothing is written to a connection that is broken, or whose session has ended.
+// errClosed is returned for a write to a connection that is broken or whose session has ended.
 var errClosed = errors.New("the connection is closed")
 
-// dial connects to the router.
+// dial opens a TCP connection to cfg.Router with the configured source address, TTL settings and
+// MD5 password.
 func dial(ctx context.Context, own *Config) (*connection, error) {
 	r := &own.Router
 	d := net.Dialer{Timeout: dialTimeout, KeepAlive: -1}
-	d.SetMultipathTCP(false) // the kernel signs plain TCP only
+	d.SetMultipathTCP(false) // The kernel supports MD5 signatures only on plain TCP.
 	d.Control = func(_, _ string, c syscall.RawConn) error {
 		err := limitHops(c, r, own)
 		if err == nil && r.Password != "" {
@@ -66,46 +72,54 @@ func dial(ctx context.Context, own *Config) (*connection, error) {
 	return &connection{TCPConn: conn, router: to, done: make(chan struct{})}, nil
 }
 
-// Close is called by GoBGP when the session is over.
+// Close closes the connection and the done channel. GoBGP calls it when the session has ended.
 func (c *connection) Close() error {
 	c.closing.Do(func() { close(c.done) })
 	return c.TCPConn.Close()
 }
 
-// RemoteAddr is the router's address as it is configured: GoBGP finds its neighbour by it.
+// RemoteAddr returns the router's address exactly as configured, because GoBGP uses it to look up
+// the peer.
 func (c *connection) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.router) }
 
-// SetWriteDeadline does nothing: GoBGP's deadlines for its own messages must not break off an UPDATE.
+// SetWriteDeadline does nothing, because the deadlines that GoBGP sets for its own messages must
+// not interrupt the write of an UPDATE.
 func (c *connection) SetWriteDeadline(time.Time) error { return nil }
 
-// Read is called by GoBGP.
+// Read reads from the connection on behalf of GoBGP, and passes each complete message to
+// inspectMessage.
 func (c *connection) Read(b []byte) (int, error) {
 	n, err := c.TCPConn.Read(b)
 	c.reading.scan(b[:n], c.hear)
 	return n, err
 }
 
-// hear takes notice of a message of the router. GoBGP judges whether it is well-formed.
+// inspectMessage records the hold time of an OPEN and the content of a NOTIFICATION from the
+// router, and reports a ROUTE-REFRESH. It leaves the validation of the message to GoBGP.
 func (c *connection) hear(kind byte, body []byte) {
 	switch {
 	case kind == gobgp.BGP_MSG_OPEN && len(body) >= 5:
 		c.holdTime.Store(uint32(binary.BigEndian.Uint16(body[3:])))
 	case kind == gobgp.BGP_MSG_NOTIFICATION:
 		c.heard.Store(notificationOf(body))
-	case kind == gobgp.BGP_MSG_ROUTE_REFRESH && len(body) >= 4 && body[2] == 0: // other subtypes are no requests (RFC 7313 section 3.2)
+	case kind == gobgp.BGP_MSG_ROUTE_REFRESH && len(body) >= 4 && body[2] == 0:
+		// The other subtypes are not requests (RFC 7313 section 3.2).
 		c.refresh(gobgp.NewFamily(binary.BigEndian.Uint16(body), body[3]))
 	}
 }
 
-// Write is called by GoBGP, with one message. It reports no failure: GoBGP would close the connection before it has read why the router
-// ended the session, and its reading finds a broken connection as well.
+// Write sends one message on behalf of GoBGP, except that it drops UPDATEs. It never returns an
+// error, because GoBGP would then close the connection before reading the router's NOTIFICATION.
+// GoBGP still detects a broken connection when it reads.
 func (c *connection) Write(message []byte) (int, error) {
 	switch message[gobgp.BGP_HEADER_LENGTH-1] {
 	case gobgp.BGP_MSG_UPDATE:
-		// GoBGP has no routes, so this is an End-of-RIB. It would come before our routes, and the router would drop those that it has kept.
+		// GoBGP has no routes, so this UPDATE is an End-of-RIB. Drop it: it would precede our
+		// routes, and make the router delete the routes that it has retained.
 	case gobgp.BGP_MSG_NOTIFICATION:
 		c.said.CompareAndSwap(nil, notificationOf(message[gobgp.BGP_HEADER_LENGTH:]))
-		_ = c.TCPConn.SetWriteDeadline(time.Now().Add(notificationTimeout)) // fails only if it is closed
+		// This fails only if the connection is closed.
+		_ = c.TCPConn.SetWriteDeadline(time.Now().Add(notificationTimeout))
 		_ = c.send(message, true)
 	default:
 		_ = c.send(message, false)
@@ -113,7 +127,8 @@ func (c *connection) Write(message []byte) (int, error) {
 	return len(message), nil
 }
 
-// send writes whole messages. Nothing follows the last one, a NOTIFICATION of the router, or a write that was broken off.
+// send writes one or more complete messages. It returns errClosed if the write fails, and for every
+// call after a failed write, after a call with last set, or after a NOTIFICATION from the router.
 func (c *connection) send(messages []byte, last bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,17 +142,19 @@ func (c *connection) send(messages []byte, last bool) error {
 	return nil
 }
 
-// scanner finds the messages in what is read from a connection (RFC 4271 section 4.1). The zero value is at the start of one.
+// messageScanner splits the byte stream of a connection into BGP messages (RFC 4271 section 4.1).
+// The zero value is positioned at the start of a message.
 type scanner struct {
-	start []byte // of the message, up to scanned octets
-	read  int    // octets of the message so far
+	start []byte // head holds the start of the current message, up to maxScannedBytes.
+	read  int    // bytes of the current message seen
 }
 
-// scanned is how much of a message is kept: enough for a NOTIFICATION with the longest text (RFC 9003) within a hard reset.
+// maxScannedBytes is how much of each message the scanner keeps. It is enough for a NOTIFICATION
+// with the longest shutdown communication (RFC 9003) inside a Hard Reset.
 const scanned = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 256
 
-// scan takes the next octets, and calls found with the type and the start of the body of each message that ends in them. The body is
-// good until found returns.
+// scan consumes the next bytes of the stream. For each message that ends in b, it calls found with
+// the message type and the start of the body. The body is valid only until found returns.
 func (s *scanner) scan(b []byte, found func(kind byte, body []byte)) {
 	const header = gobgp.BGP_HEADER_LENGTH
 	for len(b) > 0 {
@@ -151,7 +168,8 @@ func (s *scanner) scan(b []byte, found func(kind byte, body []byte)) {
 	}
 }
 
-// length is that of the message, as far as it is known.
+// messageLength returns the length of the current message, or the header length while the header is
+// incomplete.
 func (s *scanner) length() int {
 	const header = gobgp.BGP_HEADER_LENGTH
 	if s.read < header {

@@ -9,14 +9,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Unacknowledged asks the kernel about the connection.
+// Unacknowledged returns the state of the connection's TCP send queue. known is false if the kernel
+// could not be queried.
 func (s *Session) Unacknowledged() (o SendQueue, known bool) {
 	raw, err := s.conn.SyscallConn()
 	if err != nil {
 		return o, false
 	}
 	err = raw.Control(func(fd uintptr) {
-		// In this order: what is acknowledged between the two questions is counted twice, and never left out.
+		// Read the queue length before the acknowledged bytes. Data that is acknowledged between
+		// the two calls is then counted twice instead of being missed.
 		waits, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
 		if err != nil || waits == 0 {
 			known = err == nil
@@ -29,7 +31,8 @@ func (s *Session) Unacknowledged() (o SendQueue, known bool) {
 	return o, known && err == nil
 }
 
-// limitHops sets the TTL with which a socket sends to r, and with TTL security the least that it takes (RFC 5082 section 3).
+// setTTLOptions sets the TTL of outgoing packets on the socket for r. With TTL security it also
+// sets the minimum TTL of incoming packets (RFC 5082 section 3).
 func limitHops(c syscall.RawConn, r *wanted.Router, own *Config) error {
 	level := unix.IPPROTO_IP
 	ttl := unix.IP_TTL

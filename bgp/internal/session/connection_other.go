@@ -9,10 +9,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Unacknowledged is known on Linux only.
+// Unacknowledged returns false, because the TCP send queue can be read only on Linux.
 func (*Session) Unacknowledged() (SendQueue, bool) { return SendQueue{}, false }
 
-// limitHops leaves the TTL to GoBGP, which sets it once the connection is made. That is too late for TTL security.
+// setTTLOptions leaves the TTL to GoBGP, which sets it after the connection is established. That is
+// too late for TTL security, so it returns an error if r requires that.
 func limitHops(_ syscall.RawConn, r *wanted.Router, _ *Config) error {
 	if r.TTLSecurity {
 		return errors.New("TTL security is used on Linux only")

@@ -12,46 +12,53 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Event is a change of a session's state: one of the types below.
+// Event is a Connected, Opened, Established, RouteRefresh or Ended value that a Session emits.
 type Event any
 
-// Connected says that the router has accepted the connection; its OPEN is due.
+// Connected is emitted when the router has accepted the TCP connection. Its OPEN is expected next.
 type Connected struct{}
 
-// Opened says that the OPENs are exchanged; the router's KEEPALIVE is due.
+// Opened is emitted when the OPEN messages have been exchanged. The router's KEEPALIVE is expected
+// next.
 type Opened struct{}
 
-// Established says that the session is up.
+// Established is emitted when the session is up. Its fields hold the negotiated parameters.
 type Established struct {
-	HoldTime        time.Duration     // negotiated; 0 for none
-	Families        []flowspec.Family // negotiated
-	GracefulRestart bool              // negotiated
+	HoldTime        time.Duration // 0 if the hold timer is disabled
+	Families        []flowspec.Family
+	GracefulRestart bool
 }
 
-// RouteRefresh says that the router wants all routes of a family again.
+// RouteRefresh is emitted when the router requests all routes of a family again.
 type RouteRefresh struct{ Family flowspec.Family }
 
-// Ended says that the session is over, or did not come up, and why.
+// Ended is emitted when the session has ended or could not be established. Its fields describe the
+// reason.
 type Ended struct {
-	DialError      error         // no connection was made
-	Failed         error         // GoBGP did not start, or did not encode an UPDATE
-	Received, Sent *Notification // nil for none
-	Malformed      bool          // the router sent an invalid message
-	Message        string        // GoBGP's text for the reason
+	DialError error // set if the TCP connection failed
+	// Failed is set if GoBGP could not be started or could not encode an UPDATE.
+	Failed error
+	// Received and Sent are the NOTIFICATIONs from the router and from this node. Each is nil if
+	// there was none.
+	Received, Sent *Notification
+	Malformed      bool   // the router sent an invalid message
+	Message        string // GoBGP's text for the reason
 }
 
-// Closed reports whether the router closed the connection without a NOTIFICATION.
+// ClosedSilently reports whether the router closed the connection without a NOTIFICATION.
 func (ev *Ended) Closed() bool {
 	return ev.DialError == nil && ev.Failed == nil && ev.Received == nil && ev.Sent == nil && !ev.Malformed
 }
 
-// SendQueue is the kernel's state of a connection, in octets.
+// SendQueue is the state of a connection's TCP send queue in the kernel, in bytes.
 type SendQueue struct {
-	Acknowledged uint64 // in total; 0 if nothing is pending
-	Pending      uint64 // written and not acknowledged
+	// Acknowledged is the total number of bytes that the router has acknowledged. It is left 0 if
+	// no data is pending.
+	Acknowledged uint64
+	Pending      uint64 // bytes written but not acknowledged
 }
 
-// offer is what a router can do, by its OPEN.
+// peerCapabilities holds the capabilities that a router advertised in its OPEN.
 type offer struct {
 	families                     []gobgp.Family
 	fourOctetAS, gracefulRestart bool
@@ -69,39 +76,44 @@ func offerOf(capabilities []gobgp.ParameterCapabilityInterface) offer {
 			o.gracefulRestart = true
 		}
 	}
-	if len(o.families) == 0 { // a router that says nothing speaks IPv4 unicast (RFC 4760 section 8)
+	if len(o.families) == 0 {
+		// A router without the multiprotocol capability supports IPv4 unicast (RFC 4760 section 8).
 		o.families = []gobgp.Family{gobgp.RF_IPv4_UC}
 	}
 	return o
 }
 
-// shared are the families that a session with r carries.
+// negotiatedFamilies returns the address families that are configured for r and that the router has
+// advertised.
 func (o *offer) shared(r *wanted.Router) []flowspec.Family {
 	return slices.DeleteFunc(r.Families(), func(f flowspec.Family) bool { return !slices.Contains(o.families, familyOf(r.Carries, f)) })
 }
 
-// Notification is a NOTIFICATION (RFC 4271 section 4.5).
+// Notification is a BGP NOTIFICATION message (RFC 4271 section 4.5).
 type Notification struct {
 	Code, Subcode uint8
 	Data          []byte
 }
 
-// notificationOf reads the body of a NOTIFICATION; nil if it is too short for one.
+// parseNotification decodes the body of a NOTIFICATION, and unwraps a Hard Reset. It returns nil if
+// the body is too short.
 func notificationOf(body []byte) *Notification {
 	if len(body) < 2 {
 		return nil
 	}
 	n := &Notification{body[0], body[1], slices.Clone(body[2:])}
-	if n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_HARD_RESET) && len(n.Data) >= 2 { // it carries the real one (RFC 8538 section 3.1)
+	if n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_HARD_RESET) && len(n.Data) >= 2 {
+		// A Hard Reset encapsulates the actual NOTIFICATION (RFC 8538 section 3.1).
 		return &Notification{n.Data[0], n.Data[1], n.Data[2:]}
 	}
 	return n
 }
 
-// Codes are the code and the subcode, as in 6/2.
+// Codes returns the error code and subcode in the form "6/2".
 func (n *Notification) Codes() string { return fmt.Sprintf("%d/%d", n.Code, n.Subcode) }
 
-// Communication is what the router's operator says of a shutdown or reset (RFC 9003); empty for nothing.
+// ShutdownCommunication returns the operator's message in an Administrative Shutdown or Reset (RFC
+// 9003), or "" if there is none.
 func (n *Notification) Communication() string {
 	if !n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET) || len(n.Data) == 0 {
 		return ""
@@ -109,18 +121,20 @@ func (n *Notification) Communication() string {
 	return string(n.Data[1:min(len(n.Data), 1+int(n.Data[0]))])
 }
 
-// String names the code and the subcode.
+// String returns the names of the error code and subcode.
 func (n *Notification) String() string {
 	return gobgp.NewNotificationErrorCode(n.Code, n.Subcode).String()
 }
 
-// Cease reports whether n is a Cease.
+// IsCease reports whether n has the error code Cease. It returns false if n is nil.
 func (n *Notification) Cease() bool { return n.is(gobgp.BGP_ERROR_CEASE) }
 
-// HoldTimerExpired reports whether n is a Hold Timer Expired.
+// HoldTimerExpired reports whether n has the error code Hold Timer Expired. It returns false if n
+// is nil.
 func (n *Notification) HoldTimerExpired() bool { return n.is(gobgp.BGP_ERROR_HOLD_TIMER_EXPIRED) }
 
-// is reports whether n has that code and one of the subcodes; without subcodes any will do.
+// hasCode reports whether n is not nil and has the given error code and one of the subcodes. If no
+// subcodes are given, any subcode matches.
 func (n *Notification) is(code uint8, subcodes ...uint8) bool {
 	if n == nil || n.Code != code {
 		return false
@@ -128,24 +142,28 @@ func (n *Notification) is(code uint8, subcodes ...uint8) bool {
 	return len(subcodes) == 0 || slices.Contains(subcodes, n.Subcode)
 }
 
-// RejectsMessage reports whether the router did not accept a message of ours: an error in a message header or in an UPDATE. One
-// for the hold time tells nothing of rules, since attacks make those, and a Cease (RFC 4486) is an operator's or a limit's.
+// RejectsMessage reports whether n is a Message Header Error or an UPDATE Message Error, which
+// means that the router rejected one of our messages. Other codes do not implicate a rule: attacks
+// cause the hold timer to expire, and a Cease (RFC 4486) results from an operator's action or a
+// limit.
 func (n *Notification) RejectsMessage() bool {
 	return n.is(gobgp.BGP_ERROR_MESSAGE_HEADER_ERROR) || n.is(gobgp.BGP_ERROR_UPDATE_MESSAGE_ERROR)
 }
 
-// MaxPrefix reports whether the router had more routes than its limit of prefixes.
+// IsMaxPrefix reports whether n is a Cease because the router's max-prefix limit was exceeded.
 func (n *Notification) MaxPrefix() bool {
 	return n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED)
 }
 
-// Administrative reports whether somebody worked on the session at the router.
+// IsAdministrative reports whether n is a Cease caused by an operator of the router: a shutdown, a
+// reset, the removal of the peer or another configuration change.
 func (n *Notification) Administrative() bool {
 	return n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_PEER_DECONFIGURED,
 		gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET, gobgp.BGP_ERROR_SUB_OTHER_CONFIGURATION_CHANGE)
 }
 
-// Limit returns the family and the bound that a NOTIFICATION for a limit of prefixes may carry (RFC 4486 section 4).
+// PrefixLimit returns the address family and the limit that a max-prefix Cease may include (RFC
+// 4486 section 4). known is false if n does not include them.
 func (n *Notification) Limit() (f flowspec.Family, most int, known bool) {
 	if !n.MaxPrefix() || len(n.Data) < 7 {
 		return 0, 0, false

@@ -4,7 +4,8 @@ package session
 
 import "log/slog"
 
-// faultsOn and faultAt do nothing here; a program built for tests of faults crashes there, see fault_on.go.
+// faultsOn is false and faultAt does nothing in normal builds. See fault_on.go for the versions
+// that crash the process in fault injection tests.
 const faultsOn = false
 
 func faultAt(slog.Record) {}

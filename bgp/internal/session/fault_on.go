@@ -8,12 +8,13 @@ import (
 	"strings"
 )
 
-// faultsOn makes GoBGP tell of every UPDATE that it has read, so that faultAt can stand in its way.
+// faultsOn enables all of GoBGP's log levels, so that faultAt sees the log record for every
+// received UPDATE.
 const faultsOn = true
 
-// faultAt crashes the process in the goroutine in which GoBGP reads an UPDATE, if its MED is the one that stands for
-// a message that crashes GoBGP. It exists only in programs built with the tag "faults", for tests: no message is
-// known that crashes this GoBGP.
+// faultAt panics in the GoBGP goroutine that reads an UPDATE, if the UPDATE has the MED in
+// faultMED. This simulates a message that crashes GoBGP, since no real one is known for this
+// version. It exists only in test builds with the tag "faults".
 func faultAt(r slog.Record) {
 	if r.Message != "received update" {
 		return
@@ -26,5 +27,5 @@ func faultAt(r slog.Record) {
 	})
 }
 
-// faultMED is 64999666 as GoBGP prints it.
+// faultMED is the MED value that triggers faultAt, formatted as GoBGP logs it.
 const faultMED = "Med: 64999666"

@@ -1,5 +1,12 @@
-// Package session runs one BGP session on embedded GoBGP, and is the only package that imports it. GoBGP exchanges OPEN and KEEPALIVE, runs
-// the hold timer and parses inbound messages. Its RIB stays empty: package bgp owns the Adj-RIB-Out (docs/contributing/decisions.md).
+// Package session runs one BGP session on an embedded GoBGP server, and is the speaker's only user
+// of GoBGP. GoBGP exchanges OPEN and KEEPALIVE messages, runs the hold timer and parses inbound
+// messages. Its RIB stays empty, because package bgp owns the Adj-RIB-Out (see
+// docs/contributing/decisions.md).
+//
+// Package bgp calls Dial to create a Session for each connection attempt, and reads its state
+// changes as Events. It builds a Path for each route with Attributes, and passes Updates to
+// Session.Send, which encodes them and writes them directly to the TCP connection. An UpdateCache
+// shares the encoded messages between sessions.
 package session
 
 import (
@@ -24,7 +31,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// LabelEngine is the pprof label of GoBGP's goroutines.
+// LabelEngine is the name of the pprof label that identifies the GoBGP instance to which a
+// goroutine belongs.
 const LabelEngine = "tidegate-engine"
 
 // Config describes both ends of a session.
@@ -32,15 +40,17 @@ type Config struct {
 	ASN                   flowspec.ASN
 	RouterID, Source      netip.Addr // a zero Source lets the kernel choose
 	HoldTime, RestartTime time.Duration
-	Router                wanted.Router                            // with its Port set
-	Label                 string                                   // the value of LabelEngine
-	Connecting            func(label string, router wanted.Router) // called before GoBGP gets the connection; may be nil
-	Wake                  func()                                   // called after each event
-	Cache                 *UpdateCache
-	Log                   *slog.Logger
+	Router                wanted.Router // Router.Port must be set
+	Label                 string        // the value of LabelEngine
+	// Connecting, if not nil, is called before the connection is passed to GoBGP.
+	Connecting func(label string, router wanted.Router)
+	Wake       func() // called after each event
+	Cache      *UpdateCache
+	Log        *slog.Logger
 }
 
-// Session is one connection attempt. Send, SendEndOfRIB and Unacknowledged may be called after the Established event.
+// Session is one connection attempt to a router, and the BGP session that results from it. Send,
+// SendEndOfRIB and Unacknowledged may be called only after the Established event.
 type Session struct {
 	cfg     Config
 	cancel  func()
@@ -52,7 +62,8 @@ type Session struct {
 	events []Event
 }
 
-// Dial connects in the background.
+// Dial returns a Session immediately, and connects to the router in the background. Progress and
+// errors are reported through Events.
 func Dial(ctx context.Context, cfg Config) *Session {
 	s := &Session{cfg: cfg}
 	ctx, s.cancel = context.WithCancel(ctx)
@@ -80,10 +91,12 @@ func Dial(ctx context.Context, cfg Config) *Session {
 	return s
 }
 
-// Send writes updates, and blocks while the router does not read. An Ended event follows any error.
+// Send encodes and writes updates. It blocks while the router does not read. If it returns an
+// error, an Ended event follows.
 func (s *Session) Send(updates []Update) error { return s.write(s.encoder.encode(updates)) }
 
-// SendEndOfRIB makes the router drop the stale routes that were not advertised again. Without graceful restart it does nothing.
+// SendEndOfRIB sends End-of-RIB, which makes the router drop the stale routes that were not
+// advertised again. It sends nothing unless graceful restart was negotiated.
 func (s *Session) SendEndOfRIB() error { return s.write(s.encoder.endOfRIB()) }
 
 func (s *Session) write(messages []byte, encoding error) error {
@@ -94,13 +107,15 @@ func (s *Session) write(messages []byte, encoding error) error {
 	return s.conn.send(messages, false)
 }
 
-// Close sends a Cease, upon which the router drops our routes, and waits for GoBGP. That takes a second if the router does not read.
+// Close sends a Cease, which makes the router drop our routes, and waits for GoBGP to stop. That
+// takes a second if the router does not read.
 func (s *Session) Close() {
 	s.cancel()
 	s.work.Wait()
 }
 
-// emit adds an event, and never waits.
+// emit queues an event and calls Config.Wake, without blocking. It does not queue a RouteRefresh if
+// an identical one is already queued.
 func (s *Session) emit(ev Event) {
 	s.mu.Lock()
 	if _, repeats := ev.(RouteRefresh); !repeats || !slices.Contains(s.events, ev) {
@@ -110,7 +125,7 @@ func (s *Session) emit(ev Event) {
 	s.cfg.Wake()
 }
 
-// Events returns the events since the last call.
+// Events returns and removes the events that were emitted since the last call.
 func (s *Session) Events() []Event {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +134,7 @@ func (s *Session) Events() []Event {
 	return events
 }
 
-// serve has GoBGP run the session on conn until ctx is done.
+// serve starts a GoBGP server and lets it run the session on conn until ctx is done.
 func (s *Session) serve(ctx context.Context, conn *connection) error {
 	srv := server.NewBgpServer(server.LoggerOption(slog.New(engineLog{s.cfg.Log.Handler()}), nil))
 	accept, err := acceptChannel(srv)
@@ -129,7 +144,8 @@ func (s *Session) serve(ctx context.Context, conn *connection) error {
 	var serving sync.WaitGroup
 	serving.Go(srv.Serve)
 	defer serving.Wait()
-	started := context.WithoutCancel(ctx) // GoBGP cannot be stopped before it has started
+	// GoBGP cannot be stopped before it has started, so its setup must not be cancelled.
+	started := context.WithoutCancel(ctx)
 	err = srv.StartBgp(started, &api.StartBgpRequest{Global: &api.Global{Asn: uint32(s.cfg.ASN), RouterId: s.cfg.RouterID.String(), ListenPort: -1}})
 	defer srv.Stop()
 	if err != nil {
@@ -149,7 +165,8 @@ func (s *Session) serve(ctx context.Context, conn *connection) error {
 	}
 	accept <- conn
 	<-ctx.Done()
-	// Stop clears GoBGP's configuration while the session may still make its OPEN of it, and that panics. So the session ends first.
+	// Delete the peer before stopping the server. Stop clears GoBGP's configuration, which causes a
+	// panic if the session is still building its OPEN from it.
 	if err := srv.DeletePeer(started, &api.DeletePeerRequest{Address: s.cfg.Router.Address.String()}); err != nil {
 		return fmt.Errorf("cannot remove router %q: %w", s.cfg.Router.Name, err)
 	}
@@ -157,8 +174,9 @@ func (s *Session) serve(ctx context.Context, conn *connection) error {
 	return nil
 }
 
-// acceptChannel returns the channel from which srv, which must not serve yet, takes connections as if a listener had accepted them. GoBGP v4.12.0
-// has no option for it, so the field is set by reflection.
+// acceptChannel returns a channel on which srv receives connections as if its own listener had
+// accepted them. It must be called before srv.Serve. GoBGP v4.12.0 has no option for this, so the
+// unexported field is set by reflection.
 func acceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
 	accept := make(chan net.Conn)
 	field := reflect.ValueOf(srv).Elem().FieldByName("acceptCh")
@@ -169,7 +187,8 @@ func acceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
 	return accept, nil
 }
 
-// peer is the router as GoBGP's neighbour. It is passive, since the connection is made already.
+// peerConfig returns the GoBGP peer configuration for the router. The peer is passive, because the
+// TCP connection is already open.
 func (s *Session) peer() *api.Peer {
 	r := &s.cfg.Router
 	hold := uint64(s.cfg.HoldTime / time.Second)
@@ -187,10 +206,11 @@ func (s *Session) peer() *api.Peer {
 		})
 	}
 	if restart > 0 {
-		// Restarting says that what the router has kept is kept rightly: it waits for our End-of-RIB, and then drops what was not announced again.
+		// LocalRestarting makes the router keep the routes that it has retained until our
+		// End-of-RIB, and then drop those that were not announced again.
 		peer.GracefulRestart = &api.GracefulRestart{Enabled: true, RestartTime: restart, LocalRestarting: true}
 	}
-	switch { // GoBGP sets the TTL of the connection once more
+	switch { // GoBGP sets the TTL of the connection again, so it needs the same settings as dial.
 	case r.TTLSecurity:
 		peer.TtlSecurity = &api.TtlSecurity{Enabled: true, TtlMin: 255}
 	case r.Multihop > 1 && r.ASN != s.cfg.ASN:
@@ -199,7 +219,8 @@ func (s *Session) peer() *api.Peer {
 	return peer
 }
 
-// follow returns what makes events of the changes of state that GoBGP reports.
+// peerEventHandler returns a callback that translates the peer state changes reported by GoBGP into
+// Events.
 func (s *Session) follow(conn *connection) func(*apiutil.WatchEventMessage_PeerEvent, time.Time) {
 	last := gobgp.BGP_FSM_IDLE
 	return func(m *apiutil.WatchEventMessage_PeerEvent, _ time.Time) {
@@ -219,15 +240,16 @@ func (s *Session) follow(conn *connection) func(*apiutil.WatchEventMessage_PeerE
 	}
 }
 
-// engineLog is GoBGP's logger. It passes warnings on.
+// gobgpLogHandler is the slog.Handler for GoBGP. It forwards warnings and errors to next, and drops
+// other records.
 type engineLog struct{ next slog.Handler }
 
-// Enabled is part of slog.Handler.
+// Enabled implements slog.Handler.
 func (l engineLog) Enabled(ctx context.Context, level slog.Level) bool {
 	return faultsOn || level >= slog.LevelWarn && l.next.Enabled(ctx, level)
 }
 
-// Handle is part of slog.Handler.
+// Handle implements slog.Handler.
 func (l engineLog) Handle(ctx context.Context, r slog.Record) error {
 	faultAt(r)
 	if r.Level < slog.LevelWarn || !l.next.Enabled(ctx, r.Level) {
@@ -236,8 +258,9 @@ func (l engineLog) Handle(ctx context.Context, r slog.Record) error {
 	return l.next.Handle(ctx, r)
 }
 
-// WithAttrs is part of slog.Handler. GoBGP adds the topic and the peer, which the router's name says already.
+// WithAttrs implements slog.Handler. It ignores the attributes, which are GoBGP's topic and peer,
+// because the logger already includes the router's name.
 func (l engineLog) WithAttrs([]slog.Attr) slog.Handler { return l }
 
-// WithGroup is part of slog.Handler.
+// WithGroup implements slog.Handler.
 func (l engineLog) WithGroup(string) slog.Handler { return l }

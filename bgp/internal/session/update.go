@@ -15,25 +15,31 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Update advertises or withdraws a path.
+// Update is the announcement or withdrawal of one Path.
 type Update struct {
 	*Path
 	Withdraw bool
-	NextHop  netip.Addr // of a unicast route
+	NextHop  netip.Addr // used only for unicast routes
 }
 
-// encoder has GoBGP make the UPDATEs of one session (RFC 4271 section 4.3, RFC 4760).
+// encoder builds the UPDATE messages of one session with GoBGP's packet types (RFC 4271 section
+// 4.3, RFC 4760).
 type encoder struct {
-	path    []gobgp.PathAttributeInterface // what depends on the session: AS_PATH, and AS4_PATH or LOCAL_PREF
-	form    pathForm                       // of path
-	markers []gobgp.Family                 // that get an End-of-RIB
+	// sessionAttrs holds the path attributes that depend on the session: AS_PATH, and possibly
+	// AS4_PATH or LOCAL_PREF.
+	path []gobgp.PathAttributeInterface
+	form pathForm // determines sessionAttrs
+	// endOfRIBFamilies lists the families for which End-of-RIB is sent. It is empty without
+	// graceful restart.
+	markers []gobgp.Family
 	cache   *UpdateCache
 }
 
-// pathForm is all that path depends on, among the sessions of one speaker.
+// sessionForm holds the properties that determine a session's own path attributes. Sessions of one
+// speaker with the same form produce identical UPDATEs.
 type pathForm struct{ internal, fourOctetAS bool }
 
-// newEncoder is that of a session whose router has offered that.
+// newEncoder returns the encoder for a session with a router that advertised the capabilities o.
 func newEncoder(own *Config, o offer) encoder {
 	r := &own.Router
 	const sequence, localPref = gobgp.BGP_ASPATH_ATTR_TYPE_SEQ, 100
@@ -48,7 +54,8 @@ func newEncoder(own *Config, o offer) encoder {
 		e.path = append(e.path, asPath(whole))
 	case own.ASN <= math.MaxUint16:
 		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{uint16(own.ASN)})))
-	default: // RFC 6793 section 4.2.2
+	default:
+		// A four-octet ASN needs AS_TRANS and AS4_PATH for this router (RFC 6793 section 4.2.2).
 		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{gobgp.AS_TRANS})), gobgp.NewPathAttributeAs4Path([]*gobgp.As4PathParam{whole}))
 	}
 	if own.RestartTime > 0 && o.gracefulRestart {
@@ -59,8 +66,9 @@ func newEncoder(own *Config, o offer) encoder {
 	return e
 }
 
-// endOfRIB returns the markers upon which a router drops what it has kept of an earlier session and has not heard again (RFC 4724
-// section 4.2); none without graceful restart.
+// endOfRIB returns the encoded End-of-RIB markers, at which a router drops the routes that it
+// retained from an earlier session and has not received again (RFC 4724 section 4.2). It returns no
+// messages without graceful restart.
 func (e *encoder) endOfRIB() (messages []byte, err error) {
 	for _, f := range e.markers {
 		if messages, err = appendMessage(messages, gobgp.NewEndOfRib(f)); err != nil {
@@ -70,12 +78,14 @@ func (e *encoder) endOfRIB() (messages []byte, err error) {
 	return messages, nil
 }
 
-// sharing is equal for routes that can share an UPDATE.
+// packingKey is equal for routes that can be packed into the same UPDATE.
 type sharing struct {
 	family  flowspec.Family
 	med     uint32
 	actions Actions
-	alone   *Path // an Upstream route, which has tags of its own
+	// upstreamPath is set for an Upstream route, which has its own tags and therefore gets its own
+	// UPDATE.
+	alone   *Path
 	nextHop netip.Addr
 }
 
@@ -93,8 +103,9 @@ func (c Update) sharing() sharing {
 	return s
 }
 
-// encode returns the UPDATEs of changes. Announcements that follow each other share UPDATEs where they can, and so do withdrawals; none
-// passes one of the other kind.
+// encode returns the UPDATE messages for changes. It packs consecutive announcements into shared
+// UPDATEs where possible, and likewise consecutive withdrawals. It never reorders an announcement
+// relative to a withdrawal.
 func (e *encoder) encode(changes []Update) (messages []byte, err error) {
 	if cached, found := e.cache.get(e.form, changes); found {
 		return cached, nil
@@ -123,12 +134,13 @@ func (e *encoder) encode(changes []Update) (messages []byte, err error) {
 	return messages, nil
 }
 
-// framing is the most that an UPDATE takes beside its routes and the attributes that they share: the header, two lengths, and
-// MP_REACH_NLRI with an IPv6 next hop.
+// maxUpdateOverhead is the maximum size of an UPDATE without its NLRI and shared path attributes:
+// the header, two length fields, and MP_REACH_NLRI with an IPv6 next hop.
 const framing = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 4 + 5 + 16
 
-// appendGroup appends the UPDATEs of changes that can share one. None is an extended message (RFC 8654), though GoBGP always offers
-// them: FRR ends the session at about 4,095 octets of FlowSpec NLRI.
+// appendGroup appends the UPDATEs for a group of changes with the same packingKey, using as many
+// messages as needed. It does not use extended messages (RFC 8654), although GoBGP always offers
+// them, because FRR ends the session at about 4,095 octets of FlowSpec NLRI.
 func (e *encoder) appendGroup(messages []byte, group []Update) ([]byte, error) {
 	first := group[0]
 	var attrs []gobgp.PathAttributeInterface
@@ -159,9 +171,11 @@ func (e *encoder) appendGroup(messages []byte, group []Update) ([]byte, error) {
 	return messages, nil
 }
 
-// update is the UPDATE that does with routes what c does with its own.
+// buildMessage returns an UPDATE that announces or withdraws routes. c determines which of the two,
+// and supplies the address family and the next hop.
 func (c Update) update(attrs []gobgp.PathAttributeInterface, routes []gobgp.PathNLRI) (*gobgp.BGPMessage, error) {
-	with := func(a gobgp.PathAttributeInterface) []gobgp.PathAttributeInterface { // in order of type (RFC 4271 section 5)
+	// Attributes are sorted by type code (RFC 4271 section 5).
+	with := func(a gobgp.PathAttributeInterface) []gobgp.PathAttributeInterface {
 		all := append(slices.Clip(attrs), a)
 		slices.SortFunc(all, func(a, b gobgp.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
 		return all
@@ -181,7 +195,7 @@ func (c Update) update(attrs []gobgp.PathAttributeInterface, routes []gobgp.Path
 			return nil, err
 		}
 		return gobgp.NewBGPUpdateMessage(nil, with(unreach), nil), nil
-	default: // a rule has no next hop (RFC 8955 section 4)
+	default: // NextHop is unset for a FlowSpec rule, which has no next hop (RFC 8955 section 4).
 		reach, err := gobgp.NewPathAttributeMpReachNLRI(f, routes, c.NextHop)
 		if err != nil {
 			return nil, err
@@ -195,15 +209,18 @@ func appendMessage(messages []byte, m *gobgp.BGPMessage) ([]byte, error) {
 	return append(messages, b...), err
 }
 
-// nlri passes the octets that the guard has judged through GoBGP as they are. GoBGP's own FlowSpec type writes IPv6 offsets by an old draft.
+// rawNLRI is a gobgp.NLRI that serialises exactly the bytes that the guard has checked. GoBGP's own
+// FlowSpec type encodes IPv6 offsets according to an old draft.
 type nlri struct{ *Path }
 
 var _ gobgp.NLRI = nlri{}
 
-// appendLength appends the length field: one octet below 240, else two with the upper four bits set (RFC 8955 section 4.1).
+// appendLength appends the length field of a FlowSpec NLRI: one octet for lengths below 240, and
+// otherwise two octets with the upper four bits set (RFC 8955 section 4.1). It appends nothing for
+// a unicast route.
 func (n nlri) appendLength(b []byte) []byte {
 	switch size := len(n.nlri); {
-	case n.kind != wanted.FlowSpec: // its first octet is the length
+	case n.kind != wanted.FlowSpec: // A unicast NLRI already starts with its length.
 		return b
 	case size < 240:
 		return append(b, byte(size))
@@ -217,22 +234,22 @@ func (n nlri) Serialize(...*gobgp.MarshallingOption) ([]byte, error) {
 	return append(n.appendLength(make([]byte, 0, 2+len(n.nlri))), n.nlri...), nil
 }
 
-// Len is the length of the NLRI with its length field.
+// Len returns the length of the NLRI, including its length field.
 func (n nlri) Len(...*gobgp.MarshallingOption) int {
 	var length [2]byte
 	return len(n.appendLength(length[:0])) + len(n.nlri)
 }
 
-// String is part of gobgp.NLRI.
+// String implements gobgp.NLRI.
 func (n nlri) String() string { return hex.EncodeToString(n.nlri) }
 
-// MarshalJSON is part of gobgp.NLRI.
+// MarshalJSON implements gobgp.NLRI.
 func (n nlri) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, "%q", n.String()), nil }
 
-// Flat is part of gobgp.NLRI.
+// Flat implements gobgp.NLRI.
 func (n nlri) Flat() map[string]string { return nil }
 
-// familyOf is GoBGP's number for the routes of a kind and family.
+// gobgpFamily returns GoBGP's AFI/SAFI value for routes of the given kind and address family.
 func familyOf(kind wanted.Kind, f flowspec.Family) gobgp.Family {
 	switch {
 	case kind != wanted.FlowSpec && f == flowspec.IPv4:
@@ -247,28 +264,32 @@ func familyOf(kind wanted.Kind, f flowspec.Family) gobgp.Family {
 }
 
 const (
-	// cachedWrites is how many writes an updateCache holds.
+	// updateCacheSize is the number of writes that an UpdateCache holds.
 	cachedWrites = 16
-	// cachedChanges is how many changes such a write has at most. Longer ones are parts of a table, which goes to one router at a time.
+	// maxCachedChanges is the maximum number of updates in a write that is cached. Longer writes
+	// are parts of a full table, which is sent to one router at a time.
 	cachedChanges = 256
 )
 
-// UpdateCache holds the UPDATEs of the last writes of a speaker. Most routers are told the same changes at the same moment, and these are
-// then encoded once. The zero value is empty; nil holds nothing.
+// UpdateCache holds the encoded UPDATEs of a speaker's most recent writes. Most routers receive the
+// same changes at the same time, so the cache lets them be encoded once. The zero value is an empty
+// cache, and a nil cache stores nothing.
 type UpdateCache struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	writes [cachedWrites]cachedWrite
-	next   int // the place of the oldest
+	next   int // index of the oldest write
 }
 
-// cachedWrite is some changes, and their UPDATEs for the sessions of one form. It is not changed.
+// cachedWrite holds a list of updates and their encoded messages for sessions of one form. It is
+// immutable.
 type cachedWrite struct {
 	form     pathForm
 	changes  []Update
 	messages []byte
 }
 
-// get returns the UPDATEs of just these changes, in this order. The caller does not change them.
+// get returns the cached messages for exactly these changes, in this order, and for the given form.
+// The caller must not modify the result.
 func (u *UpdateCache) get(form pathForm, changes []Update) (messages []byte, found bool) {
 	if u == nil {
 		return nil, false
@@ -283,7 +304,8 @@ func (u *UpdateCache) get(form pathForm, changes []Update) (messages []byte, fou
 	return nil, false
 }
 
-// put keeps the UPDATEs of changes in place of the oldest write.
+// put stores the messages for changes, replacing the oldest write. It ignores writes with more than
+// maxCachedChanges updates.
 func (u *UpdateCache) put(form pathForm, changes []Update, messages []byte) {
 	if u == nil || len(changes) > cachedChanges {
 		return

@@ -10,20 +10,24 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// This file measures how many rules a router takes, and how long they may be.
+// This file measures how many rules a router accepts, and how long a rule may be.
 
-// manyRules is what an attack on a dozen victims needs. Filling the router's table would endanger its other filters.
+// countCheckRules is the number of rules that the count check announces, which is enough for an
+// attack on a dozen victims. Filling the router's table would endanger its other filters.
 const manyRules = 100
 
+// countCheck returns a check that announces up to countCheckRules rules at once, on a router that
+// may hold maxRules.
 func countCheck(room int) check {
 	c := check{name: "many rules at once", kind: countKind}
-	for i := range max(min(manyRules, room-1), 1) { // one place is the marker's
+	for i := range max(min(manyRules, room-1), 1) { // Leave room on the router for the marker rule.
 		c.rules = append(c.rules, fmt.Sprintf("proto udp dport %d", 26000+2*i))
 	}
 	return c
 }
 
-// measureCount halves the number of rules while they disrupt the router. The trial keeps the smallest number that failed.
+// measureCount runs the count check t, and halves the number of rules for as long as they disrupt
+// the router. Afterwards t holds the result for the smallest number that failed.
 func (r *run) measureCount(ctx context.Context, t *trial) error {
 	if err := r.measureRound(ctx, []*trial{t}); err != nil {
 		return err
@@ -51,10 +55,13 @@ func (r *run) measureCount(ctx context.Context, t *trial) error {
 	return nil
 }
 
-// condition is the forms of one match in a long rule, the longest first.
+// conditionForms lists alternative forms of one match condition in a long rule, from the longest
+// encoding to the shortest.
 type condition []string
 
-// longRules go up to the longest rule that the detector derives. 63 octets is a known limit: they fill 64 with the length field.
+// longRules returns the conditions of the long test rules for family f, which range up to the
+// longest rule that the detector derives. A known limit of routers is 63 octets, which makes 64
+// with the length field.
 func longRules(f flowspec.Family) [][]condition {
 	source := condition{"src $SENDER"}
 	protocols := condition{"proto tcp|udp", "proto tcp"}
@@ -86,7 +93,8 @@ func sizeChecks(f flowspec.Family) (all []check) {
 	return all
 }
 
-// longestPermitted returns the trial of a rule that has each condition in the longest form that a profile permits.
+// longestPermittedTrial returns a trial for a rule that has each of the conditions in the longest
+// form that profile p permits. It omits a condition if p permits none of its forms.
 func (s site) longestPermitted(conditions []condition, p *profile.Profile) (*trial, error) {
 	const name = "simpler rule"
 	rule := "dst $A"
@@ -105,7 +113,8 @@ func (s site) longestPermitted(conditions []condition, p *profile.Profile) (*tri
 	return s.place(sizeCheck(name, rule), 0)
 }
 
-// addSimplerRules adds long rules that a profile permits in place of those that it excludes: ranges instead of lists, for example.
+// addSimplerRules adds trials for long rules that profile p permits, as substitutes for the long
+// rules that it excludes. For example, they use ranges instead of lists.
 func (r *run) addSimplerRules(s site, p *profile.Profile) error {
 	for _, conditions := range longRules(s.family()) {
 		simpler, err := s.longestPermitted(conditions, p)
@@ -124,7 +133,8 @@ func (r *run) addSimplerRules(s site, p *profile.Profile) error {
 	return nil
 }
 
-// measureSizes tries the long rules of both families, the shortest first.
+// measureSizes runs the rule length checks of both families, shortest rule first. It skips the
+// longer rules once one has disrupted the router.
 func (r *run) measureSizes(ctx context.Context) error {
 	anyLength := r.restricted()
 	anyLength.Limits.MaxRuleOctets = 0
@@ -138,7 +148,8 @@ func (r *run) measureSizes(ctx context.Context) error {
 	slices.SortStableFunc(sizes, func(a, b *trial) int { return a.Octets() - b.Octets() })
 	for _, t := range sizes {
 		err := r.measureRound(ctx, []*trial{t})
-		// With Config.All, a rule may also be wrong because the router misreads one of its forms.
+		// With Config.All, a rule may also fail because the router misinterprets one of its
+		// conditions, which does not show that it is too long.
 		t.TooLong = t.disrupted() || t.wrong() && anyLength.Permits(t.Rules)
 		if err != nil {
 			return err

@@ -10,36 +10,41 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// kind says how a check is measured.
+// checkKind selects the method by which a check is measured.
 type kind uint8
 
 const (
-	matchKind kind = iota // each probe passes or not
+	matchKind kind = iota // each probe either passes or is dropped
 	limitKind             // a stream exceeds a rate limit
 	sizeKind              // one long rule, announced alone
 	countKind             // many rules, announced alone
-	floodKind             // a fragmented flood must not harm another address
+	// floodKind sends a fragmented flood, which must not affect another address.
+	floodKind
 )
 
-// check is one form of rule.
+// check describes the test of one form of FlowSpec rule, independently of the test addresses.
 type check struct {
 	name string
 	kind kind
-	// rules are in text form. The destination defaults to $A, and the action to discard. See site.variables for the variables.
+	// rules holds the rules under test in text form. The destination defaults to $A, and the action
+	// to discard. See testAddresses.variables for the variables.
 	rules []string
-	// before are installed first, where the result may depend on what the router held.
+	// initialRules are installed before rules, for checks whose result may depend on the rules that
+	// the router already holds.
 	before []string
-	// replaces says that the rules change an action of those. That advertises all test rules again, in a new order.
+	// replacesAction is true if rules change the action of one of the initialRules. Such a change
+	// causes all test rules to be advertised again, in a new order.
 	replaces bool
-	// fallback is tried instead if a safeguard refuses the rules.
+	// fallback, if not nil, is tried instead if the cluster's safeguards refuse the rules.
 	fallback *check
-	// probes returns further probes, given one that matches. Those around the values of each condition are always sent.
+	// extraProbes, if not nil, returns additional probes, given a packet that matches the rule. The
+	// standard probes of the check's kind are sent in any case.
 	probes func(flowspec.Packet) []flowspec.Packet
-	// segments says that TCP probes are sent as consecutive segments.
+	// segments is true if TCP probes are sent as consecutive segments.
 	segments bool
-	// blames is what the profile gives up if the router gets the check wrong.
+	// feature is the profile feature to exclude if the router fails the check.
 	blames profile.Feature
-	// caveat is an outcome that is reported and accepted, and why is the reason.
+	// caveat is an outcome that is reported but tolerated, and caveatReason describes its effect.
 	caveat policy.CheckOutcome
 	why    string
 }
@@ -59,8 +64,9 @@ func (c check) tolerating(outcome policy.CheckOutcome, why string) check {
 	return c
 }
 
-// checksOf returns the checks of a family, for a router with room for so many rules. A check comes after those of the features
-// that it builds on, so that a difference is blamed on the simplest form that shows it.
+// checksForFamily returns the checks for family f, for a router that may hold maxRules rules. Each
+// check follows the checks of the features that it depends on, so that a failure is attributed to
+// the simplest form that shows it.
 func checksOf(f flowspec.Family, room int) []check {
 	basic := []check{
 		one("destination", "", "dst $A"),
@@ -73,8 +79,9 @@ func checksOf(f flowspec.Family, room int) []check {
 		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(room), flood})
 }
 
-// sourceNetworkCheck matches the sender's network and its sibling. Where those contain protected space, such as a link, it takes
-// the sender's pair of addresses and a distant network.
+// sourceNetworkCheck returns a check that matches the sender's network and its sibling network as
+// sources. If those contain protected addresses, such as a link, its fallback uses the sender's
+// address pair and a distant network.
 func sourceNetworkCheck() check {
 	c := one("source network", "source", "dst $A src $NETWORK", "dst $B src $SIBLING")
 	narrow := one(c.name, c.blames, "dst $A src $SENDERS", "dst $B src $DISTANT")
@@ -96,7 +103,8 @@ func protocolChecks() []check {
 	}
 }
 
-// numericChecks returns the forms of a numeric condition, made of four ascending values.
+// numericChecks returns checks for the single values, lists and ranges of a numeric condition. a,
+// b, c and d are test values in ascending order.
 func numericChecks(name string, t flowspec.ComponentType, condition string, a, b, c, d int) []check {
 	feature := profile.MatchFeature(t)
 	return []check{
@@ -109,7 +117,9 @@ func numericChecks(name string, t flowspec.ComponentType, condition string, a, b
 	}
 }
 
-// otherValues tries the values of a match's lists and ranges one by one. A router that misreads one of them loses the whole match.
+// otherValuesCheck returns a check with one rule for each of the values that the list and range
+// checks of a condition use. If the router misinterprets one of these values, the whole feature is
+// excluded.
 func otherValues(name string, feature profile.Feature, condition string, values ...int) check {
 	c := one(name+", other values", feature)
 	for _, v := range values {
@@ -118,9 +128,11 @@ func otherValues(name string, feature profile.Feature, condition string, values 
 	return c
 }
 
-// portChecks use unassigned ports, which filters on the path are least likely to treat specially.
+// portChecks returns the checks for port conditions. They use unassigned ports, which filters on
+// the path are least likely to treat specially.
 func portChecks() []check {
-	// This is first because giving it up costs nothing, and it has a range that a later check may exclude.
+	// This check is first because excluding its feature costs nothing, and because it uses a range,
+	// which a later check may exclude.
 	all := []check{one("port range without a protocol", profile.ImpliedProtocol, "sport <=49151").with(otherProtocols)}
 	for _, port := range []struct {
 		name, word string
@@ -166,7 +178,9 @@ func icmpChecks(f flowspec.Family) []check {
 	}, numericChecks("ICMP code", flowspec.ICMPCode, "proto icmpv6 icmp-code", 1, 3, 5, 7)...)
 }
 
-// flagChecks match neither PSH nor FIN with ACK. A Linux router with GRO refuses such a rule, and would lose all TCP flags for it.
+// flagChecks returns the checks for TCP flags. None of the rules matches on PSH, or on FIN with
+// ACK: a Linux router with GRO refuses such a rule, and all matching on TCP flags would then be
+// excluded.
 func flagChecks() []check {
 	return []check{
 		one("TCP flag", "tcp-flags", "proto tcp tcp-flags syn"),
@@ -187,7 +201,8 @@ func fieldChecks(f flowspec.Family) []check {
 		numericChecks("DSCP", flowspec.DSCP, "dscp", 8, 12, 18, 22),
 	)
 	if f == flowspec.IPv6 {
-		// No octet of these labels is the type of a component, in case the router does not know this one and reads on.
+		// No octet of these labels is a valid component type, in case the router does not know flow
+		// labels and parses their value as further components.
 		return append(all, numericChecks("flow label", flowspec.FlowLabel, "label", 4112, 8224, 12336, 20560)...)
 	}
 	return append(all, one("length of padded packets", profile.ShortLengths, "dst $A proto tcp len 40", "dst $B proto tcp len 46"))
@@ -221,7 +236,8 @@ func combinationChecks() []check {
 	}
 }
 
-// Probes never reach these limits, so a probe that passes has met the limit instead of a discard.
+// These rate limits are far above the rate of the probes. A probe that passes therefore shows that
+// the router applied the limit and not a discard.
 const (
 	wide        = " => rate 100Mbps"
 	widePackets = " => rate 100000pps"
@@ -229,7 +245,7 @@ const (
 
 func actionChecks() []check {
 	return []check{
-		// The limits are an eighth of the stream.
+		// Each limit is one eighth of the stream's rate.
 		{name: "rate limit in bits", kind: limitKind, blames: "rate-bytes", rules: []string{"proto udp => rate 400kbps"}},
 		{name: "rate limit in packets", kind: limitKind, blames: "rate-packets", rules: []string{"proto udp => rate 50pps"}},
 		{name: "packet limit on consecutive segments", kind: limitKind, blames: "rate-packets", rules: []string{"proto tcp => rate 50pps"}},
@@ -237,7 +253,7 @@ func actionChecks() []check {
 	}
 }
 
-// weakerAction is an action that lets probes pass.
+// weakerAction is an action other than discard, which lets the probes pass.
 type weakerAction struct {
 	name, text string
 	feature    profile.Feature
@@ -247,7 +263,8 @@ func weakerActions() []weakerAction {
 	return []weakerAction{{"limit", wide, "rate-bytes"}, {"packet limit", widePackets, "rate-packets"}, {"marking", " => mark 8", "mark"}}
 }
 
-// A check in two steps takes them in one order at $A, and in the other at $B.
+// udpA and udpB match UDP to the two addresses of a slot. A check with two steps applies them in
+// one order at $A, and in the opposite order at $B.
 const (
 	udpA = "dst $A proto udp"
 	udpB = "dst $B proto udp"

@@ -7,19 +7,24 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// A router that loses the destination of a rule applies it to all traffic. That shows as a control packet which arrived before the
-// rule was announced, and no longer does. A control that the path filters never arrived.
+// A control is a packet to the test address that never has a rule. Controls detect a router that
+// ignores the destination of a rule and applies it to all traffic: a control that arrived before
+// the rule was announced then stops arriving. Controls that the path filters anyway never arrive,
+// and are left out.
 
-// controlTries is how often a control is sent before it counts as stopped. At 10 % loss, that happens once in a million by chance.
+// controlTries is how many times a control packet is sent before it counts as blocked. At 10 %
+// random loss, all tries are lost once in a million.
 const controlTries = 6
 
-// control returns a probe's control: the same packet to the address without a rule.
+// controlFor returns the control packet for probe p: the same packet, addressed to the test address
+// that has no rule.
 func (s site) control(p flowspec.Packet) flowspec.Packet {
 	p.Dst = s.host(controlHost)
 	return p
 }
 
-// workingControls returns the controls of a batch that arrive before its rules are announced.
+// workingControls returns those control packets for the probes of batch that reach the receiver. It
+// is called before the rules of the batch are announced.
 func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.Packet, error) {
 	var controls []flowspec.Packet
 	for _, t := range batch {
@@ -33,7 +38,7 @@ func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.P
 	return slices.DeleteFunc(controls, func(p flowspec.Packet) bool { return slices.Contains(filtered, p) }), err
 }
 
-// checkControls returns a disruption if one of the controls has stopped.
+// checkControls returns a *disruption if one of the control packets no longer arrives.
 func (r *run) checkControls(ctx context.Context, s site, controls []flowspec.Packet) error {
 	lost, err := r.stopped(ctx, s, controls)
 	if len(lost) > 0 {
@@ -42,7 +47,8 @@ func (r *run) checkControls(ctx context.Context, s site, controls []flowspec.Pac
 	return err
 }
 
-// stopped returns the packets of which no copy arrives.
+// neverArriving sends each packet up to controlTries times, and returns the packets that never
+// arrive.
 func (r *run) stopped(ctx context.Context, s site, packets []flowspec.Packet) ([]flowspec.Packet, error) {
 	for try := 0; try < controlTries && len(packets) > 0; try++ {
 		var err error
@@ -54,7 +60,7 @@ func (r *run) stopped(ctx context.Context, s site, packets []flowspec.Packet) ([
 	return packets, nil
 }
 
-// lost sends packets once, and returns those that do not arrive.
+// lostPackets sends each packet once, and returns the packets that do not arrive.
 func (r *run) lost(ctx context.Context, s site, packets []flowspec.Packet) (lost []flowspec.Packet, err error) {
 	fates, err := r.exchange(ctx, s, packets)
 	for i, fate := range fates {

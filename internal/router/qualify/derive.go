@@ -8,8 +8,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Restrict adds to the restrictions of a router's current profile until it permits no rule that the router got wrong, and reports
-// whether it added any. It never lifts one: other routers may need it. No restriction mends a plain discard that fails.
+// Restrict extends have, the restrictions of the router's current profile, until the profile
+// permits no rule that the router enforced incorrectly. It reports whether it added any. It never
+// lifts a restriction, because other routers may need it. It adds nothing for a plain discard that
+// fails, because no restriction can fix that.
 func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (profile.Restrictions, bool) {
 	out := have
 	out.WithoutIPv4 = slices.Clone(have.WithoutIPv4)
@@ -35,7 +37,8 @@ func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (
 	return joinFamilies(out), added
 }
 
-// longestLoaded returns the length of the longest rule below a bound that the router enforced.
+// longestEnforcedBelow returns the length in octets of the longest rule that the router enforced
+// exactly, among those shorter than below. It returns 0 if there is none.
 func (r *Result) longestLoaded(below int) (longest int) {
 	for _, t := range r.trials {
 		if t.Outcome == policy.CheckExact && t.Octets() < below {
@@ -45,7 +48,8 @@ func (r *Result) longestLoaded(below int) (longest int) {
 	return longest
 }
 
-// joinFamilies moves what both families lack into the common list.
+// joinFamilies moves the features that are excluded for both IPv4 and IPv6 into the common list
+// r.Without.
 func joinFamilies(r profile.Restrictions) profile.Restrictions {
 	r.Without = slices.Clone(r.Without)
 	common := func(f profile.Feature) bool { return slices.Contains(r.Without, f) }

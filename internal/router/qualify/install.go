@@ -14,33 +14,43 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Nothing tells when a router has installed a rule that it may misread. So each request also moves a marker, a plain discard,
-// from one address to another. Once probes show that, the router has worked through the request.
+// A router does not signal when it has installed a rule, and a rule that it misinterprets may have
+// no visible effect. Each request therefore also moves a marker, a plain discard rule, from one
+// test address to another. Once probes show that the marker has moved, the router has processed the
+// request.
 
 const (
-	// longestInstall is how long a rule may take to act while the router's usual time is unknown.
+	// installTimeout is how long a rule may take to become effective while the router's typical
+	// installation time is unknown.
 	longestInstall = 30 * time.Second
-	// Updates count as stopped after stallFactor times the slowest installation so far, and no sooner than shortestStall.
+	// The router is considered to have stopped processing updates after stallFactor times its
+	// slowest installation so far, but no sooner than minStallTimeout.
 	stallFactor   = 4
 	shortestStall = 5 * time.Second
-	// shortestSettling is how long after the marker a difference is measured again, in case the router installs out of order.
+	// minSettleTime is the minimum time between the marker's move and the repetition of a failed
+	// measurement, in case the router installs rules out of order.
 	shortestSettling = 500 * time.Millisecond
-	// orphanSettling delays measurements while a node is down. Its speaker may still run, and withdraws rules up to 2.5 seconds after the others.
+	// orphanSettleTime delays measurements while a node is down. The node's speaker may still be
+	// running, and withdraws rules up to 2.5 seconds after the other nodes.
 	orphanSettling = 3 * time.Second
-	// recoveryTime is how long a session may stay down. BIRD waits a minute after an error, and Junos about as long.
+	// recoveryTimeout is how long the run waits for a session to come back. BIRD waits a minute
+	// after an error, and Junos about as long.
 	recoveryTime = 2 * time.Minute
-	// renewEvery keeps the test rules well within their lifetime.
+	// renewInterval is how often the test rules are announced again, so that they do not expire.
 	renewEvery = policy.TestRuleLifetime / 6
-	// sessionPoll is how often the nodes are asked for their sessions during a wait.
+	// sessionPollInterval is how often the state of the nodes' BGP sessions is queried during a
+	// wait.
 	sessionPoll = 500 * time.Millisecond
-	// silentExchanges is after how many exchanges without any control the rules are withdrawn: they may be the cause.
+	// maxSilentExchanges is the number of consecutive exchanges without any arriving control packet
+	// after which the rules are withdrawn, since they may be the cause.
 	silentExchanges = 3
 )
 
-// disruption is a failure of the rules that are announced, after which the run can continue.
+// disruption is an error for a failure that the announced test rules may have caused, such as a
+// session reset. The run can continue after it.
 type disruption struct {
 	verdict
-	silence bool // control packets have stopped
+	silence bool // control packets no longer arrive
 }
 
 func noControls(from, to netip.Addr) *disruption {
@@ -65,12 +75,13 @@ func (r *run) renewIfDue(ctx context.Context) error {
 	return r.announce(ctx, r.announced)
 }
 
-// exchange sends packets, and returns their fates.
+// exchange sends packets through the router, and returns whether and how each one arrived.
 func (r *run) exchange(ctx context.Context, s site, packets []flowspec.Packet) ([]probe.Fate, error) {
 	return r.exchangeAs(ctx, s, packets, r.burstOf)
 }
 
-// exchangeAs sends each packet in a burst. It has arrived if one of its copies there has.
+// exchangeInBursts sends each packet as part of the burst that burstOf returns for it, and returns
+// one result per packet. A packet counts as arrived if any copy of it in its burst arrived.
 func (r *run) exchangeAs(ctx context.Context, s site, packets []flowspec.Packet, burstOf func(site, flowspec.Packet) probe.Burst) ([]probe.Fate, error) {
 	var bursts []probe.Burst
 	for _, p := range packets {
@@ -92,13 +103,16 @@ func (r *run) exchangeAs(ctx context.Context, s site, packets []flowspec.Packet,
 	return fates, nil
 }
 
-// exchangeBursts sends bursts, and then a control that ends the wait for them.
+// exchangeBursts sends bursts and returns one result per packet. It appends a control packet, whose
+// arrival ends the wait for the results. It returns a *disruption if no control has arrived in
+// maxSilentExchanges consecutive exchanges.
 func (r *run) exchangeBursts(ctx context.Context, s site, bursts []probe.Burst) ([]probe.Fate, error) {
 	if err := r.renewIfDue(ctx); err != nil {
 		return nil, err
 	}
 	control := s.packet(s.host(controlHost))
-	controls := 1 + r.silent*copies // more after a loss, so that random loss does not look like silence
+	// Send more controls after a loss, so that random loss is not mistaken for a blocked path.
+	controls := 1 + r.silent*copies
 	bursts = slices.Concat(bursts, slices.Repeat([]probe.Burst{{control}}, controls))
 	packets := slices.Concat(bursts...)
 	fates, err := r.Wire.Exchange(ctx, bursts)
@@ -118,8 +132,9 @@ func (r *run) exchangeBursts(ctx context.Context, s site, bursts []probe.Burst) 
 	return fates[:len(fates)-controls], nil
 }
 
-// checkPath verifies that all test addresses are reachable without rules. It allows for neighbour discovery, and for a router
-// that is still removing the rules of an earlier run.
+// checkPath verifies that all test addresses are reachable while no test rules are announced. It
+// retries for up to minStallTimeout, to allow for neighbour discovery and for a router that is
+// still removing the rules of an earlier run.
 func (r *run) checkPath(ctx context.Context, s site) error {
 	var missing []flowspec.Packet
 	for n := controlHost; n <= lastHost; n++ {
@@ -138,8 +153,9 @@ func (r *run) checkPath(ctx context.Context, s site) error {
 	return nil
 }
 
-// install announces rules and waits until they are in force. The marker moves twice, because the router may have taken the
-// first move before the rules, and one of them may stop later updates.
+// install announces rules and waits until the router enforces them. It moves the marker twice,
+// because the router may process the first move before the rules, and one of the rules may block
+// later updates.
 func (r *run) install(ctx context.Context, s site, rules []flowspec.Rule, patience time.Duration) error {
 	r.requested = time.Now()
 	if err := r.moveMarker(ctx, s, rules, patience); err != nil {
@@ -154,13 +170,16 @@ func (r *run) install(ctx context.Context, s site, rules []flowspec.Rule, patien
 		return err
 	}
 	for _, session := range r.sessions {
-		if session.Unknown { // its stale discard could make a rule that drops too little look exact
+		if session.Unknown {
+			// A stale discard from that node could make a rule that drops too little appear exact.
 			return sleep.For(ctx, time.Until(orphansDone))
 		}
 	}
 	return nil
 }
 
+// moveMarker announces rules with the marker at its other address, and sends probes until they show
+// the move. It returns a *disruption if that takes longer than timeout.
 func (r *run) moveMarker(ctx context.Context, s site, rules []flowspec.Rule, patience time.Duration) error {
 	began := time.Now()
 	next := 1 - r.marker
@@ -169,7 +188,8 @@ func (r *run) moveMarker(ctx context.Context, s site, rules []flowspec.Rule, pat
 	}
 	pair := []flowspec.Packet{s.packet(s.host(firstMarker + next)), s.packet(s.host(firstMarker + r.marker))}
 	r.marker = next
-	// A slow cluster or a pause of this host is not the router's fault: only probes sent after the deadline show that updates stopped.
+	// Only probes sent after the deadline show that the router has stopped processing updates. A
+	// slow cluster or a pause of this host must not be attributed to the router.
 	deadline := time.Now().Add(patience)
 	polled := began
 	for overdue := false; !overdue; {
@@ -199,7 +219,8 @@ func (r *run) moveMarker(ctx context.Context, s site, rules []flowspec.Rule, pat
 	return &disruption{verdict: verdict{policy.CheckStopsUpdates, fmt.Sprintf("a plain discard had no effect within %s", patience.Round(time.Second))}}
 }
 
-// verify returns an error unless the router had the rules all the time since they were announced.
+// verifyUninterrupted returns an error if the test rules have ended or a BGP session has been reset
+// since the rules were announced.
 func (r *run) verify(ctx context.Context) error {
 	if err := r.announce(ctx, r.announced); err != nil {
 		return err
@@ -207,10 +228,10 @@ func (r *run) verify(ctx context.Context) error {
 	return r.checkSessions(ctx)
 }
 
-// checkSessions returns a disruption if a session has ended since the last call. A node that does not answer says nothing
-// about the router.
+// checkSessions returns a *disruption if a BGP session with the router has ended since the last
+// call, or if no session is up. A node that does not respond is not counted as a session reset.
 func (r *run) checkSessions(ctx context.Context) error {
-	const clockJitter = time.Second // nodes compute the start of a session from two clocks
+	const clockJitter = time.Second // Nodes compute the start time of a session from two clocks.
 	now, err := r.Cluster.Sessions(ctx)
 	if err != nil {
 		return err
@@ -229,17 +250,20 @@ func (r *run) checkSessions(ctx context.Context) error {
 	return nil
 }
 
-// recoverRouter withdraws all rules, and waits until the router takes new ones.
+// recoverRouter withdraws all test rules after a disruption, and waits until the router installs
+// new rules again.
 func (r *run) recoverRouter(ctx context.Context, s site) error {
 	if err := r.withdrawAndWait(ctx, s); err != nil {
 		return err
 	}
-	// The time for a session to return is not the router's time to install.
+	// Discard the times measured here, because waiting for the session is not part of the router's
+	// installation time.
 	defer func(n int) { r.installs = r.installs[:n] }(len(r.installs))
 	return r.install(ctx, s, nil, longestInstall)
 }
 
-// withdrawAndWait withdraws all rules, and waits for a session and for the path.
+// withdrawAndWait withdraws all test rules, and waits up to recoveryTimeout until a BGP session is
+// up and the test addresses are reachable.
 func (r *run) withdrawAndWait(ctx context.Context, s site) error {
 	if err := r.announce(ctx, nil); err != nil {
 		return err
@@ -262,7 +286,8 @@ func (r *run) withdrawAndWait(ctx context.Context, s site) error {
 	}
 }
 
-// installTime returns the median time of the marker's moves; 0 if there was none.
+// medianInstallTime returns the median time that the router took to move the marker, or 0 if the
+// marker never moved.
 func (r *run) installTime() time.Duration {
 	if len(r.installs) == 0 {
 		return 0

@@ -11,7 +11,7 @@ const (
 	peerStateNoLeader = "waiting for a leader"
 )
 
-// sessionUnknown reports whether p stands for a node that reported no sessions.
+// sessionUnknown reports whether p is a placeholder for a node that did not report its sessions.
 func sessionUnknown(p *pb.Peer) bool {
 	return p.GetState() == peerStateUnknown || p.GetState() == peerStateNoLeader
 }

@@ -14,23 +14,29 @@ import (
 )
 
 const (
-	// copies is how often each probe is sent. It counts as dropped only if no copy arrives, and all its controls do.
+	// probeCopies is how many times each probe is sent. A probe counts as dropped only if none of
+	// its copies arrives and all of its controls do.
 	copies = 3
-	// attempts bounds the measurements of a check. A difference counts only if two in a row agree.
+	// maxAttempts is the maximum number of measurements of a check. A deviation counts only if two
+	// consecutive measurements agree.
 	attempts = 4
 
-	// streamPackets last four seconds, of which the first empties the policer's burst allowance and is not counted.
+	// streamPackets is the number of packets in the four-second stream of a rate limit check. The
+	// first second (streamWarmUp) uses up the policer's burst allowance and is not counted.
 	streamPackets = 4 * probe.PacketsPerSecond
 	streamWarmUp  = probe.PacketsPerSecond
-	// controlEvery makes each fifth packet of the stream a control.
+	// controlEvery makes every fifth packet of the stream a control packet.
 	controlEvery = 5
-	// limitTolerance is the factor by which a rate may be off. A policer that refills once a second is off by a third in three seconds.
+	// limitTolerance is the factor by which a measured rate may differ from the limit. A policer
+	// that refills once a second can be off by a third over three seconds.
 	limitTolerance = 1.5
-	// maxStreamLoss is the share of the stream's controls that may be lost. It is small beside limitTolerance.
+	// maxStreamLoss is the fraction of the stream's control packets that may be lost. It is small
+	// compared with limitTolerance.
 	maxStreamLoss = 0.05
 )
 
-// measure probes a check whose rules are installed.
+// measure runs the measurements for t, whose rules must be installed. It repeats them up to
+// maxAttempts times, until the result is exact or two consecutive results agree.
 func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 	var last verdict
 	for range attempts {
@@ -40,13 +46,16 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 			v, err = r.measureLimit(ctx, t)
 		}
 		if err == nil && v.outcome == policy.CheckExact && t.check.kind == floodKind {
-			return r.measureFlood(ctx, t) // once: its effect lasts
+			// The flood is sent only once, because its effect persists.
+			return r.measureFlood(ctx, t)
 		}
 		if v.outcome == policy.CheckExact && t.check.kind == countKind {
 			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requested).Round(10*time.Millisecond))
 		}
 		confirmed := v == last
-		if t.check.kind == limitKind { // the rates in the detail vary, and a busy host needs all attempts
+		if t.check.kind == limitKind {
+			// Compare only the outcomes, because the rates in the detail vary. Do not stop at "not
+			// measured", because a busy host needs all attempts.
 			confirmed = v.outcome.Differs() && v.outcome == last.outcome
 		}
 		if err != nil || v.outcome == policy.CheckExact || confirmed {
@@ -63,7 +72,8 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 	return notMeasured("repeated measurements disagree, the last: " + last.detail), nil
 }
 
-// measureMatch sends each probe beside a control: the same packet to an address without a rule.
+// measureMatch sends the probes of t, and compares their treatment with the behaviour that RFC 8955
+// specifies. Each probe is paired with a control: the same packet to an address without a rule.
 func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 	probes := t.probes()
 	var round []flowspec.Packet
@@ -96,7 +106,8 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 			tooLittle = append(tooLittle, "passed "+text)
 		case mustDrop:
 			t.enforced++
-		case slices.ContainsFunc(burstOf(t.site, p), t.drops): // its datagram cannot be reassembled
+		case slices.ContainsFunc(burstOf(t.site, p), t.drops):
+			// The rules drop another fragment of the probe's datagram, so it cannot be reassembled.
 		case arrived == 0:
 			tooMuch = append(tooMuch, "dropped "+text+r.fragmentAdvice(t.site, p))
 		case t.usesDSCP() && marked == 0 && dscp == p.DSCP:
@@ -108,7 +119,8 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 	switch {
 	case len(tooMuch) > 0:
 		return verdict{policy.CheckTooMuch, firstOf(tooMuch)}, nil
-	case len(unknown) > 0 && (len(tooLittle) == 0 || t.check.caveat != ""): // a caveat needs all its probes
+	case len(unknown) > 0 && (len(tooLittle) == 0 || t.check.caveat != ""):
+		// An outcome may be tolerated as a caveat only if all probes were measured.
 		return notMeasured(firstOf(unknown)), nil
 	case len(tooLittle) > 0:
 		return verdict{policy.CheckTooLittle, firstOf(tooLittle)}, nil
@@ -116,7 +128,8 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 	return verdict{outcome: policy.CheckExact}, nil
 }
 
-// fragmentAdvice names the usual remedy for a lost fragment on a path that reassembles; it is empty for any other loss.
+// fragmentAdvice returns a hint with the common remedy if p is a fragment and the path reassembles
+// fragments. Otherwise it returns "".
 func (r *run) fragmentAdvice(s site, p flowspec.Packet) string {
 	if isFragment(p) && r.reassembles[s.family()] {
 		return " (for router enforce, list the test prefixes under untracked)"
@@ -124,7 +137,8 @@ func (r *run) fragmentAdvice(s site, p flowspec.Packet) string {
 	return ""
 }
 
-// expected returns what RFC 8955 does to a probe: the first rule that matches acts.
+// expectedTreatment returns whether the trial's rules should drop p, and the DSCP with which p
+// should arrive otherwise. As in RFC 8955, the first matching rule applies.
 func (t *trial) expected(p flowspec.Packet) (dropped bool, dscp uint8) {
 	for _, rule := range t.set.All() {
 		if !rule.Match.Matches(&p) {
@@ -143,7 +157,9 @@ func (t *trial) drops(p flowspec.Packet) bool {
 	return dropped
 }
 
-// consecutiveSegments repeats a TCP probe as segments that receive offload can merge. They fit between two controls of a stream.
+// consecutiveSegments returns a burst that repeats a TCP probe as segments that receive offload can
+// merge. The burst fits between two control packets of a stream. A probe of another protocol is
+// returned alone.
 func consecutiveSegments(_ site, p flowspec.Packet) probe.Burst {
 	if p.Protocol != probe.TCP {
 		return probe.Burst{p}
@@ -151,13 +167,15 @@ func consecutiveSegments(_ site, p flowspec.Packet) probe.Burst {
 	return slices.Repeat(probe.Burst{p}, controlEvery-1)
 }
 
-// usesDSCP reports whether a path that rewrites the DSCP makes the check meaningless.
+// usesDSCP reports whether the trial's first rule matches or sets the DSCP. Such a check is
+// meaningless on a path that rewrites the DSCP.
 func (t *trial) usesDSCP() bool {
 	_, matches := t.Rules[0].Match.Component(flowspec.DSCP)
 	return matches || t.Rules[0].Actions[0].Type == flowspec.TrafficMarking
 }
 
-// measureLimit sends a stream above the limit, and compares the rate that arrives.
+// measureLimit sends a stream that exceeds the rule's rate limit, and compares the rate that
+// arrives with the limit.
 func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
 	dst, _ := t.Rules[0].Match.Destination()
 	packet := satisfy(t.Rules[0].Match, t.site.packet(dst.Addr()))
@@ -205,8 +223,9 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
 	return verdict{policy.CheckExact, detail}, nil
 }
 
-// sendingShare returns the share of a stream's duration in which it offered at least limit packets per second. A policer with a small
-// burst allowance does not make up for the sender's pauses.
+// sendingShare returns the fraction of a stream's duration in which the sender offered at least
+// limit packets per second. It is needed because a policer with a small burst allowance does not
+// compensate for the sender's pauses.
 func sendingShare(fates []probe.Fate, limit float64) float64 {
 	var sending, total float64
 	for i := 1; i < len(fates); i++ {
@@ -224,6 +243,8 @@ func count(yes bool) int {
 	return 0
 }
 
+// summarizeList returns the first element of list, followed by the number of further elements. list
+// must not be empty.
 func firstOf(list []string) string {
 	if len(list) == 1 {
 		return list[0]

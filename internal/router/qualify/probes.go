@@ -10,13 +10,15 @@ import (
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
 )
 
-// The ports of a probe whose ports do not matter.
+// These ports are used for probes whose ports are irrelevant to the check.
 const (
 	plainSourcePort      = 39001
 	plainDestinationPort = 39002
 )
 
-// probes returns, for each rule, a packet that matches it and those that differ from that packet in one field.
+// probes returns the packets to send for t. For a match or size check these are, for each rule, a
+// matching packet and packets that differ from it in one field. The other kinds of check use fewer
+// probes.
 func (t *trial) probes() []flowspec.Packet {
 	var all []flowspec.Packet
 	add := func(packets ...flowspec.Packet) {
@@ -29,17 +31,18 @@ func (t *trial) probes() []flowspec.Packet {
 	for _, rule := range t.Rules {
 		dst, _ := rule.Match.Destination()
 		plain := t.site.packet(dst.Addr())
-		if t.check.kind == sizeKind { // its TCP flags may come without a protocol
+		if t.check.kind == sizeKind { // The rule may have TCP flags without a protocol.
 			plain.Protocol = probe.TCP
 		}
 		matching := satisfy(rule.Match, plain)
 		switch t.check.kind {
-		case limitKind: // the stream tests what matches
+		case limitKind:
+			// The stream tests the matching packets, so probe only one that does not match.
 			if matching.Protocol == probe.UDP {
 				plain.Protocol = probe.TCP
 			}
 			add(plain)
-		case countKind, floodKind: // other checks test the conditions
+		case countKind, floodKind: // Other checks already test the individual conditions.
 			add(matching, plain)
 		case matchKind, sizeKind:
 			add(matching)
@@ -54,7 +57,8 @@ func (t *trial) probes() []flowspec.Packet {
 	return all
 }
 
-// sendable reports whether p is a well-formed probe. The data of a fragment is a multiple of eight octets.
+// isSendable reports whether p is long enough to be a probe and, if it is a fragment, carries a
+// multiple of eight octets of data.
 func sendable(p flowspec.Packet) bool {
 	data := p.Length
 	if p.Dst.Is4() {
@@ -63,7 +67,8 @@ func sendable(p flowspec.Packet) bool {
 	return p.Length >= probe.MinLength(&p) && (!isFragment(p) || data%8 == 0)
 }
 
-// satisfy changes the fields of p that keep it from matching.
+// adjustToMatch returns a copy of p in which the fields that do not satisfy m are changed to values
+// that do.
 func satisfy(m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 	for _, c := range m.Components {
 		alone := flowspec.Match{Family: m.Family, Components: []flowspec.Component{c}}
@@ -79,7 +84,8 @@ func satisfy(m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 	return p
 }
 
-// vary returns copies of p with the values that tell whether a router reads the component correctly.
+// varyComponent returns copies of p with different values in the field that component c tests.
+// Together they show whether a router interprets c correctly.
 func vary(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 	switch c.Type {
 	case flowspec.DestinationPrefix:
@@ -115,7 +121,7 @@ func vary(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 			whole = append(whole, flowspec.DontFragment)
 		}
 		return append(each(p, whole, setFragment), fragments(p)...)
-	default: // the sender forges no source
+	default: // The source address cannot be varied, because the sender does not spoof it.
 		return nil
 	}
 }
@@ -138,6 +144,7 @@ func varyPorts(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 	return out
 }
 
+// packetVariants returns one copy of p for each value, modified by calling set with that value.
 func each[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) []flowspec.Packet {
 	out := slices.Repeat([]flowspec.Packet{p}, len(values))
 	for i, v := range values {
@@ -146,7 +153,8 @@ func each[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) [
 	return out
 }
 
-// around returns the values that a numeric component names, and their neighbours.
+// boundaryValues returns each value of the numeric component c, together with the values just below
+// and above it.
 func around(c flowspec.Component) (values []uint64) {
 	for _, op := range c.Ops {
 		values = append(values, max(op.Value, 1)-1, op.Value, op.Value+1)
@@ -161,7 +169,8 @@ func icmpOf(a netip.Addr) uint8 {
 	return probe.ICMPv6
 }
 
-// icmpTypes returns echo request, echo reply and the errors, among them that of path MTU discovery.
+// icmpTypes returns the ICMP types to probe for the address family of a: echo request, echo reply,
+// and then common errors, including the one for path MTU discovery.
 func icmpTypes(a netip.Addr) []uint8 {
 	if a.Is4() {
 		return []uint8{8, 0, 3, 11}
@@ -169,6 +178,7 @@ func icmpTypes(a netip.Addr) []uint8 {
 	return []uint8{128, 129, 1, 2, 3}
 }
 
+// otherProtocols returns copies of p with the protocols TCP, ICMP, GRE and ESP.
 func otherProtocols(p flowspec.Packet) []flowspec.Packet {
 	return each(p, []uint8{probe.TCP, icmpOf(p.Dst), probe.GRE, probe.ESP}, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
 }
@@ -179,12 +189,14 @@ func nullFlags(p flowspec.Packet) []flowspec.Packet {
 
 func setFragment(p *flowspec.Packet, bits uint8) { p.Fragment = bits }
 
-// lookalikeFragments returns a middle and a last fragment whose data starts like the header of p.
+// lookalikeFragments returns a middle and a last fragment whose data starts with the transport
+// header of p, to detect routers that read ports from non-initial fragments.
 func lookalikeFragments(p flowspec.Packet) []flowspec.Packet {
 	return each(p, []uint8{flowspec.IsFragment, flowspec.IsFragment | flowspec.LastFragment}, setFragment)
 }
 
-// laterFragments returns a middle and a last fragment with other data.
+// laterFragments returns a middle and a last fragment of p whose data does not contain the ports of
+// p.
 func laterFragments(p flowspec.Packet) []flowspec.Packet {
 	p.SrcPort = plainSourcePort
 	p.DstPort = plainDestinationPort
@@ -197,7 +209,8 @@ func fragments(p flowspec.Packet) []flowspec.Packet {
 	return append([]flowspec.Packet{p}, laterFragments(p)...)
 }
 
-// udpFragments returns fragments of UDP, and a GRE packet to show that a rule for the other protocols is in force.
+// udpFragments returns fragments of a UDP datagram, and a GRE packet that shows whether a rule for
+// the other protocols is being enforced.
 func udpFragments(p flowspec.Packet) []flowspec.Packet {
 	gre := p
 	gre.Protocol = probe.GRE
@@ -205,7 +218,8 @@ func udpFragments(p flowspec.Packet) []flowspec.Packet {
 	return append(fragments(p), gre)
 }
 
-// describe returns a probe in the words of a match, without the fields that have their ordinary value.
+// describeProbe returns a description of p in the syntax of a FlowSpec match. It omits the fields
+// that have their default value.
 func (s site) describe(p flowspec.Packet) string {
 	words := []string{flowspec.Proto(p.Protocol).String()}
 	add := func(show bool, name string, value any) {

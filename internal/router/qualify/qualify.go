@@ -1,6 +1,11 @@
-// Package qualify measures what a router does with each form of FlowSpec rule, and derives the profile under which it enforces
-// exactly. It announces test rules through the cluster, and compares the fate of probes with RFC 8955 and RFC 8956.
-// The safeguards on those rules are in policy/decide. It is called by tidegate router qualify.
+// Package qualify measures how a router enforces each form of FlowSpec rule, and derives a profile
+// that permits only the forms that the router enforces exactly. It is called by the command
+// tidegate router qualify.
+//
+// Run announces test rules through a Cluster (Remote implements it with the API), sends probe
+// packets through the router over a Wire (see package probe), and compares their treatment with RFC
+// 8955 and RFC 8956. Target reads the router's documents beforehand, and turns the Result into new
+// documents. The safeguards that restrict test rules are in package policy/decide.
 package qualify
 
 import (
@@ -17,23 +22,29 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TimeLimit bounds the measurement, so that the command ends within ten minutes.
+// TimeLimit is the maximum duration of the measurements, chosen so that the command ends within ten
+// minutes.
 const TimeLimit = 9*time.Minute + 40*time.Second
 
-// Cluster announces test rules to one router.
+// Cluster announces test rules to one router, and reports the state of the nodes' BGP sessions with
+// it.
 type Cluster interface {
-	// Announce replaces the test rules. It fails if the earlier ones have ended meanwhile. A safeguard's error is a *RefusedError.
+	// Announce replaces the test rules. It fails if the previous rules have ended in the meantime.
+	// If a safeguard refuses the rules, the error is a *RefusedError.
 	Announce(ctx context.Context, rules []flowspec.Rule) error
 	Sessions(ctx context.Context) (Sessions, error)
 }
 
-// Sessions holds each node's BGP session with the router, by the node's name.
+// Sessions holds each node's BGP session with the router, keyed by node name.
 type Sessions map[string]Session
 
-// Session is what a node reports of its BGP session.
+// Session is the state of one node's BGP session with the router.
 type Session struct {
-	Since   time.Time // when it was established; zero if it is down or unknown
-	Unknown bool      // the node does not answer, or is starting
+	// Since is when the session was established. It is zero if the session is down or its state is
+	// unknown.
+	Since time.Time
+	// Unknown is true if the node does not respond or is still starting.
+	Unknown bool
 }
 
 func (s Sessions) anyUp() bool {
@@ -45,7 +56,7 @@ func (s Sessions) anyUp() bool {
 	return false
 }
 
-// RefusedError is the cluster's refusal of test rules.
+// RefusedError is the error returned when the cluster refuses to announce test rules.
 type RefusedError struct {
 	Text string
 	Err  error
@@ -54,28 +65,33 @@ type RefusedError struct {
 func (e *RefusedError) Error() string { return e.Text }
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// Wire sends probes through the router. A *probe.Sender is one.
+// Wire sends probes through the router and reports which of them arrived. *probe.Sender implements
+// it.
 type Wire interface {
 	Source(dst netip.Addr) netip.Addr
 	Exchange(ctx context.Context, bursts []probe.Burst) ([]probe.Fate, error)
 }
 
-// Config is what a run needs.
+// Config holds the inputs of Run.
 type Config struct {
 	Cluster  Cluster
 	Wire     Wire
-	Prefixes []netip.Prefix   // the test addresses of each family
-	MaxRules int              // that the router may hold at once
-	Profile  *profile.Profile // the router's current one
-	// All also tries the forms that the profile excludes, and those of which a simpler form has failed.
+	Prefixes []netip.Prefix // one test prefix per address family
+	// MaxRules is the number of test rules that the router may hold at once.
+	MaxRules int
+	Profile  *profile.Profile // the router's current profile
+	// All makes Run also test the forms that the profile excludes, and those for which a simpler
+	// form has already failed.
 	All bool
-	// Progress is told what comes next, and how many checks are done.
+	// Progress is called with the numbers of completed and total checks, and a description of the
+	// next step.
 	Progress func(done, total int, next string)
 }
 
-// Result is what a run has measured.
+// Result holds the measurements of a completed run.
 type Result struct {
-	InstallTime time.Duration // 0 if no rule took effect
+	// InstallTime is the median time until a rule took effect. It is 0 if no rule took effect.
+	InstallTime time.Duration
 	trials      []*trial
 }
 
@@ -93,31 +109,38 @@ func (r *Result) Measured() bool {
 	return slices.ContainsFunc(r.trials, func(t *trial) bool { return t.Outcome != policy.CheckNotMeasured })
 }
 
-// run is a qualification in progress.
+// run holds the state of a qualification in progress.
 type run struct {
 	Config
 	trials []*trial
 
 	announced []flowspec.Rule
-	marker    int       // which of the two is announced
-	renewed   time.Time // the last request
-	requested time.Time // the first request for the rules under test
-	settled   time.Time // from when on a difference is not a matter of waiting
-	installs  []time.Duration
-	sessions  Sessions
-	silent    int // exchanges in a row without a control
+	// marker is the index, 0 or 1, of the marker address that is currently discarded.
+	marker    int
+	renewed   time.Time // time of the last Announce call
+	requested time.Time // requestedAt is when the rules under test were first announced.
+	// settledAt is the time after which a deviation can no longer be explained by a late
+	// installation.
+	settled  time.Time
+	installs []time.Duration
+	sessions Sessions
+	// silentExchanges counts the consecutive exchanges in which no control packet arrived.
+	silent int
 
-	reassembles map[flowspec.Family]bool // the path holds back single fragments
+	// reassembles is true for a family if the path holds back fragments until their datagram is
+	// complete.
+	reassembles map[flowspec.Family]bool
 }
 
-// Run measures the router. Checks that it cannot finish within TimeLimit are not measured. After an error there is no result.
-// The caller withdraws the last test rules.
+// Run qualifies the router. Checks that it cannot finish within TimeLimit are reported as not
+// measured. If it returns an error, the result is nil. The caller must withdraw the last test
+// rules.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
 	r := &run{Config: cfg, renewed: time.Now(), reassembles: map[flowspec.Family]bool{}}
 	for _, prefix := range cfg.Prefixes {
 		s := site{prefix: prefix, sender: cfg.Wire.Source(prefix.Addr())}
 		for _, c := range checksOf(s.family(), cfg.MaxRules) {
-			t, err := s.place(c, 0) // measureRound gives it its slot
+			t, err := s.place(c, 0) // measureRound assigns the actual slot later.
 			if err != nil {
 				return nil, err
 			}
@@ -140,7 +163,8 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	return &Result{InstallTime: r.installTime(), trials: r.trials}, nil
 }
 
-// measureAll leaves the checks for last that are most likely to reset the session.
+// measureAll runs all checks. Those that are most likely to reset the session or affect later
+// checks come last.
 func (r *run) measureAll(ctx context.Context) error {
 	if err := r.checkSessions(ctx); err != nil {
 		return err
@@ -161,7 +185,7 @@ func (r *run) measureAll(ctx context.Context) error {
 	return r.measureFloods(ctx)
 }
 
-// open returns the selected trials that have no result yet.
+// pendingTrials returns the trials that have no result yet and for which selected returns true.
 func (r *run) open(selected func(*trial) bool) []*trial {
 	return slices.DeleteFunc(slices.Clone(r.trials), func(t *trial) bool { return t.Outcome != "" || !selected(t) })
 }
@@ -171,7 +195,8 @@ func (r *run) tell(s site, next string) {
 	r.Progress(len(r.trials)-len(left), len(r.trials), fmt.Sprintf("%s: %s", s.family(), next))
 }
 
-// measureFamily measures the checks of one family that can share the router with others. The first is the plain discard.
+// measureFamily runs those checks of one address family whose rules can be installed together with
+// others. trials[0] must be the check of the plain discard.
 func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 	s := trials[0].site
 	r.tell(s, "the path to the receiver, and a first rule")
@@ -197,7 +222,8 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 	return nil
 }
 
-// installFirstRule installs the marker. It tries again after a session reset, which may have had another cause.
+// installFirstRule installs the marker alone. It retries once after a session reset, which may have
+// had an unrelated cause.
 func (r *run) installFirstRule(ctx context.Context, s site) error {
 	err := r.install(ctx, s, nil, longestInstall)
 	var d *disruption
@@ -211,6 +237,8 @@ func (r *run) installFirstRule(ctx context.Context, s site) error {
 	return r.install(ctx, s, nil, longestInstall)
 }
 
+// measureRound measures the given trials in batches, giving each trial of a batch its own slot of
+// test addresses.
 func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 	for batch := r.nextBatch(trials); len(batch) > 0; batch = r.nextBatch(trials) {
 		for slot, t := range batch {
@@ -227,7 +255,8 @@ func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 	return nil
 }
 
-// giveUpFamily concludes the checks of a family in which not even the marker works.
+// giveUpFamily records results for all trials of a family in which even the marker does not work,
+// and withdraws the test rules.
 func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v verdict) error {
 	if v.outcome == policy.CheckStopsUpdates {
 		v.outcome = policy.CheckTooLittle
@@ -238,13 +267,14 @@ func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v verdict) erro
 		v = notMeasured("not even a plain discard works")
 	}
 	concludeRest(trials, v)
-	if trials[0].Outcome == policy.CheckResets { // the other family needs the session
+	if trials[0].Outcome == policy.CheckResets { // The checks of the other family need the session.
 		return r.withdrawAndWait(ctx, trials[0].site)
 	}
 	return r.announce(ctx, nil)
 }
 
-// measureBatch measures checks side by side. If they disrupt the router or are refused, it tries each alone to find the cause.
+// measureBatch measures several checks at the same time. If their rules disrupt the router or are
+// refused, it measures each check alone to find the cause.
 func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	if len(batch) == 1 {
 		return r.measureAlone(ctx, batch[0], "")
@@ -262,7 +292,8 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	if !failure.outcome.Differs() || explained {
 		return nil
 	}
-	// No check does it alone. It was chance, or the router cannot hold these rules together.
+	// No single check causes the failure. Either it was a coincidence, or the router cannot hold
+	// these rules together.
 	failure, err = r.attempt(ctx, batch)
 	for _, t := range batch {
 		if failure != nil && t.Outcome == policy.CheckExact {
@@ -272,7 +303,9 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	return err
 }
 
-// measureAlone measures one check. A disruption may have another cause, so it must recur, unless the rules have had that outcome before.
+// measureAlone measures one check by itself. A disruption may have an unrelated cause, so it counts
+// only if it occurs twice in a row. before is the outcome of an earlier failure of these rules,
+// which counts as the first occurrence, or "".
 func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOutcome) error {
 	for range attempts {
 		failure, err := r.attempt(ctx, []*trial{t})
@@ -280,7 +313,7 @@ func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOut
 			return err
 		}
 		if err != nil || failure.outcome == before {
-			t.enforced = 0 // a disruption is never a caveat
+			t.enforced = 0 // This prevents the disruption from being tolerated as a caveat.
 			t.spills = failure.outcome == policy.CheckTooMuch
 			t.conclude(failure.verdict)
 			return err
@@ -291,7 +324,9 @@ func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOut
 	return nil
 }
 
-// attempt measures a batch, or returns why it could not. Unless there is an error, the router is then ready for the next.
+// attemptBatch installs and measures a batch once. It returns a disruption if the rules were
+// refused or disrupted the router. Unless it also returns an error, the router is then ready for
+// the next batch.
 func (r *run) attempt(ctx context.Context, batch []*trial) (*disruption, error) {
 	s := batch[0].site
 	r.tell(s, batch[0].Name)
@@ -308,7 +343,8 @@ func (r *run) attempt(ctx context.Context, batch []*trial) (*disruption, error) 
 		}
 		*t = *fallback
 		return r.attempt(ctx, batch)
-	case errors.As(err, &refused): // the renewal fails too if the refusal is about the whole run
+	case errors.As(err, &refused):
+		// If the refusal concerns the whole run, renewing the previous rules fails too.
 		return &disruption{verdict: notMeasured("refused: " + refused.Text)}, r.announce(ctx, r.announced)
 	case errors.As(err, &d):
 		r.tell(s, d.detail+"; waiting for the router")
@@ -321,6 +357,8 @@ func (r *run) attempt(ctx context.Context, batch []*trial) (*disruption, error) 
 	return nil, err
 }
 
+// installBatch installs the initial rules of the batch, if there are any, and then its rules under
+// test. The timeout is based on the router's slowest installation so far.
 func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 	var before, rules []flowspec.Rule
 	for _, t := range batch {
@@ -328,13 +366,14 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 		rules = append(rules, t.Rules...)
 	}
 	patience := max(shortestStall, stallFactor*slices.Max(r.installs))
-	if len(batch) == 1 { // this attempt decides
+	if len(batch) == 1 { // A timeout for a single check determines its result, so allow more time.
 		patience *= 2
 	}
 	if batch[0].check.kind == countKind {
 		patience = max(patience, longestInstall)
 	}
-	// A router that ignores a new action would keep those of the previous batch, which may happen to be the expected ones.
+	// Withdraw the previous batch first. A router that ignores a changed action would otherwise
+	// keep the actions of that batch, which may happen to be the expected ones.
 	if slices.ContainsFunc(batch, func(t *trial) bool { return t.check.replaces }) {
 		if err := r.moveMarker(ctx, batch[0].site, nil, patience); err != nil {
 			return err
@@ -348,12 +387,14 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 	return r.install(ctx, batch[0].site, rules, patience)
 }
 
+// installAndMeasure installs the rules of batch and measures each trial. It records the results
+// only if the control packets kept arriving and the router held the rules throughout.
 func (r *run) tryBatch(ctx context.Context, batch []*trial) error {
 	s := batch[0].site
 	controls, err := r.workingControls(ctx, batch)
 	var d *disruption
 	if errors.As(err, &d) {
-		d.silence = false // the rules are not announced yet, so they are not the cause
+		d.silence = false // The rules are not announced yet, so they are not the cause.
 	}
 	if err != nil {
 		return err
@@ -367,7 +408,8 @@ func (r *run) tryBatch(ctx context.Context, batch []*trial) error {
 	var verdicts []verdict
 	for _, t := range batch {
 		v, err := r.measure(ctx, t)
-		if err == nil && v.outcome == policy.CheckNotMeasured { // a rule may have been installed after the marker
+		if err == nil && v.outcome == policy.CheckNotMeasured {
+			// A rule may have been installed after the marker, and may be blocking the controls.
 			err = r.checkControls(ctx, s, controls)
 		}
 		if err != nil {

@@ -10,22 +10,27 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// A stateful firewall holds a fragment back until it has the whole datagram. On such a path each fragment is sent with the rest of
-// its datagram. A rule that drops a part of each datagram can exhaust the memory for that, which the flood check finds.
+// A stateful firewall holds back a fragment until it has the whole datagram. On such a path, each
+// fragment probe is sent together with the other fragments of its datagram. A rule that drops one
+// part of each datagram can exhaust the firewall's reassembly memory, which the flood check
+// detects.
 
 const (
-	// otherPort is in no check's rules (RFC 4727 reserves it for experiments).
+	// otherPort is a port that no check has in its rules. RFC 4727 reserves it for experiments.
 	otherPort = 1021
-	// The flood lasts eight seconds, and strands 3,500 fragments. With their overhead that is more than the 4 MiB of Linux.
+	// The flood lasts eight seconds and leaves 3,500 fragments waiting for reassembly. Including
+	// their overhead, they exceed the 4 MiB of reassembly memory on Linux.
 	floodDatagrams = 500
 	floodFragments = 8
-	// bystanderDatagrams are sent at the start of the flood, and again at its end.
+	// bystanderDatagrams is the number of fragmented datagrams that are sent to an address without
+	// a rule, both at the start of the flood and at its end.
 	bystanderDatagrams = 10
 )
 
 func isFragment(p flowspec.Packet) bool { return p.Fragment&^flowspec.DontFragment != 0 }
 
-// datagram returns so many fragments of p's length that make a whole datagram.
+// fragmentedDatagram returns count fragments, each with the length of p, that together form a
+// complete datagram.
 func datagram(p flowspec.Packet, count int) probe.Burst {
 	p.Fragment = flowspec.IsFragment
 	burst := slices.Repeat(probe.Burst{p}, count)
@@ -34,14 +39,17 @@ func datagram(p flowspec.Packet, count int) probe.Burst {
 	return burst
 }
 
-// detectReassembly notes whether the path holds back a single fragment.
+// detectReassembly sends isolated fragments, and records in r.reassembles whether the path holds
+// them back.
 func (r *run) detectReassembly(ctx context.Context, s site) error {
 	lost, err := r.stopped(ctx, s, laterFragments(s.packet(s.host(controlHost))))
 	r.reassembles[s.family()] = len(lost) > 0
 	return err
 }
 
-// burstOf returns what must be sent for a probe to get through. Its companions have another transport header.
+// burstFor returns the packets that must be sent for probe p to get through. That is p alone,
+// unless p is a fragment and the path reassembles. In that case it is a whole datagram, whose other
+// fragments have a different transport header.
 func (r *run) burstOf(s site, p flowspec.Packet) probe.Burst {
 	if !isFragment(p) || !r.reassembles[s.family()] {
 		return probe.Burst{p}
@@ -51,7 +59,7 @@ func (r *run) burstOf(s site, p flowspec.Packet) probe.Burst {
 	other.DstPort = otherPort
 	other.TCPFlags = flowspec.ACK
 	other.ICMPType = icmpTypes(p.Dst)[1]
-	burst := datagram(other, 3) // first, middle and last
+	burst := datagram(other, 3) // These are the first, a middle and the last fragment.
 	for i := range burst {
 		if burst[i].Fragment == p.Fragment {
 			burst[i] = p
@@ -60,7 +68,8 @@ func (r *run) burstOf(s site, p flowspec.Packet) probe.Burst {
 	return burst
 }
 
-// measureFloods comes last, because a router that fails it rejects fragments for up to a minute.
+// measureFloods runs the fragment flood checks. They come last, because a router that fails one
+// rejects fragments for up to a minute.
 func (r *run) measureFloods(ctx context.Context) error {
 	for _, t := range r.open(func(t *trial) bool { return t.check.kind == floodKind }) {
 		if err := r.measureRound(ctx, []*trial{t}); err != nil {
@@ -70,12 +79,15 @@ func (r *run) measureFloods(ctx context.Context) error {
 	return nil
 }
 
-// measureFlood sends datagrams whose first fragment the rule drops. Those to an address without a rule must still arrive.
+// measureFlood sends a flood of datagrams whose first fragment the rule drops. It verifies that
+// fragmented datagrams to an address without a rule still arrive.
 func (r *run) measureFlood(ctx context.Context, t *trial) (verdict, error) {
 	attack := t.probes()[0]
-	attack.Length += (probe.MaxLength - attack.Length) &^ 7 // the data stays a multiple of eight octets
+	// The data length must remain a multiple of eight octets.
+	attack.Length += (probe.MaxLength - attack.Length) &^ 7
 	plain := t.site.packet(t.site.host(controlHost))
-	round := []probe.Burst{{plain}, datagram(plain, 2), datagram(attack, floodFragments)} // the last takes memory that has become free
+	// The attack datagram uses up any reassembly memory that has become free.
+	round := []probe.Burst{{plain}, datagram(plain, 2), datagram(attack, floodFragments)}
 	bystander := slices.Repeat(round, bystanderDatagrams)
 	flood := slices.Repeat([]probe.Burst{datagram(attack, floodFragments)}, floodDatagrams)
 	fates, err := r.exchangeBursts(ctx, t.site, slices.Concat(bystander, flood, bystander))

@@ -13,17 +13,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Remote is a Cluster behind the API.
+// Remote implements Cluster by calling the cluster's gRPC API.
 type Remote struct {
 	Qualify pb.QualificationServiceClient
 	Rules   pb.RuleServiceClient
 	Router  string
-	Run     string // unique
+	Run     string // unique ID of this run
 	Reason  string
-	Timeout time.Duration // of each call
+	Timeout time.Duration // timeout of each API call
 }
 
-// Start reserves the router, and returns how many test rules it may hold.
+// Start reserves the router for this run, and returns the number of test rules that it may hold.
 func (c *Remote) Start(ctx context.Context) (maxRules int, err error) {
 	resp, err := c.set(ctx, true, nil)
 	return int(resp.GetMaxRules()), err
@@ -71,7 +71,8 @@ func (c *Remote) Sessions(ctx context.Context) (Sessions, error) {
 	return sessions, err
 }
 
-// Finish withdraws the test rules and stores the results, also if ctx has ended. Without checks it cancels the run.
+// Finish withdraws the test rules and stores the results, even if ctx is already done. If checks is
+// empty, it cancels the run.
 func (c *Remote) Finish(ctx context.Context, checks []*pb.QualificationCheck, install time.Duration) (*pb.Qualification, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.Timeout)
 	defer cancel()

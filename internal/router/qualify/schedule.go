@@ -6,11 +6,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// A router that does not know a component may read its value as further components, even as another destination. So the simplest
-// form of each match is tried first, and no rule is sent that the profile or an earlier result has excluded.
+// A router that does not know a component may parse its value as further components, even as
+// another destination. The simplest form of each match is therefore tested first. Unless Config.All
+// is set, no rule is sent that the profile or an earlier result excludes.
 
-// rounds divides the checks that can share the router into the first of each match, the others, those that replace an action,
-// and the overlaps. Those come last, because an action that fails alone would fail them too.
+// splitIntoRounds divides the trials into four rounds: the basic checks with the first check of
+// each match type, the remaining forms, the checks that replace an action, and the overlap checks.
+// Overlaps come last, because an action that fails alone would fail them too. Size, count and flood
+// checks are omitted, since they run alone.
 func rounds(trials []*trial) [][]*trial {
 	var first, others, replacing, overlaps []*trial
 	untried := profile.MatchNames()
@@ -34,7 +37,8 @@ func rounds(trials []*trial) [][]*trial {
 	return [][]*trial{first, others, replacing, overlaps}
 }
 
-// nextBatch returns an open trial for each slot, and concludes those on the way that must not be tried.
+// nextBatch returns up to slotCount trials that have no result yet. It marks the trials that it
+// skips, because the profile or an earlier failure excludes them, as not measured.
 func (r *run) nextBatch(trials []*trial) (batch []*trial) {
 	restricted := r.restricted()
 	for _, t := range trials {
@@ -51,7 +55,8 @@ func (r *run) nextBatch(trials []*trial) (batch []*trial) {
 	return batch
 }
 
-// restricted returns a copy of the router's profile without what has failed so far.
+// restrictedProfile returns a copy of the router's profile that also excludes the forms that have
+// failed so far.
 func (r *run) restricted() *profile.Profile {
 	soFar := Result{trials: r.trials}
 	found, _ := soFar.Restrict(r.Profile, profile.Restrictions{})

@@ -12,16 +12,21 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// The use of the 16 test addresses. The first and the last stay free, since they may be a subnet's own.
+// These constants assign roles to the 16 test addresses, by their index in the test prefix. The
+// first and the last address are unused, because they may be a subnet's network and broadcast
+// addresses.
 const (
-	controlHost = 1 // never has a rule
-	firstMarker = 2 // this address and the next take turns in being discarded
-	firstSlot   = 4 // a slot is the two addresses of one check
-	slots       = 5
-	lastHost    = firstSlot + 2*slots - 1
+	controlHost = 1 // never covered by a rule
+	// firstMarker and the next address are discarded alternately by the marker rule.
+	firstMarker = 2
+	// firstSlot is the start of the slots, each of which holds the two addresses of one check.
+	firstSlot = 4
+	slots     = 5
+	lastHost  = firstSlot + 2*slots - 1
 )
 
-// site is the test addresses of one family, and the sender's address.
+// testAddresses holds the test prefix of one address family, and the sender's address in that
+// family.
 type site struct {
 	prefix netip.Prefix
 	sender netip.Addr
@@ -37,9 +42,10 @@ func (s site) host(n int) netip.Addr {
 	return a
 }
 
-// packet returns an ordinary UDP packet, which has none of the single values that checks match on.
+// plainPacket returns an ordinary UDP packet from the sender to dst. Its ports, length and DSCP
+// differ from the single values that the checks match on.
 func (s site) packet(dst netip.Addr) flowspec.Packet {
-	const payload = 160 // a multiple of eight, as a fragment's must be
+	const payload = 160 // A fragment's payload must be a multiple of eight octets.
 	p := flowspec.Packet{Src: s.sender, Dst: dst, Protocol: probe.UDP, HasPorts: true, SrcPort: plainSourcePort, DstPort: plainDestinationPort}
 	p.TCPFlags = flowspec.ACK
 	p.ICMPType = icmpTypes(dst)[0]
@@ -56,21 +62,25 @@ func (s site) marker(n int) flowspec.Rule {
 	return flowspec.Rule{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}
 }
 
-// trial is a check at its addresses, with its result.
+// trial is a check that is bound to concrete test addresses, together with its result.
 type trial struct {
 	policy.CheckResult
-	check    check
-	site     site
-	slot     int
-	before   []flowspec.Rule
-	set      flowspec.RuleSet
-	enforced int // probes that were dropped as they must be
-	fits     int // of a failed count check: how many rules worked; 0 if unknown
-	// spills says that control packets stopped while only its rules were announced, and came back after the withdrawal.
+	check  check
+	site   site
+	slot   int
+	before []flowspec.Rule
+	set    flowspec.RuleSet
+	// enforced is the number of probes that were correctly dropped.
+	enforced int
+	// workingRuleCount is the number of rules that worked in a failed count check, or 0 if that is
+	// unknown.
+	fits int
+	// hitsOtherDestinations is true if control packets stopped arriving while only this trial's
+	// rules were announced, and arrived again after their withdrawal.
 	spills bool
 }
 
-// sibling returns the other half of the prefix that is one bit shorter than p.
+// siblingPrefix returns the prefix that differs from p only in the last bit of its network part.
 func sibling(p netip.Prefix) netip.Prefix {
 	octets := p.Addr().AsSlice()
 	last := p.Bits() - 1
@@ -79,10 +89,12 @@ func sibling(p netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(a, p.Bits())
 }
 
-// variables returns the values of the variables in a check's rules.
+// variables returns a Replacer that substitutes addresses for the variables in a check's rules. $A
+// and $B are the two addresses of the slot, and $AB is the prefix that covers both.
 func (s site) variables(slot int) *strings.Replacer {
 	a := s.host(firstSlot + 2*slot)
-	// These lengths end inside an octet. The distant networks are reserved for benchmarks (RFC 2544, RFC 5180).
+	// These prefix lengths deliberately end inside an octet. The distant networks are reserved for
+	// benchmarks (RFC 2544, RFC 5180).
 	network := netip.PrefixFrom(s.sender, 20).Masked()
 	distant := "198.19.240.0/20"
 	if a.Is6() {
@@ -103,7 +115,7 @@ func (s site) variables(slot int) *strings.Replacer {
 	)
 }
 
-// place gives a check the addresses of a slot.
+// newTrial returns a trial for c, with the rules of c parsed for the addresses of the given slot.
 func (s site) place(c check, slot int) (*trial, error) {
 	variables := s.variables(slot)
 	var rules []flowspec.Rule
@@ -118,7 +130,7 @@ func (s site) place(c check, slot int) (*trial, error) {
 		if err != nil {
 			return nil, fmt.Errorf("cannot prepare the check %q: %w", c.name, err)
 		}
-		rule.Match = rule.Match.Canonical() // as mitigations are encoded
+		rule.Match = rule.Match.Canonical() // Mitigations are encoded in the canonical form too.
 		rules = append(rules, rule)
 	}
 	t := &trial{check: c, site: s, slot: slot, before: rules[:len(c.before)]}
@@ -131,17 +143,19 @@ func (s site) place(c check, slot int) (*trial, error) {
 	return t, err
 }
 
-// wrong reports whether a profile must exclude the rules.
+// needsRestriction reports whether the router enforced the trial's rules incorrectly, in a way that
+// is not tolerated as a caveat. The profile must then exclude them.
 func (t *trial) wrong() bool {
 	return t.Outcome != "" && t.Outcome.Differs() && !t.Caveat
 }
 
-// disrupted reports whether the rules harmed more than their own packets.
+// disruptedRouter reports whether the trial's rules reset the BGP session or stopped the router
+// from processing updates.
 func (t *trial) disrupted() bool {
 	return t.Outcome == policy.CheckResets || t.Outcome == policy.CheckStopsUpdates
 }
 
-// verdict is an outcome with what was seen.
+// checkResult is the outcome of a check, with a description of the observation.
 type verdict struct {
 	outcome policy.CheckOutcome
 	detail  string
@@ -149,17 +163,18 @@ type verdict struct {
 
 func notMeasured(why string) verdict { return verdict{policy.CheckNotMeasured, why} }
 
+// conclude records v as the result of t, and decides whether it is tolerated as a caveat.
 func (t *trial) conclude(v verdict) {
 	t.Outcome = v.outcome
 	t.Detail = v.detail
-	// A rule that dropped nothing has more than the small fault that a caveat stands for.
+	// A caveat covers a minor fault. It does not apply to a rule that dropped nothing at all.
 	t.Caveat = v.outcome == t.check.caveat && t.enforced > 0
 	if t.Caveat {
 		t.Detail += "; " + t.check.why
 	}
 }
 
-// concludeRest gives a verdict to the trials that have none.
+// concludeRest records v as the result of every trial that has no result yet.
 func concludeRest(trials []*trial, v verdict) {
 	for _, t := range trials {
 		if t.Outcome == "" {

@@ -18,9 +18,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Target is the router to qualify, as its documents describe it.
+// Target is the router to qualify, as described by its Router and Profile documents.
 type Target struct {
-	// Prefixes are the test addresses of the families that the router takes.
+	// Prefixes holds the router's test prefixes, for the address families that it is configured
+	// for.
 	Prefixes []netip.Prefix
 	Profile  *profile.Profile
 
@@ -28,7 +29,8 @@ type Target struct {
 	document *pb.Profile // nil if the profile is built in
 }
 
-// LoadTarget reads the documents of a router.
+// LoadTarget fetches the Router document with the given name, and the router's profile. If the
+// router has no usable test prefixes, it returns a Target without Prefixes and Profile.
 func LoadTarget(ctx context.Context, documents pb.InventoryServiceClient, name string) (*Target, error) {
 	router, err := documents.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: string(inventory.KindRouter), Name: name}})
 	if err != nil {
@@ -66,7 +68,7 @@ func LoadTarget(ctx context.Context, documents pb.InventoryServiceClient, name s
 	return t, nil
 }
 
-// Checks returns the results as the API carries them.
+// Checks converts the check results into their API messages.
 func (t *Target) Checks(result *Result) (out []*pb.QualificationCheck) {
 	for _, c := range result.Checks() {
 		out = append(out, &pb.QualificationCheck{
@@ -83,12 +85,13 @@ func (t *Target) Checks(result *Result) (out []*pb.QualificationCheck) {
 	return out
 }
 
-// Documents returns the measured profile, and the Router document that uses it. It returns none if no restriction is needed.
-// The profile is named after the router, so applying it leaves a profile alone that other routers share.
+// Documents returns a Profile document with the measured restrictions, and a Router document that
+// refers to it. It returns nil if no further restriction is needed. The profile is named after the
+// router, so applying it does not change a profile that other routers share.
 func (t *Target) Documents(result *Result, now time.Time) []*pb.Document {
 	const (
 		suffix      = "-measured"
-		longestName = 64 // of a document
+		longestName = 64 // maximum length of a document name
 	)
 	r, added := result.Restrict(t.Profile, profiledoc.Restrictions(t.document))
 	if !added {

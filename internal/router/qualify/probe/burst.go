@@ -8,23 +8,26 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Burst is packets that are sent back to back: a single one, consecutive segments of a TCP connection, or all fragments of a
-// datagram in order. The path may merge or reassemble several, so each of them carries a label by which the receiver knows it.
+// Burst is a list of packets that are sent back to back: a single packet, consecutive segments of a
+// TCP connection, or all fragments of a datagram in order. The path may merge or reassemble the
+// packets of a longer burst, so each of them carries a label by which the receiver recognises it.
 type Burst []flowspec.Packet
 
 const (
-	// labelOffset is behind the transport header and a multiple of eight, so that fragmenting again never splits a label.
+	// labelOffset is the position of the label in the IP payload. It lies after the transport
+	// header and is a multiple of eight, so that further fragmentation never splits a label.
 	labelOffset = 24
-	labelLength = 8 // the inverted key, and a serial number
+	labelLength = 8 // the inverted key and a serial number
 )
 
-// encodeBurst returns the packets of a burst, which have the serial numbers from first on.
+// encodeBurst returns the encoded packets of burst, with consecutive serial numbers starting at
+// first.
 func encodeBurst(burst Burst, key, first uint32) [][]byte {
 	if len(burst) == 1 {
 		return [][]byte{encode(&burst[0], key, first)}
 	}
 	var packets [][]byte
-	var data []byte // of the datagram or connection so far
+	var data []byte // data accumulates the payload of the datagram or connection.
 	for i := range burst {
 		p := &burst[i]
 		serial := first + uint32(i)
@@ -43,7 +46,8 @@ func encodeBurst(burst Burst, key, first uint32) [][]byte {
 		data = append(data, body...)
 		packets = append(packets, b)
 	}
-	if head := &burst[0]; head.Fragment != 0 { // its length and checksum cover the whole datagram
+	if head := &burst[0]; head.Fragment != 0 {
+		// The length and checksum in the transport header must cover the whole datagram.
 		clear(data[:transportRoom])
 		encodeTransport(data, head, uint64(key)<<32|uint64(first))
 		copy(packets[0][headerLength(head):], data)
@@ -51,7 +55,8 @@ func encodeBurst(burst Burst, key, first uint32) [][]byte {
 	return packets
 }
 
-// labels returns the fingerprints of a sender's labels in a packet to dst.
+// findLabels returns a fingerprint for each label in packet that belongs to the sender with the
+// given key. dst is the packet's destination address.
 func labels(packet, dst []byte, key uint32) []fingerprint {
 	var found []fingerprint
 	mark := binary.BigEndian.AppendUint32(nil, ^key)

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// The IP protocols of probes.
+// These are the IP protocol numbers that probes use.
 const (
 	ICMP   = 1
 	TCP    = 6
@@ -22,16 +22,19 @@ const (
 const (
 	ipv4Header     = 20
 	ipv6Header     = 40
-	fragmentHeader = 8  // of IPv6
-	fragmentType   = 44 // its next header value
-	// transportRoom holds a TCP header, or the eight octets of another header and the tag.
+	fragmentHeader = 8  // length of the IPv6 fragment header
+	fragmentType   = 44 // next header value of a fragment header
+	// transportLength is the minimum length of a probe's IP payload. It holds either a TCP header,
+	// or another eight-octet header followed by the tag (the sender's key and a serial number).
 	transportRoom = 20
 	hopLimit      = 64
-	// laterOffset is where non-initial fragments start, in units of eight octets: after a first fragment of 1,500.
+	// laterFragmentOffset is the fragment offset of a non-initial fragment that is sent alone, in
+	// units of eight octets. It corresponds to a first fragment of 1,500 octets.
 	laterOffset = 185
 )
 
-// MinLength returns the length of the shortest probe like p.
+// MinLength returns the minimum total length of a probe with the address family and fragment bits
+// of p.
 func MinLength(p *flowspec.Packet) uint32 { return uint32(headerLength(p) + transportRoom) }
 
 func headerLength(p *flowspec.Packet) int {
@@ -44,8 +47,9 @@ func headerLength(p *flowspec.Packet) int {
 	return ipv6Header
 }
 
-// encode returns p as an IP packet that contains the sender's key and a serial number. The data of a non-initial fragment looks
-// like the transport header of p, to expose routers that read ports there.
+// encodePacket returns p as an IP packet that contains the sender's key and a serial number. The
+// data of a non-initial fragment looks like the transport header of p, to detect routers that read
+// ports from it.
 func encode(p *flowspec.Packet, key, serial uint32) []byte {
 	b := make([]byte, p.Length)
 	var offset uint16
@@ -57,7 +61,8 @@ func encode(p *flowspec.Packet, key, serial uint32) []byte {
 	return b
 }
 
-// encodeHeader writes the IP header. The offset of a fragment is in units of eight octets.
+// encodeHeader writes the IP header for p to the start of b. offset is the fragment offset in units
+// of eight octets.
 func encodeHeader(b []byte, p *flowspec.Packet, id uint32, offset uint16) {
 	var more uint16
 	if p.Fragment&(flowspec.IsFragment|flowspec.FirstFragment) != 0 && p.Fragment&flowspec.LastFragment == 0 {
@@ -67,7 +72,8 @@ func encodeHeader(b []byte, p *flowspec.Packet, id uint32, offset uint16) {
 		b[0] = 4<<4 | ipv4Header/4
 		b[1] = p.DSCP << 2
 		binary.BigEndian.PutUint16(b[2:], uint16(len(b)))
-		binary.BigEndian.PutUint16(b[4:], max(1, uint16(id))) // the kernel replaces 0
+		// The kernel would replace an ID of 0.
+		binary.BigEndian.PutUint16(b[4:], max(1, uint16(id)))
 		binary.BigEndian.PutUint16(b[6:], uint16(p.Fragment&flowspec.DontFragment)<<14|more<<13|offset)
 		b[8] = hopLimit
 		b[9] = p.Protocol
@@ -90,11 +96,14 @@ func encodeHeader(b []byte, p *flowspec.Packet, id uint32, offset uint16) {
 	}
 }
 
+// encodeTransport writes the transport header for p and the tag that identifies the probe to b, the
+// IP payload.
 func encodeTransport(b []byte, p *flowspec.Packet, tag uint64) {
-	// In one's complement the pseudo-headers of both families have the same sum as this one.
+	// In one's complement arithmetic, this has the same sum as the real IPv4 or IPv6 pseudo-header.
 	pseudo := slices.Concat(p.Src.AsSlice(), p.Dst.AsSlice(), []byte{0, p.Protocol, byte(len(b) >> 8), byte(len(b))})
 	ports := uint32(p.SrcPort)<<16 | uint32(p.DstPort)
-	if p.Protocol == TCP { // a bare SYN has no data, so the sequence and acknowledgement numbers hold the tag
+	if p.Protocol == TCP {
+		// A bare SYN has no data, so the sequence and acknowledgement numbers hold the tag.
 		binary.BigEndian.PutUint32(b, ports)
 		binary.BigEndian.PutUint64(b[4:], tag)
 		binary.BigEndian.PutUint16(b[12:], transportRoom/4<<12|p.TCPFlags)
@@ -115,11 +124,12 @@ func encodeTransport(b []byte, p *flowspec.Packet, tag uint64) {
 		b[1] = p.ICMPCode
 		binary.BigEndian.PutUint16(b[2:], checksum(append(pseudo, b...)))
 	case ESP:
-		binary.BigEndian.PutUint32(b, ports) // as the SPI, which must not be 0
+		binary.BigEndian.PutUint32(b, ports) // The ports serve as the SPI, which must not be 0.
 	}
 }
 
-// checksum is the Internet checksum of RFC 1071. It is never 0, which means "none" in UDP.
+// checksum returns the Internet checksum of b (RFC 1071). The result is never 0, which means "no
+// checksum" in UDP.
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for i, octet := range b {
@@ -128,11 +138,14 @@ func checksum(b []byte) uint16 {
 	return 0xffff - uint16(sum%0xffff)
 }
 
-// fingerprint identifies a packet by its addresses and all that follows the IP header. A probe that NAT or reassembly has changed
-// has another one, and so counts as lost.
+// fingerprint is a truncated hash that identifies a probe. It covers either the packet's addresses
+// and IP payload, or the destination and one label of a burst. An unlabelled probe that NAT or
+// reassembly has changed gets a different fingerprint, and therefore counts as lost.
 type fingerprint [12]byte
 
-// inspect returns the destination and the report of an IP packet, which may be followed by padding; false if it is none.
+// parsePacket returns the destination of the IP packet in b, and an arrivalMessage with its
+// fingerprint and DSCP. The packet may be followed by padding. It returns false if b is not a
+// complete IP packet.
 func inspect(b []byte) (netip.Addr, report, bool) {
 	var r report
 	var addresses []byte

@@ -19,14 +19,17 @@ import (
 )
 
 const (
-	// maxSenders bounds the control connections. One is in use; the others are of senders that have vanished.
+	// maxSenders is the maximum number of control connections. Normally one is in use; the others
+	// allow for senders that have vanished without closing theirs.
 	maxSenders = 8
-	// reportQueue holds several seconds of reports. A sender that lags further is disconnected, since a lost report looks like a drop.
+	// arrivalQueueSize is enough for several seconds of arrival messages. A sender that lags
+	// further behind is disconnected, because a lost message would look like a dropped probe.
 	reportQueue = 8 * PacketsPerSecond
 )
 
-// Receiver captures the probes that reach this host, and tells each sender of its own. It never sends to a probe's source, and
-// reports only hashes. The host needs no address in the test prefixes.
+// Receiver captures the probes that reach this host, and reports to each sender which of its probes
+// arrived. It never replies to a probe, and reports only hashes and DSCP values. The host does not
+// need an address in the test prefixes.
 type Receiver struct {
 	prefixes []netip.Prefix
 	listener net.Listener
@@ -36,13 +39,15 @@ type Receiver struct {
 	senders map[*subscriber]bool
 }
 
+// subscriber is a connected sender, with the queue of arrival messages for it.
 type subscriber struct {
 	key        uint32
 	reports    chan report
 	disconnect context.CancelFunc
 }
 
-// Listen opens the sockets of a Receiver. Serve closes them.
+// Listen returns a Receiver that accepts control connections at address, and captures probes to the
+// given prefixes. It opens the sockets, and Serve closes them.
 func Listen(address string, prefixes []netip.Prefix) (*Receiver, error) {
 	capture, err := openCapture()
 	if err != nil {
@@ -55,7 +60,8 @@ func Listen(address string, prefixes []netip.Prefix) (*Receiver, error) {
 	return &Receiver{prefixes: prefixes, listener: netutil.LimitListener(listener, maxSenders), capture: capture, senders: map[*subscriber]bool{}}, nil
 }
 
-// Serve works until ctx ends. It calls tell, possibly from several goroutines, when a sender comes or goes.
+// Serve captures probes and serves senders until ctx is done. It calls logEvent with a message when
+// a sender connects or disconnects, possibly from several goroutines.
 func (r *Receiver) Serve(ctx context.Context, tell func(string)) error {
 	group, running := errgroup.WithContext(ctx)
 	group.Go(func() error {
@@ -83,7 +89,7 @@ func (r *Receiver) Serve(ctx context.Context, tell func(string)) error {
 }
 
 func (r *Receiver) readPackets() error {
-	buffer := make([]byte, 1<<16) // probes may arrive merged
+	buffer := make([]byte, 1<<16) // The buffer is large because receive offload may merge probes.
 	for {
 		n, err := r.capture.Read(buffer)
 		if err != nil {
@@ -96,6 +102,8 @@ func (r *Receiver) readPackets() error {
 	}
 }
 
+// publish queues arrival messages for each sender whose labels or key appear in packet. It
+// disconnects a sender whose queue is full.
 func (r *Receiver) publish(packet []byte, dst netip.Addr, seen report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,7 +148,8 @@ func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, tell func(str
 	s := &subscriber{key: theirs.Key, reports: make(chan report, reportQueue), disconnect: disconnect}
 	defer r.subscribe(s)()
 	reader.Go(func() {
-		_, _ = in.ReadByte() // the sender says nothing more, so this returns when it leaves
+		// The sender writes nothing after its hello, so this read returns when it disconnects.
+		_, _ = in.ReadByte()
 		disconnect()
 	})
 	tell(fmt.Sprintf("sender %s has connected", conn.RemoteAddr()))

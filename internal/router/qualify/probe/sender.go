@@ -17,33 +17,37 @@ import (
 )
 
 const (
-	// lastProbeWait is how long the last probe of an exchange may take, with its report.
+	// lastProbeWait is how long Exchange waits for the arrival of its last probe to be reported.
 	lastProbeWait = time.Second
-	// reorderWait is how long earlier probes may lag behind the last one.
+	// reorderWait is how long Exchange waits for reordered probes after the last probe has arrived.
 	reorderWait = 20 * time.Millisecond
 )
 
-// Sender sends probes from this host's own addresses. It is for one goroutine.
+// Sender sends probes from this host's own addresses, and learns from a Receiver which of them
+// arrived. It is not safe for concurrent use.
 type Sender struct {
 	control net.Conn
 	paths   []path
 	key     uint32
 	serial  uint32
 
-	progress chan struct{} // a report came
-	ended    chan struct{} // the control connection has ended
-	mu       sync.Mutex    // guards expected, and the fates that it points to
+	progress chan struct{} // signalled on each arrival message
+	// ended is closed when the control connection has ended.
+	ended chan struct{}
+	// mu guards expected and the Fate values that it points to.
+	mu       sync.Mutex
 	expected map[fingerprint]*Fate
 }
 
-// path leads to one test prefix.
+// probePath holds the source address and the raw socket for sending probes to one test prefix.
 type path struct {
 	prefix netip.Prefix
 	source netip.Addr
 	socket net.PacketConn
 }
 
-// Dial connects to a Receiver, which must listen for all the prefixes. Probes can go nowhere else.
+// Dial connects to the Receiver at the given address, which must capture probes for all the
+// prefixes. The returned Sender refuses to send to any other destination.
 func Dial(ctx context.Context, receiver string, prefixes []netip.Prefix) (*Sender, error) {
 	dialer := net.Dialer{Timeout: controlTimeout}
 	control, err := dialer.DialContext(ctx, "tcp", receiver)
@@ -65,7 +69,8 @@ func Dial(ctx context.Context, receiver string, prefixes []netip.Prefix) (*Sende
 	return s, nil
 }
 
-// greet exchanges the first messages of a control connection.
+// exchangeHello sends our hello message on a control connection and returns the peer's. It fails if
+// the peer does not use protocolName.
 func greet(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
 	ours.Protocol = protocolName
 	err := errors.Join(conn.SetDeadline(time.Now().Add(controlTimeout)), json.NewEncoder(conn).Encode(ours))
@@ -80,6 +85,8 @@ func greet(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
 	return theirs, conn.SetDeadline(time.Time{})
 }
 
+// openPath opens a raw socket for probes to prefix. It fails if none of the receiver's prefixes in
+// received covers prefix, or if prefix contains the receiver's or this host's address.
 func (s *Sender) open(prefix netip.Prefix, received []netip.Prefix) error {
 	covers := func(p netip.Prefix) bool { return p.Bits() <= prefix.Bits() && p.Contains(prefix.Addr()) }
 	if !slices.ContainsFunc(received, covers) {
@@ -88,7 +95,8 @@ func (s *Sender) open(prefix netip.Prefix, received []netip.Prefix) error {
 	if prefix.Contains(addressOf(s.control.RemoteAddr())) {
 		return fmt.Errorf("the receiver's address is in %s, where test rules would cut the connection: use another address of that host", prefix)
 	}
-	// Connecting a UDP socket sends nothing, and tells which source address the kernel would use.
+	// Connecting a UDP socket sends no packet, but reveals the source address that the kernel would
+	// use.
 	route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(prefix.Addr().Next(), DefaultPort)))
 	if err != nil {
 		return fmt.Errorf("cannot send to %s: %w; this host needs a route to it through the router", prefix, err)
@@ -125,7 +133,7 @@ func (s *Sender) pathTo(dst netip.Addr) (path, bool) {
 	return path{}, false
 }
 
-// Source returns the address that probes to dst come from.
+// Source returns the source address of probes to dst.
 func (s *Sender) Source(dst netip.Addr) netip.Addr {
 	p, _ := s.pathTo(dst)
 	return p.source
@@ -148,7 +156,9 @@ func (s *Sender) readReports(in io.Reader) {
 	}
 }
 
-// Exchange sends the bursts in order and returns the fate of each packet. It returns sooner if the last packet is one that arrives.
+// Exchange sends the bursts in order, paced to PacketsPerSecond, and returns one Fate per packet.
+// It then waits up to lastProbeWait for the last packet, so it returns sooner if that packet
+// arrives.
 func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 	fates := make([]Fate, len(slices.Concat(bursts...)))
 	s.expect(map[fingerprint]*Fate{})
@@ -221,7 +231,9 @@ func (s *Sender) send(burst Burst, fates []Fate) error {
 	for i, b := range packets {
 		_, whole, _ := inspect(b)
 		fates[i].Sent = time.Now()
-		for _, one := range append(labels(b, dst.AsSlice(), s.key), whole.Fingerprint) { // older receivers know no labels
+		for _, one := range append(labels(b, dst.AsSlice(), s.key), whole.Fingerprint) {
+			// Also expect the fingerprint of the whole packet, because older receivers do not
+			// support labels.
 			s.expected[one] = &fates[i]
 		}
 	}
@@ -235,7 +247,7 @@ func (s *Sender) send(burst Burst, fates []Fate) error {
 	return nil
 }
 
-// Close closes the sockets.
+// Close closes the control connection and the raw sockets.
 func (s *Sender) Close() error {
 	err := s.control.Close()
 	<-s.ended

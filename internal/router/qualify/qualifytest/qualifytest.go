@@ -1,4 +1,6 @@
-// Package qualifytest lays out the network of a qualification in namespaces, for tests.
+// Package qualifytest builds the network for a router qualification from Linux network namespaces:
+// a sender, a router and a receiver. It is used by tests that send real probes with packages
+// qualify and probe.
 package qualifytest
 
 import (
@@ -8,15 +10,16 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// The addresses of the network.
+// These are the addresses in the test network. IPv4 and IPv6 are the test prefixes.
 const (
-	Router   = "192.0.2.1" // on its interface "front"
+	Router   = "192.0.2.1" // address on the interface "front"
 	Receiver = "198.51.100.2:7409"
 	IPv4     = "203.0.113.240/28"
 	IPv6     = "2001:db8:ffff::/124"
 )
 
-// Connect joins three namespaces in a row, and routes the test prefixes to the last. The sender has 192.0.2.10 to 192.0.2.13.
+// Connect links the sender to the router and the router to the receiver with veth pairs, and routes
+// the test prefixes to the receiver. The sender gets the addresses 192.0.2.10 to 192.0.2.13.
 func Connect(t testing.TB, sender, router, receiver *netns.Namespace) {
 	t.Helper()
 	forward := func() error {
