@@ -61,7 +61,7 @@ func wireRows() []wireRow {
 func TestActionsOnTheWire(t *testing.T) {
 	rows := wireRows()
 	ebgp, ibgp := router(t), router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
-	w := base(1, neighbour("ebgp", ebgp), neighbour("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
+	w := base(1, peerWorker("ebgp", ebgp), peerWorker("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
 	for i, c := range rows {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)
 		if c.six {

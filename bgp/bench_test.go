@@ -102,7 +102,7 @@ func BenchmarkAll(b *testing.B) {
 			r1, r2 := router(b), router(b)
 			bare := startBare(b, r1)
 			s := start(b)
-			to := neighbour("r", r2)
+			to := peerWorker("r", r2)
 			rev := uint64(1)
 			s.set(base(rev, to))
 			if _, err := r2.WaitSession(timeout(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
@@ -156,7 +156,7 @@ func BenchmarkOneRule(b *testing.B) {
 			r1, r2 := router(b), router(b)
 			bare := startBare(b, r1)
 			s := start(b)
-			to := neighbour("r", r2)
+			to := peerWorker("r", r2)
 			w := base(1, to)
 			w.Routes = hosts(n)
 			s.set(w)
@@ -204,7 +204,7 @@ func BenchmarkMemory(b *testing.B) {
 	const n = 10_000
 	r := router(b)
 	s := start(b)
-	to := neighbour("r", r)
+	to := peerWorker("r", r)
 	s.set(base(1, to))
 	if _, err := r.WaitSession(timeout(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 		b.Fatal(err)

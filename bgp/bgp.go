@@ -55,34 +55,34 @@ type Speaker struct {
 	ran   atomic.Bool
 	woken chan struct{}
 	// refusalCount is the total number of times that the safety checks have refused a route.
-	refused atomic.Uint64
-	late    lateness
-	turns   *turns
-	updates session.UpdateCache
+	refusalCount atomic.Uint64
+	starvation   starvationMonitor
+	turns        *turnQueue
+	updateCache  session.UpdateCache
 
 	// drainMu serialises StayOut and Resume. It is acquired before mu.
-	ordering sync.Mutex
-	setting  sync.Mutex // setMu serialises calls of Set. It is acquired before mu.
-	mu       sync.Mutex // guards the fields below
+	drainMu sync.Mutex
+	setMu   sync.Mutex // setMu serialises calls of Set. It is acquired before mu.
+	mu      sync.Mutex // guards the fields below
 	// latestSet is the most recently accepted Set, or nil before the first one.
-	newest *wanted.Set
+	latestSet *wanted.Set
 	// latestDiff describes how latestSet differs from the previous Set. It is nil before the first
 	// Set.
-	change  *difference
-	stopped bool // true once Run has returned
+	latestDiff *setDiff
+	stopped    bool // true once Run has returned
 	// checkedRoutes holds the routes of the last Set that the planner has checked, sorted by key.
 	// It may lag behind latestSet.
-	verdicts   []*judged
-	neighbours map[string]*member // keyed by router name
-	current    *plan              // currentPlan is the plan that was last assigned to the workers.
+	checkedRoutes []*checkedRoute
+	workers       map[string]*runningWorker // keyed by router name
+	currentPlan   *routePlan                // currentPlan is the plan that was last assigned to the workers.
 	// drain is the active drain request, or nil if there is none. The value that it points to is
 	// immutable.
-	out *wanted.Out
+	drain *wanted.Out
 }
 
 // runningWorker is a started peerWorker, together with the function that stops it.
-type member struct {
-	*neighbour
+type runningWorker struct {
+	*peerWorker
 	// cancel stops the worker. It is called when the router is removed from the Set.
 	cancel func()
 }
@@ -106,8 +106,8 @@ func New(cfg Config, deps Deps) (*Speaker, error) {
 		log = slog.New(slog.DiscardHandler)
 	}
 	return &Speaker{
-		cfg: cfg, deps: deps, log: log, out: readOut(cfg.OutFile), late: lateness{log: log},
-		woken: make(chan struct{}, 1), turns: newTurns(), neighbours: make(map[string]*member),
+		cfg: cfg, deps: deps, log: log, drain: readDrainFile(cfg.OutFile), starvation: starvationMonitor{log: log},
+		woken: make(chan struct{}, 1), turns: newTurnQueue(), workers: make(map[string]*runningWorker),
 	}, nil
 }
 
@@ -131,12 +131,12 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	if w.Revision == 0 {
 		return fmt.Errorf("cannot set: %w", ErrUnset)
 	}
-	s.setting.Lock() // setMu serialises callers, so that mu need not be held while w is validated.
-	defer s.setting.Unlock()
+	s.setMu.Lock() // setMu serialises callers, so that mu need not be held while w is validated.
+	defer s.setMu.Unlock()
 	s.mu.Lock()
-	last := s.change
+	last := s.latestDiff
 	s.mu.Unlock()
-	change, err := checkChange(last, &w)
+	change, err := validateAndDiffSet(last, &w)
 	if err != nil {
 		return err
 	}
@@ -145,10 +145,10 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	switch {
 	case s.stopped:
 		return fmt.Errorf("cannot set revision %d: %w", w.Revision, ErrStopped)
-	case s.newest != nil && w.Revision < s.newest.Revision:
-		return fmt.Errorf("cannot set revision %d after %d: %w", w.Revision, s.newest.Revision, ErrStale)
+	case s.latestSet != nil && w.Revision < s.latestSet.Revision:
+		return fmt.Errorf("cannot set revision %d after %d: %w", w.Revision, s.latestSet.Revision, ErrStale)
 	}
-	s.newest, s.change = &w, change
+	s.latestSet, s.latestDiff = &w, change
 	s.wake()
 	return nil
 }
@@ -163,24 +163,24 @@ func (s *Speaker) wake() {
 
 // clockCheckInterval is the longest time that the speaker sleeps before it reads the elapsed clock
 // again. Go's timers stop while the machine is suspended, but the elapsed clock keeps running.
-const recheck = time.Second
+const clockCheckInterval = time.Second
 
 // Run runs the speaker until ctx is done. It then ends every session with a Cease NOTIFICATION,
 // which makes the routers drop our routes, and returns nil once all sessions are down. It fails
 // immediately if the guard does not pass its self-test (ErrGuardToothless) or if Run was called
 // before (ErrAlreadyRan). Sessions are opened after the first call of Set, and start with the
 // routes of that Set.
-func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard).judge) }
+func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard).check) }
 
-func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
+func (s *Speaker) run(ctx context.Context, check guardCheckFunc) error {
 	if s.ran.Swap(true) {
 		return fmt.Errorf("cannot run: %w", ErrAlreadyRan)
 	}
 	defer s.markStopped()
-	if err := selfTest(judge); err != nil {
+	if err := selfTestGuard(check); err != nil {
 		return err
 	}
-	unregister, err := s.register()
+	unregister, err := s.registerMetrics()
 	if err != nil {
 		return err
 	}
@@ -188,9 +188,9 @@ func (s *Speaker) run(ctx context.Context, judge judgeFunc) error {
 	var wg sync.WaitGroup
 	defer wg.Wait() // The workers stop because their contexts are children of ctx.
 
-	wg.Go(func() { s.late.watch(ctx) })
-	b := &board{speaker: s, wg: &wg, attrs: session.NewAttributes(s.cfg.ASN)}
-	timer := time.NewTimer(recheck)
+	wg.Go(func() { s.starvation.run(ctx) })
+	b := &planner{speaker: s, wg: &wg, attrs: session.NewAttributes(s.cfg.ASN)}
+	timer := time.NewTimer(clockCheckInterval)
 	defer timer.Stop()
 	for {
 		select {

@@ -173,8 +173,8 @@ func router(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
 	return r
 }
 
-// neighbour describes r for a Set.
-func neighbour(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
+// peerWorker describes r for a Set.
+func peerWorker(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
 	w := wanted.Router{
 		Name: name, Address: r.Addr().Addr(), Port: r.Addr().Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec,
 		IPv4: true, IPv6: true, MaxRoutes: 100_000,
@@ -269,7 +269,7 @@ func keysOf(routes ...*wanted.Route) []flowspec.Key {
 func TestAnnounceAndWithdraw(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
 	b.set(w)
 	wait(t, r, "two rules", has(keysOf(w.Routes...)...))
@@ -278,6 +278,6 @@ func TestAnnounceAndWithdraw(t *testing.T) {
 	b.set(w)
 	wait(t, r, "one rule", has(keysOf(w.Routes...)...))
 
-	b.set(base(3, neighbour("r1", r)))
+	b.set(base(3, peerWorker("r1", r)))
 	wait(t, r, "an empty set", has())
 }

@@ -8,49 +8,53 @@ import (
 
 // routeBudget limits the number of routes that one router receives, in total and per address
 // family. It admits the most urgent routes first.
-type budget struct {
-	most   int
-	shares [2]share // indexed by family; see shareFor
+type routeBudget struct {
+	maxRoutes int
+	shares    [2]familyBudget // indexed by family; see shareFor
 }
 
 // familyBudget is the part of a routeBudget for one address family. Every admitted route of the
 // family is more urgent than the routes in excluded.
-type share struct {
-	family         flowspec.Family
-	most, admitted int
-	over           ranked
+type familyBudget struct {
+	family              flowspec.Family
+	maxRoutes, admitted int
+	excluded            urgencyQueue
 }
 
 // newRouteBudget returns an empty budget for maxRoutes routes in total. A family that has a learned
 // max-prefix limit in limits is also capped at that limit.
-func newBudget(most int, limits map[flowspec.Family]*limit) budget {
-	b := budget{most: most, shares: [2]share{{family: flowspec.IPv4, most: most}, {family: flowspec.IPv6, most: most}}}
+func newRouteBudget(maxRoutes int, limits map[flowspec.Family]*prefixLimit) routeBudget {
+	b := routeBudget{maxRoutes: maxRoutes, shares: [2]familyBudget{{family: flowspec.IPv4, maxRoutes: maxRoutes}, {family: flowspec.IPv6, maxRoutes: maxRoutes}}}
 	for f, l := range limits {
-		b.of(f).most = l.most
+		b.shareFor(f).maxRoutes = l.allowed
 	}
 	return b
 }
 
-func (b *budget) of(f flowspec.Family) *share { return &b.shares[f-flowspec.IPv4] }
+func (b *routeBudget) shareFor(f flowspec.Family) *familyBudget { return &b.shares[f-flowspec.IPv4] }
 
 // excludedCount returns the number of routes that did not fit into the budget.
-func (b *budget) over() int { return b.shares[0].over.size + b.shares[1].over.size }
+func (b *routeBudget) excludedCount() int {
+	return b.shares[0].excluded.size + b.shares[1].excluded.size
+}
 
 // excludes reports whether j did not fit into the budget. It returns false if j is nil.
-func (b *budget) excludes(j *judged) bool { return j != nil && b.of(j.family()).over.has(j) }
+func (b *routeBudget) excludes(j *checkedRoute) bool {
+	return j != nil && b.shareFor(j.family()).excluded.contains(j)
+}
 
 // freeSlots returns how many more routes of the family of s fit, given both the family's limit and
 // the total limit.
-func (b *budget) room(s *share) int {
-	return min(s.most-s.admitted, b.most-b.shares[0].admitted-b.shares[1].admitted)
+func (b *routeBudget) freeSlots(s *familyBudget) int {
+	return min(s.maxRoutes-s.admitted, b.maxRoutes-b.shares[0].admitted-b.shares[1].admitted)
 }
 
 // admit counts j against the budget and reports whether it fits. A route that does not fit is
 // recorded as excluded. Routes must be passed in order of decreasing urgency.
-func (b *budget) admit(j *judged) bool {
-	s := b.of(j.family())
-	if b.room(s) <= 0 {
-		s.over.push(j)
+func (b *routeBudget) admit(j *checkedRoute) bool {
+	s := b.shareFor(j.family())
+	if b.freeSlots(s) <= 0 {
+		s.excluded.pushBack(j)
 		return false
 	}
 	s.admitted++
@@ -63,49 +67,49 @@ func (b *budget) admit(j *judged) bool {
 //
 // Each added route displaces at most one route, the least urgent of its family. applyDelta
 // therefore excludes that many admitted routes, and then refills the budget in order of urgency.
-func (b *budget) follow(before []*judged, d planStep, hears func(*judged) bool) planStep {
-	displaced := len(d.added) - min(b.room(&b.shares[0]), b.room(&b.shares[1]))
+func (b *routeBudget) applyDelta(before []*checkedRoute, d planDelta, isEligible func(*checkedRoute) bool) planDelta {
+	displaced := len(d.added) - min(b.freeSlots(&b.shares[0]), b.freeSlots(&b.shares[1]))
 	changed := make(netChanges)
 	for i := range b.shares {
 		s := &b.shares[i]
-		ours := func(j *judged) bool { return j.family() == s.family && hears(j) }
+		inShare := func(j *checkedRoute) bool { return j.family() == s.family && isEligible(j) }
 		at := len(before) // The admitted routes are all in before[:at].
-		if s.over.size > 0 {
-			at, _ = slices.BinarySearchFunc(before, s.over.first(), mostUrgent)
+		if s.excluded.size > 0 {
+			at, _ = slices.BinarySearchFunc(before, s.excluded.first(), compareMostUrgentFirst)
 		}
 		for _, j := range d.removed {
-			if ours(j) && !s.over.remove(j) {
+			if inShare(j) && !s.excluded.remove(j) {
 				s.admitted--
 				changed[j]--
 			}
 		}
 		for stay := max(0, s.admitted-displaced); s.admitted > stay; at-- {
-			if j := before[at-1]; ours(j) && changed[j] == 0 {
+			if j := before[at-1]; inShare(j) && changed[j] == 0 {
 				s.admitted--
 				changed[j]--
-				s.over.add(j)
+				s.excluded.insert(j)
 			}
 		}
 		for _, j := range d.added {
-			if ours(j) {
-				s.over.add(j)
+			if inShare(j) {
+				s.excluded.insert(j)
 			}
 		}
 	}
-	for s := b.next(); s != nil; s = b.next() {
+	for s := b.nextShareToFill(); s != nil; s = b.nextShareToFill() {
 		s.admitted++
-		changed[s.over.pop()]++
+		changed[s.excluded.pop()]++
 	}
-	return changed.step()
+	return changed.toDelta()
 }
 
 // nextShareToFill returns the family budget that holds the most urgent excluded route for which
 // there is now room. It returns nil if no excluded route fits.
-func (b *budget) next() (best *share) {
+func (b *routeBudget) nextShareToFill() (best *familyBudget) {
 	for i := range b.shares {
 		s := &b.shares[i]
-		hasCandidate := s.over.size > 0 && b.room(s) > 0
-		if hasCandidate && (best == nil || mostUrgent(s.over.first(), best.over.first()) < 0) {
+		hasCandidate := s.excluded.size > 0 && b.freeSlots(s) > 0
+		if hasCandidate && (best == nil || compareMostUrgentFirst(s.excluded.first(), best.excluded.first()) < 0) {
 			best = s
 		}
 	}

@@ -19,7 +19,7 @@ func TestShortOfProcessor(t *testing.T) {
 	w.Routes = hosts(100)
 	for i := range 10 {
 		routers = append(routers, router(t))
-		w.Routers = append(w.Routers, neighbour(fmt.Sprint("r", i), routers[i]))
+		w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), routers[i]))
 	}
 	b := start(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = 2*time.Second, time.Second })
 	b.set(w)

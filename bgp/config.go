@@ -116,9 +116,9 @@ func (c Config) withDefaults() Config {
 
 // holdTimeFor returns the hold time to propose to r: the router's own setting if it has one, and
 // c.HoldTime otherwise.
-func (c *Config) holdTime(r *wanted.Router) time.Duration { return cmp.Or(r.HoldTime, c.HoldTime) }
+func (c *Config) holdTimeFor(r *wanted.Router) time.Duration { return cmp.Or(r.HoldTime, c.HoldTime) }
 
-func badHoldTime(t time.Duration) bool {
+func isInvalidHoldTime(t time.Duration) bool {
 	return t < 3*time.Second || t > 65535*time.Second || t%time.Second != 0
 }
 
@@ -146,7 +146,7 @@ func (c Config) validate() error {
 		return fmt.Errorf("%w: ASN is 0", ErrConfig)
 	case !c.RouterID.Is4() || c.RouterID.IsUnspecified():
 		return fmt.Errorf("%w: router id %q is not a usable IPv4 address", ErrConfig, c.RouterID)
-	case badHoldTime(c.HoldTime):
+	case isInvalidHoldTime(c.HoldTime):
 		return fmt.Errorf("%w: hold time %q is not a number of seconds from 3 to 65535", ErrConfig, c.HoldTime)
 	case c.StuckAfter < 0:
 		return fmt.Errorf("%w: stuck after %q is negative", ErrConfig, c.StuckAfter)

@@ -9,7 +9,7 @@ import (
 
 // maxLinearScans is the number of linear searches after which pendingDestinations moves its list
 // into the prefix table.
-const mostScans = 64
+const maxLinearScans = 64
 
 // pendingDestinations is a multiset of the destination prefixes of announcements that have not been
 // written yet. The withdrawal of a rule is delayed while its destination overlaps one of them: a
@@ -18,27 +18,27 @@ const mostScans = 64
 // A new session adds all its rules and then removes them in the same order as they are written,
 // which a plain list handles cheaply. Destinations are therefore kept in a list first, and are
 // indexed after maxLinearScans searches. All prefixes must be valid and masked.
-type coverage struct {
-	table  bart.Table[int]
-	listed []netip.Prefix // not yet in table; oldest first
+type pendingDestinations struct {
+	table     bart.Table[int]
+	unindexed []netip.Prefix // not yet in table; oldest first
 	// scans counts the searches of unindexed since it was last empty.
 	scans int
 }
 
-func (c *coverage) add(p netip.Prefix) {
-	if len(c.listed) == 0 {
-		c.listed, c.scans = nil, 0 // Release the memory of a list that was long.
+func (c *pendingDestinations) add(p netip.Prefix) {
+	if len(c.unindexed) == 0 {
+		c.unindexed, c.scans = nil, 0 // Release the memory of a list that was long.
 	}
-	c.listed = append(c.listed, p)
+	c.unindexed = append(c.unindexed, p)
 }
 
-func (c *coverage) remove(p netip.Prefix) {
-	if len(c.listed) > 0 && c.listed[0] == p {
-		c.listed = c.listed[1:]
+func (c *pendingDestinations) remove(p netip.Prefix) {
+	if len(c.unindexed) > 0 && c.unindexed[0] == p {
+		c.unindexed = c.unindexed[1:]
 		return
 	}
-	if i := slices.Index(c.scan(), p); i >= 0 {
-		c.listed = slices.Delete(c.listed, i, i+1)
+	if i := slices.Index(c.listForSearch(), p); i >= 0 {
+		c.unindexed = slices.Delete(c.unindexed, i, i+1)
 	} else if n, _ := c.table.Get(p); n > 1 {
 		c.table.Insert(p, n-1)
 	} else {
@@ -46,26 +46,26 @@ func (c *coverage) remove(p netip.Prefix) {
 	}
 }
 
-func (c *coverage) overlaps(p netip.Prefix) bool {
-	return slices.ContainsFunc(c.scan(), p.Overlaps) || c.table.OverlapsPrefix(p)
+func (c *pendingDestinations) overlaps(p netip.Prefix) bool {
+	return slices.ContainsFunc(c.listForSearch(), p.Overlaps) || c.table.OverlapsPrefix(p)
 }
 
 // listForSearch counts one linear search and returns the list to search. After maxLinearScans
 // searches it moves the list into the table and returns an empty list.
-func (c *coverage) scan() []netip.Prefix {
-	if c.scans++; c.scans > mostScans {
-		c.index()
+func (c *pendingDestinations) listForSearch() []netip.Prefix {
+	if c.scans++; c.scans > maxLinearScans {
+		c.buildIndex()
 	}
-	return c.listed
+	return c.unindexed
 }
 
 // buildIndex moves the unindexed destinations into the prefix table.
-func (c *coverage) index() {
-	for _, p := range c.listed {
+func (c *pendingDestinations) buildIndex() {
+	for _, p := range c.unindexed {
 		n, _ := c.table.Get(p)
 		c.table.Insert(p, n+1)
 	}
-	c.listed, c.scans = nil, 0
+	c.unindexed, c.scans = nil, 0
 }
 
-func (c *coverage) clear() { *c = coverage{} }
+func (c *pendingDestinations) clear() { *c = pendingDestinations{} }

@@ -20,7 +20,7 @@ func TestCoverage(t *testing.T) {
 		}
 		return netip.PrefixFrom(a, a.BitLen()-random.IntN(3)).Masked()
 	}
-	var c coverage
+	var c pendingDestinations
 	var want []netip.Prefix
 	both := 0
 	for step := range 50_000 {
@@ -35,7 +35,7 @@ func TestCoverage(t *testing.T) {
 		if p := pick(); c.overlaps(p) != slices.ContainsFunc(want, p.Overlaps) {
 			t.Fatalf("step %d: the answer for %s is wrong, with %s", step, p, want)
 		}
-		if len(c.listed) > 0 && c.table.Size() > 0 {
+		if len(c.unindexed) > 0 && c.table.Size() > 0 {
 			both++
 		}
 	}
@@ -46,7 +46,7 @@ func TestCoverage(t *testing.T) {
 
 // The rules of a new session are not indexed, although some of them end before they are written.
 func TestCoverageOfANewSession(t *testing.T) {
-	var c coverage
+	var c pendingDestinations
 	host := func(i int) netip.Prefix {
 		return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 32)
 	}

@@ -11,23 +11,23 @@ import (
 
 // starvationMonitor detects CPU starvation by tracking how long the goroutines of this process wait
 // for a processor. Long waits occur when other work uses the CPUs or when the machine was paused.
-type lateness struct {
+type starvationMonitor struct {
 	log *slog.Logger
 
-	mu   sync.Mutex    // guards the fields below
-	most time.Duration // 0 if the process is not CPU-starved
-	last time.Time     // time of the last long wait
+	mu            sync.Mutex    // guards the fields below
+	longestWait   time.Duration // 0 if the process is not CPU-starved
+	lastStarvedAt time.Time     // time of the last long wait
 }
 
 const (
 	// starvationThreshold is the scheduling delay above which the process counts as CPU-starved.
-	lateSaid = time.Second
+	starvationThreshold = time.Second
 	// starvationHoldTime is how long the process counts as CPU-starved after the last long delay.
-	latenessLasts = time.Minute
+	starvationHoldTime = time.Minute
 )
 
 // run samples the Go scheduler's latency histogram once a second until ctx is done.
-func (l *lateness) watch(ctx context.Context) {
+func (l *starvationMonitor) run(ctx context.Context) {
 	every := time.NewTicker(time.Second)
 	defer every.Stop()
 	waits := []metrics.Sample{{Name: "/sched/latencies:seconds"}}
@@ -36,7 +36,7 @@ func (l *lateness) watch(ctx context.Context) {
 		metrics.Read(waits)
 		h := waits[0].Value.Float64Histogram()
 		if before != nil {
-			l.note(longestSince(before, h), time.Now())
+			l.recordWait(longestNewWait(before, h), time.Now())
 		}
 		before = append(before[:0], h.Counts...)
 		select {
@@ -49,7 +49,7 @@ func (l *lateness) watch(ctx context.Context) {
 
 // longestNewWait returns the lower bound of the highest bucket of h whose count has grown since the
 // counts in before were read.
-func longestSince(before []uint64, h *metrics.Float64Histogram) time.Duration {
+func longestNewWait(before []uint64, h *metrics.Float64Histogram) time.Duration {
 	for i := len(h.Counts) - 1; i > 0; i-- {
 		if h.Counts[i] > before[i] {
 			return time.Duration(h.Buckets[i] * float64(time.Second))
@@ -60,33 +60,33 @@ func longestSince(before []uint64, h *metrics.Float64Histogram) time.Duration {
 
 // recordWait records the longest scheduling delay of the sample taken at now. It logs when CPU
 // starvation begins and when it ends.
-func (l *lateness) note(by time.Duration, now time.Time) {
+func (l *starvationMonitor) recordWait(wait time.Duration, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case by > lateSaid:
-		if l.most == 0 {
-			l.log.Warn("CPU-starved: changes reach routers late", "late_by", by.Round(time.Millisecond))
+	case wait > starvationThreshold:
+		if l.longestWait == 0 {
+			l.log.Warn("CPU-starved: changes reach routers late", "late_by", wait.Round(time.Millisecond))
 		}
-		l.most, l.last = max(l.most, by), now
-	case l.most > 0 && now.Sub(l.last) > latenessLasts:
-		l.log.Info("no longer CPU-starved", "late_by_at_most", l.most.Round(time.Millisecond))
-		l.most = 0
+		l.longestWait, l.lastStarvedAt = max(l.longestWait, wait), now
+	case l.longestWait > 0 && now.Sub(l.lastStarvedAt) > starvationHoldTime:
+		l.log.Info("no longer CPU-starved", "late_by_at_most", l.longestWait.Round(time.Millisecond))
+		l.longestWait = 0
 	}
 }
 
 // recentLongestWait returns the longest scheduling delay since the process became CPU-starved, or 0
 // if the process is not CPU-starved.
-func (l *lateness) recent() time.Duration {
+func (l *starvationMonitor) recentLongestWait() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.most
+	return l.longestWait
 }
 
 // statusText returns a warning about CPU starvation for the status report, or "" if the process is
 // not CPU-starved.
-func (l *lateness) text() string {
-	by := l.recent()
+func (l *starvationMonitor) statusText() string {
+	by := l.recentLongestWait()
 	if by == 0 {
 		return ""
 	}

@@ -11,7 +11,7 @@ import (
 // Being CPU-starved is said once, for as long as it lasts.
 func TestLateness(t *testing.T) {
 	var log bytes.Buffer
-	l := &lateness{log: slog.New(slog.NewTextHandler(&log, nil))}
+	l := &starvationMonitor{log: slog.New(slog.NewTextHandler(&log, nil))}
 	start := time.Now()
 	for _, c := range []struct {
 		name     string
@@ -21,7 +21,7 @@ func TestLateness(t *testing.T) {
 		mentions string
 	}{
 		{"in time", 0, 0, 0, 0, ""},
-		{"a little late", 2 * time.Second, lateSaid, 0, 0, ""},
+		{"a little late", 2 * time.Second, starvationThreshold, 0, 0, ""},
 		{"late", 3 * time.Second, 2 * time.Second, 2 * time.Second, 1, "CPU-starved"},
 		{"less late", 4 * time.Second, 3 * time.Second / 2, 2 * time.Second, 1, ""},
 		{"in time again", 5 * time.Second, 0, 2 * time.Second, 1, ""},
@@ -30,9 +30,9 @@ func TestLateness(t *testing.T) {
 		{"late again", 70 * time.Second, 3 * time.Second / 2, 3 * time.Second / 2, 3, "late_by=1.5s"},
 	} {
 		now := start.Add(c.at)
-		l.note(c.by, now)
-		if got := l.recent(); got != c.most || (l.text() != "") != (c.most > 0) {
-			t.Errorf("%s: late by %s, want %s; %q", c.name, got, c.most, l.text())
+		l.recordWait(c.by, now)
+		if got := l.recentLongestWait(); got != c.most || (l.statusText() != "") != (c.most > 0) {
+			t.Errorf("%s: late by %s, want %s; %q", c.name, got, c.most, l.statusText())
 		}
 		lines := strings.Split(log.String(), "\n")
 		if n := len(lines) - 1; n != c.said || !strings.Contains(log.String(), c.mentions) {

@@ -12,11 +12,11 @@ import (
 
 // maxIncrementalChanges is the largest number of changed routes for which a new Set is processed
 // incrementally instead of in full.
-const fewChanges = 256
+const maxIncrementalChanges = 256
 
 // setDiff describes how the routes of one Set differ from those of the previous Set. If the
 // difference is large or unknown, from and hunks are nil.
-type difference struct {
+type setDiff struct {
 	from, to *wanted.Set
 	hunks    []wanted.Hunk
 	ordered  bool // to.Routes is sorted by key
@@ -25,8 +25,8 @@ type difference struct {
 // checkDuplicateKeys returns an error if two routes have the same key and a group in common,
 // because the action for that group would be ambiguous. It also reports whether the routes are
 // sorted by key.
-func checkKeys(routes []*wanted.Route) (ordered bool, err error) {
-	if ordered, err = checkOrder(routes, wanted.Extent{To: len(routes)}); ordered || err != nil {
+func checkDuplicateKeys(routes []*wanted.Route) (ordered bool, err error) {
+	if ordered, err = checkSortedKeys(routes, wanted.Extent{To: len(routes)}); ordered || err != nil {
 		return ordered, err
 	}
 	type claim struct {
@@ -38,7 +38,7 @@ func checkKeys(routes []*wanted.Route) (ordered bool, err error) {
 		k := routes[i].Key
 		for _, g := range routes[i].Groups {
 			if other, taken := claims[claim{k, g}]; taken && other != i {
-				return false, twice(routes, other, i, g)
+				return false, duplicateKeyError(routes, other, i, g)
 			}
 			claims[claim{k, g}] = i
 		}
@@ -49,7 +49,7 @@ func checkKeys(routes []*wanted.Route) (ordered bool, err error) {
 // checkSortedKeys is the fast path of checkDuplicateKeys for routes that are sorted by key. It
 // returns false if it finds a route out of order. It examines the routes in the given extent, and
 // the adjacent routes whose position or key may conflict with them.
-func checkOrder(routes []*wanted.Route, within wanted.Extent) (ordered bool, err error) {
+func checkSortedKeys(routes []*wanted.Route, within wanted.Extent) (ordered bool, err error) {
 	for i := max(1, within.From); i < len(routes); i++ {
 		switch order := cmp.Compare(routes[i-1].Key, routes[i].Key); {
 		case order > 0:
@@ -62,7 +62,7 @@ func checkOrder(routes []*wanted.Route, within wanted.Extent) (ordered bool, err
 		for k := i - 1; k >= 0 && routes[k].Key == routes[i].Key; k-- {
 			for _, g := range routes[i].Groups {
 				if slices.Contains(routes[k].Groups, g) {
-					return false, twice(routes, k, i, g)
+					return false, duplicateKeyError(routes, k, i, g)
 				}
 			}
 		}
@@ -70,7 +70,7 @@ func checkOrder(routes []*wanted.Route, within wanted.Extent) (ordered bool, err
 	return true, nil
 }
 
-func twice(routes []*wanted.Route, first, second int, group string) error {
+func duplicateKeyError(routes []*wanted.Route, first, second int, group string) error {
 	return fmt.Errorf("cannot use route %d: route %d has the same key %q for group %q: %w",
 		second, first, routes[second].Key, group, ErrInvalidSet)
 }
@@ -78,13 +78,13 @@ func twice(routes []*wanted.Route, first, second int, group string) error {
 // validateAndDiffSet validates w and returns how it differs from last.to, the previous Set. last
 // may be nil. Parts that are unchanged since last are not validated again. The content of
 // individual routes is checked later, so that one faulty route does not invalidate the Set.
-func checkChange(last *difference, w *wanted.Set) (*difference, error) {
-	d := &difference{to: w}
+func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
+	d := &setDiff{to: w}
 	var before wanted.Set
 	if last != nil {
 		d.from, before = last.to, *last.to
 	}
-	if err := checkRouters(w.Routers); err != nil {
+	if err := validateRouters(w.Routers); err != nil {
 		return nil, err
 	}
 	for _, list := range [...]struct{ before, now []netip.Prefix }{{before.Official, w.Official}, {before.Protected, w.Protected}} {
@@ -103,8 +103,8 @@ func checkChange(last *difference, w *wanted.Set) (*difference, error) {
 	}
 	if last != nil && last.ordered {
 		var few bool
-		if d.hunks, few = wanted.Diff(before.Routes, w.Routes, fewChanges); few {
-			ordered, err := checkHunks(w.Routes, d.hunks)
+		if d.hunks, few = wanted.Diff(before.Routes, w.Routes, maxIncrementalChanges); few {
+			ordered, err := checkKeysInHunks(w.Routes, d.hunks)
 			if err != nil {
 				return nil, err
 			}
@@ -115,13 +115,13 @@ func checkChange(last *difference, w *wanted.Set) (*difference, error) {
 	}
 	d.from, d.hunks = nil, nil
 	var err error
-	d.ordered, err = checkKeys(w.Routes)
+	d.ordered, err = checkDuplicateKeys(w.Routes)
 	return d, err
 }
 
-func checkHunks(routes []*wanted.Route, hunks []wanted.Hunk) (ordered bool, err error) {
+func checkKeysInHunks(routes []*wanted.Route, hunks []wanted.Hunk) (ordered bool, err error) {
 	for _, h := range hunks {
-		if ordered, err = checkOrder(routes, h.After); !ordered {
+		if ordered, err = checkSortedKeys(routes, h.After); !ordered {
 			return false, err
 		}
 	}
@@ -130,21 +130,21 @@ func checkHunks(routes []*wanted.Route, hunks []wanted.Hunk) (ordered bool, err 
 
 // applyDiff incrementally updates checkedRoutes and byUrgency from the Set d.from to the Set d.to.
 // The guard must be the same for both Sets.
-func (b *board) change(d *difference) {
-	verdicts := make([]*judged, 0, len(d.to.Routes))
-	var removed, added []*judged
-	at, lost := 0, false
+func (b *planner) applyDiff(d *setDiff) {
+	verdicts := make([]*checkedRoute, 0, len(d.to.Routes))
+	var removed, added []*checkedRoute
+	at, earliestRemoved := 0, false
 	for _, h := range d.hunks {
-		verdicts = append(verdicts, b.verdicts[at:h.Before.From]...)
-		old, first := b.verdicts[h.Before.From:h.Before.To], len(verdicts)
+		verdicts = append(verdicts, b.checkedRoutes[at:h.Before.From]...)
+		old, first := b.checkedRoutes[h.Before.From:h.Before.To], len(verdicts)
 		for i := h.After.From; i < h.After.To; i++ {
-			verdicts = append(verdicts, b.verdict(d.to.Routes[i], old))
-			b.first = min(b.first, d.to.Routes[i].NotAfter)
+			verdicts = append(verdicts, b.prepareRoute(d.to.Routes[i], old))
+			b.earliestExpiry = min(b.earliestExpiry, d.to.Routes[i].NotAfter)
 		}
 		for _, j := range old {
 			if !slices.Contains(verdicts[first:], j) {
 				removed = append(removed, j)
-				lost = lost || j.route.NotAfter <= b.first
+				earliestRemoved = earliestRemoved || j.route.NotAfter <= b.earliestExpiry
 			}
 		}
 		for _, j := range verdicts[first:] {
@@ -156,29 +156,29 @@ func (b *board) change(d *difference) {
 	}
 	// Allocate new slices each time, because Status may still read the old checkedRoutes, and older
 	// plans still refer to the old byUrgency.
-	b.verdicts = append(verdicts, b.verdicts[at:]...)
-	if lost { // The route with the earliest expiry was removed.
-		b.first = firstEnd(d.to.Routes)
+	b.checkedRoutes = append(verdicts, b.checkedRoutes[at:]...)
+	if earliestRemoved { // The route with the earliest expiry was removed.
+		b.earliestExpiry = earliestNotAfter(d.to.Routes)
 	}
-	b.classes = b.classes.with(removed, -1).with(added, 1)
-	b.removed, b.added = allowed(removed), allowed(added)
+	b.classes = b.classes.withAdded(removed, -1).withAdded(added, 1)
+	b.removed, b.added = dropRefused(removed), dropRefused(added)
 	if len(b.removed)+len(b.added) > 0 {
-		b.sorted = resort(b.sorted, b.removed, b.added)
+		b.byUrgency = mergeByUrgency(b.byUrgency, b.removed, b.added)
 	}
 }
 
 // dropRefused removes the refused routes from js in place, and returns the shortened slice.
-func allowed(js []*judged) []*judged {
-	return slices.DeleteFunc(js, func(j *judged) bool { return j.refusal != nil })
+func dropRefused(js []*checkedRoute) []*checkedRoute {
+	return slices.DeleteFunc(js, func(j *checkedRoute) bool { return j.refusal != nil })
 }
 
 // mergeByUrgency returns a copy of sorted, which is in order of urgency, without the routes in
 // removed and with the routes in added inserted at their positions.
-func resort(sorted, removed, added []*judged) []*judged {
-	out := make([]*judged, 0, len(sorted)+len(added))
+func mergeByUrgency(sorted, removed, added []*checkedRoute) []*checkedRoute {
+	out := make([]*checkedRoute, 0, len(sorted)+len(added))
 	gone := make([]int, len(removed))
 	for k, j := range removed {
-		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
+		i, _ := slices.BinarySearchFunc(sorted, j, compareMostUrgentFirst)
 		for sorted[i] != j { // Skip routes with the same key for other groups.
 			i++
 		}
@@ -192,8 +192,8 @@ func resort(sorted, removed, added []*judged) []*judged {
 		}
 		out, at = append(out, sorted[at:end]...), end
 	}
-	for _, j := range slices.SortedFunc(slices.Values(added), mostUrgent) {
-		i, _ := slices.BinarySearchFunc(sorted, j, mostUrgent)
+	for _, j := range slices.SortedFunc(slices.Values(added), compareMostUrgentFirst) {
+		i, _ := slices.BinarySearchFunc(sorted, j, compareMostUrgentFirst)
 		keepUpTo(i)
 		out = append(out, j)
 	}

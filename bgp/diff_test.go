@@ -39,7 +39,7 @@ func (m *mutation) route(n int) *wanted.Route {
 	if n%4 == 2 {
 		p = sixth(n)
 	}
-	match := destinationOnly(p)
+	match := matchForDestination(p)
 	r := &wanted.Route{
 		Kind: wanted.FlowSpec, Key: match.Key(), MED: m.rnd.Uint32N(3), NotAfter: m.now + 10_000, Urgency: m.rnd.Uint32N(3),
 		Rule: flowspec.Rule{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}, Groups: []string{"edge", "core"},
@@ -96,7 +96,7 @@ func (m *mutation) next(w *wanted.Set) *wanted.Set {
 }
 
 // said is what a judged route says, without its place in memory.
-func said(js []*judged) []string {
+func said(js []*checkedRoute) []string {
 	var out []string
 	for _, j := range js {
 		out = append(out, saidOne(j))
@@ -104,7 +104,7 @@ func said(js []*judged) []string {
 	return out
 }
 
-func saidOne(j *judged) string {
+func saidOne(j *checkedRoute) string {
 	s := j.route.Key.String() + " " + j.dst.String() + " " + j.actions.Extended + j.actions.IPv6Extended
 	if j.refusal != nil {
 		s += string(j.refusal.code)
@@ -117,18 +117,18 @@ func saidOne(j *judged) string {
 
 // twin is a board and a neighbour, without GoBGP.
 type twin struct {
-	b *board
-	n *neighbour
+	b *planner
+	n *peerWorker
 }
 
 func newTwin(t *testing.T) *twin {
 	b := newBoard(t)
-	return &twin{b: b, n: newNeighbour("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
+	return &twin{b: b, n: newPeerWorker("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
 }
 
 // written does what the outbox does when it has written what a owes.
-func (n *neighbour) written(a *announcement) {
-	n.rib.progress.markSent(change{a, a.state.Load()}, n.elapsed())
+func (n *peerWorker) written(a *announcement) {
+	n.rib.progress.markSent(queuedUpdate{a, a.state.Load()}, n.elapsed())
 }
 
 // TestPropertyDiffEqualsWhole shows that a speaker that follows differences stands where one stands that looks at every Set as if it were
@@ -145,7 +145,7 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 		to := assignment{router: wanted.Router{
 			Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: []int{5, 15, 60}[seed%3], RulesPerSecond: int(seed % 2 * 3),
 		}}
-		var last *difference
+		var last *setDiff
 		for step := range 400 {
 			m.now += wanted.Instant(m.rnd.IntN(5))
 			if m.rnd.IntN(10) > 0 { // else only time passes
@@ -153,25 +153,25 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 			}
 			skip := step > 0 && m.rnd.IntN(12) == 0 // the router's goroutine is busy and misses the plan
 			now := time.Unix(0, 0).Add(time.Duration(m.now) * 50 * time.Millisecond)
-			d, err := checkChange(last, set)
+			d, err := validateAndDiffSet(last, set)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if quick.b.set == nil || set != quick.b.set && m.rnd.IntN(8) > 0 { // else the next Set comes before this one is taken over
-				quick.b.follow(set, d)
-				whole.b.take(set)
+				quick.b.loadSet(set, d)
+				whole.b.loadFullSet(set)
 			}
 			last = d
 			m.changeRouter(&to, quick.n.peer.established)
 			before, states := quick.n.rib.sweep, hardStates(quick.n)
 			for _, w := range []*twin{quick, whole} {
 				a := to
-				if a.plan = w.b.plan(m.now); w == whole {
-					a.plan.steps = nil
+				if a.plan = w.b.buildPlan(m.now); w == whole {
+					a.plan.deltas = nil
 				}
 				if !skip {
-					w.n.mailbox.Store(&a)
-					w.n.takeAssignment(now)
+					w.n.latestAssignment.Store(&a)
+					w.n.applyAssignment(now)
 				}
 			}
 			compareTwins(t, quick, whole)
@@ -188,7 +188,7 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 			}
 		}
 	}
-	for state := range hardStates(idleNeighbour(&routerEnv{})) {
+	for state := range hardStates(newIdleWorker(&routerEnv{})) {
 		if met[state] < 100 {
 			t.Errorf("%s: only %d plans were taken over by their difference", state, met[state])
 		}
@@ -196,12 +196,12 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 }
 
 // hardStates says in which ways the table of n is not just what the plan wants.
-func hardStates(n *neighbour) map[string]bool {
+func hardStates(n *peerWorker) map[string]bool {
 	return map[string]bool{
-		"paced and behind": n.rib.pace.rate > 0 && n.rib.todo.size > 0, "paced without a session": n.rib.pace.rate > 0 && !n.peer.established,
-		"full": n.rib.budget.over() > 0, "at a learned limit": len(n.limits.byFamily) > 0 && n.rib.budget.over() > 0,
+		"paced and behind": n.rib.pace.rate > 0 && n.rib.toAnnounce.size > 0, "paced without a session": n.rib.pace.rate > 0 && !n.peer.established,
+		"full": n.rib.budget.excludedCount() > 0, "at a learned limit": len(n.limits.byFamily) > 0 && n.rib.budget.excludedCount() > 0,
 		"withdrawals wait": len(n.rib.obsolete) > 0, "replacements wait": len(n.rib.outdated) > 0,
-		"suspects wait": len(n.suspicion.queue) > 0, "on trial": len(n.suspicion.trial) > 0, "quarantined": len(n.suspicion.quarantined) > 0,
+		"suspects wait": len(n.suspects.queue) > 0, "on trial": len(n.suspects.trial) > 0, "quarantined": len(n.suspects.quarantined) > 0,
 	}
 }
 
@@ -213,30 +213,30 @@ func (m *mutation) changeRouter(a *assignment, established bool) {
 			a.router.IPv4 = m.rnd.IntN(4) > 0
 		}
 	case 1:
-		a.keptOff = []wanted.Withheld{{Key: m.route(m.rnd.IntN(64)).Key, Code: wanted.RefusedQuarantined}}
+		a.withheld = []wanted.Withheld{{Key: m.route(m.rnd.IntN(64)).Key, Code: wanted.RefusedQuarantined}}
 	}
 }
 
 // flap begins or ends the session of both routers, now and then, and goes on with trials and probes. whole then chooses all rules again.
-func (m *mutation) flap(quick, whole *neighbour, now time.Time) {
+func (m *mutation) flap(quick, whole *peerWorker, now time.Time) {
 	event, families := m.rnd.IntN(40), []flowspec.Family{flowspec.IPv4, flowspec.IPv6}[:1+min(1, m.rnd.IntN(4))]
 	ends := []session.Ended{lineBroke, complaint, complaint, overLimit, {Received: &session.Notification{Code: 6, Subcode: 4}}}
-	for _, n := range []*neighbour{quick, whole} {
+	for _, n := range []*peerWorker{quick, whole} {
 		switch {
 		case !n.peer.established && event < 16:
 			n.rib.loadTable(now)
-			n.rib.stale = n.rib.stale || n == whole
+			n.rib.needsSelection = n.rib.needsSelection || n == whole
 			n.peer.conn = &fakeSession{}
 			shared := slices.DeleteFunc(n.assigned.router.Families(), func(f flowspec.Family) bool { return !slices.Contains(families, f) })
 			n.markUp(session.Established{Families: shared}, now)
 			n.peer.outbox = &outbox{}
 		case n.peer.established && event < len(ends):
-			n.rib.stale = n == whole
-			n.ended(ends[event], now)
-			n.followEnd(now)
+			n.rib.needsSelection = n == whole
+			n.handleEnded(ends[event], now)
+			n.learnFromSessionEnd(now)
 		default:
-			n.try(now)
-			n.probe(now)
+			n.advanceTrial(now)
+			n.advanceLimitProbes(now)
 		}
 	}
 }
@@ -246,24 +246,24 @@ func compareCounts(t *testing.T, w *twin) {
 	t.Helper()
 	var inTable [flowspec.IPv6 + 1]int
 	for _, e := range w.n.rib.table {
-		inTable[e.j.family()]++
+		inTable[e.checked.family()]++
 	}
-	if inTable != w.n.rib.inTable {
-		t.Errorf("the table has %v routes of each family, and %v are counted", inTable, w.n.rib.inTable)
+	if inTable != w.n.rib.tableSizes {
+		t.Errorf("the table has %v routes of each family, and %v are counted", inTable, w.n.rib.tableSizes)
 	}
-	v := view{verdicts: w.b.verdicts, plan: w.b.planned, wall: func(at wanted.Instant) time.Time { return time.Time{}.Add(time.Duration(at)) }}
+	v := reportView{checkedRoutes: w.b.checkedRoutes, plan: w.b.lastPlan, wallTime: func(at wanted.Instant) time.Time { return time.Time{}.Add(time.Duration(at)) }}
 	out := wanted.SessionStatus{Router: w.n.assigned.router}
-	v.at(&out, map[string]*member{"r": {neighbour: w.n}}, func(r *records) {
-		r.describe()
+	v.withSessionReporter(&out, map[string]*runningWorker{"r": {peerWorker: w.n}}, func(r *sessionReporter) {
+		r.fillSessionState()
 		start := out
-		if _, known := r.ahead(); !known {
+		if _, known := r.unappliedDelta(); !known {
 			return
 		}
-		if !r.countMoving() {
+		if !r.countIncrementally() {
 			t.Error("the routes had to be counted one by one")
 		}
 		moving := out
-		out, w.n.counted = start, nil
+		out, w.n.countCache = start, nil
 		r.countAll()
 		if d := cmp.Diff(out, moving, cmpopts.EquateComparable(netip.Addr{})); d != "" {
 			t.Errorf("numbers (-all +moving):\n%s", d)
@@ -272,30 +272,30 @@ func compareCounts(t *testing.T, w *twin) {
 }
 
 // work lets both routers' goroutines hand over a part of what is to do, and some of it leave.
-func work(rnd *rand.Rand, a, b *neighbour, now time.Time) {
+func work(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
 	all, pay, leave, part := rnd.IntN(3) > 0, rnd.IntN(3) > 0, rnd.IntN(3) > 0, byte(rnd.IntN(4))
-	for _, n := range []*neighbour{a, b} {
+	for _, n := range []*peerWorker{a, b} {
 		if all {
 			n.rib.nextBatch(now)
 		}
 		if pay {
-			for _, e := range n.rib.unread { // in the order of the outbox
-				if k := e.j.route.Key; k[len(k)-1]%3 == part && e.a.state.Load() == announceQueued {
+			for _, e := range n.rib.unacked { // in the order of the outbox
+				if k := e.checked.route.Key; k[len(k)-1]%3 == part && e.announcement.state.Load() == announceQueued {
 					break
 				}
-				n.written(&e.a)
+				n.written(&e.announcement)
 			}
-			for _, a := range n.rib.leaving {
+			for _, a := range n.rib.withdrawing {
 				n.written(a)
 			}
 		}
-		n.rib.reap(time.Now())
+		n.rib.pruneCompletedUpdates(time.Now())
 		if leave {
-			n.rib.obsolete = slices.DeleteFunc(n.rib.obsolete, func(e *entry) bool {
-				if !n.rib.mayLeave(e, now) {
+			n.rib.obsolete = slices.DeleteFunc(n.rib.obsolete, func(e *ribEntry) bool {
+				if !n.rib.canWithdraw(e, now) {
 					return false
 				}
-				n.rib.remove(e)
+				n.rib.removeEntry(e)
 				return true
 			})
 		}
@@ -311,34 +311,34 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		}
 	}
 	q, w := quick.b, whole.b
-	same("verdicts", said(q.verdicts), said(w.verdicts))
-	same("sorted", said(q.sorted), said(w.sorted))
-	same("plan", said(q.planned.routes), said(w.planned.routes))
+	same("verdicts", said(q.checkedRoutes), said(w.checkedRoutes))
+	same("sorted", said(q.byUrgency), said(w.byUrgency))
+	same("plan", said(q.lastPlan.routes), said(w.lastPlan.routes))
 	same("deadline", q.deadline, w.deadline)
-	gone := func(p *plan) map[flowspec.Key][]string {
+	gone := func(p *routePlan) map[flowspec.Key][]string {
 		out := map[flowspec.Key][]string{}
-		for k, js := range p.gone {
+		for k, js := range p.unusable {
 			out[k] = said(js)
 		}
 		return out
 	}
-	same("gone", gone(q.planned), gone(w.planned))
+	same("gone", gone(q.lastPlan), gone(w.lastPlan))
 	x, y := quick.n, whole.n
-	same("todo", said(x.rib.todo.all()), said(y.rib.todo.all()))
+	same("todo", said(x.rib.toAnnounce.all()), said(y.rib.toAnnounce.all()))
 	for i, s := range x.rib.budget.shares {
-		same("over budget", said(s.over.all()), said(y.rib.budget.shares[i].over.all()))
+		same("over budget", said(s.excluded.all()), said(y.rib.budget.shares[i].excluded.all()))
 		same("admitted", s.admitted, y.rib.budget.shares[i].admitted)
 	}
-	same("withheld", slices.Sorted(maps.Keys(x.rib.withheld.why)), slices.Sorted(maps.Keys(y.rib.withheld.why)))
-	same("withheld and planned", x.rib.withheld.planned, y.rib.withheld.planned)
-	same("suspects", fmt.Sprint(x.suspicion.queue, x.suspicion.trial, x.suspicion.quarantined), fmt.Sprint(y.suspicion.queue, y.suspicion.trial, y.suspicion.quarantined))
-	entries := func(n *neighbour, es []*entry) (out []string) {
+	same("withheld", slices.Sorted(maps.Keys(x.rib.withheld.reasons)), slices.Sorted(maps.Keys(y.rib.withheld.reasons)))
+	same("withheld and planned", x.rib.withheld.plannedCount, y.rib.withheld.plannedCount)
+	same("suspects", fmt.Sprint(x.suspects.queue, x.suspects.trial, x.suspects.quarantined), fmt.Sprint(y.suspects.queue, y.suspects.trial, y.suspects.quarantined))
+	entries := func(n *peerWorker, es []*ribEntry) (out []string) {
 		for _, e := range es {
 			out = append(out, saidEntry(n, e))
 		}
 		return out
 	}
-	table := func(n *neighbour) map[flowspec.Key]string {
+	table := func(n *peerWorker) map[flowspec.Key]string {
 		out := map[flowspec.Key]string{}
 		for k, e := range n.rib.table {
 			out[k] = saidEntry(n, e)
@@ -346,34 +346,34 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		return out
 	}
 	if !x.peer.established { // then they are in no order
-		slices.SortFunc(x.rib.obsolete, leastUrgent)
-		slices.SortFunc(y.rib.obsolete, leastUrgent)
+		slices.SortFunc(x.rib.obsolete, compareLeastUrgentFirst)
+		slices.SortFunc(y.rib.obsolete, compareLeastUrgentFirst)
 	}
 	same("obsolete", entries(x, x.rib.obsolete), entries(y, y.rib.obsolete))
 	same("table", table(x), table(y))
-	outdated := func(n *neighbour) []string {
-		live := slices.DeleteFunc(slices.Clone(n.rib.outdated), func(e *entry) bool { return n.rib.table[e.j.route.Key] != e })
+	outdated := func(n *peerWorker) []string {
+		live := slices.DeleteFunc(slices.Clone(n.rib.outdated), func(e *ribEntry) bool { return n.rib.table[e.checked.route.Key] != e })
 		return slices.Sorted(slices.Values(entries(n, live)))
 	}
 	same("outdated", outdated(x), outdated(y))
-	x.rib.coverage.index()
-	y.rib.coverage.index()
+	x.rib.pendingDsts.buildIndex()
+	y.rib.pendingDsts.buildIndex()
 	for i := range 64 {
 		for _, p := range []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), sixth(i)} {
-			by, _ := x.rib.coverage.table.Get(p)
-			if want, _ := y.rib.coverage.table.Get(p); by != want {
+			by, _ := x.rib.pendingDsts.table.Get(p)
+			if want, _ := y.rib.pendingDsts.table.Get(p); by != want {
 				t.Errorf("%s is covered %d times by diff, want %d", p, by, want)
 			}
 		}
 	}
 }
 
-func saidEntry(n *neighbour, e *entry) string {
-	s := saidOne(e.j) + " " + n.rib.deadlines[e].String()
-	if e.hurry && n.peer.established {
+func saidEntry(n *peerWorker, e *ribEntry) string {
+	s := saidOne(e.checked) + " " + n.rib.withdrawDeadlines[e].String()
+	if e.withdrawNow && n.peer.established {
 		s += " hurry"
 	}
-	if e.covers {
+	if e.inPendingDsts {
 		s += " covers"
 	}
 	return s
@@ -381,28 +381,28 @@ func saidEntry(n *neighbour, e *entry) string {
 
 // Plans share the array of their steps, and each keeps its own view of it.
 func TestPlansKeepTheirSteps(t *testing.T) {
-	routes := make([]*judged, 10)
-	plans, added := []*plan{{}}, []*judged{nil}
-	for i := 1; i <= 3*mostSteps; i++ {
-		p := &plan{number: uint64(i), routes: routes}
-		added = append(added, &judged{})
-		p.follow(plans[i-1], planStep{added: added[i : i+1]})
+	routes := make([]*checkedRoute, 10)
+	plans, added := []*routePlan{{}}, []*checkedRoute{nil}
+	for i := 1; i <= 3*maxDeltas; i++ {
+		p := &routePlan{number: uint64(i), routes: routes}
+		added = append(added, &checkedRoute{})
+		p.recordDelta(plans[i-1], planDelta{added: added[i : i+1]})
 		plans = append(plans, p)
 	}
 	for i := 1; i < len(plans); i++ {
-		if d, known := plans[i].since(plans[i-1]); !known || !slices.Equal(d.added, added[i:i+1]) {
+		if d, known := plans[i].deltaSince(plans[i-1]); !known || !slices.Equal(d.added, added[i:i+1]) {
 			t.Fatalf("plan %d has lost its step", i)
 		}
 	}
 	last := plans[len(plans)-1]
-	if d, known := last.since(plans[2*mostSteps]); !known || len(d.added) != mostSteps {
-		t.Errorf("%d plans back: %d routes, known: %t", mostSteps, len(d.added), known)
+	if d, known := last.deltaSince(plans[2*maxDeltas]); !known || len(d.added) != maxDeltas {
+		t.Errorf("%d plans back: %d routes, known: %t", maxDeltas, len(d.added), known)
 	}
-	if _, known := last.since(plans[2*mostSteps-1]); known {
-		t.Errorf("more than %d steps are kept", mostSteps)
+	if _, known := last.deltaSince(plans[2*maxDeltas-1]); known {
+		t.Errorf("more than %d steps are kept", maxDeltas)
 	}
-	long := &plan{number: last.number + 1, routes: routes}
-	if long.follow(last, planStep{removed: added}); len(long.steps) > 0 {
-		t.Errorf("%d steps are kept that are longer than the routes", len(long.steps))
+	long := &routePlan{number: last.number + 1, routes: routes}
+	if long.recordDelta(last, planDelta{removed: added}); len(long.deltas) > 0 {
+		t.Errorf("%d steps are kept that are longer than the routes", len(long.deltas))
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // drainReminderInterval is how often a drained speaker logs a reminder that it is drained.
-const remindEvery = wanted.Instant(time.Minute)
+const drainReminderInterval = wanted.Instant(time.Minute)
 
 // StayOut drains the Speaker: it withdraws all routes from all sessions without pacing, and
 // announces nothing until Resume is called. Sessions stay up, and new Sets are accepted but not
@@ -30,9 +30,9 @@ const remindEvery = wanted.Instant(time.Minute)
 // remains active and already is true. The withdrawal is complete when Status shows Sent and
 // Withdrawing as 0 for every session.
 func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
-	s.ordering.Lock()
-	defer s.ordering.Unlock()
-	was := s.order()
+	s.drainMu.Lock()
+	defer s.drainMu.Unlock()
+	was := s.drainRequest()
 	switch {
 	case was != nil && was.Trouble == "":
 		return *was, true
@@ -44,14 +44,14 @@ func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
 		o.Since = s.deps.Now()
 	}
 	o.Since = o.Since.UTC().Round(0)
-	s.obey(&o)
+	s.setDrainRequest(&o)
 	s.log.Warn("everything is withdrawn, and this node announces nothing until tidegate speaker resume", "by", o.By, "reason", o.Reason)
-	if err := writeOut(s.cfg.OutFile, o); err != nil {
+	if err := writeDrainFile(s.cfg.OutFile, o); err != nil {
 		s.log.Error("the request to stay out will be lost at a restart", "err", err)
 		kept := o
 		kept.Trouble = "the request will be lost at a restart: " + err.Error()
 		o = kept
-		s.obey(&kept)
+		s.setDrainRequest(&kept)
 	}
 	return o, was != nil
 }
@@ -61,16 +61,16 @@ func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
 // ended, or false if the Speaker was not drained. If the saved request cannot be deleted, Resume
 // fails and the Speaker stays drained, because the next restart would drain it again.
 func (s *Speaker) Resume() (ended wanted.Out, was bool, err error) {
-	s.ordering.Lock()
-	defer s.ordering.Unlock()
-	o := s.order()
+	s.drainMu.Lock()
+	defer s.drainMu.Unlock()
+	o := s.drainRequest()
 	if o == nil {
 		return wanted.Out{}, false, nil
 	}
-	if err := removeOut(s.cfg.OutFile); err != nil {
+	if err := removeDrainFile(s.cfg.OutFile); err != nil {
 		return *o, true, fmt.Errorf("cannot resume, everything stays withdrawn: %w", err)
 	}
-	s.obey(nil)
+	s.setDrainRequest(nil)
 	s.log.Warn("this node announces again", "out_since", o.Since, "by", o.By, "reason", o.Reason)
 	return *o, true, nil
 }
@@ -78,39 +78,39 @@ func (s *Speaker) Resume() (ended wanted.Out, was bool, err error) {
 // Out returns the active drain request (see StayOut), or false if there is none. It is much cheaper
 // than Status.
 func (s *Speaker) Out() (wanted.Out, bool) {
-	if o := s.order(); o != nil {
+	if o := s.drainRequest(); o != nil {
 		return *o, true
 	}
 	return wanted.Out{}, false
 }
 
-func (s *Speaker) order() *wanted.Out {
+func (s *Speaker) drainRequest() *wanted.Out {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.out
+	return s.drain
 }
 
-func (s *Speaker) obey(o *wanted.Out) {
+func (s *Speaker) setDrainRequest(o *wanted.Out) {
 	s.mu.Lock()
-	s.out = o
+	s.drain = o
 	s.mu.Unlock()
 	s.wake()
 }
 
 // applyDrainRequest makes out the drain request for the following plans; out is nil if the speaker
 // is not drained. While the speaker is drained, it logs a reminder every minute.
-func (b *board) obey(out *wanted.Out, now wanted.Instant) {
-	if out != b.out {
-		b.out = out
-		b.reminded = 0
-		b.inForce = false
+func (b *planner) applyDrainRequest(out *wanted.Out, now wanted.Instant) {
+	if out != b.drain {
+		b.drain = out
+		b.lastReminderAt = 0
+		b.planValid = false
 	}
-	if b.out == nil || b.reminded != 0 && now < b.reminded+remindEvery {
+	if b.drain == nil || b.lastReminderAt != 0 && now < b.lastReminderAt+drainReminderInterval {
 		return
 	}
-	b.reminded = now
+	b.lastReminderAt = now
 	b.speaker.log.Warn("this node is out at an operator's request and announces nothing; to announce again, run here: tidegate speaker resume",
-		"since", b.out.Since, "by", b.out.By, "reason", b.out.Reason, "trouble", b.out.Trouble)
+		"since", b.drain.Since, "by", b.drain.By, "reason", b.drain.Reason, "trouble", b.drain.Trouble)
 }
 
 // The drain request is stored in a small file. The existence of the file shows that an operator
@@ -118,10 +118,10 @@ func (b *board) obey(out *wanted.Out, now wanted.Instant) {
 // The speaker announces routes only if the file is absent.
 
 // maxDrainFileSize is the maximum number of bytes that are read from the drain file.
-const maxOutFile = 64 << 10
+const maxDrainFileSize = 64 << 10
 
 // drainRecord is the JSON content of the drain file.
-type outRecord struct {
+type drainRecord struct {
 	Version int       `json:"version"`
 	Since   time.Time `json:"since"`
 	By      string    `json:"by"`
@@ -129,12 +129,12 @@ type outRecord struct {
 }
 
 // drainRecordVersion is the version of drainRecord that this program writes and accepts.
-const outVersion = 1
+const drainRecordVersion = 1
 
 // readDrainFile returns the drain request stored at path, or nil if path is empty or the file does
 // not exist. If the file cannot be read or parsed, it returns a request whose Trouble field
 // describes the problem.
-func readOut(path string) *wanted.Out {
+func readDrainFile(path string) *wanted.Out {
 	if path == "" {
 		return nil
 	}
@@ -144,12 +144,12 @@ func readOut(path string) *wanted.Out {
 	}
 	var data []byte
 	if err == nil {
-		data, err = io.ReadAll(io.LimitReader(f, maxOutFile))
+		data, err = io.ReadAll(io.LimitReader(f, maxDrainFileSize))
 		err = errors.Join(err, f.Close())
 	}
 	var o wanted.Out
 	if err == nil {
-		o, err = parseOut(data)
+		o, err = parseDrainRecord(data)
 	}
 	if err != nil {
 		return &wanted.Out{
@@ -162,36 +162,36 @@ func readOut(path string) *wanted.Out {
 
 // parseDrainRecord decodes and validates the content of a drain file. It is the inverse of
 // formatDrainRecord.
-func parseOut(data []byte) (wanted.Out, error) {
+func parseDrainRecord(data []byte) (wanted.Out, error) {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
-	var r outRecord
+	var r drainRecord
 	if err := d.Decode(&r); err != nil {
 		return wanted.Out{}, fmt.Errorf("it is damaged: %w", err)
 	}
 	switch {
 	case d.More():
 		return wanted.Out{}, errors.New("it is damaged: there is more in it than one request")
-	case r.Version != outVersion:
-		return wanted.Out{}, fmt.Errorf("it has version %d, and this program knows version %d", r.Version, outVersion)
+	case r.Version != drainRecordVersion:
+		return wanted.Out{}, fmt.Errorf("it has version %d, and this program knows version %d", r.Version, drainRecordVersion)
 	case r.By == "" || r.Since.IsZero():
 		return wanted.Out{}, errors.New("it is damaged: it does not say who made the request and when")
 	}
 	return wanted.Out{Since: r.Since, By: r.By, Reason: r.Reason}, nil
 }
 
-func formatOut(o wanted.Out) ([]byte, error) {
-	b, err := json.Marshal(outRecord{Version: outVersion, Since: o.Since, By: o.By, Reason: o.Reason})
+func formatDrainRecord(o wanted.Out) ([]byte, error) {
+	b, err := json.Marshal(drainRecord{Version: drainRecordVersion, Since: o.Since, By: o.By, Reason: o.Reason})
 	return append(b, '\n'), err
 }
 
 // writeDrainFile durably stores the drain request at path, so that the speaker stays drained after
 // a restart. It does nothing if path is empty.
-func writeOut(path string, o wanted.Out) error {
+func writeDrainFile(path string, o wanted.Out) error {
 	if path == "" {
 		return nil
 	}
-	data, err := formatOut(o)
+	data, err := formatDrainRecord(o)
 	if err != nil {
 		return fmt.Errorf("cannot write %q: %w", path, err)
 	}
@@ -204,7 +204,7 @@ func writeOut(path string, o wanted.Out) error {
 
 // removeDrainFile deletes the drain file, whatever it contains, and syncs its directory so that the
 // deletion is durable. It does nothing if path is empty.
-func removeOut(path string) error {
+func removeDrainFile(path string) error {
 	if path == "" {
 		return nil
 	}

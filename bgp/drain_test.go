@@ -41,8 +41,8 @@ func TestStayOut(t *testing.T) {
 	rules, holes := router(t), router(t, offersUnicast)
 	b := join(t, outFile(filepath.Join(t.TempDir(), "out.json")), waiting(time.Minute))
 	w := base(1,
-		neighbour("holes", holes, carriesRTBH),
-		neighbour("rules", rules, func(r *wanted.Router) { r.RulesPerSecond = 1 }))
+		peerWorker("holes", holes, carriesRTBH),
+		peerWorker("rules", rules, func(r *wanted.Router) { r.RulesPerSecond = 1 }))
 	old := discard(t, "203.0.113.0/25")
 	w.Routes = []*wanted.Route{old, blackhole(t, "198.51.100.7/32")}
 	b.set(w)
@@ -123,7 +123,7 @@ func TestStayOutOverRestart(t *testing.T) {
 	if diff := cmp.Diff(order(), got); diff != "" || !out {
 		t.Errorf("order after the restart, out %t (-want +got):\n%s", out, diff)
 	}
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
 	b.set(w)
 	waitStatus(t, b, "a session without rules", func() bool {
@@ -247,7 +247,7 @@ func TestStayOutReminds(t *testing.T) {
 func TestStayOutAtAnyMoment(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	for i := uint64(1); i <= 20; i++ {
 		hole := netip.AddrFrom4([4]byte{203, 0, 113, byte(i * 11)})
 		set, _ := recutSet(i, hole, w.Routers...)
@@ -278,7 +278,7 @@ func TestStayOutAtAnyMoment(t *testing.T) {
 func TestStayOutMany(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	w := base(1, neighbour("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
+	w := base(1, peerWorker("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
 	w.Routes = hosts(10_000)
 	b.set(w)
 	wait(t, r, "all", func(t bgprouter.Table) bool { return t.Len() == 10_000 })

@@ -14,12 +14,12 @@ import (
 
 // TakeTurn takes a turn after the routers that wait for one now, and keeps it until end is called. See OneTurn.
 func (s *Speaker) TakeTurn() (end func()) {
-	n := idleNeighbour(&routerEnv{woken: make(chan struct{}, 1)})
-	if s.turns.claim(n) {
+	n := newIdleWorker(&routerEnv{woken: make(chan struct{}, 1)})
+	if s.turns.acquireOrEnqueue(n) {
 		return sync.OnceFunc(func() {
 			s.turns.mu.Lock()
 			defer s.turns.mu.Unlock()
-			s.turns.pass()
+			s.turns.grantNext()
 		})
 	}
 	return func() { s.turns.leave(n) }
@@ -41,7 +41,7 @@ func (s *Speaker) WaitForTurns() int {
 
 // Follows is the revision that a router's goroutine has taken over.
 func (s *Speaker) Follows(router string) uint64 {
-	n := s.members()[router]
+	n := s.workerSnapshot()[router]
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.assigned.plan.revision
@@ -50,8 +50,8 @@ func (s *Speaker) Follows(router string) uint64 {
 // Reminder makes a function that does what Run does at that instant for the reminders in the log, and tells said.
 func Reminder(s *Speaker, said func(string)) func(wanted.Instant) {
 	s.log = slog.New(tellingHandler{said})
-	b := &board{speaker: s}
-	return func(now wanted.Instant) { b.obey(s.order(), now) }
+	b := &planner{speaker: s}
+	return func(now wanted.Instant) { b.applyDrainRequest(s.drainRequest(), now) }
 }
 
 // tellingHandler passes on messages that begin like a reminder.
@@ -84,22 +84,22 @@ func numbers(st *wanted.SessionStatus) Numbers {
 
 // Tally is what the metrics say of the routes at a router, and what they come to when they are counted one by one.
 func (s *Speaker) Tally(router string) (kept, counted Numbers) {
-	n := s.members()[router]
+	n := s.workerSnapshot()[router]
 	if n == nil {
 		return kept, counted
 	}
-	st, _ := n.rib.tally()
+	st, _ := n.rib.metricsSnapshot()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var all wanted.SessionStatus
-	n.rib.standings(func(_ flowspec.Key, w standing) { count(&all, w.state) })
-	for _, j := range n.rib.todo.all() {
+	n.rib.forEachRouteProgress(func(_ flowspec.Key, w routeProgress) { countRouteState(&all, w.state) })
+	for _, j := range n.rib.toAnnounce.all() {
 		if n.rib.table[j.route.Key] == nil {
 			all.Queued++
 		}
 	}
-	pending := n.rib.pending()
-	for _, j := range slices.Concat(n.rib.budget.shares[0].over.all(), n.rib.budget.shares[1].over.all()) {
+	pending := n.rib.transitionalRoutes()
+	for _, j := range slices.Concat(n.rib.budget.shares[0].excluded.all(), n.rib.budget.shares[1].excluded.all()) {
 		if _, told := pending[j.route.Key]; !told {
 			all.OverBudget++
 		}
@@ -111,21 +111,21 @@ func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 // has to wait for the router's goroutine.
 func (s *Speaker) Counted(router string) (moving, all wanted.SessionStatus, ok bool) {
 	s.mu.Lock()
-	set, v := s.newest, view{verdicts: s.verdicts, plan: s.current, wall: func(wanted.Instant) time.Time { return time.Time{} }}
+	set, v := s.latestSet, reportView{checkedRoutes: s.checkedRoutes, plan: s.currentPlan, wallTime: func(wanted.Instant) time.Time { return time.Time{} }}
 	s.mu.Unlock()
 	for i := range set.Routers {
 		if set.Routers[i].Name != router {
 			continue
 		}
 		out := wanted.SessionStatus{Router: set.Routers[i], State: wanted.SessionIdle}
-		v.at(&out, s.members(), func(r *records) {
-			r.describe()
+		v.withSessionReporter(&out, s.workerSnapshot(), func(r *sessionReporter) {
+			r.fillSessionState()
 			start := out
-			ok = r.countMoving()
-			copyNumbers(&moving, &out)
-			out, r.n.counted = start, nil
+			ok = r.countIncrementally()
+			copyRouteCounts(&moving, &out)
+			out, r.worker.countCache = start, nil
 			r.countAll()
-			copyNumbers(&all, &out)
+			copyRouteCounts(&all, &out)
 		})
 	}
 	return moving, all, ok

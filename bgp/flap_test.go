@@ -18,12 +18,12 @@ import (
 func TestManyFlap(t *testing.T) {
 	calm := router(t)
 	var flapping []*bgprouter.Router
-	w := base(1, neighbour("calm", calm))
+	w := base(1, peerWorker("calm", calm))
 	w.Routes = hosts(1100) // so that they take turns
 	for i := range 12 {
 		r := router(t)
 		flapping = append(flapping, r)
-		w.Routers = append(w.Routers, neighbour(fmt.Sprint("r", i), r))
+		w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), r))
 	}
 	b := join(t)
 	b.set(w)
@@ -64,7 +64,7 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 			b.OneTurn()
 			end := b.TakeTurn()
 			defer end()
-			w := base(1, neighbour("r1", r))
+			w := base(1, peerWorker("r1", r))
 			w.Routes = hosts(2000)
 			b.set(w)
 			if _, err := r.WaitSession(timeout(t, patience), netip.MustParseAddr("192.0.2.101")); err != nil {
@@ -93,7 +93,7 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 			var clock func() wanted.Instant
 			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := join(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
-			w, all := base(1, neighbour("r1", r)), hosts(3)
+			w, all := base(1, peerWorker("r1", r)), hosts(3)
 			w.Routes, w.IncompleteUntil = all[:2], clock()+wanted.Instant(time.Second)
 			if next {
 				w.IncompleteUntil += wanted.Instant(time.Hour)
@@ -122,7 +122,7 @@ func TestEndIsShownAtOnce(t *testing.T) {
 	r := router(t)
 	b := join(t)
 	b.OneTurn()
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(2000)
 	b.set(w)
 	waitStatus(t, b, "all rules sent", func() bool { s := b.Report(wanted.Part{}).Sessions; return len(s) == 1 && s[0].Sent == 2000 })
@@ -158,7 +158,7 @@ func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
 		return !slices.ContainsFunc(sessions, func(s wanted.SessionStatus) bool { return !s.State.Up() })
 	})
 	r := router(t)
-	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), neighbour("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
+	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), peerWorker("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
 	b.set(w)
 	wait(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
 }

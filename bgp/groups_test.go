@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// hears waits until the router hears k with that action, in words, or not at all when action is empty.
-func hears(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
+// isRecipient waits until the router hears k with that action, in words, or not at all when action is empty.
+func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
 	t.Helper()
 	wait(t, r, "action "+action, func(t bgprouter.Table) bool {
 		best, ok := t.Best(k)
@@ -31,8 +31,8 @@ func hears(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
 func TestSameKeyForTwoGroups(t *testing.T) {
 	ra, rb := router(t), router(t)
 	to := []wanted.Router{
-		neighbour("a", ra, func(w *wanted.Router) { w.Group = "a"; w.MaxRoutes = 1 }),
-		neighbour("b", rb, func(w *wanted.Router) { w.Group = "b"; w.MaxRoutes = 2 }),
+		peerWorker("a", ra, func(w *wanted.Router) { w.Group = "a"; w.MaxRoutes = 1 }),
+		peerWorker("b", rb, func(w *wanted.Router) { w.Group = "b"; w.MaxRoutes = 2 }),
 	}
 	p := netip.MustParsePrefix("203.0.113.0/25")
 	version := func(med uint32, a flowspec.Action, groups ...string) *wanted.Route {
@@ -53,39 +53,39 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	limit := flowspec.RateLimit(125_000)
 
 	set(version(9, flowspec.Discard(), "a"), version(9, limit, "b"))
-	hears(t, ra, key, discarded)
-	hears(t, rb, key, limited)
+	isRecipient(t, ra, key, discarded)
+	isRecipient(t, rb, key, limited)
 
 	// The other way round, in the other order: each is told once, and the key is never absent.
 	set(version(8, flowspec.Discard(), "b", "c"), version(8, limit, "a"))
-	hears(t, ra, key, limited)
-	hears(t, rb, key, discarded)
+	isRecipient(t, ra, key, limited)
+	isRecipient(t, rb, key, discarded)
 	waitReached(t, b, revision)
 
 	// One group's route ends by its deadline; the other's stays.
 	ends := version(8, limit, "a")
 	ends.NotAfter = b.clock.in(200 * time.Millisecond)
 	set(ends, version(8, flowspec.Discard(), "b"))
-	hears(t, ra, key, "")
-	hears(t, rb, key, discarded)
+	isRecipient(t, ra, key, "")
+	isRecipient(t, rb, key, discarded)
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteExpired})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent})
 
 	// The key moves from one group to the other, and back.
 	set(version(7, flowspec.Discard(), "a"))
-	hears(t, ra, key, discarded)
-	hears(t, rb, key, "")
+	isRecipient(t, ra, key, discarded)
+	isRecipient(t, rb, key, "")
 	b.waitStates("b", nil)
 	set(version(6, flowspec.Discard(), "b"))
-	hears(t, ra, key, "")
-	hears(t, rb, key, discarded)
+	isRecipient(t, ra, key, "")
+	isRecipient(t, rb, key, discarded)
 
 	// One group's route is refused; the other's is announced.
 	bare := version(5, limit, "b")
 	bare.Rule.Actions = nil
 	set(version(5, limit, "a"), bare)
-	hears(t, ra, key, limited)
-	hears(t, rb, key, "")
+	isRecipient(t, ra, key, limited)
+	isRecipient(t, rb, key, "")
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteRefused})
 	if got := b.session("b").Routes[0].Refusal; got != wanted.RefusedNoAction {
@@ -102,8 +102,8 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	wait(t, ra, "one rule", has(key))
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteOverBudget})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteSent})
-	hears(t, ra, key, limited)
-	hears(t, rb, key, discarded)
+	isRecipient(t, ra, key, limited)
+	isRecipient(t, rb, key, discarded)
 	if gaps := rb.Absent(key); len(gaps) != 2 || len(ra.Absent(key)) != 2 {
 		t.Errorf("absent %v and %v, want two gaps each: those that were asked for", ra.Absent(key), gaps)
 	}
@@ -113,7 +113,7 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 func TestSupersededIsShown(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	to := neighbour("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
+	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	old := discard(t, "203.0.113.0/24")
 	w := base(1, to)
 	w.Routes = []*wanted.Route{old}

@@ -22,12 +22,12 @@ import (
 // The guard is the second of two independent checks; package policy/decide performs the first. A
 // guard is immutable after newGuard.
 type guard struct {
-	official  bart.Lite
-	protected bart.Lite
-	builtIn   bart.Lite
-	anything  bool // true if official is not empty
-	shortest  wanted.Lengths
-	upstreams []wanted.Service
+	official     bart.Lite
+	protected    bart.Lite
+	builtIn      bart.Lite
+	hasOfficial  bool // true if official is not empty
+	shortestRTBH wanted.Lengths
+	upstreams    []wanted.Service
 }
 
 // builtInProtected returns the prefixes that no route may affect, regardless of the Set: the
@@ -50,12 +50,12 @@ func builtInProtected() []netip.Prefix {
 // an invalid prefix instead of skipping it, because skipping a protected prefix would leave it
 // unprotected.
 func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstreams ...wanted.Service) (*guard, error) {
-	g := &guard{shortest: shortest, upstreams: upstreams}
-	if g.shortest.IPv4 == 0 {
-		g.shortest.IPv4 = 32
+	g := &guard{shortestRTBH: shortest, upstreams: upstreams}
+	if g.shortestRTBH.IPv4 == 0 {
+		g.shortestRTBH.IPv4 = 32
 	}
-	if g.shortest.IPv6 == 0 {
-		g.shortest.IPv6 = 128
+	if g.shortestRTBH.IPv6 == 0 {
+		g.shortestRTBH.IPv6 = 128
 	}
 	for _, p := range builtInProtected() {
 		g.builtIn.Insert(p)
@@ -71,7 +71,7 @@ func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstr
 			return nil, fmt.Errorf("cannot use official prefix %q: %w", p, ErrInvalidSet)
 		}
 		g.official.Insert(p.Masked())
-		g.anything = true
+		g.hasOfficial = true
 	}
 	return g, nil
 }
@@ -80,43 +80,43 @@ func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstr
 // refusal otherwise. m must have been decoded from the route's encoded bytes. For an Upstream
 // route, req describes the route at one router and is checked too; for other kinds it is nil. A nil
 // guard refuses every route.
-func (g *guard) judge(kind wanted.Kind, m flowspec.Match, ask *request) *refusal {
-	if g == nil || !g.anything {
-		return refuse(wanted.RefusedNotOfficial, "there is no official space, so that nothing may be acted on")
+func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) *refusal {
+	if g == nil || !g.hasOfficial {
+		return newRefusal(wanted.RefusedNotOfficial, "there is no official space, so that nothing may be acted on")
 	}
-	dst, no := onlyDestination(m)
-	if no != nil {
-		return no
+	dst, refused := singleDestination(m)
+	if refused != nil {
+		return refused
 	}
 	switch {
 	case g.builtIn.OverlapsPrefix(dst):
-		return refuse(wanted.RefusedBuiltIn, "destination %s overlaps multicast, link-local, loopback or unspecified space", dst)
+		return newRefusal(wanted.RefusedBuiltIn, "destination %s overlaps multicast, link-local, loopback or unspecified space", dst)
 	case g.protected.OverlapsPrefix(dst):
-		return refuse(wanted.RefusedProtected, "destination %s overlaps protected space", dst)
+		return newRefusal(wanted.RefusedProtected, "destination %s overlaps protected space", dst)
 	case !g.official.LookupPrefix(dst):
-		return refuse(wanted.RefusedNotOfficial, "destination %s does not lie inside an official prefix", dst)
+		return newRefusal(wanted.RefusedNotOfficial, "destination %s does not lie inside an official prefix", dst)
 	}
 	switch kind {
 	case wanted.FlowSpec:
 		return nil
 	case wanted.RTBH:
-		return g.longEnough(dst)
+		return g.checkRTBHLength(dst)
 	case wanted.Upstream:
-		return g.mayAsk(dst, ask)
+		return g.checkUpstreamRequest(dst, req)
 	default:
-		return refuse(wanted.RefusedKind, "route is of kind %d", kind)
+		return newRefusal(wanted.RefusedKind, "route is of kind %d", kind)
 	}
 }
 
 // checkRTBHLength refuses an RTBH prefix that is shorter than the configured minimum, because it
 // would blackhole more addresses than allowed (RFC 7999 section 3.3).
-func (g *guard) longEnough(dst netip.Prefix) *refusal {
-	least := g.shortest.IPv6
+func (g *guard) checkRTBHLength(dst netip.Prefix) *refusal {
+	least := g.shortestRTBH.IPv6
 	if dst.Addr().Is4() {
-		least = g.shortest.IPv4
+		least = g.shortestRTBH.IPv4
 	}
 	if dst.Bits() < int(least) {
-		return refuse(wanted.RefusedTooShort, "destination %s of an RTBH route is shorter than /%d", dst, least)
+		return newRefusal(wanted.RefusedTooShort, "destination %s of an RTBH route is shorter than /%d", dst, least)
 	}
 	return nil
 }
@@ -124,41 +124,41 @@ func (g *guard) longEnough(dst netip.Prefix) *refusal {
 // checkUpstreamRequest refuses an Upstream route unless dst is a single address, every requested
 // service is known and reachable through the router, and the route's tags are valid communities
 // that trigger those services and no others.
-func (g *guard) mayAsk(dst netip.Prefix, ask *request) *refusal {
-	no := func(format string, args ...any) *refusal { return refuse(wanted.RefusedUpstream, format, args...) }
+func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *refusal {
+	reject := func(format string, args ...any) *refusal { return newRefusal(wanted.RefusedUpstream, format, args...) }
 	switch {
 	case !dst.IsSingleIP():
-		return no("destination %s has more than one address, and upstreams are asked to discard single addresses only", dst)
-	case ask == nil || len(ask.services) == 0:
-		return no("the route for %s names no upstream", dst)
+		return reject("destination %s has more than one address, and upstreams are asked to discard single addresses only", dst)
+	case req == nil || len(req.services) == 0:
+		return reject("the route for %s names no upstream", dst)
 	}
-	for _, name := range ask.services {
+	for _, name := range req.services {
 		i := slices.IndexFunc(g.upstreams, func(s wanted.Service) bool { return s.Name == name })
 		switch {
 		case i < 0:
-			return no("there is no upstream %q: write its document, or withdraw the mitigation", name)
-		case !slices.Contains(g.upstreams[i].Routers, ask.router):
-			return no("router %q does not reach upstream %q: add it to the routers of the Upstream document if it does", ask.router, name)
-		case !slices.Contains(ask.tags, g.upstreams[i].Tag):
-			return no("the route for %s lacks the tag of upstream %q", dst, name)
+			return reject("there is no upstream %q: write its document, or withdraw the mitigation", name)
+		case !slices.Contains(g.upstreams[i].Routers, req.router):
+			return reject("router %q does not reach upstream %q: add it to the routers of the Upstream document if it does", req.router, name)
+		case !slices.Contains(req.tags, g.upstreams[i].Tag):
+			return reject("the route for %s lacks the tag of upstream %q", dst, name)
 		}
 	}
-	for _, tag := range ask.tags {
+	for _, tag := range req.tags {
 		read, err := community.Parse(tag.String())
 		roundTrips := err == nil && read == tag
 		supportedForm := tag.Form == community.Standard || tag.Form == community.Large
 		if !roundTrips || !supportedForm {
-			return no("tag %s is neither a standard nor a large community: correct it in the Upstream document", tag)
+			return reject("tag %s is neither a standard nor a large community: correct it in the Upstream document", tag)
 		}
 		if tag.WellKnown() {
-			return no("tag %s is well known, so routers act on it by themselves: write a community of your own in the Upstream document", tag)
+			return reject("tag %s is well known, so routers act on it by themselves: write a community of your own in the Upstream document", tag)
 		}
 	}
 	for _, s := range g.upstreams {
 		// Every route carries tidegate's own community.
-		heard := slices.Contains(ask.tags, s.Tag) || s.Tag == community.Tidegate(s.Tag.ASN)
-		if heard && slices.Contains(s.Routers, ask.router) && !slices.Contains(ask.services, s.Name) {
-			return no("tag %s also belongs to upstream %q, which was not asked: give each Upstream document a tag of its own", s.Tag, s.Name)
+		tagPresent := slices.Contains(req.tags, s.Tag) || s.Tag == community.Tidegate(s.Tag.ASN)
+		if tagPresent && slices.Contains(s.Routers, req.router) && !slices.Contains(req.services, s.Name) {
+			return reject("tag %s also belongs to upstream %q, which was not asked: give each Upstream document a tag of its own", s.Tag, s.Name)
 		}
 	}
 	return nil
@@ -166,37 +166,37 @@ func (g *guard) mayAsk(dst netip.Prefix, ask *request) *refusal {
 
 // singleDestination returns the destination prefix of m. It refuses m unless m has exactly one
 // destination, which is a valid masked prefix of m's address family and has no offset.
-func onlyDestination(m flowspec.Match) (netip.Prefix, *refusal) {
+func singleDestination(m flowspec.Match) (netip.Prefix, *refusal) {
 	var dst netip.Prefix
 	for _, c := range m.Components {
 		if c.Type != flowspec.DestinationPrefix {
 			continue
 		}
 		if dst.IsValid() {
-			return dst, refuse(wanted.RefusedNoDestination, "the rule has two destinations")
+			return dst, newRefusal(wanted.RefusedNoDestination, "the rule has two destinations")
 		}
 		if c.Offset != 0 {
-			return dst, refuse(wanted.RefusedOffset, "destination %s skips the first %d bits", c.Prefix, c.Offset)
+			return dst, newRefusal(wanted.RefusedOffset, "destination %s skips the first %d bits", c.Prefix, c.Offset)
 		}
 		if !c.Prefix.IsValid() || c.Prefix != c.Prefix.Masked() {
-			return dst, refuse(wanted.RefusedNoDestination, "destination %q is not a prefix", c.Prefix)
+			return dst, newRefusal(wanted.RefusedNoDestination, "destination %q is not a prefix", c.Prefix)
 		}
 		dst = c.Prefix
 	}
 	if !dst.IsValid() {
-		return dst, refuse(wanted.RefusedNoDestination, "the rule has no destination and would act on all traffic")
+		return dst, newRefusal(wanted.RefusedNoDestination, "the rule has no destination and would act on all traffic")
 	}
 	is4 := dst.Addr().Is4()
 	validIPv4 := is4 && m.Family == flowspec.IPv4
 	validIPv6 := !is4 && m.Family == flowspec.IPv6 && !dst.Addr().Is4In6()
 	if !validIPv4 && !validIPv6 {
-		return dst, refuse(wanted.RefusedNoDestination, "destination %s is not of the rule's family", dst)
+		return dst, newRefusal(wanted.RefusedNoDestination, "destination %s is not of the rule's family", dst)
 	}
 	return dst, nil
 }
 
-func refuse(code wanted.RefusalCode, format string, args ...any) *refusal {
-	return &refusal{code: code, sentence: fmt.Sprintf(format, args...)}
+func newRefusal(code wanted.RefusalCode, format string, args ...any) *refusal {
+	return &refusal{code: code, text: fmt.Sprintf(format, args...)}
 }
 
 // verifyRefusesProtected tests the guard with the actual tables that it will use. For each
@@ -204,11 +204,11 @@ func refuse(code wanted.RefusalCode, format string, args ...any) *refusal {
 // and last address, and a covering prefix. Each test destination is cross-checked with
 // flowspec.Match.Reaches, so that a mistake in building the test cases is detected as well as a
 // mistake in the tables.
-func (g *guard) prove(protected []netip.Prefix) error {
-	ask := g.lawfulRequest()
-	must := func(p netip.Prefix) error {
+func (g *guard) verifyRefusesProtected(protected []netip.Prefix) error {
+	req := g.validUpstreamRequest()
+	mustRefuse := func(p netip.Prefix) error {
 		for _, kind := range [...]wanted.Kind{wanted.FlowSpec, wanted.RTBH, wanted.Upstream} {
-			if g.judge(kind, destinationOnly(p), ask) == nil {
+			if g.check(kind, matchForDestination(p), req) == nil {
 				return fmt.Errorf("cannot trust guard on destination %q of kind %d: %w", p, kind, ErrGuardToothless)
 			}
 		}
@@ -217,11 +217,11 @@ func (g *guard) prove(protected []netip.Prefix) error {
 	for _, list := range [][]netip.Prefix{builtInProtected(), protected} {
 		for _, p := range list {
 			p = p.Masked()
-			for _, q := range violations(p) {
-				if !destinationOnly(q).Reaches(p) {
+			for _, q := range overlappingPrefixes(p) {
+				if !matchForDestination(q).Reaches(p) {
 					return fmt.Errorf("cannot prove guard on %q: %q does not reach it: %w", p, q, ErrGuardToothless)
 				}
-				if err := must(q); err != nil {
+				if err := mustRefuse(q); err != nil {
 					return err
 				}
 			}
@@ -232,12 +232,12 @@ func (g *guard) prove(protected []netip.Prefix) error {
 
 // validUpstreamRequest returns a request that passes checkUpstreamRequest, so that a refusal can be
 // attributed to the destination. It returns nil if the configured upstreams allow no such request.
-func (g *guard) lawfulRequest() *request {
+func (g *guard) validUpstreamRequest() *upstreamRequest {
 	for _, s := range g.upstreams {
 		for _, router := range s.Routers {
-			ask := &request{router: router, services: []string{s.Name}, tags: []community.Community{s.Tag}}
-			if g.mayAsk(netip.PrefixFrom(netip.IPv6Unspecified(), 128), ask) == nil {
-				return ask
+			req := &upstreamRequest{router: router, services: []string{s.Name}, tags: []community.Community{s.Tag}}
+			if g.checkUpstreamRequest(netip.PrefixFrom(netip.IPv6Unspecified(), 128), req) == nil {
+				return req
 			}
 		}
 	}
@@ -246,12 +246,12 @@ func (g *guard) lawfulRequest() *request {
 
 // overlappingPrefixes returns test destinations that overlap p: p itself, its first and last
 // address, and the covering prefix of half its length.
-func violations(p netip.Prefix) []netip.Prefix {
+func overlappingPrefixes(p netip.Prefix) []netip.Prefix {
 	host := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	return []netip.Prefix{p, host(p.Addr()), host(netipx.PrefixLastIP(p)), netip.PrefixFrom(p.Addr(), p.Bits()/2).Masked()}
 }
 
-func destinationOnly(p netip.Prefix) flowspec.Match {
+func matchForDestination(p netip.Prefix) flowspec.Match {
 	f := flowspec.IPv6
 	if p.Addr().Is4() {
 		f = flowspec.IPv4

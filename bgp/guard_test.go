@@ -21,49 +21,49 @@ func prefixes(list ...string) []netip.Prefix {
 }
 
 func TestSelfTestBites(t *testing.T) {
-	if err := selfTest((*guard).judge); err != nil {
+	if err := selfTestGuard((*guard).check); err != nil {
 		t.Fatalf("the guard fails its own test: %v", err)
 	}
-	forgets := func(code wanted.RefusalCode, about string) judgeFunc {
-		return func(g *guard, k wanted.Kind, m flowspec.Match, ask *request) *refusal {
-			if r := g.judge(k, m, ask); r == nil || r.code != code || !strings.Contains(r.sentence, about) {
+	forgets := func(code wanted.RefusalCode, about string) guardCheckFunc {
+		return func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+			if r := g.check(k, m, ask); r == nil || r.code != code || !strings.Contains(r.text, about) {
 				return r
 			}
 			return nil
 		}
 	}
-	for name, broken := range map[string]judgeFunc{
-		"passes everything": func(*guard, wanted.Kind, flowspec.Match, *request) *refusal { return nil },
-		"refuses everything": func(*guard, wanted.Kind, flowspec.Match, *request) *refusal {
-			return refuse(wanted.RefusedInternal, "no")
+	for name, broken := range map[string]guardCheckFunc{
+		"passes everything": func(*guard, wanted.Kind, flowspec.Match, *upstreamRequest) *refusal { return nil },
+		"refuses everything": func(*guard, wanted.Kind, flowspec.Match, *upstreamRequest) *refusal {
+			return newRefusal(wanted.RefusedInternal, "no")
 		},
 		"forgets protected":          forgets(wanted.RefusedProtected, ""),
 		"forgets built-in":           forgets(wanted.RefusedBuiltIn, ""),
 		"forgets the offset":         forgets(wanted.RefusedOffset, ""),
 		"forgets the length of RTBH": forgets(wanted.RefusedTooShort, ""),
-		"allows any length for RTBH": func(g *guard, k wanted.Kind, m flowspec.Match, ask *request) *refusal {
+		"allows any length for RTBH": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 			if k == wanted.RTBH {
 				k = wanted.FlowSpec
 			}
-			return g.judge(k, m, ask)
+			return g.check(k, m, ask)
 		},
-		"judges FlowSpec only": func(g *guard, k wanted.Kind, m flowspec.Match, ask *request) *refusal {
-			if k == wanted.RTBH && g != nil && g.anything && m.Components != nil {
-				return g.longEnough(m.Components[0].Prefix)
+		"judges FlowSpec only": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+			if k == wanted.RTBH && g != nil && g.hasOfficial && m.Components != nil {
+				return g.checkRTBHLength(m.Components[0].Prefix)
 			}
-			return g.judge(k, m, ask)
+			return g.check(k, m, ask)
 		},
-		"takes any kind": func(g *guard, k wanted.Kind, m flowspec.Match, ask *request) *refusal {
+		"takes any kind": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 			if k != wanted.RTBH && k != wanted.Upstream {
 				k = wanted.FlowSpec
 			}
-			return g.judge(k, m, ask)
+			return g.check(k, m, ask)
 		},
-		"opens without official space": func(g *guard, k wanted.Kind, m flowspec.Match, ask *request) *refusal {
-			if g == nil || !g.anything {
+		"opens without official space": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+			if g == nil || !g.hasOfficial {
 				return nil
 			}
-			return g.judge(k, m, ask)
+			return g.check(k, m, ask)
 		},
 		"has providers discard a block":              forgets(wanted.RefusedUpstream, "more than one address"),
 		"has providers discard protected space":      forgetsFor(wanted.Upstream, wanted.RefusedProtected),
@@ -77,7 +77,7 @@ func TestSelfTestBites(t *testing.T) {
 		"asks other upstreams too":                   forgets(wanted.RefusedUpstream, "which was not asked"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := selfTest(broken); !errors.Is(err, ErrGuardToothless) {
+			if err := selfTestGuard(broken); !errors.Is(err, ErrGuardToothless) {
 				t.Errorf("selfTest = %v, want ErrGuardToothless", err)
 			}
 		})
@@ -85,9 +85,9 @@ func TestSelfTestBites(t *testing.T) {
 }
 
 // forgetsFor is a guard that does not refuse routes of one kind for one reason.
-func forgetsFor(kind wanted.Kind, code wanted.RefusalCode) judgeFunc {
-	return func(g *guard, k wanted.Kind, m flowspec.Match, ask *request) *refusal {
-		if r := g.judge(k, m, ask); r == nil || k != kind || r.code != code {
+func forgetsFor(kind wanted.Kind, code wanted.RefusalCode) guardCheckFunc {
+	return func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+		if r := g.check(k, m, ask); r == nil || k != kind || r.code != code {
 			return r
 		}
 		return nil
@@ -99,7 +99,7 @@ func TestRunRefusesToothlessGuard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = s.run(context.Background(), func(*guard, wanted.Kind, flowspec.Match, *request) *refusal { return nil })
+	err = s.run(context.Background(), func(*guard, wanted.Kind, flowspec.Match, *upstreamRequest) *refusal { return nil })
 	if !errors.Is(err, ErrGuardToothless) {
 		t.Errorf("run = %v, want ErrGuardToothless", err)
 	}
@@ -144,11 +144,11 @@ func TestGuardAgreesWithStupidTwin(t *testing.T) {
 	for range 2000 {
 		official, protected := some(12), some(12)
 		shortest := wanted.Lengths{IPv4: uint8(1 + rng.IntN(32)), IPv6: uint8(1 + rng.IntN(128))}
-		g, err := newGuard(official, protected, shortest, testServices()...)
+		g, err := newGuard(official, protected, shortest, selfTestServices()...)
 		if err != nil {
 			continue // an IPv4-mapped prefix came up
 		}
-		if err := g.prove(protected); err != nil {
+		if err := g.verifyRefusesProtected(protected); err != nil {
 			t.Fatal(err)
 		}
 		for range 50 {
@@ -157,7 +157,7 @@ func TestGuardAgreesWithStupidTwin(t *testing.T) {
 				continue
 			}
 			for _, kind := range []wanted.Kind{wanted.FlowSpec, wanted.RTBH, wanted.Upstream} {
-				got, want := g.judge(kind, destinationOnly(dst), g.lawfulRequest()) == nil, stupidGuard(official, protected, dst)
+				got, want := g.check(kind, matchForDestination(dst), g.validUpstreamRequest()) == nil, stupidGuard(official, protected, dst)
 				if kind == wanted.Upstream {
 					want = want && dst.IsSingleIP()
 				}
@@ -185,7 +185,7 @@ func TestJudge(t *testing.T) {
 		t.Fatal(err)
 	}
 	lawful := func() wanted.Route {
-		m := destinationOnly(netip.MustParsePrefix("203.0.113.0/26"))
+		m := matchForDestination(netip.MustParsePrefix("203.0.113.0/26"))
 		return wanted.Route{
 			Kind: wanted.FlowSpec, Key: m.Key(),
 			Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -230,28 +230,28 @@ func TestJudge(t *testing.T) {
 		{"sample", g, act(flowspec.Sample()), ""},
 		{"sample and go on", g, act(flowspec.SampleAndContinue()), ""},
 		{"sample on protected", g, func(r *wanted.Route) {
-			to(destinationOnly(netip.MustParsePrefix("203.0.113.65/32")))(r)
+			to(matchForDestination(netip.MustParsePrefix("203.0.113.65/32")))(r)
 			act(flowspec.Sample())(r)
 		}, wanted.RefusedProtected},
 		{"all that can stand together", g, act(flowspec.RateLimit(1000), flowspec.SampleAndContinue(), flowspec.Redirect(flowspec.RouteTargetAS(70000, 2)), flowspec.Mark(8)), ""},
 		{"no component", g, to(flowspec.Match{Family: flowspec.IPv4}), wanted.RefusedEncoding},
-		{"host bits", g, to(destinationOnly(netip.MustParsePrefix("203.0.113.1/24"))), wanted.RefusedEncoding},
+		{"host bits", g, to(matchForDestination(netip.MustParsePrefix("203.0.113.1/24"))), wanted.RefusedEncoding},
 		{"no destination", g, to(flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}}), wanted.RefusedNoDestination},
 		{"unsafe", g, to(with(flowspec.Component{Type: flowspec.IPProtocol, Ops: []flowspec.Op{{Flags: flowspec.LT | flowspec.GT, Value: 6}}})), wanted.RefusedUnsafe},
-		{"protected", g, to(destinationOnly(netip.MustParsePrefix("203.0.113.65/32"))), wanted.RefusedProtected},
-		{"around protected", g, to(destinationOnly(netip.MustParsePrefix("203.0.113.0/24"))), wanted.RefusedProtected},
-		{"not official", g, to(destinationOnly(netip.MustParsePrefix("198.51.100.0/24"))), wanted.RefusedNotOfficial},
-		{"wider than official", g, to(destinationOnly(netip.MustParsePrefix("2001:d00::/24"))), wanted.RefusedNotOfficial},
-		{"multicast", g, to(destinationOnly(netip.MustParsePrefix("224.0.0.0/24"))), wanted.RefusedBuiltIn},
+		{"protected", g, to(matchForDestination(netip.MustParsePrefix("203.0.113.65/32"))), wanted.RefusedProtected},
+		{"around protected", g, to(matchForDestination(netip.MustParsePrefix("203.0.113.0/24"))), wanted.RefusedProtected},
+		{"not official", g, to(matchForDestination(netip.MustParsePrefix("198.51.100.0/24"))), wanted.RefusedNotOfficial},
+		{"wider than official", g, to(matchForDestination(netip.MustParsePrefix("2001:d00::/24"))), wanted.RefusedNotOfficial},
+		{"multicast", g, to(matchForDestination(netip.MustParsePrefix("224.0.0.0/24"))), wanted.RefusedBuiltIn},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := lawful()
 			c.change(&r)
-			j := judge(c.guard, &r)
+			j := checkRoute(c.guard, &r)
 			var got wanted.RefusalCode
 			if j.refusal != nil {
 				got = j.refusal.code
-				if j.refusal.sentence == "" {
+				if j.refusal.text == "" {
 					t.Error("the refusal has no sentence")
 				}
 			}
@@ -400,10 +400,10 @@ func TestProveAsksLastAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := g.prove(row.parts); err != nil {
+		if err := g.verifyRefusesProtected(row.parts); err != nil {
 			t.Errorf("prove(%v) = %v", row.parts, err)
 		}
-		if err := g.prove(row.whole); !errors.Is(err, ErrGuardToothless) {
+		if err := g.verifyRefusesProtected(row.whole); !errors.Is(err, ErrGuardToothless) {
 			t.Errorf("prove(%v) = %v, want ErrGuardToothless", row.whole, err)
 		}
 	}
@@ -412,6 +412,6 @@ func TestProveAsksLastAddress(t *testing.T) {
 // checkSet refuses a Set that nobody can have meant, before anything of it is used. What is wrong with one route
 // only is that route's refusal instead, so that it cannot hold up the others.
 func checkSet(w *wanted.Set) error {
-	_, err := checkChange(nil, w)
+	_, err := validateAndDiffSet(nil, w)
 	return err
 }

@@ -10,7 +10,7 @@ import (
 
 // LongestSafe is the longest rule that the safe subset allows: every component there is, with as many values as may be.
 func LongestSafe() flowspec.Match {
-	m := destinationOnly(netip.MustParsePrefix("2001:db8::1/128"))
+	m := matchForDestination(netip.MustParsePrefix("2001:db8::1/128"))
 	m.Components = append(m.Components, flowspec.Source(netip.MustParsePrefix("2001:db8::2/128")))
 	for c := flowspec.IPProtocol; c <= flowspec.FlowLabel; c++ {
 		values := flowspec.Component{Type: c}
@@ -36,15 +36,15 @@ func TestLongestSafeRule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	judgement := func(m flowspec.Match) *judged {
-		return judge(g, &wanted.Route{
+	judgement := func(m flowspec.Match) *checkedRoute {
+		return checkRoute(g, &wanted.Route{
 			Kind: wanted.FlowSpec, Key: m.Key(), Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
 		})
 	}
 	m := LongestSafe()
 	j := judgement(m)
 	if j.refusal != nil {
-		t.Fatal(j.refusal.sentence)
+		t.Fatal(j.refusal.text)
 	}
 	// Two prefixes with type, length and offset, four components of one octet a value, five of two, the label of four.
 	if want := 2*(3+16) + 5*(1+5*2) + 5*(1+5*3) + (1 + 5*5); len(j.nlri) != want || want >= 240 {

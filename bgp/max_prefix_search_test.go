@@ -17,7 +17,7 @@ import (
 
 // limited is a neighbour without GoBGP, and a router that ends the session when it has more routes of a family than its limit.
 type limited struct {
-	n     *neighbour
+	n     *peerWorker
 	now   time.Time
 	most  map[flowspec.Family]int
 	lag   time.Duration // before the router notices
@@ -28,7 +28,7 @@ type limited struct {
 func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Duration) *limited {
 	t.Helper()
 	l := &limited{now: time.Unix(1000, 0), most: most, lag: lag}
-	p := &plan{number: 1}
+	p := &routePlan{number: 1}
 	for f, count := range wants {
 		for i := range count {
 			a := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(10<<24+i))))
@@ -36,15 +36,15 @@ func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Dura
 				a = netip.AddrFrom16([16]byte(binary.BigEndian.AppendUint64([]byte{0x20, 1, 0xd, 0xb8, 0, 0, 0, 0}, uint64(i))))
 			}
 			dst := netip.PrefixFrom(a, a.BitLen())
-			match := destinationOnly(dst)
+			match := matchForDestination(dst)
 			route := wanted.Route{Kind: wanted.FlowSpec, Key: match.Key(), Rule: flowspec.Rule{Match: match}, Groups: []string{"edge"}, NotAfter: math.MaxInt64}
-			p.routes = append(p.routes, &judged{dst: dst, route: route})
+			p.routes = append(p.routes, &checkedRoute{dst: dst, route: route})
 		}
 	}
 	elapsed := func() wanted.Instant { return wanted.Instant(l.now.UnixNano()) }
-	l.n = newNeighbour("r1", Config{provenAfter: defaultProvenAfter}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
+	l.n = newPeerWorker("r1", Config{provenAfter: defaultProvenAfter}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
 	l.n.assigned = &assignment{plan: p, router: wanted.Router{Name: "r1", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: 100_000}}
-	l.n.rib.chooseRules(l.now)
+	l.n.rib.selectRoutes(l.now)
 	return l
 }
 
@@ -52,7 +52,7 @@ func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Dura
 func (l *limited) has() map[flowspec.Family]int {
 	has := map[flowspec.Family]int{}
 	for _, e := range l.n.rib.table {
-		has[e.j.family()]++
+		has[e.checked.family()]++
 	}
 	return has
 }
@@ -67,23 +67,23 @@ func (l *limited) second() {
 		n.markUp(session.Established{Families: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}}, l.now)
 	}
 	n.peer.outbox = &outbox{}
-	n.rib.reap(l.now)
+	n.rib.pruneCompletedUpdates(l.now)
 	for len(n.rib.obsolete) > 0 {
-		n.rib.remove(n.rib.obsolete[0])
+		n.rib.removeEntry(n.rib.obsolete[0])
 		n.rib.obsolete = n.rib.obsolete[1:]
 	}
 	for len(n.rib.nextBatch(l.now)) > 0 {
 		for _, e := range n.rib.table {
-			n.written(&e.a)
+			n.written(&e.announcement)
 		}
 	}
-	for _, a := range n.rib.leaving {
+	for _, a := range n.rib.withdrawing {
 		n.written(a)
 	}
 	for _, e := range n.rib.table { // what was loaded before the session
-		n.written(&e.a)
+		n.written(&e.announcement)
 	}
-	n.probe(l.now)
+	n.advanceLimitProbes(l.now)
 	has := l.has()
 	if has[flowspec.IPv4] <= l.most[flowspec.IPv4] && has[flowspec.IPv6] <= l.most[flowspec.IPv6] {
 		l.over = time.Time{}
@@ -97,8 +97,8 @@ func (l *limited) second() {
 	}
 	l.ended++
 	l.over = time.Time{}
-	n.ended(overLimit, l.now)
-	n.followEnd(l.now)
+	n.handleEnded(overLimit, l.now)
+	n.learnFromSessionEnd(l.now)
 }
 
 // TestLimitIsFound: a router that does not say of which family it had too many routes soon has as many of each as it takes, and ends

@@ -26,7 +26,7 @@ func newCrowd(t *testing.T, routers, rules int) *crowd {
 	for i := range routers {
 		r := router(t, func(c *bgprouter.Config) { c.Forgets = true })
 		c.routers = append(c.routers, r)
-		c.set.Routers = append(c.set.Routers, neighbour(fmt.Sprint("r", i), r))
+		c.set.Routers = append(c.set.Routers, peerWorker(fmt.Sprint("r", i), r))
 	}
 	for i, r := range hosts(rules) {
 		r.Rule.Actions = []flowspec.Action{flowspec.RateLimit(flowspec.BytesPerSecond(1000 + i))}

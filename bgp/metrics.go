@@ -11,59 +11,59 @@ import (
 
 // metricsCollector is a prometheus.Collector that reads the speaker's state at each scrape, so that
 // the metrics need no counters of their own.
-type collector struct {
+type metricsCollector struct {
 	speaker *Speaker
 
 	established, stuck, routes               *prometheus.Desc
 	announced, withdrawn, resets, stuckTotal *prometheus.Desc
 	forced, phaseWaits, phaseSeconds         *prometheus.Desc
-	unusable, engines                        *prometheus.Desc
+	unusable, engineFailures                 *prometheus.Desc
 	refused, revision, reached, lease, out   *prometheus.Desc
 	late                                     *prometheus.Desc
 }
 
-func newCollector(s *Speaker) *collector {
+func newMetricsCollector(s *Speaker) *metricsCollector {
 	perRouter := func(name, help string, more ...string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_bgp_"+name, help, append([]string{"router"}, more...), nil)
 	}
 	plain := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_bgp_"+name, help, nil, nil)
 	}
-	return &collector{
-		speaker:      s,
-		established:  perRouter("session_established", "1 if the session with the router is up."),
-		stuck:        perRouter("session_stuck", "1 if the session is up but the router has stopped reading."),
-		routes:       perRouter("routes", "Routes at the router by state.", "state"),
-		announced:    perRouter("announcements_total", "Announcements handed to the session."),
-		withdrawn:    perRouter("withdrawals_total", "Withdrawals handed to the session."),
-		resets:       perRouter("session_resets_total", "Sessions reset because the router stopped reading."),
-		stuckTotal:   perRouter("session_stuck_total", "Times that the router was found to have stopped reading."),
-		forced:       perRouter("forced_withdrawals_total", "Routes withdrawn before their replacement was sent, because the router's table was full."),
-		phaseWaits:   perRouter("phase_waits_total", "Times that withdrawals waited until their replacements were sent."),
-		phaseSeconds: perRouter("phase_wait_seconds_total", "Seconds that withdrawals waited for their replacements."),
-		unusable:     perRouter("unusable_total", "Times that the router was found not to be usable as configured, and not dialled."),
-		engines:      perRouter("engine_failures_total", "Times that GoBGP failed, so that a session ended or did not begin."),
-		refused:      plain("guard_refusals_total", "Routes that the last safety check refused to send."),
-		revision:     plain("revision", "Revision of the newest rule set."),
-		reached:      plain("revision_reached", "Newest revision that is sent completely on every session."),
-		lease:        plain("lease_seconds", "Seconds until everything is withdrawn unless the controller renews the rule set."),
-		out:          plain("out", "1 while everything is withdrawn at an operator's request, see tidegate speaker status."),
-		late:         plain("late_seconds", "How long the speaker's work waited for a processor at most; 0 unless that was over a second within the last minute."),
+	return &metricsCollector{
+		speaker:        s,
+		established:    perRouter("session_established", "1 if the session with the router is up."),
+		stuck:          perRouter("session_stuck", "1 if the session is up but the router has stopped reading."),
+		routes:         perRouter("routes", "Routes at the router by state.", "state"),
+		announced:      perRouter("announcements_total", "Announcements handed to the session."),
+		withdrawn:      perRouter("withdrawals_total", "Withdrawals handed to the session."),
+		resets:         perRouter("session_resets_total", "Sessions reset because the router stopped reading."),
+		stuckTotal:     perRouter("session_stuck_total", "Times that the router was found to have stopped reading."),
+		forced:         perRouter("forced_withdrawals_total", "Routes withdrawn before their replacement was sent, because the router's table was full."),
+		phaseWaits:     perRouter("phase_waits_total", "Times that withdrawals waited until their replacements were sent."),
+		phaseSeconds:   perRouter("phase_wait_seconds_total", "Seconds that withdrawals waited for their replacements."),
+		unusable:       perRouter("unusable_total", "Times that the router was found not to be usable as configured, and not dialled."),
+		engineFailures: perRouter("engine_failures_total", "Times that GoBGP failed, so that a session ended or did not begin."),
+		refused:        plain("guard_refusals_total", "Routes that the last safety check refused to send."),
+		revision:       plain("revision", "Revision of the newest rule set."),
+		reached:        plain("revision_reached", "Newest revision that is sent completely on every session."),
+		lease:          plain("lease_seconds", "Seconds until everything is withdrawn unless the controller renews the rule set."),
+		out:            plain("out", "1 while everything is withdrawn at an operator's request, see tidegate speaker status."),
+		late:           plain("late_seconds", "How long the speaker's work waited for a processor at most; 0 unless that was over a second within the last minute."),
 	}
 }
 
 // Describe implements prometheus.Collector.
-func (c *collector) Describe(ch chan<- *prometheus.Desc) {
+func (c *metricsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.established, c.stuck, c.routes, c.announced, c.withdrawn, c.resets, c.stuckTotal, c.forced, c.phaseWaits,
-		c.phaseSeconds, c.unusable, c.engines, c.refused, c.revision, c.reached, c.lease, c.out, c.late,
+		c.phaseSeconds, c.unusable, c.engineFailures, c.refused, c.revision, c.reached, c.lease, c.out, c.late,
 	} {
 		ch <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (c *collector) Collect(ch chan<- prometheus.Metric) {
+func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
@@ -76,15 +76,15 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		}
 		return 0
 	}
-	st := c.speaker.summary()
-	counter(c.refused, float64(c.speaker.refused.Load()))
+	st := c.speaker.statusSummary()
+	counter(c.refused, float64(c.speaker.refusalCount.Load()))
 	gauge(c.revision, float64(st.Revision))
 	gauge(c.reached, float64(st.Settled))
 	gauge(c.lease, time.Duration(st.LeaseUntil-st.At).Seconds())
 	gauge(c.out, flag(st.Out != nil))
-	gauge(c.late, c.speaker.late.recent().Seconds())
-	for r, m := range c.speaker.members() {
-		p, n := m.rib.tally()
+	gauge(c.late, c.speaker.starvation.recentLongestWait().Seconds())
+	for r, m := range c.speaker.workerSnapshot() {
+		p, n := m.rib.metricsSnapshot()
 		gauge(c.established, flag(p.State.Up()), r)
 		gauge(c.stuck, flag(p.State == wanted.SessionStuck), r)
 		gauge(c.routes, float64(p.Sent), r, "sent")
@@ -96,63 +96,63 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		counter(c.withdrawn, float64(n.withdrawn), r)
 		counter(c.resets, float64(n.resets), r)
 		counter(c.stuckTotal, float64(n.stuck), r)
-		counter(c.forced, float64(n.forced), r)
-		counter(c.phaseWaits, float64(n.phaseWaits), r)
-		counter(c.phaseSeconds, n.phaseWaited.Seconds(), r)
+		counter(c.forced, float64(n.forcedWithdrawals), r)
+		counter(c.phaseWaits, float64(n.withdrawalWaits), r)
+		counter(c.phaseSeconds, n.withdrawalWaitTime.Seconds(), r)
 		counter(c.unusable, float64(n.unusable), r)
-		counter(c.engines, float64(n.engines), r)
+		counter(c.engineFailures, float64(n.engineFailures), r)
 	}
 }
 
 // metricsSnapshot returns the session's state with its route counts, and the router's counters. To
 // keep scrapes cheap, it does not iterate over the routes that are sent, queued or over the budget.
-func (rib *ribOut) tally() (wanted.SessionStatus, counts) {
+func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	st := wanted.SessionStatus{State: rib.peer.state, Queued: rib.todo.size, OverBudget: rib.budget.over()}
+	st := wanted.SessionStatus{State: rib.peer.state, Queued: rib.toAnnounce.size, OverBudget: rib.budget.excludedCount()}
 	// These table entries must not be counted as sent.
-	told := make(map[*entry]bool, len(rib.obsolete)+len(rib.outdated))
+	handled := make(map[*ribEntry]bool, len(rib.obsolete)+len(rib.outdated))
 	for _, e := range rib.obsolete {
-		if told[e] = true; rib.peer.carries(e.j) {
+		if handled[e] = true; rib.peer.carries(e.checked) {
 			st.Withdrawing++
 		}
 	}
 	for _, e := range rib.outdated {
 		// The replacements of these entries are already counted in toAnnounce.
-		if rib.table[e.j.route.Key] == e {
-			told[e] = true
+		if rib.table[e.checked.route.Key] == e {
+			handled[e] = true
 		}
 	}
-	for k, a := range rib.leaving {
-		if rib.withdraws(k, a) {
+	for k, a := range rib.withdrawing {
+		if rib.isWithdrawalPending(k, a) {
 			st.Withdrawing++
 		}
 	}
-	unread := len(rib.table) - len(told)
+	unacked := len(rib.table) - len(handled)
 	if rib.peer.established {
-		st.Sent, unread = unread, 0
-		for _, e := range rib.unread {
-			if !told[e] && e.unread(rib.peer) {
-				unread++
+		st.Sent, unacked = unacked, 0
+		for _, e := range rib.unacked {
+			if !handled[e] && e.isUnacked(rib.peer) {
+				unacked++
 			}
 		}
-		st.Sent -= unread
+		st.Sent -= unacked
 	}
-	st.Queued += unread
-	for _, no := range rib.withheld.why {
+	st.Queued += unacked
+	for _, no := range rib.withheld.reasons {
 		if no.code == wanted.RefusedQuarantined {
 			st.Refused++ // The metrics report only quarantined routes as refused.
 		}
 	}
-	return st, rib.counts
+	return st, rib.counters
 }
 
 // registerMetrics registers the speaker's metrics with Deps.Registerer, if that is set.
-func (s *Speaker) register() (unregister func(), err error) {
+func (s *Speaker) registerMetrics() (unregister func(), err error) {
 	if s.deps.Registerer == nil {
 		return func() {}, nil
 	}
-	c := newCollector(s)
+	c := newMetricsCollector(s)
 	if err := s.deps.Registerer.Register(c); err != nil {
 		return nil, fmt.Errorf("cannot register metrics: %w", err)
 	}

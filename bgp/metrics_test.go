@@ -16,8 +16,8 @@ import (
 func TestTally(t *testing.T) {
 	whole, small := router(t), router(t)
 	b := join(t)
-	w := base(1, neighbour("whole", whole), neighbour("small", small, func(r *wanted.Router) { r.MaxRoutes = 5 }),
-		neighbour("gone", whole, func(r *wanted.Router) { r.Address, r.Port = netip.MustParseAddr("127.0.0.99"), 1 }))
+	w := base(1, peerWorker("whole", whole), peerWorker("small", small, func(r *wanted.Router) { r.MaxRoutes = 5 }),
+		peerWorker("gone", whole, func(r *wanted.Router) { r.Address, r.Port = netip.MustParseAddr("127.0.0.99"), 1 }))
 	w.Routes = hosts(20)
 	check := func(name string, want bgp.Numbers) {
 		t.Helper()

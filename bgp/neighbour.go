@@ -17,27 +17,27 @@ import (
 
 // assignment is the input of one peerWorker: the shared plan, and the settings of its router.
 type assignment struct {
-	plan    *plan
-	router  wanted.Router
-	keptOff []wanted.Withheld // routes withheld from this router
+	plan     *routePlan
+	router   wanted.Router
+	withheld []wanted.Withheld // routes withheld from this router
 }
 
 // peerWorker keeps one router in sync with the current plan. Its goroutine passes session events
 // and new plans to its components: the session state, the Adj-RIB-Out, the learned max-prefix
 // limits and the suspect rules.
-type neighbour struct {
+type peerWorker struct {
 	*routerEnv
-	peer      *peer
-	rib       *ribOut
-	limits    *prefixLimits
-	suspicion *suspicion
+	peer     *peer
+	rib      *ribOut
+	limits   *prefixLimits
+	suspects *suspectRules
 	// countCache caches the route counts for Report. It is guarded by mu, and is nil if the routes
 	// must be counted again.
-	counted  *counted
-	turns    *turns
-	turn     turn
-	mailbox  atomic.Pointer[assignment]
-	released atomic.Bool
+	countCache       *cachedCounts
+	turns            *turnQueue
+	turn             turnState
+	latestAssignment atomic.Pointer[assignment]
+	releaseRequested atomic.Bool
 }
 
 // routerEnv holds the configuration and state that the components of a peerWorker share.
@@ -49,38 +49,38 @@ type routerEnv struct {
 	woken   chan struct{}
 	// timerLate is true if the current step started more than maxTimerDelay late, so that this
 	// process, and not the router, may have stalled the session.
-	late bool
+	timerLate bool
 
 	// mu is held by the worker's goroutine while it changes state that Report reads, both in this
 	// struct and in the worker's components.
 	mu       sync.Mutex
 	assigned *assignment
-	counts   counts
+	counters peerCounters
 }
 
-func newNeighbour(name string, cfg Config, deps Deps, log *slog.Logger) *neighbour {
+func newPeerWorker(name string, cfg Config, deps Deps, log *slog.Logger) *peerWorker {
 	env := &routerEnv{name: name, cfg: cfg, elapsed: deps.Elapsed, log: log.With("router", name), woken: make(chan struct{}, 1)}
-	n := idleNeighbour(env)
+	n := newIdleWorker(env)
 	n.peer.since = deps.Elapsed()
 	return n
 }
 
 // newIdleWorker returns a peerWorker that has no session, no assignment and an empty table.
-func idleNeighbour(env *routerEnv) *neighbour {
-	n := &neighbour{routerEnv: env, peer: &peer{routerEnv: env, state: wanted.SessionIdle}, limits: &prefixLimits{routerEnv: env}, suspicion: &suspicion{}}
+func newIdleWorker(env *routerEnv) *peerWorker {
+	n := &peerWorker{routerEnv: env, peer: &peer{routerEnv: env, state: wanted.SessionIdle}, limits: &prefixLimits{routerEnv: env}, suspects: &suspectRules{}}
 	n.rib = &ribOut{
-		routerEnv: env, peer: n.peer, limits: n.limits, suspicion: n.suspicion,
-		table: make(map[flowspec.Key]*entry), leaving: make(map[flowspec.Key]*announcement), deadlines: make(map[*entry]time.Time),
+		routerEnv: env, peer: n.peer, limits: n.limits, suspects: n.suspects,
+		table: make(map[flowspec.Key]*ribEntry), withdrawing: make(map[flowspec.Key]*announcement), withdrawDeadlines: make(map[*ribEntry]time.Time),
 	}
 	return n
 }
 
 // peerCounters holds the cumulative counters of one router, for the status and the metrics.
-type counts struct {
-	announced, withdrawn, resets, forced, stuck uint64
-	unusable, engines                           uint64
-	phaseWaits                                  uint64
-	phaseWaited                                 time.Duration
+type peerCounters struct {
+	announced, withdrawn, resets, forcedWithdrawals, stuck uint64
+	unusable, engineFailures                               uint64
+	withdrawalWaits                                        uint64
+	withdrawalWaitTime                                     time.Duration
 }
 
 // wake signals the worker's goroutine to run a step. It does not block.
@@ -93,13 +93,13 @@ func (n *routerEnv) wake() {
 
 // assign passes the latest plan to the worker. It replaces an earlier assignment that the worker
 // has not applied yet.
-func (n *neighbour) assign(a *assignment) {
-	n.mailbox.Store(a)
+func (n *peerWorker) assign(a *assignment) {
+	n.latestAssignment.Store(a)
 	n.wake()
 }
 
 // run is the worker's main loop. It ends the session and returns when ctx is done.
-func (n *neighbour) run(ctx context.Context) {
+func (n *peerWorker) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	due := time.Now()
@@ -113,7 +113,7 @@ func (n *neighbour) run(ctx context.Context) {
 		case <-timer.C:
 		}
 		now := time.Now()
-		n.late = now.Sub(due) > lateAfter
+		n.timerLate = now.Sub(due) > maxTimerDelay
 		d := n.step(ctx, now)
 		due = time.Now().Add(d)
 		timer.Reset(d)
@@ -121,93 +121,93 @@ func (n *neighbour) run(ctx context.Context) {
 }
 
 // maxIdleSleep is the longest time that a peerWorker sleeps when it has nothing to do.
-const idle = 10 * time.Second
+const maxIdleSleep = 10 * time.Second
 
 // step performs all work that is currently possible for the router, and returns the maximum delay
 // until the next step.
-func (n *neighbour) step(ctx context.Context, now time.Time) time.Duration {
+func (n *peerWorker) step(ctx context.Context, now time.Time) time.Duration {
 	defer n.endTurn()
-	n.takeEvents(now)
-	if !n.followEnd(now) {
+	n.handleEvents(now)
+	if !n.learnFromSessionEnd(now) {
 		// Applying the assignment adds and removes no table entries, and saves Report from counting
 		// the changes that the worker has missed.
-		n.takeAssignment(now)
+		n.applyAssignment(now)
 		return time.Second
 	}
-	n.releaseRules(now) // This follows learnFromSessionEnd, which could otherwise undo the release.
-	n.takeAssignment(now)
+	n.applyReleaseRequest(now) // This follows learnFromSessionEnd, which could otherwise undo the release.
+	n.applyAssignment(now)
 	if n.assigned == nil {
-		return idle
+		return maxIdleSleep
 	}
 	n.peer.connect(ctx, now)
-	n.rib.reap(now)
-	n.rib.withdrawKept(now)
-	more := n.rib.handOver(now)
-	n.sendTable(now)
-	n.rib.repeat()
-	n.watch(now)
-	n.try(now)
-	n.probe(now)
+	n.rib.pruneCompletedUpdates(now)
+	n.rib.withdrawStaleRoutes(now)
+	more := n.rib.queueUpdates(now)
+	n.sendInitialTable(now)
+	n.rib.serveRouteRefresh()
+	n.checkSessionProgress(now)
+	n.advanceTrial(now)
+	n.advanceLimitProbes(now)
 	n.sendBacklog(now)
 	if !more {
 		n.rib.endResync()
 	}
-	n.rib.conclude()
+	n.rib.updateSettledRevision()
 	if more {
 		return 0
 	}
-	return n.nextLook(now)
+	return n.nextStepDelay(now)
 }
 
 // applyAssignment switches to the latest assignment, if there is a new one, and selects the routes
 // for its plan. It closes the session if the router's session settings have changed.
-func (n *neighbour) takeAssignment(now time.Time) {
-	a := n.mailbox.Load()
+func (n *peerWorker) applyAssignment(now time.Time) {
+	a := n.latestAssignment.Load()
 	if a == n.assigned {
 		return
 	}
-	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
+	if n.assigned != nil && !sameSessionSettings(&n.assigned.router, &a.router) {
 		if n.peer.established {
-			n.down(failure{text: "the router's configuration changed"}, now)
+			n.closeSession(failure{text: "the router's configuration changed"}, now)
 		}
 		n.peer.disconnect()
 		// Reconnect without backoff, because the router did not cause the disconnect.
 		n.peer.connectAt = now
-		n.peer.failures = 0
-		n.peer.attempts = 0
+		n.peer.shortSessions = 0
+		n.peer.failedAttempts = 0
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
+	if n.assigned != nil && !sameSessionSettings(&n.assigned.router, &a.router) {
 		// The new settings may refer to a different router, so discard what was learned about the
 		// old one, and learn nothing from the end of its last session.
-		*n.suspicion = suspicion{}
-		n.limits.taken = nil
-		n.limits.slowness = 0
-		n.suspicion.forgetProofs(n.rib)
-		n.peer.end = nil
-		n.peer.oldRecords = true
+		*n.suspects = suspectRules{}
+		n.limits.acceptedCounts = nil
+		n.limits.enforcementDelay = 0
+		n.suspects.forgetProofs(n.rib)
+		n.peer.pendingEnd = nil
+		n.peer.sendRecordsStale = true
 	}
 	if n.assigned != nil && n.assigned.router != a.router {
 		// The Router document has changed, which may have corrected its limit.
 		n.limits.byFamily = nil
 		n.rib.backlog = 0
-		if end := n.peer.end; end != nil && end.Received.MaxPrefix() {
+		if end := n.peer.pendingEnd; end != nil && end.Received.MaxPrefix() {
 			end.Received = nil // The NOTIFICATION applied to the old document.
 		}
 	}
 	last := n.assigned
 	n.assigned = a
-	n.rib.pace.set(a.router.RulesPerSecond, now)
-	if !n.rib.adjust(last, now) {
-		n.rib.chooseRules(now)
+	n.rib.pace.setRate(a.router.RulesPerSecond, now)
+	if !n.rib.selectIncrementally(last, now) {
+		n.rib.selectRoutes(now)
 		// New rules may have replaced part of the backlog, and must not wait for a turn.
 		n.rib.backlog = max(0, n.rib.backlog-batchSize)
 	}
 }
 
 // handleEvents processes the events that the session has emitted since the last call.
-func (n *neighbour) takeEvents(now time.Time) {
+func (n *peerWorker) handleEvents(now time.Time) {
 	if n.peer.conn == nil {
 		return
 	}
@@ -215,18 +215,18 @@ func (n *neighbour) takeEvents(now time.Time) {
 	for _, ev := range n.peer.conn.Events() {
 		switch ev := ev.(type) {
 		case session.Connected:
-			s.awaited = awaited{now, whyNoOpen(r)}
+			s.awaited = awaitedMessage{now, explainMissingOpen(r)}
 		case session.Opened:
-			s.awaited = awaited{now, whyUnconfirmed(r)}
+			s.awaited = awaitedMessage{now, explainMissingKeepalive(r)}
 		case session.Established:
-			n.confirmed(ev, now)
+			n.handleEstablished(ev, now)
 		case session.RouteRefresh:
-			if s.established && !slices.Contains(s.refresh, ev.Family) {
+			if s.established && !slices.Contains(s.refreshFamilies, ev.Family) {
 				// A request before the initial table is sent needs no separate response.
-				s.refresh = append(s.refresh, ev.Family)
+				s.refreshFamilies = append(s.refreshFamilies, ev.Family)
 			}
 		case session.Ended:
-			n.ended(ev, now)
+			n.handleEnded(ev, now)
 		}
 		if n.peer.conn == nil {
 			return
@@ -235,34 +235,34 @@ func (n *neighbour) takeEvents(now time.Time) {
 }
 
 // handleEnded handles the end of a session or of a connection attempt.
-func (n *neighbour) ended(ev session.Ended, now time.Time) {
-	wasUp, at := n.peer.established || n.peer.awaitsTurn != nil, n.elapsed()
+func (n *peerWorker) handleEnded(ev session.Ended, now time.Time) {
+	wasUp, at := n.peer.established || n.peer.awaitingTurn != nil, n.elapsed()
 	lasted := now.Sub(n.peer.upSince)
 	n.peer.disconnect()
 	if ev.Failed != nil {
 		n.log.Error("GoBGP failed", "err", ev.Failed)
 		n.mu.Lock()
-		n.counts.engines++
+		n.counters.engineFailures++
 		n.mu.Unlock()
 	}
 	if !wasUp {
-		n.peer.notUp(ev, now)
+		n.peer.recordFailedAttempt(ev, now)
 		return
 	}
-	why := whyDown(ev, &n.assigned.router, &n.cfg)
-	if ev.Closed() && n.peer.failures > 1 {
+	why := explainSessionEnd(ev, &n.assigned.router, &n.cfg)
+	if ev.Closed() && n.peer.shortSessions > 1 {
 		// Some routers keep only the newest connection from an address.
-		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceKey(&n.assigned.router) + ")"
+		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceAddressConfigKey(&n.assigned.router) + ")"
 	}
-	if n.peer.silentFromTheStart(ev, now) {
-		why = silence(&n.assigned.router, whySilent(&n.assigned.router))
+	if n.peer.wasSilentSinceEstablished(ev, now) {
+		why = silenceFailure(&n.assigned.router, explainSilentSession(&n.assigned.router))
 	}
 	n.markDown(why, ev.Failed != nil || ev.Received.Cease(), now)
-	n.peer.end = &sessionEnd{Ended: ev, at: at, suspicious: n.suspicion.countEnd(ev.Closed(), lasted, n.cfg.provenAfter)}
+	n.peer.pendingEnd = &sessionEnd{Ended: ev, at: at, suspicious: n.suspects.recordSessionEnd(ev.Closed(), lasted, n.cfg.provenAfter)}
 	if ev.Received != nil {
 		// A router that sends a NOTIFICATION drops our routes (RFC 4724 section 4).
 		n.mu.Lock()
-		n.rib.confirm.lost(0, false)
+		n.rib.confirm.recordSessionLoss(0, false)
 		n.mu.Unlock()
 	}
 }
@@ -274,31 +274,31 @@ func (n *neighbour) ended(ev session.Ended, now time.Time) {
 // It returns false while it waits for the turn. Until then the table stays as the session left it
 // and the router is not dialled, so the time that the router takes to accept the next session is
 // measured from the turn.
-func (n *neighbour) followEnd(now time.Time) bool {
-	end := n.peer.end
+func (n *peerWorker) learnFromSessionEnd(now time.Time) bool {
+	end := n.peer.pendingEnd
 	if end == nil {
 		return true
 	}
-	said := end.Received
-	aboutRules := end.suspicious || said.RejectsMessage() || n.suspicion.trial != nil
-	aboutLimits := said.MaxPrefix() || (said.Administrative() && len(n.limits.byFamily) > 0)
-	changes := aboutRules || aboutLimits || n.rib.stale
-	if changes && !n.inTurn() {
+	notification := end.Received
+	aboutRules := end.suspicious || notification.RejectsMessage() || n.suspects.trial != nil
+	aboutLimits := notification.MaxPrefix() || (notification.Administrative() && len(n.limits.byFamily) > 0)
+	changes := aboutRules || aboutLimits || n.rib.needsSelection
+	if changes && !n.tryAcquireTurn() {
 		return false
 	}
-	n.peer.end = nil
-	blamed, limited := n.suspicion.blame(n.rib, end, now), n.limits.learnLimit(n.rib, said, end.at, now)
+	n.peer.pendingEnd = nil
+	blamed, limitText := n.suspects.analyzeSessionEnd(n.rib, end, now), n.limits.learnLimit(n.rib, notification, end.at, now)
 	n.mu.Lock()
-	n.rib.stale = changes
+	n.rib.needsSelection = changes
 	if blamed && end.suspicious {
-		n.peer.fail(failure{text: "the router " + closedSilently + " after new rules, which are tried part by part"})
+		n.peer.setLastError(failure{text: "the router " + closedSilentlyText + " after new rules, which are tried part by part"})
 	}
-	if limited != "" {
-		n.peer.fail(failure{text: limited})
+	if limitText != "" {
+		n.peer.setLastError(failure{text: limitText})
 	}
 	n.mu.Unlock()
 	n.rib.resetTable(now)
-	if soon := now.Add(time.Second); (blamed || limited != "") && n.peer.connectAt.After(soon) {
+	if soon := now.Add(time.Second); (blamed || limitText != "") && n.peer.connectAt.After(soon) {
 		n.peer.connectAt = soon // Reconnect soon, because the remaining rules are waiting.
 	}
 	return true
@@ -307,30 +307,30 @@ func (n *neighbour) followEnd(now time.Time) bool {
 // handleEstablished records that the session is up and waits for its initial table. It closes a
 // session with hold time 0, on which the router would keep our routes forever after a connection
 // failure.
-func (n *neighbour) confirmed(ev session.Established, now time.Time) {
+func (n *peerWorker) handleEstablished(ev session.Established, now time.Time) {
 	s := n.peer
-	s.awaited = awaited{}
-	s.attempts = 0
+	s.awaited = awaitedMessage{}
+	s.failedAttempts = 0
 	s.upSince = now
-	s.awaitsTurn = &ev
+	s.awaitingTurn = &ev
 	if ev.HoldTime == 0 {
-		n.down(endedByUs("the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s"), now)
+		n.closeSession(localCloseFailure("the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s"), now)
 	}
 }
 
 // sendInitialTable starts the outbox of a newly established session with all routes that may be
 // sent at once. If it is not this router's turn, it returns without blocking, because the plan may
 // change in the meantime.
-func (n *neighbour) sendTable(now time.Time) {
-	if n.peer.awaitsTurn == nil || !n.inTurn() {
+func (n *peerWorker) sendInitialTable(now time.Time) {
+	if n.peer.awaitingTurn == nil || !n.tryAcquireTurn() {
 		return
 	}
-	ev := *n.peer.awaitsTurn
-	n.peer.awaitsTurn = nil
+	ev := *n.peer.awaitingTurn
+	n.peer.awaitingTurn = nil
 	n.rib.loadTable(now)
 	first := n.markUp(ev, now)
 	n.rib.beginResync(ev.GracefulRestart)
-	o := &outbox{conn: n.peer.conn, progress: &n.rib.progress, elapsed: n.elapsed, wrote: n.wake, woken: make(chan struct{}, 1), defersEnd: n.peer.endDeferred}
+	o := &outbox{conn: n.peer.conn, progress: &n.rib.progress, elapsed: n.elapsed, onWrite: n.wake, woken: make(chan struct{}, 1), defersEndOfRIB: n.peer.endOfRIBDeferred}
 	stop := make(chan struct{})
 	n.peer.outbox, n.peer.stopOutbox = o, stop
 	n.peer.writer.Go(func() { o.run(stop, first) })
@@ -338,33 +338,33 @@ func (n *neighbour) sendTable(now time.Time) {
 
 // markUp resets the per-session records for a newly established session, and returns the
 // announcements that the session starts with.
-func (n *neighbour) markUp(ev session.Established, now time.Time) (first []change) {
+func (n *peerWorker) markUp(ev session.Established, now time.Time) (first []queuedUpdate) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.rib.clearRecords()
+	n.rib.clearSendRecords()
 	n.peer.families = ev.Families
-	n.rib.stale = n.rib.stale || n.peer.lacksFamily()
+	n.rib.needsSelection = n.rib.needsSelection || n.peer.lacksFamily()
 	s := n.peer
 	s.established, s.holdTime = true, ev.HoldTime
-	n.limits.returned(s.upSince, now)
-	s.receipt = receipt{conn: n.peer.conn, leftAt: n.elapsed()}
+	n.limits.scheduleProbes(s.upSince, now)
+	s.acks = ackTracker{conn: n.peer.conn, lastWriteAt: n.elapsed()}
 	s.upSince, s.lastProgress = now, now
-	n.peer.enter(wanted.SessionEstablished)
-	n.counts.announced += uint64(len(n.rib.table))
-	n.rib.unread = n.rib.inOrder()
-	first = make([]change, len(n.rib.unread))
-	for i, e := range n.rib.unread {
-		n.rib.progress.enqueue(&e.a, announceQueued)
-		first[i] = change{&e.a, announceQueued}
+	n.peer.setState(wanted.SessionEstablished)
+	n.counters.announced += uint64(len(n.rib.table))
+	n.rib.unacked = n.rib.entriesByUrgency()
+	first = make([]queuedUpdate, len(n.rib.unacked))
+	for i, e := range n.rib.unacked {
+		n.rib.progress.markQueued(&e.announcement, announceQueued)
+		first[i] = queuedUpdate{&e.announcement, announceQueued}
 	}
 	n.log.Info("session is up", "families", fmt.Sprint(n.peer.families), "loaded", len(n.rib.table))
-	n.rib.chooseAgain(now)
+	n.rib.refreshSelection(now)
 	return first
 }
 
 // closeSession ends the session with a Cease, records why as the last error, and schedules a new
 // connection attempt.
-func (n *neighbour) down(why failure, now time.Time) {
+func (n *peerWorker) closeSession(why failure, now time.Time) {
 	n.peer.disconnect()
 	n.markDown(why, true, now)
 	n.rib.resetTable(now)
@@ -372,27 +372,27 @@ func (n *neighbour) down(why failure, now time.Time) {
 
 // markDown records that the session has ended, and whether it ended with a Cease. The caller must
 // ensure that resetTable is called afterwards.
-func (n *neighbour) markDown(why failure, ceased bool, now time.Time) {
+func (n *peerWorker) markDown(why failure, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if rib := n.rib; n.peer.established {
-		rib.confirm.lost(n.elapsed()+wanted.Instant(n.peer.retention()), rib.confirm.revision < n.assigned.plan.revision || n.peer.endDeferred)
-		rib.resync.kept = cmp.Or(rib.resync.kept, n.assigned.plan)
+		rib.confirm.recordSessionLoss(n.elapsed()+wanted.Instant(n.peer.routeRetentionTime()), rib.confirm.revision < n.assigned.plan.revision || n.peer.endOfRIBDeferred)
+		rib.resync.retainedPlan = cmp.Or(rib.resync.retainedPlan, n.assigned.plan)
 	}
-	n.rib.stale = n.rib.stale || n.peer.established && n.peer.lacksFamily()
-	n.rib.unread = nil
-	for _, a := range n.rib.leaving {
-		n.rib.progress.release(a, superseded)
+	n.rib.needsSelection = n.rib.needsSelection || n.peer.established && n.peer.lacksFamily()
+	n.rib.unacked = nil
+	for _, a := range n.rib.withdrawing {
+		n.rib.progress.markUnqueued(a, superseded)
 	}
-	clear(n.rib.leaving)
-	n.peer.enterDown(why, ceased, now)
+	clear(n.rib.withdrawing)
+	n.peer.recordSessionDown(why, ceased, now)
 }
 
 // resetStuckSession ends a session whose router has stopped reading.
-func (n *neighbour) reset(now time.Time) {
+func (n *peerWorker) resetStuckSession(now time.Time) {
 	const why = "the router stopped reading, so the session was reset"
 	n.mu.Lock()
-	n.counts.resets++
+	n.counters.resets++
 	n.mu.Unlock()
 	n.peer.disconnect()
 	n.markDown(failure{text: why}, false, now) // The router will not read the Cease.
@@ -407,34 +407,34 @@ func (n *neighbour) reset(now time.Time) {
 // If the kernel does not report TCP acknowledgements, a blocked write is detected by queued updates
 // that make no progress. CPU starvation has the same symptom, so periods in which this process's
 // timers run late do not count.
-func (n *neighbour) watch(now time.Time) {
+func (n *peerWorker) checkSessionProgress(now time.Time) {
 	s := n.peer
 	if !s.established {
-		n.peer.explain(now)
+		n.peer.checkHandshakeTimeout(now)
 		return
 	}
-	if sent := n.rib.progress.sent.Load(); n.late || n.rib.progress.queued.Load() <= 0 || sent != s.lastSent {
+	if sent := n.rib.progress.sent.Load(); n.timerLate || n.rib.progress.queued.Load() <= 0 || sent != s.lastSent {
 		s.lastSent, s.lastProgress = sent, now
 	}
-	waited := s.receipt.blocked(now)
-	if !s.receipt.known {
+	waited := s.acks.blockedFor(now)
+	if !s.acks.known {
 		waited = now.Sub(s.lastProgress)
 	}
 	switch {
 	case waited >= n.cfg.StuckAfter+n.cfg.ResetAfter:
-		n.reset(now)
+		n.resetStuckSession(now)
 	case waited >= n.cfg.StuckAfter && !s.stuck:
 		n.mu.Lock()
 		s.stuck = true
-		n.counts.stuck++
-		n.peer.fail(failure{text: "the router has stopped reading"})
-		n.peer.enter(wanted.SessionStuck)
+		n.counters.stuck++
+		n.peer.setLastError(failure{text: "the router has stopped reading"})
+		n.peer.setState(wanted.SessionStuck)
 		n.mu.Unlock()
-		n.log.Error("router has stopped reading", "octets_waiting", s.receipt.last.Pending, "updates_waiting", n.rib.progress.queued.Load(), "reset_in", n.cfg.ResetAfter)
+		n.log.Error("router has stopped reading", "octets_waiting", s.acks.last.Pending, "updates_waiting", n.rib.progress.queued.Load(), "reset_in", n.cfg.ResetAfter)
 	case waited < n.cfg.StuckAfter && s.stuck:
 		n.mu.Lock()
 		s.stuck = false
-		n.peer.enter(wanted.SessionEstablished)
+		n.peer.setState(wanted.SessionEstablished)
 		n.mu.Unlock()
 		n.log.Info("router reads again")
 	}
@@ -442,10 +442,10 @@ func (n *neighbour) watch(now time.Time) {
 
 // nextStepDelay returns how long the worker may sleep before step has work to do, unless it is
 // woken earlier.
-func (n *neighbour) nextLook(now time.Time) time.Duration {
-	d := idle
+func (n *peerWorker) nextStepDelay(now time.Time) time.Duration {
+	d := maxIdleSleep
 	s := n.peer
-	if n.peer.conn == nil && n.peer.whyNot() == "" {
+	if n.peer.conn == nil && n.peer.noDialReason() == "" {
 		d = min(d, max(0, s.connectAt.Sub(now)))
 	}
 	if !s.established || n.rib.progress.queued.Load() > 0 || s.stuck {
@@ -453,24 +453,24 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 	} else {
 		d = min(d, max(time.Second, n.peer.proposedHoldTime()/3))
 	}
-	if s.established && !s.receipt.complete() {
-		every := receiptEvery
-		if s.receipt.blocked(now) > time.Second {
+	if s.established && !s.acks.allAcked() {
+		every := ackPollInterval
+		if s.acks.blockedFor(now) > time.Second {
 			every = n.cfg.StuckAfter / 20
 		}
-		d = min(d, max(receiptEvery, every))
+		d = min(d, max(ackPollInterval, every))
 	}
-	if s.established && s.endDeferred {
-		d = min(d, max(paceStep, time.Duration(n.assigned.plan.incompleteUntil-n.elapsed())))
+	if s.established && s.endOfRIBDeferred {
+		d = min(d, max(pacedBatchInterval, time.Duration(n.assigned.plan.incompleteUntil-n.elapsed())))
 	}
-	if len(n.suspicion.trial)+len(n.suspicion.queue) > 0 {
-		d = min(d, trialEvery)
+	if len(n.suspects.trial)+len(n.suspects.queue) > 0 {
+		d = min(d, trialPollInterval)
 	}
 	if len(n.limits.byFamily) > 0 {
 		d = min(d, time.Second)
 	}
-	if s.established && n.rib.todo.size > 0 {
-		if w := n.rib.pace.wait(n.rib.awaitedTokens(), now); w > 0 {
+	if s.established && n.rib.toAnnounce.size > 0 {
+		if w := n.rib.pace.delayUntilAvailable(n.rib.tokensNeeded(), now); w > 0 {
 			d = min(d, w)
 		}
 	}
@@ -478,13 +478,13 @@ func (n *neighbour) nextLook(now time.Time) time.Duration {
 		return d
 	}
 	at := n.elapsed()
-	d = min(d, recheck)
+	d = min(d, clockCheckInterval)
 	for _, e := range n.rib.obsolete {
-		d = min(d, max(time.Millisecond, min(n.rib.deadlines[e].Sub(now), time.Duration(e.j.route.NotAfter-at))))
+		d = min(d, max(time.Millisecond, min(n.rib.withdrawDeadlines[e].Sub(now), time.Duration(e.checked.route.NotAfter-at))))
 	}
 	for _, e := range n.rib.outdated {
-		if n.rib.table[e.j.route.Key] == e {
-			d = min(d, max(time.Millisecond, time.Duration(e.j.route.NotAfter-at)))
+		if n.rib.table[e.checked.route.Key] == e {
+			d = min(d, max(time.Millisecond, time.Duration(e.checked.route.NotAfter-at)))
 		}
 	}
 	return d

@@ -11,7 +11,7 @@ import (
 )
 
 // queuedUpdate is an announcement or withdrawal that waits in an outbox.
-type change struct {
+type queuedUpdate struct {
 	*announcement
 	// state is announceQueued, withdrawQueued, or announceSent for a route that is sent again after
 	// a ROUTE-REFRESH.
@@ -21,7 +21,7 @@ type change struct {
 // isSuperseded reports whether c can be skipped because a later update for the same key follows. A
 // withdrawal is never skipped, because later announcements may need the room that it frees on the
 // router.
-func (c change) overtaken() bool {
+func (c queuedUpdate) isSuperseded() bool {
 	return c.state != withdrawQueued && c.announcement.state.Load() != c.state
 }
 
@@ -29,7 +29,9 @@ func (c change) overtaken() bool {
 // isSuperseded for the initial table of a session. There, a route that has been replaced must still
 // be sent: its replacement follows End-of-RIB, at which the router would drop the route that it
 // retained from the previous session.
-func (c change) withdrawn() bool { return c.announcement.state.Load() == withdrawQueued }
+func (c queuedUpdate) hasWithdrawalQueued() bool {
+	return c.announcement.state.Load() == withdrawQueued
+}
 
 // outbox writes the updates of one session in order. It has its own goroutine, because a write
 // blocks while the router does not read.
@@ -37,20 +39,20 @@ type outbox struct {
 	conn     transport
 	progress *sendProgress
 	elapsed  func() wanted.Instant
-	wrote    func() // called after each write
+	onWrite  func() // called after each write
 	woken    chan struct{}
 	// writeStartedAt is the start time of the current write, or nil between writes.
-	writing atomic.Pointer[time.Time]
+	writeStartedAt atomic.Pointer[time.Time]
 
-	endSent atomic.Bool
+	endOfRIBSent atomic.Bool
 	// defersEndOfRIB is true if End-of-RIB waits for addEndOfRIB instead of directly following the
 	// initial table.
-	defersEnd bool
+	defersEndOfRIB bool
 
 	mu      sync.Mutex // guards the fields below
-	waiting []change
+	waiting []queuedUpdate
 	// endOfRIBQueued is true if End-of-RIB must be sent after the updates in waiting.
-	ends bool
+	endOfRIBQueued bool
 	// endTurn ends the turn in which the waiting updates were queued. It is nil if the outbox holds
 	// no turn.
 	endTurn func()
@@ -58,14 +60,14 @@ type outbox struct {
 
 const (
 	// updatesPerWrite is the maximum number of updates that are encoded and written together.
-	writeSize = 512
+	updatesPerWrite = 512
 	// slowWrite is the duration after which a write counts as blocked by the router. The outbox
 	// then ends its turn, so that other routers do not have to wait too.
 	slowWrite = 20 * time.Millisecond
 )
 
 // add queues updates without blocking. The caller limits the length of the queue; see outboxWindow.
-func (o *outbox) add(changes []change) {
+func (o *outbox) add(changes []queuedUpdate) {
 	o.mu.Lock()
 	o.waiting = append(o.waiting, changes...)
 	o.mu.Unlock()
@@ -76,28 +78,28 @@ func (o *outbox) add(changes []change) {
 }
 
 // addEndOfRIB queues End-of-RIB after the updates that are already queued.
-func (o *outbox) addEnd() {
+func (o *outbox) addEndOfRIB() {
 	o.mu.Lock()
-	o.ends = true
+	o.endOfRIBQueued = true
 	o.mu.Unlock()
 	o.add(nil)
 }
 
 // holdTurnUntilWritten arranges for endTurn to be called once all updates queued so far are
 // written, or as soon as a write blocks for slowWrite.
-func (o *outbox) keepTurn(endTurn func()) {
-	o.release()
+func (o *outbox) holdTurnUntilWritten(endTurn func()) {
+	o.releaseTurn()
 	o.mu.Lock()
 	o.endTurn = endTurn
 	o.mu.Unlock()
-	if since := o.writing.Load(); since != nil && time.Since(*since) >= slowWrite {
-		o.release()
+	if since := o.writeStartedAt.Load(); since != nil && time.Since(*since) >= slowWrite {
+		o.releaseTurn()
 	}
 	o.add(nil)
 }
 
 // releaseTurn ends the turn that the outbox holds, if any.
-func (o *outbox) release() {
+func (o *outbox) releaseTurn() {
 	o.mu.Lock()
 	end := o.endTurn
 	o.endTurn = nil
@@ -117,11 +119,11 @@ func (o *outbox) length() int {
 
 // run writes the initial table in first, then End-of-RIB unless that is deferred, and then the
 // updates that are added later. It returns when stop is closed or a write fails.
-func (o *outbox) run(stop <-chan struct{}, first []change) {
-	defer o.release()
-	err := o.write(first, change.withdrawn)
-	if err == nil && !o.defersEnd {
-		err = o.writeEnd()
+func (o *outbox) run(stop <-chan struct{}, first []queuedUpdate) {
+	defer o.releaseTurn()
+	err := o.write(first, queuedUpdate.hasWithdrawalQueued)
+	if err == nil && !o.defersEndOfRIB {
+		err = o.writeEndOfRIB()
 	}
 	for err == nil {
 		select {
@@ -131,50 +133,50 @@ func (o *outbox) run(stop <-chan struct{}, first []change) {
 		}
 		o.mu.Lock()
 		changes := o.waiting
-		ends := o.ends
+		ends := o.endOfRIBQueued
 		releases := o.endTurn != nil
-		o.waiting, o.ends = nil, false
+		o.waiting, o.endOfRIBQueued = nil, false
 		o.mu.Unlock()
-		if err = o.write(changes, change.overtaken); err == nil && ends {
-			err = o.writeEnd()
+		if err = o.write(changes, queuedUpdate.isSuperseded); err == nil && ends {
+			err = o.writeEndOfRIB()
 		}
 		if releases {
-			o.release()
+			o.releaseTurn()
 		}
 	}
 }
 
-func (o *outbox) writeEnd() error {
+func (o *outbox) writeEndOfRIB() error {
 	if err := o.conn.SendEndOfRIB(); err != nil {
 		return err
 	}
 	// Count End-of-RIB as an update, so that ackTracker waits for its acknowledgement.
 	o.progress.sent.Add(1)
-	o.endSent.Store(true)
-	o.wrote()
+	o.endOfRIBSent.Store(true)
+	o.onWrite()
 	return nil
 }
 
 // write sends changes in chunks of updatesPerWrite, omitting those for which skip returns true, and
 // records when each one was sent.
-func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
+func (o *outbox) write(changes []queuedUpdate, skip func(queuedUpdate) bool) error {
 	var updates []session.Update
-	for part := range slices.Chunk(changes, writeSize) {
-		part = slices.DeleteFunc(part, leaveOut)
+	for part := range slices.Chunk(changes, updatesPerWrite) {
+		part = slices.DeleteFunc(part, skip)
 		updates = updates[:0]
 		// Record the send time before the write. If the write fails, the router may still have
 		// received part of it, and may have ended the session for that reason.
 		at := o.elapsed()
 		for _, c := range part {
-			updates = append(updates, session.Update{Path: c.j.path, Withdraw: c.state == withdrawQueued, NextHop: c.nextHop()})
+			updates = append(updates, session.Update{Path: c.checked.path, Withdraw: c.state == withdrawQueued, NextHop: c.nextHop()})
 			if c.state == announceQueued {
 				c.sentAt.Store(int64(at))
 			}
 		}
-		o.writing.Store(new(time.Now()))
-		slow := time.AfterFunc(slowWrite, o.release)
+		o.writeStartedAt.Store(new(time.Now()))
+		slow := time.AfterFunc(slowWrite, o.releaseTurn)
 		err := o.conn.Send(updates)
-		o.writing.Store(nil)
+		o.writeStartedAt.Store(nil)
 		if slow.Stop(); err != nil {
 			return err
 		}
@@ -182,7 +184,7 @@ func (o *outbox) write(changes []change, leaveOut func(change) bool) error {
 		for _, c := range part {
 			o.progress.markSent(c, at)
 		}
-		o.wrote()
+		o.onWrite()
 	}
 	return nil
 }

@@ -21,19 +21,21 @@ func (f *fakeSession) SendEndOfRIB() error                             { return 
 func (*fakeSession) Unacknowledged() (q session.SendQueue, known bool) { return q, false }
 func (*fakeSession) Close()                                            {}
 
-func newAnnouncement() *announcement { return &announcement{j: &judged{path: &session.Path{}}} }
+func newAnnouncement() *announcement {
+	return &announcement{checked: &checkedRoute{path: &session.Path{}}}
+}
 
 // A route that is replaced while the session begins is announced before End-of-RIB, and one that is withdrawn is not.
 func TestOutboxBegins(t *testing.T) {
 	c := &fakeSession{}
-	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}}
-	replaced, withdrawn := change{newAnnouncement(), announceQueued}, change{newAnnouncement(), announceQueued}
-	o.progress.release(replaced.announcement, superseded)
-	o.progress.enqueue(withdrawn.announcement, withdrawQueued)
+	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, onWrite: func() {}}
+	replaced, withdrawn := queuedUpdate{newAnnouncement(), announceQueued}, queuedUpdate{newAnnouncement(), announceQueued}
+	o.progress.markUnqueued(replaced.announcement, superseded)
+	o.progress.markQueued(withdrawn.announcement, withdrawQueued)
 	stop := make(chan struct{})
 	close(stop)
-	o.run(stop, []change{replaced, withdrawn})
-	if want := []session.Update{{Path: replaced.j.path}, {}}; !slices.Equal(want, c.sent) {
+	o.run(stop, []queuedUpdate{replaced, withdrawn})
+	if want := []session.Update{{Path: replaced.checked.path}, {}}; !slices.Equal(want, c.sent) {
 		t.Errorf("sent %v, want %v", c.sent, want)
 	}
 }
@@ -41,11 +43,11 @@ func TestOutboxBegins(t *testing.T) {
 // What was replaced or withdrawn while it waited is not announced, and a withdrawal is written whatever followed it.
 func TestOutboxLeavesOut(t *testing.T) {
 	c := &fakeSession{}
-	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, wrote: func() {}}
-	var changes []change
+	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, onWrite: func() {}}
+	var changes []queuedUpdate
 	enqueue := func(a *announcement, d sendState) {
-		o.progress.enqueue(a, d)
-		changes = append(changes, change{a, d})
+		o.progress.markQueued(a, d)
+		changes = append(changes, queuedUpdate{a, d})
 	}
 	host := func() *announcement {
 		a := newAnnouncement()
@@ -53,14 +55,14 @@ func TestOutboxLeavesOut(t *testing.T) {
 		return a
 	}
 	replaced, withdrawn, back, stays := host(), host(), host(), host()
-	o.progress.release(replaced, superseded)
+	o.progress.markUnqueued(replaced, superseded)
 	enqueue(withdrawn, withdrawQueued)
 	enqueue(back, withdrawQueued)
-	o.progress.release(back, superseded)
-	if err := o.write(changes, change.overtaken); err != nil {
+	o.progress.markUnqueued(back, superseded)
+	if err := o.write(changes, queuedUpdate.isSuperseded); err != nil {
 		t.Fatal(err)
 	}
-	if want := []session.Update{{Path: stays.j.path}, {Path: withdrawn.j.path, Withdraw: true}, {Path: back.j.path, Withdraw: true}}; !slices.Equal(want, c.sent) {
+	if want := []session.Update{{Path: stays.checked.path}, {Path: withdrawn.checked.path, Withdraw: true}, {Path: back.checked.path, Withdraw: true}}; !slices.Equal(want, c.sent) {
 		t.Errorf("sent %v, want %v", c.sent, want)
 	}
 	if owed := o.progress.queued.Load(); owed != 0 || stays.state.Load() != announceSent || withdrawn.state.Load() != withdrawSent {

@@ -34,7 +34,7 @@ func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Ro
 	t.Helper()
 	r := router(t)
 	b := join(t, waiting(waits))
-	to := neighbour("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
+	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	before := discard(t, "198.51.100.0/24")
 	w := base(1, to)
 	w.Routes = []*wanted.Route{before}
@@ -98,7 +98,7 @@ func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
 func TestUnrelatedAnnouncementsHoldNothingUp(t *testing.T) {
 	r := router(t)
 	b := join(t, waiting(time.Hour))
-	to := neighbour("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
+	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	first := discard(t, "198.51.100.0/24")
 	w := base(1, to)
 	w.Routes = []*wanted.Route{first}

@@ -13,12 +13,12 @@ type pacer struct {
 	last   time.Time
 	// nextBatchAt is set when a batch uses up all tokens. The next batch that would also use them
 	// up is delayed until this time.
-	next time.Time
+	nextBatchAt time.Time
 }
 
 // setRate changes the rate. Accrued tokens are kept, up to the new capacity. A pacer that had no
 // limit before starts with a full bucket.
-func (p *pacer) set(perSecond int, now time.Time) {
+func (p *pacer) setRate(perSecond int, now time.Time) {
 	if float64(perSecond) == p.rate {
 		return
 	}
@@ -33,12 +33,12 @@ func (p *pacer) set(perSecond int, now time.Time) {
 func (p *pacer) fill(now time.Time) {
 	p.tokens = p.rate
 	p.last = now
-	p.next = time.Time{}
+	p.nextBatchAt = time.Time{}
 }
 
 // accruedTokens adds the tokens earned up to now, and returns the number of whole tokens in the
 // bucket. It returns math.MaxInt if there is no limit.
-func (p *pacer) saved(now time.Time) int {
+func (p *pacer) accruedTokens(now time.Time) int {
 	if p.rate == 0 {
 		return math.MaxInt
 	}
@@ -49,37 +49,37 @@ func (p *pacer) saved(now time.Time) int {
 
 // available returns how many announcements may be sent now, up to limit.
 func (p *pacer) available(limit int, now time.Time) int {
-	if saved := p.saved(now); saved >= limit || !now.Before(p.next) {
+	if saved := p.accruedTokens(now); saved >= limit || !now.Before(p.nextBatchAt) {
 		return min(limit, saved)
 	}
 	return 0
 }
 
-func (p *pacer) take(n int) {
+func (p *pacer) consume(n int) {
 	if p.rate == 0 || n == 0 {
 		return
 	}
 	if p.tokens -= float64(n); p.tokens < 1 {
-		p.next = p.last.Add(paceStep)
+		p.nextBatchAt = p.last.Add(pacedBatchInterval)
 	}
 }
 
 // timeToSend returns how long n announcements take at the configured rate, which must not be zero.
-func (p *pacer) duration(n int) time.Duration {
+func (p *pacer) timeToSend(n int) time.Duration {
 	return time.Duration(float64(n) / p.rate * float64(time.Second))
 }
 
 // pacedBatchInterval is the time between batches for a paced router that has more routes queued
 // than tokens. Without it, each rule would need a separate write.
-const paceStep = 20 * time.Millisecond
+const pacedBatchInterval = 20 * time.Millisecond
 
 // delayUntilAvailable returns how long it takes until n more announcements may be sent, or 0 if
 // they may be sent now.
-func (p *pacer) wait(n int, now time.Time) time.Duration {
+func (p *pacer) delayUntilAvailable(n int, now time.Time) time.Duration {
 	if p.rate == 0 {
 		return 0
 	}
-	return max(0, p.next.Sub(now), time.Duration(math.Ceil((float64(n)-p.tokens)/p.rate*float64(time.Second))))
+	return max(0, p.nextBatchAt.Sub(now), time.Duration(math.Ceil((float64(n)-p.tokens)/p.rate*float64(time.Second))))
 }
 
 // A paced router may have thousands of rules to catch up on: after its session starts, during a
@@ -91,59 +91,59 @@ func (p *pacer) wait(n int, now time.Time) time.Duration {
 // restartPacedTable empties the table of a paced router whose session is starting, and queues its
 // routes again. The initial table is sent in one burst, so it must be reloaded with only the routes
 // that the rate allows at once: one second's worth of the most urgent ones.
-func (rib *ribOut) unload(now time.Time) {
+func (rib *ribOut) restartPacedTable(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	for _, e := range rib.table {
-		rib.suspicion.keepProof(rib, e)
+		rib.suspects.saveProof(rib, e)
 		// The announcement may still be counted as queued from the last session.
-		rib.progress.release(&e.a, unsent)
+		rib.progress.markUnqueued(&e.announcement, unsent)
 	}
 	clear(rib.table)
-	clear(rib.deadlines)
-	clear(rib.inTable[:])
+	clear(rib.withdrawDeadlines)
+	clear(rib.tableSizes[:])
 	rib.pace.fill(now)
-	rib.chooseRules(now)
+	rib.selectRoutes(now)
 }
 
 // moveQueueToBacklog declares all of toAnnounce to be backlog if the router is paced and more than
 // batchSize routes are waiting. Otherwise it clears the backlog.
-func (rib *ribOut) postpone() {
+func (rib *ribOut) moveQueueToBacklog() {
 	rib.backlog = 0
-	if rib.pace.rate > 0 && rib.todo.size > batchSize {
-		rib.backlog = rib.todo.size
+	if rib.pace.rate > 0 && rib.toAnnounce.size > batchSize {
+		rib.backlog = rib.toAnnounce.size
 	}
 }
 
 // tokensNeeded returns how many tokens the pacer must have before more routes of toAnnounce can be
 // sent.
-func (rib *ribOut) awaitedTokens() int {
-	if rib.todo.size > rib.backlog {
+func (rib *ribOut) tokensNeeded() int {
+	if rib.toAnnounce.size > rib.backlog {
 		return 1
 	}
-	return rib.backlogPart()
+	return rib.backlogBatchSize()
 }
 
 // backlogBatchSize returns the number of backlog routes that justifies requesting a turn. The pacer
 // accrues at most one second's worth of tokens, so requesting the turn at half of that leaves time
 // to wait for it.
-func (rib *ribOut) backlogPart() int {
+func (rib *ribOut) backlogBatchSize() int {
 	return min(rib.backlog, batchSize, max(1, int(rib.pace.rate/2)))
 }
 
 // sendBacklog queues as much of the backlog as the pacer and the outbox allow, if it is this
 // router's turn.
-func (n *neighbour) sendBacklog(now time.Time) {
+func (n *peerWorker) sendBacklog(now time.Time) {
 	if n.rib.backlog == 0 || !n.peer.established {
 		return
 	}
-	part := n.rib.backlogPart()
-	if n.peer.outbox.length() > window-part || n.rib.pace.saved(now) < part || !n.inTurn() {
+	part := n.rib.backlogBatchSize()
+	if n.peer.outbox.length() > outboxWindow-part || n.rib.pace.accruedTokens(now) < part || !n.tryAcquireTurn() {
 		return
 	}
 	before := n.rib.backlog
 	n.rib.backlog = 0
-	for n.rib.handOver(now) {
+	for n.rib.queueUpdates(now) {
 	}
-	n.rib.backlog = min(before, n.rib.todo.size)
+	n.rib.backlog = min(before, n.rib.toAnnounce.size)
 }

@@ -38,7 +38,7 @@ func TestPacedSessionBegins(t *testing.T) {
 	}
 	after := func(d time.Duration) {
 		s.wait(d)
-		s.n.rib.handOver(s.now())
+		s.n.rib.queueUpdates(s.now())
 	}
 	s.up()
 	has("at the start", 20)
@@ -46,31 +46,31 @@ func TestPacedSessionBegins(t *testing.T) {
 	has("after a tenth of a second", 22)
 }
 
-// A pace that is used up lets the next batch leave after paceStep, not each rule by itself. A few rules that are all that waits leave at once.
+// A pace that is used up lets the next batch leave after pacedBatchInterval, not each rule by itself. A few rules that are all that waits leave at once.
 func TestPaceMakesBatches(t *testing.T) {
 	var p pacer
 	now := time.Unix(1000, 0)
-	p.set(1000, now)
-	p.take(p.available(5000, now))
-	now = now.Add(paceStep / 4)
-	if many, few, wait := p.available(4000, now), p.available(2, now), p.wait(1, now); many != 0 || few != 2 || wait != paceStep*3/4 {
+	p.setRate(1000, now)
+	p.consume(p.available(5000, now))
+	now = now.Add(pacedBatchInterval / 4)
+	if many, few, wait := p.available(4000, now), p.available(2, now), p.delayUntilAvailable(1, now); many != 0 || few != 2 || wait != pacedBatchInterval*3/4 {
 		t.Errorf("%d of many may leave, and %d of 2; the next batch is due in %v", many, few, wait)
 	}
-	if got := p.available(4000, now.Add(paceStep*3/4)); got != 20 {
+	if got := p.available(4000, now.Add(pacedBatchInterval*3/4)); got != 20 {
 		t.Errorf("the next batch has %d rules, want 20", got)
 	}
 }
 
 // A route of the backlog that is renewed stays in it. A new one, or one that has become more urgent, lets one more leave without a turn.
 func TestRenewalKeepsTheBacklog(t *testing.T) {
-	route := func(key flowspec.Key, urgency uint32) *judged {
-		return &judged{route: wanted.Route{Key: key, Urgency: urgency}}
+	route := func(key flowspec.Key, urgency uint32) *checkedRoute {
+		return &checkedRoute{route: wanted.Route{Key: key, Urgency: urgency}}
 	}
 	a, b, c := route("a", 0), route("b", 0), route("c", 0)
-	n := idleNeighbour(&routerEnv{})
-	n.rib.todo, n.rib.backlog = rankedOf(a, b, c), 3
-	n.rib.requeue([]*judged{a, b, c}, []*judged{route("a", 0), route("c", 1), route("d", 0)})
-	if n.rib.todo.size != 3 || n.rib.backlog != 1 || n.rib.todo.first().route.Key != "c" {
-		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.rib.backlog, n.rib.todo.size, string(n.rib.todo.first().route.Key))
+	n := newIdleWorker(&routerEnv{})
+	n.rib.toAnnounce, n.rib.backlog = rankedOf(a, b, c), 3
+	n.rib.requeue([]*checkedRoute{a, b, c}, []*checkedRoute{route("a", 0), route("c", 1), route("d", 0)})
+	if n.rib.toAnnounce.size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.first().route.Key != "c" {
+		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))
 	}
 }

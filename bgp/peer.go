@@ -24,53 +24,53 @@ type transport interface {
 // session is down.
 type peer struct {
 	*routerEnv
-	families     []flowspec.Family // families negotiated for the session
-	established  bool
-	stuck        bool
-	state        wanted.SessionState
-	since        wanted.Instant
-	upSince      time.Time
-	holdTime     time.Duration // negotiated hold time
-	connectAt    time.Time
-	failures     int // number of consecutive short sessions
-	receipt      receipt
-	lastSent     uint64
-	lastProgress time.Time
-	lastError    string
-	lastCause    failureCause // the kind of failure that lastError describes
-	lastErrorAt  wanted.Instant
-	ceased       bool // the last session ended with a Cease
+	families      []flowspec.Family // families negotiated for the session
+	established   bool
+	stuck         bool
+	state         wanted.SessionState
+	since         wanted.Instant
+	upSince       time.Time
+	holdTime      time.Duration // negotiated hold time
+	connectAt     time.Time
+	shortSessions int // number of consecutive short sessions
+	acks          ackTracker
+	lastSent      uint64
+	lastProgress  time.Time
+	lastError     string
+	lastCause     failureCause // the kind of failure that lastError describes
+	lastErrorAt   wanted.Instant
+	ceased        bool // the last session ended with a Cease
 	// sendRecordsStale is true while the send times and states of the announcements, and the
 	// sendProgress, still describe an earlier session. See ribOut.clearSendRecords.
-	oldRecords bool
+	sendRecordsStale bool
 
 	// The fields below belong to the worker's goroutine.
-	conn    transport // nil while the router is not dialled
-	label   string    // value of the pprof label LabelEngine
-	updates *session.UpdateCache
+	conn        transport // nil while the router is not dialled
+	label       string    // value of the pprof label LabelEngine
+	updateCache *session.UpdateCache
 	// failedAttempts counts the consecutive connection attempts that did not establish a session.
-	attempts int
-	awaited  awaited
+	failedAttempts int
+	awaited        awaitedMessage
 	// awaitingTurn holds the Established event while the new session waits for its turn to receive
 	// the initial table. It is nil otherwise.
-	awaitsTurn *session.Established
+	awaitingTurn *session.Established
 	// pendingEnd describes the end of the last session until learnFromSessionEnd has processed it.
-	end    *sessionEnd
-	outbox *outbox // nil unless the session is established
+	pendingEnd *sessionEnd
+	outbox     *outbox // nil unless the session is established
 	// stopOutbox is closed to stop the outbox goroutine, which writer tracks.
 	stopOutbox chan struct{}
 	writer     sync.WaitGroup
 	// mayHoldStaleRoutes is true if the router may retain routes of an earlier session until
 	// End-of-RIB (graceful restart).
-	retains bool
+	mayHoldStaleRoutes bool
 	// endOfRIBDeferred is true while End-of-RIB is deferred and has not been queued yet.
-	endDeferred bool
+	endOfRIBDeferred bool
 	// refreshFamilies lists the families for which the router has sent a ROUTE-REFRESH that is not
 	// being served yet.
-	refresh []flowspec.Family
+	refreshFamilies []flowspec.Family
 	// refreshQueue holds the announcements that remain to be sent for the ROUTE-REFRESH that is
 	// being served.
-	repeats []*announcement
+	refreshQueue []*announcement
 }
 
 // sessionEnd records how and when a session ended.
@@ -84,7 +84,7 @@ type sessionEnd struct {
 
 // sentAt returns the time at which a was written in the current session, or 0 if it was not.
 func (s *peer) sentAt(a *announcement) wanted.Instant {
-	if s.oldRecords {
+	if s.sendRecordsStale {
 		return 0
 	}
 	return wanted.Instant(a.sentAt.Load())
@@ -92,7 +92,7 @@ func (s *peer) sentAt(a *announcement) wanted.Instant {
 
 // sameSessionSettings reports whether a and b agree in all settings whose change requires a new
 // session.
-func sameSession(a, b *wanted.Router) bool {
+func sameSessionSettings(a, b *wanted.Router) bool {
 	return a.Address == b.Address && portOf(a) == portOf(b) && a.ASN == b.ASN && a.Carries == b.Carries &&
 		slices.Equal(a.Families(), b.Families()) &&
 		a.Password == b.Password && a.TTLSecurity == b.TTLSecurity && a.Multihop == b.Multihop && a.HoldTime == b.HoldTime && a.Unusable == b.Unusable
@@ -101,8 +101,8 @@ func sameSession(a, b *wanted.Router) bool {
 // minRetryDelay and maxRetryDelay bound the exponential backoff between connection attempts that do
 // not establish a session.
 const (
-	firstRetry = 250 * time.Millisecond
-	lastRetry  = 2 * time.Second
+	minRetryDelay = 250 * time.Millisecond
+	maxRetryDelay = 2 * time.Second
 )
 
 // A session that ends within shortSession counts as short. After consecutive short sessions, the
@@ -123,51 +123,51 @@ func (s *peer) disconnect() {
 		s.writer.Wait()
 	}
 	s.conn = nil
-	s.awaited = awaited{}
-	s.awaitsTurn = nil
+	s.awaited = awaitedMessage{}
+	s.awaitingTurn = nil
 	s.stopOutbox = nil
 }
 
 // recordFailedAttempt records why a connection attempt did not establish a session, and schedules
 // the next attempt.
-func (s *peer) notUp(ev session.Ended, now time.Time) {
-	s.connectAt = now.Add(min(lastRetry, firstRetry<<min(s.attempts, 10)))
-	s.attempts++
-	if !s.followsSilence(ev) {
+func (s *peer) recordFailedAttempt(ev session.Ended, now time.Time) {
+	s.connectAt = now.Add(min(maxRetryDelay, minRetryDelay<<min(s.failedAttempts, 10)))
+	s.failedAttempts++
+	if !s.isCloseAfterKnownFailure(ev) {
 		s.mu.Lock()
-		s.fail(whyNotUp(ev, &s.assigned.router, &s.cfg))
+		s.setLastError(explainFailedAttempt(ev, &s.assigned.router, &s.cfg))
 		s.mu.Unlock()
 	}
 }
 
 // recordSessionDown resets the session state, records the failure and schedules the next connection
 // attempt. The caller must hold mu.
-func (s *peer) enterDown(why failure, ceased bool, now time.Time) {
+func (s *peer) recordSessionDown(why failure, ceased bool, now time.Time) {
 	if now.Sub(s.upSince) < shortSession {
-		s.connectAt = now.Add(min(maxBackoff, time.Second<<min(s.failures, 10)>>1))
-		s.failures++
+		s.connectAt = now.Add(min(maxBackoff, time.Second<<min(s.shortSessions, 10)>>1))
+		s.shortSessions++
 	} else {
-		s.connectAt, s.failures = now, 0
+		s.connectAt, s.shortSessions = now, 0
 	}
 	s.established = false
 	s.stuck = false
 	s.ceased = ceased
 	s.outbox = nil
-	s.refresh = nil
-	s.repeats = nil
+	s.refreshFamilies = nil
+	s.refreshQueue = nil
 	s.families = nil
-	s.fail(why)
-	s.enter(wanted.SessionConnecting)
+	s.setLastError(why)
+	s.setState(wanted.SessionConnecting)
 	s.log.Warn("session is down", "why", why.text)
 }
 
-func (s *peer) enter(state wanted.SessionState) {
+func (s *peer) setState(state wanted.SessionState) {
 	if s.state != state {
 		s.state, s.since = state, s.elapsed()
 	}
 }
 
-func (s *peer) fail(why failure) {
+func (s *peer) setLastError(why failure) {
 	s.lastError = why.text
 	s.lastCause = why.cause
 	s.lastErrorAt = s.elapsed()
@@ -175,7 +175,7 @@ func (s *peer) fail(why failure) {
 
 // carries reports whether the session is established and has negotiated the kind and address family
 // of j.
-func (s *peer) carries(j *judged) bool {
+func (s *peer) carries(j *checkedRoute) bool {
 	return s.established && s.assigned.router.Carries == j.route.Kind && slices.Contains(s.families, j.family())
 }
 
@@ -184,15 +184,15 @@ func (s *peer) carries(j *judged) bool {
 func (s *peer) lacksFamily() bool {
 	r := &s.assigned.router
 	return slices.ContainsFunc(r.Families(), func(f flowspec.Family) bool {
-		return !slices.Contains(s.families, f) && s.assigned.plan.classes[class{r.Carries, f, r.Group}] > 0
+		return !slices.Contains(s.families, f) && s.assigned.plan.classes[routeClass{r.Carries, f, r.Group}] > 0
 	})
 }
 
 // connect dials the router if there is no connection, the backoff has elapsed and the router may be
 // dialled.
 func (s *peer) connect(ctx context.Context, now time.Time) {
-	if why := s.whyNot(); why != "" {
-		s.leaveAlone(why)
+	if why := s.noDialReason(); why != "" {
+		s.markUnusable(why)
 		return
 	}
 	if s.conn != nil || s.connectAt.After(now) {
@@ -202,40 +202,40 @@ func (s *peer) connect(ctx context.Context, now time.Time) {
 	r.Port = portOf(&r)
 	s.conn = session.Dial(ctx, session.Config{
 		ASN: s.cfg.ASN, RouterID: s.cfg.RouterID, Source: s.cfg.Source(&r), HoldTime: s.proposedHoldTime(), RestartTime: s.cfg.RestartTime,
-		Router: r, Label: s.label, Connecting: s.cfg.Connecting, Wake: s.wake, Cache: s.updates, Log: s.log,
+		Router: r, Label: s.label, Connecting: s.cfg.Connecting, Wake: s.wake, Cache: s.updateCache, Log: s.log,
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.enter(wanted.SessionConnecting)
+	s.setState(wanted.SessionConnecting)
 }
 
 // noDialReason returns the reason why the router must not be dialled, or "" if it may be dialled.
-func (s *peer) whyNot() string {
+func (s *peer) noDialReason() string {
 	r := &s.assigned.router
 	if s.cfg.Quarantined != nil {
 		if why := s.cfg.Quarantined(r.Address); why != "" {
 			return why
 		}
 	}
-	return whyUnusable(r)
+	return unusableReason(r)
 }
 
 // markUnusable puts the session into the invalid state and logs why the router is not dialled.
 // Repeated calls with the same reason do nothing.
-func (s *peer) leaveAlone(why string) {
+func (s *peer) markUnusable(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.state == wanted.SessionInvalid && s.lastError == why {
 		return
 	}
-	s.fail(failure{text: why})
-	s.enter(wanted.SessionInvalid)
-	s.counts.unusable++
+	s.setLastError(failure{text: why})
+	s.setState(wanted.SessionInvalid)
+	s.counters.unusable++
 	s.log.Error("router is not dialled", "why", why)
 }
 
 // proposedHoldTime returns the hold time that our OPEN proposes to the router.
-func (s *peer) proposedHoldTime() time.Duration { return s.cfg.holdTime(&s.assigned.router) }
+func (s *peer) proposedHoldTime() time.Duration { return s.cfg.holdTimeFor(&s.assigned.router) }
 
 // A mismatch in the settings of the two sides rarely produces an error, because one side just drops
 // the other's packets. If the router applies its settings only after accepting the connection, the
@@ -243,29 +243,29 @@ func (s *peer) proposedHoldTime() time.Duration { return s.cfg.holdTime(&s.assig
 
 // handshakeWarnAfter is how long the speaker waits for the router's OPEN, or for the KEEPALIVE
 // after it, before it reports the likely cause. Routers normally respond within milliseconds.
-const openSilence = 3 * time.Second
+const handshakeWarnAfter = 3 * time.Second
 
 // awaitedMessage describes the handshake message (OPEN or KEEPALIVE) that the speaker is waiting
 // for. The zero value means that none is awaited.
-type awaited struct {
-	since time.Time
-	why   string // likelyCause is the error text to report if the message does not arrive.
+type awaitedMessage struct {
+	since       time.Time
+	likelyCause string // likelyCause is the error text to report if the message does not arrive.
 }
 
 // checkHandshakeTimeout records an overdue OPEN or KEEPALIVE as the router's last error, and aborts
 // the attempt after the hold time (RFC 4271 section 8.2.2). GoBGP v4.12.0 would wait four minutes
 // for the OPEN and indefinitely for the KEEPALIVE, even if the problem were fixed in the meantime.
-func (s *peer) explain(now time.Time) {
+func (s *peer) checkHandshakeTimeout(now time.Time) {
 	a := s.awaited
-	if a.since.IsZero() || now.Sub(a.since) < openSilence {
+	if a.since.IsZero() || now.Sub(a.since) < handshakeWarnAfter {
 		return
 	}
-	known := s.lastError == a.why
+	known := s.lastError == a.likelyCause
 	s.mu.Lock()
-	s.fail(silence(&s.assigned.router, a.why))
+	s.setLastError(silenceFailure(&s.assigned.router, a.likelyCause))
 	s.mu.Unlock()
 	if !known {
-		s.log.Warn("the router leaves us without an answer", "why", a.why)
+		s.log.Warn("the router leaves us without an answer", "why", a.likelyCause)
 	}
 	if now.Sub(a.since) >= s.proposedHoldTime() {
 		s.connectAt = now
@@ -275,31 +275,31 @@ func (s *peer) explain(now time.Time) {
 
 // knownFailureWindow is how long after a timeout or a NOTIFICATION a closed connection is
 // attributed to that earlier failure.
-const silenceEchoes = wanted.Instant(time.Minute)
+const knownFailureWindow = wanted.Instant(time.Minute)
 
 // isCloseAfterKnownFailure reports whether ev is a plain close that follows a recently recorded
 // timeout or NOTIFICATION. Routers reject connections for a while after an aborted one, and the
 // earlier error is more informative than the close.
-func (s *peer) followsSilence(ev session.Ended) bool {
+func (s *peer) isCloseAfterKnownFailure(ev session.Ended) bool {
 	explained := s.lastCause == causeNotification || s.lastCause == silenceCause(&s.assigned.router)
-	recent := s.elapsed() < s.lastErrorAt+silenceEchoes
+	recent := s.elapsed() < s.lastErrorAt+knownFailureWindow
 	return ev.Closed() && explained && recent
 }
 
 // wasSilentSinceEstablished reports whether ev is the expiry of the hold timer in a session in
 // which the router sent nothing after the handshake.
-func (s *peer) silentFromTheStart(ev session.Ended, now time.Time) bool {
+func (s *peer) wasSilentSinceEstablished(ev session.Ended, now time.Time) bool {
 	return ev.Received == nil && ev.Sent.HoldTimerExpired() && now.Sub(s.upSince) < s.holdTime+time.Second
 }
 
-func whyNoOpen(r *wanted.Router) string {
+func explainMissingOpen(r *wanted.Router) string {
 	if r.TTLSecurity {
 		return "the router accepts the connection, but no OPEN arrives: most likely TTL security is set on our side only, or the router is more than one hop away"
 	}
 	return "the router accepts the connection, but no OPEN arrives: most likely it wants TTL security that we do not use, or an access list lets only a part through"
 }
 
-func whyUnconfirmed(r *wanted.Router) string {
+func explainMissingKeepalive(r *wanted.Router) string {
 	const begin = "the router sends an OPEN but does not confirm ours: "
 	if r.TTLSecurity {
 		return begin + "most likely an access list lets only a part through, or the router hangs"
@@ -307,7 +307,7 @@ func whyUnconfirmed(r *wanted.Router) string {
 	return begin + "most likely the router wants TTL security that we do not use (ttl_security), or an access list lets only a part through"
 }
 
-func whySilent(r *wanted.Router) string {
+func explainSilentSession(r *wanted.Router) string {
 	const begin = "nothing was received from the router for the hold time, from the start of the session on: "
 	if r.TTLSecurity {
 		return begin + "most likely the path to it broke, or the router hangs"

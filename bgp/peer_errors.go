@@ -36,27 +36,27 @@ func silenceCause(r *wanted.Router) failureCause {
 }
 
 // silenceFailure returns the failure for a router that did not respond.
-func silence(r *wanted.Router, text string) failure {
+func silenceFailure(r *wanted.Router, text string) failure {
 	return failure{cause: silenceCause(r), text: text}
 }
 
 // localCloseFailure returns the failure for a session that this node ended with a NOTIFICATION.
-func endedByUs(text string) failure {
-	return failure{cause: causeNotification, text: weEnded + text}
+func localCloseFailure(text string) failure {
+	return failure{cause: causeNotification, text: weEndedPrefix + text}
 }
 
 // explainFailedAttempt returns a failure that explains to a network engineer why a session did not
 // come up.
-func whyNotUp(ev session.Ended, r *wanted.Router, own *Config) failure {
+func explainFailedAttempt(ev session.Ended, r *wanted.Router, own *Config) failure {
 	switch {
 	case ev.DialError != nil:
-		return failure{text: whyNoConnection(ev.DialError.Error(), r)}
+		return failure{text: explainDialError(ev.DialError.Error(), r)}
 	case ev.Failed != nil || ev.Received != nil:
-		return whyDown(ev, r, own)
+		return explainSessionEnd(ev, r, own)
 	case ev.Sent.HoldTimerExpired():
-		return silence(r, whySilent(r))
+		return silenceFailure(r, explainSilentSession(r))
 	case ev.Sent != nil:
-		return endedByUs(refusedText(ev.Sent.Codes(), r))
+		return localCloseFailure(sentNotificationText(ev.Sent.Codes(), r))
 	case !ev.Closed():
 		return failure{text: "the router sent another message than a KEEPALIVE after its OPEN"}
 	default:
@@ -67,7 +67,7 @@ func whyNotUp(ev session.Ended, r *wanted.Router, own *Config) failure {
 
 // explainDialError translates the text of a TCP dial error into its likely cause, given the
 // router's MD5 and TTL security settings.
-func whyNoConnection(detail string, r *wanted.Router) string {
+func explainDialError(detail string, r *wanted.Router) string {
 	switch {
 	case strings.Contains(detail, "refused"):
 		return fmt.Sprintf("the router refuses connections to TCP port %d: BGP is not running there, or an access list rejects us", portOf(r))
@@ -90,14 +90,14 @@ func whyNoConnection(detail string, r *wanted.Router) string {
 
 const (
 	// routerEndedPrefix starts the error text for a NOTIFICATION that the router sent.
-	routerEnded = "the router ended the session: "
+	routerEndedPrefix = "the router ended the session: "
 	// weEndedPrefix starts the error text for a NOTIFICATION that this node sent.
-	weEnded = "we ended the session: "
+	weEndedPrefix = "we ended the session: "
 )
 
 // sentNotificationText explains a NOTIFICATION that this node sent before the session was
 // established. codes has the form "code/subcode".
-func refusedText(codes string, r *wanted.Router) string {
+func sentNotificationText(codes string, r *wanted.Router) string {
 	switch codes {
 	case "2/2":
 		return fmt.Sprintf("wrong AS: the router is not in AS %d as configured; correct asn in its document", r.ASN)
@@ -114,16 +114,16 @@ func refusedText(codes string, r *wanted.Router) string {
 
 // receivedNotificationText explains a NOTIFICATION from the router (RFC 4271 section 4.5, RFC
 // 4486), and suggests a fix if one is known. codes has the form "code/subcode".
-func notificationText(codes string, r *wanted.Router, own *Config) string {
+func receivedNotificationText(codes string, r *wanted.Router, own *Config) string {
 	switch codes {
 	case "2/2":
 		return fmt.Sprintf("wrong AS: the router expects another AS number from us; set AS %d for us on the router, or correct bgp.asn in the config file", own.ASN)
 	case "2/3":
 		return "wrong router id: both sides use the same one, or it is 0; change bgp.router_id in the config file"
 	case "2/6":
-		return fmt.Sprintf("the router wants a longer hold time than our %s; lower its minimum hold time for us, or raise hold_time in its document", own.holdTime(r))
+		return fmt.Sprintf("the router wants a longer hold time than our %s; lower its minimum hold time for us, or raise hold_time in its document", own.holdTimeFor(r))
 	case "2/7":
-		return fmt.Sprintf("the router lacks a capability that was asked for, most likely %[1]s; activate %[1]s for us on the router, or correct families in its document", asked(r))
+		return fmt.Sprintf("the router lacks a capability that was asked for, most likely %[1]s; activate %[1]s for us on the router, or correct families in its document", capabilityName(r))
 	case "3/0", "3/1", "3/2", "3/3", "3/4", "3/5", "3/6", "3/8", "3/9", "3/10", "3/11":
 		return "an UPDATE was not understood (error " + codes + ")"
 	case "4/0":
@@ -140,7 +140,7 @@ func notificationText(codes string, r *wanted.Router, own *Config) string {
 		return "connection rejected; the neighbour may be shut down"
 	case "6/7":
 		return "connection collision: it has another session with our address: an earlier one until its hold time is over, one for other routes, or another node's; " +
-			"give each node a " + sourceKey(r) + " of its own, and other addresses for its other sessions with the router"
+			"give each node a " + sourceAddressConfigKey(r) + " of its own, and other addresses for its other sessions with the router"
 	case "6/8":
 		return "out of resources"
 	default:
@@ -150,7 +150,7 @@ func notificationText(codes string, r *wanted.Router, own *Config) string {
 
 // sourceAddressConfigKey returns the key in the config file that sets the source address for the
 // session with r.
-func sourceKey(r *wanted.Router) string {
+func sourceAddressConfigKey(r *wanted.Router) string {
 	var key string
 	switch r.Carries {
 	case wanted.RTBH:
@@ -168,7 +168,7 @@ func sourceKey(r *wanted.Router) string {
 
 // capabilityName returns the name of the multiprotocol capability that the session with r requires,
 // for error messages.
-func asked(r *wanted.Router) string {
+func capabilityName(r *wanted.Router) string {
 	switch r.Carries {
 	case wanted.RTBH, wanted.Upstream:
 		return "IPv4 or IPv6 unicast"
@@ -178,20 +178,20 @@ func asked(r *wanted.Router) string {
 }
 
 // explainSessionEnd returns a failure that explains to a network engineer why a session ended.
-func whyDown(ev session.Ended, r *wanted.Router, own *Config) failure {
+func explainSessionEnd(ev session.Ended, r *wanted.Router, own *Config) failure {
 	switch {
 	case ev.Failed != nil:
 		return failure{text: "GoBGP failed: " + ev.Failed.Error()}
 	case ev.Received != nil:
-		text := routerEnded + notificationText(ev.Received.Codes(), r, own)
-		if said := ev.Received.Communication(); said != "" {
-			text += fmt.Sprintf("; its operator says %q", said)
+		text := routerEndedPrefix + receivedNotificationText(ev.Received.Codes(), r, own)
+		if message := ev.Received.Communication(); message != "" {
+			text += fmt.Sprintf("; its operator says %q", message)
 		}
 		return failure{cause: causeNotification, text: text}
 	case ev.Sent.HoldTimerExpired():
 		return failure{text: "nothing was received from the router for the hold time"}
 	case ev.Sent != nil:
-		return endedByUs(ev.Sent.String())
+		return localCloseFailure(ev.Sent.String())
 	case ev.Closed():
 		return failure{text: "the connection broke: the router closed it or restarted"}
 	default:

@@ -13,23 +13,23 @@ import (
 )
 
 // dialling is a neighbour that has dialled its router.
-func dialling(r wanted.Router, elapsed func() wanted.Instant) *neighbour {
-	n := newNeighbour("r1", Config{HoldTime: time.Hour}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
+func dialling(r wanted.Router, elapsed func() wanted.Instant) *peerWorker {
+	n := newPeerWorker("r1", Config{HoldTime: time.Hour}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
 	n.assigned = &assignment{router: r}
 	return n
 }
 
 // hear has the router's goroutine take events of an attempt.
-func (n *neighbour) hear(now time.Time, events ...session.Event) {
+func (n *peerWorker) hear(now time.Time, events ...session.Event) {
 	n.peer.conn = &fakeSession{events: events}
-	n.takeEvents(now)
+	n.handleEvents(now)
 }
 
 // A connection that the router closed is not a silent one, however late the next attempt is.
 func TestClosedIsNotSilent(t *testing.T) {
 	n, begin := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	n.hear(begin, session.Connected{}, session.Ended{})
-	if n.peer.explain(begin.Add(time.Minute)); !strings.Contains(n.peer.lastError, "closed the connection") {
+	if n.peer.checkHandshakeTimeout(begin.Add(time.Minute)); !strings.Contains(n.peer.lastError, "closed the connection") {
 		t.Errorf("the last error is %q", n.peer.lastError)
 	}
 }
@@ -37,10 +37,10 @@ func TestClosedIsNotSilent(t *testing.T) {
 // A failure of GoBGP ends the session, is said and counted, and the router is dialled again.
 func TestGoBGPFails(t *testing.T) {
 	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
-	n.assigned.plan, n.peer.established = &plan{}, true
+	n.assigned.plan, n.peer.established = &routePlan{}, true
 	n.hear(now, session.Ended{Failed: errors.New("no luck")})
-	if s := n.peer; s.established || n.peer.conn != nil || s.lastError != "GoBGP failed: no luck" || n.counts.engines != 1 || s.connectAt.After(now) {
-		t.Errorf("%d failures counted; the session is %+v", n.counts.engines, s)
+	if s := n.peer; s.established || n.peer.conn != nil || s.lastError != "GoBGP failed: no luck" || n.counters.engineFailures != 1 || s.connectAt.After(now) {
+		t.Errorf("%d failures counted; the session is %+v", n.counters.engineFailures, s)
 	}
 }
 
@@ -91,12 +91,12 @@ func TestSilenceIsRemembered(t *testing.T) {
 				silence, events = "does not confirm ours", append(events, session.Opened{})
 			}
 			n.hear(begin, events...)
-			n.peer.explain(begin.Add(openSilence))
+			n.peer.checkHandshakeTimeout(begin.Add(handshakeWarnAfter))
 			if got := n.peer.lastError; !strings.Contains(got, silence) {
 				t.Fatalf("the silence is explained with %q", got)
 			}
 			now += wanted.Instant(c.before)
-			n.hear(begin.Add(openSilence+c.before), c.failure)
+			n.hear(begin.Add(handshakeWarnAfter+c.before), c.failure)
 			if got := n.peer.lastError; !strings.Contains(got, c.want) {
 				t.Errorf("the last error is %q, want %q", got, c.want)
 			}

@@ -114,7 +114,7 @@ func testRecuts(t *testing.T, n uint64) {
 	witness := &gapWitness{}
 	r := router(t, func(c *bgprouter.Config) { c.OnUpdate = witness.watch })
 	b := join(t)
-	to := neighbour("r1", r)
+	to := peerWorker("r1", r)
 	rng := rand.New(rand.NewPCG(1, 2))
 	randomHole := func() netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(rng.IntN(256))}) }
 
@@ -166,7 +166,7 @@ func TestBudget(t *testing.T) {
 		}
 	})
 	b := join(t)
-	to := neighbour("r1", r, func(w *wanted.Router) { w.MaxRoutes = budget })
+	to := peerWorker("r1", r, func(w *wanted.Router) { w.MaxRoutes = budget })
 
 	w := base(1, to)
 	w.Routes = hosts(30)
@@ -212,7 +212,7 @@ func TestBudget(t *testing.T) {
 func TestImplicitReplace(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t)
-	to := neighbour("r1", r)
+	to := peerWorker("r1", r)
 	w := base(1, to)
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
 	b.set(w)
@@ -275,7 +275,7 @@ func TestPacing(t *testing.T) {
 	const perSecond, all, busy = 5, 2000, 60 * 5
 	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t)
-	to := neighbour("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
+	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
 	w := base(1, to)
 	w.Routes = hosts(all)
 	for i := range w.Routes {

@@ -16,46 +16,46 @@ import (
 
 // routePlan holds the routes that may be announced at one point in time, for all routers. It is
 // shared by the workers and is immutable once published.
-type plan struct {
+type routePlan struct {
 	number   uint64 // sequence number, starting at 1
 	revision uint64
 	guard    *guard
 	// routes holds the routes that may be announced, sorted by decreasing urgency and then by key.
-	routes []*judged
+	routes []*checkedRoute
 	// unusable holds the routes of the Set that were refused or are past NotAfter. They are
 	// withdrawn without waiting for a replacement.
-	gone  map[flowspec.Key][]*judged
-	whole bool // no route is past its NotAfter
+	unusable    map[flowspec.Key][]*checkedRoute
+	noneExpired bool // no route is past its NotAfter
 	// withdrawAll is true if the lease has expired or the speaker is drained. All routes are then
 	// withdrawn without delay.
-	ended    bool
-	out      bool      // an operator has drained the speaker
-	verdicts []*judged // all routes of the Set, sorted by key
-	classes  classes   // counts of checkedRoutes per class
+	withdrawAll   bool
+	drained       bool            // an operator has drained the speaker
+	checkedRoutes []*checkedRoute // all routes of the Set, sorted by key
+	classes       classCounts     // counts of checkedRoutes per class
 
 	incompleteUntil wanted.Instant // see wanted.Set.IncompleteUntil
 
 	// deltas holds the changes that lead from earlier plans with the same guard to this plan,
 	// oldest first. The last element is the change from the previous plan.
-	steps []planStep
+	deltas []planDelta
 }
 
 // planDelta lists the routes that a plan removes and adds relative to an earlier plan.
-type planStep struct{ removed, added []*judged }
+type planDelta struct{ removed, added []*checkedRoute }
 
 // maxDeltas is the number of plans that a worker may miss and still update its table incrementally.
-const mostSteps = 512
+const maxDeltas = 512
 
 // recordDelta sets p.deltas to the deltas of the previous plan, last, followed by s. It must be
 // called at most once with the same last, because the two plans share the backing array. Old deltas
 // are dropped once their total size clearly exceeds the number of routes, since a full comparison
 // is then cheaper.
-func (p *plan) follow(last *plan, s planStep) {
-	p.steps = append(last.steps[max(0, len(last.steps)+1-mostSteps):], s)
+func (p *routePlan) recordDelta(last *routePlan, s planDelta) {
+	p.deltas = append(last.deltas[max(0, len(last.deltas)+1-maxDeltas):], s)
 	size := 0
-	for i, s := range slices.Backward(p.steps) {
-		if size += len(s.removed) + len(s.added); size > len(p.routes)+mostSteps {
-			p.steps = slices.Clone(p.steps[i+1:])
+	for i, s := range slices.Backward(p.deltas) {
+		if size += len(s.removed) + len(s.added); size > len(p.routes)+maxDeltas {
+			p.deltas = slices.Clone(p.deltas[i+1:])
 			return
 		}
 	}
@@ -63,11 +63,11 @@ func (p *plan) follow(last *plan, s planStep) {
 
 // deltaSince returns how the routes of p differ from those of the earlier plan last. It returns
 // false if p does not hold all deltas since last.
-func (p *plan) since(last *plan) (d planStep, known bool) {
-	if last.number > p.number || p.number-last.number > uint64(len(p.steps)) {
+func (p *routePlan) deltaSince(last *routePlan) (d planDelta, known bool) {
+	if last.number > p.number || p.number-last.number > uint64(len(p.deltas)) {
 		return d, false
 	}
-	missed := p.steps[len(p.steps)-int(p.number-last.number):]
+	missed := p.deltas[len(p.deltas)-int(p.number-last.number):]
 	if len(missed) == 1 {
 		return missed[0], true
 	}
@@ -80,15 +80,15 @@ func (p *plan) since(last *plan) (d planStep, known bool) {
 			changed[j]++
 		}
 	}
-	return changed.step(), true
+	return changed.toDelta(), true
 }
 
 // netChanges maps each route to the number of times that it was added, minus the number of times
 // that it was removed.
-type netChanges map[*judged]int
+type netChanges map[*checkedRoute]int
 
 // toDelta returns the routes that were added or removed on balance.
-func (c netChanges) step() (d planStep) {
+func (c netChanges) toDelta() (d planDelta) {
 	for j, n := range c {
 		switch {
 		case n < 0:
@@ -103,36 +103,36 @@ func (c netChanges) step() (d planStep) {
 // routesFor returns the routes with key k that may be advertised. It omits routes that were refused
 // or are past NotAfter, and returns nil if the lease has expired or the node is drained. The caller
 // must not modify the result.
-func (p *plan) of(k flowspec.Key) []*judged {
-	if p.ended {
+func (p *routePlan) routesFor(k flowspec.Key) []*checkedRoute {
+	if p.withdrawAll {
 		return nil
 	}
-	all := (&view{verdicts: p.verdicts}).of(k)
-	if len(p.gone[k]) == 0 {
+	all := (&reportView{checkedRoutes: p.checkedRoutes}).routesFor(k)
+	if len(p.unusable[k]) == 0 {
 		return all
 	}
-	return missing(p.gone[k], all)
+	return routesNotIn(p.unusable[k], all)
 }
 
 // mustWithdrawNow reports whether the route with the given key must be withdrawn from group without
 // waiting for a replacement. That is the case if the plan withdraws all routes, or if the group's
 // route was refused or has expired.
-func (p *plan) goneFor(key flowspec.Key, group string) bool {
-	return p.ended || slices.ContainsFunc(p.gone[key], func(j *judged) bool { return slices.Contains(j.route.Groups, group) })
+func (p *routePlan) mustWithdrawNow(key flowspec.Key, group string) bool {
+	return p.withdrawAll || slices.ContainsFunc(p.unusable[key], func(j *checkedRoute) bool { return slices.Contains(j.route.Groups, group) })
 }
 
 // blockedState returns the state that explains why j is not sent to a router: refused, drained or
 // expired. It returns "" if none of these applies. refused is the refusal of j at that router, or
 // nil. p is nil before the first plan.
-func (p *plan) heldBack(j *judged, no *refusal) wanted.RouteState {
+func (p *routePlan) blockedState(j *checkedRoute, refused *refusal) wanted.RouteState {
 	switch {
-	case no != nil:
+	case refused != nil:
 		return wanted.RouteRefused
-	case p != nil && p.out:
+	case p != nil && p.drained:
 		return wanted.RouteOut
 	case p == nil:
 		return ""
-	case p.ended || j.refusal == nil && slices.Contains(p.gone[j.route.Key], j):
+	case p.withdrawAll || j.refusal == nil && slices.Contains(p.unusable[j.route.Key], j):
 		return wanted.RouteExpired
 	default:
 		return ""
@@ -141,80 +141,80 @@ func (p *plan) heldBack(j *judged, no *refusal) wanted.RouteState {
 
 // planner checks the routes of each Set, turns the Set into routePlans and publishes them to the
 // workers. It is used only by the goroutine of Speaker.Run.
-type board struct {
+type planner struct {
 	speaker *Speaker
 	wg      *sync.WaitGroup
 	attrs   *session.Attributes
 	// workersStarted counts all workers started so far, which gives each one a unique pprof label.
-	routers int
+	workersStarted int
 
 	// set is the Set from which checkedRoutes and byUrgency were built.
-	set      *wanted.Set
-	ordered  bool // set.Routes is sorted by key
-	guard    *guard
-	verdicts []*judged // one per route of set, sorted by key
+	set           *wanted.Set
+	ordered       bool // set.Routes is sorted by key
+	guard         *guard
+	checkedRoutes []*checkedRoute // one per route of set, sorted by key
 	// byUrgency holds the routes that were not refused, sorted by decreasing urgency and then by
 	// key.
-	sorted  []*judged
-	classes classes // counts of checkedRoutes per class
+	byUrgency []*checkedRoute
+	classes   classCounts // counts of checkedRoutes per class
 	// earliestExpiry is the earliest NotAfter of the routes in set, including refused ones.
-	first    wanted.Instant
-	deadline wanted.Instant // when the current plan must be rebuilt
-	inForce  bool
+	earliestExpiry wanted.Instant
+	deadline       wanted.Instant // when the current plan must be rebuilt
+	planValid      bool
 	// drain is the drain request that the current plan implements, or nil if there is none.
-	out *wanted.Out
+	drain *wanted.Out
 	// lastReminderAt is when the drain reminder was last logged, or 0 if it has not been logged
 	// yet.
-	reminded wanted.Instant
+	lastReminderAt wanted.Instant
 
 	// removed and added are the changes to byUrgency since lastPlan was built. They are not valid
 	// if deltaUnknown is set.
-	removed, added []*judged
-	unknown        bool
-	planned        *plan
-	plans          uint64
+	removed, added []*checkedRoute
+	deltaUnknown   bool
+	lastPlan       *routePlan
+	planCount      uint64
 }
 
 // update publishes a new plan if the Set or the drain request has changed, or if a route or the
 // lease has expired. It returns the delay until it must be called again.
-func (b *board) update(ctx context.Context) time.Duration {
+func (b *planner) update(ctx context.Context) time.Duration {
 	s := b.speaker
 	s.mu.Lock()
-	set := s.newest
-	change := s.change
-	out := s.out
+	set := s.latestSet
+	change := s.latestDiff
+	out := s.drain
 	s.mu.Unlock()
 	now := s.deps.Elapsed()
-	b.obey(out, now)
+	b.applyDrainRequest(out, now)
 	if set == nil {
-		return recheck
+		return clockCheckInterval
 	}
 	if set != b.set {
-		b.follow(set, change)
-		b.inForce = false
+		b.loadSet(set, change)
+		b.planValid = false
 	}
-	if !b.inForce || now >= b.deadline {
-		b.publish(ctx, b.plan(now))
-		b.inForce = true
+	if !b.planValid || now >= b.deadline {
+		b.publish(ctx, b.buildPlan(now))
+		b.planValid = true
 	}
-	return min(recheck, max(time.Millisecond, time.Duration(b.deadline-now)))
+	return min(clockCheckInterval, max(time.Millisecond, time.Duration(b.deadline-now)))
 }
 
 // loadSet switches the planner to set. It applies only the changes if they are few and the guard
 // stays the same, and processes the whole Set otherwise.
-func (b *board) follow(set *wanted.Set, d *difference) {
-	if d = b.since(set, d); d == nil || !b.sameGuard(set) {
-		b.take(set)
+func (b *planner) loadSet(set *wanted.Set, d *setDiff) {
+	if d = b.incrementalDiff(set, d); d == nil || !b.canReuseGuard(set) {
+		b.loadFullSet(set)
 		return
 	}
-	b.change(d)
-	b.use(set)
+	b.applyDiff(d)
+	b.commitSet(set)
 }
 
 // incrementalDiff returns how set differs from the planner's current Set, or nil if the difference
 // is large or either Set is not sorted by key. It recomputes d if the planner has skipped the Set
 // that d is based on. It also records in b.ordered whether set is sorted.
-func (b *board) since(set *wanted.Set, d *difference) *difference {
+func (b *planner) incrementalDiff(set *wanted.Set, d *setDiff) *setDiff {
 	inOrder := b.ordered
 	b.ordered = d != nil && d.to == set && d.ordered
 	switch {
@@ -223,16 +223,16 @@ func (b *board) since(set *wanted.Set, d *difference) *difference {
 	case d.from == b.set:
 		return d
 	}
-	hunks, few := wanted.Diff(b.set.Routes, set.Routes, fewChanges)
+	hunks, few := wanted.Diff(b.set.Routes, set.Routes, maxIncrementalChanges)
 	if !few {
 		return nil
 	}
-	return &difference{from: b.set, to: set, hunks: hunks, ordered: true}
+	return &setDiff{from: b.set, to: set, hunks: hunks, ordered: true}
 }
 
 // canReuseGuard reports whether the planner has a guard that was built from the same prefixes, RTBH
 // lengths and upstreams as set has.
-func (b *board) sameGuard(set *wanted.Set) bool {
+func (b *planner) canReuseGuard(set *wanted.Set) bool {
 	if b.set == nil || b.guard == nil {
 		return false
 	}
@@ -242,63 +242,63 @@ func (b *board) sameGuard(set *wanted.Set) bool {
 
 // commitSet records set as the planner's current Set, and makes its checked routes visible to
 // Report.
-func (b *board) use(set *wanted.Set) {
+func (b *planner) commitSet(set *wanted.Set) {
 	b.set = set
 	b.speaker.mu.Lock()
-	b.speaker.verdicts = b.verdicts
+	b.speaker.checkedRoutes = b.checkedRoutes
 	b.speaker.mu.Unlock()
 }
 
 // loadFullSet checks and sorts all routes of set. If the guard is unchanged, it reuses the results
 // for routes that were in the previous Set.
-func (b *board) take(set *wanted.Set) {
+func (b *planner) loadFullSet(set *wanted.Set) {
 	s := b.speaker
-	same := b.sameGuard(set)
+	same := b.canReuseGuard(set)
 	if !same {
-		b.guard = s.guardOf(set)
+		b.guard = s.buildGuard(set)
 	}
-	var old []*judged
+	var old []*checkedRoute
 	if same {
-		old = b.verdicts
+		old = b.checkedRoutes
 	}
 	before := old
 	routes := slices.Clone(set.Routes)
 	slices.SortStableFunc(routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
 	// Allocate a new slice each time, because Status may still read the old one.
-	b.verdicts = make([]*judged, 0, len(routes))
-	b.sorted = make([]*judged, 0, len(routes))
+	b.checkedRoutes = make([]*checkedRoute, 0, len(routes))
+	b.byUrgency = make([]*checkedRoute, 0, len(routes))
 	for _, r := range routes {
 		for len(before) > 0 && before[0].route.Key < r.Key {
 			before = before[1:]
 		}
-		j := b.verdict(r, before)
-		b.verdicts = append(b.verdicts, j)
+		j := b.prepareRoute(r, before)
+		b.checkedRoutes = append(b.checkedRoutes, j)
 		if j.refusal == nil {
-			b.sorted = append(b.sorted, j)
+			b.byUrgency = append(b.byUrgency, j)
 		}
 	}
-	slices.SortFunc(b.sorted, mostUrgent)
-	b.classes = classes(nil).with(b.verdicts, 1)
-	b.first = firstEnd(routes)
-	b.removed = allowed(missing(b.verdicts, old))
-	b.added = allowed(missing(old, b.verdicts))
-	b.unknown = !same
-	b.use(set)
+	slices.SortFunc(b.byUrgency, compareMostUrgentFirst)
+	b.classes = classCounts(nil).withAdded(b.checkedRoutes, 1)
+	b.earliestExpiry = earliestNotAfter(routes)
+	b.removed = dropRefused(routesNotIn(b.checkedRoutes, old))
+	b.added = dropRefused(routesNotIn(old, b.checkedRoutes))
+	b.deltaUnknown = !same
+	b.commitSet(set)
 }
 
 // routesNotIn returns the routes of list that are not in exclude, compared by pointer.
-func missing(from, list []*judged) []*judged {
-	has := make(map[*judged]bool, len(from))
-	for _, j := range from {
+func routesNotIn(exclude, list []*checkedRoute) []*checkedRoute {
+	has := make(map[*checkedRoute]bool, len(exclude))
+	for _, j := range exclude {
 		has[j] = true
 	}
-	return slices.DeleteFunc(slices.Clone(list), func(j *judged) bool { return has[j] })
+	return slices.DeleteFunc(slices.Clone(list), func(j *checkedRoute) bool { return has[j] })
 }
 
 // prepareRoute returns the checked route for r (see checkOrReuseRoute). Unless the route was
 // refused, the result includes the path attributes that all routers share.
-func (b *board) verdict(r *wanted.Route, before []*judged) *judged {
-	j := b.judge(r, before)
+func (b *planner) prepareRoute(r *wanted.Route, before []*checkedRoute) *checkedRoute {
+	j := b.checkOrReuseRoute(r, before)
 	if j.refusal == nil && j.path == nil {
 		j.path = b.attrs.Path(&j.route, j.nlri, j.actions, j.tags)
 	}
@@ -308,35 +308,35 @@ func (b *board) verdict(r *wanted.Route, before []*judged) *judged {
 // checkOrReuseRoute returns the checked route for r. It reuses an earlier result if one of the
 // leading routes of before, which is sorted by key, is equivalent to r. Otherwise it checks r, and
 // logs and counts any refusals.
-func (b *board) judge(r *wanted.Route, before []*judged) *judged {
+func (b *planner) checkOrReuseRoute(r *wanted.Route, before []*checkedRoute) *checkedRoute {
 	for _, o := range before {
 		if o.route.Key != r.Key {
 			break
 		}
-		if j := o.reuse(r); j != nil {
+		if j := o.reuseFor(r); j != nil {
 			return j
 		}
 	}
-	j := judge(b.guard, r)
+	j := checkRoute(b.guard, r)
 	s := b.speaker
 	if j.refusal != nil {
-		s.refused.Add(1)
-		s.log.Error("route refused", "key", r.Key.String(), "code", string(j.refusal.code), "why", j.refusal.sentence)
+		s.refusalCount.Add(1)
+		s.log.Error("route refused", "key", r.Key.String(), "code", string(j.refusal.code), "why", j.refusal.text)
 		return j
 	}
 	for router, no := range j.refusedAt {
-		s.refused.Add(1)
-		s.log.Error("route refused at a router", "router", router, "key", r.Key.String(), "code", string(no.code), "why", no.sentence)
+		s.refusalCount.Add(1)
+		s.log.Error("route refused at a router", "router", router, "key", r.Key.String(), "code", string(no.code), "why", no.text)
 	}
 	return j
 }
 
 // buildGuard creates the guard for set and verifies it against the Set's protected prefixes. If
 // that fails, it logs the error and returns a nil guard, which refuses every route.
-func (s *Speaker) guardOf(set *wanted.Set) *guard {
+func (s *Speaker) buildGuard(set *wanted.Set) *guard {
 	g, err := newGuard(set.Official, set.Protected, set.ShortestRTBH, set.Upstreams...)
 	if err == nil {
-		err = g.prove(set.Protected)
+		err = g.verifyRefusesProtected(set.Protected)
 	}
 	if err != nil {
 		s.log.Error("guard cannot be used, every route is refused", "err", err)
@@ -347,50 +347,50 @@ func (s *Speaker) guardOf(set *wanted.Set) *guard {
 
 // buildPlan returns a plan with the routes that may be announced at now. It sets b.deadline to the
 // time at which that plan becomes outdated.
-func (b *board) plan(now wanted.Instant) *plan {
-	b.plans++
-	late := now >= b.set.LeaseUntil
-	p := &plan{number: b.plans, revision: b.set.Revision, guard: b.guard, out: b.out != nil, ended: late || b.out != nil, verdicts: b.verdicts, classes: b.classes}
-	last := b.planned
-	b.planned = p
+func (b *planner) buildPlan(now wanted.Instant) *routePlan {
+	b.planCount++
+	leaseExpired := now >= b.set.LeaseUntil
+	p := &routePlan{number: b.planCount, revision: b.set.Revision, guard: b.guard, drained: b.drain != nil, withdrawAll: leaseExpired || b.drain != nil, checkedRoutes: b.checkedRoutes, classes: b.classes}
+	last := b.lastPlan
+	b.lastPlan = p
 	b.deadline = wanted.Instant(1<<63 - 1)
-	if p.ended {
-		if late && len(b.set.Routes) > 0 {
+	if p.withdrawAll {
+		if leaseExpired && len(b.set.Routes) > 0 {
 			b.speaker.log.Error("lease has ended, all routes are withdrawn", "revision", p.revision)
 		}
 		return p
 	}
 	p.incompleteUntil = b.set.IncompleteUntil
-	p.gone = make(map[flowspec.Key][]*judged)
-	if len(b.sorted) < len(b.verdicts) {
-		for _, j := range b.verdicts {
+	p.unusable = make(map[flowspec.Key][]*checkedRoute)
+	if len(b.byUrgency) < len(b.checkedRoutes) {
+		for _, j := range b.checkedRoutes {
 			if j.refusal != nil {
-				p.gone[j.route.Key] = append(p.gone[j.route.Key], j)
+				p.unusable[j.route.Key] = append(p.unusable[j.route.Key], j)
 			}
 		}
 	}
-	if b.first > now {
-		p.routes, p.whole = b.sorted, true
-		b.deadline = min(b.set.LeaseUntil, b.first)
+	if b.earliestExpiry > now {
+		p.routes, p.noneExpired = b.byUrgency, true
+		b.deadline = min(b.set.LeaseUntil, b.earliestExpiry)
 	} else {
-		b.leaveOut(p, now)
+		b.selectUnexpiredRoutes(p, now)
 	}
 	switch {
-	case last == nil || last.ended || b.unknown:
-	case last.whole && p.whole:
-		p.follow(last, planStep{b.removed, b.added})
+	case last == nil || last.withdrawAll || b.deltaUnknown:
+	case last.noneExpired && p.noneExpired:
+		p.recordDelta(last, planDelta{b.removed, b.added})
 	default: // Routes have also expired, which removed and added do not reflect.
-		p.follow(last, planStep{missing(p.routes, last.routes), missing(last.routes, p.routes)})
+		p.recordDelta(last, planDelta{routesNotIn(p.routes, last.routes), routesNotIn(last.routes, p.routes)})
 	}
 	b.removed = nil
 	b.added = nil
-	b.unknown = false
+	b.deltaUnknown = false
 	return p
 }
 
 // earliestNotAfter returns the earliest NotAfter of routes, or the maximum Instant if there are no
 // routes.
-func firstEnd(routes []*wanted.Route) wanted.Instant {
+func earliestNotAfter(routes []*wanted.Route) wanted.Instant {
 	first := wanted.Instant(1<<63 - 1)
 	for _, r := range routes {
 		first = min(first, r.NotAfter)
@@ -400,12 +400,12 @@ func firstEnd(routes []*wanted.Route) wanted.Instant {
 
 // selectUnexpiredRoutes fills p.routes with the routes that have not expired at now, and adds the
 // expired ones to p.unusable. It sets b.deadline to the next expiry of a route or of the lease.
-func (b *board) leaveOut(p *plan, now wanted.Instant) {
+func (b *planner) selectUnexpiredRoutes(p *routePlan, now wanted.Instant) {
 	b.deadline = b.set.LeaseUntil
-	p.routes = make([]*judged, 0, len(b.sorted))
-	for _, j := range b.sorted {
+	p.routes = make([]*checkedRoute, 0, len(b.byUrgency))
+	for _, j := range b.byUrgency {
 		if j.route.NotAfter <= now {
-			p.gone[j.route.Key] = append(p.gone[j.route.Key], j)
+			p.unusable[j.route.Key] = append(p.unusable[j.route.Key], j)
 			continue
 		}
 		b.deadline = min(b.deadline, j.route.NotAfter)
@@ -415,37 +415,37 @@ func (b *board) leaveOut(p *plan, now wanted.Instant) {
 
 // publish assigns p to the worker of each router in the Set. It starts workers for new routers, and
 // stops the workers of routers that were removed.
-func (b *board) publish(ctx context.Context, p *plan) {
+func (b *planner) publish(ctx context.Context, p *routePlan) {
 	s := b.speaker
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.current = p
+	s.currentPlan = p
 	names := make(map[string]bool, len(b.set.Routers))
-	keptOff := make(map[string][]wanted.Withheld)
+	withheldByRouter := make(map[string][]wanted.Withheld)
 	for _, k := range b.set.Withheld {
-		keptOff[k.Router] = append(keptOff[k.Router], k)
+		withheldByRouter[k.Router] = append(withheldByRouter[k.Router], k)
 	}
 	for i := range b.set.Routers {
 		r := &b.set.Routers[i]
 		names[r.Name] = true
-		m := s.neighbours[r.Name]
+		m := s.workers[r.Name]
 		if m == nil {
-			m = &member{neighbour: newNeighbour(r.Name, s.cfg, s.deps, s.log)}
-			b.routers++
-			m.peer.label = strconv.Itoa(b.routers)
+			m = &runningWorker{peerWorker: newPeerWorker(r.Name, s.cfg, s.deps, s.log)}
+			b.workersStarted++
+			m.peer.label = strconv.Itoa(b.workersStarted)
 			m.turns = s.turns
-			m.peer.updates = &s.updates
+			m.peer.updateCache = &s.updateCache
 			if s.cfg.Restarted && p.number == 1 {
-				m.rib.confirm.lost(s.deps.Elapsed()+wanted.Instant(s.cfg.holdTime(r)+s.cfg.RestartTime), true)
+				m.rib.confirm.recordSessionLoss(s.deps.Elapsed()+wanted.Instant(s.cfg.holdTimeFor(r)+s.cfg.RestartTime), true)
 			}
 			memberCtx, cancel := context.WithCancel(ctx)
 			m.cancel = cancel
-			s.neighbours[r.Name] = m
+			s.workers[r.Name] = m
 			b.wg.Go(func() { m.run(memberCtx) })
 		}
-		m.assign(&assignment{plan: p, router: *r, keptOff: keptOff[r.Name]})
+		m.assign(&assignment{plan: p, router: *r, withheld: withheldByRouter[r.Name]})
 	}
-	maps.DeleteFunc(s.neighbours, func(name string, m *member) bool {
+	maps.DeleteFunc(s.workers, func(name string, m *runningWorker) bool {
 		if names[name] {
 			return false
 		}

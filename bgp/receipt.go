@@ -14,7 +14,7 @@ import (
 
 // ackTracker tracks how much of the data sent in a session the router has acknowledged at the TCP
 // level.
-type receipt struct {
+type ackTracker struct {
 	conn  transport
 	known bool // the kernel reports the send queue
 	last  session.SendQueue
@@ -24,73 +24,73 @@ type receipt struct {
 	blockedSince time.Time
 
 	// updatesSent is the number of updates that had been written at the last poll.
-	sent uint64
+	updatesSent uint64
 	// lastWriteAt is the time of the last poll at which updatesSent had changed.
-	leftAt wanted.Instant
+	lastWriteAt wanted.Instant
 
 	// mark is the total number of bytes that had been written at markAt, or 0 if no mark is set.
 	mark uint64
 	// markAt is the reading of the elapsed clock at which mark was set.
 	markAt wanted.Instant
 	// ackedUntil is the time up to which all written data has been acknowledged.
-	until wanted.Instant
+	ackedUntil wanted.Instant
 }
 
 const (
 	// ackPollInterval is how often the kernel's send queue is polled while the router has not
 	// acknowledged all data.
-	receiptEvery = 25 * time.Millisecond
+	ackPollInterval = 25 * time.Millisecond
 	// maxTimerDelay is how late a worker's timer may fire before this process counts as short of
 	// CPU time.
-	lateAfter = 500 * time.Millisecond
+	maxTimerDelay = 500 * time.Millisecond
 )
 
 // poll reads the connection's send queue from the kernel and updates the tracker. sent is the total
 // number of updates written. If late is true, this process did not run on time, and the elapsed
 // period does not count as blocked.
-func (r *receipt) look(now time.Time, at wanted.Instant, late bool, sent uint64) {
-	if sent != r.sent {
-		r.sent, r.leftAt = sent, at
+func (r *ackTracker) poll(now time.Time, at wanted.Instant, late bool, sent uint64) {
+	if sent != r.updatesSent {
+		r.updatesSent, r.lastWriteAt = sent, at
 	}
-	o, known := r.conn.Unacknowledged()
+	queue, known := r.conn.Unacknowledged()
 	r.known = known
 	if !known {
-		r.until, r.blockedSince = at, time.Time{}
+		r.ackedUntil, r.blockedSince = at, time.Time{}
 		return
 	}
-	r.take(o, now, at, late)
+	r.recordSendQueue(queue, now, at, late)
 }
 
 // recordSendQueue updates ackedUntil and blockedSince from a reading of the kernel's send queue.
-func (r *receipt) take(o session.SendQueue, now time.Time, at wanted.Instant, late bool) {
+func (r *ackTracker) recordSendQueue(queue session.SendQueue, now time.Time, at wanted.Instant, late bool) {
 	switch {
-	case o.Pending == 0:
-		r.until, r.mark = at, 0
-	case r.mark != 0 && o.Acknowledged >= r.mark:
-		r.until, r.mark = r.markAt, 0
+	case queue.Pending == 0:
+		r.ackedUntil, r.mark = at, 0
+	case r.mark != 0 && queue.Acknowledged >= r.mark:
+		r.ackedUntil, r.mark = r.markAt, 0
 	}
-	if o.Pending > 0 && r.mark == 0 {
-		r.mark, r.markAt = o.Acknowledged+o.Pending, at
+	if queue.Pending > 0 && r.mark == 0 {
+		r.mark, r.markAt = queue.Acknowledged+queue.Pending, at
 	}
 	switch {
-	case o.Pending == 0:
+	case queue.Pending == 0:
 		r.blockedSince = time.Time{}
-	case late || r.blockedSince.IsZero() || o.Acknowledged != r.last.Acknowledged:
+	case late || r.blockedSince.IsZero() || queue.Acknowledged != r.last.Acknowledged:
 		r.blockedSince = now
 	}
-	r.last = o
+	r.last = queue
 }
 
 // isAcked reports whether the router has acknowledged all data written up to the time at. It
 // returns true if the kernel does not report acknowledgements.
-func (r *receipt) has(at wanted.Instant) bool { return !r.known || at <= r.until }
+func (r *ackTracker) isAcked(at wanted.Instant) bool { return !r.known || at <= r.ackedUntil }
 
 // allAcked reports whether the router had acknowledged all written data at the last poll.
-func (r *receipt) complete() bool { return r.has(r.leftAt) && r.blockedSince.IsZero() }
+func (r *ackTracker) allAcked() bool { return r.isAcked(r.lastWriteAt) && r.blockedSince.IsZero() }
 
 // blockedFor returns how long data has been pending without any new acknowledgement from the
 // router.
-func (r *receipt) blocked(now time.Time) time.Duration {
+func (r *ackTracker) blockedFor(now time.Time) time.Duration {
 	if r.blockedSince.IsZero() {
 		return 0
 	}

@@ -31,15 +31,15 @@ func TestReceipt(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			var r receipt
+			var r ackTracker
 			start := time.Now()
 			for _, l := range row.looks {
 				now := start.Add(l.after)
-				r.take(session.SendQueue{Acknowledged: l.acknowledged, Pending: l.waits}, now, wanted.Instant(l.after), l.late)
-				if got := r.blocked(now); got != l.blocked {
+				r.recordSendQueue(session.SendQueue{Acknowledged: l.acknowledged, Pending: l.waits}, now, wanted.Instant(l.after), l.late)
+				if got := r.blockedFor(now); got != l.blocked {
 					t.Errorf("after %s nothing is read for %s, want %s", l.after, got, l.blocked)
 				}
-				if got := time.Duration(r.until); got != l.has {
+				if got := time.Duration(r.ackedUntil); got != l.has {
 					t.Errorf("after %s the router has what was written by %s, want %s", l.after, got, l.has)
 				}
 			}

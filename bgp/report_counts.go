@@ -11,55 +11,55 @@ import (
 
 // routeClass identifies the routes with the same kind, address family and group. Either all or none
 // of the routes of a class are meant for a given router.
-type class struct {
+type routeClass struct {
 	kind   wanted.Kind
 	family flowspec.Family
 	group  string
 }
 
 // classCounts holds the number of routes in each class. It is immutable once built.
-type classes map[class]int
+type classCounts map[routeClass]int
 
 // withAdded returns a copy of c in which delta is added to the classes of each route in js.
-func (c classes) with(js []*judged, d int) classes {
+func (c classCounts) withAdded(js []*checkedRoute, delta int) classCounts {
 	out := maps.Clone(c)
 	if out == nil {
-		out = make(classes)
+		out = make(classCounts)
 	}
 	for _, j := range js {
 		for _, g := range j.route.Groups {
-			out[class{j.route.Kind, j.family(), g}] += d
+			out[routeClass{j.route.Kind, j.family(), g}] += delta
 		}
 	}
 	return out
 }
 
 // countFor returns the number of routes that are meant for r.
-func (c classes) heardBy(r *wanted.Router) int {
+func (c classCounts) countFor(r *wanted.Router) int {
 	n := 0
 	if r.IPv4 {
-		n += c[class{r.Carries, flowspec.IPv4, r.Group}]
+		n += c[routeClass{r.Carries, flowspec.IPv4, r.Group}]
 	}
 	if r.IPv6 {
-		n += c[class{r.Carries, flowspec.IPv6, r.Group}]
+		n += c[routeClass{r.Carries, flowspec.IPv6, r.Group}]
 	}
 	return n
 }
 
 // cachedCounts holds the last result of countAll for a session, and the inputs from which it was
 // computed.
-type counted struct {
-	of      countedFrom
-	numbers wanted.SessionStatus
+type cachedCounts struct {
+	key    countCacheKey
+	counts wanted.SessionStatus
 }
 
 // countCacheKey summarises the inputs of countAll. While it is unchanged and no update is in
 // progress, the counts are unchanged too.
-type countedFrom struct {
+type countCacheKey struct {
 	// first is the address of the first element of checkedRoutes. It identifies the slice, which is
 	// reallocated on every change.
-	first                         **judged
-	plan                          *plan
+	first                         **checkedRoute
+	plan                          *routePlan
 	state                         wanted.SessionState
 	since                         wanted.Instant
 	announced, withdrawn          uint64
@@ -68,13 +68,13 @@ type countedFrom struct {
 
 // fillRouteCounts fills in the session's route counts, and the explanation of a learned max-prefix
 // limit if routes are over the budget.
-func (r *records) count() {
-	if !r.countMoving() {
+func (r *sessionReporter) fillRouteCounts() {
+	if !r.countIncrementally() {
 		r.countAll()
 	}
-	for _, s := range r.n.rib.budget.shares {
-		if s.over.size > 0 && r.out.OverBudget > 0 {
-			r.out.Limited = cmp.Or(r.out.Limited, r.limits[s.family])
+	for _, s := range r.worker.rib.budget.shares {
+		if s.excluded.size > 0 && r.out.OverBudget > 0 {
+			r.out.Limited = cmp.Or(r.out.Limited, r.limitTexts[s.family])
 		}
 	}
 }
@@ -83,99 +83,99 @@ func (r *records) count() {
 // It returns false if incremental counting is not possible, for example because the worker is too
 // far behind, or because some routes of a class may be refused for this router while others are
 // not.
-func (r *records) ahead() (planStep, bool) {
-	n, p := r.n, r.plan
+func (r *sessionReporter) unappliedDelta() (planDelta, bool) {
+	n, p := r.worker, r.plan
 	to := &r.out.Router
-	if n.assigned == nil || p == nil || p.ended {
-		return planStep{}, false
+	if n.assigned == nil || p == nil || p.withdrawAll {
+		return planDelta{}, false
 	}
-	otherRoutes := !sameList(p.verdicts, r.verdicts) || n.assigned.router.Group != to.Group
+	otherRoutes := !isSameSlice(p.checkedRoutes, r.checkedRoutes) || n.assigned.router.Group != to.Group
 	// Upstream routes may be refused at a single router, and RTBH routes are refused without a next
 	// hop.
 	lacksIPv4NextHop := to.IPv4 && !to.DiscardIPv4.IsValid()
 	lacksIPv6NextHop := to.IPv6 && !to.DiscardIPv6.IsValid()
 	lacksNextHop := to.Carries == wanted.RTBH && (lacksIPv4NextHop || lacksIPv6NextHop)
 	if otherRoutes || to.Carries == wanted.Upstream || lacksNextHop {
-		return planStep{}, false
+		return planDelta{}, false
 	}
-	return p.since(n.assigned.plan)
+	return p.deltaSince(n.assigned.plan)
 }
 
 // countIncrementally computes the same counts as countAll, but examines only the routes that are
 // changing, refused or expired, so its cost does not grow with the number of settled routes. It
 // returns false, without filling in the counts, if that is not possible.
-func (r *records) countMoving() bool {
-	ahead, known := r.ahead()
+func (r *sessionReporter) countIncrementally() bool {
+	delta, known := r.unappliedDelta()
 	if !known {
 		return false
 	}
-	n, p := r.n, r.plan
-	single := make(map[flowspec.Key]bool, len(r.pending)+len(p.gone))
-	for _, j := range slices.Concat(ahead.removed, ahead.added) {
-		single[j.route.Key] = true
+	n, p := r.worker, r.plan
+	individual := make(map[flowspec.Key]bool, len(r.transitional)+len(p.unusable))
+	for _, j := range slices.Concat(delta.removed, delta.added) {
+		individual[j.route.Key] = true
 	}
 	if n.peer.established { // Without a session, no update is in progress.
-		for k := range r.pending {
-			single[k] = true
+		for k := range r.transitional {
+			individual[k] = true
 		}
 	}
-	for k := range p.gone {
-		single[k] = true
+	for k := range p.unusable {
+		individual[k] = true
 	}
-	numbers := wanted.SessionStatus{Wanted: p.classes.heardBy(&r.out.Router)}
-	rest, resting := numbers.Wanted, len(n.rib.table)
-	counted := make(map[*entry]bool, len(single))
-	for k := range single {
-		e, mine := n.rib.table[k], false
-		w := r.standing(k, e)
+	numbers := wanted.SessionStatus{Wanted: p.classes.countFor(&r.out.Router)}
+	remaining, unchanged := numbers.Wanted, len(n.rib.table)
+	counted := make(map[*ribEntry]bool, len(individual))
+	for k := range individual {
+		e, forRouter := n.rib.table[k], false
+		w := r.progressOf(k, e)
 		if e != nil {
-			resting--
+			unchanged--
 			counted[e] = true
 		}
-		for _, j := range r.of(k) {
-			if r.mine(j) {
-				mine = true
-				rest--
-				rs := r.status(j, w)
-				addNumber(&numbers, &rs)
+		for _, j := range r.routesFor(k) {
+			if r.isForRouter(j) {
+				forRouter = true
+				remaining--
+				rs := r.routeStatus(j, w)
+				countRoute(&numbers, &rs)
 			}
 		}
-		if !mine && w.announced() {
-			addNumber(&numbers, &wanted.RouteStatus{State: w.leaving(), Since: r.wall(w.sentAt)})
+		if !forRouter && w.isAnnounced() {
+			countRoute(&numbers, &wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
 		}
 	}
-	rest -= r.countExcluded(&numbers, single)
+	remaining -= r.countExcluded(&numbers, individual)
 	if n.peer.established {
-		if resting > rest {
+		if unchanged > remaining {
 			return false
 		}
-		sent := resting
-		for _, e := range n.rib.unread {
+		sent := unchanged
+		for _, e := range n.rib.unacked {
 			// This list holds the whole table just after a session has started.
-			if !counted[e] && e.unread(n.peer) {
+			if !counted[e] && e.isUnacked(n.peer) {
 				sent--
 			}
 		}
 		numbers.Sent += sent
-		numbers.Heard += resting
-		rest -= sent
+		numbers.Heard += unchanged
+		remaining -= sent
 	}
-	numbers.Queued += rest
-	copyNumbers(r.out, &numbers)
+	numbers.Queued += remaining
+	copyRouteCounts(r.out, &numbers)
 	return true
 }
 
 // countExcluded adds the routes that are withheld or over the budget to numbers, and returns how
 // many it added. It skips the keys in individual, which the caller has already counted.
-func (r *records) countExcluded(numbers *wanted.SessionStatus, single map[flowspec.Key]bool) int {
-	n := r.n
-	withheld, over := n.rib.withheld.planned, n.rib.budget.over()
+func (r *sessionReporter) countExcluded(numbers *wanted.SessionStatus, individual map[flowspec.Key]bool) int {
+	n := r.worker
+	withheld, over := n.rib.withheld.plannedCount, n.rib.budget.excludedCount()
 	if withheld+over == 0 {
 		return 0
 	}
-	for k := range single {
-		switch j := n.rib.planned(k); {
-		case j != nil && n.rib.withheld.why[k] != nil:
+	for k := range individual {
+		switch j := n.rib.plannedRoute(k); {
+		case j != nil && n.rib.withheld.reasons[k] != nil:
 			withheld--
 		case n.rib.budget.excludes(j):
 			over--
@@ -186,33 +186,35 @@ func (r *records) countExcluded(numbers *wanted.SessionStatus, single map[flowsp
 	return withheld + over
 }
 
-func sameList(a, b []*judged) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
+func isSameSlice(a, b []*checkedRoute) bool {
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
+}
 
 // countAll fills in the route counts by examining every route. That takes milliseconds for 20,000
 // routes, so the result is cached while nothing changes.
-func (r *records) countAll() {
-	n, out := r.n, r.out
-	from := countedFrom{
-		plan: r.plan, state: n.peer.state, since: n.peer.since, announced: n.counts.announced, withdrawn: n.counts.withdrawn,
-		table: len(n.rib.table), pending: len(r.pending) + n.rib.todo.size + n.rib.budget.over(), withheld: len(n.rib.withheld.why), all: len(r.verdicts),
+func (r *sessionReporter) countAll() {
+	n, out := r.worker, r.out
+	from := countCacheKey{
+		plan: r.plan, state: n.peer.state, since: n.peer.since, announced: n.counters.announced, withdrawn: n.counters.withdrawn,
+		table: len(n.rib.table), pending: len(r.transitional) + n.rib.toAnnounce.size + n.rib.budget.excludedCount(), withheld: len(n.rib.withheld.reasons), all: len(r.checkedRoutes),
 	}
-	if len(r.verdicts) > 0 {
-		from.first = &r.verdicts[0]
+	if len(r.checkedRoutes) > 0 {
+		from.first = &r.checkedRoutes[0]
 	}
-	if n.counted != nil && n.counted.of == from {
-		copyNumbers(out, &n.counted.numbers)
+	if n.countCache != nil && n.countCache.key == from {
+		copyRouteCounts(out, &n.countCache.counts)
 		return
 	}
 	moving, inTable := false, 0
 	add := func(rs wanted.RouteStatus) {
-		addNumber(out, &rs)
+		countRoute(out, &rs)
 		switch rs.State { //nolint:exhaustive // the others stay as they are
 		case wanted.RouteQueued, wanted.RoutePaced, wanted.RouteSending, wanted.RouteSuperseded, wanted.RouteWithdrawing:
 			moving = true
 		}
 	}
-	for _, j := range r.verdicts {
-		if !r.mine(j) {
+	for _, j := range r.checkedRoutes {
+		if !r.isForRouter(j) {
 			continue
 		}
 		out.Wanted++
@@ -220,20 +222,20 @@ func (r *records) countAll() {
 		if e != nil {
 			inTable++
 		}
-		add(r.status(j, r.standing(j.route.Key, e)))
+		add(r.routeStatus(j, r.progressOf(j.route.Key, e)))
 	}
-	if inTable < len(n.rib.table) || len(r.pending) > 0 {
-		r.unwanted(wanted.AllRoutes(), func(_ flowspec.Key, w standing) {
-			add(wanted.RouteStatus{State: w.leaving(), Since: r.wall(w.sentAt)})
+	if inTable < len(n.rib.table) || len(r.transitional) > 0 {
+		r.forEachUnwantedRoute(wanted.AllRoutes(), func(_ flowspec.Key, w routeProgress) {
+			add(wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
 		})
 	}
-	if n.counted = nil; !moving {
-		n.counted = &counted{of: from}
-		copyNumbers(&n.counted.numbers, out)
+	if n.countCache = nil; !moving {
+		n.countCache = &cachedCounts{key: from}
+		copyRouteCounts(&n.countCache.counts, out)
 	}
 }
 
-func copyNumbers(to, from *wanted.SessionStatus) {
+func copyRouteCounts(to, from *wanted.SessionStatus) {
 	to.Wanted = from.Wanted
 	to.Sent = from.Sent
 	to.Queued = from.Queued
@@ -246,15 +248,15 @@ func copyNumbers(to, from *wanted.SessionStatus) {
 }
 
 // countRoute adds one route to the route counts in out, including the Heard count.
-func addNumber(out *wanted.SessionStatus, rs *wanted.RouteStatus) {
-	count(out, rs.State)
+func countRoute(out *wanted.SessionStatus, rs *wanted.RouteStatus) {
+	countRouteState(out, rs.State)
 	if rs.Heard() {
 		out.Heard++
 	}
 }
 
 // countRouteState increments the count in out that corresponds to state.
-func count(out *wanted.SessionStatus, state wanted.RouteState) {
+func countRouteState(out *wanted.SessionStatus, state wanted.RouteState) {
 	switch state {
 	case wanted.RouteSent:
 		out.Sent++

@@ -16,7 +16,7 @@ import (
 )
 
 // hearing is a speaker with one router, which is put together by hand so that every state of a route can be had.
-func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *neighbour) {
+func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *peerWorker) {
 	t.Helper()
 	wall := time.Unix(1000, 0)
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")},
@@ -24,20 +24,20 @@ func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *neighb
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &board{speaker: s, attrs: session.NewAttributes(s.cfg.ASN)}
-	b.take(w)
-	n := newNeighbour(w.Routers[0].Name, s.cfg, s.deps, slog.New(slog.DiscardHandler))
-	n.assigned = &assignment{plan: b.plan(now), router: w.Routers[0]}
+	b := &planner{speaker: s, attrs: session.NewAttributes(s.cfg.ASN)}
+	b.loadFullSet(w)
+	n := newPeerWorker(w.Routers[0].Name, s.cfg, s.deps, slog.New(slog.DiscardHandler))
+	n.assigned = &assignment{plan: b.buildPlan(now), router: w.Routers[0]}
 	same := *n.assigned.plan
 	same.number++ // nobody knows how it came about: what tests put into the table by hand is counted whole
-	s.newest, s.current = w, &same
-	s.neighbours[n.name] = &member{neighbour: n}
+	s.latestSet, s.currentPlan = w, &same
+	s.workers[n.name] = &runningWorker{peerWorker: n}
 	return s, n
 }
 
 // hostRoute is a route that discards traffic to 10.0.0.last.
 func hostRoute(last byte, groups ...string) *wanted.Route {
-	m := destinationOnly(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 32))
+	m := matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 32))
 	return &wanted.Route{
 		Kind: wanted.FlowSpec, Key: m.Key(), NotAfter: 1 << 62, Groups: groups,
 		Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -57,7 +57,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 	}
 	w.Routes[7].NotAfter = 50 * second // 10.0.0.8 has expired
 	w.Routes[0], w.Routes[8] = w.Routes[8], w.Routes[0]
-	six := destinationOnly(netip.MustParsePrefix("2001:db8::1/128"))
+	six := matchForDestination(netip.MustParsePrefix("2001:db8::1/128"))
 	w.Routes = append(w.Routes, &wanted.Route{
 		Kind: wanted.FlowSpec, Key: six.Key(), NotAfter: 1 << 62, Groups: []string{"edge"},
 		Rule: flowspec.Rule{Match: six, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -65,37 +65,37 @@ func TestStatusShowsEveryState(t *testing.T) {
 	w.Official = append(w.Official, netip.MustParsePrefix("2001:db8::/32"))
 	s, n := hearing(t, w, 60*second)
 
-	of := func(last byte) *judged { return judge(n.assigned.plan.guard, hostRoute(last, "edge")) }
-	sent := func(last byte, d sendState, at wanted.Instant) *entry {
-		e := newEntry(of(last), &n.assigned.router)
-		e.a.state.Store(d)
-		e.a.sentAt.Store(int64(at))
+	of := func(last byte) *checkedRoute { return checkRoute(n.assigned.plan.guard, hostRoute(last, "edge")) }
+	sent := func(last byte, d sendState, at wanted.Instant) *ribEntry {
+		e := newRIBEntry(of(last), &n.assigned.router)
+		e.announcement.state.Store(d)
+		e.announcement.sentAt.Store(int64(at))
 		return e
 	}
-	announced := func(last byte, d sendState, at wanted.Instant) *announcement { return &sent(last, d, at).a }
-	load := func(last byte, d sendState, at wanted.Instant) *entry {
+	announced := func(last byte, d sendState, at wanted.Instant) *announcement { return &sent(last, d, at).announcement }
+	load := func(last byte, d sendState, at wanted.Instant) *ribEntry {
 		e := sent(last, d, at)
-		n.rib.table[e.j.route.Key] = e
+		n.rib.table[e.checked.route.Key] = e
 		return e
 	}
 	n.peer.state, n.peer.since = wanted.SessionEstablished, 20*second
 	n.peer.established, n.peer.families = true, []flowspec.Family{flowspec.IPv4}
 	n.peer.lastError, n.peer.lastErrorAt = "the connection broke", 10*second
-	n.counts = counts{announced: 9, withdrawn: 8, resets: 7}
-	n.rib.reached, n.rib.confirm.revision = 4, 5
+	n.counters = peerCounters{announced: 9, withdrawn: 8, resets: 7}
+	n.rib.settledRevision, n.rib.confirm.revision = 4, 5
 	load(1, announceSent, 30*second)
 	load(2, announceQueued, 0)
-	n.rib.todo = rankedOf(of(3), of(4))
-	n.rib.outdated = []*entry{load(4, announceSent, 31*second)} // with an earlier action
-	n.rib.budget.of(flowspec.IPv4).over = rankedOf(of(5))
+	n.rib.toAnnounce = rankedOf(of(3), of(4))
+	n.rib.outdated = []*ribEntry{load(4, announceSent, 31*second)} // with an earlier action
+	n.rib.budget.shareFor(flowspec.IPv4).excluded = rankedOf(of(5))
 	load(6, announceSent, 32*second)
 	// 7 is refused, but its withdrawal has not left yet; 8 has expired and is gone; 9 has not been taken up.
-	n.rib.leaving[of(7).route.Key] = announced(7, withdrawQueued, 33*second)
-	n.rib.leaving[of(8).route.Key] = announced(8, withdrawSent, 34*second)
+	n.rib.withdrawing[of(7).route.Key] = announced(7, withdrawQueued, 33*second)
+	n.rib.withdrawing[of(8).route.Key] = announced(8, withdrawSent, 34*second)
 	// No longer wanted: one waits for what replaces it, one is on its way out, one has left and one was not noticed yet.
-	n.rib.obsolete = []*entry{load(20, announceSent, 35*second)}
-	n.rib.leaving[of(21).route.Key] = announced(21, withdrawQueued, 36*second)
-	n.rib.leaving[of(22).route.Key] = announced(22, withdrawSent, 37*second)
+	n.rib.obsolete = []*ribEntry{load(20, announceSent, 35*second)}
+	n.rib.withdrawing[of(21).route.Key] = announced(21, withdrawQueued, 36*second)
+	n.rib.withdrawing[of(22).route.Key] = announced(22, withdrawSent, 37*second)
 	load(23, announceSent, 38*second)
 
 	at := func(elapsed int64) time.Time { return time.Unix(940+elapsed, 0) } // the elapsed clock is at 60 s
@@ -169,7 +169,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 
 	// Paced, and refused without being out.
 	n.rib.pace.rate = 10
-	clear(n.rib.leaving)
+	clear(n.rib.withdrawing)
 	want.Sessions[0].Routes[2].State, want.Sessions[0].Routes[3].State = wanted.RoutePaced, wanted.RoutePaced
 	want.Sessions[0].Routes[6].State, want.Sessions[0].Routes[6].Since = wanted.RouteRefused, time.Time{}
 	want.Sessions[0].Routes = append(want.Sessions[0].Routes[:10:10], want.Sessions[0].Routes[11:]...)
@@ -209,13 +209,13 @@ func TestNumbersAreKept(t *testing.T) {
 	s, n := hearing(t, w, 60)
 	n.peer.state, n.peer.established, n.peer.families = wanted.SessionEstablished, true, []flowspec.Family{flowspec.IPv4}
 	load := func(last byte, d sendState) *announcement {
-		j := judge(n.assigned.plan.guard, hostRoute(last, "edge"))
-		e := newEntry(j, &n.assigned.router)
-		e.a.state.Store(d)
-		e.a.sentAt.Store(30)
+		j := checkRoute(n.assigned.plan.guard, hostRoute(last, "edge"))
+		e := newRIBEntry(j, &n.assigned.router)
+		e.announcement.state.Store(d)
+		e.announcement.sentAt.Store(30)
 		n.rib.table[j.route.Key] = e
-		n.counts.announced++
-		return &e.a
+		n.counters.announced++
+		return &e.announcement
 	}
 	numbers := func() [3]int {
 		out := s.Report(wanted.Part{}).Sessions[0]
@@ -223,13 +223,13 @@ func TestNumbersAreKept(t *testing.T) {
 	}
 	load(1, announceSent)
 	second := load(2, announceQueued)
-	if got := numbers(); got != [3]int{2, 1, 1} || n.counted != nil {
-		t.Errorf("with a route on its way: %v, kept: %t", got, n.counted != nil)
+	if got := numbers(); got != [3]int{2, 1, 1} || n.countCache != nil {
+		t.Errorf("with a route on its way: %v, kept: %t", got, n.countCache != nil)
 	}
 	second.state.Store(announceSent)
 	for range 2 {
-		if got := numbers(); got != [3]int{2, 2, 0} || n.counted == nil {
-			t.Errorf("when all is sent: %v, kept: %t", got, n.counted != nil)
+		if got := numbers(); got != [3]int{2, 2, 0} || n.countCache == nil {
+			t.Errorf("when all is sent: %v, kept: %t", got, n.countCache != nil)
 		}
 	}
 	n.peer.state, n.peer.established, n.peer.since = wanted.SessionConnecting, false, 61
@@ -242,15 +242,15 @@ func TestNumbersAreKept(t *testing.T) {
 func TestStatusBeforeRun(t *testing.T) {
 	w := &wanted.Set{Revision: 5, Routers: []wanted.Router{{Name: "b", Password: "x"}, {Name: "a"}}}
 	s, _ := hearing(t, w, 1)
-	clear(s.neighbours)
-	s.current = nil
+	clear(s.workers)
+	s.currentPlan = nil
 	want := []wanted.SessionStatus{
 		{Router: wanted.Router{Name: "a"}, State: wanted.SessionIdle}, {Router: wanted.Router{Name: "b"}, State: wanted.SessionIdle},
 	}
 	if diff := cmp.Diff(want, s.Status().Sessions, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("sessions (-want +got):\n%s", diff)
 	}
-	s.newest = nil
+	s.latestSet = nil
 	if diff := cmp.Diff(wanted.Status{At: 1}, s.Status()); diff != "" {
 		t.Errorf("status before the first Set (-want +got):\n%s", diff)
 	}
@@ -270,7 +270,7 @@ func TestGoneIsPerGroup(t *testing.T) {
 		t.Errorf("%d routes in the plan", len(p.routes))
 	}
 	for group, want := range map[string]bool{"edge": true, "core": false, "transit": false, "other": false} {
-		if got := p.goneFor(edge.Key, group); got != want {
+		if got := p.mustWithdrawNow(edge.Key, group); got != want {
 			t.Errorf("gone for %q: %t, want %t", group, got, want)
 		}
 	}

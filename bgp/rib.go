@@ -15,67 +15,67 @@ import (
 // changes that bring it in line with the assigned plan.
 type ribOut struct {
 	*routerEnv
-	peer      *peer
-	limits    *prefixLimits
-	suspicion *suspicion
+	peer     *peer
+	limits   *prefixLimits
+	suspects *suspectRules
 
-	table   map[flowspec.Key]*entry
-	inTable [flowspec.IPv6 + 1]int // number of table entries per family
+	table      map[flowspec.Key]*ribEntry
+	tableSizes [flowspec.IPv6 + 1]int // number of table entries per family
 	// withdrawing holds the withdrawals that the router has not acknowledged yet.
-	leaving map[flowspec.Key]*announcement
+	withdrawing map[flowspec.Key]*announcement
 	// toAnnounce holds the routes that still have to be announced, most urgent first.
-	todo ranked
+	toAnnounce urgencyQueue
 	// backlog is the number of routes in toAnnounce that may be sent only during a turn; see
 	// sendBacklog.
 	backlog int
 	// inflight holds the entries whose announcements are in the outbox, in the order of the outbox.
-	inflight []*entry
+	inflight []*ribEntry
 	// unacked holds the entries whose announcements are queued or written but not acknowledged, in
 	// the order of the outbox.
-	unread []*entry
+	unacked []*ribEntry
 	// obsolete holds the table entries that are no longer desired and wait to be withdrawn.
-	obsolete []*entry
+	obsolete []*ribEntry
 	// withdrawDeadlines holds the time at which each obsolete entry is withdrawn even if its
 	// replacement has not been sent.
-	deadlines map[*entry]time.Time
+	withdrawDeadlines map[*ribEntry]time.Time
 	// outdated holds the entries for which toAnnounce has a new version with the same key. Some of
 	// them may already have been replaced in the table.
-	outdated []*entry
-	progress sendProgress
-	confirm  confirmation
-	resync   resync
-	budget   budget
-	withheld withheld
-	coverage coverage
-	pace     pacer
+	outdated    []*ribEntry
+	progress    sendProgress
+	confirm     revisionConfirmation
+	resync      resyncState
+	budget      routeBudget
+	withheld    withheldRoutes
+	pendingDsts pendingDestinations
+	pace        pacer
 	// needsSelection is true if the suspect rules, the limits or the families have changed since
 	// the last call of selectRoutes.
-	stale bool
+	needsSelection bool
 	// withdrawalWaitSince is the time since which obsolete entries have been waiting for their
 	// replacements. It is zero if none is waiting.
-	phaseSince time.Time
-	sweep      uint64 // number of calls of selectRoutes
+	withdrawalWaitSince time.Time
+	sweep               uint64 // number of calls of selectRoutes
 	// settledRevision is the latest revision that was sent completely, or loaded into the table
 	// while there is no session.
-	reached uint64
+	settledRevision uint64
 }
 
 // ribEntry is a route in the Adj-RIB-Out of one router. One exists per route and router, so it
 // should stay small.
-type entry struct {
-	a announcement
-	j *judged
+type ribEntry struct {
+	announcement announcement
+	checked      *checkedRoute
 	// wantedInSweep is the value of ribOut.sweep when the entry was last selected. It is 0 if the
 	// entry has been dropped or replaced since.
-	seen uint64
+	wantedInSweep uint64
 	// inPendingDsts is true if the entry's destination is counted in ribOut.pendingDsts.
-	covers bool
+	inPendingDsts bool
 	// withdrawNow is true if the entry is obsolete and must be withdrawn without waiting for a
 	// replacement.
-	hurry bool
+	withdrawNow bool
 	// fromEarlierSession is true if the route was not announced in this session, but the router may
 	// have retained it from an earlier one.
-	kept bool
+	fromEarlierSession bool
 	// proven is true if the router has held the route for long enough that it cannot be the cause
 	// of a session reset. See suspectRules.isEntryProven.
 	proven bool
@@ -83,10 +83,10 @@ type entry struct {
 
 // newRIBEntry returns a table entry for route j at router r. For a unicast route it sets the
 // router's discard next hop.
-func newEntry(j *judged, r *wanted.Router) *entry {
-	e := &entry{a: announcement{j: j}, j: j}
+func newRIBEntry(j *checkedRoute, r *wanted.Router) *ribEntry {
+	e := &ribEntry{announcement: announcement{checked: j}, checked: j}
 	if j.route.Kind != wanted.FlowSpec {
-		e.a.via = new(nextHopOf(r, j))
+		e.announcement.via = new(nextHopOf(r, j))
 	}
 	return e
 }
@@ -108,8 +108,8 @@ const (
 type announcement struct {
 	// checked is the route as it was when the announcement was created. Later versions that keep
 	// this announcement have the same encoding.
-	j   *judged
-	via *netip.Addr // next hop; nil for a FlowSpec rule
+	checked *checkedRoute
+	via     *netip.Addr // next hop; nil for a FlowSpec rule
 	// sentAt is the wanted.Instant at which the announcement was written, in the latest session
 	// that received the table. The write may have failed. It is 0 if there was no write.
 	sentAt atomic.Int64
@@ -135,7 +135,7 @@ type sendProgress struct {
 
 // markQueued sets the state of a to d, which must be announceQueued or withdrawQueued, and counts a
 // as queued.
-func (l *sendProgress) enqueue(a *announcement, d sendState) {
+func (l *sendProgress) markQueued(a *announcement, d sendState) {
 	if old := a.state.Swap(d); old != announceQueued && old != withdrawQueued {
 		l.queued.Add(1)
 	}
@@ -143,7 +143,7 @@ func (l *sendProgress) enqueue(a *announcement, d sendState) {
 
 // markUnqueued sets the state of a to d, which must not be a queued state, and stops counting a as
 // queued.
-func (l *sendProgress) release(a *announcement, d sendState) {
+func (l *sendProgress) markUnqueued(a *announcement, d sendState) {
 	if old := a.state.Swap(d); old == announceQueued || old == withdrawQueued {
 		l.queued.Add(-1)
 	}
@@ -151,7 +151,7 @@ func (l *sendProgress) release(a *announcement, d sendState) {
 
 // markSent records that c was written at the given time. It leaves the announcement's state alone
 // if that has changed since c was queued.
-func (l *sendProgress) markSent(c change, at wanted.Instant) {
+func (l *sendProgress) markSent(c queuedUpdate, at wanted.Instant) {
 	var done sendState
 	switch c.state {
 	case announceQueued:
@@ -171,10 +171,10 @@ func (l *sendProgress) markSent(c change, at wanted.Instant) {
 
 // queueUpdates queues the withdrawals that are ready and one batch of announcements. It reports
 // whether another batch can follow immediately.
-func (rib *ribOut) handOver(now time.Time) (more bool) {
-	rib.withdrawSome(now)
-	more = rib.announceSome(now)
-	rib.withdrawSome(now)
+func (rib *ribOut) queueUpdates(now time.Time) (more bool) {
+	rib.withdrawReadyRoutes(now)
+	more = rib.announceBatch(now)
+	rib.withdrawReadyRoutes(now)
 	return more
 }
 
@@ -183,40 +183,40 @@ func (rib *ribOut) handOver(now time.Time) (more bool) {
 // before End-of-RIB.
 func (rib *ribOut) loadTable(now time.Time) {
 	if rib.pace.rate > 0 {
-		rib.unload(now)
+		rib.restartPacedTable(now)
 	}
 	rib.backlog = 0
-	for rib.handOver(now) {
+	for rib.queueUpdates(now) {
 	}
-	rib.postpone()
+	rib.moveQueueToBacklog()
 }
 
 // clearSendRecords resets the send time and state of every table entry. It runs at the start of the
 // next session, which has a turn for iterating over the table, instead of at the end of the last
 // one: many sessions may end at once, and that work must not delay the other routers. The caller
 // must hold mu.
-func (rib *ribOut) clearRecords() {
+func (rib *ribOut) clearSendRecords() {
 	for _, e := range rib.table {
-		e.proven = rib.suspicion.accepted(e)
-		e.a.sentAt.Store(0)
-		rib.progress.release(&e.a, unsent)
+		e.proven = rib.suspects.isEntryProven(e)
+		e.announcement.sentAt.Store(0)
+		rib.progress.markUnqueued(&e.announcement, unsent)
 	}
-	rib.peer.oldRecords = false
+	rib.peer.sendRecordsStale = false
 }
 
 // entriesByUrgency returns the table entries that the session carries, most urgent first. The
 // caller must hold mu.
-func (rib *ribOut) inOrder() []*entry {
-	out := make([]*entry, 0, len(rib.table))
+func (rib *ribOut) entriesByUrgency() []*ribEntry {
+	out := make([]*ribEntry, 0, len(rib.table))
 	for _, j := range rib.assigned.plan.routes { // The plan's routes are already sorted by urgency.
-		if e := rib.table[j.route.Key]; e != nil && e.j == j {
+		if e := rib.table[j.route.Key]; e != nil && e.checked == j {
 			out = append(out, e)
 		}
 	}
 	if len(out) < len(rib.table) {
-		out = slices.SortedFunc(maps.Values(rib.table), func(a, b *entry) int { return mostUrgent(a.j, b.j) })
+		out = slices.SortedFunc(maps.Values(rib.table), func(a, b *ribEntry) int { return compareMostUrgentFirst(a.checked, b.checked) })
 	}
-	return slices.DeleteFunc(out, func(e *entry) bool { return !rib.peer.carries(e.j) })
+	return slices.DeleteFunc(out, func(e *ribEntry) bool { return !rib.peer.carries(e.checked) })
 }
 
 // resetTable updates the selection of routes after a session has ended. The entries keep their send
@@ -224,7 +224,7 @@ func (rib *ribOut) inOrder() []*entry {
 func (rib *ribOut) resetTable(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	rib.peer.oldRecords = true
-	rib.chooseAgain(now)
-	rib.postpone()
+	rib.peer.sendRecordsStale = true
+	rib.refreshSelection(now)
+	rib.moveQueueToBacklog()
 }

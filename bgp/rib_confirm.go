@@ -9,20 +9,20 @@ import (
 
 // confirmationGracePeriod is how long an established session may take to confirm a revision before
 // it is reported as overdue.
-const inTransit = wanted.Instant(2 * time.Second)
+const confirmationGracePeriod = wanted.Instant(2 * time.Second)
 
 // revisionConfirmation tracks the latest revision for which a router is known to have dropped all
 // withdrawn and replaced routes.
-type confirmation struct {
+type revisionConfirmation struct {
 	revision uint64
 	// waitingSince is the time since which a newer revision has been outstanding without progress.
 	// It is 0 if none is outstanding.
-	waitsSince wanted.Instant
+	waitingSince wanted.Instant
 
 	// writtenRevision is a newer revision that is confirmed once the router acknowledges all data
 	// written up to writtenAt.
-	written   uint64
-	writtenAt wanted.Instant
+	writtenRevision uint64
+	writtenAt       wanted.Instant
 
 	// staleUntil is the time until which the router may hold the routes of a lost session.
 	staleUntil wanted.Instant
@@ -32,50 +32,50 @@ type confirmation struct {
 
 // recordSessionLoss records the end of a session whose routes the router may hold until the given
 // time.
-func (c *confirmation) lost(until wanted.Instant, diverged bool) {
-	c.written = 0
+func (c *revisionConfirmation) recordSessionLoss(until wanted.Instant, diverged bool) {
+	c.writtenRevision = 0
 	c.staleUntil = until
 	c.diverged = diverged
 }
 
-func (c *confirmation) advance(revision uint64) {
+func (c *revisionConfirmation) advance(revision uint64) {
 	if revision > c.revision {
-		c.revision, c.waitsSince = revision, 0
+		c.revision, c.waitingSince = revision, 0
 	}
 }
 
 // routeRetentionTime returns how long a router may hold our routes after their session is lost: the
 // hold time plus the graceful restart time.
-func (s *peer) retention() time.Duration { return s.holdTime + s.cfg.RestartTime }
+func (s *peer) routeRetentionTime() time.Duration { return s.holdTime + s.cfg.RestartTime }
 
 // updateConfirmedRevision advances the confirmed revision once the router can no longer hold any
 // route that the current plan has withdrawn or replaced. The caller must hold mu.
-func (rib *ribOut) confirmSent() {
+func (rib *ribOut) updateConfirmedRevision() {
 	c := &rib.confirm
 	s := rib.peer
 	now := rib.elapsed()
 	revision := rib.assigned.plan.revision
-	replaced := len(rib.obsolete) == 0 && !slices.ContainsFunc(rib.outdated, func(e *entry) bool { return rib.table[e.j.route.Key] == e })
+	replaced := len(rib.obsolete) == 0 && !slices.ContainsFunc(rib.outdated, func(e *ribEntry) bool { return rib.table[e.checked.route.Key] == e })
 	if !s.established {
 		if now >= c.staleUntil || replaced && !c.diverged {
 			c.advance(revision)
 		}
 	} else {
-		if s.receipt.has(c.writtenAt) {
-			c.advance(c.written)
+		if s.acks.isAcked(c.writtenAt) {
+			c.advance(c.writtenRevision)
 		}
-		complete := s.outbox.endSent.Load() || !s.retains
+		complete := s.outbox.endOfRIBSent.Load() || !s.mayHoldStaleRoutes
 		// The ackTracker must have seen the last write for its lastWriteAt to be valid.
-		allWritten := rib.progress.queued.Load() == 0 && rib.progress.sent.Load() == s.receipt.sent
+		allWritten := rib.progress.queued.Load() == 0 && rib.progress.sent.Load() == s.acks.updatesSent
 		readyToConfirm := replaced && complete && allWritten
-		if c.written <= c.revision && readyToConfirm {
-			if c.written, c.writtenAt = revision, s.receipt.leftAt; s.receipt.has(c.writtenAt) {
+		if c.writtenRevision <= c.revision && readyToConfirm {
+			if c.writtenRevision, c.writtenAt = revision, s.acks.lastWriteAt; s.acks.isAcked(c.writtenAt) {
 				c.advance(revision)
 			}
 		}
 	}
-	if c.revision < revision && c.waitsSince == 0 {
-		c.waitsSince = now
+	if c.revision < revision && c.waitingSince == 0 {
+		c.waitingSince = now
 	}
 }
 
@@ -83,18 +83,18 @@ func (rib *ribOut) confirmSent() {
 // given revision, and for how long. It returns false if the session is healthy and has confirmed
 // the revision, or if it is down and the router's retention time has passed. The caller must hold
 // mu.
-func (rib *ribOut) unconfirmed(revision uint64, now wanted.Instant) (u wanted.Unconfirmed, is bool) {
+func (rib *ribOut) unconfirmedStatus(revision uint64, now wanted.Instant) (u wanted.Unconfirmed, is bool) {
 	c, s := &rib.confirm, rib.peer
-	u = wanted.Unconfirmed{Router: rib.name, State: s.state, Revision: c.revision, Overdue: c.waitsSince != 0}
+	u = wanted.Unconfirmed{Router: rib.name, State: s.state, Revision: c.revision, Overdue: c.waitingSince != 0}
 	if !s.established {
 		u.Remaining = time.Duration(c.staleUntil - now)
 		return u, u.Remaining > 0
 	}
-	u.Overdue = u.Overdue && (s.stuck || now-c.waitsSince >= inTransit)
+	u.Overdue = u.Overdue && (s.stuck || now-c.waitingSince >= confirmationGracePeriod)
 	// In the worst case, the router stops reading now.
-	u.Remaining = rib.cfg.StuckAfter + rib.cfg.ResetAfter + s.retention()
+	u.Remaining = rib.cfg.StuckAfter + rib.cfg.ResetAfter + s.routeRetentionTime()
 	if rib.pace.rate > 0 {
-		u.Remaining += max(rib.pace.duration(rib.todo.size), time.Duration(rib.resync.until-now))
+		u.Remaining += max(rib.pace.timeToSend(rib.toAnnounce.size), time.Duration(rib.resync.until-now))
 	}
 	return u, s.stuck || c.revision < revision
 }

@@ -18,7 +18,7 @@ func TestUnconfirmed(t *testing.T) {
 			s.med++
 			s.want(1, 2)
 			s.write()
-			s.n.peer.receipt.known, s.n.peer.receipt.until = true, s.at-1
+			s.n.peer.acks.known, s.n.peer.acks.ackedUntil = true, s.at-1
 		}, true},
 		"a withdrawal is lost with the session": {func(s *sessions) { s.want(1); s.end(lineBroke) }, true},
 		"a withdrawal follows the session":      {func(s *sessions) { s.end(lineBroke); s.want(1) }, true},
@@ -32,12 +32,12 @@ func TestUnconfirmed(t *testing.T) {
 			s.up()
 			s.n.peer.holdTime, s.n.cfg.RestartTime = 30*time.Second, time.Minute
 			s.write()
-			s.n.rib.conclude()
+			s.n.rib.updateSettledRevision()
 			s.wait(time.Second)
 			row.then(s)
-			s.n.rib.conclude()
-			s.wait(time.Duration(inTransit))
-			u, is := s.n.rib.unconfirmed(s.revision, s.at)
+			s.n.rib.updateSettledRevision()
+			s.wait(time.Duration(confirmationGracePeriod))
+			u, is := s.n.rib.unconfirmedStatus(s.revision, s.at)
 			if holds := is && u.Revision < s.revision; holds != row.holds || u.Overdue != holds || holds && u.Remaining < 88*time.Second {
 				t.Errorf("at revision %d: %+v, listed: %t", s.revision, u, is)
 			}

@@ -15,10 +15,10 @@ const resyncSlack = 5 * time.Minute
 // resyncState describes the period between the start of a session and End-of-RIB. At End-of-RIB, a
 // graceful restart helper drops the retained routes that it has not received again (RFC 4724
 // section 4.2).
-type resync struct {
+type resyncState struct {
 	// retainedPlan is the plan whose routes the router may still hold although they are not in the
 	// table. It is nil if there is none.
-	kept *plan
+	retainedPlan *routePlan
 	// until is the latest time to which End-of-RIB is deferred for the paced table. It is 0 if
 	// End-of-RIB does not wait for the table.
 	until wanted.Instant
@@ -31,23 +31,23 @@ func (rib *ribOut) beginResync(gracefulRestart bool) {
 	defer rib.mu.Unlock()
 	s := rib.peer
 	now := rib.elapsed()
-	kept := cmp.Or(rib.resync.kept, rib.assigned.plan)
-	rib.resync = resync{}
-	s.retains = gracefulRestart && now < rib.confirm.staleUntil
-	if gracefulRestart && rib.pace.rate > 0 && rib.todo.size > 0 {
-		rib.resync.until = now + wanted.Instant(rib.pace.duration(rib.todo.size)+resyncSlack)
-		if s.retains {
-			rib.resync.kept = kept
+	kept := cmp.Or(rib.resync.retainedPlan, rib.assigned.plan)
+	rib.resync = resyncState{}
+	s.mayHoldStaleRoutes = gracefulRestart && now < rib.confirm.staleUntil
+	if gracefulRestart && rib.pace.rate > 0 && rib.toAnnounce.size > 0 {
+		rib.resync.until = now + wanted.Instant(rib.pace.timeToSend(rib.toAnnounce.size)+resyncSlack)
+		if s.mayHoldStaleRoutes {
+			rib.resync.retainedPlan = kept
 		}
 	}
-	s.endDeferred = rib.resync.until != 0 || now < rib.assigned.plan.incompleteUntil
+	s.endOfRIBDeferred = rib.resync.until != 0 || now < rib.assigned.plan.incompleteUntil
 }
 
 // withdrawStaleRoutes schedules the withdrawal of routes that the router may have retained from the
 // previous session and that are no longer planned. Without it, they would remain until the deferred
 // End-of-RIB.
-func (rib *ribOut) withdrawKept(now time.Time) {
-	kept := rib.resync.kept
+func (rib *ribOut) withdrawStaleRoutes(now time.Time) {
+	kept := rib.resync.retainedPlan
 	p := rib.assigned.plan
 	r := &rib.assigned.router
 	if !rib.peer.established || kept == nil || kept == p {
@@ -56,40 +56,40 @@ func (rib *ribOut) withdrawKept(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	candidates := kept.routes
-	if d, known := p.since(kept); known {
+	if d, known := p.deltaSince(kept); known {
 		candidates = d.removed
 	}
 	for _, j := range candidates {
-		if !isFor(r, j) || !rib.peer.carries(j) {
+		if !isRecipientWithFamily(r, j) || !rib.peer.carries(j) {
 			continue
 		}
-		if k := j.route.Key; rib.table[k] == nil && rib.leaving[k] == nil && rib.planned(k) == nil {
-			e := newEntry(j, r)
-			e.kept = true
+		if k := j.route.Key; rib.table[k] == nil && rib.withdrawing[k] == nil && rib.plannedRoute(k) == nil {
+			e := newRIBEntry(j, r)
+			e.fromEarlierSession = true
 			rib.table[k] = e
-			rib.inTable[j.family()]++
+			rib.tableSizes[j.family()]++
 			rib.addObsolete(e, now)
 		}
 	}
 	rib.sortObsolete()
-	rib.resync.kept = p
+	rib.resync.retainedPlan = p
 }
 
 // endResync queues a deferred End-of-RIB once the plan is complete, and either the whole table is
 // queued or the deadline for that has passed.
 func (rib *ribOut) endResync() {
 	s, now := rib.peer, rib.elapsed()
-	if !s.established || !s.endDeferred {
+	if !s.established || !s.endOfRIBDeferred {
 		return
 	}
 	planIncomplete := now < rib.assigned.plan.incompleteUntil
-	tablePending := rib.todo.size > 0 && now < rib.resync.until
+	tablePending := rib.toAnnounce.size > 0 && now < rib.resync.until
 	if planIncomplete || tablePending {
 		return
 	}
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	s.endDeferred = false
-	rib.resync = resync{}
-	s.outbox.addEnd()
+	s.endOfRIBDeferred = false
+	rib.resync = resyncState{}
+	s.outbox.addEndOfRIB()
 }

@@ -14,52 +14,52 @@ const (
 	// outboxWindow is the number of waiting updates in the outbox at which no more announcements
 	// are queued. It bounds the queue for a router that does not read, and thus how long an urgent
 	// rule waits behind others after the initial table.
-	window = 4096
+	outboxWindow = 4096
 	// refusedRouteWait is the longest time that the withdrawal of a rule waits for its replacement
 	// if the current guard would refuse that rule.
-	violatorWait = time.Second
+	refusedRouteWait = time.Second
 	// supersededWait is the longest time that any other withdrawal waits for the rule's
 	// replacement, so that a paced or slow router does not keep an unwanted rule for long. No
 	// withdrawal waits beyond the rule's own NotAfter.
 	supersededWait = 5 * time.Second
 	// forcedWithdrawalDivisor determines how many routes are withdrawn at once to make room on a
 	// full router: the router's limit divided by this number.
-	forcedShare = 10
+	forcedWithdrawalDivisor = 10
 )
 
 // pruneCompletedUpdates polls the TCP acknowledgements, and removes the updates that have been
 // written or acknowledged from inflight, unacked and withdrawing.
-func (rib *ribOut) reap(now time.Time) {
+func (rib *ribOut) pruneCompletedUpdates(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	if rib.peer.established {
 		sent := rib.progress.sent.Load() // The counter must be read before the clock.
-		rib.peer.receipt.look(now, rib.elapsed(), rib.late, sent)
+		rib.peer.acks.poll(now, rib.elapsed(), rib.timerLate, sent)
 	}
 	// Check only the heads of the lists, because this runs at every step and a slow router may have
 	// its whole table in them.
-	for ; len(rib.inflight) > 0 && rib.inflight[0].a.state.Load() != announceQueued; rib.inflight = rest(rib.inflight) {
-		rib.uncover(rib.inflight[0])
+	for ; len(rib.inflight) > 0 && rib.inflight[0].announcement.state.Load() != announceQueued; rib.inflight = dropFirst(rib.inflight) {
+		rib.removePendingDst(rib.inflight[0])
 	}
-	for len(rib.unread) > 0 && !rib.unread[0].unread(rib.peer) {
-		rib.unread = rest(rib.unread)
+	for len(rib.unacked) > 0 && !rib.unacked[0].isUnacked(rib.peer) {
+		rib.unacked = dropFirst(rib.unacked)
 	}
-	for key, a := range rib.leaving {
+	for key, a := range rib.withdrawing {
 		switch a.state.Load() {
 		case withdrawQueued:
 			continue
 		case withdrawSent:
-			if !rib.peer.receipt.has(wanted.Instant(a.withdrawnAt.Load())) {
+			if !rib.peer.acks.isAcked(wanted.Instant(a.withdrawnAt.Load())) {
 				continue
 			}
 		}
-		delete(rib.leaving, key)
+		delete(rib.withdrawing, key)
 	}
 }
 
 // dropFirst returns list without its first element, which it sets to nil. It returns nil instead of
 // an empty slice, so that the backing array can be freed.
-func rest[T any](list []*T) []*T {
+func dropFirst[T any](list []*T) []*T {
 	if list[0] = nil; len(list) == 1 {
 		return nil
 	}
@@ -68,261 +68,261 @@ func rest[T any](list []*T) []*T {
 
 // announceBatch queues the next batch of announcements, as many as pacing, the router's limits and
 // outboxWindow allow. It reports whether another batch can follow immediately.
-func (rib *ribOut) announceSome(now time.Time) bool {
+func (rib *ribOut) announceBatch(now time.Time) bool {
 	rib.mu.Lock()
 	batch := rib.nextBatch(now)
 	rib.mu.Unlock()
-	rib.send(batch, announceQueued)
-	return len(batch) > 0 && rib.todo.size > rib.backlog
+	rib.addToOutbox(batch, announceQueued)
+	return len(batch) > 0 && rib.toAnnounce.size > rib.backlog
 }
 
 // addToOutbox adds one update with state d to the outbox for each announcement in batch. It does
 // nothing if there is no session.
-func (rib *ribOut) send(batch []*announcement, d sendState) {
+func (rib *ribOut) addToOutbox(batch []*announcement, d sendState) {
 	if rib.peer.outbox == nil || len(batch) == 0 {
 		return
 	}
-	changes := make([]change, len(batch))
+	changes := make([]queuedUpdate, len(batch))
 	for i, a := range batch {
-		changes[i] = change{a, d}
+		changes[i] = queuedUpdate{a, d}
 	}
 	rib.peer.outbox.add(changes)
 }
 
 // serveRouteRefresh queues the next batch of routes that the router has requested with a
 // ROUTE-REFRESH. It works in batches so that other updates do not have to wait for the whole table.
-func (rib *ribOut) repeat() {
+func (rib *ribOut) serveRouteRefresh() {
 	s := rib.peer
-	if len(s.repeats) == 0 && len(s.refresh) > 0 {
+	if len(s.refreshQueue) == 0 && len(s.refreshFamilies) > 0 {
 		for _, e := range rib.table {
-			if slices.Contains(s.refresh, e.j.family()) {
-				s.repeats = append(s.repeats, &e.a)
+			if slices.Contains(s.refreshFamilies, e.checked.family()) {
+				s.refreshQueue = append(s.refreshQueue, &e.announcement)
 			}
 		}
-		s.refresh = nil
+		s.refreshFamilies = nil
 	}
-	if len(s.repeats) == 0 || s.outbox.length() >= batchSize {
+	if len(s.refreshQueue) == 0 || s.outbox.length() >= batchSize {
 		return
 	}
-	size := min(batchSize, len(s.repeats))
-	rib.send(s.repeats[:size], announceSent)
-	if s.repeats = s.repeats[size:]; len(s.repeats) == 0 {
-		s.repeats = nil
+	size := min(batchSize, len(s.refreshQueue))
+	rib.addToOutbox(s.refreshQueue[:size], announceSent)
+	if s.refreshQueue = s.refreshQueue[size:]; len(s.refreshQueue) == 0 {
+		s.refreshQueue = nil
 	}
 }
 
 // nextBatch moves the most urgent routes of toAnnounce into the table, as far as pacing and the
 // router's limits allow, and returns their announcements. The caller must hold mu.
 func (rib *ribOut) nextBatch(now time.Time) []*announcement {
-	batch := rib.overdue()
+	batch := rib.replaceExpiredRoutes()
 	rib.backlog = max(0, rib.backlog-len(batch))
-	limit := min(batchSize, len(batch)+rib.todo.size-rib.backlog)
+	limit := min(batchSize, len(batch)+rib.toAnnounce.size-rib.backlog)
 	if rib.peer.established {
-		limit = min(limit, window-rib.peer.outbox.length())
+		limit = min(limit, outboxWindow-rib.peer.outbox.length())
 	}
 	limit = rib.pace.available(limit, now)
-	has := rib.has()
+	has := rib.routesPerFamily()
 	for len(batch) < limit {
-		j := rib.todo.first()
+		j := rib.toAnnounce.first()
 		old := rib.table[j.route.Key]
 		if old == nil {
 			f := j.family()
-			if len(rib.table) >= rib.assigned.router.MaxRoutes || rib.limits.byFamily[f].reached(has[f]) {
+			if len(rib.table) >= rib.assigned.router.MaxRoutes || rib.limits.byFamily[f].isReached(has[f]) {
 				break
 			}
 			has[f]++
 		}
-		batch = append(batch, rib.load(old, rib.todo.pop()))
+		batch = append(batch, rib.addToTable(old, rib.toAnnounce.pop()))
 	}
-	rib.pace.take(len(batch))
+	rib.pace.consume(len(batch))
 	return batch
 }
 
 // addToTable creates an entry for j that replaces old, which may be nil. The caller must pass the
 // returned announcement to the outbox.
-func (rib *ribOut) load(old *entry, j *judged) *announcement {
-	e := newEntry(j, &rib.assigned.router)
-	e.seen = rib.sweep
-	rib.replace(old, e)
-	return &e.a
+func (rib *ribOut) addToTable(old *ribEntry, j *checkedRoute) *announcement {
+	e := newRIBEntry(j, &rib.assigned.router)
+	e.wantedInSweep = rib.sweep
+	rib.replaceEntry(old, e)
+	return &e.announcement
 }
 
 // replaceExpiredRoutes moves those routes from toAnnounce into the table that replace an entry past
 // its NotAfter, and returns their announcements. They bypass pacing, because the router would
 // otherwise keep enforcing the expired rule. They still consume tokens, which delays later
 // announcements. The caller must hold mu.
-func (rib *ribOut) overdue() []*announcement {
+func (rib *ribOut) replaceExpiredRoutes() []*announcement {
 	if len(rib.outdated) == 0 || !rib.peer.established {
 		return nil
 	}
 	at := rib.elapsed()
-	var due []*judged
-	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *entry) bool {
-		key := e.j.route.Key
+	var due []*checkedRoute
+	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *ribEntry) bool {
+		key := e.checked.route.Key
 		if rib.table[key] != e {
 			return true // The entry has already been replaced.
 		}
-		if e.j.route.NotAfter > at {
+		if e.checked.route.NotAfter > at {
 			return false
 		}
-		due = append(due, rib.planned(key))
+		due = append(due, rib.plannedRoute(key))
 		return true
 	})
-	slices.SortFunc(due, mostUrgent)
+	slices.SortFunc(due, compareMostUrgentFirst)
 	var batch []*announcement
 	for _, j := range due {
-		rib.todo.remove(j)
-		batch = append(batch, rib.load(rib.table[j.route.Key], j))
+		rib.toAnnounce.remove(j)
+		batch = append(batch, rib.addToTable(rib.table[j.route.Key], j))
 	}
 	return batch
 }
 
 // replaceEntry stores e in the table in place of old, which may be nil. If the session is
 // established, it marks the announcement of e as queued.
-func (rib *ribOut) replace(old, e *entry) {
-	key := e.j.route.Key
+func (rib *ribOut) replaceEntry(old, e *ribEntry) {
+	key := e.checked.route.Key
 	if old != nil {
-		rib.progress.release(&old.a, superseded)
-		rib.retire(old)
-		rib.uncover(old)
-		old.seen = 0
+		rib.progress.markUnqueued(&old.announcement, superseded)
+		rib.recordRemoval(old)
+		rib.removePendingDst(old)
+		old.wantedInSweep = 0
 	} else {
-		rib.inTable[e.j.family()]++
+		rib.tableSizes[e.checked.family()]++
 	}
-	if a := rib.leaving[key]; a != nil {
-		rib.progress.release(a, superseded)
-		delete(rib.leaving, key)
+	if a := rib.withdrawing[key]; a != nil {
+		rib.progress.markUnqueued(a, superseded)
+		delete(rib.withdrawing, key)
 	}
 	rib.table[key] = e
 	if rib.peer.established {
 		if rib.progress.queued.Load() <= 0 {
 			rib.peer.lastProgress = time.Now()
 		}
-		rib.progress.enqueue(&e.a, announceQueued)
+		rib.progress.markQueued(&e.announcement, announceQueued)
 		// The destination was added to pendingDsts for toAnnounce, and the entry now owns that
 		// count.
-		e.covers = true
-		rib.inflight, rib.unread = append(rib.inflight, e), append(rib.unread, e)
-		rib.counts.announced++
+		e.inPendingDsts = true
+		rib.inflight, rib.unacked = append(rib.inflight, e), append(rib.unacked, e)
+		rib.counters.announced++
 	} else {
-		rib.coverage.remove(e.j.dst)
+		rib.pendingDsts.remove(e.checked.dst)
 	}
 }
 
 // withdrawReadyRoutes queues the withdrawals of the obsolete routes that need not wait any longer,
 // and of those that must make room on a full router.
-func (rib *ribOut) withdrawSome(now time.Time) {
+func (rib *ribOut) withdrawReadyRoutes(now time.Time) {
 	rib.mu.Lock()
 	var batch []*announcement
-	rib.obsolete = slices.DeleteFunc(rib.obsolete, func(e *entry) bool {
-		if !rib.mayLeave(e, now) {
+	rib.obsolete = slices.DeleteFunc(rib.obsolete, func(e *ribEntry) bool {
+		if !rib.canWithdraw(e, now) {
 			return false
 		}
-		batch = append(batch, rib.remove(e))
+		batch = append(batch, rib.removeEntry(e))
 		return true
 	})
-	if force := rib.forceCount(len(batch)); force > 0 {
+	if force := rib.forcedWithdrawalCount(len(batch)); force > 0 {
 		for _, e := range rib.obsolete[:force] {
-			batch = append(batch, rib.remove(e))
+			batch = append(batch, rib.removeEntry(e))
 		}
 		rib.obsolete = rib.obsolete[force:]
-		rib.counts.forced += uint64(force)
+		rib.counters.forcedWithdrawals += uint64(force)
 	}
-	rib.timePhase(now)
+	rib.recordWithdrawalWait(now)
 	rib.mu.Unlock()
-	rib.send(slices.DeleteFunc(batch, func(a *announcement) bool { return !rib.peer.carries(a.j) }), withdrawQueued)
+	rib.addToOutbox(slices.DeleteFunc(batch, func(a *announcement) bool { return !rib.peer.carries(a.checked) }), withdrawQueued)
 }
 
 // recordWithdrawalWait updates the metrics for how long obsolete routes wait for their
 // replacements. The caller must hold mu.
-func (rib *ribOut) timePhase(now time.Time) {
+func (rib *ribOut) recordWithdrawalWait(now time.Time) {
 	switch waiting := len(rib.obsolete) > 0; {
-	case waiting && rib.phaseSince.IsZero():
-		rib.phaseSince = now
-	case !waiting && !rib.phaseSince.IsZero():
-		rib.counts.phaseWaits++
-		rib.counts.phaseWaited += now.Sub(rib.phaseSince)
-		rib.phaseSince = time.Time{}
+	case waiting && rib.withdrawalWaitSince.IsZero():
+		rib.withdrawalWaitSince = now
+	case !waiting && !rib.withdrawalWaitSince.IsZero():
+		rib.counters.withdrawalWaits++
+		rib.counters.withdrawalWaitTime += now.Sub(rib.withdrawalWaitSince)
+		rib.withdrawalWaitSince = time.Time{}
 	}
 }
 
 // canWithdraw reports whether the obsolete entry e may be withdrawn now. That is the case if no
 // overlapping announcement is pending, so that the withdrawal leaves no gap in protection, or if it
 // must not wait any longer in spite of a gap.
-func (rib *ribOut) mayLeave(e *entry, now time.Time) bool {
-	if !rib.peer.established || e.hurry {
+func (rib *ribOut) canWithdraw(e *ribEntry, now time.Time) bool {
+	if !rib.peer.established || e.withdrawNow {
 		return true
 	}
-	overdue := !now.Before(rib.deadlines[e]) || e.j.route.NotAfter <= rib.elapsed()
-	return overdue || !rib.coverage.overlaps(e.j.dst)
+	overdue := !now.Before(rib.withdrawDeadlines[e]) || e.checked.route.NotAfter <= rib.elapsed()
+	return overdue || !rib.pendingDsts.overlaps(e.checked.dst)
 }
 
 // forcedWithdrawalCount returns how many obsolete routes must be withdrawn before their
 // replacements are sent. That is necessary when the router is full and no other update is in
 // progress or possible; a gap of one message is then unavoidable. withdrawn is the number of
 // regular withdrawals in the current batch.
-func (rib *ribOut) forceCount(leaving int) int {
-	updatesInProgress := leaving > 0 || len(rib.inflight) > 0
-	nothingToExchange := rib.todo.size == 0 || len(rib.obsolete) == 0
+func (rib *ribOut) forcedWithdrawalCount(withdrawn int) int {
+	updatesInProgress := withdrawn > 0 || len(rib.inflight) > 0
+	nothingToExchange := rib.toAnnounce.size == 0 || len(rib.obsolete) == 0
 	if !rib.peer.established || updatesInProgress || nothingToExchange {
 		return 0
 	}
 	// A route that replaces an entry with the same key needs no room.
-	if rib.table[rib.todo.first().route.Key] != nil {
+	if rib.table[rib.toAnnounce.first().route.Key] != nil {
 		return 0
 	}
 	most := rib.assigned.router.MaxRoutes
 	if len(rib.table) < most {
-		f := rib.todo.first().family()
+		f := rib.toAnnounce.first().family()
 		l := rib.limits.byFamily[f]
-		if len(rib.leaving) > 0 || !l.reached(rib.has()[f]) {
+		if len(rib.withdrawing) > 0 || !l.isReached(rib.routesPerFamily()[f]) {
 			return 0
 		}
-		most = l.most
+		most = l.allowed
 	}
-	return min(rib.todo.size, len(rib.obsolete), max(1, most/forcedShare))
+	return min(rib.toAnnounce.size, len(rib.obsolete), max(1, most/forcedWithdrawalDivisor))
 }
 
 // removeEntry deletes e from the table, and marks its withdrawal as queued if the session carries
 // the route. The caller must hold mu, and must pass the returned announcement to the outbox.
-func (rib *ribOut) remove(e *entry) *announcement {
-	key := e.j.route.Key
+func (rib *ribOut) removeEntry(e *ribEntry) *announcement {
+	key := e.checked.route.Key
 	delete(rib.table, key)
-	delete(rib.deadlines, e)
-	rib.inTable[e.j.family()]--
-	rib.retire(e)
-	if rib.peer.carries(e.j) {
+	delete(rib.withdrawDeadlines, e)
+	rib.tableSizes[e.checked.family()]--
+	rib.recordRemoval(e)
+	if rib.peer.carries(e.checked) {
 		if rib.progress.queued.Load() <= 0 {
 			rib.peer.lastProgress = time.Now()
 		}
-		rib.progress.enqueue(&e.a, withdrawQueued)
-		rib.leaving[key] = &e.a
-		rib.counts.withdrawn++
+		rib.progress.markQueued(&e.announcement, withdrawQueued)
+		rib.withdrawing[key] = &e.announcement
+		rib.counters.withdrawn++
 	} else {
 		// The announcement may still be counted as queued from the last session.
-		rib.progress.release(&e.a, unsent)
+		rib.progress.markUnqueued(&e.announcement, unsent)
 	}
-	return &e.a
+	return &e.announcement
 }
 
 // recordRemoval does the bookkeeping for an entry that leaves the table. It saves the proof that
 // the router accepted the route, and records that a router without a session may still hold it.
-func (rib *ribOut) retire(e *entry) {
-	rib.suspicion.keepProof(rib, e)
-	rib.confirm.diverged = rib.confirm.diverged || e.a.sentAt.Load() != 0
+func (rib *ribOut) recordRemoval(e *ribEntry) {
+	rib.suspects.saveProof(rib, e)
+	rib.confirm.diverged = rib.confirm.diverged || e.announcement.sentAt.Load() != 0
 }
 
 // updateSettledRevision updates the confirmed revision, and sets settledRevision to the plan's
 // revision if no work remains for it.
-func (rib *ribOut) conclude() {
+func (rib *ribOut) updateSettledRevision() {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	rib.confirmSent()
-	loaded := rib.todo.size == 0 || !rib.peer.established
+	rib.updateConfirmedRevision()
+	loaded := rib.toAnnounce.size == 0 || !rib.peer.established
 	written := len(rib.inflight) == 0 || !rib.peer.established
-	withdrawn := len(rib.obsolete) == 0 && len(rib.leaving) == 0
+	withdrawn := len(rib.obsolete) == 0 && len(rib.withdrawing) == 0
 	settled := loaded && written && withdrawn
-	if rib.peer.awaitsTurn == nil && settled {
-		rib.reached = rib.assigned.plan.revision
+	if rib.peer.awaitingTurn == nil && settled {
+		rib.settledRevision = rib.assigned.plan.revision
 	}
 }

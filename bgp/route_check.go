@@ -15,13 +15,13 @@ import (
 
 // refusal is the reason why a route is not sent, as a stable code and a text for operators.
 type refusal struct {
-	code     wanted.RefusalCode
-	sentence string
+	code wanted.RefusalCode
+	text string
 }
 
 // checkedRoute is a route with the result of the speaker's safety checks: either its encoding,
 // which may be sent, or a refusal. It is immutable once a plan refers to it.
-type judged struct {
+type checkedRoute struct {
 	// route is a copy, so that a remaining route does not keep an old Set in memory.
 	route wanted.Route
 	// refusal is nil if the route passed the checks, in which case nlri, dst and actions are valid.
@@ -40,105 +40,105 @@ type judged struct {
 	path      *session.Path // set by planner.prepareRoute
 }
 
-func (j *judged) family() flowspec.Family { return j.route.Rule.Match.Family }
+func (j *checkedRoute) family() flowspec.Family { return j.route.Rule.Match.Family }
 
 // sameAttributes reports whether j and o have the same MED and communities, so that a router that
 // has one of them needs no UPDATE for the other.
-func (j *judged) sameOnWire(o *judged) bool {
+func (j *checkedRoute) sameAttributes(o *checkedRoute) bool {
 	return j.route.MED == o.route.MED && j.sameCommunities(o)
 }
 
 // sameCommunities reports whether j and o have the same actions and upstream tags.
-func (j *judged) sameCommunities(o *judged) bool {
+func (j *checkedRoute) sameCommunities(o *checkedRoute) bool {
 	return j.actions == o.actions && slices.Equal(j.tags, o.tags)
 }
 
 // checkRoute runs all checks that precede sending r: it encodes the route, decodes it again,
 // compares the result, checks that the encoding is safe for routers, and applies the guard. Any
 // failure, including a panic, refuses this route and no other.
-func judge(g *guard, r *wanted.Route) (j *judged) {
-	j = &judged{route: *r}
+func checkRoute(g *guard, r *wanted.Route) (j *checkedRoute) {
+	j = &checkedRoute{route: *r}
 	defer func() {
 		if v := recover(); v != nil {
-			j = &judged{route: *r, refusal: refuse(wanted.RefusedInternal, "the check failed: %v", v)}
+			j = &checkedRoute{route: *r, refusal: newRefusal(wanted.RefusedInternal, "the check failed: %v", v)}
 		}
 	}()
-	j.refusal = j.chain(g)
+	j.refusal = j.encodeAndCheck(g)
 	return j
 }
 
-func (j *judged) chain(g *guard) *refusal {
+func (j *checkedRoute) encodeAndCheck(g *guard) *refusal {
 	switch j.route.Kind {
 	case wanted.FlowSpec:
-		return j.chainFlowSpec(g)
+		return j.encodeAndCheckFlowSpec(g)
 	case wanted.RTBH, wanted.Upstream:
-		return j.chainUnicast(g)
+		return j.encodeAndCheckUnicast(g)
 	default:
-		return refuse(wanted.RefusedKind, "route is of kind %d", j.route.Kind)
+		return newRefusal(wanted.RefusedKind, "route is of kind %d", j.route.Kind)
 	}
 }
 
-func (j *judged) chainFlowSpec(g *guard) *refusal {
+func (j *checkedRoute) encodeAndCheckFlowSpec(g *guard) *refusal {
 	want := j.route.Rule
-	if !slices.ContainsFunc(want.Actions, acts) {
-		return refuse(wanted.RefusedNoAction, "the rule has no action that does something, which means accept; exemption is the absence of a rule")
+	if !slices.ContainsFunc(want.Actions, hasEffect) {
+		return newRefusal(wanted.RefusedNoAction, "the rule has no action that does something, which means accept; exemption is the absence of a rule")
 	}
 	var err error
 	if j.nlri, err = flowspec.AppendComponents(nil, want.Match); err != nil {
-		return refuse(wanted.RefusedEncoding, "%v", err)
+		return newRefusal(wanted.RefusedEncoding, "%v", err)
 	}
 	if len(j.nlri) == 0 || len(j.nlri) > flowspec.MaxNLRILength {
-		return refuse(wanted.RefusedEncoding, "the rule has %d bytes", len(j.nlri))
+		return newRefusal(wanted.RefusedEncoding, "the rule has %d bytes", len(j.nlri))
 	}
 	if key := j.route.Key; len(key) == 0 || key[0] != byte(j.family()) || string(key[1:]) != string(j.nlri) {
-		return refuse(wanted.RefusedKey, "key %s is not that of the bytes %x", key, j.nlri)
+		return newRefusal(wanted.RefusedKey, "key %s is not that of the bytes %x", key, j.nlri)
 	}
 	wire, err := flowspec.DecodeComponents(j.family(), j.nlri)
 	if err != nil {
-		return refuse(wanted.RefusedRoundTrip, "the bytes do not decode: %v", err)
+		return newRefusal(wanted.RefusedRoundTrip, "the bytes do not decode: %v", err)
 	}
 	if !wire.Equal(want.Match) {
-		return refuse(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
+		return newRefusal(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
 	}
 	if err := flowspec.CheckSafe(wire); err != nil {
-		return refuse(wanted.RefusedUnsafe, "%v", err)
+		return newRefusal(wanted.RefusedUnsafe, "%v", err)
 	}
 	if no := j.encodeActions(want); no != nil {
 		return no
 	}
-	if no := g.judge(wanted.FlowSpec, wire, nil); no != nil {
+	if no := g.check(wanted.FlowSpec, wire, nil); no != nil {
 		return no
 	}
-	j.dst, _ = onlyDestination(wire)
+	j.dst, _ = singleDestination(wire)
 	return nil
 }
 
 // hasEffect reports whether action a affects a packet. A traffic-action without the sample bit only
 // controls the evaluation of further rules, so a rule with no other action accepts the packet.
-func acts(a flowspec.Action) bool { return a.Type != flowspec.TrafficAction || a.Sample }
+func hasEffect(a flowspec.Action) bool { return a.Type != flowspec.TrafficAction || a.Sample }
 
 // encodeActions encodes the actions of rule into j.actions, and verifies that each one decodes to
 // the same action. It refuses a rule whose actions conflict.
-func (j *judged) encodeActions(rule flowspec.Rule) *refusal {
+func (j *checkedRoute) encodeActions(rule flowspec.Rule) *refusal {
 	switch err := rule.Validate(); {
 	case errors.Is(err, flowspec.ErrInterfering):
-		return refuse(wanted.RefusedInterfering, "%v", err)
+		return newRefusal(wanted.RefusedInterfering, "%v", err)
 	case err != nil:
-		return refuse(wanted.RefusedEncoding, "%v", err)
+		return newRefusal(wanted.RefusedEncoding, "%v", err)
 	}
 	var eight, twenty []byte
 	for _, a := range rule.Actions {
 		b, err := flowspec.AppendCommunity(nil, a)
 		if err != nil {
-			return refuse(wanted.RefusedEncoding, "%v", err)
+			return newRefusal(wanted.RefusedEncoding, "%v", err)
 		}
-		got, err := readBack(a.Attribute(), b)
+		got, err := decodeActionCommunity(a.Attribute(), b)
 		if err != nil {
-			return refuse(wanted.RefusedRoundTrip, "action %s does not decode from %x: %v", a, b, err)
+			return newRefusal(wanted.RefusedRoundTrip, "action %s does not decode from %x: %v", a, b, err)
 		}
 		// The informational ASN has only two octets on the wire (RFC 8955 section 7.1).
 		if a.ASN &= 0xffff; got != a {
-			return refuse(wanted.RefusedRoundTrip, "action %s decodes as %s", a, got)
+			return newRefusal(wanted.RefusedRoundTrip, "action %s decodes as %s", a, got)
 		}
 		if a.Attribute() == flowspec.AttrIPv6ExtendedCommunities {
 			twenty = append(twenty, b...)
@@ -152,7 +152,7 @@ func (j *judged) encodeActions(rule flowspec.Rule) *refusal {
 
 // decodeActionCommunity decodes b, one extended community of the given path attribute type, as a
 // FlowSpec action. It returns an error if b is not a known action.
-func readBack(attribute uint8, b []byte) (flowspec.Action, error) {
+func decodeActionCommunity(attribute uint8, b []byte) (flowspec.Action, error) {
 	var a flowspec.Action
 	var known bool
 	var err error
@@ -162,21 +162,21 @@ func readBack(attribute uint8, b []byte) (flowspec.Action, error) {
 	case attribute == flowspec.AttrIPv6ExtendedCommunities && len(b) == 20:
 		a, known, err = flowspec.DecodeCommunity6([20]byte(b))
 	default:
-		return a, fmt.Errorf("%d bytes in path attribute %d: %w", len(b), attribute, errCommunity)
+		return a, fmt.Errorf("%d bytes in path attribute %d: %w", len(b), attribute, errNotAnAction)
 	}
 	if err == nil && !known {
-		err = errCommunity
+		err = errNotAnAction
 	}
 	return a, err
 }
 
 // errNotAnAction is wrapped by the errors for extended communities that are not FlowSpec actions.
-var errCommunity = errors.New("not the extended community of an action")
+var errNotAnAction = errors.New("not the extended community of an action")
 
 // reuseFor applies the earlier check result j to r. It returns j itself if the route is unchanged,
 // an updated copy if only fields that do not affect the checks differ, and nil if r must be checked
 // again. The guard must be the one with which j was checked.
-func (j *judged) reuse(r *wanted.Route) *judged {
+func (j *checkedRoute) reuseFor(r *wanted.Route) *checkedRoute {
 	o := &j.route
 	if o.Key != r.Key || o.Kind != r.Kind || !sameRule(&o.Rule, &r.Rule) || !slices.Equal(o.Upstreams, r.Upstreams) {
 		return nil
@@ -209,7 +209,7 @@ func sameRule(a, b *flowspec.Rule) bool {
 
 // validateRouters returns an error that wraps ErrInvalidSet if a router has no name or invalid
 // settings, or if two routers have the same name or the same address and port.
-func checkRouters(routers []wanted.Router) error {
+func validateRouters(routers []wanted.Router) error {
 	names := make(map[string]bool, len(routers))
 	ends := make(map[netip.AddrPort]bool, len(routers))
 	for i := range routers {
@@ -223,7 +223,7 @@ func checkRouters(routers []wanted.Router) error {
 		case ends[end]:
 			return fmt.Errorf("cannot use router %q: another one has the address %q: %w", r.Name, end, ErrInvalidSet)
 		}
-		if err := checkRouter(r); err != nil {
+		if err := validateRouter(r); err != nil {
 			return err
 		}
 		names[r.Name], ends[end] = true, true
@@ -231,7 +231,7 @@ func checkRouters(routers []wanted.Router) error {
 	return nil
 }
 
-func checkRouter(r *wanted.Router) error {
+func validateRouter(r *wanted.Router) error {
 	switch {
 	case !r.Address.IsValid() || r.Address.IsUnspecified() || r.Address.Is4In6():
 		return fmt.Errorf("cannot use router %q: address %q: %w", r.Name, r.Address, ErrInvalidSet)
@@ -241,12 +241,12 @@ func checkRouter(r *wanted.Router) error {
 		return fmt.Errorf("cannot use router %q: it carries kind %d: %w", r.Name, r.Carries, ErrInvalidSet)
 	case r.TTLSecurity && r.Multihop > 1:
 		return fmt.Errorf("cannot use router %q: both TTL security and multihop: %w", r.Name, ErrInvalidSet)
-	case r.HoldTime != 0 && badHoldTime(r.HoldTime):
+	case r.HoldTime != 0 && isInvalidHoldTime(r.HoldTime):
 		return fmt.Errorf("cannot use router %q: hold time %s: %w", r.Name, r.HoldTime, ErrInvalidSet)
 	case r.MaxRoutes < 0 || r.RulesPerSecond < 0:
 		return fmt.Errorf("cannot use router %q: a negative limit: %w", r.Name, ErrInvalidSet)
 	}
-	return checkDiscard(r)
+	return validateDiscardNextHops(r)
 }
 
 // portOf returns the TCP port of r, which defaults to 179 (RFC 4271 section 8).

@@ -55,7 +55,7 @@ func TestRTBHAttributes(t *testing.T) {
 	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
 		routers[i] = router(t, offersUnicast, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
-		w.Routers = append(w.Routers, neighbour(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
+		w.Routers = append(w.Routers, peerWorker(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
 	}
 	for i, text := range []string{"203.0.113.7/32", "203.0.113.128/25", "2001:db8::1/128", "2001:db8:1::/48"} {
 		w.Routes = append(w.Routes, blackhole(t, text))
@@ -94,7 +94,7 @@ func TestRTBHAttributes(t *testing.T) {
 func TestRTBH(t *testing.T) {
 	r := router(t, offersUnicast)
 	b := join(t)
-	to := neighbour("r1", r, carriesRTBH)
+	to := peerWorker("r1", r, carriesRTBH)
 	routes := []*wanted.Route{blackhole(t, "203.0.113.7/32"), blackhole(t, "203.0.113.8/32"), blackhole(t, "2001:db8::1/128")}
 	revision := uint64(0)
 	set := func(routes ...*wanted.Route) {
@@ -156,7 +156,7 @@ func TestRTBH(t *testing.T) {
 func TestKindsNeverShareASession(t *testing.T) {
 	rules, holes := router(t, offersUnicast), router(t, offersUnicast)
 	b := join(t)
-	w := base(1, neighbour("rules", rules), neighbour("holes", holes, carriesRTBH))
+	w := base(1, peerWorker("rules", rules), peerWorker("holes", holes, carriesRTBH))
 	rule, hole := discard(t, "203.0.113.7/32"), blackhole(t, "203.0.113.7/32")
 	six, hole6 := discard(t, "2001:db8::1/128"), blackhole(t, "2001:db8::1/128")
 	w.Routes = []*wanted.Route{rule, hole, six, hole6}
@@ -186,7 +186,7 @@ func TestKindsNeverShareASession(t *testing.T) {
 	wait(t, holes, "one RTBH route", has(hole6.Key))
 
 	// The sessions change places: nothing of the other kind is left anywhere.
-	w = base(3, neighbour("rules", rules, carriesRTBH), neighbour("holes", holes))
+	w = base(3, peerWorker("rules", rules, carriesRTBH), peerWorker("holes", holes))
 	w.Routes = []*wanted.Route{rule, hole, hole6}
 	b.set(w)
 	wait(t, rules, "RTBH routes at the other router", has(hole.Key, hole6.Key))
@@ -201,7 +201,7 @@ func TestKindsNeverShareASession(t *testing.T) {
 func TestRTBHEnds(t *testing.T) {
 	r := router(t, offersUnicast)
 	b := join(t)
-	to := neighbour("r1", r, carriesRTBH)
+	to := peerWorker("r1", r, carriesRTBH)
 	short, long, six := blackhole(t, "203.0.113.1/32"), blackhole(t, "203.0.113.2/32"), blackhole(t, "2001:db8::1/128")
 	short.NotAfter, six.NotAfter = b.clock.in(time.Hour), b.clock.in(time.Hour)
 	w := base(1, to)
@@ -246,7 +246,7 @@ func TestRTBHEnds(t *testing.T) {
 func TestRTBHBudgetAndPace(t *testing.T) {
 	r := router(t, offersUnicast)
 	b := join(t)
-	w := base(1, neighbour("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))
+	w := base(1, peerWorker("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))
 	for i, text := range []string{"203.0.113.1/32", "203.0.113.2/32", "2001:db8::1/128"} {
 		w.Routes = append(w.Routes, blackhole(t, text))
 		w.Routes[i].Urgency = uint32(i)
@@ -300,7 +300,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 	for i := range many {
 		announce(full, netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 8), byte(i), 0}), 24), "192.0.2.1")
 	}
-	w := base(1, neighbour("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), neighbour("full", full, carriesRTBH))
+	w := base(1, peerWorker("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("full", full, carriesRTBH))
 	w.Routes = []*wanted.Route{ours, ours6}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{rival, full} {
@@ -338,10 +338,10 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 	half, none, only4 := router(t, offersUnicast), router(t, offersUnicast), router(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
 	b := join(t)
 	w := base(1,
-		neighbour("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),
-		neighbour("none", none, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4, w.DiscardIPv6 = netip.Addr{}, netip.Addr{} }),
-		neighbour("neither", none, func(w *wanted.Router) { w.Address, w.IPv4, w.IPv6 = netip.MustParseAddr("127.0.0.99"), false, false }),
-		neighbour("only4", only4, carriesRTBH))
+		peerWorker("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),
+		peerWorker("none", none, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4, w.DiscardIPv6 = netip.Addr{}, netip.Addr{} }),
+		peerWorker("neither", none, func(w *wanted.Router) { w.Address, w.IPv4, w.IPv6 = netip.MustParseAddr("127.0.0.99"), false, false }),
+		peerWorker("only4", only4, carriesRTBH))
 	four, six := blackhole(t, "203.0.113.7/32"), blackhole(t, "2001:db8::1/128")
 	w.Routes = []*wanted.Route{four, six}
 	b.set(w)

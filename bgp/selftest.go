@@ -11,15 +11,15 @@ import (
 
 // guardCheckFunc is the signature of guard.check. The self-test accepts it as a parameter, so that
 // a test can verify that a broken guard is detected.
-type judgeFunc func(*guard, wanted.Kind, flowspec.Match, *request) *refusal
+type guardCheckFunc func(*guard, wanted.Kind, flowspec.Match, *upstreamRequest) *refusal
 
 // selfTestGuard checks synthetic routes against guards built from documentation prefixes (RFC 5737,
 // RFC 3849). Each invalid route must be refused with the expected code. Each valid route must pass,
 // because a guard that refuses everything would otherwise pass the test.
-func selfTest(judge judgeFunc) error {
+func selfTestGuard(check guardCheckFunc) error {
 	p := netip.MustParsePrefix
 	protected := []netip.Prefix{p("203.0.113.64/31"), p("2001:db8:ffff::/64")}
-	g, err := newGuard([]netip.Prefix{p("203.0.113.0/24"), p("2001:db8::/32")}, protected, wanted.Lengths{}, testServices()...)
+	g, err := newGuard([]netip.Prefix{p("203.0.113.0/24"), p("2001:db8::/32")}, protected, wanted.Lengths{}, selfTestServices()...)
 	if err != nil {
 		return err
 	}
@@ -31,14 +31,14 @@ func selfTest(judge judgeFunc) error {
 	if err != nil {
 		return err
 	}
-	never := append(builtInProtected(), protected...)
-	for _, c := range upstreamProbes(g, none) {
-		if _, err := c.against(judge, c.ask); err != nil {
-			return fmt.Errorf("at router %q, for upstreams %q: %w", c.ask.router, c.ask.services, err)
+	forbidden := append(builtInProtected(), protected...)
+	for _, c := range upstreamGuardCases(g, none) {
+		if _, err := c.verify(check, c.req); err != nil {
+			return fmt.Errorf("at router %q, for upstreams %q: %w", c.req.router, c.req.services, err)
 		}
 	}
-	for _, c := range probes(g, wider, none) {
-		got, err := c.against(judge, nil)
+	for _, c := range guardCases(g, wider, none) {
+		got, err := c.verify(check, nil)
 		if err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func selfTest(judge judgeFunc) error {
 		// Cross-check with matchReaches, which does not use the guard's tables: a route that passes
 		// must not reach a forbidden prefix, and a route that is refused as protected must reach
 		// one.
-		acts := reaches(c.match, never)
+		acts := matchReaches(c.match, forbidden)
 		refusedAsProtected := got == wanted.RefusedProtected || got == wanted.RefusedBuiltIn
 		wronglyPassed := got == "" && acts
 		wronglyRefused := refusedAsProtected && !acts
@@ -61,11 +61,11 @@ func selfTest(judge judgeFunc) error {
 
 // matchReaches reports whether a rule with match m can affect a packet to any prefix in space. It
 // uses package flowspec and is independent of the guard.
-func reaches(m flowspec.Match, space []netip.Prefix) bool { return m.Reaches(space...) }
+func matchReaches(m flowspec.Match, space []netip.Prefix) bool { return m.Reaches(space...) }
 
 // guardCase is a self-test case: a synthetic route and the refusal code expected from the guard. An
 // empty code means that the route must pass.
-type probe struct {
+type guardCase struct {
 	guard *guard
 	kind  wanted.Kind
 	match flowspec.Match
@@ -74,8 +74,8 @@ type probe struct {
 
 // verify runs the case through check and returns the resulting refusal code. It returns an error if
 // that is not the expected code.
-func (c probe) against(judge judgeFunc, ask *request) (got wanted.RefusalCode, err error) {
-	if r := judge(c.guard, c.kind, c.match, ask); r != nil {
+func (c guardCase) verify(check guardCheckFunc, req *upstreamRequest) (got wanted.RefusalCode, err error) {
+	if r := check(c.guard, c.kind, c.match, req); r != nil {
 		got = r.code
 	}
 	if got != c.want {
@@ -87,11 +87,11 @@ func (c probe) against(judge judgeFunc, ask *request) (got wanted.RefusalCode, e
 // guardCases returns the self-test cases for FlowSpec and RTBH routes. g has official documentation
 // prefixes that contain protected links, wider allows shorter RTBH prefixes, and none has no
 // official prefixes.
-func probes(g, wider, none *guard) []probe {
-	dst := func(s string) flowspec.Match { return destinationOnly(netip.MustParsePrefix(s)) }
+func guardCases(g, wider, none *guard) []guardCase {
+	dst := func(s string) flowspec.Match { return matchForDestination(netip.MustParsePrefix(s)) }
 	offset := dst("2001:db8:1::/48")
 	offset.Components[0].Offset = 8
-	return []probe{
+	return []guardCase{
 		{g, wanted.FlowSpec, dst("203.0.113.0/26"), ""},
 		{g, wanted.FlowSpec, dst("203.0.113.66/32"), ""},
 		{g, wanted.FlowSpec, dst("2001:db8:1::/48"), ""},
@@ -137,7 +137,7 @@ func probes(g, wider, none *guard) []probe {
 
 // selfTestServices returns the upstream services for the self-test. The services "a", "a/ntp" and
 // "b" are valid. The others have unsuitable or conflicting tags, as their names indicate.
-func testServices() []wanted.Service {
+func selfTestServices() []wanted.Service {
 	both := []string{"edge1", "edge2"}
 	return []wanted.Service{
 		{Name: "a", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{1}}, Routers: both},
@@ -155,24 +155,24 @@ func testServices() []wanted.Service {
 }
 
 // upstreamGuardCase is a self-test case for an Upstream route at one router.
-type upstreamProbe struct {
-	probe
-	ask *request
+type upstreamGuardCase struct {
+	guardCase
+	req *upstreamRequest
 }
 
 // upstreamGuardCases returns the self-test cases for Upstream routes. g is a guard with
 // selfTestServices, and none has no official prefixes.
-func upstreamProbes(g, none *guard) []upstreamProbe {
-	at := func(router string, names ...string) *request {
-		return &request{router: router, services: names, tags: tagsOf(testServices(), names)}
+func upstreamGuardCases(g, none *guard) []upstreamGuardCase {
+	at := func(router string, names ...string) *upstreamRequest {
+		return &upstreamRequest{router: router, services: names, tags: serviceTags(selfTestServices(), names)}
 	}
 	other := at("edge1", "a")
-	other.tags = tagsOf(testServices(), []string{"a/ntp"})
+	other.tags = serviceTags(selfTestServices(), []string{"a/ntp"})
 	more := at("edge2", "a")
-	more.tags = tagsOf(testServices(), []string{"a", "b"})
-	var out []upstreamProbe
-	add := func(guard *guard, dst string, ask *request, want wanted.RefusalCode) {
-		out = append(out, upstreamProbe{probe{guard, wanted.Upstream, destinationOnly(netip.MustParsePrefix(dst)), want}, ask})
+	more.tags = serviceTags(selfTestServices(), []string{"a", "b"})
+	var out []upstreamGuardCase
+	add := func(guard *guard, dst string, ask *upstreamRequest, want wanted.RefusalCode) {
+		out = append(out, upstreamGuardCase{guardCase{guard, wanted.Upstream, matchForDestination(netip.MustParsePrefix(dst)), want}, ask})
 	}
 	const host = "203.0.113.66/32"
 	add(g, host, at("edge1", "a"), "")

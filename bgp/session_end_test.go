@@ -22,8 +22,8 @@ func TestSuspectsAfterABrokenSession(t *testing.T) {
 		"a session breaks as it waits":  {func(s *sessions) { s.endWhileItWaits(lineBroke) }, []byte{2}},
 		"a session breaks before write": {func(s *sessions) { s.up(); s.wait(time.Minute); s.end(lineBroke) }, []byte{2}},
 		"a complaint as it waits":       {func(s *sessions) { s.endWhileItWaits(complaint) }, []byte{1, 2}},
-		"a session is reset":            {func(s *sessions) { s.up(); s.write(); s.wait(time.Minute); s.n.reset(s.now()) }, []byte{2}},
-		"proofs are forgotten":          {func(s *sessions) { s.n.suspicion.forgetProofs(s.n.rib) }, []byte{1, 2}},
+		"a session is reset":            {func(s *sessions) { s.up(); s.write(); s.wait(time.Minute); s.n.resetStuckSession(s.now()) }, []byte{2}},
+		"proofs are forgotten":          {func(s *sessions) { s.n.suspects.forgetProofs(s.n.rib) }, []byte{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessions(t)
@@ -44,7 +44,7 @@ func TestSuspectsAfterABrokenSession(t *testing.T) {
 			for _, h := range c.suspects {
 				want = append(want, hostMatch(h).Key())
 			}
-			if got := slices.Concat(s.n.suspicion.queue...); !slices.Equal(got, want) {
+			if got := slices.Concat(s.n.suspects.queue...); !slices.Equal(got, want) {
 				t.Errorf("suspects are %s, want %s", got, want)
 			}
 		})
@@ -59,15 +59,15 @@ func TestSessionThatWaitedSentNothing(t *testing.T) {
 	s.write()
 	s.end(lineBroke)
 	if s.endWhileItWaits(overLimit); len(s.n.limits.byFamily) > 0 {
-		t.Errorf("a limit of %d routes was learned", s.n.limits.byFamily[flowspec.IPv4].most)
+		t.Errorf("a limit of %d routes was learned", s.n.limits.byFamily[flowspec.IPv4].allowed)
 	}
-	if s.endWhileItWaits(complaint); s.n.suspicion.any() {
-		t.Errorf("suspects are %s", s.n.suspicion.queue)
+	if s.endWhileItWaits(complaint); s.n.suspects.hasSuspects() {
+		t.Errorf("suspects are %s", s.n.suspects.queue)
 	}
 	s.med++
 	s.offer(1, 2, 3)
-	s.n.takeAssignment(s.now())
-	if got, want := s.n.rib.pending()[hostMatch(1).Key()], (standing{state: wanted.RouteNoSession}); got != want {
+	s.n.applyAssignment(s.now())
+	if got, want := s.n.rib.transitionalRoutes()[hostMatch(1).Key()], (routeProgress{state: wanted.RouteNoSession}); got != want {
 		t.Errorf("a rule that waits to be replaced stands at %+v, want %+v", got, want)
 	}
 }
@@ -127,11 +127,11 @@ func TestReleaseOutlastsAnEnd(t *testing.T) {
 	s.want(1, 2, 3)
 	s.up()
 	s.write()
-	s.n.ended(overLimit, s.now())
-	s.n.released.Store(true)
+	s.n.handleEnded(overLimit, s.now())
+	s.n.releaseRequested.Store(true)
 	s.n.step(t.Context(), s.now())
-	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.over() > 0 {
-		t.Errorf("%d routes are over a limit", s.n.rib.budget.over())
+	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.excludedCount() > 0 {
+		t.Errorf("%d routes are over a limit", s.n.rib.budget.excludedCount())
 	}
 }
 
@@ -142,16 +142,16 @@ func TestSetChangesWhileAnEndWaits(t *testing.T) {
 	for name, c := range map[string]struct {
 		end    session.Ended
 		change func(*assignment)
-		holds  func(*neighbour) bool
+		holds  func(*peerWorker) bool
 	}{
-		"a complaint outlasts an edit": {complaint, paced, func(n *neighbour) bool { return n.suspicion.any() }},
-		"a limit does not":             {overLimit, paced, func(n *neighbour) bool { return len(n.limits.byFamily) == 0 }},
-		"another router has proven nothing": {complaint, func(a *assignment) { a.router.ASN++ }, func(n *neighbour) bool {
-			return !n.suspicion.any() && !n.suspicion.accepted(n.rib.table[old])
+		"a complaint outlasts an edit": {complaint, paced, func(n *peerWorker) bool { return n.suspects.hasSuspects() }},
+		"a limit does not":             {overLimit, paced, func(n *peerWorker) bool { return len(n.limits.byFamily) == 0 }},
+		"another router has proven nothing": {complaint, func(a *assignment) { a.router.ASN++ }, func(n *peerWorker) bool {
+			return !n.suspects.hasSuspects() && !n.suspects.isEntryProven(n.rib.table[old])
 		}},
 		"a rule that another node found explains a failure": {complaint, func(a *assignment) {
-			a.keptOff = []wanted.Withheld{{Key: hostMatch(3).Key(), Code: wanted.RefusedQuarantined}}
-		}, func(n *neighbour) bool { return len(n.suspicion.quarantined) == 0 }},
+			a.withheld = []wanted.Withheld{{Key: hostMatch(3).Key(), Code: wanted.RefusedQuarantined}}
+		}, func(n *peerWorker) bool { return len(n.suspects.quarantined) == 0 }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessions(t)
@@ -162,14 +162,14 @@ func TestSetChangesWhileAnEndWaits(t *testing.T) {
 			s.want(1, 2, 3)
 			s.write()
 			tried := hostMatch(2).Key()
-			*s.n.suspicion = suspicion{trial: map[flowspec.Key]bool{tried: true}, failed: tried, failures: mostFailures - 1}
-			s.n.ended(c.end, s.now())
+			*s.n.suspects = suspectRules{trial: map[flowspec.Key]bool{tried: true}, lastFailedKey: tried, failures: maxTrialFailures - 1}
+			s.n.handleEnded(c.end, s.now())
 			a := *s.n.assigned
 			c.change(&a)
 			s.n.assign(&a)
-			s.n.takeAssignment(s.now())
-			if s.n.followEnd(s.now()); !c.holds(s.n) {
-				t.Errorf("suspicion is %+v, and %d limits are known", s.n.suspicion, len(s.n.limits.byFamily))
+			s.n.applyAssignment(s.now())
+			if s.n.learnFromSessionEnd(s.now()); !c.holds(s.n) {
+				t.Errorf("suspicion is %+v, and %d limits are known", s.n.suspects, len(s.n.limits.byFamily))
 			}
 		})
 	}

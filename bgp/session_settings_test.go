@@ -22,7 +22,7 @@ func TestSessionSettings(t *testing.T) {
 	})
 	rules, holes := router(t), router(t, func(c *bgprouter.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
 	asks, toAsks := edge(t, "edge1")
-	b.set(base(1, toAsks, neighbour("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), neighbour("holes", holes, func(r *wanted.Router) {
+	b.set(base(1, toAsks, peerWorker("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), peerWorker("holes", holes, func(r *wanted.Router) {
 		r.Carries, r.DiscardIPv4 = wanted.RTBH, netip.MustParseAddr("192.0.2.1")
 	})))
 	type seen struct {

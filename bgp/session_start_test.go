@@ -22,7 +22,7 @@ func TestSessionsAreUpAtOnce(t *testing.T) {
 		var all []*bgprouter.Router
 		for i := range routers {
 			all = append(all, router(t))
-			w.Routers = append(w.Routers, neighbour(fmt.Sprint("r", i), all[i]))
+			w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), all[i]))
 		}
 		began, b := time.Now(), start(t)
 		b.set(w)
@@ -44,7 +44,7 @@ func TestStartOfASession(t *testing.T) {
 	restarts := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 	plain := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := base(1, neighbour("restarts", restarts), neighbour("plain", plain))
+	w := base(1, peerWorker("restarts", restarts), peerWorker("plain", plain))
 	w.Routes = hosts(5000)
 	urgent := w.Routes[4321]
 	urgent.Urgency++
@@ -77,7 +77,7 @@ func TestStartOfASession(t *testing.T) {
 func TestRouteRefresh(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	const rules = 2500 // more than two batches
 	w.Routes = append(hosts(rules+1), discard(t, "2001:db8::1/128"))
 	b.set(w)

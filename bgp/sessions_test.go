@@ -21,7 +21,7 @@ var (
 type sessions struct {
 	*twin
 	t        *testing.T
-	last     *difference
+	last     *setDiff
 	revision uint64
 	most     int    // routes
 	pace     int    // rules a second
@@ -40,7 +40,7 @@ func (s *sessions) wait(d time.Duration) { s.at += wanted.Instant(d) }
 func (s *sessions) now() time.Time { return time.Unix(0, int64(s.at)) }
 
 func hostMatch(host byte) flowspec.Match {
-	return destinationOnly(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
+	return matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
 }
 
 // offer puts a plan with a rule for each host into the mailbox.
@@ -55,20 +55,20 @@ func (s *sessions) offer(hosts ...byte) {
 			Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
 		})
 	}
-	d, err := checkChange(s.last, set)
+	d, err := validateAndDiffSet(s.last, set)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.b.follow(set, d)
+	s.b.loadSet(set, d)
 	s.last = d
-	s.n.assign(&assignment{plan: s.b.plan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: s.most, RulesPerSecond: s.pace}})
+	s.n.assign(&assignment{plan: s.b.buildPlan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: s.most, RulesPerSecond: s.pace}})
 }
 
 // want hands over a rule for each host, and withdraws the others.
 func (s *sessions) want(hosts ...byte) {
 	s.offer(hosts...)
-	s.n.takeAssignment(s.now())
-	s.n.rib.handOver(s.now())
+	s.n.applyAssignment(s.now())
+	s.n.rib.queueUpdates(s.now())
 }
 
 // up begins a session. Nothing is written yet.
@@ -83,19 +83,19 @@ func (s *sessions) upFor(f flowspec.Family) {
 
 // write does what the outbox does.
 func (s *sessions) write() {
-	for _, e := range s.n.rib.unread {
-		s.n.written(&e.a)
+	for _, e := range s.n.rib.unacked {
+		s.n.written(&e.announcement)
 	}
-	s.n.rib.reap(s.now())
+	s.n.rib.pruneCompletedUpdates(s.now())
 }
 
 func (s *sessions) end(ev session.Ended) {
-	s.n.ended(ev, s.now())
-	s.n.followEnd(s.now())
+	s.n.handleEnded(ev, s.now())
+	s.n.learnFromSessionEnd(s.now())
 }
 
 // endWhileItWaits ends a session that has not had its turn.
 func (s *sessions) endWhileItWaits(ev session.Ended) {
-	s.n.confirmed(session.Established{HoldTime: time.Minute}, s.now())
+	s.n.handleEstablished(session.Established{HoldTime: time.Minute}, s.now())
 	s.end(ev)
 }

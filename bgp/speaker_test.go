@@ -34,7 +34,7 @@ func TestAttributes(t *testing.T) {
 	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
 		routers[i] = router(t, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
-		w.Routers = append(w.Routers, neighbour(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
+		w.Routers = append(w.Routers, peerWorker(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
 	}
 	for i, text := range []string{"203.0.113.0/25", "2001:db8:1::/48"} {
 		w.Routes = append(w.Routes, route(netip.MustParsePrefix(text), flowspec.RateLimit(125_000)))
@@ -66,7 +66,7 @@ func TestAttributes(t *testing.T) {
 func TestManyRulesOverExtendedMessages(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(3000)
 	longest := route(netip.MustParsePrefix("2001:db8::1/128"), flowspec.Discard())
 	longest.Rule.Match = bgp.LongestSafe()
@@ -102,7 +102,7 @@ func TestLocalOnly(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w := base(1, neighbour("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), neighbour("r2", r2))
+	w := base(1, peerWorker("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("r2", r2))
 	w.Routes = []*wanted.Route{ours}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{r1, r2} {
@@ -136,8 +136,8 @@ func TestGroupsAndFamilies(t *testing.T) {
 	b := join(t)
 	group := func(g string) func(*wanted.Router) { return func(w *wanted.Router) { w.Group = g } }
 	routers := []wanted.Router{
-		neighbour("r1", r1, group("transit")), neighbour("r2", r2, group("peering")),
-		neighbour("r3", r3, group("peering"), func(w *wanted.Router) { w.IPv6 = false }),
+		peerWorker("r1", r1, group("transit")), peerWorker("r2", r2, group("peering")),
+		peerWorker("r3", r3, group("peering"), func(w *wanted.Router) { w.IPv6 = false }),
 	}
 	a, c, none, six := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32"), discard(t, "203.0.113.3/32"), discard(t, "2001:db8::1/128")
 	a.Groups, c.Groups, none.Groups = []string{"transit"}, []string{"transit", "peering"}, nil
@@ -181,7 +181,7 @@ func TestGroupsAndFamilies(t *testing.T) {
 func TestDeadlines(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	to := neighbour("r1", r)
+	to := peerWorker("r1", r)
 	short, long := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
 	short.NotAfter, long.NotAfter = b.clock.in(time.Hour), b.clock.in(3*time.Hour)
 	w := base(1, to)
@@ -224,7 +224,7 @@ func TestDeadlines(t *testing.T) {
 func TestRefusedIsWithdrawn(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	to := neighbour("r1", r)
+	to := peerWorker("r1", r)
 	good, bad := discard(t, "203.0.113.0/25"), discard(t, "203.0.113.128/25")
 	w := base(1, to)
 	w.Routes = []*wanted.Route{good, bad}
@@ -271,7 +271,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	brisk := router(t)
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
 	routers := []wanted.Router{
-		neighbour("brisk", brisk, func(w *wanted.Router) { w.Group = "brisk" }), neighbour("lazy", lazy),
+		peerWorker("brisk", brisk, func(w *wanted.Router) { w.Group = "brisk" }), peerWorker("lazy", lazy),
 	}
 	set := func(rev uint64, n int) wanted.Set {
 		w := base(rev, routers...)
@@ -327,7 +327,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 func TestSessionLoss(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	all := func(t bgprouter.Table) bool { return t.Len() == 100 }
@@ -366,7 +366,7 @@ func TestSessionLoss(t *testing.T) {
 func TestBrokenSessionsKeepRules(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	wait(t, r, "100 rules", has(keysOf(w.Routes...)...))
@@ -392,7 +392,7 @@ func TestBrokenSessionsKeepRules(t *testing.T) {
 func TestRouterWithoutEndOfRIB(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
 	wait(t, r, "three rules", has(keysOf(w.Routes...)...))
@@ -401,16 +401,16 @@ func TestRouterWithoutEndOfRIB(t *testing.T) {
 // Why a session does not come up is said in words that help.
 func TestReasons(t *testing.T) {
 	closed := router(t)
-	quiet := neighbour("refusing", closed)
+	quiet := peerWorker("refusing", closed)
 	quiet.Address = netip.MustParseAddr("127.0.0.99") // nobody listens there
 	wrongAS := router(t, func(c *bgprouter.Config) { c.ASN = 65099 })
 	password := router(t)
 	noFlowSpec := router(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
 	b := join(t)
-	w := base(1, quiet, neighbour("wrong-as", wrongAS),
-		neighbour("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
-		neighbour("ttl", router(t), func(r *wanted.Router) { r.TTLSecurity = true }),
-		neighbour("only-v6", noFlowSpec))
+	w := base(1, quiet, peerWorker("wrong-as", wrongAS),
+		peerWorker("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
+		peerWorker("ttl", router(t), func(r *wanted.Router) { r.TTLSecurity = true }),
+		peerWorker("only-v6", noFlowSpec))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.1/32"), discard(t, "2001:db8::1/128")}
 	b.set(w)
 	wait(t, noFlowSpec, "the IPv6 rule", has(w.Routes[1].Key))
@@ -473,7 +473,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	wait(t, r, "the stale node's rule", has(old.Key))
 
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{old}
 	both := func(t bgprouter.Table) bool { return len(t.Paths(old.Key)) == 2 }
 	b.set(w)
@@ -499,7 +499,7 @@ func TestStopsClean(t *testing.T) {
 	before := runtime.NumGoroutine()
 	reg := prometheus.NewRegistry()
 	b := start(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = reg })
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(10)
 	b.set(w)
 	wait(t, r, "ten rules", has(keysOf(w.Routes...)...))

@@ -35,11 +35,11 @@ const defaultProvenAfter = 5 * time.Second
 
 // trialPollInterval is how often a worker checks the progress of a trial while it has suspect
 // rules.
-const trialEvery = 250 * time.Millisecond
+const trialPollInterval = 250 * time.Millisecond
 
 // maxTrialFailures is the number of consecutive failed trials after which a rule that was alone on
 // trial is quarantined, even though new rules were also sent during those trials.
-const mostFailures = 3
+const maxTrialFailures = 3
 
 // suspectReason describes how a router ended a session after it received suspect rules.
 type suspectReason struct {
@@ -49,7 +49,7 @@ type suspectReason struct {
 
 // suspectRules tracks the rules that one router may have rejected, and the search for the rule at
 // fault. The zero value has no suspects.
-type suspicion struct {
+type suspectRules struct {
 	// trial holds the suspects that are currently announced to test whether the router accepts
 	// them. It is nil if no trial is running.
 	trial map[flowspec.Key]bool
@@ -60,17 +60,17 @@ type suspicion struct {
 	// These rules are withheld from the router.
 	quarantined map[flowspec.Key]string
 	// lastReason describes the most recent rejection by the router.
-	why suspectReason
+	lastReason suspectReason
 	// since is when the current search began.
 	since time.Time
 	// lastFailedKey is the rule that was alone on trial at each of the most recent rejections.
-	failed flowspec.Key
+	lastFailedKey flowspec.Key
 	// failures is the number of consecutive rejections at which lastFailedKey was alone on trial.
 	failures int
 	closes   silentCloses
 	// proven holds the proven rules that have left the table. For rules in the table, see
 	// isEntryProven.
-	proven map[flowspec.Key]*judged
+	proven map[flowspec.Key]*checkedRoute
 	// acceptedUntil is provenAfter before the end of the last session that ended without a
 	// rejection. The rules that this session wrote up to that time are proven. Later sessions write
 	// their rules after that time, so it does not apply to them.
@@ -78,14 +78,14 @@ type suspicion struct {
 }
 
 // hasSuspects reports whether any rule is on trial, waiting for a trial or quarantined.
-func (s *suspicion) any() bool { return len(s.trial)+len(s.queue)+len(s.quarantined) > 0 }
+func (s *suspectRules) hasSuspects() bool { return len(s.trial)+len(s.queue)+len(s.quarantined) > 0 }
 
 // addWithheld adds a refusal to out for each rule that is quarantined or waiting for its trial.
-func (s *suspicion) withhold(out map[flowspec.Key]*refusal) {
+func (s *suspectRules) addWithheld(out map[flowspec.Key]*refusal) {
 	for k, why := range s.quarantined {
-		out[k] = quarantined(why)
+		out[k] = quarantineRefusal(why)
 	}
-	waits := refuse(wanted.RefusedSuspected, "held back: the router ended the session after this rule or others (%s), which are tried part by part", s.why.text)
+	waits := newRefusal(wanted.RefusedSuspected, "held back: the router ended the session after this rule or others (%s), which are tried part by part", s.lastReason.text)
 	for _, part := range s.queue {
 		for _, k := range part {
 			out[k] = waits
@@ -93,12 +93,12 @@ func (s *suspicion) withhold(out map[flowspec.Key]*refusal) {
 	}
 }
 
-func quarantined(why string) *refusal {
-	return refuse(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
+func quarantineRefusal(why string) *refusal {
+	return newRefusal(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
 }
 
 // forget removes the given keys from the trial, the queue and the quarantine.
-func (s *suspicion) forget(keys []flowspec.Key) {
+func (s *suspectRules) forget(keys []flowspec.Key) {
 	for _, k := range keys {
 		delete(s.quarantined, k)
 		delete(s.trial, k)
@@ -121,14 +121,14 @@ func (s *suspicion) forget(keys []flowspec.Key) {
 }
 
 // keys returns the keys of all rules that are on trial, waiting for a trial or quarantined.
-func (s *suspicion) keys() []flowspec.Key {
+func (s *suspectRules) keys() []flowspec.Key {
 	return slices.AppendSeq(slices.AppendSeq(slices.Concat(s.queue...), maps.Keys(s.trial)), maps.Keys(s.quarantined))
 }
 
 // recordRejection advances the search after the router has ended a session because of one of keys,
 // which are sorted most urgent first. It either quarantines the rule that was alone on trial and
 // returns its key and true, or splits the suspects and queues them for further trials.
-func (s *suspicion) suspect(keys []flowspec.Key, why suspectReason, now time.Time) (banned flowspec.Key, is bool) {
+func (s *suspectRules) recordRejection(keys []flowspec.Key, why suspectReason, now time.Time) (banned flowspec.Key, is bool) {
 	if len(s.trial)+len(s.queue) == 0 {
 		s.since = now
 	}
@@ -141,17 +141,17 @@ func (s *suspicion) suspect(keys []flowspec.Key, why suspectReason, now time.Tim
 		}
 	}
 	alone := len(s.trial) == 1 && len(tried) == 1
-	if !alone || s.failed != tried[0] {
+	if !alone || s.lastFailedKey != tried[0] {
 		s.failures = 0
 	}
 	s.trial = nil
-	s.why = why
+	s.lastReason = why
 	if alone {
-		s.failed, s.failures = tried[0], s.failures+1
+		s.lastFailedKey, s.failures = tried[0], s.failures+1
 	}
 	// A close without a NOTIFICATION may be a coincidence, so it must repeat.
 	confirmed := !why.silent || s.failures >= closesToQuarantine
-	isolated := len(others) == 0 || s.failures == mostFailures
+	isolated := len(others) == 0 || s.failures == maxTrialFailures
 	switch {
 	case alone && confirmed && isolated:
 		if s.quarantined == nil {
@@ -162,22 +162,22 @@ func (s *suspicion) suspect(keys []flowspec.Key, why suspectReason, now time.Tim
 		s.holdBack(others)
 		return tried[0], true
 	case len(tried) == 0:
-		s.holdBack(halves(others))
+		s.holdBack(splitInHalf(others))
 	default:
-		s.holdBack(halves(tried))
+		s.holdBack(splitInHalf(tried))
 		s.holdBack(others)
 	}
 	return "", false
 }
 
-func halves(keys []flowspec.Key) (first, second []flowspec.Key) {
+func splitInHalf(keys []flowspec.Key) (first, second []flowspec.Key) {
 	half := (len(keys) + 1) / 2
 	return keys[:half:half], keys[half:]
 }
 
 // holdBack inserts the given groups of suspects at the head of the queue, in the given order. It
 // skips empty groups.
-func (s *suspicion) holdBack(parts ...[]flowspec.Key) {
+func (s *suspectRules) holdBack(parts ...[]flowspec.Key) {
 	for _, part := range slices.Backward(parts) {
 		if len(part) > 0 {
 			s.queue = slices.Insert(s.queue, 0, slices.Sorted(slices.Values(part)))
@@ -187,7 +187,7 @@ func (s *suspicion) holdBack(parts ...[]flowspec.Key) {
 
 // startNextTrial ends the current trial and puts the first group of the queue on trial. It returns
 // false if the queue is empty.
-func (s *suspicion) next() bool {
+func (s *suspectRules) startNextTrial() bool {
 	s.trial = nil
 	if len(s.queue) == 0 {
 		return false
@@ -203,19 +203,19 @@ func (s *suspicion) next() bool {
 // unprovenKeys returns the keys of the rules that may have made the router end the session at now,
 // most urgent first. These are the rules that were sent in the session and are not proven. It marks
 // the rules that were sent at least provenAfter ago as proven. The caller must hold mu.
-func (s *suspicion) suspects(rib *ribOut, now wanted.Instant) []flowspec.Key {
-	var out []*judged
+func (s *suspectRules) unprovenKeys(rib *ribOut, now wanted.Instant) []flowspec.Key {
+	var out []*checkedRoute
 	for _, e := range rib.table {
-		at := rib.peer.sentAt(&e.a)
+		at := rib.peer.sentAt(&e.announcement)
 		if at == 0 || e.proven { // The router has not received the rule, or has accepted it before.
 			continue
 		}
-		if e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.isProven(e.j); e.proven {
+		if e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.hasSavedProof(e.checked); e.proven {
 			continue
 		}
-		out = append(out, e.j)
+		out = append(out, e.checked)
 	}
-	slices.SortFunc(out, mostUrgent)
+	slices.SortFunc(out, compareMostUrgentFirst)
 	keys := make([]flowspec.Key, len(out))
 	for i, j := range out {
 		keys[i] = j.route.Key
@@ -225,21 +225,21 @@ func (s *suspicion) suspects(rib *ribOut, now wanted.Instant) []flowspec.Key {
 
 // isEntryProven reports whether the router is known to accept the rule of e. It also considers the
 // send time from a session that has already ended.
-func (s *suspicion) accepted(e *entry) bool {
-	at := wanted.Instant(e.a.sentAt.Load())
+func (s *suspectRules) isEntryProven(e *ribEntry) bool {
+	at := wanted.Instant(e.announcement.sentAt.Load())
 	return e.proven || at != 0 && at <= s.acceptedUntil
 }
 
 // hasSavedProof reports whether the router has accepted a rule with the key and communities of j
 // that has since left the table.
-func (s *suspicion) isProven(j *judged) bool {
+func (s *suspectRules) hasSavedProof(j *checkedRoute) bool {
 	p := s.proven[j.route.Key]
 	return p != nil && p.sameCommunities(j)
 }
 
 // forgetProofs discards all proofs, so that every rule can become a suspect again. The caller must
 // hold mu.
-func (s *suspicion) forgetProofs(rib *ribOut) {
+func (s *suspectRules) forgetProofs(rib *ribOut) {
 	s.proven, s.acceptedUntil = nil, 0
 	for _, e := range rib.table {
 		e.proven = false
@@ -248,42 +248,42 @@ func (s *suspicion) forgetProofs(rib *ribOut) {
 
 // proofPruneThreshold is the number of saved proofs up to which proofs for rules that are no longer
 // in the Set are never pruned.
-const fewProofs = 64
+const proofPruneThreshold = 64
 
 // saveProof remembers that the router accepted the rule of e, which is leaving the table. It does
 // nothing if the rule is not proven.
-func (s *suspicion) keepProof(rib *ribOut, e *entry) {
-	if !s.accepted(e) {
+func (s *suspectRules) saveProof(rib *ribOut, e *ribEntry) {
+	if !s.isEntryProven(e) {
 		return
 	}
 	if s.proven == nil {
-		s.proven = make(map[flowspec.Key]*judged)
+		s.proven = make(map[flowspec.Key]*checkedRoute)
 	}
-	if p := s.proven; len(p) > fewProofs && len(p) > 2*len(rib.assigned.plan.verdicts) {
+	if p := s.proven; len(p) > proofPruneThreshold && len(p) > 2*len(rib.assigned.plan.checkedRoutes) {
 		// Prune by the Set and not by the table, because the table of a paced router is emptied
 		// when its session starts.
-		set := view{verdicts: rib.assigned.plan.verdicts}
-		maps.DeleteFunc(p, func(k flowspec.Key, _ *judged) bool { return len(set.of(k)) == 0 })
+		set := reportView{checkedRoutes: rib.assigned.plan.checkedRoutes}
+		maps.DeleteFunc(p, func(k flowspec.Key, _ *checkedRoute) bool { return len(set.routesFor(k)) == 0 })
 	}
-	s.proven[e.j.route.Key] = e.j
+	s.proven[e.checked.route.Key] = e.checked
 }
 
 // analyzeSessionEnd determines which rules may have made the router end its session, withholds or
 // quarantines them, and reports whether there were any. If the end does not point to a rule, it
 // instead marks the rules that were sent early enough as proven.
-func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
+func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.Time) bool {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	var keys []flowspec.Key
 	rejected := end.Received.RejectsMessage()
 	if rejected || end.suspicious {
-		keys = s.suspects(rib, end.at)
+		keys = s.unprovenKeys(rib, end.at)
 	}
 	if !rejected && len(keys) == 0 {
 		if s.releaseIfUnrelated() {
 			rib.log.Warn("the router also closes the session without the suspect rules, which are announced again")
 		}
-		if !rib.peer.oldRecords { // Stale records mean that this session has sent nothing.
+		if !rib.peer.sendRecordsStale { // Stale records mean that this session has sent nothing.
 			s.acceptedUntil = end.at - wanted.Instant(rib.cfg.provenAfter)
 		}
 		if s.trial != nil { // The trial was inconclusive, so repeat it.
@@ -296,15 +296,15 @@ func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 		s.forgetProofs(rib) // The router rejected a rule that was considered proven.
 	}
 	if slices.ContainsFunc(keys, func(k flowspec.Key) bool {
-		return rib.withheld.why[k] != nil && rib.withheld.why[k].code == wanted.RefusedQuarantined
+		return rib.withheld.reasons[k] != nil && rib.withheld.reasons[k].code == wanted.RefusedQuarantined
 	}) {
 		s.failures = 0 // Another node has quarantined one of these rules in the meantime.
 	}
-	why := suspectReason{silent: true, text: closedSilently}
+	why := suspectReason{silent: true, text: closedSilentlyText}
 	if rejected {
 		why = suspectReason{text: strings.TrimPrefix(end.Message, "notification-received ")}
 	}
-	banned, is := s.suspect(keys, why, now)
+	banned, is := s.recordRejection(keys, why, now)
 	if is && len(keys) > 1 {
 		// The cause may be a rule that the router accepted earlier. If the proofs were kept, good
 		// rules would be quarantined one by one.
@@ -320,22 +320,22 @@ func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 
 // advanceTrial continues the search for a rejected rule. Once the router has held the rules on
 // trial for long enough, it marks them as proven and announces the next group of suspects.
-func (n *neighbour) try(now time.Time) {
-	s := n.suspicion
-	if !n.peer.established || len(s.trial)+len(s.queue) == 0 || n.late {
+func (n *peerWorker) advanceTrial(now time.Time) {
+	s := n.suspects
+	if !n.peer.established || len(s.trial)+len(s.queue) == 0 || n.timerLate {
 		// If this process ran late, the router's NOTIFICATION may still be unread.
 		return
 	}
 	if s.trial == nil && now.Sub(n.peer.upSince) < time.Second {
 		return // Let the rules that are not suspect go first.
 	}
-	if s.trial == nil && s.searchesAfterClose() && now.Sub(n.peer.upSince) < s.closes.control(n.cfg.provenAfter) {
+	if s.trial == nil && s.isSearchingAfterClose() && now.Sub(n.peer.upSince) < s.closes.controlPeriod(n.cfg.provenAfter) {
 		return // The session must first stay up for the control period; see suspect_close.go.
 	}
 	if s.trial == nil && n.cfg.TrialAfter != nil && now.Sub(s.since) < n.cfg.TrialAfter() {
 		return // Give the nodes with a shorter delay time to run their trials.
 	}
-	if !n.suspicion.passedTrial(n.rib, n.elapsed()) || !n.inTurn() {
+	if !n.suspects.passedTrial(n.rib, n.elapsed()) || !n.tryAcquireTurn() {
 		return
 	}
 	n.mu.Lock()
@@ -346,8 +346,8 @@ func (n *neighbour) try(now time.Time) {
 		}
 	}
 	switch had := s.trial != nil; {
-	case s.next():
-		n.rib.chooseMore(now)
+	case s.startNextTrial():
+		n.rib.selectAdditionalRoutes(now)
 	case had:
 		s.closes = silentCloses{}
 		n.log.Info("the router accepted all other suspect rules", "quarantined", len(s.quarantined))
@@ -356,16 +356,16 @@ func (n *neighbour) try(now time.Time) {
 
 // passedTrial reports whether the router has held every rule on trial for at least provenAfter. It
 // ignores rules that will not be sent, and returns true if no trial is running.
-func (s *suspicion) passedTrial(rib *ribOut, at wanted.Instant) bool {
+func (s *suspectRules) passedTrial(rib *ribOut, at wanted.Instant) bool {
 	for k := range s.trial {
 		e := rib.table[k]
-		if e == nil && !rib.queues(k) {
+		if e == nil && !rib.isQueued(k) {
 			continue // The rule is over the budget or no longer desired.
 		}
 		if e == nil {
 			return false
 		}
-		if sent := wanted.Instant(e.a.sentAt.Load()); sent == 0 || time.Duration(at-sent) < rib.cfg.provenAfter {
+		if sent := wanted.Instant(e.announcement.sentAt.Load()); sent == 0 || time.Duration(at-sent) < rib.cfg.provenAfter {
 			return false
 		}
 	}
@@ -375,17 +375,17 @@ func (s *suspicion) passedTrial(rib *ribOut, at wanted.Instant) bool {
 // applyReleaseRequest carries out a pending call of Speaker.ReleaseRules. It clears the suspects,
 // the quarantine and the learned max-prefix limits, so that the rules that they excluded are
 // announced again.
-func (n *neighbour) releaseRules(now time.Time) {
-	if !n.released.Swap(false) {
+func (n *peerWorker) applyReleaseRequest(now time.Time) {
+	if !n.releaseRequested.Swap(false) {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	*n.suspicion = suspicion{}
+	*n.suspects = suspectRules{}
 	n.limits.byFamily = nil
-	n.limits.slowness = 0
-	n.suspicion.forgetProofs(n.rib)
-	n.rib.chooseRules(now)
+	n.limits.enforcementDelay = 0
+	n.suspects.forgetProofs(n.rib)
+	n.rib.selectRoutes(now)
 }
 
 // OwnQuarantined returns the routes that this speaker has itself quarantined at a router, and that
@@ -393,9 +393,9 @@ func (n *neighbour) releaseRules(now time.Time) {
 // cheap.
 func (s *Speaker) OwnQuarantined() []wanted.Withheld {
 	var out []wanted.Withheld
-	for name, m := range s.members() {
+	for name, m := range s.workerSnapshot() {
 		m.mu.Lock()
-		for k, why := range m.suspicion.quarantined {
+		for k, why := range m.suspects.quarantined {
 			out = append(out, wanted.Withheld{Router: name, Key: k, Code: wanted.RefusedQuarantined, Why: why})
 		}
 		m.mu.Unlock()
@@ -411,20 +411,20 @@ func (s *Speaker) OwnQuarantined() []wanted.Withheld {
 // rules are announced again. It returns the number of those rules.
 func (s *Speaker) ReleaseRules(router string) int {
 	rules := 0
-	for _, m := range s.members() {
+	for _, m := range s.workerSnapshot() {
 		m.mu.Lock()
 		found := m.assigned != nil && (m.name == router || m.assigned.router.Address.String() == router)
-		n := len(m.suspicion.quarantined)
-		for _, part := range m.suspicion.queue {
+		n := len(m.suspects.quarantined)
+		for _, part := range m.suspects.queue {
 			n += len(part)
 		}
 		if len(m.limits.byFamily) > 0 {
-			n += m.rib.budget.over()
+			n += m.rib.budget.excludedCount()
 		}
 		m.mu.Unlock()
 		if found && n > 0 {
 			rules += n
-			m.released.Store(true)
+			m.releaseRequested.Store(true)
 			m.wake()
 		}
 	}

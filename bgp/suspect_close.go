@@ -19,7 +19,7 @@ const (
 	closesToQuarantine = 2
 	// maxFailedControls is the number of consecutive sessions that must break without the suspects
 	// before the suspects are released.
-	failedControls = 2
+	maxFailedControls = 2
 	// closesAfterRelease is the number of closes that are ignored after the suspects were released,
 	// so that a flapping session has all its rules most of the time.
 	closesAfterRelease = 20
@@ -32,14 +32,14 @@ const (
 )
 
 // closedSilentlyText is the reason that is logged and reported when there is no NOTIFICATION text.
-const closedSilently = "closed the connection without a NOTIFICATION"
+const closedSilentlyText = "closed the connection without a NOTIFICATION"
 
 // silentCloses tracks the consecutive sessions that a router closed without a NOTIFICATION.
 type silentCloses struct {
 	count int // negative while closes are ignored
 	// failedControls counts the most recent consecutive sessions that broke during the control
 	// period, while all suspects were withheld.
-	controls int
+	failedControls int
 	// recent holds the durations of the last sessions before the search began. It omits the first
 	// closed session, which may have started long before the rule was sent.
 	recent [closesToSuspect - 1]time.Duration
@@ -49,7 +49,7 @@ type silentCloses struct {
 // starts. The period is at least provenAfter. It is also at least twice the shortest recent
 // session, to outlast a cause that closes sessions at a fixed interval, and twice the longest
 // recent session that counts as flapping.
-func (c *silentCloses) control(provenAfter time.Duration) time.Duration {
+func (c *silentCloses) controlPeriod(provenAfter time.Duration) time.Duration {
 	life := slices.Min(c.recent[:])
 	for _, lasted := range c.recent {
 		if lasted <= longestFlap {
@@ -61,14 +61,14 @@ func (c *silentCloses) control(provenAfter time.Duration) time.Duration {
 
 // isSearchingAfterClose reports whether a search for a rejected rule is in progress, and the last
 // rejection was a close without a NOTIFICATION.
-func (s *suspicion) searchesAfterClose() bool {
-	return s.why.silent && len(s.trial)+len(s.queue) > 0
+func (s *suspectRules) isSearchingAfterClose() bool {
+	return s.lastReason.silent && len(s.trial)+len(s.queue) > 0
 }
 
 // recordSessionEnd records the end of a session with the duration lasted. closed is true if the
 // router closed the connection without a NOTIFICATION. It reports whether a rule may have caused
 // that close.
-func (s *suspicion) countEnd(closed bool, lasted, provenAfter time.Duration) bool {
+func (s *suspectRules) recordSessionEnd(closed bool, lasted, provenAfter time.Duration) bool {
 	if !closed || lasted > closeMemory {
 		s.closes = silentCloses{}
 	}
@@ -76,24 +76,24 @@ func (s *suspicion) countEnd(closed bool, lasted, provenAfter time.Duration) boo
 		return false
 	}
 	s.closes.count++
-	if !s.searchesAfterClose() {
+	if !s.isSearchingAfterClose() {
 		// A session with a trial includes the control period, so recording its duration would
 		// double the next control period.
 		copy(s.closes.recent[1:], s.closes.recent[:])
 		s.closes.recent[0] = lasted
 	}
-	if s.searchesAfterClose() && s.trial == nil && lasted < s.closes.control(provenAfter) {
-		s.closes.controls++
+	if s.isSearchingAfterClose() && s.trial == nil && lasted < s.closes.controlPeriod(provenAfter) {
+		s.closes.failedControls++
 	} else {
-		s.closes.controls = 0
+		s.closes.failedControls = 0
 	}
-	return s.closes.count >= closesToSuspect || s.searchesAfterClose()
+	return s.closes.count >= closesToSuspect || s.isSearchingAfterClose()
 }
 
 // releaseIfUnrelated releases the suspects if the session keeps breaking without them, and reports
 // whether it did so.
-func (s *suspicion) releaseIfUnrelated() bool {
-	if s.closes.controls < failedControls {
+func (s *suspectRules) releaseIfUnrelated() bool {
+	if s.closes.failedControls < maxFailedControls {
 		return false
 	}
 	s.queue = nil

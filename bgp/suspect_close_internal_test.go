@@ -10,17 +10,17 @@ import (
 // A session that breaks at a fixed period never passes the control, so its new rule is never tried, and is released.
 func TestPeriodicClosesConvictNoRule(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 7 * time.Second, time.Minute} {
-		var s suspicion
+		var s suspectRules
 		for i := 1; i <= closesToSuspect; i++ {
-			if suspicious := s.countEnd(true, period, defaultProvenAfter); suspicious != (i == closesToSuspect) {
+			if suspicious := s.recordSessionEnd(true, period, defaultProvenAfter); suspicious != (i == closesToSuspect) {
 				t.Fatalf("every %s: close %d is suspicious: %t", period, i, suspicious)
 			}
 		}
-		s.suspect([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
-		for range failedControls {
-			s.countEnd(true, period, defaultProvenAfter)
+		s.recordRejection([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
+		for range maxFailedControls {
+			s.recordSessionEnd(true, period, defaultProvenAfter)
 		}
-		if !s.releaseIfUnrelated() || s.any() {
+		if !s.releaseIfUnrelated() || s.hasSuspects() {
 			t.Errorf("every %s: the rule stays suspect", period)
 		}
 	}
@@ -35,14 +35,14 @@ func TestControlOutlastsRecentSessions(t *testing.T) {
 		"a short session last":       {[]int{7, 7, 7, 2}, 14 * time.Second},
 		"a bad rule after a restart": {[]int{20, 500, 1, 1}, defaultProvenAfter},
 	} {
-		var s suspicion
+		var s suspectRules
 		for _, n := range tt.seconds {
-			s.countEnd(true, time.Duration(n)*time.Second, defaultProvenAfter)
+			s.recordSessionEnd(true, time.Duration(n)*time.Second, defaultProvenAfter)
 		}
-		s.suspect([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
-		s.next()
-		s.countEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
-		if got := s.closes.control(defaultProvenAfter); got != tt.want {
+		s.recordRejection([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
+		s.startNextTrial()
+		s.recordSessionEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
+		if got := s.closes.controlPeriod(defaultProvenAfter); got != tt.want {
 			t.Errorf("%s: the control lasts %s, want %s", name, got, tt.want)
 		}
 	}

@@ -20,7 +20,7 @@ func TestRuleThatClosesTheConnection(t *testing.T) {
 		c.ChokesSilently = true
 	})
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = routes
 	b.set(w)
 	if err := r.WaitRoutes(timeout(t, suspicionPatience), has(keysOf(routes[1:]...)...)); err != nil {
@@ -39,7 +39,7 @@ func TestRuleThatClosesTheConnection(t *testing.T) {
 func TestClosesThatNoRuleCauses(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(1)
 	b.set(w)
 	for i, rules := range []int{1, 1, 1, 1, 0, 0, 1} {

@@ -29,7 +29,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	})
 	sane := router(t)
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := base(1, neighbour("choking", choking), neighbour("sane", sane))
+	w := base(1, peerWorker("choking", choking), peerWorker("sane", sane))
 	w.Routes = routes
 	b.set(w)
 	wait(t, sane, "all rules", has(keysOf(routes...)...))
@@ -74,7 +74,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 func TestEndsThatBlameNoRule(t *testing.T) {
 	r := router(t)
 	b := join(t)
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
 	for i, end := range []func(bgprouter.SessionID) error{
@@ -111,7 +111,7 @@ func TestKeptOff(t *testing.T) {
 		c.ProvenAfter(time.Second)
 		d.Registerer = metrics
 	})
-	w := base(1, neighbour("choking", choking), neighbour("sane", sane))
+	w := base(1, peerWorker("choking", choking), peerWorker("sane", sane))
 	w.Routes, w.Withheld = routes, []wanted.Withheld{{Router: "choking", Key: bad, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}
 	b.set(w)
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return r.Key == bad })...)

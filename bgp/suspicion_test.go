@@ -14,25 +14,25 @@ import (
 
 // TestSuspect: a rule that was the only new one when the session ended is tried once more, alone, before it is kept off the router.
 func TestSuspect(t *testing.T) {
-	var s suspicion
+	var s suspectRules
 	for i, want := range []bool{false, true} {
-		if _, is := s.suspect([]flowspec.Key{"a"}, suspectReason{text: "code 3"}, time.Time{}); is != want {
+		if _, is := s.recordRejection([]flowspec.Key{"a"}, suspectReason{text: "code 3"}, time.Time{}); is != want {
 			t.Fatalf("after end %d of the session it is kept off: %t, want %t", i+1, is, want)
 		}
-		s.next()
+		s.startNextTrial()
 	}
-	if s.suspect([]flowspec.Key{"b", "c", "d"}, suspectReason{text: "code 3"}, time.Time{}); len(s.queue) != 2 || len(s.queue[0]) != 2 {
+	if s.recordRejection([]flowspec.Key{"b", "c", "d"}, suspectReason{text: "code 3"}, time.Time{}); len(s.queue) != 2 || len(s.queue[0]) != 2 {
 		t.Errorf("three suspects are tried in parts %v", s.queue)
 	}
 }
 
 // TestProven: a rule that the router accepted is beyond suspicion with the actions that it had then.
 func TestProven(t *testing.T) {
-	n := idleNeighbour(&routerEnv{})
-	had := &judged{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
-	n.suspicion.keepProof(n.rib, &entry{j: had, proven: true})
+	n := newIdleWorker(&routerEnv{})
+	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
+	n.suspects.saveProof(n.rib, &ribEntry{checked: had, proven: true})
 	for actions, want := range map[string]bool{"discard": true, "rate": false} {
-		if got := n.suspicion.isProven(&judged{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
+		if got := n.suspects.hasSavedProof(&checkedRoute{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
 			t.Errorf("%s: %t, want %t", actions, got, want)
 		}
 	}
@@ -41,18 +41,18 @@ func TestProven(t *testing.T) {
 // TestAcceptedIsNoSuspect: what the router accepted for long enough is no suspect, also not when it has just been told of it again and ends that session too.
 func TestAcceptedIsNoSuspect(t *testing.T) {
 	now := wanted.Instant(time.Minute)
-	n := idleNeighbour(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
+	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
 	for key, at := range map[flowspec.Key]time.Duration{"old": 50 * time.Second, "new": 59 * time.Second} {
-		e := &entry{j: &judged{route: wanted.Route{Key: key}}}
-		e.a.sentAt.Store(int64(at))
+		e := &ribEntry{checked: &checkedRoute{route: wanted.Route{Key: key}}}
+		e.announcement.sentAt.Store(int64(at))
 		n.rib.table[key] = e
 	}
 	for _, end := range []string{"the first end", "the second end"} {
-		if got := n.suspicion.suspects(n.rib, n.elapsed()); !slices.Equal(got, []flowspec.Key{"new"}) {
+		if got := n.suspects.unprovenKeys(n.rib, n.elapsed()); !slices.Equal(got, []flowspec.Key{"new"}) {
 			t.Errorf("%s of the session: suspects are %q, want the new rule", end, got)
 		}
 		for _, e := range n.rib.table {
-			e.a.sentAt.Store(int64(now)) // the next session
+			e.announcement.sentAt.Store(int64(now)) // the next session
 		}
 		now += wanted.Instant(time.Second)
 	}
@@ -60,24 +60,24 @@ func TestAcceptedIsNoSuspect(t *testing.T) {
 
 // TestAcceptedStaysAccepted: also when the rule leaves the table and comes back, until all proofs are forgotten.
 func TestAcceptedStaysAccepted(t *testing.T) {
-	now, j := wanted.Instant(time.Minute), &judged{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
-	n := idleNeighbour(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
+	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
+	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
 	suspected := func(sent wanted.Instant) bool {
-		n.rib.table["rule"].a.sentAt.Store(int64(sent))
-		return len(n.suspicion.suspects(n.rib, now)) > 0
+		n.rib.table["rule"].announcement.sentAt.Store(int64(sent))
+		return len(n.suspects.unprovenKeys(n.rib, now)) > 0
 	}
 	for name, again := range map[string]func(){
-		"withdrawn and announced": func() { n.rib.remove(n.rib.table["rule"]); n.rib.load(nil, j) },
-		"replaced":                func() { n.rib.load(n.rib.table["rule"], j) },
+		"withdrawn and announced": func() { n.rib.removeEntry(n.rib.table["rule"]); n.rib.addToTable(nil, j) },
+		"replaced":                func() { n.rib.addToTable(n.rib.table["rule"], j) },
 	} {
-		n.rib.load(nil, j)
+		n.rib.addToTable(nil, j)
 		if suspected(1) {
 			t.Errorf("%s: a rule is suspected after a minute", name)
 		}
 		if again(); suspected(now) {
 			t.Errorf("%s: an accepted rule is suspected", name)
 		}
-		if n.suspicion.forgetProofs(n.rib); !suspected(now) {
+		if n.suspects.forgetProofs(n.rib); !suspected(now) {
 			t.Errorf("%s: a proof is not forgotten", name)
 		}
 	}
@@ -85,26 +85,26 @@ func TestAcceptedStaysAccepted(t *testing.T) {
 
 // TestProofsOutlastTheTable: a rule stays accepted while it is wanted, however few the table holds. Proofs of others do not pile up.
 func TestProofsOutlastTheTable(t *testing.T) {
-	const wants = 4 * fewProofs
-	p := &plan{}
-	n := idleNeighbour(&routerEnv{assigned: &assignment{plan: p}})
+	const wants = 4 * proofPruneThreshold
+	p := &routePlan{}
+	n := newIdleWorker(&routerEnv{assigned: &assignment{plan: p}})
 	for i := range 10 * wants {
-		j := &judged{route: wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(fmt.Sprintf("%04d", i))}}
+		j := &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(fmt.Sprintf("%04d", i))}}
 		if i < wants {
-			p.verdicts = append(p.verdicts, j)
+			p.checkedRoutes = append(p.checkedRoutes, j)
 		}
-		n.rib.load(nil, j)
+		n.rib.addToTable(nil, j)
 		n.rib.table[j.route.Key].proven = true
-		n.rib.remove(n.rib.table[j.route.Key])
+		n.rib.removeEntry(n.rib.table[j.route.Key])
 	}
-	if lost := slices.DeleteFunc(slices.Clone(p.verdicts), n.suspicion.isProven); len(lost) > 0 || len(n.suspicion.proven) > 2*wants+1 {
-		t.Errorf("%d wanted rules have lost their proofs, and %d proofs are kept", len(lost), len(n.suspicion.proven))
+	if lost := slices.DeleteFunc(slices.Clone(p.checkedRoutes), n.suspects.hasSavedProof); len(lost) > 0 || len(n.suspects.proven) > 2*wants+1 {
+		t.Errorf("%d wanted rules have lost their proofs, and %d proofs are kept", len(lost), len(n.suspects.proven))
 	}
 }
 
 // TestSearchAmongNewRules: new rules come during each trial. The bad rule is found all the same, and no other is quarantined.
 func TestSearchAmongNewRules(t *testing.T) {
-	var s suspicion
+	var s suspectRules
 	count := 0
 	fresh := func(n int) (keys []flowspec.Key) {
 		for range n {
@@ -115,30 +115,30 @@ func TestSearchAmongNewRules(t *testing.T) {
 	}
 	first := fresh(256)
 	bad, ends := first[99], 1
-	s.suspect(first, suspectReason{text: "code 3"}, time.Time{})
-	for ends < 100 && s.next() {
+	s.recordRejection(first, suspectReason{text: "code 3"}, time.Time{})
+	for ends < 100 && s.startNextTrial() {
 		if s.trial[bad] {
 			ends++
-			s.suspect(append(fresh(250), slices.Collect(maps.Keys(s.trial))...), suspectReason{text: "code 3"}, time.Time{})
+			s.recordRejection(append(fresh(250), slices.Collect(maps.Keys(s.trial))...), suspectReason{text: "code 3"}, time.Time{})
 		}
 	}
-	if want := 8 + mostFailures; ends != want || len(s.quarantined) != 1 || s.quarantined[bad] == "" {
+	if want := 8 + maxTrialFailures; ends != want || len(s.quarantined) != 1 || s.quarantined[bad] == "" {
 		t.Errorf("after %d sessions, want %d, these are quarantined: %q", ends, want, s.quarantined)
 	}
 }
 
 // TestBadNewRulesBlameNoOther: a rule is not quarantined for bad ones that come during its trials, since those fail their own trials.
 func TestBadNewRulesBlameNoOther(t *testing.T) {
-	var s suspicion
-	s.suspect([]flowspec.Key{"good"}, suspectReason{text: "code 3"}, time.Time{})
-	for i := 0; i < 10*mostFailures && s.next(); i++ {
+	var s suspectRules
+	s.recordRejection([]flowspec.Key{"good"}, suspectReason{text: "code 3"}, time.Time{})
+	for i := 0; i < 10*maxTrialFailures && s.startNextTrial(); i++ {
 		keys := slices.Collect(maps.Keys(s.trial))
 		if s.trial["good"] {
 			keys = append(keys, flowspec.Key(fmt.Sprint("bad", i)))
 		}
-		s.suspect(keys, suspectReason{text: "code 3"}, time.Time{})
+		s.recordRejection(keys, suspectReason{text: "code 3"}, time.Time{})
 	}
-	if s.quarantined["good"] != "" || len(s.quarantined) < mostFailures {
+	if s.quarantined["good"] != "" || len(s.quarantined) < maxTrialFailures {
 		t.Errorf("these are quarantined: %q", s.quarantined)
 	}
 }

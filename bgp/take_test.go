@@ -15,7 +15,7 @@ func manyRoutes(n int, revision uint64) *wanted.Set {
 	w := &wanted.Set{Revision: revision, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"), Protected: prefixes("10.255.0.0/16")}
 	for i := range n {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 32)
-		m := destinationOnly(p)
+		m := matchForDestination(p)
 		w.Routes = append(w.Routes, &wanted.Route{
 			Kind: wanted.FlowSpec, Key: m.Key(), NotAfter: 1 << 62, Groups: []string{"edge"},
 			Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -25,29 +25,29 @@ func manyRoutes(n int, revision uint64) *wanted.Set {
 }
 
 // verdictOf is b's verdict on r.
-func verdictOf(b *board, r *wanted.Route) *judged {
-	for _, j := range b.verdicts {
+func verdictOf(b *planner, r *wanted.Route) *checkedRoute {
+	for _, j := range b.checkedRoutes {
 		if j.route.Key == r.Key && slices.Equal(j.route.Groups, r.Groups) {
 			return j
 		}
 	}
-	return &judged{}
+	return &checkedRoute{}
 }
 
-func newBoard(tb testing.TB) *board {
+func newBoard(tb testing.TB) *planner {
 	tb.Helper()
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}, Deps{Elapsed: func() wanted.Instant { return 1 }})
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return &board{speaker: s, attrs: session.NewAttributes(s.cfg.ASN)}
+	return &planner{speaker: s, attrs: session.NewAttributes(s.cfg.ASN)}
 }
 
 // Verdicts that are used again are the verdicts that judging anew would give.
 func TestReuseEqualsJudging(t *testing.T) {
 	b := newBoard(t)
 	first := manyRoutes(50, 1)
-	b.take(first)
+	b.loadFullSet(first)
 	second := manyRoutes(40, 2) // ten are gone
 	second.Routes[3].MED = 7
 	second.Routes[4].Rule.Actions = []flowspec.Action{flowspec.RateLimit(1000)}
@@ -57,12 +57,12 @@ func TestReuseEqualsJudging(t *testing.T) {
 	second.Routes[8].Groups = []string{"other"}
 	for _, protect := range [][]netip.Prefix{first.Protected, prefixes("10.0.0.0/27")} {
 		second.Protected = protect
-		b.take(second)
-		if len(b.verdicts) != len(second.Routes) {
-			t.Errorf("%d verdicts for %d routes", len(b.verdicts), len(second.Routes))
+		b.loadFullSet(second)
+		if len(b.checkedRoutes) != len(second.Routes) {
+			t.Errorf("%d verdicts for %d routes", len(b.checkedRoutes), len(second.Routes))
 		}
 		for i, r := range second.Routes {
-			got, want := verdictOf(b, r), judge(b.guard, r)
+			got, want := verdictOf(b, r), checkRoute(b.guard, r)
 			if (got.refusal == nil) != (want.refusal == nil) || got.route.MED != r.MED || got.route.NotAfter != r.NotAfter ||
 				got.route.Urgency != r.Urgency || got.route.Groups[0] != r.Groups[0] ||
 				got.refusal == nil && (got.actions != want.actions || string(got.nlri) != string(want.nlri)) {
@@ -76,9 +76,9 @@ func TestReuseEqualsJudging(t *testing.T) {
 func TestReuseUpstream(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.7/32")
 	set := wanted.Set{
-		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("203.0.113.0/24"), Upstreams: testServices(),
+		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("203.0.113.0/24"), Upstreams: selfTestServices(),
 		Routes: []*wanted.Route{{
-			Kind: wanted.Upstream, Key: wanted.UpstreamKey(p), NotAfter: 1 << 62, Rule: flowspec.Rule{Match: destinationOnly(p)},
+			Kind: wanted.Upstream, Key: wanted.UpstreamKey(p), NotAfter: 1 << 62, Rule: flowspec.Rule{Match: matchForDestination(p)},
 			Groups: []string{"edge1", "edge2"}, Upstreams: []string{"a"},
 		}},
 	}
@@ -97,27 +97,27 @@ func TestReuseUpstream(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBoard(t)
-			b.take(&set)
-			before := b.verdicts[0]
+			b.loadFullSet(&set)
+			before := b.checkedRoutes[0]
 			next, route := set, *set.Routes[0]
-			next.Revision, next.Upstreams, next.Routes = 2, testServices(), []*wanted.Route{&route}
+			next.Revision, next.Upstreams, next.Routes = 2, selfTestServices(), []*wanted.Route{&route}
 			c.change(&next, &route)
-			b.take(&next)
-			j := b.verdicts[0]
+			b.loadFullSet(&next)
+			j := b.checkedRoutes[0]
 			if j.refusal != nil || (j == before) != c.reused {
 				t.Errorf("refused %+v, the verdict before %t, want %t", j.refusal, j == before, c.reused)
 			}
 			var got []string
 			for _, name := range []string{"edge1", "edge2", "edge3"} {
 				r := wanted.Router{Name: name, Group: name, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
-				if hears(&r, &j.route) && refusalAt(&r, j) == nil {
+				if isRecipient(&r, &j.route) && refusalForRouter(&r, j) == nil {
 					got = append(got, name)
 				}
 			}
 			if !slices.Equal(got, c.want) {
 				t.Errorf("%v hear it, want %v", got, c.want)
 			}
-			if want := judge(b.guard, &route); !j.sameOnWire(want) || j.path == nil {
+			if want := checkRoute(b.guard, &route); !j.sameAttributes(want) || j.path == nil {
 				t.Errorf("tags %v, want %v", j.tags, want.tags)
 			}
 		})
@@ -126,9 +126,9 @@ func TestReuseUpstream(t *testing.T) {
 
 // A router that is in another group than its own would hear what was judged for another one.
 func TestUpstreamRouterIsItsOwnGroup(t *testing.T) {
-	j := &judged{route: wanted.Route{Kind: wanted.Upstream, Groups: []string{"edge1"}, Rule: flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv4}}}}
+	j := &checkedRoute{route: wanted.Route{Kind: wanted.Upstream, Groups: []string{"edge1"}, Rule: flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv4}}}}
 	r := wanted.Router{Name: "edge2", Group: "edge1", Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
-	if no := refusalAt(&r, j); no == nil || no.code != wanted.RefusedUpstream {
+	if no := refusalForRouter(&r, j); no == nil || no.code != wanted.RefusedUpstream {
 		t.Errorf("refused as %+v", no)
 	}
 }
@@ -144,8 +144,8 @@ func BenchmarkSetDiff(b *testing.B) {
 			bo := newBoard(b)
 			sets := []*wanted.Set{manyRoutes(10_000, 1), manyRoutes(10_000, 1)}
 			sets[1].Routes = append(sets[0].Routes[:9_999:9_999], manyRoutes(10_001, 1).Routes[10_000])
-			var last *difference
-			bo.take(sets[0])
+			var last *setDiff
+			bo.loadFullSet(sets[0])
 			i := 0
 			for b.Loop() {
 				i++
@@ -153,13 +153,13 @@ func BenchmarkSetDiff(b *testing.B) {
 					bo.set, last = nil, nil
 				}
 				w := sets[i%2]
-				d, err := checkChange(last, w)
+				d, err := validateAndDiffSet(last, w)
 				if err != nil {
 					b.Fatal(err)
 				}
-				bo.follow(w, d)
+				bo.loadSet(w, d)
 				last = d
-				if p := bo.plan(1); len(p.routes) != 10_000 {
+				if p := bo.buildPlan(1); len(p.routes) != 10_000 {
 					b.Fatal("routes are missing")
 				}
 			}

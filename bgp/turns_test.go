@@ -10,16 +10,16 @@ import (
 // A turn stays taken for a while if the process has waited for processors, and not because it was long.
 func TestTurnRests(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnRest * time.Millisecond, time.Second: longestRest} {
-			one, waited := &turns{free: 1}, time.Hour
-			end := one.try(idleNeighbour(&routerEnv{}), func() time.Duration { return waited })
+		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnPauseFactor * time.Millisecond, time.Second: maxTurnPause} {
+			one, waited := &turnQueue{free: 1}, time.Hour
+			end := one.tryBegin(newIdleWorker(&routerEnv{}), func() time.Duration { return waited })
 			time.Sleep(time.Minute) // of the fake clock: a long turn
 			waited += waits
 			end()
 			end()
 			ended := time.Now()
-			next := idleNeighbour(&routerEnv{woken: make(chan struct{}, 1)})
-			if !one.claim(next) {
+			next := newIdleWorker(&routerEnv{woken: make(chan struct{}, 1)})
+			if !one.acquireOrEnqueue(next) {
 				<-next.woken
 			}
 			if got := time.Since(ended); got != want {
@@ -31,24 +31,24 @@ func TestTurnRests(t *testing.T) {
 
 // Routers get their turns in the order of asking, however often they ask. One that leaves passes its turn on.
 func TestTurnsAreInOrder(t *testing.T) {
-	one := &turns{free: 1}
-	var ns []*neighbour
+	one := &turnQueue{free: 1}
+	var ns []*peerWorker
 	for i := range 5 {
-		ns = append(ns, idleNeighbour(&routerEnv{woken: make(chan struct{}, 1)}))
-		if got := one.claim(ns[i]); got != (i == 0) {
+		ns = append(ns, newIdleWorker(&routerEnv{woken: make(chan struct{}, 1)}))
+		if got := one.acquireOrEnqueue(ns[i]); got != (i == 0) {
 			t.Fatalf("router %d has a turn: %t", i, got)
 		}
 	}
-	one.claim(ns[1])
+	one.acquireOrEnqueue(ns[1])
 	one.leave(ns[2])
-	one.pass()
+	one.grantNext()
 	one.leave(ns[1])
-	if one.claim(ns[4]) || len(ns[3].woken) == 0 || !one.claim(ns[3]) {
+	if one.acquireOrEnqueue(ns[4]) || len(ns[3].woken) == 0 || !one.acquireOrEnqueue(ns[3]) {
 		t.Error("the fourth router is not next after the second and the third have left")
 	}
-	one.pass()
+	one.grantNext()
 	one.leave(ns[4])
-	if one.free != 1 || len(one.waiting)+len(one.called) > 0 {
-		t.Errorf("in the end %d turns are free, %d routers wait and %d are called", one.free, len(one.waiting), len(one.called))
+	if one.free != 1 || len(one.waiting)+len(one.granted) > 0 {
+		t.Errorf("in the end %d turns are free, %d routers wait and %d are called", one.free, len(one.waiting), len(one.granted))
 	}
 }

@@ -48,46 +48,46 @@ func decodeUnicast(f flowspec.Family, b []byte) (netip.Prefix, error) {
 
 // encodeAndCheckUnicast encodes an RTBH or Upstream route, verifies its key and that the NLRI
 // decodes to the same prefix, and applies the guard. It returns nil if the route may be sent.
-func (j *judged) chainUnicast(g *guard) *refusal {
+func (j *checkedRoute) encodeAndCheckUnicast(g *guard) *refusal {
 	want := j.route.Rule
 	if len(want.Actions) > 0 {
-		return refuse(wanted.RefusedEncoding, "a blackhole route discards, and has no room for the action %s", want.Actions[0])
+		return newRefusal(wanted.RefusedEncoding, "a blackhole route discards, and has no room for the action %s", want.Actions[0])
 	}
-	dst, no := onlyDestination(want.Match)
+	dst, no := singleDestination(want.Match)
 	if no != nil {
 		return no
 	}
 	if len(want.Match.Components) > 1 {
-		return refuse(wanted.RefusedEncoding, "a blackhole route has a destination and no room for another condition, as in %q", want.Match)
+		return newRefusal(wanted.RefusedEncoding, "a blackhole route has a destination and no room for another condition, as in %q", want.Match)
 	}
 	var err error
 	if j.nlri, err = appendUnicast(nil, dst); err != nil {
-		return refuse(wanted.RefusedEncoding, "%v", err)
+		return newRefusal(wanted.RefusedEncoding, "%v", err)
 	}
 	mark := byte(0)
 	if j.route.Kind == wanted.Upstream {
 		mark = 0xff
 	}
 	if own := string([]byte{byte(j.family()), mark}) + string(j.nlri); string(j.route.Key) != own {
-		return refuse(wanted.RefusedKey, "key %s is not that of the bytes %x", j.route.Key, j.nlri)
+		return newRefusal(wanted.RefusedKey, "key %s is not that of the bytes %x", j.route.Key, j.nlri)
 	}
 	wire, err := decodeUnicast(j.family(), j.nlri)
 	if err != nil {
-		return refuse(wanted.RefusedRoundTrip, "the bytes do not decode: %v", err)
+		return newRefusal(wanted.RefusedRoundTrip, "the bytes do not decode: %v", err)
 	}
 	if wire != dst {
-		return refuse(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
+		return newRefusal(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
 	}
 	j.dst = wire
 	if j.route.Kind == wanted.Upstream {
-		return j.judgeRouters(g)
+		return j.checkUpstreamRouters(g)
 	}
-	return g.judge(wanted.RTBH, destinationOnly(wire), nil)
+	return g.check(wanted.RTBH, matchForDestination(wire), nil)
 }
 
 // discardNextHop returns the next hop for RTBH and Upstream routes of family f at router r, or the
 // zero Addr if none is configured.
-func discardOf(r *wanted.Router, f flowspec.Family) netip.Addr {
+func discardNextHop(r *wanted.Router, f flowspec.Family) netip.Addr {
 	if f == flowspec.IPv4 {
 		return r.DiscardIPv4
 	}
@@ -96,19 +96,19 @@ func discardOf(r *wanted.Router, f flowspec.Family) netip.Addr {
 
 // nextHopOf returns the next hop with which j is announced to r. It returns the zero Addr for a
 // FlowSpec rule, which has no next hop (RFC 8955 section 4).
-func nextHopOf(r *wanted.Router, j *judged) netip.Addr {
+func nextHopOf(r *wanted.Router, j *checkedRoute) netip.Addr {
 	if j.route.Kind == wanted.FlowSpec {
 		return netip.Addr{}
 	}
-	return discardOf(r, j.family())
+	return discardNextHop(r, j.family())
 }
 
 // validateDiscardNextHops returns an error if a discard next hop of r is not a usable unicast
 // address of the right family. Link-local addresses are rejected because they would need a
 // different encoding (RFC 2545).
-func checkDiscard(r *wanted.Router) error {
+func validateDiscardNextHops(r *wanted.Router) error {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		a := discardOf(r, f)
+		a := discardNextHop(r, f)
 		if !a.IsValid() {
 			continue
 		}
@@ -124,7 +124,7 @@ func checkDiscard(r *wanted.Router) error {
 
 // unusableReason returns the reason why the configuration of r prevents a session, or "" if r may
 // be dialled.
-func whyUnusable(r *wanted.Router) string {
+func unusableReason(r *wanted.Router) string {
 	switch {
 	case r.Unusable != "":
 		return r.Unusable
@@ -139,24 +139,24 @@ func whyUnusable(r *wanted.Router) string {
 
 // refusalForRouter returns the reason why j must not be sent to r regardless of the state of the
 // session, or nil if there is none.
-func refusalAt(r *wanted.Router, j *judged) *refusal {
+func refusalForRouter(r *wanted.Router, j *checkedRoute) *refusal {
 	switch {
 	case j.refusedAt[r.Name] != nil:
 		return j.refusedAt[r.Name]
 	case j.refusal != nil || j.route.Kind == wanted.FlowSpec:
 		return j.refusal
-	case !discardOf(r, j.family()).IsValid():
-		return refuse(wanted.RefusedNoNextHop, "router %q has no discard next hop for %s", r.Name, j.dst)
+	case !discardNextHop(r, j.family()).IsValid():
+		return newRefusal(wanted.RefusedNoNextHop, "router %q has no discard next hop for %s", r.Name, j.dst)
 	case j.route.Kind == wanted.Upstream && r.Group != r.Name:
 		// The router would receive a route that was checked for a different router.
-		return refuse(wanted.RefusedUpstream, "router %q carries routes for upstreams, and its group is %q instead of its own name; leave group out of its document", r.Name, r.Group)
+		return newRefusal(wanted.RefusedUpstream, "router %q carries routes for upstreams, and its group is %q instead of its own name; leave group out of its document", r.Name, r.Group)
 	}
 	return nil
 }
 
 // upstreamRequest describes the provider services that an Upstream route requests through one
 // router.
-type request struct {
+type upstreamRequest struct {
 	router   string // name of the router
 	services []string
 	// tags holds the route's communities, other than those that every route carries.
@@ -165,36 +165,36 @@ type request struct {
 
 // upstreamRequestFor returns the request that j makes through the named router, or nil if j is not
 // an Upstream route.
-func (j *judged) request(router string) *request {
+func (j *checkedRoute) upstreamRequestFor(router string) *upstreamRequest {
 	if j.route.Kind != wanted.Upstream {
 		return nil
 	}
-	return &request{router: router, services: j.route.Upstreams, tags: j.tags}
+	return &upstreamRequest{router: router, services: j.route.Upstreams, tags: j.tags}
 }
 
 // checkUpstreamRouters sets the tags of an Upstream route, applies the guard for each router that
 // should receive it, and records the refusals in j.refusedAt. It refuses the route as a whole if it
 // has too many tags or is refused at every router.
-func (j *judged) judgeRouters(g *guard) *refusal {
+func (j *checkedRoute) checkUpstreamRouters(g *guard) *refusal {
 	if g != nil {
-		j.tags = tagsOf(g.upstreams, j.route.Upstreams)
+		j.tags = serviceTags(g.upstreams, j.route.Upstreams)
 	}
 	if len(j.tags) > session.MaxTags {
-		return refuse(wanted.RefusedEncoding, "the route has %d tags, and an UPDATE takes %d", len(j.tags), session.MaxTags)
+		return newRefusal(wanted.RefusedEncoding, "the route has %d tags, and an UPDATE takes %d", len(j.tags), session.MaxTags)
 	}
 	var last *refusal
 	allowed := false
 	for _, router := range j.route.Groups {
 		// A router that carries Upstream routes is its own group.
-		no := g.judge(wanted.Upstream, destinationOnly(j.dst), j.request(router))
-		if no == nil {
+		refused := g.check(wanted.Upstream, matchForDestination(j.dst), j.upstreamRequestFor(router))
+		if refused == nil {
 			allowed = true
 			continue
 		}
 		if j.refusedAt == nil {
 			j.refusedAt = make(map[string]*refusal)
 		}
-		j.refusedAt[router], last = no, no
+		j.refusedAt[router], last = refused, refused
 	}
 	if allowed {
 		return nil
@@ -203,7 +203,7 @@ func (j *judged) judgeRouters(g *guard) *refusal {
 }
 
 // serviceTags returns the distinct tags of the named services. Unknown names are ignored.
-func tagsOf(all []wanted.Service, names []string) []community.Community {
+func serviceTags(all []wanted.Service, names []string) []community.Community {
 	var out []community.Community
 	for _, s := range all {
 		if slices.Contains(names, s.Name) && !slices.Contains(out, s.Tag) {

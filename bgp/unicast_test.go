@@ -27,7 +27,7 @@ func TestUnicastNLRI(t *testing.T) {
 		if err != nil || !bytes.Equal(got, append([]byte{9}, c.want...)) {
 			t.Errorf("%s = %x, %v; want %x after 09", p, got, err, c.want)
 		}
-		f := destinationOnly(p).Family
+		f := matchForDestination(p).Family
 		if back, err := decodeUnicast(f, got[1:]); err != nil || back != p {
 			t.Errorf("%s comes back as %s, %v", p, back, err)
 		}
@@ -63,7 +63,7 @@ func FuzzUnicastNLRI(f *testing.F) {
 func rtbhRoute(p netip.Prefix) wanted.Route {
 	return wanted.Route{
 		Kind: wanted.RTBH, Key: wanted.RTBHKey(p), NotAfter: 1 << 62, Groups: []string{"edge"},
-		Rule: flowspec.Rule{Match: destinationOnly(p)},
+		Rule: flowspec.Rule{Match: matchForDestination(p)},
 	}
 }
 
@@ -126,11 +126,11 @@ func TestJudgeRTBH(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := rtbhRoute(netip.MustParsePrefix(c.prefix))
 			c.change(&r)
-			j := judge(c.guard, &r)
+			j := checkRoute(c.guard, &r)
 			var got wanted.RefusalCode
 			if j.refusal != nil {
 				got = j.refusal.code
-				if j.refusal.sentence == "" {
+				if j.refusal.text == "" {
 					t.Error("the refusal has no sentence")
 				}
 			}

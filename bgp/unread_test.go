@@ -14,7 +14,7 @@ import (
 func TestUnread(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
-	w := base(1, neighbour("r1", r))
+	w := base(1, peerWorker("r1", r))
 	w.Routes = hosts(2)
 	b.set(w)
 	wait(t, r, "two rules", has(keysOf(w.Routes...)...))

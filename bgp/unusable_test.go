@@ -15,10 +15,10 @@ func TestUnusableRouterIsNotDialled(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	r, brisk := router(t), router(t)
 	b := join(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = registry })
-	to := neighbour("r1", r)
+	to := peerWorker("r1", r)
 	unusable := to
 	unusable.Unusable = why
-	w := base(1, unusable, neighbour("brisk", brisk))
+	w := base(1, unusable, peerWorker("brisk", brisk))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.1/32")}
 	b.set(w)
 	wait(t, brisk, "the rule", has(w.Routes[0].Key))

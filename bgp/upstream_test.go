@@ -40,7 +40,7 @@ const (
 func edge(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
 	t.Helper()
 	r := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
-	return r, neighbour(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
+	return r, peerWorker(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
 }
 
 // ask is the route that asks these upstreams, with spaces between them, at these routers to discard what is sent to dst.
@@ -134,7 +134,7 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 	r2, to2 := edge(t, "edge2")
 	holes := router(t, offersUnicast)
 	b := join(t)
-	w := base(1, to1, to2, neighbour("holes", holes, carriesRTBH))
+	w := base(1, to1, to2, peerWorker("holes", holes, carriesRTBH))
 	w.Upstreams = providers(t)
 	both, first, hole := ask(t, "203.0.113.7/32", "transit-a", "edge1", "edge2"), ask(t, "203.0.113.8/32", "transit-b", "edge1", "edge2"), blackhole(t, "203.0.113.9/32")
 	hole.Groups = []string{"edge", "edge1"}

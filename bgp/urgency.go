@@ -8,7 +8,7 @@ import (
 // compareMostUrgentFirst defines the order in which routes are announced: by decreasing urgency,
 // then by key, then by groups. The groups only break ties between routes that go to different
 // routers.
-func mostUrgent(a, b *judged) int {
+func compareMostUrgentFirst(a, b *checkedRoute) int {
 	if o := cmp.Or(cmp.Compare(b.route.Urgency, a.route.Urgency), cmp.Compare(a.route.Key, b.route.Key)); o != 0 || a == b {
 		return o
 	}
@@ -17,13 +17,13 @@ func mostUrgent(a, b *judged) int {
 
 // compareLeastUrgentFirst defines the order in which routes are withdrawn, which is the reverse of
 // compareMostUrgentFirst.
-func leastUrgent(a, b *entry) int { return mostUrgent(b.j, a.j) }
+func compareLeastUrgentFirst(a, b *ribEntry) int { return compareMostUrgentFirst(b.checked, a.checked) }
 
 // urgencyQueue holds routes of one router in the order of compareMostUrgentFirst. The zero value is
 // an empty queue. The routes are stored in blocks, because each change to a single slice would move
 // thousands of pointers, which is slow during garbage collection.
-type ranked struct {
-	blocks [][]*judged // no block is empty
+type urgencyQueue struct {
+	blocks [][]*checkedRoute // no block is empty
 	size   int
 }
 
@@ -31,19 +31,19 @@ type ranked struct {
 const blockSize = 128
 
 // first returns the most urgent route. The queue must not be empty.
-func (r *ranked) first() *judged { return r.blocks[0][0] }
+func (r *urgencyQueue) first() *checkedRoute { return r.blocks[0][0] }
 
 // find returns the block and the index at which j is or would be inserted. The queue must not be
 // empty.
-func (r *ranked) find(j *judged) (block, at int, found bool) {
-	block, _ = slices.BinarySearchFunc(r.blocks[:len(r.blocks)-1], j, func(b []*judged, j *judged) int { return mostUrgent(b[len(b)-1], j) })
-	at, found = slices.BinarySearchFunc(r.blocks[block], j, mostUrgent)
+func (r *urgencyQueue) find(j *checkedRoute) (block, at int, found bool) {
+	block, _ = slices.BinarySearchFunc(r.blocks[:len(r.blocks)-1], j, func(b []*checkedRoute, j *checkedRoute) int { return compareMostUrgentFirst(b[len(b)-1], j) })
+	at, found = slices.BinarySearchFunc(r.blocks[block], j, compareMostUrgentFirst)
 	return block, at, found
 }
 
 // contains reports whether the queue holds a route with the same urgency, key and groups as j. It
 // returns false if j is nil.
-func (r *ranked) has(j *judged) bool {
+func (r *urgencyQueue) contains(j *checkedRoute) bool {
 	if j == nil || r.size == 0 {
 		return false
 	}
@@ -52,29 +52,29 @@ func (r *ranked) has(j *judged) bool {
 }
 
 // pushBack appends j, which must sort after all routes in the queue.
-func (r *ranked) push(j *judged) {
+func (r *urgencyQueue) pushBack(j *checkedRoute) {
 	r.size++
 	if last := len(r.blocks) - 1; last >= 0 && len(r.blocks[last]) < blockSize {
 		r.blocks[last] = append(r.blocks[last], j)
 		return
 	}
-	r.blocks = append(r.blocks, []*judged{j})
+	r.blocks = append(r.blocks, []*checkedRoute{j})
 }
 
 // pop removes and returns the most urgent route. The queue must not be empty.
-func (r *ranked) pop() *judged {
+func (r *urgencyQueue) pop() *checkedRoute {
 	j := r.first()
 	r.size--
-	if r.blocks[0] = rest(r.blocks[0]); r.blocks[0] == nil {
+	if r.blocks[0] = dropFirst(r.blocks[0]); r.blocks[0] == nil {
 		r.blocks = slices.Delete(r.blocks, 0, 1)
 	}
 	return j
 }
 
 // insert adds j at its position in the order, and splits the block if it grows too large.
-func (r *ranked) add(j *judged) {
+func (r *urgencyQueue) insert(j *checkedRoute) {
 	if r.size == 0 {
-		r.push(j)
+		r.pushBack(j)
 		return
 	}
 	r.size++
@@ -89,7 +89,7 @@ func (r *ranked) add(j *judged) {
 
 // remove deletes the route with the same urgency, key and groups as j, and reports whether there
 // was one.
-func (r *ranked) remove(j *judged) bool {
+func (r *urgencyQueue) remove(j *checkedRoute) bool {
 	if r.size == 0 {
 		return false
 	}

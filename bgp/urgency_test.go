@@ -10,37 +10,37 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-func rankedOf(js ...*judged) (r ranked) {
+func rankedOf(js ...*checkedRoute) (r urgencyQueue) {
 	for _, j := range js {
-		r.add(j)
+		r.insert(j)
 	}
 	return r
 }
 
-func (r *ranked) all() []*judged { return slices.Concat(r.blocks...) }
+func (r *urgencyQueue) all() []*checkedRoute { return slices.Concat(r.blocks...) }
 
 // Routes in blocks are what they are in one sorted slice, while they grow to many blocks and shrink to none.
 func TestRankedIsASortedList(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
-	routes := make([]*judged, 10*blockSize)
-	var r ranked
+	routes := make([]*checkedRoute, 10*blockSize)
+	var r urgencyQueue
 	for i := range routes {
-		routes[i] = &judged{route: wanted.Route{Key: flowspec.Key(fmt.Sprint(i)), Urgency: rnd.Uint32N(3)}}
+		routes[i] = &checkedRoute{route: wanted.Route{Key: flowspec.Key(fmt.Sprint(i)), Urgency: rnd.Uint32N(3)}}
 	}
-	slices.SortFunc(routes, mostUrgent)
+	slices.SortFunc(routes, compareMostUrgentFirst)
 	list := slices.Clone(routes[:2*blockSize+1])
 	for _, j := range list {
-		r.push(j)
+		r.pushBack(j)
 	}
 	for step := range 20_000 {
 		grows := step/5000%2 == 0
 		j := routes[rnd.IntN(len(routes))]
-		at, has := slices.BinarySearchFunc(list, j, mostUrgent)
+		at, has := slices.BinarySearchFunc(list, j, compareMostUrgentFirst)
 		switch {
-		case r.has(j) != has:
+		case r.contains(j) != has:
 			t.Fatalf("step %d: has: %t", step, !has)
 		case grows && !has:
-			r.add(j)
+			r.insert(j)
 			list = slices.Insert(list, at, j)
 		case (!grows || step%4 == 0) && r.remove(j):
 			list = slices.Delete(list, at, at+1)
@@ -50,7 +50,7 @@ func TestRankedIsASortedList(t *testing.T) {
 			}
 			list = list[1:]
 		}
-		if r.size != len(list) || !slices.Equal(r.all(), list) || slices.ContainsFunc(r.blocks, func(b []*judged) bool { return len(b) == 0 || len(b) > blockSize }) {
+		if r.size != len(list) || !slices.Equal(r.all(), list) || slices.ContainsFunc(r.blocks, func(b []*checkedRoute) bool { return len(b) == 0 || len(b) > blockSize }) {
 			t.Fatalf("step %d: %d routes in %d blocks are not the %d of the list", step, r.size, len(r.blocks), len(list))
 		}
 	}

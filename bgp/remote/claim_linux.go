@@ -23,11 +23,11 @@ import (
 
 const (
 	// claimTimeout is how long Claim waits for an orphaned speaker to close its sessions and exit.
-	claimTimeout = 20 * time.Second
-	claimAgain   = 50 * time.Millisecond
+	claimTimeout       = 20 * time.Second
+	claimRetryInterval = 50 * time.Millisecond
 	// claimUnansweredTimeout is how long Claim retries if the name is in use but connections to it
 	// fail. A speaker accepts connections as soon as it holds the name.
-	claimUnanswered = 2 * time.Second
+	claimUnansweredTimeout = 2 * time.Second
 )
 
 // Claim makes this process the only speaker on this machine that uses the given name, regardless of
@@ -44,7 +44,7 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
 	address := claimAddress(name)
-	t := time.NewTicker(claimAgain)
+	t := time.NewTicker(claimRetryInterval)
 	defer t.Stop()
 	answered := time.Now()
 	for {
@@ -55,28 +55,28 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 		if !errors.Is(err, syscall.EADDRINUSE) {
 			return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w", node, err)
 		}
-		switch h, err := holderOf(address); {
-		case err != nil && time.Since(answered) > claimUnanswered:
+		switch h, err := socketOwner(address); {
+		case err != nil && time.Since(answered) > claimUnansweredTimeout:
 			log.Warn("another process has taken the name by which speakers of this machine find each other, and does not answer: a second speaker of this node would not be noticed",
 				"name", address.Name, "err", err)
-			return newClosedListener(), ended, nil
+			return newIdleListener(), ended, nil
 		case err != nil: // The holder is probably exiting, so try again.
 		case h.Uid != 0 && int64(h.Uid) != int64(os.Geteuid()):
 			log.Warn("another user has taken the name by which speakers of this machine find each other: a second speaker of this node would not be noticed",
 				"name", address.Name, "uid", h.Uid, "pid", h.Pid)
-			return newClosedListener(), ended, nil
+			return newIdleListener(), ended, nil
 		default:
 			if answered = time.Now(); ended != 0 {
 				break
 			}
-			if err := endOrphan(ctx, address, node, h.Pid); err != nil {
+			if err := shutDownOrphan(ctx, address, node, h.Pid); err != nil {
 				return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w", node, err)
 			}
 			ended = h.Pid
 		}
 		select {
 		case <-ctx.Done():
-			return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w: %s was told to end and has not; end it: kill %d", node, ErrClaimed, process(ended), ended)
+			return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w: %s was told to end and has not; end it: kill %d", node, ErrClaimed, describeProcess(ended), ended)
 		case <-t.C:
 		}
 	}
@@ -87,19 +87,19 @@ func claimAddress(name string) *net.UnixAddr {
 }
 
 // socketOwner returns the credentials of the process that listens at the given address.
-func holderOf(at *net.UnixAddr) (*unix.Ucred, error) {
+func socketOwner(at *net.UnixAddr) (*unix.Ucred, error) {
 	probe, err := net.DialUnix("unix", nil, at)
 	if err != nil {
 		return nil, err
 	}
-	cred, err := credentialsOf(probe)
+	cred, err := peerUcred(probe)
 	return cred, errors.Join(err, probe.Close())
 }
 
 // shutDownOrphan requests that the speaker at the given address shut down, provided that it belongs
 // to node and has no controller. Otherwise it returns an error that wraps ErrClaimed and identifies
 // the process.
-func endOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) error {
+func shutDownOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) error {
 	conn, err := grpc.NewClient("passthrough:///speaker",
 		// The socket is local to this machine.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -109,12 +109,12 @@ func endOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) er
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // Nothing is lost.
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	st, err := speakerv1.NewSpeakerServiceClient(conn).Status(ctx, &speakerv1.StatusRequest{})
 	if other := st.GetSpeaker().GetNode(); err == nil && other != node {
 		return fmt.Errorf("%w: %s is the speaker of %s, which has the same BGP address: routers would keep a session with one of them only; "+
-			"give each node a bgp.local_address of its own", ErrClaimed, process(pid), other)
+			"give each node a bgp.local_address of its own", ErrClaimed, describeProcess(pid), other)
 	}
 	if err == nil {
 		_, err = speakerv1.NewFeedServiceClient(conn).Shutdown(ctx, &speakerv1.ShutdownRequest{IfOrphaned: true})
@@ -124,15 +124,15 @@ func endOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) er
 		// Unavailable means that the speaker exited before it responded.
 		return nil
 	case codes.FailedPrecondition:
-		return fmt.Errorf("%w: %s is its speaker, and the node runs with it; stop that one first, or give this one a name and a bgp.local_address of its own", ErrClaimed, process(pid))
+		return fmt.Errorf("%w: %s is its speaker, and the node runs with it; stop that one first, or give this one a name and a bgp.local_address of its own", ErrClaimed, describeProcess(pid))
 	default:
-		return fmt.Errorf("%w: %s is its speaker and does not answer; end it: kill %d", ErrClaimed, process(pid), pid)
+		return fmt.Errorf("%w: %s is its speaker and does not answer; end it: kill %d", ErrClaimed, describeProcess(pid), pid)
 	}
 }
 
 // describeProcess returns the PID and the command line of a process, for error messages. The
 // command line shows the node's config file.
-func process(pid int32) string {
+func describeProcess(pid int32) string {
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil || len(line) == 0 {
 		return fmt.Sprintf("process %d", pid)

@@ -42,7 +42,7 @@ func TestClaim(t *testing.T) {
 	}
 	refused("while a controller feeds the first one", "n1", "the node runs with it; stop that one first")
 	long := time.Now().Add(-orphanedAfter)
-	feed.asked.Store(&long)
+	feed.lastPolledAt.Store(&long)
 	refused("another node", "n2", "is the speaker of n1, which has the same BGP address")
 	second, ended, err := Claim(t.Context(), "n1", name, log)
 	if err != nil || int(ended) != os.Getpid() {

@@ -11,5 +11,5 @@ import (
 // Claim always succeeds on systems other than Linux. There, only the socket in the data directory
 // prevents a second speaker from starting.
 func Claim(context.Context, string, string, *slog.Logger) (l net.Listener, ended int32, err error) {
-	return newClosedListener(), 0, nil
+	return newIdleListener(), 0, nil
 }

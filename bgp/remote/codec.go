@@ -21,7 +21,7 @@ import (
 
 // errMalformed is wrapped by the errors for received or stored data that tidegate would not have
 // produced.
-var errWire = errors.New("not a value that tidegate sends")
+var errMalformed = errors.New("not a value that tidegate sends")
 
 // unpacker converts protobuf messages into Go values, and records the first error that it
 // encounters.
@@ -29,16 +29,16 @@ type unpacker struct{ err error }
 
 func (u *unpacker) fail(format string, args ...any) {
 	if u.err == nil {
-		u.err = fmt.Errorf("%w: %s", errWire, fmt.Sprintf(format, args...))
+		u.err = fmt.Errorf("%w: %s", errMalformed, fmt.Sprintf(format, args...))
 	}
 }
 
 // narrowUint converts v to the smaller type T. If v does not fit, it records an error for the named
 // field in u.
-func narrow[T ~uint8 | ~uint16](u *unpacker, what string, v uint32) T {
+func narrowUint[T ~uint8 | ~uint16](u *unpacker, field string, v uint32) T {
 	out := T(v)
 	if uint32(out) != v {
-		u.fail("%s is %d", what, v)
+		u.fail("%s is %d", field, v)
 	}
 	return out
 }
@@ -51,10 +51,10 @@ func packAddr(a netip.Addr) []byte {
 	return b
 }
 
-func (u *unpacker) addr(what string, b []byte) netip.Addr {
+func (u *unpacker) unpackAddr(field string, b []byte) netip.Addr {
 	var a netip.Addr
 	if err := a.UnmarshalBinary(b); err != nil {
-		u.fail("%s: %v", what, err)
+		u.fail("%s: %v", field, err)
 	}
 	return a
 }
@@ -67,19 +67,19 @@ func packPrefix(p netip.Prefix) []byte {
 	return b
 }
 
-func (u *unpacker) prefix(what string, b []byte) netip.Prefix {
+func (u *unpacker) unpackPrefix(field string, b []byte) netip.Prefix {
 	var p netip.Prefix
 	if len(b) == 0 {
 		return p
 	}
 	if err := p.UnmarshalBinary(b); err != nil {
-		u.fail("%s: %v", what, err)
+		u.fail("%s: %v", field, err)
 	}
 	return p
 }
 
 // mapSlice returns the results of applying f to each element of in, or nil if in is empty.
-func each[A, B any](in []A, f func(A) B) []B {
+func mapSlice[A, B any](in []A, f func(A) B) []B {
 	if len(in) == 0 {
 		return nil
 	}
@@ -93,18 +93,18 @@ func each[A, B any](in []A, f func(A) B) []B {
 // packFrame returns the frame of w, which holds the prefixes, routers, RTBH lengths and upstreams.
 func packFrame(w *wanted.Set) *speakerv1.Frame {
 	return &speakerv1.Frame{
-		Protected: each(w.Protected, packPrefix), Official: each(w.Official, packPrefix), Routers: each(w.Routers, packRouter),
-		ShortestIpv4: uint32(w.ShortestRTBH.IPv4), ShortestIpv6: uint32(w.ShortestRTBH.IPv6), Upstreams: each(w.Upstreams, packService),
+		Protected: mapSlice(w.Protected, packPrefix), Official: mapSlice(w.Official, packPrefix), Routers: mapSlice(w.Routers, packRouter),
+		ShortestIpv4: uint32(w.ShortestRTBH.IPv4), ShortestIpv6: uint32(w.ShortestRTBH.IPv6), Upstreams: mapSlice(w.Upstreams, packService),
 	}
 }
 
 // unpackFrame sets the prefixes, routers, upstreams and RTBH lengths of w from f.
-func (u *unpacker) frame(f *speakerv1.Frame, w *wanted.Set) {
-	prefix := func(b []byte) netip.Prefix { return u.prefix("prefix", b) }
-	w.Protected, w.Official = each(f.GetProtected(), prefix), each(f.GetOfficial(), prefix)
-	w.Routers, w.Upstreams = each(f.GetRouters(), u.router), each(f.GetUpstreams(), u.service)
+func (u *unpacker) unpackFrame(f *speakerv1.Frame, w *wanted.Set) {
+	prefix := func(b []byte) netip.Prefix { return u.unpackPrefix("prefix", b) }
+	w.Protected, w.Official = mapSlice(f.GetProtected(), prefix), mapSlice(f.GetOfficial(), prefix)
+	w.Routers, w.Upstreams = mapSlice(f.GetRouters(), u.unpackRouter), mapSlice(f.GetUpstreams(), u.unpackService)
 	w.ShortestRTBH = wanted.Lengths{
-		IPv4: narrow[uint8](u, "shortest RTBH prefix", f.GetShortestIpv4()), IPv6: narrow[uint8](u, "shortest RTBH prefix", f.GetShortestIpv6()),
+		IPv4: narrowUint[uint8](u, "shortest RTBH prefix", f.GetShortestIpv4()), IPv6: narrowUint[uint8](u, "shortest RTBH prefix", f.GetShortestIpv6()),
 	}
 }
 
@@ -112,7 +112,7 @@ func packService(s wanted.Service) *speakerv1.Upstream {
 	return &speakerv1.Upstream{Name: s.Name, Tag: s.Tag.String(), Routers: s.Routers}
 }
 
-func (u *unpacker) service(s *speakerv1.Upstream) wanted.Service {
+func (u *unpacker) unpackService(s *speakerv1.Upstream) wanted.Service {
 	tag, err := community.Parse(s.GetTag())
 	if err != nil {
 		u.fail("tag of upstream %q: %v", s.GetName(), err)
@@ -129,14 +129,14 @@ func packRouter(r wanted.Router) *speakerv1.Router {
 	}
 }
 
-func (u *unpacker) router(r *speakerv1.Router) wanted.Router {
+func (u *unpacker) unpackRouter(r *speakerv1.Router) wanted.Router {
 	return wanted.Router{
-		Name: r.GetName(), Address: u.addr("router", r.GetAddress()), Port: narrow[uint16](u, "port", r.GetPort()),
-		ASN: flowspec.ASN(r.GetAsn()), Group: r.GetGroup(), Carries: narrow[wanted.Kind](u, "kind", r.GetCarries()),
+		Name: r.GetName(), Address: u.unpackAddr("router", r.GetAddress()), Port: narrowUint[uint16](u, "port", r.GetPort()),
+		ASN: flowspec.ASN(r.GetAsn()), Group: r.GetGroup(), Carries: narrowUint[wanted.Kind](u, "kind", r.GetCarries()),
 		IPv4: r.GetIpv4(), IPv6: r.GetIpv6(),
-		DiscardIPv4: u.addr("discard next hop", r.GetDiscardIpv4()), DiscardIPv6: u.addr("discard next hop", r.GetDiscardIpv6()),
+		DiscardIPv4: u.unpackAddr("discard next hop", r.GetDiscardIpv4()), DiscardIPv6: u.unpackAddr("discard next hop", r.GetDiscardIpv6()),
 		MaxRoutes: int(r.GetMaxRoutes()), RulesPerSecond: int(r.GetRulesPerSecond()), Password: r.GetPassword(),
-		TTLSecurity: r.GetTtlSecurity(), Multihop: narrow[uint8](u, "multihop", r.GetMultihop()), Unusable: r.GetUnusable(),
+		TTLSecurity: r.GetTtlSecurity(), Multihop: narrowUint[uint8](u, "multihop", r.GetMultihop()), Unusable: r.GetUnusable(),
 		HoldTime: time.Duration(r.GetHoldTime()),
 	}
 }
@@ -145,24 +145,24 @@ func packWithheld(k wanted.Withheld) *speakerv1.KeptOff {
 	return &speakerv1.KeptOff{Router: k.Router, Key: []byte(k.Key), Code: string(k.Code), Why: k.Why}
 }
 
-func withheld(k *speakerv1.KeptOff) wanted.Withheld {
+func unpackWithheld(k *speakerv1.KeptOff) wanted.Withheld {
 	return wanted.Withheld{Router: k.GetRouter(), Key: flowspec.Key(k.GetKey()), Code: wanted.RefusalCode(k.GetCode()), Why: k.GetWhy()}
 }
 
 func packRoute(r *wanted.Route) *speakerv1.Route {
 	return &speakerv1.Route{
-		Kind: uint32(r.Kind), Family: uint32(r.Rule.Match.Family), Components: each(r.Rule.Match.Components, packComponent),
-		Actions: each(r.Rule.Actions, packAction), Key: []byte(r.Key), Med: r.MED, NotAfter: int64(r.NotAfter),
+		Kind: uint32(r.Kind), Family: uint32(r.Rule.Match.Family), Components: mapSlice(r.Rule.Match.Components, packComponent),
+		Actions: mapSlice(r.Rule.Actions, packAction), Key: []byte(r.Key), Med: r.MED, NotAfter: int64(r.NotAfter),
 		Groups: r.Groups, Urgency: r.Urgency, Upstreams: r.Upstreams,
 	}
 }
 
-func (u *unpacker) route(r *speakerv1.Route) *wanted.Route {
+func (u *unpacker) unpackRoute(r *speakerv1.Route) *wanted.Route {
 	return &wanted.Route{
-		Kind: narrow[wanted.Kind](u, "kind", r.GetKind()),
+		Kind: narrowUint[wanted.Kind](u, "kind", r.GetKind()),
 		Rule: flowspec.Rule{
-			Match:   flowspec.Match{Family: narrow[flowspec.Family](u, "family", r.GetFamily()), Components: each(r.GetComponents(), u.component)},
-			Actions: each(r.GetActions(), u.action),
+			Match:   flowspec.Match{Family: narrowUint[flowspec.Family](u, "family", r.GetFamily()), Components: mapSlice(r.GetComponents(), u.unpackComponent)},
+			Actions: mapSlice(r.GetActions(), u.unpackAction),
 		},
 		Key: flowspec.Key(r.GetKey()), MED: r.GetMed(), NotAfter: wanted.Instant(r.GetNotAfter()), Groups: r.GetGroups(), Urgency: r.GetUrgency(),
 		Upstreams: r.GetUpstreams(),
@@ -172,16 +172,16 @@ func (u *unpacker) route(r *speakerv1.Route) *wanted.Route {
 func packComponent(c flowspec.Component) *speakerv1.Component {
 	return &speakerv1.Component{
 		Type: uint32(c.Type), Prefix: packPrefix(c.Prefix), Offset: uint32(c.Offset),
-		Ops: each(c.Ops, func(o flowspec.Op) *speakerv1.Op { return &speakerv1.Op{Flags: uint32(o.Flags), Value: o.Value} }),
+		Ops: mapSlice(c.Ops, func(o flowspec.Op) *speakerv1.Op { return &speakerv1.Op{Flags: uint32(o.Flags), Value: o.Value} }),
 	}
 }
 
-func (u *unpacker) component(c *speakerv1.Component) flowspec.Component {
+func (u *unpacker) unpackComponent(c *speakerv1.Component) flowspec.Component {
 	return flowspec.Component{
-		Type: narrow[flowspec.ComponentType](u, "component", c.GetType()), Prefix: u.prefix("prefix", c.GetPrefix()),
-		Offset: narrow[uint8](u, "offset", c.GetOffset()),
-		Ops: each(c.GetOps(), func(o *speakerv1.Op) flowspec.Op {
-			return flowspec.Op{Flags: narrow[flowspec.OpFlags](u, "operator", o.GetFlags()), Value: o.GetValue()}
+		Type: narrowUint[flowspec.ComponentType](u, "component", c.GetType()), Prefix: u.unpackPrefix("prefix", c.GetPrefix()),
+		Offset: narrowUint[uint8](u, "offset", c.GetOffset()),
+		Ops: mapSlice(c.GetOps(), func(o *speakerv1.Op) flowspec.Op {
+			return flowspec.Op{Flags: narrowUint[flowspec.OpFlags](u, "operator", o.GetFlags()), Value: o.GetValue()}
 		}),
 	}
 }
@@ -197,20 +197,20 @@ func packAction(a flowspec.Action) *speakerv1.Action {
 	return out
 }
 
-func (u *unpacker) action(a *speakerv1.Action) flowspec.Action {
+func (u *unpacker) unpackAction(a *speakerv1.Action) flowspec.Action {
 	if r := float64(a.GetRate()); math.IsNaN(r) {
 		// NaN is not equal to itself, so the rule would never compare as unchanged.
 		u.fail("a rate is not a number")
 	}
 	out := flowspec.Action{
-		Type: narrow[flowspec.ActionType](u, "action", a.GetType()), ASN: flowspec.ASN(a.GetAsn()), Rate: a.GetRate(),
-		Continue: a.GetContinue(), Sample: a.GetSample(), DSCP: narrow[uint8](u, "DSCP", a.GetDscp()),
-		Address: u.addr("redirect", a.GetAddress()), Copy: a.GetCopy(),
+		Type: narrowUint[flowspec.ActionType](u, "action", a.GetType()), ASN: flowspec.ASN(a.GetAsn()), Rate: a.GetRate(),
+		Continue: a.GetContinue(), Sample: a.GetSample(), DSCP: narrowUint[uint8](u, "DSCP", a.GetDscp()),
+		Address: u.unpackAddr("redirect", a.GetAddress()), Copy: a.GetCopy(),
 	}
 	if t := a.GetTarget(); t != nil {
 		out.Target = flowspec.RouteTarget{
-			Form: narrow[flowspec.RTForm](u, "route target", t.GetForm()), ASN: flowspec.ASN(t.GetAsn()),
-			Address: u.addr("route target", t.GetAddress()), Local: t.GetLocal(),
+			Form: narrowUint[flowspec.RTForm](u, "route target", t.GetForm()), ASN: flowspec.ASN(t.GetAsn()),
+			Address: u.unpackAddr("route target", t.GetAddress()), Local: t.GetLocal(),
 		}
 	}
 	return out
@@ -223,15 +223,15 @@ func (u *unpacker) action(a *speakerv1.Action) flowspec.Action {
 
 // hashSum is the sum of the hashes of routes. It does not depend on their order, and a hash can be
 // subtracted again.
-type sum [4]uint64
+type hashSum [4]uint64
 
-func (s *sum) add(h [sha256.Size]byte) {
+func (s *hashSum) add(h [sha256.Size]byte) {
 	for i := range s {
 		s[i] += binary.BigEndian.Uint64(h[8*i:])
 	}
 }
 
-func (s *sum) remove(h [sha256.Size]byte) {
+func (s *hashSum) remove(h [sha256.Size]byte) {
 	for i := range s {
 		s[i] -= binary.BigEndian.Uint64(h[8*i:])
 	}
@@ -239,7 +239,7 @@ func (s *sum) remove(h [sha256.Size]byte) {
 
 // hashMessage returns the SHA-256 hash of the deterministic encoding of m, or zero if m cannot be
 // marshalled.
-func hashOf(m proto.Message) [sha256.Size]byte {
+func hashMessage(m proto.Message) [sha256.Size]byte {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
 		// The message has a string that is not UTF-8, so sending it fails as well.
@@ -250,7 +250,7 @@ func hashOf(m proto.Message) [sha256.Size]byte {
 
 // computeDigest returns the digest of a set, given its revision, lease, frame hash, sum of route
 // hashes and number of routes.
-func digestOf(revision uint64, leaseUntil wanted.Instant, frame [sha256.Size]byte, routes sum, count int) []byte {
+func computeDigest(revision uint64, leaseUntil wanted.Instant, frame [sha256.Size]byte, routes hashSum, count int) []byte {
 	b := binary.BigEndian.AppendUint64(nil, revision)
 	b = binary.BigEndian.AppendUint64(b, uint64(leaseUntil))
 	b = binary.BigEndian.AppendUint64(b, uint64(count))
@@ -263,7 +263,7 @@ func digestOf(revision uint64, leaseUntil wanted.Instant, frame [sha256.Size]byt
 }
 
 func packPart(p wanted.Part) *speakerv1.Part {
-	return &speakerv1.Part{After: []byte(p.After), Until: []byte(p.Until), Most: uint64(p.Most), Router: p.Router, Keys: each(p.Keys, func(k flowspec.Key) []byte { return []byte(k) })}
+	return &speakerv1.Part{After: []byte(p.After), Until: []byte(p.Until), Most: uint64(p.Most), Router: p.Router, Keys: mapSlice(p.Keys, func(k flowspec.Key) []byte { return []byte(k) })}
 }
 
 // unpackPart is the inverse of packPart. A nil p selects all routes, because older controllers send
@@ -274,7 +274,7 @@ func unpackPart(p *speakerv1.Part) wanted.Part {
 	}
 	return wanted.Part{
 		After: flowspec.Key(p.GetAfter()), Until: flowspec.Key(p.GetUntil()), Most: int(min(p.GetMost(), math.MaxInt)), Router: p.GetRouter(),
-		Keys: each(p.GetKeys(), func(k []byte) flowspec.Key { return flowspec.Key(k) }),
+		Keys: mapSlice(p.GetKeys(), func(k []byte) flowspec.Key { return flowspec.Key(k) }),
 	}
 }
 
@@ -299,7 +299,7 @@ func unpackStatus(b []byte) (wanted.Status, error) {
 
 // packDrainRequest encodes a drain request with gob. It returns no bytes if o is nil, which
 // unpackDrainRequest decodes as nil.
-func packOut(o *wanted.Out) ([]byte, error) {
+func packDrainRequest(o *wanted.Out) ([]byte, error) {
 	if o == nil {
 		return nil, nil
 	}
@@ -310,7 +310,7 @@ func packOut(o *wanted.Out) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-func unpackOut(b []byte) (*wanted.Out, error) {
+func unpackDrainRequest(b []byte) (*wanted.Out, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}

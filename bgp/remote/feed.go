@@ -57,12 +57,12 @@ type Feed struct {
 
 	// summarySlot and listSlot each allow one report at a time. summarySlot is for reports without
 	// routes or for specific keys, and listSlot is for reports that list a range of routes.
-	summarising, listing chan struct{}
+	summarySlot, listSlot chan struct{}
 
-	mu   sync.Mutex // guards current and serialises sets
-	held *hashedSet // current is the last accepted set, or nil before the first one.
+	mu      sync.Mutex // guards current and serialises sets
+	current *hashedSet // current is the last accepted set, or nil before the first one.
 
-	asked atomic.Pointer[time.Time] // lastPolledAt is when a controller last called Standing.
+	lastPolledAt atomic.Pointer[time.Time] // lastPolledAt is when a controller last called Standing.
 }
 
 // orphanedAfter is the time without a poll after which the speaker is considered to have no
@@ -72,19 +72,19 @@ const orphanedAfter = 5 * time.Second
 // Orphaned reports whether the speaker has lost its controller, which means that no controller has
 // polled it for five seconds.
 func (f *Feed) Orphaned() bool {
-	return time.Since(*f.asked.Load()) >= orphanedAfter
+	return time.Since(*f.lastPolledAt.Load()) >= orphanedAfter
 }
 
 // NewFeed returns a Feed. Pass it to New, so that the Server serves it.
 func NewFeed(deps FeedDeps) *Feed {
-	f := &Feed{deps: deps, instance: rand.Text(), fed: make(chan struct{}), summarising: make(chan struct{}, 1), listing: make(chan struct{}, 1)}
-	f.noteAsked() // The process that started the speaker is about to poll it.
+	f := &Feed{deps: deps, instance: rand.Text(), fed: make(chan struct{}), summarySlot: make(chan struct{}, 1), listSlot: make(chan struct{}, 1)}
+	f.recordPoll() // The process that started the speaker is about to poll it.
 	return f
 }
 
-func (f *Feed) noteAsked() {
+func (f *Feed) recordPoll() {
 	now := time.Now()
-	f.asked.Store(&now)
+	f.lastPolledAt.Store(&now)
 }
 
 // Fed returns a channel that is closed once the first set from a controller has been accepted.
@@ -92,21 +92,21 @@ func (f *Feed) Fed() <-chan struct{} { return f.fed }
 
 // applySet passes the set of h to the Announcer and, on success, records h as the current set. The
 // caller must hold mu.
-func (f *Feed) take(ctx context.Context, h *hashedSet) error {
+func (f *Feed) applySet(ctx context.Context, h *hashedSet) error {
 	if err := f.deps.Announcer.Set(ctx, h.set); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
-	if f.held == nil {
+	if f.current == nil {
 		close(f.fed)
 	}
-	f.held = h
+	f.current = h
 	return nil
 }
 
 // Replace implements speakerv1.FeedServiceServer. It receives a whole set in several messages,
 // verifies its digest and applies it.
 func (f *Feed) Replace(s grpc.ClientStreamingServer[speakerv1.ReplaceRequest, speakerv1.ReplaceResponse]) error {
-	a := &assembly{}
+	a := &setAssembler{}
 	for {
 		m, err := s.Recv()
 		if errors.Is(err, io.EOF) {
@@ -117,12 +117,12 @@ func (f *Feed) Replace(s grpc.ClientStreamingServer[speakerv1.ReplaceRequest, sp
 		}
 		a.add(m)
 	}
-	h, err := a.done()
+	h, err := a.finish()
 	if err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	f.mu.Lock()
-	err = f.take(s.Context(), h)
+	err = f.applySet(s.Context(), h)
 	f.mu.Unlock()
 	if err != nil {
 		return err
@@ -142,8 +142,8 @@ func (f *Feed) Change(s grpc.BidiStreamingServer[speakerv1.ChangeRequest, speake
 			return err
 		}
 		out := &speakerv1.ChangeResponse{}
-		switch err := f.change(s.Context(), req); {
-		case errors.Is(err, errBase):
+		switch err := f.applyChange(s.Context(), req); {
+		case errors.Is(err, errBaseMismatch):
 			out.OtherBase = true
 		case err != nil:
 			out.Refused = status.Convert(err).Message()
@@ -154,34 +154,34 @@ func (f *Feed) Change(s grpc.BidiStreamingServer[speakerv1.ChangeRequest, speake
 	}
 }
 
-func (f *Feed) change(ctx context.Context, req *speakerv1.ChangeRequest) error {
+func (f *Feed) applyChange(ctx context.Context, req *speakerv1.ChangeRequest) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.held == nil {
-		return errBase
+	if f.current == nil {
+		return errBaseMismatch
 	}
-	h, err := f.held.apply(req)
+	h, err := f.current.apply(req)
 	if err != nil {
 		return err
 	}
-	return f.take(ctx, h)
+	return f.applySet(ctx, h)
 }
 
 // Standing implements speakerv1.FeedServiceServer. It responds to the controller's periodic poll
 // with the speaker's version, revision, digest, drain request and quarantined rules.
 func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1.StandingResponse, error) {
-	f.noteAsked()
-	out := &speakerv1.StandingResponse{Version: f.deps.Version, Instance: f.instance, Convictions: each(f.deps.Announcer.OwnQuarantined(), packWithheld), Understands: understands()}
+	f.recordPoll()
+	out := &speakerv1.StandingResponse{Version: f.deps.Version, Instance: f.instance, Convictions: mapSlice(f.deps.Announcer.OwnQuarantined(), packWithheld), Understands: supportedExtensionFields()}
 	f.mu.Lock()
-	if f.held != nil {
-		out.Revision, out.Digest = f.held.set.Revision, f.held.digest
+	if f.current != nil {
+		out.Revision, out.Digest = f.current.set.Revision, f.current.digest
 	}
 	f.mu.Unlock()
 	if f.deps.Revision != nil {
 		out.Revision = f.deps.Revision()
 	}
 	if o, is := f.deps.Announcer.Out(); is {
-		b, err := packOut(&o)
+		b, err := packDrainRequest(&o)
 		if err != nil {
 			return nil, err
 		}
@@ -194,13 +194,13 @@ func (f *Feed) Standing(context.Context, *speakerv1.StandingRequest) (*speakerv1
 // at a time, and skips requests that were cancelled while waiting. On a busy machine, reports would
 // otherwise pile up and delay the rules.
 func (f *Feed) Report(ctx context.Context, req *speakerv1.ReportRequest) (*speakerv1.ReportResponse, error) {
-	part, turn := unpackPart(req.GetPart()), f.listing
+	part, slot := unpackPart(req.GetPart()), f.listSlot
 	if part.Most == 0 || len(part.Keys) > 0 {
-		turn = f.summarising
+		slot = f.summarySlot
 	}
 	select {
-	case turn <- struct{}{}:
-		defer func() { <-turn }()
+	case slot <- struct{}{}:
+		defer func() { <-slot }()
 	case <-ctx.Done():
 	}
 	if err := ctx.Err(); err != nil {

@@ -329,7 +329,7 @@ func BenchmarkStanding(b *testing.B) {
 		b.Fatal(err)
 	}
 	for b.Loop() {
-		if _, err := p.standing(b.Context()); err != nil {
+		if _, err := p.pollSpeaker(b.Context()); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -350,10 +350,10 @@ func TestComplaint(t *testing.T) {
 		{"it stays away", func(int) error { return gone }, []int{2, 12, 22}},
 		{"it comes and goes", func(s int) error { return map[bool]error{s%5 != 0: gone}[true] }, []int{3, 13, 23}},
 	} {
-		var c complaint
+		var c failureLogThrottle
 		var got []int
 		for s, start := 0, time.Now(); s < 25; s++ {
-			if c.due(row.fail(s), start.Add(time.Duration(s)*time.Second)) {
+			if c.shouldLog(row.fail(s), start.Add(time.Duration(s)*time.Second)) {
 				got = append(got, s)
 			}
 		}
@@ -367,19 +367,19 @@ func TestComplaint(t *testing.T) {
 func TestStaleSetIsNotSentAgain(t *testing.T) {
 	path, current := socketPath(t), false
 	one, p := startFar(t, path), newProxy(t, path)
-	p.current = func(uint64) bool { return current }
+	p.isCurrent = func(uint64) bool { return current }
 	set := wanted.Set{Revision: 5, Routes: []*wanted.Route{host(1, 1)}}
 	if err := errors.Join(p.Set(t.Context(), set), p.Ping(t.Context())); err != nil || one.count() != 1 {
 		t.Fatalf("%d sets arrived: %v", one.count(), err)
 	}
 	one.stop()
 	two := startFar(t, path)
-	until(t, "the new speaker answers", func() bool { return p.look(t.Context()) == nil })
+	until(t, "the new speaker answers", func() bool { return p.syncSpeaker(t.Context()) == nil })
 	if err := p.Set(t.Context(), set); err != nil || two.count() != 0 {
 		t.Errorf("%d stale sets arrived: %v", two.count(), err)
 	}
 	current = true
-	if err := p.look(t.Context()); err != nil || two.count() != 1 {
+	if err := p.syncSpeaker(t.Context()); err != nil || two.count() != 1 {
 		t.Errorf("%d current sets arrived: %v", two.count(), err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // baselineFields lists the protobuf fields of a set that every speaker version supports. The oldest
 // speakers support exactly these, and do not report their supported fields.
-const firstFields = `
+const baselineFields = `
 	Frame.protected Frame.official Frame.routers Frame.shortest_ipv4 Frame.shortest_ipv6
 	Router.name Router.address Router.port Router.asn Router.group Router.carries Router.ipv4 Router.ipv6 Router.discard_ipv4
 	Router.discard_ipv6 Router.max_routes Router.rules_per_second Router.password Router.ttl_security Router.multihop Router.unusable
@@ -24,7 +24,7 @@ const firstFields = `
 	RouteTarget.form RouteTarget.asn RouteTarget.address RouteTarget.local`
 
 // frameUpstreamsField is the field whose support shows that a speaker can announce Upstream routes.
-const frameUpstreams = "Frame.upstreams"
+const frameUpstreamsField = "Frame.upstreams"
 
 // fieldSet is a set of protobuf field names in the form "Message.field".
 type fieldSet map[string]bool
@@ -35,8 +35,8 @@ func fieldName(f protoreflect.FieldDescriptor) string {
 
 // extensionFields returns the fields of Frame, Route and their nested messages that are not in
 // baselineFields.
-func laterFields() fieldSet {
-	first, later := strings.Fields(firstFields), fieldSet{}
+func extensionFields() fieldSet {
+	first, later := strings.Fields(baselineFields), fieldSet{}
 	var walk func(protoreflect.MessageDescriptor)
 	walk = func(m protoreflect.MessageDescriptor) {
 		for i := range m.Fields().Len() {
@@ -56,13 +56,13 @@ func laterFields() fieldSet {
 
 // supportedExtensionFields returns the sorted names of the fields beyond baselineFields that a
 // speaker of this version supports.
-func understands() []string { return slices.Sorted(maps.Keys(laterFields())) }
+func supportedExtensionFields() []string { return slices.Sorted(maps.Keys(extensionFields())) }
 
 // unsupportedFields returns the extension fields of this version that are missing from supported,
 // the list that a speaker has reported.
-func unknownTo(fields []string) fieldSet {
-	unknown := laterFields()
-	for _, f := range fields {
+func unsupportedFields(supported []string) fieldSet {
+	unknown := extensionFields()
+	for _, f := range supported {
 		delete(unknown, f)
 	}
 	return unknown
@@ -93,25 +93,25 @@ func (s fieldSet) strip(m protoreflect.Message, out fieldSet) {
 }
 
 // stripFields clears the fields in s from m in place, and returns m.
-func without[M proto.Message](m M, s fieldSet) M {
+func stripFields[M proto.Message](m M, s fieldSet) M {
 	s.strip(m.ProtoReflect(), nil)
 	return m
 }
 
 // unsupportedFieldsInUse returns the sorted names of the fields that have a value in the set but
 // that the speaker does not support. h may be nil.
-func (h *hashedSet) waiting() []string {
-	if h == nil || len(h.unknown) == 0 {
+func (h *hashedSet) unsupportedFieldsInUse() []string {
+	if h == nil || len(h.unsupported) == 0 {
 		return nil
 	}
 	found := fieldSet{}
-	h.unknown.strip(packFrame(&h.set).ProtoReflect(), found)
+	h.unsupported.strip(packFrame(&h.set).ProtoReflect(), found)
 	for _, r := range h.set.Routes {
-		h.unknown.strip(packRoute(r).ProtoReflect(), found)
+		h.unsupported.strip(packRoute(r).ProtoReflect(), found)
 	}
-	if h.unknown[frameUpstreams] && slices.ContainsFunc(h.set.Routers, func(r wanted.Router) bool { return r.Carries == wanted.Upstream }) {
+	if h.unsupported[frameUpstreamsField] && slices.ContainsFunc(h.set.Routers, func(r wanted.Router) bool { return r.Carries == wanted.Upstream }) {
 		found["routers with carries: upstream"] = true
-		delete(found, frameUpstreams)
+		delete(found, frameUpstreamsField)
 		delete(found, "Route.upstreams")
 	}
 	return slices.Sorted(maps.Keys(found))

@@ -18,30 +18,30 @@ func TestOlderSpeaker(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	set := filled[wanted.Set](t, r)
 	unknown := fieldSet{"Router.multihop": true, "Action.dscp": true, "RouteTarget.local": true}
-	here := hashedSetWithout(&set, unknown)
-	var a assembly
-	for _, p := range here.parts() {
+	here := newHashedSetWithout(&set, unknown)
+	var a setAssembler
+	for _, p := range here.replaceRequests() {
 		a.add(wire(t, p, &speakerv1.ReplaceRequest{}))
 	}
-	there, err := a.done()
+	there, err := a.finish()
 	if err != nil {
 		t.Fatalf("the whole set: %v", err)
 	}
-	if diff := cmp.Diff([]string{"Action.dscp", "RouteTarget.local", "Router.multihop"}, here.waiting()); diff != "" {
+	if diff := cmp.Diff([]string{"Action.dscp", "RouteTarget.local", "Router.multihop"}, here.unsupportedFieldsInUse()); diff != "" {
 		t.Errorf("fields that wait (-want +got):\n%s", diff)
 	}
 	next := set
 	next.Revision++
 	next.Routers = filled[wanted.Set](t, r).Routers
 	next.Routes = next.Routes[:len(next.Routes)-1]
-	here, change := here.step(&next)
+	here, change := here.diffTo(&next)
 	if there, err = there.apply(wire(t, change, &speakerv1.ChangeRequest{})); err != nil {
 		t.Fatalf("a change: %v", err)
 	}
 	// What a speaker understands that has no place for these fields.
 	want, u := next, &unpacker{}
-	u.frame(without(packFrame(&next), unknown), &want)
-	want.Routes = each(next.Routes, func(r *wanted.Route) *wanted.Route { return u.route(without(packRoute(r), unknown)) })
+	u.unpackFrame(stripFields(packFrame(&next), unknown), &want)
+	want.Routes = mapSlice(next.Routes, func(r *wanted.Route) *wanted.Route { return u.unpackRoute(stripFields(packRoute(r), unknown)) })
 	if diff := cmp.Diff(want, there.set, comparing()...); diff != "" || !bytes.Equal(there.digest, here.digest) {
 		t.Errorf("the speaker has (-want +got):\n%s", diff)
 	}
@@ -61,22 +61,22 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 		wantWaiting []string
 	}{
 		{"of this version", nil, 2, nil},
-		{"older", unknownTo(nil), 1, []string{"routers with carries: upstream"}},
+		{"older", unsupportedFields(nil), 1, []string{"routers with carries: upstream"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			here := hashedSetWithout(&set, tt.unknown)
-			var a assembly
-			for _, p := range here.parts() {
+			here := newHashedSetWithout(&set, tt.unknown)
+			var a setAssembler
+			for _, p := range here.replaceRequests() {
 				a.add(wire(t, p, &speakerv1.ReplaceRequest{}))
 			}
-			there, err := a.done()
+			there, err := a.finish()
 			if err != nil {
 				t.Fatal(err)
 			}
 			if got := len(there.set.Routers); got != tt.wantRouters {
 				t.Errorf("it has %d routers, want %d", got, tt.wantRouters)
 			}
-			if diff := cmp.Diff(tt.wantWaiting, here.waiting()); diff != "" {
+			if diff := cmp.Diff(tt.wantWaiting, here.unsupportedFieldsInUse()); diff != "" {
 				t.Errorf("what waits (-want +got):\n%s", diff)
 			}
 		})
@@ -85,10 +85,10 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 
 // TestUnderstands: a speaker that says nothing understands the first fields, one of this version all.
 func TestUnderstands(t *testing.T) {
-	if unknown := unknownTo(understands()); len(unknown) > 0 {
+	if unknown := unsupportedFields(supportedExtensionFields()); len(unknown) > 0 {
 		t.Errorf("a speaker of this version does not understand %v", unknown)
 	}
-	if diff := cmp.Diff(laterFields(), unknownTo(nil)); diff != "" {
+	if diff := cmp.Diff(extensionFields(), unsupportedFields(nil)); diff != "" {
 		t.Errorf("unknown to the first speakers (-want +got):\n%s", diff)
 	}
 }

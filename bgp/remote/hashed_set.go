@@ -13,51 +13,51 @@ import (
 
 // errBaseMismatch means that an incremental change is based on a set other than the current one.
 // The sender must then send the whole set.
-var errBase = errors.New("the change is not one of the set in force")
+var errBaseMismatch = errors.New("the change is not one of the set in force")
 
 // hashedSet is a set together with its digest, and with the hashes needed to update that digest
 // incrementally. The controller and the speaker both use it. It is immutable once built.
 type hashedSet struct {
-	set    wanted.Set
-	frame  [sha256.Size]byte
-	routes sum
-	digest []byte
+	set        wanted.Set
+	frameHash  [sha256.Size]byte
+	routesHash hashSum
+	digest     []byte
 	// unsupported holds the fields that the speaker does not support. They are neither sent nor
 	// included in the digest.
-	unknown fieldSet
+	unsupported fieldSet
 }
 
 // newHashedSet hashes all of w and returns the result.
-func newHashedSet(w *wanted.Set) *hashedSet { return hashedSetWithout(w, nil) }
+func newHashedSet(w *wanted.Set) *hashedSet { return newHashedSetWithout(w, nil) }
 
 // newHashedSetWithout is like newHashedSet, but omits the fields in unknown, which the speaker does
 // not support.
-func hashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
-	h := &hashedSet{set: *w, unknown: unknown}
-	h.frame = hashOf(h.packFrame(w))
+func newHashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
+	h := &hashedSet{set: *w, unsupported: unknown}
+	h.frameHash = hashMessage(h.packFrame(w))
 	for _, r := range w.Routes {
-		h.routes.add(hashOf(h.packRoute(r)))
+		h.routesHash.add(hashMessage(h.packRoute(r)))
 	}
-	h.seal()
+	h.updateDigest()
 	return h
 }
 
 func (h *hashedSet) packFrame(w *wanted.Set) *speakerv1.Frame {
 	f := packFrame(w)
-	if h.unknown[frameUpstreams] {
+	if h.unsupported[frameUpstreamsField] {
 		// Such a speaker would reject the whole set because of an Upstream router. Upstream routes
 		// can stay, because it refuses them individually by their kind.
 		f.Routers = slices.DeleteFunc(f.GetRouters(), func(r *speakerv1.Router) bool { return r.GetCarries() == uint32(wanted.Upstream) })
 	}
-	return without(f, h.unknown)
+	return stripFields(f, h.unsupported)
 }
 
 func (h *hashedSet) packRoute(r *wanted.Route) *speakerv1.Route {
-	return without(packRoute(r), h.unknown)
+	return stripFields(packRoute(r), h.unsupported)
 }
 
-func (h *hashedSet) seal() {
-	h.digest = digestOf(h.set.Revision, h.set.LeaseUntil, h.frame, h.routes, len(h.set.Routes))
+func (h *hashedSet) updateDigest() {
+	h.digest = computeDigest(h.set.Revision, h.set.LeaseUntil, h.frameHash, h.routesHash, len(h.set.Routes))
 }
 
 func (h *hashedSet) head() *speakerv1.Head {
@@ -77,32 +77,32 @@ const maxChanges = 1000
 
 // diffTo returns the hashedSet for w, and the request that changes h into w. The request is nil if
 // more than maxChanges routes differ.
-func (h *hashedSet) step(w *wanted.Set) (*hashedSet, *speakerv1.ChangeRequest) {
-	return h.stepWithin(w, maxChanges)
+func (h *hashedSet) diffTo(w *wanted.Set) (*hashedSet, *speakerv1.ChangeRequest) {
+	return h.diffToWithLimit(w, maxChanges)
 }
 
-func (h *hashedSet) stepWithin(w *wanted.Set, limit int) (*hashedSet, *speakerv1.ChangeRequest) {
-	next := &hashedSet{set: *w, frame: h.frame, routes: h.routes, unknown: h.unknown}
-	req := &speakerv1.ChangeRequest{Base: h.digest, KeptOff: each(w.Withheld, packWithheld)}
+func (h *hashedSet) diffToWithLimit(w *wanted.Set, limit int) (*hashedSet, *speakerv1.ChangeRequest) {
+	next := &hashedSet{set: *w, frameHash: h.frameHash, routesHash: h.routesHash, unsupported: h.unsupported}
+	req := &speakerv1.ChangeRequest{Base: h.digest, KeptOff: mapSlice(w.Withheld, packWithheld)}
 	if !sameFrame(&h.set, w) {
 		req.Frame = h.packFrame(w)
-		next.frame = hashOf(req.GetFrame())
+		next.frameHash = hashMessage(req.GetFrame())
 	}
 	hunks, few := wanted.Diff(h.set.Routes, w.Routes, limit)
 	if !few {
-		return hashedSetWithout(w, h.unknown), nil
+		return newHashedSetWithout(w, h.unsupported), nil
 	}
 	for _, d := range hunks {
 		for _, r := range h.set.Routes[d.Before.From:d.Before.To] {
-			next.routes.remove(hashOf(h.packRoute(r)))
+			next.routesHash.remove(hashMessage(h.packRoute(r)))
 		}
-		s := &speakerv1.Splice{From: uint64(d.Before.From), To: uint64(d.Before.To), Routes: each(w.Routes[d.After.From:d.After.To], h.packRoute)}
+		s := &speakerv1.Splice{From: uint64(d.Before.From), To: uint64(d.Before.To), Routes: mapSlice(w.Routes[d.After.From:d.After.To], h.packRoute)}
 		for _, r := range s.GetRoutes() {
-			next.routes.add(hashOf(r))
+			next.routesHash.add(hashMessage(r))
 		}
 		req.Splices = append(req.Splices, s)
 	}
-	next.seal()
+	next.updateDigest()
 	req.Head = next.head()
 	return next, req
 }
@@ -111,15 +111,15 @@ func (h *hashedSet) stepWithin(w *wanted.Set, limit int) (*hashedSet, *speakerv1
 // receiving counterpart of diffTo. Unchanged routes are shared with h.
 func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 	if !bytes.Equal(h.digest, req.GetBase()) {
-		return nil, errBase
+		return nil, errBaseMismatch
 	}
 	u := &unpacker{}
-	next := &hashedSet{set: h.set, frame: h.frame, routes: h.routes}
+	next := &hashedSet{set: h.set, frameHash: h.frameHash, routesHash: h.routesHash}
 	next.set.Revision, next.set.LeaseUntil = req.GetHead().GetRevision(), wanted.Instant(req.GetHead().GetLeaseUntil())
-	next.set.Withheld = each(req.GetKeptOff(), withheld)
+	next.set.Withheld = mapSlice(req.GetKeptOff(), unpackWithheld)
 	if f := req.GetFrame(); f != nil {
-		u.frame(f, &next.set)
-		next.frame = hashOf(f)
+		u.unpackFrame(f, &next.set)
+		next.frameHash = hashMessage(f)
 	}
 	before := h.set.Routes
 	if len(req.GetSplices()) > 0 {
@@ -132,15 +132,15 @@ func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 		for _, s := range req.GetSplices() {
 			from, to := s.GetFrom(), s.GetTo()
 			if from < uint64(at) || to < from || to > uint64(len(before)) {
-				return nil, fmt.Errorf("%w: a splice from %d to %d of %d routes", errWire, from, to, len(before))
+				return nil, fmt.Errorf("%w: a splice from %d to %d of %d routes", errMalformed, from, to, len(before))
 			}
 			routes = append(routes, before[at:from]...)
 			for _, r := range before[from:to] {
-				next.routes.remove(hashOf(packRoute(r)))
+				next.routesHash.remove(hashMessage(packRoute(r)))
 			}
 			for _, r := range s.GetRoutes() {
-				next.routes.add(hashOf(r))
-				routes = append(routes, u.route(r))
+				next.routesHash.add(hashMessage(r))
+				routes = append(routes, u.unpackRoute(r))
 			}
 			at = int(to)
 		}
@@ -149,63 +149,63 @@ func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 	if u.err != nil {
 		return nil, u.err
 	}
-	next.seal()
-	return next, next.check(req.GetHead().GetDigest())
+	next.updateDigest()
+	return next, next.verifyDigest(req.GetHead().GetDigest())
 }
 
 // verifyDigest returns an error if the digest computed for h differs from the one that the sender
 // supplied.
-func (h *hashedSet) check(digest []byte) error {
+func (h *hashedSet) verifyDigest(digest []byte) error {
 	if !bytes.Equal(h.digest, digest) {
-		return fmt.Errorf("%w: revision %d has digest %x and should have %x", errWire, h.set.Revision, h.digest, digest)
+		return fmt.Errorf("%w: revision %d has digest %x and should have %x", errMalformed, h.set.Revision, h.digest, digest)
 	}
 	return nil
 }
 
 // setAssembler rebuilds a whole set from a sequence of ReplaceRequest messages.
-type assembly struct {
+type setAssembler struct {
 	set   wanted.Set
 	u     unpacker
 	head  *speakerv1.Head
 	count uint64
 }
 
-func (a *assembly) add(m *speakerv1.ReplaceRequest) {
+func (a *setAssembler) add(m *speakerv1.ReplaceRequest) {
 	if a.head == nil {
 		a.head, a.count = m.GetHead(), m.GetCount()
 		a.set.Revision, a.set.LeaseUntil = m.GetHead().GetRevision(), wanted.Instant(m.GetHead().GetLeaseUntil())
-		a.u.frame(m.GetFrame(), &a.set)
-		a.set.Withheld = each(m.GetKeptOff(), withheld)
+		a.u.unpackFrame(m.GetFrame(), &a.set)
+		a.set.Withheld = mapSlice(m.GetKeptOff(), unpackWithheld)
 	}
 	for _, r := range m.GetRoutes() {
-		a.set.Routes = append(a.set.Routes, a.u.route(r))
+		a.set.Routes = append(a.set.Routes, a.u.unpackRoute(r))
 	}
 }
 
 // finish returns the assembled set, after verifying its number of routes and its digest.
-func (a *assembly) done() (*hashedSet, error) {
+func (a *setAssembler) finish() (*hashedSet, error) {
 	switch {
 	case a.u.err != nil:
 		return nil, a.u.err
 	case a.head == nil:
-		return nil, fmt.Errorf("%w: a set without a beginning", errWire)
+		return nil, fmt.Errorf("%w: a set without a beginning", errMalformed)
 	case a.count != uint64(len(a.set.Routes)):
-		return nil, fmt.Errorf("%w: %d routes came of %d", errWire, len(a.set.Routes), a.count)
+		return nil, fmt.Errorf("%w: %d routes came of %d", errMalformed, len(a.set.Routes), a.count)
 	}
 	h := newHashedSet(&a.set)
-	return h, h.check(a.head.GetDigest())
+	return h, h.verifyDigest(a.head.GetDigest())
 }
 
 // routesPerRequest is the maximum number of routes in one ReplaceRequest.
-const partSize = 1000
+const routesPerRequest = 1000
 
 // replaceRequests splits the set into the messages of a Replace call. The first one holds
 // everything except the routes.
-func (h *hashedSet) parts() []*speakerv1.ReplaceRequest {
-	first := &speakerv1.ReplaceRequest{Head: h.head(), Frame: h.packFrame(&h.set), Count: uint64(len(h.set.Routes)), KeptOff: each(h.set.Withheld, packWithheld)}
+func (h *hashedSet) replaceRequests() []*speakerv1.ReplaceRequest {
+	first := &speakerv1.ReplaceRequest{Head: h.head(), Frame: h.packFrame(&h.set), Count: uint64(len(h.set.Routes)), KeptOff: mapSlice(h.set.Withheld, packWithheld)}
 	out := []*speakerv1.ReplaceRequest{first}
-	for part := range slices.Chunk(h.set.Routes, partSize) {
-		out = append(out, &speakerv1.ReplaceRequest{Routes: each(part, h.packRoute)})
+	for part := range slices.Chunk(h.set.Routes, routesPerRequest) {
+		out = append(out, &speakerv1.ReplaceRequest{Routes: mapSlice(part, h.packRoute)})
 	}
 	return out
 }

@@ -107,11 +107,11 @@ func TestSetRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		want := filled[wanted.Set](t, r)
-		var a assembly
-		for _, p := range newHashedSet(&want).parts() {
+		var a setAssembler
+		for _, p := range newHashedSet(&want).replaceRequests() {
 			a.add(wire(t, p, &speakerv1.ReplaceRequest{}))
 		}
-		got, err := a.done()
+		got, err := a.finish()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,18 +142,18 @@ func TestStatusRoundTrip(t *testing.T) {
 		t.Error("nonsense is taken for a status")
 	}
 	want := filled[wanted.Out](t, r)
-	b, err := packOut(&want)
+	b, err := packDrainRequest(&want)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := unpackOut(b)
+	got, err := unpackDrainRequest(b)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(&want, got); diff != "" {
 		t.Errorf("order (-want +got):\n%s", diff)
 	}
-	if o, err := unpackOut(nil); o != nil || err != nil {
+	if o, err := unpackDrainRequest(nil); o != nil || err != nil {
 		t.Errorf("no order: %v, %v", o, err)
 	}
 }
@@ -194,7 +194,7 @@ func TestPropertyChange(t *testing.T) {
 		if r.IntN(5) == 0 {
 			next.Protected = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(step)}), 32)}
 		}
-		after, req := here.step(&next)
+		after, req := here.diffTo(&next)
 		if req == nil {
 			t.Fatal("a small change is none")
 		}
@@ -238,7 +238,7 @@ func TestChangeRefused(t *testing.T) {
 	next := set
 	next.Revision, next.Routes = 2, []*wanted.Route{set.Routes[0], host(2, 7), set.Routes[2]}
 	change := func(f func(*speakerv1.ChangeRequest)) *speakerv1.ChangeRequest {
-		_, req := base.step(&next)
+		_, req := base.diffTo(&next)
 		f(req)
 		return req
 	}
@@ -248,20 +248,20 @@ func TestChangeRefused(t *testing.T) {
 		want error
 	}{
 		{"as it is", change(func(*speakerv1.ChangeRequest) {}), nil},
-		{"of another set", change(func(r *speakerv1.ChangeRequest) { r.Base = []byte("x") }), errBase},
-		{"another route", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Med++ }), errWire},
-		{"another place", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].From, r.Splices[0].To = 0, 1 }), errWire},
-		{"beyond the end", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].To = 4 }), errWire},
-		{"backwards", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].From, r.Splices[0].To = 2, 1 }), errWire},
-		{"twice", change(func(r *speakerv1.ChangeRequest) { r.Splices = append(r.Splices, r.Splices[0]) }), errWire},
-		{"another revision", change(func(r *speakerv1.ChangeRequest) { r.Head.Revision = 3 }), errWire},
-		{"another lease", change(func(r *speakerv1.ChangeRequest) { r.Head.LeaseUntil = 3 }), errWire},
-		{"another frame", change(func(r *speakerv1.ChangeRequest) { r.Frame = &speakerv1.Frame{ShortestIpv4: 7} }), errWire},
+		{"of another set", change(func(r *speakerv1.ChangeRequest) { r.Base = []byte("x") }), errBaseMismatch},
+		{"another route", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Med++ }), errMalformed},
+		{"another place", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].From, r.Splices[0].To = 0, 1 }), errMalformed},
+		{"beyond the end", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].To = 4 }), errMalformed},
+		{"backwards", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].From, r.Splices[0].To = 2, 1 }), errMalformed},
+		{"twice", change(func(r *speakerv1.ChangeRequest) { r.Splices = append(r.Splices, r.Splices[0]) }), errMalformed},
+		{"another revision", change(func(r *speakerv1.ChangeRequest) { r.Head.Revision = 3 }), errMalformed},
+		{"another lease", change(func(r *speakerv1.ChangeRequest) { r.Head.LeaseUntil = 3 }), errMalformed},
+		{"another frame", change(func(r *speakerv1.ChangeRequest) { r.Frame = &speakerv1.Frame{ShortestIpv4: 7} }), errMalformed},
 		{"a strange tag", change(func(r *speakerv1.ChangeRequest) {
 			r.Frame = &speakerv1.Frame{Upstreams: []*speakerv1.Upstream{{Name: "transit-a", Tag: "64500"}}}
-		}), errWire},
-		{"a strange family", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Family = 300 }), errWire},
-		{"a strange prefix", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Components[0].Prefix = []byte{1} }), errWire},
+		}), errMalformed},
+		{"a strange family", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Family = 300 }), errMalformed},
+		{"a strange prefix", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Components[0].Prefix = []byte{1} }), errMalformed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if _, err := base.apply(c.req); !errors.Is(err, c.want) {
@@ -273,7 +273,7 @@ func TestChangeRefused(t *testing.T) {
 	for i := range maxChanges + 1 {
 		many.Routes = append(many.Routes, host(i, 1))
 	}
-	if _, req := base.step(&many); req != nil {
+	if _, req := base.diffTo(&many); req != nil {
 		t.Error("a great change is sent as one")
 	}
 	for _, cut := range []func([]*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest{
@@ -281,11 +281,11 @@ func TestChangeRefused(t *testing.T) {
 		func(p []*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest { return p[1:] },
 		func([]*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest { return nil },
 	} {
-		var a assembly
-		for _, p := range cut(newHashedSet(&many).parts()) {
+		var a setAssembler
+		for _, p := range cut(newHashedSet(&many).replaceRequests()) {
 			a.add(p)
 		}
-		if _, err := a.done(); !errors.Is(err, errWire) {
+		if _, err := a.finish(); !errors.Is(err, errMalformed) {
 			t.Errorf("a set without a part: %v", err)
 		}
 	}
@@ -301,7 +301,7 @@ func BenchmarkStep(b *testing.B) {
 	next.Revision = 2
 	next.Routes = append(slices.Clone(set.Routes), host(10_000, 1))
 	for b.Loop() {
-		if _, req := h.step(&next); req == nil {
+		if _, req := h.diffTo(&next); req == nil {
 			b.Fatal("no change")
 		}
 	}

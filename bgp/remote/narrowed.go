@@ -38,9 +38,9 @@ func (v *View) narrow(w wanted.Set) wanted.Set {
 	if v.Revision <= w.Revision {
 		return w
 	}
-	n := newNarrowing(&w, v)
+	n := newNarrower(&w, v)
 	for _, r := range v.Routes {
-		n.add(r)
+		n.addViewRoute(r)
 	}
 	slices.SortStableFunc(n.routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
 	w.Revision = v.Revision
@@ -50,47 +50,47 @@ func (v *View) narrow(w wanted.Set) wanted.Set {
 }
 
 // narrower holds the state of one call of View.narrow.
-type narrowing struct {
-	told  *wanted.Set
+type narrower struct {
+	base  *wanted.Set
 	byKey map[flowspec.Key][]*wanted.Route // routes of base by key
 	// byDst indexes the routes of base by destination. It is built on first use.
 	byDst *bart.Table[[]*wanted.Route]
 	// inView holds the keys and groups of the view's routes. An empty group means all groups.
-	wanted   map[heardKey]bool
-	taken    map[heardKey]bool
+	inView   map[groupKey]bool
+	emitted  map[groupKey]bool
 	routes   []*wanted.Route
 	withheld []wanted.Withheld
 
 	view *View
 	// viewByDst indexes the routes of the view by destination. It is built on first use.
-	wantedByDst *bart.Table[[]*wanted.Route]
+	viewByDst *bart.Table[[]*wanted.Route]
 
 	// baseWithheld and viewWithheld index the Withheld entries of base and of the view by route
 	// key.
-	toldWithheld, wantedWithheld map[flowspec.Key][]wanted.Withheld
+	baseWithheld, viewWithheld map[flowspec.Key][]wanted.Withheld
 }
 
 // groupKey identifies a route key within one router group.
-type heardKey struct {
+type groupKey struct {
 	key   flowspec.Key
 	group string
 }
 
-func newNarrowing(told *wanted.Set, v *View) *narrowing {
-	n := &narrowing{
-		told: told, byKey: make(map[flowspec.Key][]*wanted.Route, len(told.Routes)), wanted: make(map[heardKey]bool, len(v.Routes)),
-		taken: make(map[heardKey]bool, len(told.Routes)), routes: make([]*wanted.Route, 0, len(told.Routes)), withheld: slices.Clip(told.Withheld),
-		view: v, toldWithheld: withheldByKey(told.Withheld), wantedWithheld: withheldByKey(v.Withheld),
+func newNarrower(base *wanted.Set, v *View) *narrower {
+	n := &narrower{
+		base: base, byKey: make(map[flowspec.Key][]*wanted.Route, len(base.Routes)), inView: make(map[groupKey]bool, len(v.Routes)),
+		emitted: make(map[groupKey]bool, len(base.Routes)), routes: make([]*wanted.Route, 0, len(base.Routes)), withheld: slices.Clip(base.Withheld),
+		view: v, baseWithheld: withheldByKey(base.Withheld), viewWithheld: withheldByKey(v.Withheld),
 	}
-	for _, r := range told.Routes {
+	for _, r := range base.Routes {
 		n.byKey[r.Key] = append(n.byKey[r.Key], r)
 	}
 	for _, r := range v.Routes {
 		if len(r.Groups) == 0 {
-			n.wanted[heardKey{key: r.Key}] = true
+			n.inView[groupKey{key: r.Key}] = true
 		}
 		for _, g := range r.Groups {
-			n.wanted[heardKey{r.Key, g}] = true
+			n.inView[groupKey{r.Key, g}] = true
 		}
 	}
 	return n
@@ -107,28 +107,28 @@ func withheldByKey(list []wanted.Withheld) map[flowspec.Key][]wanted.Withheld {
 // addViewRoute emits the part of the view's route r that the base set covers. A group gets r itself
 // if the base set has an equal or wider rule for that group. Otherwise it keeps its narrower base
 // rules that lie inside r.
-func (n *narrowing) add(r *wanted.Route) {
+func (n *narrower) addViewRoute(r *wanted.Route) {
 	for _, t := range n.byKey[r.Key] {
-		n.announce(t, t, r)
+		n.emitRoute(t, t, r)
 	}
 	dst, ok := destinationOf(r)
-	if !ok || !slices.ContainsFunc(r.Groups, func(g string) bool { return !n.taken[heardKey{r.Key, g}] }) {
+	if !ok || !slices.ContainsFunc(r.Groups, func(g string) bool { return !n.emitted[groupKey{r.Key, g}] }) {
 		return
 	}
 	if n.byDst == nil {
-		n.byDst = byDestination(n.told.Routes)
+		n.byDst = indexByDestination(n.base.Routes)
 	}
 	for _, list := range n.byDst.Supernets(dst) {
 		for _, t := range list {
 			if t.Kind == r.Kind && r.Rule.Match.Inside(t.Rule.Match) {
-				n.announce(r, t, r)
+				n.emitRoute(r, t, r)
 			}
 		}
 	}
 	for _, list := range n.byDst.Subnets(dst) {
 		for _, t := range list {
-			if t.Kind == r.Kind && t.Rule.Match.Inside(r.Rule.Match) && !n.overrides(t, r) {
-				n.announce(t, t, r)
+			if t.Kind == r.Kind && t.Rule.Match.Inside(r.Rule.Match) && !n.wouldShadowOtherRule(t, r) {
+				n.emitRoute(t, t, r)
 			}
 		}
 	}
@@ -138,9 +138,9 @@ func (n *narrowing) add(r *wanted.Route) {
 // has the match of m, which is t or r, and the actions of r. It expires with t, or with r if that
 // is earlier and the rule has changed. It is sent to the groups that both t and r list and that do
 // not have r yet, unless they have or will get another route with the key of m.
-func (n *narrowing) announce(m, t, r *wanted.Route) {
-	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !hasNoRule(r) && !slices.Contains(r.Upstreams, name) })
-	sameActions := hasNoRule(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
+func (n *narrower) emitRoute(m, t, r *wanted.Route) {
+	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !isKeyOnly(r) && !slices.Contains(r.Upstreams, name) })
+	sameActions := isKeyOnly(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
 	same := m == t && sameActions && len(upstreams) == len(t.Upstreams)
 	switch {
 	case !same && r.NotAfter == 0:
@@ -150,24 +150,24 @@ func (n *narrowing) announce(m, t, r *wanted.Route) {
 	}
 	groups := slices.DeleteFunc(slices.Clone(t.Groups), func(g string) bool {
 		notInViewRoute := len(r.Groups) > 0 && !slices.Contains(r.Groups, g)
-		if notInViewRoute || n.taken[heardKey{r.Key, g}] {
+		if notInViewRoute || n.emitted[groupKey{r.Key, g}] {
 			return true
 		}
 		if m.Key == r.Key {
 			return false
 		}
-		return n.taken[heardKey{m.Key, g}] || n.wanted[heardKey{m.Key, g}] || n.wanted[heardKey{key: m.Key}]
+		return n.emitted[groupKey{m.Key, g}] || n.inView[groupKey{m.Key, g}] || n.inView[groupKey{key: m.Key}]
 	})
 	if len(groups) == 0 {
 		return
 	}
 	for _, g := range groups {
-		n.taken[heardKey{m.Key, g}] = true
+		n.emitted[groupKey{m.Key, g}] = true
 	}
 	if m.Key != t.Key {
-		n.withhold(m.Key, n.toldWithheld[t.Key])
+		n.copyWithheld(m.Key, n.baseWithheld[t.Key])
 	}
-	n.withhold(m.Key, n.wantedWithheld[r.Key])
+	n.copyWithheld(m.Key, n.viewWithheld[r.Key])
 	end := t.NotAfter
 	if r.NotAfter != 0 && (!same || t.Key != r.Key) {
 		// A rule that is unchanged in the view keeps its original expiry.
@@ -192,7 +192,7 @@ func (n *narrowing) announce(m, t, r *wanted.Route) {
 
 // copyWithheld adds the entries of list to the result under the given key. A route that substitutes
 // for another one is thereby withheld from the same routers.
-func (n *narrowing) withhold(key flowspec.Key, list []wanted.Withheld) {
+func (n *narrower) copyWithheld(key flowspec.Key, list []wanted.Withheld) {
 	for _, w := range list {
 		w.Key = key
 		n.withheld = append(n.withheld, w)
@@ -203,12 +203,12 @@ func (n *narrowing) withhold(key flowspec.Key, list []wanted.Withheld) {
 // the wider rule r, would capture packets from another rule of the view. For example, "udp dport
 // 80" in place of a rate limit on "udp" would shadow a discard of "udp sport 53", which is
 // evaluated after it.
-func (n *narrowing) overrides(t, r *wanted.Route) bool {
-	if n.wantedByDst == nil {
-		n.wantedByDst = byDestination(n.view.Routes)
+func (n *narrower) wouldShadowOtherRule(t, r *wanted.Route) bool {
+	if n.viewByDst == nil {
+		n.viewByDst = indexByDestination(n.view.Routes)
 	}
 	dst, _ := destinationOf(t)
-	for _, list := range n.wantedByDst.Supernets(dst) {
+	for _, list := range n.viewByDst.Supernets(dst) {
 		// Rules for longer prefixes are evaluated before t, so t cannot shadow them.
 		for _, other := range list {
 			between := flowspec.Compare(t.Rule.Match, other.Rule.Match) < 0 && flowspec.Compare(other.Rule.Match, r.Rule.Match) < 0
@@ -221,7 +221,7 @@ func (n *narrowing) overrides(t, r *wanted.Route) bool {
 	return false
 }
 
-func byDestination(routes []*wanted.Route) *bart.Table[[]*wanted.Route] {
+func indexByDestination(routes []*wanted.Route) *bart.Table[[]*wanted.Route] {
 	table := &bart.Table[[]*wanted.Route]{}
 	for _, r := range routes {
 		if dst, ok := destinationOf(r); ok {
@@ -233,7 +233,7 @@ func byDestination(routes []*wanted.Route) *bart.Table[[]*wanted.Route] {
 }
 
 // isKeyOnly reports whether r comes from a view that has the route's key but not its rule.
-func hasNoRule(r *wanted.Route) bool { return len(r.Rule.Match.Components) == 0 }
+func isKeyOnly(r *wanted.Route) bool { return len(r.Rule.Match.Components) == 0 }
 
 func destinationOf(r *wanted.Route) (netip.Prefix, bool) {
 	c, ok := r.Rule.Match.Component(flowspec.DestinationPrefix)
@@ -248,10 +248,10 @@ type Narrowed struct {
 	Elapsed func() wanted.Instant // clock in which NotAfter is expressed
 
 	// mu guards the fields below, and serialises the calls of Announcer.Set.
-	mu   sync.Mutex
-	told wanted.Set // last set from the controller
-	view View
-	now  int // number of routes after narrowing
+	mu         sync.Mutex
+	base       wanted.Set // last set from the controller
+	view       View
+	routeCount int // number of routes after narrowing
 }
 
 // Set announces w, minus the routes that the cluster has withdrawn since the revision of w.
@@ -262,8 +262,8 @@ func (n *Narrowed) Set(ctx context.Context, w wanted.Set) error {
 	if err := n.Announcer.Set(ctx, set); err != nil {
 		return err
 	}
-	n.told = w
-	n.now = len(set.Routes)
+	n.base = w
+	n.routeCount = len(set.Routes)
 	return nil
 }
 
@@ -273,15 +273,15 @@ func (n *Narrowed) Set(ctx context.Context, w wanted.Set) error {
 func (n *Narrowed) Follow(ctx context.Context, v View) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.told.Revision == 0 || v.Revision <= max(n.told.Revision, n.view.Revision) {
+	if n.base.Revision == 0 || v.Revision <= max(n.base.Revision, n.view.Revision) {
 		return nil
 	}
-	set := v.narrow(n.told)
+	set := v.narrow(n.base)
 	if err := n.Announcer.Set(ctx, set); err != nil {
 		return err
 	}
 	n.view = v
-	n.now = len(set.Routes)
+	n.routeCount = len(set.Routes)
 	return nil
 }
 
@@ -299,8 +299,8 @@ type Standing struct {
 func (n *Narrowed) Standing() Standing {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.told.Revision == 0 {
+	if n.base.Revision == 0 {
 		return Standing{}
 	}
-	return Standing{Told: n.told.Revision, Withdrawn: max(n.told.Revision, n.view.Revision), Routes: n.now}
+	return Standing{Told: n.base.Revision, Withdrawn: max(n.base.Revision, n.view.Revision), Routes: n.routeCount}
 }

@@ -19,21 +19,21 @@ import (
 type peerCredentials struct{}
 
 // callerInfo identifies the user at the other end of a connection, as reported by the kernel.
-type caller struct {
+type callerInfo struct {
 	credentials.CommonAuthInfo
 	uid uint32
 	err error // set if the UID could not be determined
 }
 
 // AuthType implements credentials.AuthInfo.
-func (caller) AuthType() string { return "unix" }
+func (callerInfo) AuthType() string { return "unix" }
 
 // ServerHandshake reads the peer's UID from the kernel. It accepts every connection, so that the
 // interceptor can reject an unauthorised caller with a helpful message.
 func (peerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	c := caller{CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}
+	c := callerInfo{CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}
 	if u, ok := conn.(*net.UnixConn); ok {
-		c.uid, c.err = uidOf(u)
+		c.uid, c.err = peerUID(u)
 	} else {
 		c.err = fmt.Errorf("%T is no unix socket", conn)
 	}
@@ -59,17 +59,17 @@ func (peerCredentials) OverrideServerName(string) error { return nil }
 
 // authorizeCaller returns the identity of the RPC's caller. It returns a gRPC status error unless
 // the caller is root or the user that this process runs as.
-func callerOf(ctx context.Context) (caller, error) {
+func authorizeCaller(ctx context.Context) (callerInfo, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return caller{}, status.Error(codes.Unauthenticated, "the caller has no credentials")
+		return callerInfo{}, status.Error(codes.Unauthenticated, "the caller has no credentials")
 	}
-	c, ok := p.AuthInfo.(caller)
+	c, ok := p.AuthInfo.(callerInfo)
 	if !ok || c.err != nil {
-		return caller{}, status.Errorf(codes.Unauthenticated, "cannot read the caller's credentials: %v", c.err)
+		return callerInfo{}, status.Errorf(codes.Unauthenticated, "cannot read the caller's credentials: %v", c.err)
 	}
 	if self := os.Geteuid(); c.uid != 0 && int64(c.uid) != int64(self) {
-		return caller{}, status.Errorf(codes.PermissionDenied,
+		return callerInfo{}, status.Errorf(codes.PermissionDenied,
 			"%s may not control this speaker: run the command as root, or as %s, who the node runs as", userName(c.uid), userName(uint32(self)))
 	}
 	return c, nil

@@ -8,8 +8,8 @@ import (
 )
 
 // peerUID returns the UID of the process at the other end of conn.
-func uidOf(conn *net.UnixConn) (uint32, error) {
-	cred, err := credentialsOf(conn)
+func peerUID(conn *net.UnixConn) (uint32, error) {
+	cred, err := peerUcred(conn)
 	if err != nil {
 		return 0, err
 	}
@@ -18,7 +18,7 @@ func uidOf(conn *net.UnixConn) (uint32, error) {
 
 // peerUcred returns the credentials of the process at the other end of conn (SO_PEERCRED; see
 // unix(7)).
-func credentialsOf(conn *net.UnixConn) (*unix.Ucred, error) {
+func peerUcred(conn *net.UnixConn) (*unix.Ucred, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return nil, fmt.Errorf("cannot ask for the peer's credentials: %w", err)

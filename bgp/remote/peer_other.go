@@ -10,4 +10,4 @@ import (
 // peerUID returns the UID of this process. It relies on the socket's file mode, which admits only
 // this user and root. That is sufficient for trying out tidegate on a laptop that does not run
 // Linux.
-func uidOf(*net.UnixConn) (uint32, error) { return uint32(os.Geteuid()), nil }
+func peerUID(*net.UnixConn) (uint32, error) { return uint32(os.Geteuid()), nil }

@@ -25,41 +25,41 @@ import (
 // forwarded to the speaker. Run polls the speaker, and sends the whole set again if the speaker has
 // restarted.
 type Proxy struct {
-	current func(revision uint64) bool
-	path    string
-	log     *slog.Logger
-	conn    *grpc.ClientConn
-	feed    speakerv1.FeedServiceClient
+	isCurrent func(revision uint64) bool
+	path      string
+	log       *slog.Logger
+	conn      *grpc.ClientConn
+	feed      speakerv1.FeedServiceClient
 
 	// sendMu is held while a set or a change is sent to the speaker. It is acquired before mu.
-	setting sync.Mutex
+	sendMu sync.Mutex
 	// desired is the set that the speaker should announce, or nil before the first call of Set. It
 	// is guarded by sendMu.
-	last *hashedSet
+	desired *hashedSet
 	// sentDigest is the digest of the last set that the speaker accepted, or nil if that is
 	// unknown. It is guarded by sendMu.
-	told []byte
+	sentDigest []byte
 	// changeStream is the open Change stream, or nil if one has to be opened. It is guarded by
 	// sendMu.
-	changes *changes
+	changeStream *changeStream
 	// desiredSnapshot mirrors desired, for readers that must not wait for sendMu.
-	shown atomic.Pointer[hashedSet]
+	desiredSnapshot atomic.Pointer[hashedSet]
 
-	mu  sync.Mutex // guards the fields below
-	out *wanted.Out
+	mu    sync.Mutex // guards the fields below
+	drain *wanted.Out
 	// lostReason describes why the last poll of the speaker failed. It is empty if that poll
 	// succeeded.
-	lost           string
+	lostReason     string
 	instance       string
 	ownQuarantined []wanted.Withheld
 }
 
 const (
-	setTimeout    = 10 * time.Second
-	askTimeout    = 2 * time.Second
-	standingEvery = 250 * time.Millisecond
-	complainAfter = 2 * time.Second
-	complainEvery = 10 * time.Second
+	setTimeout      = 10 * time.Second
+	queryTimeout    = 2 * time.Second
+	pollInterval    = 250 * time.Millisecond
+	logFailureAfter = 2 * time.Second
+	logFailureEvery = 10 * time.Second
 )
 
 // NewProxy returns a Proxy for the speaker at the socket path, which need not exist yet. current
@@ -83,7 +83,7 @@ func NewProxy(path string, log *slog.Logger, current func(revision uint64) bool)
 	if current == nil {
 		current = func(uint64) bool { return true }
 	}
-	return &Proxy{current: current, path: path, log: log, conn: conn, feed: speakerv1.NewFeedServiceClient(conn), lost: "it has not been asked yet"}, nil
+	return &Proxy{isCurrent: current, path: path, log: log, conn: conn, feed: speakerv1.NewFeedServiceClient(conn), lostReason: "it has not been asked yet"}, nil
 }
 
 // Close closes the connection to the speaker.
@@ -98,39 +98,39 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
-	p.setting.Lock()
-	defer p.setting.Unlock()
+	p.sendMu.Lock()
+	defer p.sendMu.Unlock()
 	var change *speakerv1.ChangeRequest
-	repeated := p.last != nil && p.last.set.Revision == w.Revision
-	if p.last == nil {
+	repeated := p.desired != nil && p.desired.set.Revision == w.Revision
+	if p.desired == nil {
 		// Sessions open with the first set, so query the supported fields first. If the speaker
 		// does not respond in time, it gets the baseline fields now, and Run sends the rest later.
-		st, _ := p.standing(ctx, grpc.WaitForReady(true))
-		p.last = hashedSetWithout(&w, unknownTo(st.GetUnderstands()))
+		st, _ := p.pollSpeaker(ctx, grpc.WaitForReady(true))
+		p.desired = newHashedSetWithout(&w, unsupportedFields(st.GetUnderstands()))
 	} else {
-		known := bytes.Equal(p.told, p.last.digest)
-		if p.last, change = p.last.step(&w); !known {
+		known := bytes.Equal(p.sentDigest, p.desired.digest)
+		if p.desired, change = p.desired.diffTo(&w); !known {
 			change = nil
 		}
 	}
-	p.shown.Store(p.last)
+	p.desiredSnapshot.Store(p.desired)
 	if change != nil {
-		r, err := p.change(ctx, change)
+		r, err := p.sendChange(ctx, change)
 		switch {
 		case err != nil || r.GetOtherBase():
 			// The speaker may have restarted, so fall back to sending the whole set.
 		case r.GetRefused() != "":
-			p.told = nil
+			p.sentDigest = nil
 			return fmt.Errorf("cannot set revision %d: %s", w.Revision, r.GetRefused())
 		default:
-			p.told = p.last.digest
+			p.sentDigest = p.desired.digest
 			return nil
 		}
 	}
-	if repeated && !p.current(w.Revision) {
+	if repeated && !p.isCurrent(w.Revision) {
 		return nil // Run sends the set if its revision turns out to be the latest.
 	}
-	return p.replace(ctx)
+	return p.sendFullSet(ctx)
 }
 
 // Ping waits until the speaker responds. Calling it before building a set prevents that set from
@@ -138,63 +138,63 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 func (p *Proxy) Ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
-	p.setting.Lock()
-	defer p.setting.Unlock()
+	p.sendMu.Lock()
+	defer p.sendMu.Unlock()
 	// An empty change matches no base digest, so speakers of every version ignore it.
-	_, err := p.change(ctx, &speakerv1.ChangeRequest{})
+	_, err := p.sendChange(ctx, &speakerv1.ChangeRequest{})
 	return err
 }
 
 // changeStream is the gRPC stream that carries incremental changes to the speaker, with the
 // function that cancels it.
-type changes struct {
+type changeStream struct {
 	grpc.BidiStreamingClient[speakerv1.ChangeRequest, speakerv1.ChangeResponse]
-	end context.CancelFunc
+	cancel context.CancelFunc
 }
 
 // sendChange sends one incremental change and waits for the response. It opens the stream if
 // necessary, and discards it after an error. The caller must hold sendMu.
-func (p *Proxy) change(ctx context.Context, req *speakerv1.ChangeRequest) (*speakerv1.ChangeResponse, error) {
-	if p.changes == nil {
+func (p *Proxy) sendChange(ctx context.Context, req *speakerv1.ChangeRequest) (*speakerv1.ChangeResponse, error) {
+	if p.changeStream == nil {
 		own, end := context.WithCancel(context.Background())
 		s, err := p.feed.Change(own)
 		if err != nil {
 			end()
 			return nil, err
 		}
-		p.changes = &changes{s, end}
+		p.changeStream = &changeStream{s, end}
 	}
-	defer context.AfterFunc(ctx, p.changes.end)()
-	err := p.changes.Send(req)
+	defer context.AfterFunc(ctx, p.changeStream.cancel)()
+	err := p.changeStream.Send(req)
 	var r *speakerv1.ChangeResponse
 	if err == nil {
-		r, err = p.changes.Recv()
+		r, err = p.changeStream.Recv()
 	}
 	if err != nil {
-		p.changes.end()
-		p.changes = nil
+		p.changeStream.cancel()
+		p.changeStream = nil
 	}
 	return r, err
 }
 
 // sendFullSet sends the whole desired set to the speaker, and updates sentDigest. The caller must
 // hold sendMu.
-func (p *Proxy) replace(ctx context.Context) error {
-	p.told = nil
-	err := p.stream(ctx)
+func (p *Proxy) sendFullSet(ctx context.Context) error {
+	p.sentDigest = nil
+	err := p.streamFullSet(ctx)
 	if err != nil {
-		return fmt.Errorf("cannot set revision %d: %w", p.last.set.Revision, err)
+		return fmt.Errorf("cannot set revision %d: %w", p.desired.set.Revision, err)
 	}
-	p.told = p.last.digest
+	p.sentDigest = p.desired.digest
 	return nil
 }
 
-func (p *Proxy) stream(ctx context.Context) error {
+func (p *Proxy) streamFullSet(ctx context.Context) error {
 	s, err := p.feed.Replace(ctx, grpc.WaitForReady(true))
 	if err != nil {
 		return err
 	}
-	for _, part := range p.last.parts() {
+	for _, part := range p.desired.replaceRequests() {
 		if err := s.Send(part); err != nil {
 			break // CloseAndRecv returns the actual error.
 		}
@@ -206,15 +206,15 @@ func (p *Proxy) stream(ctx context.Context) error {
 // Run polls the speaker until ctx is done. If the speaker does not have the desired set, for
 // example because it has restarted, Run sends the set again.
 func (p *Proxy) Run(ctx context.Context) error {
-	t := time.NewTicker(standingEvery)
+	t := time.NewTicker(pollInterval)
 	defer t.Stop()
-	var c complaint
+	var c failureLogThrottle
 	for {
-		err := p.look(ctx)
+		err := p.syncSpeaker(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if c.due(err, time.Now()) {
+		if c.shouldLog(err, time.Now()) {
 			p.log.Error("the speaker does not apply the set", "socket", p.path, "err", err)
 		}
 		select {
@@ -228,17 +228,17 @@ func (p *Proxy) Run(ctx context.Context) error {
 // failureLogThrottle limits the logging of a persistent failure. It suppresses the first
 // logFailureAfter, which a process may need to start, and then allows one message per
 // logFailureEvery.
-type complaint struct{ since, last time.Time }
+type failureLogThrottle struct{ since, last time.Time }
 
-func (c *complaint) due(err error, now time.Time) bool {
+func (c *failureLogThrottle) shouldLog(err error, now time.Time) bool {
 	switch {
 	case err == nil:
-		*c = complaint{last: c.last}
+		*c = failureLogThrottle{last: c.last}
 		return false
 	case c.since.IsZero():
 		c.since = now
 	}
-	if now.Sub(c.since) < complainAfter || now.Sub(c.last) < complainEvery {
+	if now.Sub(c.since) < logFailureAfter || now.Sub(c.last) < logFailureEvery {
 		return false
 	}
 	c.last = now
@@ -248,70 +248,70 @@ func (c *complaint) due(err error, now time.Time) bool {
 // syncSpeaker polls the speaker, and sends the whole desired set if the speaker's digest differs.
 // It sends nothing if the speaker has a newer revision, or if the desired revision is not known to
 // be the cluster's latest.
-func (p *Proxy) look(ctx context.Context) error {
-	st, err := p.standing(ctx)
+func (p *Proxy) syncSpeaker(ctx context.Context) error {
+	st, err := p.pollSpeaker(ctx)
 	if err != nil {
 		return err
 	}
-	p.setting.Lock()
-	defer p.setting.Unlock()
-	if p.last == nil {
+	p.sendMu.Lock()
+	defer p.sendMu.Unlock()
+	if p.desired == nil {
 		return nil
 	}
-	if unknown := unknownTo(st.GetUnderstands()); !maps.Equal(unknown, p.last.unknown) {
+	if unknown := unsupportedFields(st.GetUnderstands()); !maps.Equal(unknown, p.desired.unsupported) {
 		// The speaker now runs a version that supports different fields.
-		p.last = hashedSetWithout(&p.last.set, unknown)
-		p.shown.Store(p.last)
+		p.desired = newHashedSetWithout(&p.desired.set, unknown)
+		p.desiredSnapshot.Store(p.desired)
 	}
-	if bytes.Equal(st.GetDigest(), p.last.digest) {
+	if bytes.Equal(st.GetDigest(), p.desired.digest) {
 		return nil
 	}
 	// Poll again, because Set may have updated the speaker before sendMu was acquired.
-	if st, err = p.standing(ctx); err != nil || bytes.Equal(st.GetDigest(), p.last.digest) {
+	if st, err = p.pollSpeaker(ctx); err != nil || bytes.Equal(st.GetDigest(), p.desired.digest) {
 		return err
 	}
-	if revision := p.last.set.Revision; st.GetRevision() > revision || !p.current(revision) {
+	if revision := p.desired.set.Revision; st.GetRevision() > revision || !p.isCurrent(revision) {
 		return nil
 	}
-	p.log.Info("sending all routes to the speaker again", "revision", p.last.set.Revision, "its_revision", st.GetRevision())
+	p.log.Info("sending all routes to the speaker again", "revision", p.desired.set.Revision, "its_revision", st.GetRevision())
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
-	return p.replace(ctx)
+	return p.sendFullSet(ctx)
 }
 
 // pollSpeaker calls the Standing RPC and returns its response. It caches the results for Out, Lost
 // and OwnQuarantined.
-func (p *Proxy) standing(ctx context.Context, opts ...grpc.CallOption) (*speakerv1.StandingResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (p *Proxy) pollSpeaker(ctx context.Context, opts ...grpc.CallOption) (*speakerv1.StandingResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	st, err := p.feed.Standing(ctx, &speakerv1.StandingRequest{}, opts...)
 	var out *wanted.Out
 	if err == nil {
-		out, err = unpackOut(st.GetOut())
+		out, err = unpackDrainRequest(st.GetOut())
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		p.lost = "the speaker's process does not answer: " + status.Convert(err).Message()
+		p.lostReason = "the speaker's process does not answer: " + status.Convert(err).Message()
 		return nil, err
 	}
 	if p.instance != "" && p.instance != st.GetInstance() {
 		p.log.Warn("the speaker is another process than before", "version", st.GetVersion())
 	}
-	p.out = out
-	p.lost = ""
+	p.drain = out
+	p.lostReason = ""
 	p.instance = st.GetInstance()
-	p.ownQuarantined = each(st.GetConvictions(), withheld)
+	p.ownQuarantined = mapSlice(st.GetConvictions(), unpackWithheld)
 	return st, nil
 }
 
 // Report returns the speaker's status, with the routes that part selects. If the speaker does not
 // respond, only the Lost field is set.
 func (p *Proxy) Report(part wanted.Part) wanted.Status {
-	timeout := askTimeout
+	timeout := queryTimeout
 	if p.Lost() != "" {
 		// Fail fast, so that other nodes still get this node's response in time.
-		timeout = standingEvery
+		timeout = pollInterval
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -324,7 +324,7 @@ func (p *Proxy) Report(part wanted.Part) wanted.Status {
 		return wanted.Status{Lost: "the speaker's process does not answer: " + status.Convert(err).Message()}
 	}
 	st.Narrow(part)
-	st.Waiting = p.shown.Load().waiting()
+	st.Waiting = p.desiredSnapshot.Load().unsupportedFieldsInUse()
 	return st
 }
 
@@ -333,10 +333,10 @@ func (p *Proxy) Report(part wanted.Part) wanted.Status {
 func (p *Proxy) Out() (wanted.Out, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.out == nil {
+	if p.drain == nil {
 		return wanted.Out{}, false
 	}
-	return *p.out, true
+	return *p.drain, true
 }
 
 // OwnQuarantined returns the rules that the speaker had quarantined itself, as of the last
@@ -352,12 +352,12 @@ func (p *Proxy) OwnQuarantined() []wanted.Withheld {
 func (p *Proxy) Lost() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.lost
+	return p.lostReason
 }
 
 // Metrics fetches the speaker's metrics, with each metric family marshalled separately.
 func (p *Proxy) Metrics(ctx context.Context) ([][]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	r, err := p.feed.Metrics(ctx, &speakerv1.MetricsRequest{})
 	return r.GetFamilies(), err

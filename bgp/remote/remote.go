@@ -69,7 +69,7 @@ func Listen(path string) (*net.UnixListener, error) {
 	if err := CheckPath(path); err != nil {
 		return nil, fmt.Errorf("cannot open the speaker's socket: %w", err)
 	}
-	if err := clearPath(path); err != nil {
+	if err := removeStaleSocket(path); err != nil {
 		return nil, fmt.Errorf("cannot open the speaker's socket %q: %w", path, err)
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
@@ -85,7 +85,7 @@ func Listen(path string) (*net.UnixListener, error) {
 
 // removeStaleSocket removes a socket that an exited process left at path. It returns an error if
 // the socket is in use or path is not a socket.
-func clearPath(path string) error {
+func removeStaleSocket(path string) error {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

@@ -106,7 +106,7 @@ func (s *Server) intercept(ctx context.Context, req any, info *grpc.UnaryServerI
 			resp, err = nil, status.Error(codes.Internal, "the call failed; the node's log says why")
 		}
 	}()
-	if _, err := callerOf(ctx); err != nil {
+	if _, err := authorizeCaller(ctx); err != nil {
 		s.log.WarnContext(ctx, "a caller was refused", "method", info.FullMethod, "why", status.Convert(err).Message())
 		return nil, err
 	}
@@ -124,11 +124,11 @@ func (s *Server) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 // WithdrawAll implements speakerv1.SpeakerServiceServer. It drains the speaker, and waits up to the
 // requested time for all routes to be withdrawn.
 func (s *Server) WithdrawAll(ctx context.Context, req *speakerv1.WithdrawAllRequest) (*speakerv1.WithdrawAllResponse, error) {
-	by, err := who(ctx, req.GetOnBehalfOf())
+	by, err := describeCaller(ctx, req.GetOnBehalfOf())
 	if err != nil {
 		return nil, err
 	}
-	reason, err := words("reason", req.GetReason(), MaxReason)
+	reason, err := validateText("reason", req.GetReason(), MaxReason)
 	switch {
 	case err != nil:
 		return nil, err
@@ -141,25 +141,25 @@ func (s *Server) WithdrawAll(ctx context.Context, req *speakerv1.WithdrawAllRequ
 	}
 	before := s.speaker.Announced()
 	_, already := s.speaker.StayOut(wanted.Out{By: by, Reason: reason})
-	now := s.quiet(ctx, wait)
+	now := s.waitUntilWithdrawn(ctx, wait)
 	return &speakerv1.WithdrawAllResponse{
-		Speaker: s.speakerProto(&now), Already: already, Withdrawn: routeTexts(before), Complete: quiet(&now),
+		Speaker: s.speakerProto(&now), Already: already, Withdrawn: routeTexts(before), Complete: isAllWithdrawn(&now),
 	}, nil
 }
 
 // withdrawalPollInterval is how often WithdrawAll checks whether all routes are withdrawn.
-const lookEvery = 25 * time.Millisecond
+const withdrawalPollInterval = 25 * time.Millisecond
 
 // waitUntilWithdrawn waits until no route is announced, wait has elapsed or ctx is done. It returns
 // the last Status that it read.
-func (s *Server) quiet(ctx context.Context, wait time.Duration) wanted.Status {
+func (s *Server) waitUntilWithdrawn(ctx context.Context, wait time.Duration) wanted.Status {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	t := time.NewTicker(lookEvery)
+	t := time.NewTicker(withdrawalPollInterval)
 	defer t.Stop()
 	for {
 		st := s.speaker.Report(wanted.Part{})
-		if quiet(&st) {
+		if isAllWithdrawn(&st) {
 			return st
 		}
 		select {
@@ -171,14 +171,14 @@ func (s *Server) quiet(ctx context.Context, wait time.Duration) wanted.Status {
 }
 
 // isAllWithdrawn reports whether no route is announced on any session.
-func quiet(st *wanted.Status) bool {
+func isAllWithdrawn(st *wanted.Status) bool {
 	return !slices.ContainsFunc(st.Sessions, func(s wanted.SessionStatus) bool { return s.Heard > 0 })
 }
 
 // Resume implements speakerv1.SpeakerServiceServer. It ends the drain, so that the speaker
 // announces routes again.
 func (s *Server) Resume(ctx context.Context, req *speakerv1.ResumeRequest) (*speakerv1.ResumeResponse, error) {
-	by, err := who(ctx, req.GetOnBehalfOf())
+	by, err := describeCaller(ctx, req.GetOnBehalfOf())
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func (s *Server) Resume(ctx context.Context, req *speakerv1.ResumeRequest) (*spe
 	out := &speakerv1.ResumeResponse{Speaker: s.speakerProto(&st)}
 	if was {
 		s.log.WarnContext(ctx, "resumed", "by", by)
-		out.Ended = outProto(&ended)
+		out.Ended = drainProto(&ended)
 	}
 	return out, nil
 }
@@ -198,11 +198,11 @@ func (s *Server) Resume(ctx context.Context, req *speakerv1.ResumeRequest) (*spe
 // Unquarantine implements speakerv1.SpeakerServiceServer. It passes the router in the request to
 // Config.Unquarantine.
 func (s *Server) Unquarantine(ctx context.Context, req *speakerv1.UnquarantineRequest) (*speakerv1.UnquarantineResponse, error) {
-	by, err := who(ctx, req.GetOnBehalfOf())
+	by, err := describeCaller(ctx, req.GetOnBehalfOf())
 	if err != nil {
 		return nil, err
 	}
-	router, err := words("router", req.GetRouter(), 100)
+	router, err := validateText("router", req.GetRouter(), 100)
 	switch {
 	case err != nil:
 		return nil, err
@@ -234,12 +234,12 @@ func (s *Server) Status(context.Context, *speakerv1.StatusRequest) (*speakerv1.S
 // describeCaller returns the caller's user name, followed by onBehalfOf, the user who ran sudo, if
 // that is set. onBehalfOf is not verified, which is acceptable because the caller already has full
 // control of the speaker.
-func who(ctx context.Context, onBehalfOf string) (string, error) {
-	c, err := callerOf(ctx)
+func describeCaller(ctx context.Context, onBehalfOf string) (string, error) {
+	c, err := authorizeCaller(ctx)
 	if err != nil {
 		return "", err
 	}
-	name, err := words("on_behalf_of", onBehalfOf, 100)
+	name, err := validateText("on_behalf_of", onBehalfOf, 100)
 	if err != nil || name == "" {
 		return userName(c.uid), err
 	}
@@ -249,7 +249,7 @@ func who(ctx context.Context, onBehalfOf string) (string, error) {
 // validateText returns text without surrounding white space. It returns an InvalidArgument error
 // for the named field if the text has more than limit characters, is not valid UTF-8 or contains
 // control characters.
-func words(field, text string, limit int) (string, error) {
+func validateText(field, text string, limit int) (string, error) {
 	text = strings.TrimSpace(text)
 	if n := utf8.RuneCountInString(text); n > limit {
 		return "", status.Errorf(codes.InvalidArgument, "%s: %d characters are more than %d", field, n, limit)
@@ -262,7 +262,7 @@ func words(field, text string, limit int) (string, error) {
 
 // speakerProto converts st into the summary that is shown to operators.
 func (s *Server) speakerProto(st *wanted.Status) *speakerv1.Speaker {
-	out := &speakerv1.Speaker{Node: s.cfg.Node, Out: outProto(st.Out), Revision: st.Revision, Pid: uint32(os.Getpid()), OwnProcess: s.feed != nil}
+	out := &speakerv1.Speaker{Node: s.cfg.Node, Out: drainProto(st.Out), Revision: st.Revision, Pid: uint32(os.Getpid()), OwnProcess: s.feed != nil}
 	if st.Revision != 0 {
 		out.LeaseRemaining = durationpb.New(max(0, time.Duration(st.LeaseUntil-st.At)))
 	}
@@ -284,7 +284,7 @@ func (s *Server) speakerProto(st *wanted.Status) *speakerv1.Speaker {
 	return out
 }
 
-func outProto(o *wanted.Out) *speakerv1.Out {
+func drainProto(o *wanted.Out) *speakerv1.Out {
 	if o == nil {
 		return nil
 	}

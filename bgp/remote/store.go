@@ -34,9 +34,9 @@ const (
 	// The pause between two rewrites of the file is rewritePauseFactor times the duration of the
 	// last rewrite, plus rewritePausePerRoute for each route, and at most maxRewritePause. A power
 	// failure loses the changes made during the pause.
-	rewriteShare    = 9
-	rewritePerRoute = 20 * time.Microsecond
-	rewriteWithin   = time.Second
+	rewritePauseFactor   = 9
+	rewritePausePerRoute = 20 * time.Microsecond
+	maxRewritePause      = time.Second
 )
 
 // StoreDeps holds the dependencies of a Store. All fields are required.
@@ -58,9 +58,9 @@ type Store struct {
 	latest atomic.Pointer[wanted.Set] // nil before the first call of Set
 	dirty  chan struct{}              // signals Run to rewrite the file
 	// appendSlot is full while a goroutine is waiting to append to the file.
-	queued  chan struct{}
-	appends sync.WaitGroup
-	saved   savedSet // used only by the goroutine of Run
+	appendSlot  chan struct{}
+	appends     sync.WaitGroup
+	encodeCache fileEncodeCache // used only by the goroutine of Run
 
 	// mu guards the fields below. It is not held during an fsync.
 	mu     sync.Mutex
@@ -71,7 +71,7 @@ type Store struct {
 // NewStore returns a Store that wraps next. It does not touch the file until one of its methods is
 // called.
 func NewStore(next Announcer, deps StoreDeps) *Store {
-	return &Store{Announcer: next, deps: deps, dirty: make(chan struct{}, 1), queued: make(chan struct{}, 1)}
+	return &Store{Announcer: next, deps: deps, dirty: make(chan struct{}, 1), appendSlot: make(chan struct{}, 1)}
 }
 
 // Load returns the set that an earlier process saved. It must be called before any other method. It
@@ -82,7 +82,7 @@ func (st *Store) Load() (wanted.Set, error) {
 		return wanted.Set{}, fmt.Errorf("cannot open the saved routes: %w", err)
 	}
 	data, err := io.ReadAll(f)
-	h, sameBoot, damage := st.decodeKept(data)
+	h, sameBoot, damage := st.decodeFile(data)
 	if err := cmp.Or(err, damage); err != nil {
 		return wanted.Set{}, errors.Join(fmt.Errorf("cannot read the saved routes: %w", err), f.Close())
 	}
@@ -103,17 +103,17 @@ func (st *Store) Set(ctx context.Context, w wanted.Set) error {
 	if last != nil && w.Revision < last.Revision {
 		return fmt.Errorf("cannot set revision %d after %d: it is older than the one in force", w.Revision, last.Revision)
 	}
-	st.record(&w, last != nil && !onlyAdds(last, &w))
+	st.scheduleSave(&w, last != nil && !onlyAddsRoutes(last, &w))
 	err := st.Announcer.Set(ctx, w)
 	if err != nil {
-		st.record(last, true)
+		st.scheduleSave(last, true)
 	}
 	return err
 }
 
 // onlyAddsRoutes reports whether next differs from last only by additional routes, apart from its
 // revision and lease. It returns false if more than maxChanges routes differ.
-func onlyAdds(last, next *wanted.Set) bool {
+func onlyAddsRoutes(last, next *wanted.Set) bool {
 	hunks, few := wanted.Diff(last.Routes, next.Routes, maxChanges)
 	if !few || !sameFrame(last, next) || !slices.Equal(last.Withheld, next.Withheld) {
 		return false
@@ -123,7 +123,7 @@ func onlyAdds(last, next *wanted.Set) bool {
 
 // scheduleSave makes w the latest set, starts appending it to the file in the background, and
 // signals Run to rewrite the file. If wait is true, it waits up to appendWait for the append.
-func (st *Store) record(w *wanted.Set, wait bool) {
+func (st *Store) scheduleSave(w *wanted.Set, wait bool) {
 	st.latest.Store(w)
 	select {
 	case st.dirty <- struct{}{}:
@@ -131,13 +131,13 @@ func (st *Store) record(w *wanted.Set, wait bool) {
 	}
 	limit := time.After(appendWait)
 	select {
-	case st.queued <- struct{}{}:
+	case st.appendSlot <- struct{}{}:
 	default: // A goroutine is already waiting to append, and will pick up w.
 		if !wait {
 			return
 		}
 		select {
-		case st.queued <- struct{}{}:
+		case st.appendSlot <- struct{}{}:
 		case <-limit:
 			return
 		}
@@ -147,8 +147,8 @@ func (st *Store) record(w *wanted.Set, wait bool) {
 		defer close(done)
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		<-st.queued
-		st.update()
+		<-st.appendSlot
+		st.updateFile()
 	})
 	if wait {
 		select {
@@ -160,7 +160,7 @@ func (st *Store) record(w *wanted.Set, wait bool) {
 
 // updateFile appends the latest changes to the open file. If that fails or no file is open, it
 // deletes the file on disk, which would be outdated. The caller must hold mu.
-func (st *Store) update() {
+func (st *Store) updateFile() {
 	if st.file != nil {
 		var err error
 		if st.inFile, err = st.appendLatest(st.file, st.inFile); err == nil {
@@ -189,7 +189,7 @@ func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error
 	if w == nil {
 		return nil, errors.New("the speaker refused them")
 	}
-	next, change := content.stepWithin(w, math.MaxInt)
+	next, change := content.diffToWithLimit(w, math.MaxInt)
 	if len(change.GetSplices()) == 0 && bytes.Equal(next.digest, content.digest) && slices.Equal(w.Withheld, content.set.Withheld) {
 		return next, nil
 	}
@@ -217,7 +217,7 @@ func (st *Store) Run(ctx context.Context) error {
 		failing = err != nil
 		select {
 		case <-ctx.Done():
-		case <-time.After(min(rewriteWithin, rewriteShare*time.Duration(st.deps.Elapsed()-began)+rewritePerRoute*time.Duration(len(st.saved.routes)))):
+		case <-time.After(min(maxRewritePause, rewritePauseFactor*time.Duration(st.deps.Elapsed()-began)+rewritePausePerRoute*time.Duration(len(st.encodeCache.routes)))):
 		}
 	}
 	st.appends.Wait()
@@ -238,7 +238,7 @@ func (st *Store) rewrite() error {
 	if h == nil {
 		h = newHashedSet(w)
 	}
-	data, err := st.encodeKept(h)
+	data, err := st.encodeFile(h)
 	if err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (st *Store) rewrite() error {
 	}
 	_, err = f.Write(data)
 	if err = cmp.Or(err, f.Sync()); err == nil {
-		err = st.install(f, h)
+		err = st.installFile(f, h)
 	}
 	if err != nil {
 		return errors.Join(err, f.Close(), os.Remove(f.Name()))
@@ -262,7 +262,7 @@ func (st *Store) rewrite() error {
 
 // installFile appends to the rewritten file f the changes that arrived while it was written, and
 // renames it to the Store's path.
-func (st *Store) install(f *os.File, content *hashedSet) error {
+func (st *Store) installFile(f *os.File, content *hashedSet) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	content, err := st.appendLatest(f, content)

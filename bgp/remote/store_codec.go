@@ -17,14 +17,14 @@ import (
 //
 // After a reboot, the expiry times are converted using the wall clock, which may be wrong. A
 // negative elapsed time is treated as zero, so that no remaining lifetime grows.
-func (st *Store) decodeKept(data []byte) (h *hashedSet, sameBoot bool, err error) {
+func (st *Store) decodeFile(data []byte) (h *hashedSet, sameBoot bool, err error) {
 	var k speakerv1.Kept
 	if err := proto.Unmarshal(data, &k); err != nil {
-		return nil, false, fmt.Errorf("%w: %w", errWire, err)
+		return nil, false, fmt.Errorf("%w: %w", errMalformed, err)
 	}
-	a := &assembly{}
+	a := &setAssembler{}
 	a.add(&speakerv1.ReplaceRequest{Head: k.GetHead(), Frame: k.GetFrame(), Routes: k.GetRoutes(), Count: uint64(len(k.GetRoutes())), KeptOff: k.GetKeptOff()})
-	h, err = a.done()
+	h, err = a.finish()
 	for _, c := range k.GetChanges() {
 		if err == nil {
 			h, err = h.apply(c)
@@ -52,20 +52,20 @@ func (st *Store) decodeKept(data []byte) (h *hashedSet, sameBoot bool, err error
 
 // fileEncodeCache holds the encoded parts of the last saved file. Concatenated protobuf messages
 // are decoded as one message, so an unchanged part has to be encoded only once.
-type savedSet struct {
-	file      []byte
-	frameHash [sha256.Size]byte
-	frame     []byte
-	routes    []*wanted.Route
-	parts     [][]byte // parallel to routes
+type fileEncodeCache struct {
+	file          []byte
+	frameHash     [sha256.Size]byte
+	frame         []byte
+	routes        []*wanted.Route
+	encodedRoutes [][]byte // parallel to routes
 }
 
 // updateRoutes replaces the cached routes with routes, and encodes those that are new.
-func (s *savedSet) follow(routes []*wanted.Route) error {
+func (s *fileEncodeCache) updateRoutes(routes []*wanted.Route) error {
 	hunks, _ := wanted.Diff(s.routes, routes, math.MaxInt)
 	parts, at := make([][]byte, 0, len(routes)), 0
 	for _, h := range hunks {
-		parts, at = append(parts, s.parts[at:h.Before.From]...), h.Before.To
+		parts, at = append(parts, s.encodedRoutes[at:h.Before.From]...), h.Before.To
 		for _, r := range routes[h.After.From:h.After.To] {
 			part, err := proto.Marshal(&speakerv1.Kept{Routes: []*speakerv1.Route{packRoute(r)}})
 			if err != nil {
@@ -74,31 +74,31 @@ func (s *savedSet) follow(routes []*wanted.Route) error {
 			parts = append(parts, part)
 		}
 	}
-	s.routes, s.parts = routes, append(parts, s.parts[at:]...)
+	s.routes, s.encodedRoutes = routes, append(parts, s.encodedRoutes[at:]...)
 	return nil
 }
 
 // encodeFile returns the file content for h. The result is valid until the next call.
-func (st *Store) encodeKept(h *hashedSet) (_ []byte, err error) {
-	s := &st.saved
-	if s.frame == nil || s.frameHash != h.frame {
-		s.frameHash = h.frame
+func (st *Store) encodeFile(h *hashedSet) (_ []byte, err error) {
+	s := &st.encodeCache
+	if s.frame == nil || s.frameHash != h.frameHash {
+		s.frameHash = h.frameHash
 		if s.frame, err = proto.Marshal(&speakerv1.Kept{Frame: packFrame(&h.set)}); err != nil {
 			s.frame = nil
 			return nil, err
 		}
 	}
 	s.file, err = proto.MarshalOptions{}.MarshalAppend(s.file[:0], &speakerv1.Kept{
-		Head: h.head(), KeptOff: each(h.set.Withheld, packWithheld), BootId: st.deps.BootID, Elapsed: int64(st.deps.Elapsed()), Wall: st.deps.Now().UnixNano(),
+		Head: h.head(), KeptOff: mapSlice(h.set.Withheld, packWithheld), BootId: st.deps.BootID, Elapsed: int64(st.deps.Elapsed()), Wall: st.deps.Now().UnixNano(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := s.follow(h.set.Routes); err != nil {
+	if err := s.updateRoutes(h.set.Routes); err != nil {
 		return nil, err
 	}
 	s.file = append(s.file, s.frame...)
-	for _, part := range s.parts {
+	for _, part := range s.encodedRoutes {
 		s.file = append(s.file, part...)
 	}
 	return s.file, nil

@@ -32,7 +32,7 @@ func TestRestore(t *testing.T) {
 			Elapsed: func() wanted.Instant { return elapsed }, Now: func() time.Time { return time.Unix(wall, 0) },
 		})
 	}
-	data, err := store("a", 100*second, 5000).encodeKept(newHashedSet(&set))
+	data, err := store("a", 100*second, 5000).encodeFile(newHashedSet(&set))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestRestore(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			f := store(r.boot, r.elapsed, r.wall)
-			h, _, err := f.decodeKept(data)
+			h, _, err := f.decodeFile(data)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -67,7 +67,7 @@ func TestRestore(t *testing.T) {
 		bad := slices.Clone(data)
 		bad[i] ^= 0x10
 		f := store("a", 300*second, 5200)
-		if h, _, err := f.decodeKept(bad); err == nil {
+		if h, _, err := f.decodeFile(bad); err == nil {
 			// What is not of the set itself, such as the time of writing, is outside of its digest.
 			if !sameRules(h.set, set) {
 				t.Errorf("octet %d changed: announces %+v", i, h.set)
@@ -75,7 +75,7 @@ func TestRestore(t *testing.T) {
 		}
 	}
 	for _, n := range []int{0, 1, len(data) / 2, len(data) - 40} {
-		if _, _, err := store("a", 300*second, 5200).decodeKept(data[:n]); err == nil {
+		if _, _, err := store("a", 300*second, 5200).decodeFile(data[:n]); err == nil {
 			t.Errorf("%d octets of %d are taken for a set", n, len(data))
 		}
 	}
@@ -92,11 +92,11 @@ func TestSavedPartsFollowTheSet(t *testing.T) {
 	routes := []*wanted.Route{host(1, 1), host(2, 1), host(3, 1), host(4, 1)}
 	for i, protected := range []string{"192.0.2.0/24", "192.0.2.0/24", "198.51.100.0/24"} {
 		set := wanted.Set{Revision: uint64(1 + i), Routes: routes[i : i+2], Protected: []netip.Prefix{netip.MustParsePrefix(protected)}}
-		data, err := f.encodeKept(newHashedSet(&set))
+		data, err := f.encodeFile(newHashedSet(&set))
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, _, err := f.decodeKept(data)
+		got, _, err := f.decodeFile(data)
 		if err != nil {
 			t.Fatalf("set %d: %v", set.Revision, err)
 		}
@@ -112,8 +112,8 @@ func storeAt(path string, next Announcer) *Store {
 
 func FuzzRestore(f *testing.F) {
 	h := newHashedSet(&wanted.Set{Revision: 7, LeaseUntil: 1000, Routes: []*wanted.Route{host(1, 1)}})
-	_, change := h.step(&wanted.Set{Revision: 8, Routes: []*wanted.Route{host(2, 1)}})
-	data, err := storeAt("", nil).encodeKept(h)
+	_, change := h.diffTo(&wanted.Set{Revision: 8, Routes: []*wanted.Route{host(2, 1)}})
+	data, err := storeAt("", nil).encodeFile(h)
 	appended, other := proto.Marshal(&speakerv1.Kept{Changes: []*speakerv1.ChangeRequest{change}})
 	if err := errors.Join(err, other); err != nil {
 		f.Fatal(err)
@@ -122,7 +122,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add(slices.Concat(data, appended))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if h, _, err := storeAt("", nil).decodeKept(data); err == nil && slices.Contains(h.set.Routes, nil) {
+		if h, _, err := storeAt("", nil).decodeFile(data); err == nil && slices.Contains(h.set.Routes, nil) {
 			t.Fatal("a nil route was restored")
 		}
 	})

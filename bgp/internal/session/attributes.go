@@ -13,28 +13,28 @@ import (
 // Attributes builds the path attributes of routes once, for all routers. The attributes can be
 // shared because GoBGP does not modify them.
 type Attributes struct {
-	origin    gobgp.PathAttributeInterface
-	noExport  gobgp.PathAttributeInterface // NO_EXPORT (RFC 1997)
-	blackhole gobgp.PathAttributeInterface // BLACKHOLE and NO_EXPORT (RFC 7999 section 3.2)
-	own       *gobgp.LargeCommunity        // tidegate's own large community
-	large     gobgp.PathAttributeInterface // attribute with only ownCommunity
+	origin           gobgp.PathAttributeInterface
+	noExport         gobgp.PathAttributeInterface // NO_EXPORT (RFC 1997)
+	blackhole        gobgp.PathAttributeInterface // BLACKHOLE and NO_EXPORT (RFC 7999 section 3.2)
+	ownCommunity     *gobgp.LargeCommunity        // tidegate's own large community
+	ownCommunityAttr gobgp.PathAttributeInterface // attribute with only ownCommunity
 	// extendedCache lets rules with the same actions share their extended community attributes.
-	extended map[Actions][]gobgp.PathAttributeInterface
+	extendedCache map[Actions][]gobgp.PathAttributeInterface
 }
 
 // maxCachedActions is the number of entries at which Attributes.extendedCache is cleared.
-const mostExtended = 1024
+const maxCachedActions = 1024
 
 // NewAttributes returns an Attributes for a speaker in the autonomous system asn.
 func NewAttributes(asn flowspec.ASN) *Attributes {
 	own := largeCommunity(community.Tidegate(uint32(asn)))
 	return &Attributes{
-		origin:    gobgp.NewPathAttributeOrigin(gobgp.BGP_ORIGIN_ATTR_TYPE_IGP),
-		noExport:  gobgp.NewPathAttributeCommunities([]uint32{uint32(gobgp.COMMUNITY_NO_EXPORT)}),
-		blackhole: gobgp.NewPathAttributeCommunities([]uint32{uint32(gobgp.COMMUNITY_BLACKHOLE), uint32(gobgp.COMMUNITY_NO_EXPORT)}),
-		own:       own,
-		large:     gobgp.NewPathAttributeLargeCommunities([]*gobgp.LargeCommunity{own}),
-		extended:  make(map[Actions][]gobgp.PathAttributeInterface),
+		origin:           gobgp.NewPathAttributeOrigin(gobgp.BGP_ORIGIN_ATTR_TYPE_IGP),
+		noExport:         gobgp.NewPathAttributeCommunities([]uint32{uint32(gobgp.COMMUNITY_NO_EXPORT)}),
+		blackhole:        gobgp.NewPathAttributeCommunities([]uint32{uint32(gobgp.COMMUNITY_BLACKHOLE), uint32(gobgp.COMMUNITY_NO_EXPORT)}),
+		ownCommunity:     own,
+		ownCommunityAttr: gobgp.NewPathAttributeLargeCommunities([]*gobgp.LargeCommunity{own}),
+		extendedCache:    make(map[Actions][]gobgp.PathAttributeInterface),
 	}
 }
 
@@ -58,23 +58,23 @@ func (c *Attributes) Path(r *wanted.Route, nlri []byte, actions Actions, tags []
 	attrs := []gobgp.PathAttributeInterface{c.origin, gobgp.NewPathAttributeMultiExitDisc(r.MED)}
 	switch r.Kind {
 	case wanted.RTBH:
-		attrs = append(attrs, c.large, c.blackhole)
+		attrs = append(attrs, c.ownCommunityAttr, c.blackhole)
 	case wanted.Upstream:
-		attrs = append(attrs, c.tagged(tags)...)
+		attrs = append(attrs, c.upstreamCommunityAttrs(tags)...)
 	default:
 		scope := c.noExport
 		if r.IsTest() { // NO_EXPORT alone would let a test rule propagate over iBGP.
 			scope = gobgp.NewPathAttributeCommunities([]uint32{uint32(gobgp.COMMUNITY_NO_EXPORT), uint32(gobgp.COMMUNITY_NO_ADVERTISE)})
 		}
-		attrs = append(append(attrs, c.large, scope), c.communities(actions)...)
+		attrs = append(append(attrs, c.ownCommunityAttr, scope), c.extendedCommunityAttrs(actions)...)
 	}
 	return &Path{r.Kind, r.Rule.Match.Family, r.MED, nlri, actions, attrs}
 }
 
 // upstreamCommunityAttrs returns the community attributes of an Upstream route with the given tags.
 // They do not include BLACKHOLE, because routers would act on that community themselves.
-func (c *Attributes) tagged(tags []community.Community) []gobgp.PathAttributeInterface {
-	standard, large := []uint32{uint32(gobgp.COMMUNITY_NO_EXPORT)}, []*gobgp.LargeCommunity{c.own}
+func (c *Attributes) upstreamCommunityAttrs(tags []community.Community) []gobgp.PathAttributeInterface {
+	standard, large := []uint32{uint32(gobgp.COMMUNITY_NO_EXPORT)}, []*gobgp.LargeCommunity{c.ownCommunity}
 	for _, t := range tags {
 		if t.Form == community.Large {
 			large = append(large, largeCommunity(t))
@@ -92,8 +92,8 @@ func largeCommunity(c community.Community) *gobgp.LargeCommunity {
 // extendedCommunityAttrs returns the zero, one or two path attributes that carry the extended
 // communities in e. It uses GoBGP's types for unknown communities, which preserve the bytes from
 // package flowspec. GoBGP's specific types encode some actions differently.
-func (c *Attributes) communities(e Actions) []gobgp.PathAttributeInterface {
-	if a, ok := c.extended[e]; ok {
+func (c *Attributes) extendedCommunityAttrs(e Actions) []gobgp.PathAttributeInterface {
+	if a, ok := c.extendedCache[e]; ok {
 		return a
 	}
 	var eight, twenty []gobgp.ExtendedCommunityInterface
@@ -110,10 +110,10 @@ func (c *Attributes) communities(e Actions) []gobgp.PathAttributeInterface {
 	if len(twenty) > 0 {
 		a = append(a, gobgp.NewPathAttributeIP6ExtendedCommunities(twenty))
 	}
-	if len(c.extended) >= mostExtended {
-		clear(c.extended)
+	if len(c.extendedCache) >= maxCachedActions {
+		clear(c.extendedCache)
 	}
-	c.extended[e] = a
+	c.extendedCache[e] = a
 	return a
 }
 

@@ -30,15 +30,15 @@ type connection struct {
 	*net.TCPConn
 	router netip.AddrPort
 	// onRouteRefresh is called when the router sends a ROUTE-REFRESH (RFC 2918). It must not block.
-	refresh func(gobgp.Family)
-	done    chan struct{} // closed by Close
-	closing sync.Once
+	onRouteRefresh func(gobgp.Family)
+	done           chan struct{} // closed by Close
+	closing        sync.Once
 
 	holdTime atomic.Uint32 // router's proposed hold time in seconds
 	// receivedNotification and sentNotification hold the NOTIFICATION from the router and the one
 	// from this node, or nil if there was none.
-	heard, said atomic.Pointer[Notification]
-	reading     scanner // used only by the reading goroutine
+	receivedNotification, sentNotification atomic.Pointer[Notification]
+	scanner                                messageScanner // used only by the reading goroutine
 
 	mu    sync.Mutex // held during a write; guards ended
 	ended bool       // true once no more writes are allowed
@@ -49,12 +49,12 @@ var errClosed = errors.New("the connection is closed")
 
 // dial opens a TCP connection to cfg.Router with the configured source address, TTL settings and
 // MD5 password.
-func dial(ctx context.Context, own *Config) (*connection, error) {
-	r := &own.Router
+func dial(ctx context.Context, cfg *Config) (*connection, error) {
+	r := &cfg.Router
 	d := net.Dialer{Timeout: dialTimeout, KeepAlive: -1}
 	d.SetMultipathTCP(false) // The kernel supports MD5 signatures only on plain TCP.
 	d.Control = func(_, _ string, c syscall.RawConn) error {
-		err := limitHops(c, r, own)
+		err := setTTLOptions(c, r, cfg)
 		if err == nil && r.Password != "" {
 			err = tcpmd5.Sign(c, r.Password)
 		}
@@ -62,7 +62,7 @@ func dial(ctx context.Context, own *Config) (*connection, error) {
 	}
 	to := netip.AddrPortFrom(r.Address, r.Port)
 	var from netip.AddrPort
-	if a := own.Source; a.IsValid() {
+	if a := cfg.Source; a.IsValid() {
 		from = netip.AddrPortFrom(a, 0)
 	}
 	conn, err := d.DialTCP(ctx, "tcp", from, to)
@@ -90,21 +90,21 @@ func (c *connection) SetWriteDeadline(time.Time) error { return nil }
 // inspectMessage.
 func (c *connection) Read(b []byte) (int, error) {
 	n, err := c.TCPConn.Read(b)
-	c.reading.scan(b[:n], c.hear)
+	c.scanner.scan(b[:n], c.inspectMessage)
 	return n, err
 }
 
 // inspectMessage records the hold time of an OPEN and the content of a NOTIFICATION from the
 // router, and reports a ROUTE-REFRESH. It leaves the validation of the message to GoBGP.
-func (c *connection) hear(kind byte, body []byte) {
+func (c *connection) inspectMessage(kind byte, body []byte) {
 	switch {
 	case kind == gobgp.BGP_MSG_OPEN && len(body) >= 5:
 		c.holdTime.Store(uint32(binary.BigEndian.Uint16(body[3:])))
 	case kind == gobgp.BGP_MSG_NOTIFICATION:
-		c.heard.Store(notificationOf(body))
+		c.receivedNotification.Store(parseNotification(body))
 	case kind == gobgp.BGP_MSG_ROUTE_REFRESH && len(body) >= 4 && body[2] == 0:
 		// The other subtypes are not requests (RFC 7313 section 3.2).
-		c.refresh(gobgp.NewFamily(binary.BigEndian.Uint16(body), body[3]))
+		c.onRouteRefresh(gobgp.NewFamily(binary.BigEndian.Uint16(body), body[3]))
 	}
 }
 
@@ -117,7 +117,7 @@ func (c *connection) Write(message []byte) (int, error) {
 		// GoBGP has no routes, so this UPDATE is an End-of-RIB. Drop it: it would precede our
 		// routes, and make the router delete the routes that it has retained.
 	case gobgp.BGP_MSG_NOTIFICATION:
-		c.said.CompareAndSwap(nil, notificationOf(message[gobgp.BGP_HEADER_LENGTH:]))
+		c.sentNotification.CompareAndSwap(nil, parseNotification(message[gobgp.BGP_HEADER_LENGTH:]))
 		// This fails only if the connection is closed.
 		_ = c.TCPConn.SetWriteDeadline(time.Now().Add(notificationTimeout))
 		_ = c.send(message, true)
@@ -132,7 +132,7 @@ func (c *connection) Write(message []byte) (int, error) {
 func (c *connection) send(messages []byte, last bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ended || c.heard.Load() != nil {
+	if c.ended || c.receivedNotification.Load() != nil {
 		return errClosed
 	}
 	_, err := c.TCPConn.Write(messages)
@@ -144,36 +144,36 @@ func (c *connection) send(messages []byte, last bool) error {
 
 // messageScanner splits the byte stream of a connection into BGP messages (RFC 4271 section 4.1).
 // The zero value is positioned at the start of a message.
-type scanner struct {
-	start []byte // head holds the start of the current message, up to maxScannedBytes.
-	read  int    // bytes of the current message seen
+type messageScanner struct {
+	head []byte // head holds the start of the current message, up to maxScannedBytes.
+	read int    // bytes of the current message seen
 }
 
 // maxScannedBytes is how much of each message the scanner keeps. It is enough for a NOTIFICATION
 // with the longest shutdown communication (RFC 9003) inside a Hard Reset.
-const scanned = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 256
+const maxScannedBytes = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 256
 
 // scan consumes the next bytes of the stream. For each message that ends in b, it calls found with
 // the message type and the start of the body. The body is valid only until found returns.
-func (s *scanner) scan(b []byte, found func(kind byte, body []byte)) {
+func (s *messageScanner) scan(b []byte, found func(kind byte, body []byte)) {
 	const header = gobgp.BGP_HEADER_LENGTH
 	for len(b) > 0 {
-		n := min(len(b), s.length()-s.read)
-		s.start = append(s.start, b[:min(n, scanned-len(s.start))]...)
+		n := min(len(b), s.messageLength()-s.read)
+		s.head = append(s.head, b[:min(n, maxScannedBytes-len(s.head))]...)
 		s.read, b = s.read+n, b[n:]
-		if s.read == s.length() {
-			found(s.start[header-1], s.start[header:])
-			s.start, s.read = s.start[:0], 0
+		if s.read == s.messageLength() {
+			found(s.head[header-1], s.head[header:])
+			s.head, s.read = s.head[:0], 0
 		}
 	}
 }
 
 // messageLength returns the length of the current message, or the header length while the header is
 // incomplete.
-func (s *scanner) length() int {
+func (s *messageScanner) messageLength() int {
 	const header = gobgp.BGP_HEADER_LENGTH
 	if s.read < header {
 		return header
 	}
-	return max(header, int(binary.BigEndian.Uint16(s.start[header-3:])))
+	return max(header, int(binary.BigEndian.Uint16(s.head[header-3:])))
 }

@@ -33,7 +33,7 @@ func (s *Session) Unacknowledged() (o SendQueue, known bool) {
 
 // setTTLOptions sets the TTL of outgoing packets on the socket for r. With TTL security it also
 // sets the minimum TTL of incoming packets (RFC 5082 section 3).
-func limitHops(c syscall.RawConn, r *wanted.Router, own *Config) error {
+func setTTLOptions(c syscall.RawConn, r *wanted.Router, own *Config) error {
 	level := unix.IPPROTO_IP
 	ttl := unix.IP_TTL
 	least := unix.IP_MINTTL

@@ -14,7 +14,7 @@ func (*Session) Unacknowledged() (SendQueue, bool) { return SendQueue{}, false }
 
 // setTTLOptions leaves the TTL to GoBGP, which sets it after the connection is established. That is
 // too late for TTL security, so it returns an error if r requires that.
-func limitHops(_ syscall.RawConn, r *wanted.Router, _ *Config) error {
+func setTTLOptions(_ syscall.RawConn, r *wanted.Router, _ *Config) error {
 	if r.TTLSecurity {
 		return errors.New("TTL security is used on Linux only")
 	}

@@ -38,14 +38,14 @@ func FuzzScanner(f *testing.F) {
 			if length > len(rest) {
 				break
 			}
-			want, rest = append(want, rest[header-1:min(length, scanned)]), rest[length:]
+			want, rest = append(want, rest[header-1:min(length, maxScannedBytes)]), rest[length:]
 		}
-		c := &connection{refresh: func(gobgp.Family) {}}
+		c := &connection{onRouteRefresh: func(gobgp.Family) {}}
 		for part := range slices.Chunk(stream, int(step)+1) {
-			c.reading.scan(part, func(kind byte, body []byte) {
+			c.scanner.scan(part, func(kind byte, body []byte) {
 				got = append(got, append([]byte{kind}, body...))
-				c.hear(kind, body)
-				c.heard.Load().Communication()
+				c.inspectMessage(kind, body)
+				c.receivedNotification.Load().Communication()
 			})
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -90,7 +90,7 @@ func TestWhatIsWritten(t *testing.T) {
 		last []byte
 	}{
 		"our NOTIFICATION": {func(c *connection) { _, _ = c.Write(cease) }, cease},
-		"the router's":     {func(c *connection) { c.reading.scan(cease, c.hear) }, nil},
+		"the router's":     {func(c *connection) { c.scanner.scan(cease, c.inspectMessage) }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, written := overLoopback(t)
@@ -147,7 +147,7 @@ func TestEngineStopsAtAnyMoment(t *testing.T) {
 
 func TestEndOfRIB(t *testing.T) {
 	c, written := overLoopback(t)
-	s := &Session{conn: c, encoder: encoder{markers: []gobgp.Family{gobgp.RF_FS_IPv4_UC}}}
+	s := &Session{conn: c, encoder: encoder{endOfRIBFamilies: []gobgp.Family{gobgp.RF_FS_IPv4_UC}}}
 	err := s.SendEndOfRIB()
 	if diff := cmp.Diff(message(2, 0, 0, 0, 6, 0x80, 15, 3, 0, 1, 133), written()); diff != "" || err != nil { // MP_UNREACH_NLRI without routes
 		t.Errorf("error %v (-want +got):\n%s", err, diff)

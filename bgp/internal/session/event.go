@@ -59,13 +59,13 @@ type SendQueue struct {
 }
 
 // peerCapabilities holds the capabilities that a router advertised in its OPEN.
-type offer struct {
+type peerCapabilities struct {
 	families                     []gobgp.Family
 	fourOctetAS, gracefulRestart bool
 }
 
-func offerOf(capabilities []gobgp.ParameterCapabilityInterface) offer {
-	var o offer
+func parseCapabilities(capabilities []gobgp.ParameterCapabilityInterface) peerCapabilities {
+	var o peerCapabilities
 	for _, c := range capabilities {
 		switch c := c.(type) {
 		case *gobgp.CapMultiProtocol:
@@ -85,8 +85,8 @@ func offerOf(capabilities []gobgp.ParameterCapabilityInterface) offer {
 
 // negotiatedFamilies returns the address families that are configured for r and that the router has
 // advertised.
-func (o *offer) shared(r *wanted.Router) []flowspec.Family {
-	return slices.DeleteFunc(r.Families(), func(f flowspec.Family) bool { return !slices.Contains(o.families, familyOf(r.Carries, f)) })
+func (o *peerCapabilities) negotiatedFamilies(r *wanted.Router) []flowspec.Family {
+	return slices.DeleteFunc(r.Families(), func(f flowspec.Family) bool { return !slices.Contains(o.families, gobgpFamily(r.Carries, f)) })
 }
 
 // Notification is a BGP NOTIFICATION message (RFC 4271 section 4.5).
@@ -97,12 +97,12 @@ type Notification struct {
 
 // parseNotification decodes the body of a NOTIFICATION, and unwraps a Hard Reset. It returns nil if
 // the body is too short.
-func notificationOf(body []byte) *Notification {
+func parseNotification(body []byte) *Notification {
 	if len(body) < 2 {
 		return nil
 	}
 	n := &Notification{body[0], body[1], slices.Clone(body[2:])}
-	if n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_HARD_RESET) && len(n.Data) >= 2 {
+	if n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_HARD_RESET) && len(n.Data) >= 2 {
 		// A Hard Reset encapsulates the actual NOTIFICATION (RFC 8538 section 3.1).
 		return &Notification{n.Data[0], n.Data[1], n.Data[2:]}
 	}
@@ -115,7 +115,7 @@ func (n *Notification) Codes() string { return fmt.Sprintf("%d/%d", n.Code, n.Su
 // ShutdownCommunication returns the operator's message in an Administrative Shutdown or Reset (RFC
 // 9003), or "" if there is none.
 func (n *Notification) Communication() string {
-	if !n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET) || len(n.Data) == 0 {
+	if !n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET) || len(n.Data) == 0 {
 		return ""
 	}
 	return string(n.Data[1:min(len(n.Data), 1+int(n.Data[0]))])
@@ -127,15 +127,15 @@ func (n *Notification) String() string {
 }
 
 // IsCease reports whether n has the error code Cease. It returns false if n is nil.
-func (n *Notification) Cease() bool { return n.is(gobgp.BGP_ERROR_CEASE) }
+func (n *Notification) Cease() bool { return n.hasCode(gobgp.BGP_ERROR_CEASE) }
 
 // HoldTimerExpired reports whether n has the error code Hold Timer Expired. It returns false if n
 // is nil.
-func (n *Notification) HoldTimerExpired() bool { return n.is(gobgp.BGP_ERROR_HOLD_TIMER_EXPIRED) }
+func (n *Notification) HoldTimerExpired() bool { return n.hasCode(gobgp.BGP_ERROR_HOLD_TIMER_EXPIRED) }
 
 // hasCode reports whether n is not nil and has the given error code and one of the subcodes. If no
 // subcodes are given, any subcode matches.
-func (n *Notification) is(code uint8, subcodes ...uint8) bool {
+func (n *Notification) hasCode(code uint8, subcodes ...uint8) bool {
 	if n == nil || n.Code != code {
 		return false
 	}
@@ -147,18 +147,18 @@ func (n *Notification) is(code uint8, subcodes ...uint8) bool {
 // cause the hold timer to expire, and a Cease (RFC 4486) results from an operator's action or a
 // limit.
 func (n *Notification) RejectsMessage() bool {
-	return n.is(gobgp.BGP_ERROR_MESSAGE_HEADER_ERROR) || n.is(gobgp.BGP_ERROR_UPDATE_MESSAGE_ERROR)
+	return n.hasCode(gobgp.BGP_ERROR_MESSAGE_HEADER_ERROR) || n.hasCode(gobgp.BGP_ERROR_UPDATE_MESSAGE_ERROR)
 }
 
 // IsMaxPrefix reports whether n is a Cease because the router's max-prefix limit was exceeded.
 func (n *Notification) MaxPrefix() bool {
-	return n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED)
+	return n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED)
 }
 
 // IsAdministrative reports whether n is a Cease caused by an operator of the router: a shutdown, a
 // reset, the removal of the peer or another configuration change.
 func (n *Notification) Administrative() bool {
-	return n.is(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_PEER_DECONFIGURED,
+	return n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_PEER_DECONFIGURED,
 		gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET, gobgp.BGP_ERROR_SUB_OTHER_CONFIGURATION_CHANGE)
 }
 

@@ -42,7 +42,7 @@ func TestNotification(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			n := notificationOf(append([]byte{row.code, row.subcode}, row.data...))
+			n := parseNotification(append([]byte{row.code, row.subcode}, row.data...))
 			got := meaning{Complains: n.RejectsMessage(), OverLimit: n.MaxPrefix(), ByOperator: n.Administrative()}
 			if f, most, known := n.Limit(); known {
 				got.Family, got.Most = f, most
@@ -52,7 +52,7 @@ func TestNotification(t *testing.T) {
 			}
 		})
 	}
-	if n := notificationOf([]byte{3}); n != nil || n.RejectsMessage() || n.MaxPrefix() {
+	if n := parseNotification([]byte{3}); n != nil || n.RejectsMessage() || n.MaxPrefix() {
 		t.Errorf("one octet is taken for a NOTIFICATION: %+v", n)
 	}
 }

@@ -74,8 +74,8 @@ func Dial(ctx context.Context, cfg Config) *Session {
 			return
 		}
 		defer s.conn.Close() //nolint:errcheck // GoBGP may have closed it.
-		s.conn.refresh = func(f gobgp.Family) {
-			if afi := flowspec.Family(f.Afi()); f == familyOf(cfg.Router.Carries, afi) {
+		s.conn.onRouteRefresh = func(f gobgp.Family) {
+			if afi := flowspec.Family(f.Afi()); f == gobgpFamily(cfg.Router.Carries, afi) {
 				s.emit(RouteRefresh{afi})
 			}
 		}
@@ -99,10 +99,10 @@ func (s *Session) Send(updates []Update) error { return s.write(s.encoder.encode
 // advertised again. It sends nothing unless graceful restart was negotiated.
 func (s *Session) SendEndOfRIB() error { return s.write(s.encoder.endOfRIB()) }
 
-func (s *Session) write(messages []byte, encoding error) error {
-	if encoding != nil {
-		s.emit(Ended{Failed: encoding})
-		return encoding
+func (s *Session) write(messages []byte, encodeErr error) error {
+	if encodeErr != nil {
+		s.emit(Ended{Failed: encodeErr})
+		return encodeErr
 	}
 	return s.conn.send(messages, false)
 }
@@ -136,7 +136,7 @@ func (s *Session) Events() []Event {
 
 // serve starts a GoBGP server and lets it run the session on conn until ctx is done.
 func (s *Session) serve(ctx context.Context, conn *connection) error {
-	srv := server.NewBgpServer(server.LoggerOption(slog.New(engineLog{s.cfg.Log.Handler()}), nil))
+	srv := server.NewBgpServer(server.LoggerOption(slog.New(gobgpLogHandler{s.cfg.Log.Handler()}), nil))
 	accept, err := acceptChannel(srv)
 	if err != nil {
 		return err
@@ -157,10 +157,10 @@ func (s *Session) serve(ctx context.Context, conn *connection) error {
 	if err != nil {
 		return fmt.Errorf("cannot have GoBGP reject the router's routes: %w", err)
 	}
-	if err := srv.WatchEvent(ctx, server.WatchEventMessageCallbacks{OnPeerUpdate: s.follow(conn)}, server.WatchPeer()); err != nil {
+	if err := srv.WatchEvent(ctx, server.WatchEventMessageCallbacks{OnPeerUpdate: s.peerEventHandler(conn)}, server.WatchPeer()); err != nil {
 		return fmt.Errorf("cannot watch GoBGP: %w", err)
 	}
-	if err := srv.AddPeer(started, &api.AddPeerRequest{Peer: s.peer()}); err != nil {
+	if err := srv.AddPeer(started, &api.AddPeerRequest{Peer: s.peerConfig()}); err != nil {
 		return fmt.Errorf("cannot add router %q: %w", s.cfg.Router.Name, err)
 	}
 	accept <- conn
@@ -189,7 +189,7 @@ func acceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
 
 // peerConfig returns the GoBGP peer configuration for the router. The peer is passive, because the
 // TCP connection is already open.
-func (s *Session) peer() *api.Peer {
+func (s *Session) peerConfig() *api.Peer {
 	r := &s.cfg.Router
 	hold := uint64(s.cfg.HoldTime / time.Second)
 	peer := &api.Peer{
@@ -199,7 +199,7 @@ func (s *Session) peer() *api.Peer {
 	}
 	restart := uint32(s.cfg.RestartTime / time.Second)
 	for _, f := range r.Families() {
-		g := familyOf(r.Carries, f)
+		g := gobgpFamily(r.Carries, f)
 		peer.AfiSafis = append(peer.AfiSafis, &api.AfiSafi{
 			Config:            &api.AfiSafiConfig{Family: &api.Family{Afi: api.Family_Afi(g.Afi()), Safi: api.Family_Safi(g.Safi())}, Enabled: true},
 			MpGracefulRestart: &api.MpGracefulRestart{Config: &api.MpGracefulRestartConfig{Enabled: restart > 0}},
@@ -221,20 +221,20 @@ func (s *Session) peer() *api.Peer {
 
 // peerEventHandler returns a callback that translates the peer state changes reported by GoBGP into
 // Events.
-func (s *Session) follow(conn *connection) func(*apiutil.WatchEventMessage_PeerEvent, time.Time) {
+func (s *Session) peerEventHandler(conn *connection) func(*apiutil.WatchEventMessage_PeerEvent, time.Time) {
 	last := gobgp.BGP_FSM_IDLE
 	return func(m *apiutil.WatchEventMessage_PeerEvent, _ time.Time) {
 		st := &m.Peer.State
 		switch {
 		case st.SessionState < last:
-			s.emit(Ended{Received: conn.heard.Load(), Sent: conn.said.Load(), Malformed: st.DisconnectReason == api.PeerState_DISCONNECT_REASON_INVALID_MSG, Message: st.DisconnectMessage})
+			s.emit(Ended{Received: conn.receivedNotification.Load(), Sent: conn.sentNotification.Load(), Malformed: st.DisconnectReason == api.PeerState_DISCONNECT_REASON_INVALID_MSG, Message: st.DisconnectMessage})
 		case st.SessionState == gobgp.BGP_FSM_OPENCONFIRM:
 			s.emit(Opened{})
 		case st.SessionState == gobgp.BGP_FSM_ESTABLISHED:
 			holdTime := min(s.cfg.HoldTime, time.Duration(conn.holdTime.Load())*time.Second)
-			o := offerOf(st.RemoteCap)
+			o := parseCapabilities(st.RemoteCap)
 			s.encoder = newEncoder(&s.cfg, o)
-			s.emit(Established{HoldTime: holdTime, Families: o.shared(&s.cfg.Router), GracefulRestart: len(s.encoder.markers) > 0})
+			s.emit(Established{HoldTime: holdTime, Families: o.negotiatedFamilies(&s.cfg.Router), GracefulRestart: len(s.encoder.endOfRIBFamilies) > 0})
 		}
 		last = st.SessionState
 	}
@@ -242,15 +242,15 @@ func (s *Session) follow(conn *connection) func(*apiutil.WatchEventMessage_PeerE
 
 // gobgpLogHandler is the slog.Handler for GoBGP. It forwards warnings and errors to next, and drops
 // other records.
-type engineLog struct{ next slog.Handler }
+type gobgpLogHandler struct{ next slog.Handler }
 
 // Enabled implements slog.Handler.
-func (l engineLog) Enabled(ctx context.Context, level slog.Level) bool {
+func (l gobgpLogHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return faultsOn || level >= slog.LevelWarn && l.next.Enabled(ctx, level)
 }
 
 // Handle implements slog.Handler.
-func (l engineLog) Handle(ctx context.Context, r slog.Record) error {
+func (l gobgpLogHandler) Handle(ctx context.Context, r slog.Record) error {
 	faultAt(r)
 	if r.Level < slog.LevelWarn || !l.next.Enabled(ctx, r.Level) {
 		return nil
@@ -260,7 +260,7 @@ func (l engineLog) Handle(ctx context.Context, r slog.Record) error {
 
 // WithAttrs implements slog.Handler. It ignores the attributes, which are GoBGP's topic and peer,
 // because the logger already includes the router's name.
-func (l engineLog) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l gobgpLogHandler) WithAttrs([]slog.Attr) slog.Handler { return l }
 
 // WithGroup implements slog.Handler.
-func (l engineLog) WithGroup(string) slog.Handler { return l }
+func (l gobgpLogHandler) WithGroup(string) slog.Handler { return l }

@@ -27,40 +27,40 @@ type Update struct {
 type encoder struct {
 	// sessionAttrs holds the path attributes that depend on the session: AS_PATH, and possibly
 	// AS4_PATH or LOCAL_PREF.
-	path []gobgp.PathAttributeInterface
-	form pathForm // determines sessionAttrs
+	sessionAttrs []gobgp.PathAttributeInterface
+	form         sessionForm // determines sessionAttrs
 	// endOfRIBFamilies lists the families for which End-of-RIB is sent. It is empty without
 	// graceful restart.
-	markers []gobgp.Family
-	cache   *UpdateCache
+	endOfRIBFamilies []gobgp.Family
+	cache            *UpdateCache
 }
 
 // sessionForm holds the properties that determine a session's own path attributes. Sessions of one
 // speaker with the same form produce identical UPDATEs.
-type pathForm struct{ internal, fourOctetAS bool }
+type sessionForm struct{ internal, fourOctetAS bool }
 
 // newEncoder returns the encoder for a session with a router that advertised the capabilities o.
-func newEncoder(own *Config, o offer) encoder {
-	r := &own.Router
+func newEncoder(cfg *Config, o peerCapabilities) encoder {
+	r := &cfg.Router
 	const sequence, localPref = gobgp.BGP_ASPATH_ATTR_TYPE_SEQ, 100
 	asPath := func(segments ...gobgp.AsPathParamInterface) gobgp.PathAttributeInterface {
 		return gobgp.NewPathAttributeAsPath(segments)
 	}
-	e := encoder{form: pathForm{r.ASN == own.ASN, o.fourOctetAS}, cache: own.Cache}
-	switch whole := gobgp.NewAs4PathParam(sequence, []uint32{uint32(own.ASN)}); {
+	e := encoder{form: sessionForm{r.ASN == cfg.ASN, o.fourOctetAS}, cache: cfg.Cache}
+	switch whole := gobgp.NewAs4PathParam(sequence, []uint32{uint32(cfg.ASN)}); {
 	case e.form.internal:
-		e.path = append(e.path, asPath(), gobgp.NewPathAttributeLocalPref(localPref))
+		e.sessionAttrs = append(e.sessionAttrs, asPath(), gobgp.NewPathAttributeLocalPref(localPref))
 	case e.form.fourOctetAS:
-		e.path = append(e.path, asPath(whole))
-	case own.ASN <= math.MaxUint16:
-		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{uint16(own.ASN)})))
+		e.sessionAttrs = append(e.sessionAttrs, asPath(whole))
+	case cfg.ASN <= math.MaxUint16:
+		e.sessionAttrs = append(e.sessionAttrs, asPath(gobgp.NewAsPathParam(sequence, []uint16{uint16(cfg.ASN)})))
 	default:
 		// A four-octet ASN needs AS_TRANS and AS4_PATH for this router (RFC 6793 section 4.2.2).
-		e.path = append(e.path, asPath(gobgp.NewAsPathParam(sequence, []uint16{gobgp.AS_TRANS})), gobgp.NewPathAttributeAs4Path([]*gobgp.As4PathParam{whole}))
+		e.sessionAttrs = append(e.sessionAttrs, asPath(gobgp.NewAsPathParam(sequence, []uint16{gobgp.AS_TRANS})), gobgp.NewPathAttributeAs4Path([]*gobgp.As4PathParam{whole}))
 	}
-	if own.RestartTime > 0 && o.gracefulRestart {
-		for _, f := range o.shared(r) {
-			e.markers = append(e.markers, familyOf(r.Carries, f))
+	if cfg.RestartTime > 0 && o.gracefulRestart {
+		for _, f := range o.negotiatedFamilies(r) {
+			e.endOfRIBFamilies = append(e.endOfRIBFamilies, gobgpFamily(r.Carries, f))
 		}
 	}
 	return e
@@ -70,7 +70,7 @@ func newEncoder(own *Config, o offer) encoder {
 // retained from an earlier session and has not received again (RFC 4724 section 4.2). It returns no
 // messages without graceful restart.
 func (e *encoder) endOfRIB() (messages []byte, err error) {
-	for _, f := range e.markers {
+	for _, f := range e.endOfRIBFamilies {
 		if messages, err = appendMessage(messages, gobgp.NewEndOfRib(f)); err != nil {
 			return nil, err
 		}
@@ -79,18 +79,18 @@ func (e *encoder) endOfRIB() (messages []byte, err error) {
 }
 
 // packingKey is equal for routes that can be packed into the same UPDATE.
-type sharing struct {
+type packingKey struct {
 	family  flowspec.Family
 	med     uint32
 	actions Actions
 	// upstreamPath is set for an Upstream route, which has its own tags and therefore gets its own
 	// UPDATE.
-	alone   *Path
-	nextHop netip.Addr
+	upstreamPath *Path
+	nextHop      netip.Addr
 }
 
-func (c Update) sharing() sharing {
-	s := sharing{family: c.family}
+func (c Update) packingKey() packingKey {
+	s := packingKey{family: c.family}
 	if c.Withdraw {
 		return s
 	}
@@ -98,7 +98,7 @@ func (c Update) sharing() sharing {
 	s.actions = c.actions
 	s.nextHop = c.NextHop
 	if c.kind == wanted.Upstream {
-		s.alone = c.Path
+		s.upstreamPath = c.Path
 	}
 	return s
 }
@@ -111,12 +111,12 @@ func (e *encoder) encode(changes []Update) (messages []byte, err error) {
 		return cached, nil
 	}
 	var groups [][]Update
-	groupOf := make(map[sharing]int)
+	groupOf := make(map[packingKey]int)
 	for i, c := range changes {
 		if i > 0 && c.Withdraw != changes[i-1].Withdraw {
 			clear(groupOf)
 		}
-		s := c.sharing()
+		s := c.packingKey()
 		g, found := groupOf[s]
 		if !found {
 			g = len(groups)
@@ -136,7 +136,7 @@ func (e *encoder) encode(changes []Update) (messages []byte, err error) {
 
 // maxUpdateOverhead is the maximum size of an UPDATE without its NLRI and shared path attributes:
 // the header, two length fields, and MP_REACH_NLRI with an IPv6 next hop.
-const framing = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 4 + 5 + 16
+const maxUpdateOverhead = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 4 + 5 + 16
 
 // appendGroup appends the UPDATEs for a group of changes with the same packingKey, using as many
 // messages as needed. It does not use extended messages (RFC 8654), although GoBGP always offers
@@ -145,22 +145,22 @@ func (e *encoder) appendGroup(messages []byte, group []Update) ([]byte, error) {
 	first := group[0]
 	var attrs []gobgp.PathAttributeInterface
 	if !first.Withdraw {
-		attrs = slices.Concat(first.attrs, e.path)
+		attrs = slices.Concat(first.attrs, e.sessionAttrs)
 	}
-	room := gobgp.BGP_MAX_MESSAGE_LENGTH - framing
+	room := gobgp.BGP_MAX_MESSAGE_LENGTH - maxUpdateOverhead
 	for _, a := range attrs {
 		room -= a.Len()
 	}
 	for len(group) > 0 {
 		var routes []gobgp.PathNLRI
 		for left := room; len(group) > 0; group = group[1:] {
-			route := nlri{group[0].Path}
+			route := rawNLRI{group[0].Path}
 			if left -= route.Len(); left < 0 && len(routes) > 0 {
 				break
 			}
 			routes = append(routes, gobgp.PathNLRI{NLRI: route})
 		}
-		m, err := first.update(attrs, routes)
+		m, err := first.buildMessage(attrs, routes)
 		if err == nil {
 			messages, err = appendMessage(messages, m)
 		}
@@ -173,14 +173,14 @@ func (e *encoder) appendGroup(messages []byte, group []Update) ([]byte, error) {
 
 // buildMessage returns an UPDATE that announces or withdraws routes. c determines which of the two,
 // and supplies the address family and the next hop.
-func (c Update) update(attrs []gobgp.PathAttributeInterface, routes []gobgp.PathNLRI) (*gobgp.BGPMessage, error) {
+func (c Update) buildMessage(attrs []gobgp.PathAttributeInterface, routes []gobgp.PathNLRI) (*gobgp.BGPMessage, error) {
 	// Attributes are sorted by type code (RFC 4271 section 5).
 	with := func(a gobgp.PathAttributeInterface) []gobgp.PathAttributeInterface {
 		all := append(slices.Clip(attrs), a)
 		slices.SortFunc(all, func(a, b gobgp.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
 		return all
 	}
-	switch f := familyOf(c.kind, c.family); {
+	switch f := gobgpFamily(c.kind, c.family); {
 	case f == gobgp.RF_IPv4_UC && c.Withdraw:
 		return gobgp.NewBGPUpdateMessage(routes, nil, nil), nil
 	case f == gobgp.RF_IPv4_UC:
@@ -211,14 +211,14 @@ func appendMessage(messages []byte, m *gobgp.BGPMessage) ([]byte, error) {
 
 // rawNLRI is a gobgp.NLRI that serialises exactly the bytes that the guard has checked. GoBGP's own
 // FlowSpec type encodes IPv6 offsets according to an old draft.
-type nlri struct{ *Path }
+type rawNLRI struct{ *Path }
 
-var _ gobgp.NLRI = nlri{}
+var _ gobgp.NLRI = rawNLRI{}
 
 // appendLength appends the length field of a FlowSpec NLRI: one octet for lengths below 240, and
 // otherwise two octets with the upper four bits set (RFC 8955 section 4.1). It appends nothing for
 // a unicast route.
-func (n nlri) appendLength(b []byte) []byte {
+func (n rawNLRI) appendLength(b []byte) []byte {
 	switch size := len(n.nlri); {
 	case n.kind != wanted.FlowSpec: // A unicast NLRI already starts with its length.
 		return b
@@ -230,27 +230,27 @@ func (n nlri) appendLength(b []byte) []byte {
 }
 
 // Serialize returns the NLRI with its length field.
-func (n nlri) Serialize(...*gobgp.MarshallingOption) ([]byte, error) {
+func (n rawNLRI) Serialize(...*gobgp.MarshallingOption) ([]byte, error) {
 	return append(n.appendLength(make([]byte, 0, 2+len(n.nlri))), n.nlri...), nil
 }
 
 // Len returns the length of the NLRI, including its length field.
-func (n nlri) Len(...*gobgp.MarshallingOption) int {
+func (n rawNLRI) Len(...*gobgp.MarshallingOption) int {
 	var length [2]byte
 	return len(n.appendLength(length[:0])) + len(n.nlri)
 }
 
 // String implements gobgp.NLRI.
-func (n nlri) String() string { return hex.EncodeToString(n.nlri) }
+func (n rawNLRI) String() string { return hex.EncodeToString(n.nlri) }
 
 // MarshalJSON implements gobgp.NLRI.
-func (n nlri) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, "%q", n.String()), nil }
+func (n rawNLRI) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, "%q", n.String()), nil }
 
 // Flat implements gobgp.NLRI.
-func (n nlri) Flat() map[string]string { return nil }
+func (n rawNLRI) Flat() map[string]string { return nil }
 
 // gobgpFamily returns GoBGP's AFI/SAFI value for routes of the given kind and address family.
-func familyOf(kind wanted.Kind, f flowspec.Family) gobgp.Family {
+func gobgpFamily(kind wanted.Kind, f flowspec.Family) gobgp.Family {
 	switch {
 	case kind != wanted.FlowSpec && f == flowspec.IPv4:
 		return gobgp.RF_IPv4_UC
@@ -265,10 +265,10 @@ func familyOf(kind wanted.Kind, f flowspec.Family) gobgp.Family {
 
 const (
 	// updateCacheSize is the number of writes that an UpdateCache holds.
-	cachedWrites = 16
+	updateCacheSize = 16
 	// maxCachedChanges is the maximum number of updates in a write that is cached. Longer writes
 	// are parts of a full table, which is sent to one router at a time.
-	cachedChanges = 256
+	maxCachedChanges = 256
 )
 
 // UpdateCache holds the encoded UPDATEs of a speaker's most recent writes. Most routers receive the
@@ -276,21 +276,21 @@ const (
 // cache, and a nil cache stores nothing.
 type UpdateCache struct {
 	mu     sync.Mutex // guards the fields below
-	writes [cachedWrites]cachedWrite
+	writes [updateCacheSize]cachedWrite
 	next   int // index of the oldest write
 }
 
 // cachedWrite holds a list of updates and their encoded messages for sessions of one form. It is
 // immutable.
 type cachedWrite struct {
-	form     pathForm
+	form     sessionForm
 	changes  []Update
 	messages []byte
 }
 
 // get returns the cached messages for exactly these changes, in this order, and for the given form.
 // The caller must not modify the result.
-func (u *UpdateCache) get(form pathForm, changes []Update) (messages []byte, found bool) {
+func (u *UpdateCache) get(form sessionForm, changes []Update) (messages []byte, found bool) {
 	if u == nil {
 		return nil, false
 	}
@@ -306,13 +306,13 @@ func (u *UpdateCache) get(form pathForm, changes []Update) (messages []byte, fou
 
 // put stores the messages for changes, replacing the oldest write. It ignores writes with more than
 // maxCachedChanges updates.
-func (u *UpdateCache) put(form pathForm, changes []Update, messages []byte) {
-	if u == nil || len(changes) > cachedChanges {
+func (u *UpdateCache) put(form sessionForm, changes []Update, messages []byte) {
+	if u == nil || len(changes) > maxCachedChanges {
 		return
 	}
 	w := cachedWrite{form, slices.Clone(changes), messages}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.writes[u.next] = w
-	u.next = (u.next + 1) % cachedWrites
+	u.next = (u.next + 1) % updateCacheSize
 }

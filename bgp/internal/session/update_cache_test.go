@@ -18,7 +18,7 @@ func TestCachedUpdatesAreThoseOfTheSession(t *testing.T) {
 	own, cache, random := &Config{ASN: 65536}, &UpdateCache{}, rand.New(rand.NewPCG(1, 2))
 	found := 0
 	for range 5000 {
-		r, o := &wanted.Router{ASN: own.ASN + flowspec.ASN(random.IntN(3))}, offer{fourOctetAS: random.IntN(2) == 0}
+		r, o := &wanted.Router{ASN: own.ASN + flowspec.ASN(random.IntN(3))}, peerCapabilities{fourOctetAS: random.IntN(2) == 0}
 		changes := make([]Update, random.IntN(3))
 		for i := range changes {
 			changes[i] = all[random.IntN(len(all))]
@@ -43,13 +43,13 @@ func TestCachedUpdatesAreThoseOfTheSession(t *testing.T) {
 
 func TestTableIsNotCached(t *testing.T) {
 	rule, cache := routeTo(wanted.FlowSpec, "10.0.0.1/32", 7), &UpdateCache{}
-	for size, want := range map[int]bool{cachedChanges: true, cachedChanges + 1: false} {
+	for size, want := range map[int]bool{maxCachedChanges: true, maxCachedChanges + 1: false} {
 		changes := make([]Update, size)
 		for i := range changes {
 			changes[i] = rule
 		}
-		cache.put(pathForm{}, changes, []byte{1})
-		if _, found := cache.get(pathForm{}, changes); found != want {
+		cache.put(sessionForm{}, changes, []byte{1})
+		if _, found := cache.get(sessionForm{}, changes); found != want {
 			t.Errorf("%d changes: found is %t", size, found)
 		}
 	}

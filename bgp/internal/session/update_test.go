@@ -49,7 +49,7 @@ func TestLengthField(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Run(fmt.Sprint(len(octets)), func(t *testing.T) {
-			a := nlri{&Path{nlri: octets, kind: wanted.FlowSpec}}
+			a := rawNLRI{&Path{nlri: octets, kind: wanted.FlowSpec}}
 			got, err := a.Serialize()
 			if err != nil {
 				t.Fatal(err)
@@ -127,7 +127,7 @@ func TestUpdateOctets(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			e := newEncoder(&Config{ASN: row.own, Router: wanted.Router{ASN: 65010}}, offer{fourOctetAS: row.fourOctetAS})
+			e := newEncoder(&Config{ASN: row.own, Router: wanted.Router{ASN: 65010}}, peerCapabilities{fourOctetAS: row.fourOctetAS})
 			got, err := e.encode([]Update{row.Update})
 			if err != nil {
 				t.Fatal(err)
@@ -164,7 +164,7 @@ func TestUpdatesArePacked(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			e := newEncoder(&Config{ASN: 65001, Router: wanted.Router{ASN: 65010}}, offer{fourOctetAS: true})
+			e := newEncoder(&Config{ASN: 65001, Router: wanted.Router{ASN: 65010}}, peerCapabilities{fourOctetAS: true})
 			messages, err := e.encode(row.changes)
 			if err != nil {
 				t.Fatal(err)
@@ -196,7 +196,7 @@ func TestUpdatesArePacked(t *testing.T) {
 // A route with as many tags as are allowed fits into an UPDATE.
 func TestMostTagsFit(t *testing.T) {
 	c := routeTo(wanted.Upstream, "2001:db8::1/128", 1, slices.Repeat([]community.Community{community.Tidegate(2)}, MaxTags)...)
-	e := newEncoder(&Config{ASN: 65536, Router: wanted.Router{ASN: 65010}}, offer{})
+	e := newEncoder(&Config{ASN: 65536, Router: wanted.Router{ASN: 65010}}, peerCapabilities{})
 	if _, err := e.encode([]Update{c}); err != nil {
 		t.Error(err)
 	}

@@ -14,13 +14,13 @@ import (
 
 // countCheckRules is the number of rules that the count check announces, which is enough for an
 // attack on a dozen victims. Filling the router's table would endanger its other filters.
-const manyRules = 100
+const countCheckRules = 100
 
 // countCheck returns a check that announces up to countCheckRules rules at once, on a router that
 // may hold maxRules.
-func countCheck(room int) check {
+func countCheck(maxRules int) check {
 	c := check{name: "many rules at once", kind: countKind}
-	for i := range max(min(manyRules, room-1), 1) { // Leave room on the router for the marker rule.
+	for i := range max(min(countCheckRules, maxRules-1), 1) { // Leave room on the router for the marker rule.
 		c.rules = append(c.rules, fmt.Sprintf("proto udp dport %d", 26000+2*i))
 	}
 	return c
@@ -32,8 +32,8 @@ func (r *run) measureCount(ctx context.Context, t *trial) error {
 	if err := r.measureRound(ctx, []*trial{t}); err != nil {
 		return err
 	}
-	for t.disrupted() && len(t.Rules) > 1 {
-		half, err := t.site.place(countCheck(len(t.Rules)/2+1), t.slot)
+	for t.disruptedRouter() && len(t.Rules) > 1 {
+		half, err := t.addrs.newTrial(countCheck(len(t.Rules)/2+1), t.slot)
 		if err != nil {
 			return err
 		}
@@ -41,7 +41,7 @@ func (r *run) measureCount(ctx context.Context, t *trial) error {
 			return err
 		}
 		if half.Outcome == policy.CheckExact {
-			t.fits = len(half.Rules)
+			t.workingRuleCount = len(half.Rules)
 			t.Detail += fmt.Sprintf(" with %d rules; %s", len(t.Rules), half.Detail)
 		}
 		if !half.Outcome.Differs() {
@@ -50,32 +50,32 @@ func (r *run) measureCount(ctx context.Context, t *trial) error {
 		*t = *half
 	}
 	if t.Outcome == policy.CheckTooLittle {
-		t.fits = t.enforced
+		t.workingRuleCount = t.enforced
 	}
 	return nil
 }
 
 // conditionForms lists alternative forms of one match condition in a long rule, from the longest
 // encoding to the shortest.
-type condition []string
+type conditionForms []string
 
 // longRules returns the conditions of the long test rules for family f, which range up to the
 // longest rule that the detector derives. A known limit of routers is 63 octets, which makes 64
 // with the length field.
-func longRules(f flowspec.Family) [][]condition {
-	source := condition{"src $SENDER"}
-	protocols := condition{"proto tcp|udp", "proto tcp"}
-	dport := condition{"dport 26000|26002|26004|26006|26008", "dport 26000-26008", "dport 26000"}
-	sport := condition{"sport 26100|26102|26104|26106|26108", "sport 26100-26108", "sport 26100"}
-	flags := condition{"tcp-flags ack&!any:syn", "tcp-flags ack"}
-	lengths := func(list string) condition { return condition{"len " + list, "len 300-308", "len 300"} }
-	withAll := func(list string) []condition {
-		return []condition{source, {"proto tcp"}, dport, sport, flags, lengths(list)}
+func longRules(f flowspec.Family) [][]conditionForms {
+	source := conditionForms{"src $SENDER"}
+	protocols := conditionForms{"proto tcp|udp", "proto tcp"}
+	dport := conditionForms{"dport 26000|26002|26004|26006|26008", "dport 26000-26008", "dport 26000"}
+	sport := conditionForms{"sport 26100|26102|26104|26106|26108", "sport 26100-26108", "sport 26100"}
+	flags := conditionForms{"tcp-flags ack&!any:syn", "tcp-flags ack"}
+	lengths := func(list string) conditionForms { return conditionForms{"len " + list, "len 300-308", "len 300"} }
+	withAll := func(list string) []conditionForms {
+		return []conditionForms{source, {"proto tcp"}, dport, sport, flags, lengths(list)}
 	}
 	if f == flowspec.IPv4 {
-		return [][]condition{{protocols, dport, sport, lengths("300|302|304|306|308")}, withAll("300|302|304")}
+		return [][]conditionForms{{protocols, dport, sport, lengths("300|302|304|306|308")}, withAll("300|302|304")}
 	}
-	return [][]condition{{protocols, dport, sport, lengths("300|302")}, {source, protocols, dport, sport}, withAll("300|302|304|306")}
+	return [][]conditionForms{{protocols, dport, sport, lengths("300|302")}, {source, protocols, dport, sport}, withAll("300|302|304|306")}
 }
 
 func sizeCheck(name, rule string) check {
@@ -95,12 +95,12 @@ func sizeChecks(f flowspec.Family) (all []check) {
 
 // longestPermittedTrial returns a trial for a rule that has each of the conditions in the longest
 // form that profile p permits. It omits a condition if p permits none of its forms.
-func (s site) longestPermitted(conditions []condition, p *profile.Profile) (*trial, error) {
+func (s testAddresses) longestPermittedTrial(conditions []conditionForms, p *profile.Profile) (*trial, error) {
 	const name = "simpler rule"
 	rule := "dst $A"
 	for _, forms := range conditions {
 		for _, form := range forms {
-			t, err := s.place(sizeCheck(name, rule+" "+form), 0)
+			t, err := s.newTrial(sizeCheck(name, rule+" "+form), 0)
 			if err != nil {
 				return nil, err
 			}
@@ -110,21 +110,21 @@ func (s site) longestPermitted(conditions []condition, p *profile.Profile) (*tri
 			}
 		}
 	}
-	return s.place(sizeCheck(name, rule), 0)
+	return s.newTrial(sizeCheck(name, rule), 0)
 }
 
 // addSimplerRules adds trials for long rules that profile p permits, as substitutes for the long
 // rules that it excludes. For example, they use ranges instead of lists.
-func (r *run) addSimplerRules(s site, p *profile.Profile) error {
+func (r *run) addSimplerRules(s testAddresses, p *profile.Profile) error {
 	for _, conditions := range longRules(s.family()) {
-		simpler, err := s.longestPermitted(conditions, p)
+		simpler, err := s.longestPermittedTrial(conditions, p)
 		if err != nil {
 			return err
 		}
 		covers := func(t *trial) bool {
 			worked := t.Outcome == policy.CheckExact && t.Octets() >= simpler.Octets()
 			planned := t.check.kind == sizeKind && t.Octets() == simpler.Octets() && p.Permits(t.Rules)
-			return t.site == s && (worked || planned)
+			return t.addrs == s && (worked || planned)
 		}
 		if !slices.ContainsFunc(r.trials, covers) {
 			r.trials = append(r.trials, simpler)
@@ -136,25 +136,25 @@ func (r *run) addSimplerRules(s site, p *profile.Profile) error {
 // measureSizes runs the rule length checks of both families, shortest rule first. It skips the
 // longer rules once one has disrupted the router.
 func (r *run) measureSizes(ctx context.Context) error {
-	anyLength := r.restricted()
+	anyLength := r.restrictedProfile()
 	anyLength.Limits.MaxRuleOctets = 0
 	isSize := func(t *trial) bool { return t.check.kind == sizeKind }
-	for _, t := range slices.CompactFunc(r.open(isSize), func(a, b *trial) bool { return a.site == b.site }) {
-		if err := r.addSimplerRules(t.site, anyLength); err != nil {
+	for _, t := range slices.CompactFunc(r.pendingTrials(isSize), func(a, b *trial) bool { return a.addrs == b.addrs }) {
+		if err := r.addSimplerRules(t.addrs, anyLength); err != nil {
 			return err
 		}
 	}
-	sizes := r.open(isSize)
+	sizes := r.pendingTrials(isSize)
 	slices.SortStableFunc(sizes, func(a, b *trial) int { return a.Octets() - b.Octets() })
 	for _, t := range sizes {
 		err := r.measureRound(ctx, []*trial{t})
 		// With Config.All, a rule may also fail because the router misinterprets one of its
 		// conditions, which does not show that it is too long.
-		t.TooLong = t.disrupted() || t.wrong() && anyLength.Permits(t.Rules)
+		t.TooLong = t.disruptedRouter() || t.needsRestriction() && anyLength.Permits(t.Rules)
 		if err != nil {
 			return err
 		}
-		if t.disrupted() {
+		if t.disruptedRouter() {
 			concludeRest(sizes, notMeasured("not tried, since a shorter rule failed"))
 			break
 		}

@@ -11,13 +11,13 @@ import (
 )
 
 // checkKind selects the method by which a check is measured.
-type kind uint8
+type checkKind uint8
 
 const (
-	matchKind kind = iota // each probe either passes or is dropped
-	limitKind             // a stream exceeds a rate limit
-	sizeKind              // one long rule, announced alone
-	countKind             // many rules, announced alone
+	matchKind checkKind = iota // each probe either passes or is dropped
+	limitKind                  // a stream exceeds a rate limit
+	sizeKind                   // one long rule, announced alone
+	countKind                  // many rules, announced alone
 	// floodKind sends a fragmented flood, which must not affect another address.
 	floodKind
 )
@@ -25,81 +25,81 @@ const (
 // check describes the test of one form of FlowSpec rule, independently of the test addresses.
 type check struct {
 	name string
-	kind kind
+	kind checkKind
 	// rules holds the rules under test in text form. The destination defaults to $A, and the action
 	// to discard. See testAddresses.variables for the variables.
 	rules []string
 	// initialRules are installed before rules, for checks whose result may depend on the rules that
 	// the router already holds.
-	before []string
+	initialRules []string
 	// replacesAction is true if rules change the action of one of the initialRules. Such a change
 	// causes all test rules to be advertised again, in a new order.
-	replaces bool
+	replacesAction bool
 	// fallback, if not nil, is tried instead if the cluster's safeguards refuse the rules.
 	fallback *check
 	// extraProbes, if not nil, returns additional probes, given a packet that matches the rule. The
 	// standard probes of the check's kind are sent in any case.
-	probes func(flowspec.Packet) []flowspec.Packet
+	extraProbes func(flowspec.Packet) []flowspec.Packet
 	// segments is true if TCP probes are sent as consecutive segments.
 	segments bool
 	// feature is the profile feature to exclude if the router fails the check.
-	blames profile.Feature
+	feature profile.Feature
 	// caveat is an outcome that is reported but tolerated, and caveatReason describes its effect.
-	caveat policy.CheckOutcome
-	why    string
+	caveat       policy.CheckOutcome
+	caveatReason string
 }
 
-func one(name string, blames profile.Feature, rules ...string) check {
-	return check{name: name, blames: blames, rules: rules}
+func newCheck(name string, feature profile.Feature, rules ...string) check {
+	return check{name: name, feature: feature, rules: rules}
 }
 
-func (c check) with(probes func(flowspec.Packet) []flowspec.Packet) check {
-	c.probes = probes
+func (c check) withProbes(probes func(flowspec.Packet) []flowspec.Packet) check {
+	c.extraProbes = probes
 	return c
 }
 
-func (c check) tolerating(outcome policy.CheckOutcome, why string) check {
+func (c check) withCaveat(outcome policy.CheckOutcome, why string) check {
 	c.caveat = outcome
-	c.why = why
+	c.caveatReason = why
 	return c
 }
 
 // checksForFamily returns the checks for family f, for a router that may hold maxRules rules. Each
 // check follows the checks of the features that it depends on, so that a failure is attributed to
 // the simplest form that shows it.
-func checksOf(f flowspec.Family, room int) []check {
+func checksForFamily(f flowspec.Family, maxRules int) []check {
 	basic := []check{
-		one("destination", "", "dst $A"),
-		one("destination prefix", "", "dst $AB"),
-		one("source", "source", "dst $A src $SENDER", "dst $B src $OTHER"),
+		newCheck("destination", "", "dst $A"),
+		newCheck("destination prefix", "", "dst $AB"),
+		newCheck("source", "source", "dst $A src $SENDER", "dst $B src $OTHER"),
 		sourceNetworkCheck(),
 	}
 	flood := check{name: "bystander of a fragmented flood", kind: floodKind, rules: []string{"proto udp sport 26112"}}
 	return slices.Concat(basic, protocolChecks(), portChecks(), icmpChecks(f), flagChecks(), fieldChecks(f), fragmentChecks(f),
-		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(room), flood})
+		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(maxRules), flood})
 }
 
 // sourceNetworkCheck returns a check that matches the sender's network and its sibling network as
 // sources. If those contain protected addresses, such as a link, its fallback uses the sender's
 // address pair and a distant network.
 func sourceNetworkCheck() check {
-	c := one("source network", "source", "dst $A src $NETWORK", "dst $B src $SIBLING")
-	narrow := one(c.name, c.blames, "dst $A src $SENDERS", "dst $B src $DISTANT")
+	c := newCheck("source network", "source", "dst $A src $NETWORK", "dst $B src $SIBLING")
+	narrow := newCheck(c.name, c.feature, "dst $A src $SENDERS", "dst $B src $DISTANT")
 	c.fallback = &narrow
 	return c
 }
 
 func protocolChecks() []check {
 	return []check{
-		one("protocol", "protocol", "proto udp"),
-		one("protocol without ports", "protocol", "dst $A proto gre", "dst $B proto $ICMP").with(otherProtocols),
-		otherValues("protocol", "protocol", "proto", probe.TCP, probe.ESP),
-		one("protocol list", "protocol:list", "proto tcp|udp|esp").with(otherProtocols),
-		one("protocol range", "protocol:range", "dst $A proto >=18", "dst $B proto 7-47").with(otherProtocols),
-		one("protocol list of ranges", "protocol:list", "proto <=5|7-16|>=18").with(otherProtocols),
-		one("protocol of fragments", "protocol", "proto udp").with(fragments).
-			tolerating(policy.CheckTooLittle, "some fragments of an attack will pass"),
-		one("protocol range on fragments", "protocol:range", "proto >=18").with(udpFragments),
+		newCheck("protocol", "protocol", "proto udp"),
+		newCheck("protocol without ports", "protocol", "dst $A proto gre", "dst $B proto $ICMP").withProbes(otherProtocols),
+		otherValuesCheck("protocol", "protocol", "proto", probe.TCP, probe.ESP),
+		newCheck("protocol list", "protocol:list", "proto tcp|udp|esp").withProbes(otherProtocols),
+		newCheck("protocol range", "protocol:range", "dst $A proto >=18", "dst $B proto 7-47").withProbes(otherProtocols),
+		newCheck("protocol list of ranges", "protocol:list", "proto <=5|7-16|>=18").withProbes(otherProtocols),
+		newCheck("protocol of fragments", "protocol", "proto udp").withProbes(fragments).
+			withCaveat(policy.CheckTooLittle, "some fragments of an attack will pass"),
+		newCheck("protocol range on fragments", "protocol:range", "proto >=18").withProbes(udpFragments),
 	}
 }
 
@@ -108,20 +108,20 @@ func protocolChecks() []check {
 func numericChecks(name string, t flowspec.ComponentType, condition string, a, b, c, d int) []check {
 	feature := profile.MatchFeature(t)
 	return []check{
-		one(name, feature, fmt.Sprintf("%s %d", condition, b)),
-		otherValues(name, feature, condition, a, c, d),
-		one(name+" list", feature.List(), fmt.Sprintf("%s %d|%d|%d|%d", condition, a, b, c, d)),
-		one(name+" range", feature.Range(), fmt.Sprintf("%s %d-%d", condition, b, c)),
-		one(name+" open range", feature.Range(), fmt.Sprintf("dst $A %s >=%d", condition, c), fmt.Sprintf("dst $B %s <=%d", condition, b)),
-		one(name+" list of ranges", feature.List(), fmt.Sprintf("%s %d-%d|%d-%d", condition, a, b, c, d)),
+		newCheck(name, feature, fmt.Sprintf("%s %d", condition, b)),
+		otherValuesCheck(name, feature, condition, a, c, d),
+		newCheck(name+" list", feature.List(), fmt.Sprintf("%s %d|%d|%d|%d", condition, a, b, c, d)),
+		newCheck(name+" range", feature.Range(), fmt.Sprintf("%s %d-%d", condition, b, c)),
+		newCheck(name+" open range", feature.Range(), fmt.Sprintf("dst $A %s >=%d", condition, c), fmt.Sprintf("dst $B %s <=%d", condition, b)),
+		newCheck(name+" list of ranges", feature.List(), fmt.Sprintf("%s %d-%d|%d-%d", condition, a, b, c, d)),
 	}
 }
 
 // otherValuesCheck returns a check with one rule for each of the values that the list and range
 // checks of a condition use. If the router misinterprets one of these values, the whole feature is
 // excluded.
-func otherValues(name string, feature profile.Feature, condition string, values ...int) check {
-	c := one(name+", other values", feature)
+func otherValuesCheck(name string, feature profile.Feature, condition string, values ...int) check {
+	c := newCheck(name+", other values", feature)
 	for _, v := range values {
 		c.rules = append(c.rules, fmt.Sprint(condition, " ", v))
 	}
@@ -133,7 +133,7 @@ func otherValues(name string, feature profile.Feature, condition string, values 
 func portChecks() []check {
 	// This check is first because excluding its feature costs nothing, and because it uses a range,
 	// which a later check may exclude.
-	all := []check{one("port range without a protocol", profile.ImpliedProtocol, "sport <=49151").with(otherProtocols)}
+	all := []check{newCheck("port range without a protocol", profile.ImpliedProtocol, "sport <=49151").withProbes(otherProtocols)}
 	for _, port := range []struct {
 		name, word string
 		component  flowspec.ComponentType
@@ -146,35 +146,35 @@ func portChecks() []check {
 		udp := "proto udp " + port.word
 		all = append(all, numericChecks(port.name, port.component, udp, 26000, 26112, 26300, 26400)...)
 		all = append(all,
-			one(port.name+" of TCP", feature, "proto tcp "+port.word+" 26112"),
-			one(port.name+" on fragments", feature, udp+" 26112").with(fragments).
-				tolerating(policy.CheckTooLittle, "the first fragments of an attack will pass"),
-			one(port.name+" range on fragments", feature.Range(), udp+" >=1024").with(laterFragments),
+			newCheck(port.name+" of TCP", feature, "proto tcp "+port.word+" 26112"),
+			newCheck(port.name+" on fragments", feature, udp+" 26112").withProbes(fragments).
+				withCaveat(policy.CheckTooLittle, "the first fragments of an attack will pass"),
+			newCheck(port.name+" range on fragments", feature.Range(), udp+" >=1024").withProbes(laterFragments),
 		)
 	}
 	return append(all,
-		one("port 0 on fragments", profile.PortZero, "proto udp sport 0").with(lookalikeFragments),
-		one("port in a fragment's data", "source-port", "proto udp sport 26112").with(lookalikeFragments).
-			tolerating(policy.CheckTooMuch, "with random data, a rule for one port hits 1 in 65,536 non-initial fragments"),
+		newCheck("port 0 on fragments", profile.PortZero, "proto udp sport 0").withProbes(lookalikeFragments),
+		newCheck("port in a fragment's data", "source-port", "proto udp sport 26112").withProbes(lookalikeFragments).
+			withCaveat(policy.CheckTooMuch, "with random data, a rule for one port hits 1 in 65,536 non-initial fragments"),
 	)
 }
 
 func icmpChecks(f flowspec.Family) []check {
 	if f == flowspec.IPv4 {
 		return append([]check{
-			one("ICMP type", "icmp-type", "proto icmp icmp-type 8").with(lookalikeFragments),
-			otherValues("ICMP type", "icmp-type", "proto icmp icmp-type", 0, 3, 11),
-			one("ICMP type list", "icmp-type:list", "proto icmp icmp-type 0|8"),
-			one("ICMP type range", "icmp-type:range", "proto icmp icmp-type >=4"),
-			one("ICMP type list of ranges", "icmp-type:list", "proto icmp icmp-type <=2|>=4"),
+			newCheck("ICMP type", "icmp-type", "proto icmp icmp-type 8").withProbes(lookalikeFragments),
+			otherValuesCheck("ICMP type", "icmp-type", "proto icmp icmp-type", 0, 3, 11),
+			newCheck("ICMP type list", "icmp-type:list", "proto icmp icmp-type 0|8"),
+			newCheck("ICMP type range", "icmp-type:range", "proto icmp icmp-type >=4"),
+			newCheck("ICMP type list of ranges", "icmp-type:list", "proto icmp icmp-type <=2|>=4"),
 		}, numericChecks("ICMP code", flowspec.ICMPCode, "proto icmp icmp-code", 1, 3, 5, 7)...)
 	}
 	return append([]check{
-		one("ICMP type", "icmp-type", "proto icmpv6 icmp-type 128").with(lookalikeFragments),
-		otherValues("ICMP type", "icmp-type", "proto icmpv6 icmp-type", 1, 2, 3, 129),
-		one("ICMP type list", "icmp-type:list", "proto icmpv6 icmp-type 3|128"),
-		one("ICMP type range", "icmp-type:range", "proto icmpv6 icmp-type 5-132"),
-		one("ICMP type list of ranges", "icmp-type:list", "proto icmpv6 icmp-type 0|5-132|>=138"),
+		newCheck("ICMP type", "icmp-type", "proto icmpv6 icmp-type 128").withProbes(lookalikeFragments),
+		otherValuesCheck("ICMP type", "icmp-type", "proto icmpv6 icmp-type", 1, 2, 3, 129),
+		newCheck("ICMP type list", "icmp-type:list", "proto icmpv6 icmp-type 3|128"),
+		newCheck("ICMP type range", "icmp-type:range", "proto icmpv6 icmp-type 5-132"),
+		newCheck("ICMP type list of ranges", "icmp-type:list", "proto icmpv6 icmp-type 0|5-132|>=138"),
 	}, numericChecks("ICMP code", flowspec.ICMPCode, "proto icmpv6 icmp-code", 1, 3, 5, 7)...)
 }
 
@@ -183,21 +183,21 @@ func icmpChecks(f flowspec.Family) []check {
 // excluded.
 func flagChecks() []check {
 	return []check{
-		one("TCP flag", "tcp-flags", "proto tcp tcp-flags syn"),
-		one("TCP reset flag", "tcp-flags", "proto tcp tcp-flags rst").with(lookalikeFragments),
-		one("TCP flags, all set", "tcp-flags", "dst $A proto tcp tcp-flags syn+ack", "dst $B proto tcp tcp-flags rst+ack"),
-		one("TCP flags, one clear", "tcp-flags:negation", "proto tcp tcp-flags syn&!any:ack"),
-		one("TCP FIN without ACK", "tcp-flags:negation", "proto tcp tcp-flags fin&!any:ack").with(nullFlags),
-		one("TCP flags, two clear", "tcp-flags:negation", "proto tcp tcp-flags ack&!any:syn+rst"),
-		one("TCP flags, all clear", "tcp-flags:negation", "proto tcp tcp-flags !any:syn+ack+rst").with(nullFlags),
-		one("TCP flags list", "tcp-flags:list", "dst $A proto tcp tcp-flags any:syn+rst", "dst $B proto tcp tcp-flags rst|syn+ack"),
+		newCheck("TCP flag", "tcp-flags", "proto tcp tcp-flags syn"),
+		newCheck("TCP reset flag", "tcp-flags", "proto tcp tcp-flags rst").withProbes(lookalikeFragments),
+		newCheck("TCP flags, all set", "tcp-flags", "dst $A proto tcp tcp-flags syn+ack", "dst $B proto tcp tcp-flags rst+ack"),
+		newCheck("TCP flags, one clear", "tcp-flags:negation", "proto tcp tcp-flags syn&!any:ack"),
+		newCheck("TCP FIN without ACK", "tcp-flags:negation", "proto tcp tcp-flags fin&!any:ack").withProbes(nullAndFINPackets),
+		newCheck("TCP flags, two clear", "tcp-flags:negation", "proto tcp tcp-flags ack&!any:syn+rst"),
+		newCheck("TCP flags, all clear", "tcp-flags:negation", "proto tcp tcp-flags !any:syn+ack+rst").withProbes(nullAndFINPackets),
+		newCheck("TCP flags list", "tcp-flags:list", "dst $A proto tcp tcp-flags any:syn+rst", "dst $B proto tcp tcp-flags rst|syn+ack"),
 	}
 }
 
 func fieldChecks(f flowspec.Family) []check {
 	all := slices.Concat(
 		numericChecks("length", flowspec.PacketLength, "len", 120, 256, 500, 600),
-		[]check{{name: "length of consecutive segments", blames: "packet-length", rules: []string{"proto tcp len 256"}, segments: true}},
+		[]check{{name: "length of consecutive segments", feature: "packet-length", rules: []string{"proto tcp len 256"}, segments: true}},
 		numericChecks("DSCP", flowspec.DSCP, "dscp", 8, 12, 18, 22),
 	)
 	if f == flowspec.IPv6 {
@@ -205,51 +205,51 @@ func fieldChecks(f flowspec.Family) []check {
 		// labels and parses their value as further components.
 		return append(all, numericChecks("flow label", flowspec.FlowLabel, "label", 4112, 8224, 12336, 20560)...)
 	}
-	return append(all, one("length of padded packets", profile.ShortLengths, "dst $A proto tcp len 40", "dst $B proto tcp len 46"))
+	return append(all, newCheck("length of padded packets", profile.ShortLengths, "dst $A proto tcp len 40", "dst $B proto tcp len 46"))
 }
 
 func fragmentChecks(f flowspec.Family) []check {
 	all := []check{
-		one("non-initial fragments", "fragment", "proto udp frag any:is-fragment"),
-		one("first fragments", "fragment", "proto udp frag any:first-fragment"),
-		one("last fragments", "fragment", "proto udp frag any:last-fragment"),
-		one("all fragments", "fragment:list", "frag any:is-fragment+first-fragment"),
-		one("fragment negation", "fragment:negation", "proto udp frag !any:is-fragment"),
+		newCheck("non-initial fragments", "fragment", "proto udp frag any:is-fragment"),
+		newCheck("first fragments", "fragment", "proto udp frag any:first-fragment"),
+		newCheck("last fragments", "fragment", "proto udp frag any:last-fragment"),
+		newCheck("all fragments", "fragment:list", "frag any:is-fragment+first-fragment"),
+		newCheck("fragment negation", "fragment:negation", "proto udp frag !any:is-fragment"),
 	}
 	if f == flowspec.IPv4 {
-		all = append(all, one("don't fragment", "fragment", "proto udp frag any:dont-fragment"))
+		all = append(all, newCheck("don't fragment", "fragment", "proto udp frag any:dont-fragment"))
 	}
 	return all
 }
 
 func combinationChecks() []check {
 	return []check{
-		one("port without a protocol", profile.ImpliedProtocol, "sport 26112").with(otherProtocols),
-		one("TCP flag without a protocol", profile.ImpliedProtocol, "tcp-flags ack").with(otherProtocols),
-		one("ICMP code without a protocol", profile.ImpliedProtocol, "icmp-code 0").with(otherProtocols),
-		one("ICMP type and code", "icmp-code", "proto $ICMP icmp-type 3 icmp-code 1"),
-		one("both ports", "destination-port", "proto udp sport 26112 dport 26300"),
-		one("port and length", "packet-length", "proto udp sport 26112 len 256-511"),
-		one("port, flags and length", "tcp-flags", "proto tcp dport 26300 tcp-flags syn len 60"),
-		one("fragments and length", "fragment", "proto udp len >=128 frag any:is-fragment"),
-		one("with and without a source", "source", "src $SENDERS proto udp sport 26112", "proto udp sport 26300"),
+		newCheck("port without a protocol", profile.ImpliedProtocol, "sport 26112").withProbes(otherProtocols),
+		newCheck("TCP flag without a protocol", profile.ImpliedProtocol, "tcp-flags ack").withProbes(otherProtocols),
+		newCheck("ICMP code without a protocol", profile.ImpliedProtocol, "icmp-code 0").withProbes(otherProtocols),
+		newCheck("ICMP type and code", "icmp-code", "proto $ICMP icmp-type 3 icmp-code 1"),
+		newCheck("both ports", "destination-port", "proto udp sport 26112 dport 26300"),
+		newCheck("port and length", "packet-length", "proto udp sport 26112 len 256-511"),
+		newCheck("port, flags and length", "tcp-flags", "proto tcp dport 26300 tcp-flags syn len 60"),
+		newCheck("fragments and length", "fragment", "proto udp len >=128 frag any:is-fragment"),
+		newCheck("with and without a source", "source", "src $SENDERS proto udp sport 26112", "proto udp sport 26300"),
 	}
 }
 
 // These rate limits are far above the rate of the probes. A probe that passes therefore shows that
 // the router applied the limit and not a discard.
 const (
-	wide        = " => rate 100Mbps"
-	widePackets = " => rate 100000pps"
+	highBitLimit    = " => rate 100Mbps"
+	highPacketLimit = " => rate 100000pps"
 )
 
 func actionChecks() []check {
 	return []check{
 		// Each limit is one eighth of the stream's rate.
-		{name: "rate limit in bits", kind: limitKind, blames: "rate-bytes", rules: []string{"proto udp => rate 400kbps"}},
-		{name: "rate limit in packets", kind: limitKind, blames: "rate-packets", rules: []string{"proto udp => rate 50pps"}},
-		{name: "packet limit on consecutive segments", kind: limitKind, blames: "rate-packets", rules: []string{"proto tcp => rate 50pps"}},
-		one("DSCP marking", "mark", "proto udp => mark 8"),
+		{name: "rate limit in bits", kind: limitKind, feature: "rate-bytes", rules: []string{"proto udp => rate 400kbps"}},
+		{name: "rate limit in packets", kind: limitKind, feature: "rate-packets", rules: []string{"proto udp => rate 50pps"}},
+		{name: "packet limit on consecutive segments", kind: limitKind, feature: "rate-packets", rules: []string{"proto tcp => rate 50pps"}},
+		newCheck("DSCP marking", "mark", "proto udp => mark 8"),
 	}
 }
 
@@ -260,7 +260,7 @@ type weakerAction struct {
 }
 
 func weakerActions() []weakerAction {
-	return []weakerAction{{"limit", wide, "rate-bytes"}, {"packet limit", widePackets, "rate-packets"}, {"marking", " => mark 8", "mark"}}
+	return []weakerAction{{"limit", highBitLimit, "rate-bytes"}, {"packet limit", highPacketLimit, "rate-packets"}, {"marking", " => mark 8", "mark"}}
 }
 
 // udpA and udpB match UDP to the two addresses of a slot. A check with two steps applies them in
@@ -272,9 +272,9 @@ const (
 
 func replacementChecks() (all []check) {
 	for _, action := range weakerActions() {
-		c := one(action.name+" replaced by discard, and back", action.feature, udpA+action.text, udpB)
-		c.before = []string{udpA, udpB + action.text}
-		c.replaces = true
+		c := newCheck(action.name+" replaced by discard, and back", action.feature, udpA+action.text, udpB)
+		c.initialRules = []string{udpA, udpB + action.text}
+		c.replacesAction = true
 		all = append(all, c)
 	}
 	return all
@@ -283,14 +283,14 @@ func replacementChecks() (all []check) {
 func overlapChecks() []check {
 	const port = " sport 26112"
 	all := []check{
-		one("discard in a limited prefix", profile.Overlaps, "dst $AB proto udp"+wide, "dst $B proto udp"),
-		one("discard in a packet-limited prefix", profile.Overlaps, "dst $AB proto udp"+widePackets, "dst $B proto udp"),
-		one("discard of a limited port", profile.Overlaps, "proto udp"+wide, "proto udp sport 26112"),
-		one("discard across a limit", profile.Overlaps, "dst $AB proto udp sport 26112"+wide, "dst $A proto udp"),
+		newCheck("discard in a limited prefix", profile.Overlaps, "dst $AB proto udp"+highBitLimit, "dst $B proto udp"),
+		newCheck("discard in a packet-limited prefix", profile.Overlaps, "dst $AB proto udp"+highPacketLimit, "dst $B proto udp"),
+		newCheck("discard of a limited port", profile.Overlaps, "proto udp"+highBitLimit, "proto udp sport 26112"),
+		newCheck("discard across a limit", profile.Overlaps, "dst $AB proto udp sport 26112"+highBitLimit, "dst $A proto udp"),
 	}
 	for _, action := range weakerActions() {
-		c := one("discard before and after a "+action.name, profile.Overlaps, udpA+action.text, udpA+port, udpB+action.text, udpB+port)
-		c.before = []string{udpA + action.text, udpB + port}
+		c := newCheck("discard before and after a "+action.name, profile.Overlaps, udpA+action.text, udpA+port, udpB+action.text, udpB+port)
+		c.initialRules = []string{udpA + action.text, udpB + port}
 		all = append(all, c)
 	}
 	return all

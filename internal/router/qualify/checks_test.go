@@ -12,15 +12,15 @@ func TestBlameExcludesTheRules(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	for _, text := range []string{"203.0.113.240/28", "2001:db8:ffff::/124"} {
 		prefix := netip.MustParsePrefix(text)
-		s := site{prefix: prefix, sender: prefix.Addr().Prev()}
-		for _, c := range checksOf(s.family(), manyRules) {
-			placed, err := s.place(c, 0)
+		s := testAddresses{prefix: prefix, sender: prefix.Addr().Prev()}
+		for _, c := range checksForFamily(s.family(), countCheckRules) {
+			placed, err := s.newTrial(c, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
-			restricted := base.Restrict("test", profile.Restrictions{Without: []profile.Feature{c.blames}})
-			if !base.Permits(placed.Rules) || c.blames != "" && restricted.Permits(placed.Rules) {
-				t.Errorf("%s: %q does not decide about %v", placed.Name, c.blames, placed.Rules)
+			restricted := base.Restrict("test", profile.Restrictions{Without: []profile.Feature{c.feature}})
+			if !base.Permits(placed.Rules) || c.feature != "" && restricted.Permits(placed.Rules) {
+				t.Errorf("%s: %q does not decide about %v", placed.Name, c.feature, placed.Rules)
 			}
 		}
 	}

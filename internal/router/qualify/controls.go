@@ -18,7 +18,7 @@ const controlTries = 6
 
 // controlFor returns the control packet for probe p: the same packet, addressed to the test address
 // that has no rule.
-func (s site) control(p flowspec.Packet) flowspec.Packet {
+func (s testAddresses) controlFor(p flowspec.Packet) flowspec.Packet {
 	p.Dst = s.host(controlHost)
 	return p
 }
@@ -29,30 +29,30 @@ func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.P
 	var controls []flowspec.Packet
 	for _, t := range batch {
 		for _, p := range t.probes() {
-			if control := t.site.control(p); !slices.Contains(controls, control) {
+			if control := t.addrs.controlFor(p); !slices.Contains(controls, control) {
 				controls = append(controls, control)
 			}
 		}
 	}
-	filtered, err := r.stopped(ctx, batch[0].site, controls)
+	filtered, err := r.neverArriving(ctx, batch[0].addrs, controls)
 	return slices.DeleteFunc(controls, func(p flowspec.Packet) bool { return slices.Contains(filtered, p) }), err
 }
 
 // checkControls returns a *disruption if one of the control packets no longer arrives.
-func (r *run) checkControls(ctx context.Context, s site, controls []flowspec.Packet) error {
-	lost, err := r.stopped(ctx, s, controls)
+func (r *run) checkControls(ctx context.Context, s testAddresses, controls []flowspec.Packet) error {
+	lost, err := r.neverArriving(ctx, s, controls)
 	if len(lost) > 0 {
-		return noControls(s.sender, lost[0].Dst)
+		return newControlsLost(s.sender, lost[0].Dst)
 	}
 	return err
 }
 
 // neverArriving sends each packet up to controlTries times, and returns the packets that never
 // arrive.
-func (r *run) stopped(ctx context.Context, s site, packets []flowspec.Packet) ([]flowspec.Packet, error) {
+func (r *run) neverArriving(ctx context.Context, s testAddresses, packets []flowspec.Packet) ([]flowspec.Packet, error) {
 	for try := 0; try < controlTries && len(packets) > 0; try++ {
 		var err error
-		packets, err = r.lost(ctx, s, packets)
+		packets, err = r.lostPackets(ctx, s, packets)
 		if err != nil {
 			return nil, err
 		}
@@ -61,7 +61,7 @@ func (r *run) stopped(ctx context.Context, s site, packets []flowspec.Packet) ([
 }
 
 // lostPackets sends each packet once, and returns the packets that do not arrive.
-func (r *run) lost(ctx context.Context, s site, packets []flowspec.Packet) (lost []flowspec.Packet, err error) {
+func (r *run) lostPackets(ctx context.Context, s testAddresses, packets []flowspec.Packet) (lost []flowspec.Packet, err error) {
 	fates, err := r.exchange(ctx, s, packets)
 	for i, fate := range fates {
 		if !fate.Arrived {

@@ -19,18 +19,18 @@ func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (
 	added := false
 	for _, t := range r.trials {
 		switch {
-		case !t.wrong() || !t.PermittedBy(current.Restrict(current.Name, out)):
+		case !t.needsRestriction() || !t.PermittedBy(current.Restrict(current.Name, out)):
 			continue
 		case t.TooLong:
-			out.MaxRuleOctets = r.longestLoaded(t.Octets())
-		case t.fits > 0:
-			out.MaxRules = t.fits
-		case t.check.blames == "":
+			out.MaxRuleOctets = r.longestEnforcedBelow(t.Octets())
+		case t.workingRuleCount > 0:
+			out.MaxRules = t.workingRuleCount
+		case t.check.feature == "":
 			continue
 		case t.Family == flowspec.IPv4:
-			out.WithoutIPv4 = append(out.WithoutIPv4, t.check.blames)
+			out.WithoutIPv4 = append(out.WithoutIPv4, t.check.feature)
 		default:
-			out.WithoutIPv6 = append(out.WithoutIPv6, t.check.blames)
+			out.WithoutIPv6 = append(out.WithoutIPv6, t.check.feature)
 		}
 		added = true
 	}
@@ -39,7 +39,7 @@ func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (
 
 // longestEnforcedBelow returns the length in octets of the longest rule that the router enforced
 // exactly, among those shorter than below. It returns 0 if there is none.
-func (r *Result) longestLoaded(below int) (longest int) {
+func (r *Result) longestEnforcedBelow(below int) (longest int) {
 	for _, t := range r.trials {
 		if t.Outcome == policy.CheckExact && t.Octets() < below {
 			longest = max(longest, t.Octets())

@@ -22,45 +22,45 @@ import (
 const (
 	// installTimeout is how long a rule may take to become effective while the router's typical
 	// installation time is unknown.
-	longestInstall = 30 * time.Second
+	installTimeout = 30 * time.Second
 	// The router is considered to have stopped processing updates after stallFactor times its
 	// slowest installation so far, but no sooner than minStallTimeout.
-	stallFactor   = 4
-	shortestStall = 5 * time.Second
+	stallFactor     = 4
+	minStallTimeout = 5 * time.Second
 	// minSettleTime is the minimum time between the marker's move and the repetition of a failed
 	// measurement, in case the router installs rules out of order.
-	shortestSettling = 500 * time.Millisecond
+	minSettleTime = 500 * time.Millisecond
 	// orphanSettleTime delays measurements while a node is down. The node's speaker may still be
 	// running, and withdraws rules up to 2.5 seconds after the other nodes.
-	orphanSettling = 3 * time.Second
+	orphanSettleTime = 3 * time.Second
 	// recoveryTimeout is how long the run waits for a session to come back. BIRD waits a minute
 	// after an error, and Junos about as long.
-	recoveryTime = 2 * time.Minute
+	recoveryTimeout = 2 * time.Minute
 	// renewInterval is how often the test rules are announced again, so that they do not expire.
-	renewEvery = policy.TestRuleLifetime / 6
+	renewInterval = policy.TestRuleLifetime / 6
 	// sessionPollInterval is how often the state of the nodes' BGP sessions is queried during a
 	// wait.
-	sessionPoll = 500 * time.Millisecond
+	sessionPollInterval = 500 * time.Millisecond
 	// maxSilentExchanges is the number of consecutive exchanges without any arriving control packet
 	// after which the rules are withdrawn, since they may be the cause.
-	silentExchanges = 3
+	maxSilentExchanges = 3
 )
 
 // disruption is an error for a failure that the announced test rules may have caused, such as a
 // session reset. The run can continue after it.
 type disruption struct {
-	verdict
-	silence bool // control packets no longer arrive
+	checkResult
+	controlsStopped bool // control packets no longer arrive
 }
 
-func noControls(from, to netip.Addr) *disruption {
-	return &disruption{verdict: notMeasured(fmt.Sprintf("control packets from %s to %s do not arrive", from, to)), silence: true}
+func newControlsLost(from, to netip.Addr) *disruption {
+	return &disruption{checkResult: notMeasured(fmt.Sprintf("control packets from %s to %s do not arrive", from, to)), controlsStopped: true}
 }
 
 func (d *disruption) Error() string { return d.detail }
 
 func (r *run) announce(ctx context.Context, rules []flowspec.Rule) error {
-	r.renewed = time.Now()
+	r.renewedAt = time.Now()
 	if err := r.Cluster.Announce(ctx, rules); err != nil {
 		return err
 	}
@@ -69,20 +69,20 @@ func (r *run) announce(ctx context.Context, rules []flowspec.Rule) error {
 }
 
 func (r *run) renewIfDue(ctx context.Context) error {
-	if time.Since(r.renewed) < renewEvery {
+	if time.Since(r.renewedAt) < renewInterval {
 		return nil
 	}
 	return r.announce(ctx, r.announced)
 }
 
 // exchange sends packets through the router, and returns whether and how each one arrived.
-func (r *run) exchange(ctx context.Context, s site, packets []flowspec.Packet) ([]probe.Fate, error) {
-	return r.exchangeAs(ctx, s, packets, r.burstOf)
+func (r *run) exchange(ctx context.Context, s testAddresses, packets []flowspec.Packet) ([]probe.Fate, error) {
+	return r.exchangeInBursts(ctx, s, packets, r.burstFor)
 }
 
 // exchangeInBursts sends each packet as part of the burst that burstOf returns for it, and returns
 // one result per packet. A packet counts as arrived if any copy of it in its burst arrived.
-func (r *run) exchangeAs(ctx context.Context, s site, packets []flowspec.Packet, burstOf func(site, flowspec.Packet) probe.Burst) ([]probe.Fate, error) {
+func (r *run) exchangeInBursts(ctx context.Context, s testAddresses, packets []flowspec.Packet, burstOf func(testAddresses, flowspec.Packet) probe.Burst) ([]probe.Fate, error) {
 	var bursts []probe.Burst
 	for _, p := range packets {
 		bursts = append(bursts, burstOf(s, p))
@@ -106,28 +106,28 @@ func (r *run) exchangeAs(ctx context.Context, s site, packets []flowspec.Packet,
 // exchangeBursts sends bursts and returns one result per packet. It appends a control packet, whose
 // arrival ends the wait for the results. It returns a *disruption if no control has arrived in
 // maxSilentExchanges consecutive exchanges.
-func (r *run) exchangeBursts(ctx context.Context, s site, bursts []probe.Burst) ([]probe.Fate, error) {
+func (r *run) exchangeBursts(ctx context.Context, s testAddresses, bursts []probe.Burst) ([]probe.Fate, error) {
 	if err := r.renewIfDue(ctx); err != nil {
 		return nil, err
 	}
-	control := s.packet(s.host(controlHost))
+	control := s.plainPacket(s.host(controlHost))
 	// Send more controls after a loss, so that random loss is not mistaken for a blocked path.
-	controls := 1 + r.silent*copies
+	controls := 1 + r.silentExchanges*probeCopies
 	bursts = slices.Concat(bursts, slices.Repeat([]probe.Burst{{control}}, controls))
 	packets := slices.Concat(bursts...)
 	fates, err := r.Wire.Exchange(ctx, bursts)
 	if err != nil {
 		return nil, err
 	}
-	r.silent++
+	r.silentExchanges++
 	for i, fate := range fates {
 		if fate.Arrived && packets[i].Dst == control.Dst {
-			r.silent = 0
+			r.silentExchanges = 0
 		}
 	}
-	if r.silent >= silentExchanges {
-		r.silent = 0
-		return nil, noControls(s.sender, control.Dst)
+	if r.silentExchanges >= maxSilentExchanges {
+		r.silentExchanges = 0
+		return nil, newControlsLost(s.sender, control.Dst)
 	}
 	return fates[:len(fates)-controls], nil
 }
@@ -135,17 +135,17 @@ func (r *run) exchangeBursts(ctx context.Context, s site, bursts []probe.Burst) 
 // checkPath verifies that all test addresses are reachable while no test rules are announced. It
 // retries for up to minStallTimeout, to allow for neighbour discovery and for a router that is
 // still removing the rules of an earlier run.
-func (r *run) checkPath(ctx context.Context, s site) error {
+func (r *run) checkPath(ctx context.Context, s testAddresses) error {
 	var missing []flowspec.Packet
 	for n := controlHost; n <= lastHost; n++ {
-		missing = append(missing, s.packet(s.host(n)))
+		missing = append(missing, s.plainPacket(s.host(n)))
 	}
 	for began := time.Now(); len(missing) > 0; {
-		if time.Since(began) > shortestStall {
-			return noControls(s.sender, missing[0].Dst)
+		if time.Since(began) > minStallTimeout {
+			return newControlsLost(s.sender, missing[0].Dst)
 		}
 		var err error
-		missing, err = r.lost(ctx, s, missing)
+		missing, err = r.lostPackets(ctx, s, missing)
 		if err != nil {
 			return err
 		}
@@ -156,16 +156,16 @@ func (r *run) checkPath(ctx context.Context, s site) error {
 // install announces rules and waits until the router enforces them. It moves the marker twice,
 // because the router may process the first move before the rules, and one of the rules may block
 // later updates.
-func (r *run) install(ctx context.Context, s site, rules []flowspec.Rule, patience time.Duration) error {
-	r.requested = time.Now()
-	if err := r.moveMarker(ctx, s, rules, patience); err != nil {
+func (r *run) install(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
+	r.requestedAt = time.Now()
+	if err := r.moveMarker(ctx, s, rules, timeout); err != nil {
 		return err
 	}
-	orphansDone := time.Now().Add(orphanSettling)
-	if err := r.moveMarker(ctx, s, rules, patience); err != nil {
+	orphansDone := time.Now().Add(orphanSettleTime)
+	if err := r.moveMarker(ctx, s, rules, timeout); err != nil {
 		return err
 	}
-	r.settled = time.Now().Add(max(shortestSettling, r.installTime()))
+	r.settledAt = time.Now().Add(max(minSettleTime, r.medianInstallTime()))
 	if err := r.checkSessions(ctx); err != nil {
 		return err
 	}
@@ -180,21 +180,21 @@ func (r *run) install(ctx context.Context, s site, rules []flowspec.Rule, patien
 
 // moveMarker announces rules with the marker at its other address, and sends probes until they show
 // the move. It returns a *disruption if that takes longer than timeout.
-func (r *run) moveMarker(ctx context.Context, s site, rules []flowspec.Rule, patience time.Duration) error {
+func (r *run) moveMarker(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
 	began := time.Now()
 	next := 1 - r.marker
-	if err := r.announce(ctx, append(slices.Clip(rules), s.marker(next))); err != nil {
+	if err := r.announce(ctx, append(slices.Clip(rules), s.markerRule(next))); err != nil {
 		return err
 	}
-	pair := []flowspec.Packet{s.packet(s.host(firstMarker + next)), s.packet(s.host(firstMarker + r.marker))}
+	pair := []flowspec.Packet{s.plainPacket(s.host(firstMarker + next)), s.plainPacket(s.host(firstMarker + r.marker))}
 	r.marker = next
 	// Only probes sent after the deadline show that the router has stopped processing updates. A
 	// slow cluster or a pause of this host must not be attributed to the router.
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(timeout)
 	polled := began
 	for overdue := false; !overdue; {
 		overdue = time.Now().After(deadline)
-		fates, err := r.exchange(ctx, s, slices.Repeat(pair, copies))
+		fates, err := r.exchange(ctx, s, slices.Repeat(pair, probeCopies))
 		if err != nil {
 			return err
 		}
@@ -203,25 +203,25 @@ func (r *run) moveMarker(ctx context.Context, s site, rules []flowspec.Rule, pat
 			moved = moved && !one[0].Arrived && one[1].Arrived
 		}
 		if moved {
-			r.installs = append(r.installs, fates[0].Sent.Sub(began))
+			r.installTimes = append(r.installTimes, fates[0].Sent.Sub(began))
 			return nil
 		}
-		if time.Since(polled) > sessionPoll {
+		if time.Since(polled) > sessionPollInterval {
 			polled = time.Now()
 			if err := r.checkSessions(ctx); err != nil {
 				return err
 			}
 		}
 	}
-	if err := r.verify(ctx); err != nil {
+	if err := r.verifyUninterrupted(ctx); err != nil {
 		return err
 	}
-	return &disruption{verdict: verdict{policy.CheckStopsUpdates, fmt.Sprintf("a plain discard had no effect within %s", patience.Round(time.Second))}}
+	return &disruption{checkResult: checkResult{policy.CheckStopsUpdates, fmt.Sprintf("a plain discard had no effect within %s", timeout.Round(time.Second))}}
 }
 
 // verifyUninterrupted returns an error if the test rules have ended or a BGP session has been reset
 // since the rules were announced.
-func (r *run) verify(ctx context.Context) error {
+func (r *run) verifyUninterrupted(ctx context.Context) error {
 	if err := r.announce(ctx, r.announced); err != nil {
 		return err
 	}
@@ -241,35 +241,35 @@ func (r *run) checkSessions(ctx context.Context) error {
 	for node, session := range now {
 		wasUp := !before[node].Since.IsZero()
 		if wasUp && !session.Unknown && session.Since.Sub(before[node].Since).Abs() > clockJitter {
-			return &disruption{verdict: verdict{policy.CheckResets, "the BGP session ended"}}
+			return &disruption{checkResult: checkResult{policy.CheckResets, "the BGP session ended"}}
 		}
 	}
 	if !now.anyUp() {
-		return &disruption{verdict: notMeasured("no node has a BGP session with the router")}
+		return &disruption{checkResult: notMeasured("no node has a BGP session with the router")}
 	}
 	return nil
 }
 
 // recoverRouter withdraws all test rules after a disruption, and waits until the router installs
 // new rules again.
-func (r *run) recoverRouter(ctx context.Context, s site) error {
+func (r *run) recoverRouter(ctx context.Context, s testAddresses) error {
 	if err := r.withdrawAndWait(ctx, s); err != nil {
 		return err
 	}
 	// Discard the times measured here, because waiting for the session is not part of the router's
 	// installation time.
-	defer func(n int) { r.installs = r.installs[:n] }(len(r.installs))
-	return r.install(ctx, s, nil, longestInstall)
+	defer func(n int) { r.installTimes = r.installTimes[:n] }(len(r.installTimes))
+	return r.install(ctx, s, nil, installTimeout)
 }
 
 // withdrawAndWait withdraws all test rules, and waits up to recoveryTimeout until a BGP session is
 // up and the test addresses are reachable.
-func (r *run) withdrawAndWait(ctx context.Context, s site) error {
+func (r *run) withdrawAndWait(ctx context.Context, s testAddresses) error {
 	if err := r.announce(ctx, nil); err != nil {
 		return err
 	}
 	for began := time.Now(); ; {
-		if err := sleep.For(ctx, sessionPoll); err != nil {
+		if err := sleep.For(ctx, sessionPollInterval); err != nil {
 			return err
 		}
 		err := r.renewIfDue(ctx)
@@ -280,7 +280,7 @@ func (r *run) withdrawAndWait(ctx context.Context, s site) error {
 			err = r.checkPath(ctx, s)
 		}
 		var d *disruption
-		if !errors.As(err, &d) || time.Since(began) > recoveryTime {
+		if !errors.As(err, &d) || time.Since(began) > recoveryTimeout {
 			return err
 		}
 	}
@@ -288,9 +288,9 @@ func (r *run) withdrawAndWait(ctx context.Context, s site) error {
 
 // medianInstallTime returns the median time that the router took to move the marker, or 0 if the
 // marker never moved.
-func (r *run) installTime() time.Duration {
-	if len(r.installs) == 0 {
+func (r *run) medianInstallTime() time.Duration {
+	if len(r.installTimes) == 0 {
 		return 0
 	}
-	return slices.Sorted(slices.Values(r.installs))[len(r.installs)/2]
+	return slices.Sorted(slices.Values(r.installTimes))[len(r.installTimes)/2]
 }

@@ -16,10 +16,10 @@ import (
 const (
 	// probeCopies is how many times each probe is sent. A probe counts as dropped only if none of
 	// its copies arrives and all of its controls do.
-	copies = 3
+	probeCopies = 3
 	// maxAttempts is the maximum number of measurements of a check. A deviation counts only if two
 	// consecutive measurements agree.
-	attempts = 4
+	maxAttempts = 4
 
 	// streamPackets is the number of packets in the four-second stream of a rate limit check. The
 	// first second (streamWarmUp) uses up the policer's burst allowance and is not counted.
@@ -37,9 +37,9 @@ const (
 
 // measure runs the measurements for t, whose rules must be installed. It repeats them up to
 // maxAttempts times, until the result is exact or two consecutive results agree.
-func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
-	var last verdict
-	for range attempts {
+func (r *run) measure(ctx context.Context, t *trial) (checkResult, error) {
+	var last checkResult
+	for range maxAttempts {
 		began := time.Now()
 		v, err := r.measureMatch(ctx, t)
 		if err == nil && v.outcome == policy.CheckExact && t.check.kind == limitKind {
@@ -50,7 +50,7 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 			return r.measureFlood(ctx, t)
 		}
 		if v.outcome == policy.CheckExact && t.check.kind == countKind {
-			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requested).Round(10*time.Millisecond))
+			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requestedAt).Round(10*time.Millisecond))
 		}
 		confirmed := v == last
 		if t.check.kind == limitKind {
@@ -62,8 +62,8 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 			return v, err
 		}
 		last = v
-		if err := sleep.For(ctx, time.Until(r.settled)); err != nil {
-			return verdict{}, err
+		if err := sleep.For(ctx, time.Until(r.settledAt)); err != nil {
+			return checkResult{}, err
 		}
 	}
 	if last.outcome == policy.CheckNotMeasured {
@@ -74,42 +74,42 @@ func (r *run) measure(ctx context.Context, t *trial) (verdict, error) {
 
 // measureMatch sends the probes of t, and compares their treatment with the behaviour that RFC 8955
 // specifies. Each probe is paired with a control: the same packet to an address without a rule.
-func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
+func (r *run) measureMatch(ctx context.Context, t *trial) (checkResult, error) {
 	probes := t.probes()
 	var round []flowspec.Packet
 	for _, p := range probes {
-		round = append(round, p, t.site.control(p))
+		round = append(round, p, t.addrs.controlFor(p))
 	}
-	burstOf := r.burstOf
+	burstOf := r.burstFor
 	if t.check.segments {
 		burstOf = consecutiveSegments
 	}
-	fates, err := r.exchangeAs(ctx, t.site, slices.Repeat(round, copies), burstOf)
+	fates, err := r.exchangeInBursts(ctx, t.addrs, slices.Repeat(round, probeCopies), burstOf)
 	if err != nil {
-		return verdict{}, err
+		return checkResult{}, err
 	}
 	var tooMuch, tooLittle, unknown []string
 	t.enforced = 0
 	for i, p := range probes {
-		mustDrop, dscp := t.expected(p)
+		mustDrop, dscp := t.expectedTreatment(p)
 		var arrived, marked, controls int
 		for at := 2 * i; at < len(fates); at += len(round) {
 			control := fates[at+1]
-			arrived += count(fates[at].Arrived)
-			marked += count(fates[at].Arrived && fates[at].DSCP == dscp)
-			controls += count(control.Arrived && (!t.usesDSCP() || control.DSCP == p.DSCP))
+			arrived += boolToInt(fates[at].Arrived)
+			marked += boolToInt(fates[at].Arrived && fates[at].DSCP == dscp)
+			controls += boolToInt(control.Arrived && (!t.usesDSCP() || control.DSCP == p.DSCP))
 		}
-		switch text := t.site.describe(p); {
-		case controls < copies:
+		switch text := t.addrs.describeProbe(p); {
+		case controls < probeCopies:
 			unknown = append(unknown, "the control packet was lost or changed: "+text)
 		case mustDrop && arrived > 0:
 			tooLittle = append(tooLittle, "passed "+text)
 		case mustDrop:
 			t.enforced++
-		case slices.ContainsFunc(burstOf(t.site, p), t.drops):
+		case slices.ContainsFunc(burstOf(t.addrs, p), t.shouldDrop):
 			// The rules drop another fragment of the probe's datagram, so it cannot be reassembled.
 		case arrived == 0:
-			tooMuch = append(tooMuch, "dropped "+text+r.fragmentAdvice(t.site, p))
+			tooMuch = append(tooMuch, "dropped "+text+r.fragmentAdvice(t.addrs, p))
 		case t.usesDSCP() && marked == 0 && dscp == p.DSCP:
 			tooMuch = append(tooMuch, "marked "+text)
 		case t.usesDSCP() && marked == 0:
@@ -118,19 +118,19 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (verdict, error) {
 	}
 	switch {
 	case len(tooMuch) > 0:
-		return verdict{policy.CheckTooMuch, firstOf(tooMuch)}, nil
+		return checkResult{policy.CheckTooMuch, summarizeList(tooMuch)}, nil
 	case len(unknown) > 0 && (len(tooLittle) == 0 || t.check.caveat != ""):
 		// An outcome may be tolerated as a caveat only if all probes were measured.
-		return notMeasured(firstOf(unknown)), nil
+		return notMeasured(summarizeList(unknown)), nil
 	case len(tooLittle) > 0:
-		return verdict{policy.CheckTooLittle, firstOf(tooLittle)}, nil
+		return checkResult{policy.CheckTooLittle, summarizeList(tooLittle)}, nil
 	}
-	return verdict{outcome: policy.CheckExact}, nil
+	return checkResult{outcome: policy.CheckExact}, nil
 }
 
 // fragmentAdvice returns a hint with the common remedy if p is a fragment and the path reassembles
 // fragments. Otherwise it returns "".
-func (r *run) fragmentAdvice(s site, p flowspec.Packet) string {
+func (r *run) fragmentAdvice(s testAddresses, p flowspec.Packet) string {
 	if isFragment(p) && r.reassembles[s.family()] {
 		return " (for router enforce, list the test prefixes under untracked)"
 	}
@@ -139,7 +139,7 @@ func (r *run) fragmentAdvice(s site, p flowspec.Packet) string {
 
 // expectedTreatment returns whether the trial's rules should drop p, and the DSCP with which p
 // should arrive otherwise. As in RFC 8955, the first matching rule applies.
-func (t *trial) expected(p flowspec.Packet) (dropped bool, dscp uint8) {
+func (t *trial) expectedTreatment(p flowspec.Packet) (dropped bool, dscp uint8) {
 	for _, rule := range t.set.All() {
 		if !rule.Match.Matches(&p) {
 			continue
@@ -152,15 +152,15 @@ func (t *trial) expected(p flowspec.Packet) (dropped bool, dscp uint8) {
 	return false, p.DSCP
 }
 
-func (t *trial) drops(p flowspec.Packet) bool {
-	dropped, _ := t.expected(p)
+func (t *trial) shouldDrop(p flowspec.Packet) bool {
+	dropped, _ := t.expectedTreatment(p)
 	return dropped
 }
 
 // consecutiveSegments returns a burst that repeats a TCP probe as segments that receive offload can
 // merge. The burst fits between two control packets of a stream. A probe of another protocol is
 // returned alone.
-func consecutiveSegments(_ site, p flowspec.Packet) probe.Burst {
+func consecutiveSegments(_ testAddresses, p flowspec.Packet) probe.Burst {
 	if p.Protocol != probe.TCP {
 		return probe.Burst{p}
 	}
@@ -176,20 +176,20 @@ func (t *trial) usesDSCP() bool {
 
 // measureLimit sends a stream that exceeds the rule's rate limit, and compares the rate that
 // arrives with the limit.
-func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
+func (r *run) measureLimit(ctx context.Context, t *trial) (checkResult, error) {
 	dst, _ := t.Rules[0].Match.Destination()
-	packet := satisfy(t.Rules[0].Match, t.site.packet(dst.Addr()))
+	packet := adjustToMatch(t.Rules[0].Match, t.addrs.plainPacket(dst.Addr()))
 	packet.Length = probe.MaxLength
-	burst := consecutiveSegments(t.site, packet)
-	round := append([]probe.Burst{{t.site.control(packet)}}, slices.Repeat([]probe.Burst{burst}, (controlEvery-1)/len(burst))...)
-	fates, err := r.exchangeBursts(ctx, t.site, slices.Repeat(round, streamPackets/controlEvery))
+	burst := consecutiveSegments(t.addrs, packet)
+	round := append([]probe.Burst{{t.addrs.controlFor(packet)}}, slices.Repeat([]probe.Burst{burst}, (controlEvery-1)/len(burst))...)
+	fates, err := r.exchangeBursts(ctx, t.addrs, slices.Repeat(round, streamPackets/controlEvery))
 	if err != nil {
-		return verdict{}, err
+		return checkResult{}, err
 	}
 	var offered, passed, controls, lost float64 // packets per second
 	each := 1 / fates[len(fates)-1].Sent.Sub(fates[streamWarmUp].Sent).Seconds()
 	for i := streamWarmUp; i < len(fates); i++ {
-		arrived := each * float64(count(fates[i].Arrived))
+		arrived := each * float64(boolToInt(fates[i].Arrived))
 		if i%controlEvery == 0 {
 			controls += each
 			lost += each - arrived
@@ -214,13 +214,13 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (verdict, error) {
 	case offered < limit*limitTolerance*limitTolerance:
 		return notMeasured("this host sent only " + text(offered)), nil
 	case passed < limit*sendingShare(fates[streamWarmUp:], limit)/limitTolerance:
-		return verdict{policy.CheckTooMuch, detail}, nil
+		return checkResult{policy.CheckTooMuch, detail}, nil
 	case passed < limit/limitTolerance:
 		return notMeasured("this host is too busy to send a steady stream"), nil
 	case passed > limit*limitTolerance:
-		return verdict{policy.CheckTooLittle, detail}, nil
+		return checkResult{policy.CheckTooLittle, detail}, nil
 	}
-	return verdict{policy.CheckExact, detail}, nil
+	return checkResult{policy.CheckExact, detail}, nil
 }
 
 // sendingShare returns the fraction of a stream's duration in which the sender offered at least
@@ -236,7 +236,7 @@ func sendingShare(fates []probe.Fate, limit float64) float64 {
 	return sending / total
 }
 
-func count(yes bool) int {
+func boolToInt(yes bool) int {
 	if yes {
 		return 1
 	}
@@ -245,7 +245,7 @@ func count(yes bool) int {
 
 // summarizeList returns the first element of list, followed by the number of further elements. list
 // must not be empty.
-func firstOf(list []string) string {
+func summarizeList(list []string) string {
 	if len(list) == 1 {
 		return list[0]
 	}

@@ -23,18 +23,18 @@ func (t *trial) probes() []flowspec.Packet {
 	var all []flowspec.Packet
 	add := func(packets ...flowspec.Packet) {
 		for _, p := range packets {
-			if sendable(p) && !slices.Contains(all, p) {
+			if isSendable(p) && !slices.Contains(all, p) {
 				all = append(all, p)
 			}
 		}
 	}
 	for _, rule := range t.Rules {
 		dst, _ := rule.Match.Destination()
-		plain := t.site.packet(dst.Addr())
+		plain := t.addrs.plainPacket(dst.Addr())
 		if t.check.kind == sizeKind { // The rule may have TCP flags without a protocol.
 			plain.Protocol = probe.TCP
 		}
-		matching := satisfy(rule.Match, plain)
+		matching := adjustToMatch(rule.Match, plain)
 		switch t.check.kind {
 		case limitKind:
 			// The stream tests the matching packets, so probe only one that does not match.
@@ -47,11 +47,11 @@ func (t *trial) probes() []flowspec.Packet {
 		case matchKind, sizeKind:
 			add(matching)
 			for _, c := range rule.Match.Components {
-				add(vary(c, matching)...)
+				add(varyComponent(c, matching)...)
 			}
 		}
-		if t.check.probes != nil {
-			add(t.check.probes(matching)...)
+		if t.check.extraProbes != nil {
+			add(t.check.extraProbes(matching)...)
 		}
 	}
 	return all
@@ -59,7 +59,7 @@ func (t *trial) probes() []flowspec.Packet {
 
 // isSendable reports whether p is long enough to be a probe and, if it is a fragment, carries a
 // multiple of eight octets of data.
-func sendable(p flowspec.Packet) bool {
+func isSendable(p flowspec.Packet) bool {
 	data := p.Length
 	if p.Dst.Is4() {
 		data -= 20
@@ -69,13 +69,13 @@ func sendable(p flowspec.Packet) bool {
 
 // adjustToMatch returns a copy of p in which the fields that do not satisfy m are changed to values
 // that do.
-func satisfy(m flowspec.Match, p flowspec.Packet) flowspec.Packet {
+func adjustToMatch(m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 	for _, c := range m.Components {
 		alone := flowspec.Match{Family: m.Family, Components: []flowspec.Component{c}}
 		if alone.Matches(&p) {
 			continue
 		}
-		for _, other := range vary(c, p) {
+		for _, other := range varyComponent(c, p) {
 			if alone.Matches(&other) {
 				p = other
 			}
@@ -86,11 +86,11 @@ func satisfy(m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 
 // varyComponent returns copies of p with different values in the field that component c tests.
 // Together they show whether a router interprets c correctly.
-func vary(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
+func varyComponent(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 	switch c.Type {
 	case flowspec.DestinationPrefix:
 		pair := netip.PrefixFrom(p.Dst, p.Dst.BitLen()-1).Masked().Addr()
-		return each(p, []netip.Addr{pair, pair.Next()}, func(q *flowspec.Packet, a netip.Addr) { q.Dst = a })
+		return packetVariants(p, []netip.Addr{pair, pair.Next()}, func(q *flowspec.Packet, a netip.Addr) { q.Dst = a })
 	case flowspec.IPProtocol:
 		protocols := []uint8{probe.TCP, probe.UDP}
 		for _, other := range otherProtocols(p) {
@@ -98,29 +98,29 @@ func vary(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 				protocols = append(protocols, other.Protocol)
 			}
 		}
-		return each(p, protocols, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
+		return packetVariants(p, protocols, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
 	case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort:
 		return varyPorts(c, p)
 	case flowspec.ICMPType:
-		return each(p, icmpTypes(p.Dst), func(q *flowspec.Packet, n uint8) { q.ICMPType = n })
+		return packetVariants(p, icmpTypes(p.Dst), func(q *flowspec.Packet, n uint8) { q.ICMPType = n })
 	case flowspec.ICMPCode:
-		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.ICMPCode = uint8(n) })
+		return packetVariants(p, boundaryValues(c), func(q *flowspec.Packet, n uint64) { q.ICMPCode = uint8(n) })
 	case flowspec.TCPFlags:
 		const syn, ack, rst = flowspec.SYN, flowspec.ACK, flowspec.RST
 		flags := []uint16{syn, syn | ack, ack, ack | flowspec.PSH, ack | flowspec.FIN, rst, rst | ack}
-		return each(p, flags, func(q *flowspec.Packet, f uint16) { q.TCPFlags = f })
+		return packetVariants(p, flags, func(q *flowspec.Packet, f uint16) { q.TCPFlags = f })
 	case flowspec.PacketLength:
-		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.Length = uint32(n) })
+		return packetVariants(p, boundaryValues(c), func(q *flowspec.Packet, n uint64) { q.Length = uint32(n) })
 	case flowspec.DSCP:
-		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.DSCP = uint8(n) })
+		return packetVariants(p, boundaryValues(c), func(q *flowspec.Packet, n uint64) { q.DSCP = uint8(n) })
 	case flowspec.FlowLabel:
-		return each(p, around(c), func(q *flowspec.Packet, n uint64) { q.FlowLabel = uint32(n) })
+		return packetVariants(p, boundaryValues(c), func(q *flowspec.Packet, n uint64) { q.FlowLabel = uint32(n) })
 	case flowspec.Fragment:
 		whole := []uint8{0}
 		if p.Dst.Is4() {
 			whole = append(whole, flowspec.DontFragment)
 		}
-		return append(each(p, whole, setFragment), fragments(p)...)
+		return append(packetVariants(p, whole, setFragment), fragments(p)...)
 	default: // The source address cannot be varied, because the sender does not spoof it.
 		return nil
 	}
@@ -136,16 +136,16 @@ func varyPorts(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 		p.DstPort = plainDestinationPort
 	}
 	if c.Type != flowspec.DestinationPort {
-		out = append(out, each(p, around(c), func(q *flowspec.Packet, n uint64) { q.SrcPort = uint16(n) })...)
+		out = append(out, packetVariants(p, boundaryValues(c), func(q *flowspec.Packet, n uint64) { q.SrcPort = uint16(n) })...)
 	}
 	if c.Type != flowspec.SourcePort {
-		out = append(out, each(p, around(c), func(q *flowspec.Packet, n uint64) { q.DstPort = uint16(n) })...)
+		out = append(out, packetVariants(p, boundaryValues(c), func(q *flowspec.Packet, n uint64) { q.DstPort = uint16(n) })...)
 	}
 	return out
 }
 
 // packetVariants returns one copy of p for each value, modified by calling set with that value.
-func each[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) []flowspec.Packet {
+func packetVariants[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) []flowspec.Packet {
 	out := slices.Repeat([]flowspec.Packet{p}, len(values))
 	for i, v := range values {
 		set(&out[i], v)
@@ -155,14 +155,14 @@ func each[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) [
 
 // boundaryValues returns each value of the numeric component c, together with the values just below
 // and above it.
-func around(c flowspec.Component) (values []uint64) {
+func boundaryValues(c flowspec.Component) (values []uint64) {
 	for _, op := range c.Ops {
 		values = append(values, max(op.Value, 1)-1, op.Value, op.Value+1)
 	}
 	return values
 }
 
-func icmpOf(a netip.Addr) uint8 {
+func icmpProtocol(a netip.Addr) uint8 {
 	if a.Is4() {
 		return probe.ICMP
 	}
@@ -180,11 +180,11 @@ func icmpTypes(a netip.Addr) []uint8 {
 
 // otherProtocols returns copies of p with the protocols TCP, ICMP, GRE and ESP.
 func otherProtocols(p flowspec.Packet) []flowspec.Packet {
-	return each(p, []uint8{probe.TCP, icmpOf(p.Dst), probe.GRE, probe.ESP}, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
+	return packetVariants(p, []uint8{probe.TCP, icmpProtocol(p.Dst), probe.GRE, probe.ESP}, func(q *flowspec.Packet, n uint8) { q.Protocol = n })
 }
 
-func nullFlags(p flowspec.Packet) []flowspec.Packet {
-	return each(p, []uint16{0, flowspec.FIN}, func(q *flowspec.Packet, f uint16) { q.TCPFlags = f })
+func nullAndFINPackets(p flowspec.Packet) []flowspec.Packet {
+	return packetVariants(p, []uint16{0, flowspec.FIN}, func(q *flowspec.Packet, f uint16) { q.TCPFlags = f })
 }
 
 func setFragment(p *flowspec.Packet, bits uint8) { p.Fragment = bits }
@@ -192,7 +192,7 @@ func setFragment(p *flowspec.Packet, bits uint8) { p.Fragment = bits }
 // lookalikeFragments returns a middle and a last fragment whose data starts with the transport
 // header of p, to detect routers that read ports from non-initial fragments.
 func lookalikeFragments(p flowspec.Packet) []flowspec.Packet {
-	return each(p, []uint8{flowspec.IsFragment, flowspec.IsFragment | flowspec.LastFragment}, setFragment)
+	return packetVariants(p, []uint8{flowspec.IsFragment, flowspec.IsFragment | flowspec.LastFragment}, setFragment)
 }
 
 // laterFragments returns a middle and a last fragment of p whose data does not contain the ports of
@@ -220,7 +220,7 @@ func udpFragments(p flowspec.Packet) []flowspec.Packet {
 
 // describeProbe returns a description of p in the syntax of a FlowSpec match. It omits the fields
 // that have their default value.
-func (s site) describe(p flowspec.Packet) string {
+func (s testAddresses) describeProbe(p flowspec.Packet) string {
 	words := []string{flowspec.Proto(p.Protocol).String()}
 	add := func(show bool, name string, value any) {
 		if show {
@@ -229,12 +229,12 @@ func (s site) describe(p flowspec.Packet) string {
 	}
 	hasHeader := p.Fragment&flowspec.IsFragment == 0
 	hasPorts := hasHeader && (p.Protocol == probe.TCP || p.Protocol == probe.UDP)
-	isICMP := hasHeader && p.Protocol == icmpOf(p.Dst)
+	isICMP := hasHeader && p.Protocol == icmpProtocol(p.Dst)
 	add(hasPorts && p.SrcPort != plainSourcePort, "sport", p.SrcPort)
 	add(hasPorts && p.DstPort != plainDestinationPort, "dport", p.DstPort)
 	add(isICMP, "icmp-type", p.ICMPType)
 	add(isICMP && p.ICMPCode != 0, "icmp-code", p.ICMPCode)
-	add(p.Length != s.packet(p.Dst).Length, "len", p.Length)
+	add(p.Length != s.plainPacket(p.Dst).Length, "len", p.Length)
 	add(p.DSCP != 0, "dscp", p.DSCP)
 	add(p.FlowLabel != 0, "label", p.FlowLabel)
 	if hasPorts && p.Protocol == probe.TCP && p.TCPFlags != 0 {

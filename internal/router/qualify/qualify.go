@@ -116,16 +116,16 @@ type run struct {
 
 	announced []flowspec.Rule
 	// marker is the index, 0 or 1, of the marker address that is currently discarded.
-	marker    int
-	renewed   time.Time // time of the last Announce call
-	requested time.Time // requestedAt is when the rules under test were first announced.
+	marker      int
+	renewedAt   time.Time // time of the last Announce call
+	requestedAt time.Time // requestedAt is when the rules under test were first announced.
 	// settledAt is the time after which a deviation can no longer be explained by a late
 	// installation.
-	settled  time.Time
-	installs []time.Duration
-	sessions Sessions
+	settledAt    time.Time
+	installTimes []time.Duration
+	sessions     Sessions
 	// silentExchanges counts the consecutive exchanges in which no control packet arrived.
-	silent int
+	silentExchanges int
 
 	// reassembles is true for a family if the path holds back fragments until their datagram is
 	// complete.
@@ -136,11 +136,11 @@ type run struct {
 // measured. If it returns an error, the result is nil. The caller must withdraw the last test
 // rules.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
-	r := &run{Config: cfg, renewed: time.Now(), reassembles: map[flowspec.Family]bool{}}
+	r := &run{Config: cfg, renewedAt: time.Now(), reassembles: map[flowspec.Family]bool{}}
 	for _, prefix := range cfg.Prefixes {
-		s := site{prefix: prefix, sender: cfg.Wire.Source(prefix.Addr())}
-		for _, c := range checksOf(s.family(), cfg.MaxRules) {
-			t, err := s.place(c, 0) // measureRound assigns the actual slot later.
+		s := testAddresses{prefix: prefix, sender: cfg.Wire.Source(prefix.Addr())}
+		for _, c := range checksForFamily(s.family(), cfg.MaxRules) {
+			t, err := s.newTrial(c, 0) // measureRound assigns the actual slot later.
 			if err != nil {
 				return nil, err
 			}
@@ -160,7 +160,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	case err != nil:
 		return nil, err
 	}
-	return &Result{InstallTime: r.installTime(), trials: r.trials}, nil
+	return &Result{InstallTime: r.medianInstallTime(), trials: r.trials}, nil
 }
 
 // measureAll runs all checks. Those that are most likely to reset the session or affect later
@@ -170,11 +170,11 @@ func (r *run) measureAll(ctx context.Context) error {
 		return err
 	}
 	for _, prefix := range r.Prefixes {
-		if err := r.measureFamily(ctx, r.open(func(t *trial) bool { return t.site.prefix == prefix })); err != nil {
+		if err := r.measureFamily(ctx, r.pendingTrials(func(t *trial) bool { return t.addrs.prefix == prefix })); err != nil {
 			return err
 		}
 	}
-	for _, t := range r.open(func(t *trial) bool { return t.check.kind == countKind }) {
+	for _, t := range r.pendingTrials(func(t *trial) bool { return t.check.kind == countKind }) {
 		if err := r.measureCount(ctx, t); err != nil {
 			return err
 		}
@@ -186,20 +186,20 @@ func (r *run) measureAll(ctx context.Context) error {
 }
 
 // pendingTrials returns the trials that have no result yet and for which selected returns true.
-func (r *run) open(selected func(*trial) bool) []*trial {
+func (r *run) pendingTrials(selected func(*trial) bool) []*trial {
 	return slices.DeleteFunc(slices.Clone(r.trials), func(t *trial) bool { return t.Outcome != "" || !selected(t) })
 }
 
-func (r *run) tell(s site, next string) {
-	left := r.open(func(*trial) bool { return true })
+func (r *run) reportProgress(s testAddresses, next string) {
+	left := r.pendingTrials(func(*trial) bool { return true })
 	r.Progress(len(r.trials)-len(left), len(r.trials), fmt.Sprintf("%s: %s", s.family(), next))
 }
 
 // measureFamily runs those checks of one address family whose rules can be installed together with
 // others. trials[0] must be the check of the plain discard.
 func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
-	s := trials[0].site
-	r.tell(s, "the path to the receiver, and a first rule")
+	s := trials[0].addrs
+	r.reportProgress(s, "the path to the receiver, and a first rule")
 	err := r.checkPath(ctx, s)
 	if err == nil {
 		err = r.detectReassembly(ctx, s)
@@ -210,11 +210,11 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 	var d *disruption
 	switch {
 	case errors.As(err, &d):
-		return r.giveUpFamily(ctx, trials, d.verdict)
+		return r.giveUpFamily(ctx, trials, d.checkResult)
 	case err != nil:
 		return err
 	}
-	for _, round := range rounds(trials) {
+	for _, round := range splitIntoRounds(trials) {
 		if err := r.measureRound(ctx, round); err != nil {
 			return err
 		}
@@ -224,17 +224,17 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 
 // installFirstRule installs the marker alone. It retries once after a session reset, which may have
 // had an unrelated cause.
-func (r *run) installFirstRule(ctx context.Context, s site) error {
-	err := r.install(ctx, s, nil, longestInstall)
+func (r *run) installFirstRule(ctx context.Context, s testAddresses) error {
+	err := r.install(ctx, s, nil, installTimeout)
 	var d *disruption
 	if !errors.As(err, &d) || d.outcome != policy.CheckResets {
 		return err
 	}
-	r.tell(s, d.detail+"; waiting for the router")
+	r.reportProgress(s, d.detail+"; waiting for the router")
 	if err := r.withdrawAndWait(ctx, s); err != nil {
 		return err
 	}
-	return r.install(ctx, s, nil, longestInstall)
+	return r.install(ctx, s, nil, installTimeout)
 }
 
 // measureRound measures the given trials in batches, giving each trial of a batch its own slot of
@@ -242,7 +242,7 @@ func (r *run) installFirstRule(ctx context.Context, s site) error {
 func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 	for batch := r.nextBatch(trials); len(batch) > 0; batch = r.nextBatch(trials) {
 		for slot, t := range batch {
-			placed, err := t.site.place(t.check, slot)
+			placed, err := t.addrs.newTrial(t.check, slot)
 			if err != nil {
 				return err
 			}
@@ -257,7 +257,7 @@ func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 
 // giveUpFamily records results for all trials of a family in which even the marker does not work,
 // and withdraws the test rules.
-func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v verdict) error {
+func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) error {
 	if v.outcome == policy.CheckStopsUpdates {
 		v.outcome = policy.CheckTooLittle
 		v.detail += "; check that the router accepts and installs rules of this family on the sender's interface"
@@ -268,7 +268,7 @@ func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v verdict) erro
 	}
 	concludeRest(trials, v)
 	if trials[0].Outcome == policy.CheckResets { // The checks of the other family need the session.
-		return r.withdrawAndWait(ctx, trials[0].site)
+		return r.withdrawAndWait(ctx, trials[0].addrs)
 	}
 	return r.announce(ctx, nil)
 }
@@ -279,7 +279,7 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	if len(batch) == 1 {
 		return r.measureAlone(ctx, batch[0], "")
 	}
-	failure, err := r.attempt(ctx, batch)
+	failure, err := r.attemptBatch(ctx, batch)
 	if failure == nil || err != nil {
 		return err
 	}
@@ -288,13 +288,13 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 			return err
 		}
 	}
-	explained := slices.ContainsFunc(batch, func(t *trial) bool { return t.disrupted() || t.spills })
+	explained := slices.ContainsFunc(batch, func(t *trial) bool { return t.disruptedRouter() || t.hitsOtherDestinations })
 	if !failure.outcome.Differs() || explained {
 		return nil
 	}
 	// No single check causes the failure. Either it was a coincidence, or the router cannot hold
 	// these rules together.
-	failure, err = r.attempt(ctx, batch)
+	failure, err = r.attemptBatch(ctx, batch)
 	for _, t := range batch {
 		if failure != nil && t.Outcome == policy.CheckExact {
 			t.conclude(notMeasured("exact alone, but twice not beside other rules: " + failure.detail))
@@ -307,15 +307,15 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 // only if it occurs twice in a row. before is the outcome of an earlier failure of these rules,
 // which counts as the first occurrence, or "".
 func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOutcome) error {
-	for range attempts {
-		failure, err := r.attempt(ctx, []*trial{t})
+	for range maxAttempts {
+		failure, err := r.attemptBatch(ctx, []*trial{t})
 		if failure == nil {
 			return err
 		}
 		if err != nil || failure.outcome == before {
 			t.enforced = 0 // This prevents the disruption from being tolerated as a caveat.
-			t.spills = failure.outcome == policy.CheckTooMuch
-			t.conclude(failure.verdict)
+			t.hitsOtherDestinations = failure.outcome == policy.CheckTooMuch
+			t.conclude(failure.checkResult)
 			return err
 		}
 		before = failure.outcome
@@ -327,30 +327,30 @@ func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOut
 // attemptBatch installs and measures a batch once. It returns a disruption if the rules were
 // refused or disrupted the router. Unless it also returns an error, the router is then ready for
 // the next batch.
-func (r *run) attempt(ctx context.Context, batch []*trial) (*disruption, error) {
-	s := batch[0].site
-	r.tell(s, batch[0].Name)
-	err := r.tryBatch(ctx, batch)
+func (r *run) attemptBatch(ctx context.Context, batch []*trial) (*disruption, error) {
+	s := batch[0].addrs
+	r.reportProgress(s, batch[0].Name)
+	err := r.installAndMeasure(ctx, batch)
 	var d *disruption
 	var refused *RefusedError
-	flexible := slices.IndexFunc(batch, func(t *trial) bool { return t.check.fallback != nil })
+	withFallback := slices.IndexFunc(batch, func(t *trial) bool { return t.check.fallback != nil })
 	switch {
-	case errors.As(err, &refused) && flexible >= 0:
-		t := batch[flexible]
-		fallback, err := s.place(*t.check.fallback, t.slot)
+	case errors.As(err, &refused) && withFallback >= 0:
+		t := batch[withFallback]
+		fallback, err := s.newTrial(*t.check.fallback, t.slot)
 		if err != nil {
 			return nil, err
 		}
 		*t = *fallback
-		return r.attempt(ctx, batch)
+		return r.attemptBatch(ctx, batch)
 	case errors.As(err, &refused):
 		// If the refusal concerns the whole run, renewing the previous rules fails too.
-		return &disruption{verdict: notMeasured("refused: " + refused.Text)}, r.announce(ctx, r.announced)
+		return &disruption{checkResult: notMeasured("refused: " + refused.Text)}, r.announce(ctx, r.announced)
 	case errors.As(err, &d):
-		r.tell(s, d.detail+"; waiting for the router")
+		r.reportProgress(s, d.detail+"; waiting for the router")
 		err := r.recoverRouter(ctx, s)
-		if d.silence && err == nil {
-			d.verdict = verdict{policy.CheckTooMuch, "control packets stopped until the rule was withdrawn: the router applies it to other destinations"}
+		if d.controlsStopped && err == nil {
+			d.checkResult = checkResult{policy.CheckTooMuch, "control packets stopped until the rule was withdrawn: the router applies it to other destinations"}
 		}
 		return d, err
 	}
@@ -362,39 +362,39 @@ func (r *run) attempt(ctx context.Context, batch []*trial) (*disruption, error) 
 func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 	var before, rules []flowspec.Rule
 	for _, t := range batch {
-		before = append(before, t.before...)
+		before = append(before, t.initialRules...)
 		rules = append(rules, t.Rules...)
 	}
-	patience := max(shortestStall, stallFactor*slices.Max(r.installs))
+	timeout := max(minStallTimeout, stallFactor*slices.Max(r.installTimes))
 	if len(batch) == 1 { // A timeout for a single check determines its result, so allow more time.
-		patience *= 2
+		timeout *= 2
 	}
 	if batch[0].check.kind == countKind {
-		patience = max(patience, longestInstall)
+		timeout = max(timeout, installTimeout)
 	}
 	// Withdraw the previous batch first. A router that ignores a changed action would otherwise
 	// keep the actions of that batch, which may happen to be the expected ones.
-	if slices.ContainsFunc(batch, func(t *trial) bool { return t.check.replaces }) {
-		if err := r.moveMarker(ctx, batch[0].site, nil, patience); err != nil {
+	if slices.ContainsFunc(batch, func(t *trial) bool { return t.check.replacesAction }) {
+		if err := r.moveMarker(ctx, batch[0].addrs, nil, timeout); err != nil {
 			return err
 		}
 	}
 	if len(before) > 0 {
-		if err := r.moveMarker(ctx, batch[0].site, before, patience); err != nil {
+		if err := r.moveMarker(ctx, batch[0].addrs, before, timeout); err != nil {
 			return err
 		}
 	}
-	return r.install(ctx, batch[0].site, rules, patience)
+	return r.install(ctx, batch[0].addrs, rules, timeout)
 }
 
 // installAndMeasure installs the rules of batch and measures each trial. It records the results
 // only if the control packets kept arriving and the router held the rules throughout.
-func (r *run) tryBatch(ctx context.Context, batch []*trial) error {
-	s := batch[0].site
+func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
+	s := batch[0].addrs
 	controls, err := r.workingControls(ctx, batch)
 	var d *disruption
 	if errors.As(err, &d) {
-		d.silence = false // The rules are not announced yet, so they are not the cause.
+		d.controlsStopped = false // The rules are not announced yet, so they are not the cause.
 	}
 	if err != nil {
 		return err
@@ -405,7 +405,7 @@ func (r *run) tryBatch(ctx context.Context, batch []*trial) error {
 	if err := r.checkControls(ctx, s, controls); err != nil {
 		return err
 	}
-	var verdicts []verdict
+	var verdicts []checkResult
 	for _, t := range batch {
 		v, err := r.measure(ctx, t)
 		if err == nil && v.outcome == policy.CheckNotMeasured {
@@ -417,7 +417,7 @@ func (r *run) tryBatch(ctx context.Context, batch []*trial) error {
 		}
 		verdicts = append(verdicts, v)
 	}
-	if err := r.verify(ctx); err != nil {
+	if err := r.verifyUninterrupted(ctx); err != nil {
 		return err
 	}
 	for i, t := range batch {

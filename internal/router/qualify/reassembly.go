@@ -31,7 +31,7 @@ func isFragment(p flowspec.Packet) bool { return p.Fragment&^flowspec.DontFragme
 
 // fragmentedDatagram returns count fragments, each with the length of p, that together form a
 // complete datagram.
-func datagram(p flowspec.Packet, count int) probe.Burst {
+func fragmentedDatagram(p flowspec.Packet, count int) probe.Burst {
 	p.Fragment = flowspec.IsFragment
 	burst := slices.Repeat(probe.Burst{p}, count)
 	burst[0].Fragment = flowspec.FirstFragment
@@ -41,8 +41,8 @@ func datagram(p flowspec.Packet, count int) probe.Burst {
 
 // detectReassembly sends isolated fragments, and records in r.reassembles whether the path holds
 // them back.
-func (r *run) detectReassembly(ctx context.Context, s site) error {
-	lost, err := r.stopped(ctx, s, laterFragments(s.packet(s.host(controlHost))))
+func (r *run) detectReassembly(ctx context.Context, s testAddresses) error {
+	lost, err := r.neverArriving(ctx, s, laterFragments(s.plainPacket(s.host(controlHost))))
 	r.reassembles[s.family()] = len(lost) > 0
 	return err
 }
@@ -50,7 +50,7 @@ func (r *run) detectReassembly(ctx context.Context, s site) error {
 // burstFor returns the packets that must be sent for probe p to get through. That is p alone,
 // unless p is a fragment and the path reassembles. In that case it is a whole datagram, whose other
 // fragments have a different transport header.
-func (r *run) burstOf(s site, p flowspec.Packet) probe.Burst {
+func (r *run) burstFor(s testAddresses, p flowspec.Packet) probe.Burst {
 	if !isFragment(p) || !r.reassembles[s.family()] {
 		return probe.Burst{p}
 	}
@@ -59,7 +59,7 @@ func (r *run) burstOf(s site, p flowspec.Packet) probe.Burst {
 	other.DstPort = otherPort
 	other.TCPFlags = flowspec.ACK
 	other.ICMPType = icmpTypes(p.Dst)[1]
-	burst := datagram(other, 3) // These are the first, a middle and the last fragment.
+	burst := fragmentedDatagram(other, 3) // These are the first, a middle and the last fragment.
 	for i := range burst {
 		if burst[i].Fragment == p.Fragment {
 			burst[i] = p
@@ -71,7 +71,7 @@ func (r *run) burstOf(s site, p flowspec.Packet) probe.Burst {
 // measureFloods runs the fragment flood checks. They come last, because a router that fails one
 // rejects fragments for up to a minute.
 func (r *run) measureFloods(ctx context.Context) error {
-	for _, t := range r.open(func(t *trial) bool { return t.check.kind == floodKind }) {
+	for _, t := range r.pendingTrials(func(t *trial) bool { return t.check.kind == floodKind }) {
 		if err := r.measureRound(ctx, []*trial{t}); err != nil {
 			return err
 		}
@@ -81,24 +81,24 @@ func (r *run) measureFloods(ctx context.Context) error {
 
 // measureFlood sends a flood of datagrams whose first fragment the rule drops. It verifies that
 // fragmented datagrams to an address without a rule still arrive.
-func (r *run) measureFlood(ctx context.Context, t *trial) (verdict, error) {
+func (r *run) measureFlood(ctx context.Context, t *trial) (checkResult, error) {
 	attack := t.probes()[0]
 	// The data length must remain a multiple of eight octets.
 	attack.Length += (probe.MaxLength - attack.Length) &^ 7
-	plain := t.site.packet(t.site.host(controlHost))
+	plain := t.addrs.plainPacket(t.addrs.host(controlHost))
 	// The attack datagram uses up any reassembly memory that has become free.
-	round := []probe.Burst{{plain}, datagram(plain, 2), datagram(attack, floodFragments)}
+	round := []probe.Burst{{plain}, fragmentedDatagram(plain, 2), fragmentedDatagram(attack, floodFragments)}
 	bystander := slices.Repeat(round, bystanderDatagrams)
-	flood := slices.Repeat([]probe.Burst{datagram(attack, floodFragments)}, floodDatagrams)
-	fates, err := r.exchangeBursts(ctx, t.site, slices.Concat(bystander, flood, bystander))
+	flood := slices.Repeat([]probe.Burst{fragmentedDatagram(attack, floodFragments)}, floodDatagrams)
+	fates, err := r.exchangeBursts(ctx, t.addrs, slices.Concat(bystander, flood, bystander))
 	if err != nil {
-		return verdict{}, err
+		return checkResult{}, err
 	}
 	perRound := len(slices.Concat(round...))
 	arrivals := func(fates []probe.Fate) (controls, datagrams int) {
 		for one := range slices.Chunk(fates, perRound) {
-			controls += count(one[0].Arrived)
-			datagrams += count(one[1].Arrived && one[2].Arrived)
+			controls += boolToInt(one[0].Arrived)
+			datagrams += boolToInt(one[1].Arrived && one[2].Arrived)
 		}
 		return controls, datagrams
 	}
@@ -108,9 +108,9 @@ func (r *run) measureFlood(ctx context.Context, t *trial) (verdict, error) {
 		bystanderDatagrams, before, after)
 	switch {
 	case after == bystanderDatagrams:
-		return verdict{policy.CheckExact, detail}, nil
+		return checkResult{policy.CheckExact, detail}, nil
 	case min(before, controls) == bystanderDatagrams && after < bystanderDatagrams/2:
-		return verdict{policy.CheckTooMuch, detail + "; exempt forwarded fragments from reassembly"}, nil
+		return checkResult{policy.CheckTooMuch, detail + "; exempt forwarded fragments from reassembly"}, nil
 	}
 	return notMeasured(detail), nil
 }

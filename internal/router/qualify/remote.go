@@ -25,20 +25,20 @@ type Remote struct {
 
 // Start reserves the router for this run, and returns the number of test rules that it may hold.
 func (c *Remote) Start(ctx context.Context) (maxRules int, err error) {
-	resp, err := c.set(ctx, true, nil)
+	resp, err := c.setTestRules(ctx, true, nil)
 	return int(resp.GetMaxRules()), err
 }
 
 // Announce implements Cluster.
 func (c *Remote) Announce(ctx context.Context, rules []flowspec.Rule) error {
-	_, err := c.set(ctx, false, rules)
+	_, err := c.setTestRules(ctx, false, rules)
 	if st := status.Convert(err); st.Code() == codes.FailedPrecondition {
 		return &RefusedError{Text: st.Message(), Err: err}
 	}
 	return err
 }
 
-func (c *Remote) set(ctx context.Context, start bool, rules []flowspec.Rule) (*pb.SetTestRulesResponse, error) {
+func (c *Remote) setTestRules(ctx context.Context, start bool, rules []flowspec.Rule) (*pb.SetTestRulesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	return c.Qualify.SetTestRules(ctx, &pb.SetTestRulesRequest{

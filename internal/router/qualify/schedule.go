@@ -14,18 +14,18 @@ import (
 // each match type, the remaining forms, the checks that replace an action, and the overlap checks.
 // Overlaps come last, because an action that fails alone would fail them too. Size, count and flood
 // checks are omitted, since they run alone.
-func rounds(trials []*trial) [][]*trial {
+func splitIntoRounds(trials []*trial) [][]*trial {
 	var first, others, replacing, overlaps []*trial
 	untried := profile.MatchNames()
 	for _, t := range trials {
-		i := slices.Index(untried, string(t.check.blames))
+		i := slices.Index(untried, string(t.check.feature))
 		switch {
 		case t.check.kind == sizeKind || t.check.kind == countKind || t.check.kind == floodKind:
-		case t.check.replaces:
+		case t.check.replacesAction:
 			replacing = append(replacing, t)
-		case t.check.blames == profile.Overlaps:
+		case t.check.feature == profile.Overlaps:
 			overlaps = append(overlaps, t)
-		case t.check.blames == "":
+		case t.check.feature == "":
 			first = append(first, t)
 		case i >= 0:
 			first = append(first, t)
@@ -40,10 +40,10 @@ func rounds(trials []*trial) [][]*trial {
 // nextBatch returns up to slotCount trials that have no result yet. It marks the trials that it
 // skips, because the profile or an earlier failure excludes them, as not measured.
 func (r *run) nextBatch(trials []*trial) (batch []*trial) {
-	restricted := r.restricted()
+	restricted := r.restrictedProfile()
 	for _, t := range trials {
 		switch {
-		case t.Outcome != "" || len(batch) == slots:
+		case t.Outcome != "" || len(batch) == slotCount:
 		case r.All || t.PermittedBy(restricted):
 			batch = append(batch, t)
 		case t.PermittedBy(r.Profile):
@@ -57,7 +57,7 @@ func (r *run) nextBatch(trials []*trial) (batch []*trial) {
 
 // restrictedProfile returns a copy of the router's profile that also excludes the forms that have
 // failed so far.
-func (r *run) restricted() *profile.Profile {
+func (r *run) restrictedProfile() *profile.Profile {
 	soFar := Result{trials: r.trials}
 	found, _ := soFar.Restrict(r.Profile, profile.Restrictions{})
 	return r.Profile.Restrict(r.Profile.Name, found)

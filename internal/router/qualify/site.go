@@ -21,20 +21,20 @@ const (
 	firstMarker = 2
 	// firstSlot is the start of the slots, each of which holds the two addresses of one check.
 	firstSlot = 4
-	slots     = 5
-	lastHost  = firstSlot + 2*slots - 1
+	slotCount = 5
+	lastHost  = firstSlot + 2*slotCount - 1
 )
 
 // testAddresses holds the test prefix of one address family, and the sender's address in that
 // family.
-type site struct {
+type testAddresses struct {
 	prefix netip.Prefix
 	sender netip.Addr
 }
 
-func (s site) family() flowspec.Family { return space.FamilyOf(s.prefix) }
+func (s testAddresses) family() flowspec.Family { return space.FamilyOf(s.prefix) }
 
-func (s site) host(n int) netip.Addr {
+func (s testAddresses) host(n int) netip.Addr {
 	a := s.prefix.Addr()
 	for range n {
 		a = a.Next()
@@ -44,7 +44,7 @@ func (s site) host(n int) netip.Addr {
 
 // plainPacket returns an ordinary UDP packet from the sender to dst. Its ports, length and DSCP
 // differ from the single values that the checks match on.
-func (s site) packet(dst netip.Addr) flowspec.Packet {
+func (s testAddresses) plainPacket(dst netip.Addr) flowspec.Packet {
 	const payload = 160 // A fragment's payload must be a multiple of eight octets.
 	p := flowspec.Packet{Src: s.sender, Dst: dst, Protocol: probe.UDP, HasPorts: true, SrcPort: plainSourcePort, DstPort: plainDestinationPort}
 	p.TCPFlags = flowspec.ACK
@@ -56,7 +56,7 @@ func (s site) packet(dst netip.Addr) flowspec.Packet {
 	return p
 }
 
-func (s site) marker(n int) flowspec.Rule {
+func (s testAddresses) markerRule(n int) flowspec.Rule {
 	a := s.host(firstMarker + n)
 	match := flowspec.Match{Family: s.family(), Components: []flowspec.Component{flowspec.Destination(netip.PrefixFrom(a, a.BitLen()))}}
 	return flowspec.Rule{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}
@@ -65,23 +65,23 @@ func (s site) marker(n int) flowspec.Rule {
 // trial is a check that is bound to concrete test addresses, together with its result.
 type trial struct {
 	policy.CheckResult
-	check  check
-	site   site
-	slot   int
-	before []flowspec.Rule
-	set    flowspec.RuleSet
+	check        check
+	addrs        testAddresses
+	slot         int
+	initialRules []flowspec.Rule
+	set          flowspec.RuleSet
 	// enforced is the number of probes that were correctly dropped.
 	enforced int
 	// workingRuleCount is the number of rules that worked in a failed count check, or 0 if that is
 	// unknown.
-	fits int
+	workingRuleCount int
 	// hitsOtherDestinations is true if control packets stopped arriving while only this trial's
 	// rules were announced, and arrived again after their withdrawal.
-	spills bool
+	hitsOtherDestinations bool
 }
 
 // siblingPrefix returns the prefix that differs from p only in the last bit of its network part.
-func sibling(p netip.Prefix) netip.Prefix {
+func siblingPrefix(p netip.Prefix) netip.Prefix {
 	octets := p.Addr().AsSlice()
 	last := p.Bits() - 1
 	octets[last/8] ^= 0x80 >> (last % 8)
@@ -91,7 +91,7 @@ func sibling(p netip.Prefix) netip.Prefix {
 
 // variables returns a Replacer that substitutes addresses for the variables in a check's rules. $A
 // and $B are the two addresses of the slot, and $AB is the prefix that covers both.
-func (s site) variables(slot int) *strings.Replacer {
+func (s testAddresses) variables(slot int) *strings.Replacer {
 	a := s.host(firstSlot + 2*slot)
 	// These prefix lengths deliberately end inside an octet. The distant networks are reserved for
 	// benchmarks (RFC 2544, RFC 5180).
@@ -107,19 +107,19 @@ func (s site) variables(slot int) *strings.Replacer {
 		"$B", a.Next().String(),
 		"$SENDERS", netip.PrefixFrom(s.sender, a.BitLen()-1).Masked().String(),
 		"$SENDER", s.sender.String(),
-		"$OTHER", sibling(netip.PrefixFrom(s.sender, a.BitLen())).String(),
+		"$OTHER", siblingPrefix(netip.PrefixFrom(s.sender, a.BitLen())).String(),
 		"$NETWORK", network.String(),
-		"$SIBLING", sibling(network).String(),
+		"$SIBLING", siblingPrefix(network).String(),
 		"$DISTANT", distant,
-		"$ICMP", fmt.Sprint(icmpOf(a)),
+		"$ICMP", fmt.Sprint(icmpProtocol(a)),
 	)
 }
 
 // newTrial returns a trial for c, with the rules of c parsed for the addresses of the given slot.
-func (s site) place(c check, slot int) (*trial, error) {
+func (s testAddresses) newTrial(c check, slot int) (*trial, error) {
 	variables := s.variables(slot)
 	var rules []flowspec.Rule
-	for _, text := range slices.Concat(c.before, c.rules) {
+	for _, text := range slices.Concat(c.initialRules, c.rules) {
 		if !strings.HasPrefix(text, "dst ") {
 			text = "dst $A " + text
 		}
@@ -133,8 +133,8 @@ func (s site) place(c check, slot int) (*trial, error) {
 		rule.Match = rule.Match.Canonical() // Mitigations are encoded in the canonical form too.
 		rules = append(rules, rule)
 	}
-	t := &trial{check: c, site: s, slot: slot, before: rules[:len(c.before)]}
-	t.CheckResult = policy.CheckResult{Name: c.name, Family: s.family(), Rules: rules[len(c.before):]}
+	t := &trial{check: c, addrs: s, slot: slot, initialRules: rules[:len(c.initialRules)]}
+	t.CheckResult = policy.CheckResult{Name: c.name, Family: s.family(), Rules: rules[len(c.initialRules):]}
 	if c.kind == sizeKind {
 		t.Name += fmt.Sprintf(" of %d octets", t.Octets())
 	}
@@ -145,37 +145,37 @@ func (s site) place(c check, slot int) (*trial, error) {
 
 // needsRestriction reports whether the router enforced the trial's rules incorrectly, in a way that
 // is not tolerated as a caveat. The profile must then exclude them.
-func (t *trial) wrong() bool {
+func (t *trial) needsRestriction() bool {
 	return t.Outcome != "" && t.Outcome.Differs() && !t.Caveat
 }
 
 // disruptedRouter reports whether the trial's rules reset the BGP session or stopped the router
 // from processing updates.
-func (t *trial) disrupted() bool {
+func (t *trial) disruptedRouter() bool {
 	return t.Outcome == policy.CheckResets || t.Outcome == policy.CheckStopsUpdates
 }
 
 // checkResult is the outcome of a check, with a description of the observation.
-type verdict struct {
+type checkResult struct {
 	outcome policy.CheckOutcome
 	detail  string
 }
 
-func notMeasured(why string) verdict { return verdict{policy.CheckNotMeasured, why} }
+func notMeasured(why string) checkResult { return checkResult{policy.CheckNotMeasured, why} }
 
 // conclude records v as the result of t, and decides whether it is tolerated as a caveat.
-func (t *trial) conclude(v verdict) {
+func (t *trial) conclude(v checkResult) {
 	t.Outcome = v.outcome
 	t.Detail = v.detail
 	// A caveat covers a minor fault. It does not apply to a rule that dropped nothing at all.
 	t.Caveat = v.outcome == t.check.caveat && t.enforced > 0
 	if t.Caveat {
-		t.Detail += "; " + t.check.why
+		t.Detail += "; " + t.check.caveatReason
 	}
 }
 
 // concludeRest records v as the result of every trial that has no result yet.
-func concludeRest(trials []*trial, v verdict) {
+func concludeRest(trials []*trial, v checkResult) {
 	for _, t := range trials {
 		if t.Outcome == "" {
 			t.conclude(v)

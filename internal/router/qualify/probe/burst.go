@@ -24,7 +24,7 @@ const (
 // first.
 func encodeBurst(burst Burst, key, first uint32) [][]byte {
 	if len(burst) == 1 {
-		return [][]byte{encode(&burst[0], key, first)}
+		return [][]byte{encodePacket(&burst[0], key, first)}
 	}
 	var packets [][]byte
 	var data []byte // data accumulates the payload of the datagram or connection.
@@ -38,7 +38,7 @@ func encodeBurst(burst Burst, key, first uint32) [][]byte {
 			sequence := first*MaxLength + uint32(len(data))
 			encodeHeader(b, p, serial, 0)
 			encodeTransport(body, p, uint64(sequence)<<32|uint64(key))
-			body = body[transportRoom:]
+			body = body[transportLength:]
 		} else {
 			encodeHeader(b, p, first, uint16(len(data)/8))
 			encodeTransport(body, p, uint64(key)<<32|uint64(serial))
@@ -48,7 +48,7 @@ func encodeBurst(burst Burst, key, first uint32) [][]byte {
 	}
 	if head := &burst[0]; head.Fragment != 0 {
 		// The length and checksum in the transport header must cover the whole datagram.
-		clear(data[:transportRoom])
+		clear(data[:transportLength])
 		encodeTransport(data, head, uint64(key)<<32|uint64(first))
 		copy(packets[0][headerLength(head):], data)
 	}
@@ -57,7 +57,7 @@ func encodeBurst(burst Burst, key, first uint32) [][]byte {
 
 // findLabels returns a fingerprint for each label in packet that belongs to the sender with the
 // given key. dst is the packet's destination address.
-func labels(packet, dst []byte, key uint32) []fingerprint {
+func findLabels(packet, dst []byte, key uint32) []fingerprint {
 	var found []fingerprint
 	mark := binary.BigEndian.AppendUint32(nil, ^key)
 	for {

@@ -26,16 +26,16 @@ const (
 	fragmentType   = 44 // next header value of a fragment header
 	// transportLength is the minimum length of a probe's IP payload. It holds either a TCP header,
 	// or another eight-octet header followed by the tag (the sender's key and a serial number).
-	transportRoom = 20
-	hopLimit      = 64
+	transportLength = 20
+	hopLimit        = 64
 	// laterFragmentOffset is the fragment offset of a non-initial fragment that is sent alone, in
 	// units of eight octets. It corresponds to a first fragment of 1,500 octets.
-	laterOffset = 185
+	laterFragmentOffset = 185
 )
 
 // MinLength returns the minimum total length of a probe with the address family and fragment bits
 // of p.
-func MinLength(p *flowspec.Packet) uint32 { return uint32(headerLength(p) + transportRoom) }
+func MinLength(p *flowspec.Packet) uint32 { return uint32(headerLength(p) + transportLength) }
 
 func headerLength(p *flowspec.Packet) int {
 	switch {
@@ -50,11 +50,11 @@ func headerLength(p *flowspec.Packet) int {
 // encodePacket returns p as an IP packet that contains the sender's key and a serial number. The
 // data of a non-initial fragment looks like the transport header of p, to detect routers that read
 // ports from it.
-func encode(p *flowspec.Packet, key, serial uint32) []byte {
+func encodePacket(p *flowspec.Packet, key, serial uint32) []byte {
 	b := make([]byte, p.Length)
 	var offset uint16
 	if p.Fragment&flowspec.IsFragment != 0 {
-		offset = laterOffset
+		offset = laterFragmentOffset
 	}
 	encodeHeader(b, p, serial, offset)
 	encodeTransport(b[headerLength(p):], p, uint64(key)<<32|uint64(serial))
@@ -106,7 +106,7 @@ func encodeTransport(b []byte, p *flowspec.Packet, tag uint64) {
 		// A bare SYN has no data, so the sequence and acknowledgement numbers hold the tag.
 		binary.BigEndian.PutUint32(b, ports)
 		binary.BigEndian.PutUint64(b[4:], tag)
-		binary.BigEndian.PutUint16(b[12:], transportRoom/4<<12|p.TCPFlags)
+		binary.BigEndian.PutUint16(b[12:], transportLength/4<<12|p.TCPFlags)
 		binary.BigEndian.PutUint16(b[16:], checksum(append(pseudo, b...)))
 		return
 	}
@@ -146,8 +146,8 @@ type fingerprint [12]byte
 // parsePacket returns the destination of the IP packet in b, and an arrivalMessage with its
 // fingerprint and DSCP. The packet may be followed by padding. It returns false if b is not a
 // complete IP packet.
-func inspect(b []byte) (netip.Addr, report, bool) {
-	var r report
+func parsePacket(b []byte) (netip.Addr, arrivalMessage, bool) {
+	var r arrivalMessage
 	var addresses []byte
 	var start, end int
 	switch {
@@ -164,7 +164,7 @@ func inspect(b []byte) (netip.Addr, report, bool) {
 	}
 	dst, ok := netip.AddrFromSlice(addresses[len(addresses)/2:])
 	if !ok || end < start || end > len(b) {
-		return netip.Addr{}, report{}, false
+		return netip.Addr{}, arrivalMessage{}, false
 	}
 	sum := sha256.Sum256(slices.Concat(addresses, b[start:end]))
 	copy(r.Fingerprint[:], sum[:])

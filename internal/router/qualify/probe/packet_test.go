@@ -31,7 +31,7 @@ func TestChecksums(t *testing.T) {
 		if p.Dst.Is4() {
 			first = layers.LayerTypeIPv4
 		}
-		decoded := gopacket.NewPacket(encode(&p, 1, 2), first, gopacket.Default)
+		decoded := gopacket.NewPacket(encodePacket(&p, 1, 2), first, gopacket.Default)
 		type pseudoHeader interface {
 			SetNetworkLayerForChecksum(gopacket.NetworkLayer) error
 		}
@@ -48,15 +48,15 @@ func TestChecksums(t *testing.T) {
 
 func TestFingerprint(t *testing.T) {
 	for _, p := range samples() {
-		_, sent, _ := inspect(encode(&p, 1, 2))
+		_, sent, _ := parsePacket(encodePacket(&p, 1, 2))
 		p.DSCP = 8
-		dst, marked, _ := inspect(append(encode(&p, 1, 2), 0, 0, 0))
-		if dst != p.Dst || marked != (report{sent.Fingerprint, 8}) {
+		dst, marked, _ := parsePacket(append(encodePacket(&p, 1, 2), 0, 0, 0))
+		if dst != p.Dst || marked != (arrivalMessage{sent.Fingerprint, 8}) {
 			t.Errorf("%+v is not recognised after marking and padding", p)
 		}
-		_, next, _ := inspect(encode(&p, 1, 3))
+		_, next, _ := parsePacket(encodePacket(&p, 1, 3))
 		p.Src = p.Src.Next()
-		_, translated, _ := inspect(encode(&p, 1, 2))
+		_, translated, _ := parsePacket(encodePacket(&p, 1, 2))
 		if next.Fingerprint == sent.Fingerprint || translated.Fingerprint == sent.Fingerprint {
 			t.Errorf("%+v is mistaken for another packet", p)
 		}
@@ -65,11 +65,11 @@ func TestFingerprint(t *testing.T) {
 
 func FuzzInspect(f *testing.F) {
 	for _, p := range samples() {
-		f.Add(encode(&p, 1, 2))
+		f.Add(encodePacket(&p, 1, 2))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		dst, seen, ok := inspect(b)
-		paddedDst, padded, _ := inspect(append(b[:len(b):len(b)], 0))
+		dst, seen, ok := parsePacket(b)
+		paddedDst, padded, _ := parsePacket(append(b[:len(b):len(b)], 0))
 		if ok && (paddedDst != dst || padded != seen) {
 			t.Error("padding changes the report")
 		}

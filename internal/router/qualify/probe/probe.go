@@ -25,7 +25,7 @@ const (
 	// controlTimeout is the timeout for the handshake and for each write on the control connection.
 	controlTimeout = 5 * time.Second
 	// maxHelloSize is the maximum size in bytes of a hello message, which lists a few prefixes.
-	maxHello = 4096
+	maxHelloSize = 4096
 )
 
 // hello is the first message in each direction of the control connection, encoded as one line of
@@ -40,7 +40,7 @@ type hello struct {
 
 // arrivalMessage notifies the sender that one probe has arrived. It is sent in binary form, in
 // network byte order.
-type report struct {
+type arrivalMessage struct {
 	Fingerprint fingerprint
 	DSCP        uint8
 }

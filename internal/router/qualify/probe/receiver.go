@@ -24,7 +24,7 @@ const (
 	maxSenders = 8
 	// arrivalQueueSize is enough for several seconds of arrival messages. A sender that lags
 	// further behind is disconnected, because a lost message would look like a dropped probe.
-	reportQueue = 8 * PacketsPerSecond
+	arrivalQueueSize = 8 * PacketsPerSecond
 )
 
 // Receiver captures the probes that reach this host, and reports to each sender which of its probes
@@ -42,7 +42,7 @@ type Receiver struct {
 // subscriber is a connected sender, with the queue of arrival messages for it.
 type subscriber struct {
 	key        uint32
-	reports    chan report
+	arrivals   chan arrivalMessage
 	disconnect context.CancelFunc
 }
 
@@ -62,7 +62,7 @@ func Listen(address string, prefixes []netip.Prefix) (*Receiver, error) {
 
 // Serve captures probes and serves senders until ctx is done. It calls logEvent with a message when
 // a sender connects or disconnects, possibly from several goroutines.
-func (r *Receiver) Serve(ctx context.Context, tell func(string)) error {
+func (r *Receiver) Serve(ctx context.Context, logEvent func(string)) error {
 	group, running := errgroup.WithContext(ctx)
 	group.Go(func() error {
 		<-running.Done()
@@ -76,7 +76,7 @@ func (r *Receiver) Serve(ctx context.Context, tell func(string)) error {
 				return fmt.Errorf("cannot accept a sender: %w", err)
 			}
 			group.Go(func() error {
-				r.serveSender(running, conn, tell)
+				r.serveSender(running, conn, logEvent)
 				return nil
 			})
 		}
@@ -95,7 +95,7 @@ func (r *Receiver) readPackets() error {
 		if err != nil {
 			return fmt.Errorf("cannot capture packets: %w", err)
 		}
-		dst, seen, ok := inspect(buffer[:n])
+		dst, seen, ok := parsePacket(buffer[:n])
 		if ok && slices.ContainsFunc(r.prefixes, func(p netip.Prefix) bool { return p.Contains(dst) }) {
 			r.publish(buffer[:n], dst, seen)
 		}
@@ -104,17 +104,17 @@ func (r *Receiver) readPackets() error {
 
 // publish queues arrival messages for each sender whose labels or key appear in packet. It
 // disconnects a sender whose queue is full.
-func (r *Receiver) publish(packet []byte, dst netip.Addr, seen report) {
+func (r *Receiver) publish(packet []byte, dst netip.Addr, seen arrivalMessage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for s := range r.senders {
-		found := labels(packet, dst.AsSlice(), s.key)
+		found := findLabels(packet, dst.AsSlice(), s.key)
 		if len(found) == 0 && bytes.Contains(packet, binary.BigEndian.AppendUint32(nil, s.key)) {
 			found = append(found, seen.Fingerprint)
 		}
 		for _, one := range found {
 			select {
-			case s.reports <- report{Fingerprint: one, DSCP: seen.DSCP}:
+			case s.arrivals <- arrivalMessage{Fingerprint: one, DSCP: seen.DSCP}:
 			default:
 				s.disconnect()
 			}
@@ -133,34 +133,34 @@ func (r *Receiver) subscribe(s *subscriber) (unsubscribe func()) {
 	}
 }
 
-func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, tell func(string)) {
+func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, logEvent func(string)) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	defer conn.Close() //nolint:errcheck // the sender notices a report that is missing
-	in := bufio.NewReaderSize(conn, maxHello)
-	theirs, err := greet(conn, in, hello{Prefixes: r.prefixes})
+	in := bufio.NewReaderSize(conn, maxHelloSize)
+	theirs, err := exchangeHello(conn, in, hello{Prefixes: r.prefixes})
 	if err != nil {
-		tell(fmt.Sprintf("%s is not a sender: %v", conn.RemoteAddr(), err))
+		logEvent(fmt.Sprintf("%s is not a sender: %v", conn.RemoteAddr(), err))
 		return
 	}
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	s := &subscriber{key: theirs.Key, reports: make(chan report, reportQueue), disconnect: disconnect}
+	s := &subscriber{key: theirs.Key, arrivals: make(chan arrivalMessage, arrivalQueueSize), disconnect: disconnect}
 	defer r.subscribe(s)()
 	reader.Go(func() {
 		// The sender writes nothing after its hello, so this read returns when it disconnects.
 		_, _ = in.ReadByte()
 		disconnect()
 	})
-	tell(fmt.Sprintf("sender %s has connected", conn.RemoteAddr()))
+	logEvent(fmt.Sprintf("sender %s has connected", conn.RemoteAddr()))
 	arrived := 0
 	for ctx.Err() == nil && err == nil {
 		select {
 		case <-ctx.Done():
-		case seen := <-s.reports:
+		case seen := <-s.arrivals:
 			arrived++
 			err = errors.Join(conn.SetWriteDeadline(time.Now().Add(controlTimeout)), binary.Write(conn, binary.BigEndian, seen))
 		}
 	}
-	tell(fmt.Sprintf("sender %s has left; %d of its probes arrived", conn.RemoteAddr(), arrived))
+	logEvent(fmt.Sprintf("sender %s has left; %d of its probes arrived", conn.RemoteAddr(), arrived))
 }

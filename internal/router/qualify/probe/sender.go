@@ -27,7 +27,7 @@ const (
 // arrived. It is not safe for concurrent use.
 type Sender struct {
 	control net.Conn
-	paths   []path
+	paths   []probePath
 	key     uint32
 	serial  uint32
 
@@ -40,7 +40,7 @@ type Sender struct {
 }
 
 // probePath holds the source address and the raw socket for sending probes to one test prefix.
-type path struct {
+type probePath struct {
 	prefix netip.Prefix
 	source netip.Addr
 	socket net.PacketConn
@@ -55,14 +55,14 @@ func Dial(ctx context.Context, receiver string, prefixes []netip.Prefix) (*Sende
 		return nil, fmt.Errorf("cannot reach the receiver: %w; start tidegate router receiver behind the router", err)
 	}
 	s := &Sender{control: control, key: rand.Uint32(), progress: make(chan struct{}, 1), ended: make(chan struct{})}
-	in := bufio.NewReaderSize(control, maxHello)
-	theirs, err := greet(control, in, hello{Key: s.key})
+	in := bufio.NewReaderSize(control, maxHelloSize)
+	theirs, err := exchangeHello(control, in, hello{Key: s.key})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot use %s as the receiver: %w", receiver, err), control.Close())
 	}
-	go s.readReports(in)
+	go s.readArrivals(in)
 	for _, prefix := range prefixes {
-		if err := s.open(prefix, theirs.Prefixes); err != nil {
+		if err := s.openPath(prefix, theirs.Prefixes); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 	}
@@ -71,7 +71,7 @@ func Dial(ctx context.Context, receiver string, prefixes []netip.Prefix) (*Sende
 
 // exchangeHello sends our hello message on a control connection and returns the peer's. It fails if
 // the peer does not use protocolName.
-func greet(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
+func exchangeHello(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
 	ours.Protocol = protocolName
 	err := errors.Join(conn.SetDeadline(time.Now().Add(controlTimeout)), json.NewEncoder(conn).Encode(ours))
 	if err != nil {
@@ -87,7 +87,7 @@ func greet(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
 
 // openPath opens a raw socket for probes to prefix. It fails if none of the receiver's prefixes in
 // received covers prefix, or if prefix contains the receiver's or this host's address.
-func (s *Sender) open(prefix netip.Prefix, received []netip.Prefix) error {
+func (s *Sender) openPath(prefix netip.Prefix, received []netip.Prefix) error {
 	covers := func(p netip.Prefix) bool { return p.Bits() <= prefix.Bits() && p.Contains(prefix.Addr()) }
 	if !slices.ContainsFunc(received, covers) {
 		return fmt.Errorf("the receiver listens for %v, not for %s: start it with the router's test prefixes", received, prefix)
@@ -112,7 +112,7 @@ func (s *Sender) open(prefix netip.Prefix, received []netip.Prefix) error {
 	if err != nil {
 		return fmt.Errorf("cannot open a raw socket, which needs root or CAP_NET_RAW: %w", err)
 	}
-	s.paths = append(s.paths, path{prefix: prefix, source: source, socket: socket})
+	s.paths = append(s.paths, probePath{prefix: prefix, source: source, socket: socket})
 	return nil
 }
 
@@ -124,13 +124,13 @@ func addressOf(a net.Addr) netip.Addr {
 	return socket.AddrPort().Addr().Unmap().WithZone("")
 }
 
-func (s *Sender) pathTo(dst netip.Addr) (path, bool) {
+func (s *Sender) pathTo(dst netip.Addr) (probePath, bool) {
 	for _, p := range s.paths {
 		if p.prefix.Contains(dst) {
 			return p, true
 		}
 	}
-	return path{}, false
+	return probePath{}, false
 }
 
 // Source returns the source address of probes to dst.
@@ -139,9 +139,9 @@ func (s *Sender) Source(dst netip.Addr) netip.Addr {
 	return p.source
 }
 
-func (s *Sender) readReports(in io.Reader) {
+func (s *Sender) readArrivals(in io.Reader) {
 	defer close(s.ended)
-	var r report
+	var r arrivalMessage
 	for binary.Read(in, binary.BigEndian, &r) == nil {
 		s.mu.Lock()
 		if fate, ok := s.expected[r.Fingerprint]; ok {
@@ -161,8 +161,8 @@ func (s *Sender) readReports(in io.Reader) {
 // arrives.
 func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 	fates := make([]Fate, len(slices.Concat(bursts...)))
-	s.expect(map[fingerprint]*Fate{})
-	defer s.expect(nil)
+	s.setExpected(map[fingerprint]*Fate{})
+	defer s.setExpected(nil)
 	pace := time.NewTicker(time.Second / PacketsPerSecond)
 	defer pace.Stop()
 	sent := 0
@@ -178,7 +178,7 @@ func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 		sent += len(burst)
 	}
 	timeout := time.After(lastProbeWait)
-	for len(fates) > 0 && !s.arrived(&fates[len(fates)-1]) {
+	for len(fates) > 0 && !s.hasArrived(&fates[len(fates)-1]) {
 		timedOut, err := s.wait(ctx, timeout, s.progress)
 		if timedOut || err != nil {
 			return fates, err
@@ -188,13 +188,13 @@ func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 	return fates, err
 }
 
-func (s *Sender) expect(fates map[fingerprint]*Fate) {
+func (s *Sender) setExpected(fates map[fingerprint]*Fate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expected = fates
 }
 
-func (s *Sender) arrived(f *Fate) bool {
+func (s *Sender) hasArrived(f *Fate) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return f.Arrived
@@ -229,9 +229,9 @@ func (s *Sender) send(burst Burst, fates []Fate) error {
 	s.serial += uint32(len(packets))
 	s.mu.Lock()
 	for i, b := range packets {
-		_, whole, _ := inspect(b)
+		_, whole, _ := parsePacket(b)
 		fates[i].Sent = time.Now()
-		for _, one := range append(labels(b, dst.AsSlice(), s.key), whole.Fingerprint) {
+		for _, one := range append(findLabels(b, dst.AsSlice(), s.key), whole.Fingerprint) {
 			// Also expect the fingerprint of the whole packet, because older receivers do not
 			// support labels.
 			s.expected[one] = &fates[i]
@@ -240,7 +240,7 @@ func (s *Sender) send(burst Burst, fates []Fate) error {
 	s.mu.Unlock()
 	for _, b := range packets {
 		_, err := via.socket.WriteTo(b, &net.IPAddr{IP: dst.AsSlice()}) //nolint:forbidigo // raw sockets take no netip.Addr
-		if err != nil && !lostLocally(err) {
+		if err != nil && !isLocalDrop(err) {
 			return fmt.Errorf("cannot send a probe: %w", err)
 		}
 	}

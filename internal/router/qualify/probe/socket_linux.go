@@ -33,7 +33,7 @@ func openRaw(ipv4 bool) (net.PacketConn, error) {
 
 // isLocalDrop reports whether err means that this host's firewall or send queue dropped a packet.
 // The sender treats that like a loss on the path.
-func lostLocally(err error) bool { return errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOBUFS) }
+func isLocalDrop(err error) bool { return errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOBUFS) }
 
 // openCapture returns a packet socket that reads the incoming packets of all interfaces, before the
 // host's firewall filters them.

@@ -12,6 +12,6 @@ var errNeedsLinux = errors.New("probes need Linux")
 
 func openRaw(bool) (net.PacketConn, error) { return nil, errNeedsLinux }
 
-func lostLocally(error) bool { return false }
+func isLocalDrop(error) bool { return false }
 
 func openCapture() (*os.File, error) { return nil, errNeedsLinux }
