@@ -208,7 +208,7 @@ func (r *sessionReporter) countAll() {
 	moving, inTable := false, 0
 	add := func(rs wanted.RouteStatus) {
 		countRoute(out, &rs)
-		switch rs.State { //nolint:exhaustive // the others stay as they are
+		switch rs.State { //nolint:exhaustive // The other states do not change by themselves.
 		case wanted.RouteQueued, wanted.RoutePaced, wanted.RouteSending, wanted.RouteSuperseded, wanted.RouteWithdrawing:
 			moving = true
 		}

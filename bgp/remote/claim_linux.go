@@ -108,7 +108,7 @@ func shutDownOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int3
 	if err != nil {
 		return err
 	}
-	defer conn.Close() //nolint:errcheck // Nothing is lost.
+	defer conn.Close() //nolint:errcheck // A failed close loses no data.
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	st, err := speakerv1.NewSpeakerServiceClient(conn).Status(ctx, &speakerv1.StatusRequest{})

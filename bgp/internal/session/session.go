@@ -73,7 +73,7 @@ func Dial(ctx context.Context, cfg Config) *Session {
 			s.emit(Ended{DialError: err})
 			return
 		}
-		defer s.conn.Close() //nolint:errcheck // GoBGP may have closed it.
+		defer s.conn.Close() //nolint:errcheck // GoBGP may already have closed the connection.
 		s.conn.onRouteRefresh = func(f gobgp.Family) {
 			if afi := flowspec.Family(f.Afi()); f == gobgpFamily(cfg.Router.Carries, afi) {
 				s.emit(RouteRefresh{afi})

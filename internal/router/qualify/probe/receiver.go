@@ -136,7 +136,7 @@ func (r *Receiver) subscribe(s *subscriber) (unsubscribe func()) {
 func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, logEvent func(string)) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
-	defer conn.Close() //nolint:errcheck // the sender notices a report that is missing
+	defer conn.Close() //nolint:errcheck // The sender detects a broken connection itself.
 	in := bufio.NewReaderSize(conn, maxHelloSize)
 	theirs, err := exchangeHello(conn, in, hello{Prefixes: r.prefixes})
 	if err != nil {

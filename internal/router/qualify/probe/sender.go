@@ -239,7 +239,7 @@ func (s *Sender) send(burst Burst, fates []Fate) error {
 	}
 	s.mu.Unlock()
 	for _, b := range packets {
-		_, err := via.socket.WriteTo(b, &net.IPAddr{IP: dst.AsSlice()}) //nolint:forbidigo // raw sockets take no netip.Addr
+		_, err := via.socket.WriteTo(b, &net.IPAddr{IP: dst.AsSlice()}) //nolint:forbidigo // Raw sockets do not accept a netip.Addr.
 		if err != nil && !isLocalDrop(err) {
 			return fmt.Errorf("cannot send a probe: %w", err)
 		}
