@@ -580,7 +580,7 @@ func (a *analysis) logSurge(g victimGroup, r *signature.Result) {
 	significant := e.age > longWindow && r.Excess.Reaches(a.customer.threshold)
 	if onlySurge && significant && !e.surgeLogged {
 		e.surgeLogged = true
-		a.log.Info("excess traffic is left alone", "customer", a.customer.ID, "targets", g.targets, "explanation", r.Explanation)
+		a.log.Info("traffic surge is not treated as an attack", "customer", a.customer.ID, "targets", g.targets, "explanation", r.Explanation)
 	}
 }
 

@@ -470,7 +470,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 		return reports // Older nodes ignore RenewOnly and would start a mitigation.
 	case d.cluster.legacy && r.Result.Verdict == signature.Doubtful:
 		if !p.logged {
-			d.log.Info("doubtful traffic is left alone; it is listed after tidegate cluster finalize",
+			d.log.Info("doubtful traffic is not reported to the cluster; to list it, run tidegate cluster finalize",
 				"customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation)
 		}
 		p.logged = true

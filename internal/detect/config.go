@@ -77,7 +77,7 @@ func (s *Settings) warnOfWideTrust(log *slog.Logger) {
 	}
 	for _, one := range trusted {
 		if prefix := netip.Prefix(one); prefix.Bits() < widest {
-			log.Warn("the detection config trusts much of the Internet: attacks from there are not detected", "trusted", prefix)
+			log.Warn("the detection config trusts a prefix shorter than /8: attacks from it are not detected", "trusted", prefix)
 		}
 	}
 }

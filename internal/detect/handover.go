@@ -56,7 +56,7 @@ func (d *Detector) withoutDeferred(reports []AttackUpdate) []AttackUpdate {
 		withheld := deferred && !d.inbox.verdictFor(r.ID).known
 		if withheld && d.now.Sub(h.loggedAt) >= time.Minute {
 			h.loggedAt = d.now
-			d.log.Info("an attack is left to the customer's former shard", "customer", r.Customer, "targets", r.Targets)
+			d.log.Info("attack not reported: the customer's former shard still handles it", "customer", r.Customer, "targets", r.Targets)
 		}
 		return withheld
 	})
@@ -85,7 +85,8 @@ func (d *Detector) leavingCustomers(all []Customer) map[string]float64 {
 		}
 	}
 	if len(leaving) != len(d.handover.leaving) && len(leaving) > 0 {
-		d.log.Info("customers that moved to other shards stay defended here for a day, while those learn them", "customers", len(leaving))
+		d.log.Info("customers moved to other shards; this shard protects them for a day while the new shards learn their baselines",
+			"customers", len(leaving))
 	}
 	return leaving
 }

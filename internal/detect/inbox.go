@@ -212,7 +212,7 @@ func (in *inbox) ignoreReason(f *decode.Flow) (reason, advice string) {
 	case f.Rate == 0:
 		return "unknown_sampling_rate", "export the sampling rate, or set it with --sampling"
 	case f.Rate > highestRate:
-		return "invalid_counters", "the exported sampling rate is implausible; set the right one with --sampling"
+		return "invalid_counters", "the exported sampling rate is implausible; set the correct rate with --sampling"
 	case f.Packets == 0, f.Packets > mostPackets, length < shortestPacket, length > math.MaxUint16:
 		return "invalid_counters", "export both packet and byte counts"
 	case len(in.samples) >= in.capacity:

@@ -85,7 +85,7 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 	d.log.Info("monitoring customers", "customers", watched, "learning_time", d.settings.Learn)
 	for _, o := range d.settings.Customers {
 		if !slices.ContainsFunc(inventory.GetTargets(), func(t *pb.DetectionTarget) bool { return t.GetCustomer() == o.ID }) {
-			d.log.Warn("the detection config names an unknown customer", "customer", o.ID)
+			d.log.Warn("the detection config refers to an unknown customer", "customer", o.ID)
 		}
 	}
 }

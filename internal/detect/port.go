@@ -63,7 +63,7 @@ func (d *Detector) applyPortReadings() {
 		before := s.port.contradiction(s.Capacity)
 		s.port.addReading(reading)
 		if now := s.port.contradiction(s.Capacity); now.kind != before.kind && now.kind != "" {
-			d.log.Warn("port counters contradict a setting", "customer", s.ID, "explanation", now.String())
+			d.log.Warn("port counters contradict the configured capacity or sampling rate", "customer", s.ID, "explanation", now.String())
 		}
 	}
 }

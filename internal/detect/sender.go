@@ -148,7 +148,7 @@ func (s *sender) recordVerdict(r AttackUpdate, v *pb.Verdict) {
 	log := s.detector.log
 	kind := v.GetKind()
 	if r.Revision != "" {
-		log.Info("rules are revised", "attack", r.ID, "customer", r.Customer, "reason", r.Revision)
+		log.Info("rules revised", "attack", r.ID, "customer", r.Customer, "reason", r.Revision)
 	}
 	if kind == pb.VerdictKind_VERDICT_KIND_RETRY {
 		s.retryAfter(r, v.GetRetryAfter().AsDuration())
@@ -190,7 +190,7 @@ func (s *sender) recordVerdict(r AttackUpdate, v *pb.Verdict) {
 		"signatures", fmt.Sprint(matches), "verdict", v.GetText(),
 	}
 	if r.Result.Verdict == signature.Doubtful {
-		log.Info("doubtful traffic is listed", details...)
+		log.Info("doubtful traffic reported: it may be legitimate", details...)
 	} else {
 		log.Warn("attack detected", details...)
 	}

@@ -23,7 +23,7 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 		add("About %.0f %% of its samples cannot be read: %s.", 100*e.Unreadable, e.UnreadableCause)
 	}
 	if f.noTemplate {
-		add("Its records are dropped for lack of their template; have it send templates at least once a minute.")
+		add("Its records are dropped because their template is missing; configure it to send templates at least once a minute.")
 	}
 	if e.Ambiguous {
 		add("Through Kafka, %s.", decode.AmbiguousAdvice)
@@ -35,12 +35,13 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 	case f.ignoring:
 		add("Detection ignores flows (%s): %s.", counts.IgnoredReason, counts.Advice)
 	case f.noCustomer:
-		add("Sample where customers' traffic is not in a tunnel (VXLAN, GRE, SRv6), or import the customers behind this router.")
+		add("Its samples match no customer. " +
+			"Sample where customers' traffic is not in a tunnel (VXLAN, GRE, SRv6), or import the customers behind this router.")
 	case e.RateOrigin == decode.RateUnknown && e.Flows > 0:
 		add("Export the sampling rate, or start the collector with --sampling %s=RATE.", e.Address)
 	}
 	if f.shedding {
-		add("The collector is overloaded and thins the flows to the busiest destinations; give it more CPU, or sample fewer packets.")
+		add("The collector is overloaded and downsamples the flows to the busiest destinations; give it more CPU, or sample fewer packets.")
 	}
 	switch e.RateOrigin {
 	case decode.RateOverridden:
@@ -53,8 +54,8 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 		add("Its sample pool contradicts its sampling rate, so rates may be too low; check that rate and its sample limit.")
 	}
 	if e.Incomplete {
-		add("Through Kafka, its datagrams are late, missing or without usable sequence numbers, so a fall of its traffic does not count as harm; " +
-			"check the lag, the clocks and the drops of akvorado's inlet.")
+		add("Through Kafka, its datagrams are late or missing, or lack usable sequence numbers, " +
+			"so a drop in its traffic does not count as harm; check the lag, the clocks and the drops of akvorado's inlet.")
 	}
 	if e.SamplesFlows {
 		add("It samples whole flows, which makes rates unreliable; sample packets.")
@@ -63,7 +64,7 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 		add("Long flows are exported after %s; set the active timeout to 10 s, or the router's minimum (Huawei 15 s, SR OS 30 s).", timeout.Round(time.Second))
 	}
 	if e.Missing != 0 {
-		add("Export %s, for narrower rules.", e.Missing)
+		add("Export %s to allow more specific rules.", e.Missing)
 	}
 	return out
 }

@@ -151,7 +151,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			r.deps.Ports.AddPolled(time.Now(), response.GetPorts())
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			r.deps.Logger.Warn("no node takes the collector's status: they are down, or older than this collector", "error", err)
+			r.deps.Logger.Warn("no node accepts the collector's status report: the nodes are down or run an older version", "error", err)
 		}
 		failing = err != nil
 		select {
@@ -288,7 +288,7 @@ func (r *Reporter) evaluateExporter(e collector.ExporterStatus, counts detect.Ex
 	out.UnusedSince = monotonicTimestamp(unusedFrom, now)
 	lasting := !unusedFrom.IsZero() && now.Sub(unusedFrom) >= collectorhealth.UnusedAfter
 	if lasting && !h.warned {
-		r.deps.Logger.Warn("few or no samples of an exporter reach a customer, so attacks through it are not detected",
+		r.deps.Logger.Warn("few or no samples from an exporter can be attributed to a customer, so attacks through it are not detected",
 			"exporter", e.Address, "advice", out.GetAdvice()[0])
 	}
 	h.warned = lasting

@@ -25,7 +25,7 @@ func Parse(text string) (Shard, error) {
 	s := Shard{uint32(index), uint32(count)}
 	malformed := errIndex != nil || errCount != nil
 	if malformed || !s.Valid() || s.Count == 0 {
-		return Shard{}, fmt.Errorf("%q is not I/N with I from 1 to N, and N up to %d; write one such as 2/4", text, Max)
+		return Shard{}, fmt.Errorf("%q is not a valid shard; use I/N, such as 2/4, with I from 1 to N and N at most %d", text, Max)
 	}
 	return s, nil
 }
