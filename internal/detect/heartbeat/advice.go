@@ -47,7 +47,7 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 	case decode.RateOverridden:
 		add("--sampling overrides the exported rate of 1:%d; remove it if that rate is right.", e.ExportedRate)
 	case decode.RateSamplePool:
-		add("The agent drops samples at 1:%d; sample fewer packets, or raise its sample limit.", e.ExportedRate)
+		add("The sFlow agent drops samples at 1:%d; sample fewer packets, or raise its sample limit.", e.ExportedRate)
 	default:
 	}
 	if e.PoolIgnored {
