@@ -127,7 +127,7 @@ func (a alarm) Headline() string {
 	case len(a.Full) > 1:
 		return formatCount(len(a.Full)) + " transit circuits are full"
 	case len(a.Hit) == 0 && a.Own != nil:
-		return "Our infrastructure is attacked"
+		return "Our infrastructure is under attack"
 	case len(a.Hit) == 0 && a.Unowned != "":
 		return "A large attack is not mitigated"
 	case len(a.Hit) == 0 && len(a.Failed) > 0:

@@ -150,7 +150,7 @@ func checkApprovalUnchanged(ctx context.Context, api *API, f *form) error {
 		return err
 	}
 	if a := g.GetApproval(); a != nil && approvalStateToken(a) != f.PostFormValue("state") {
-		return status.Errorf(codes.FailedPrecondition, "%s has another request than the page showed. Go back and review it.", a.GetId())
+		return status.Errorf(codes.FailedPrecondition, "The request for %s has changed since the page was loaded. Go back and review it.", a.GetId())
 	}
 	return nil
 }

@@ -36,9 +36,9 @@ func (v *incidentView) Range() string {
 // one time axis.
 func (v *incidentView) Charts() []chart {
 	var out []chart
-	delivered := chart{Note: "Not recorded: it takes flow samples."}
+	delivered := chart{Note: "Not recorded: this chart requires flow samples."}
 	loss := chart{Note: "Not recorded: no probes measured this line."}
-	source := "As detectors report it."
+	source := "As reported by detectors."
 	if v.GetTraffic().GetEstimated() {
 		source = "Estimated from flow samples."
 	}
@@ -51,7 +51,7 @@ func (v *incidentView) Charts() []chart {
 		case "delivered":
 			delivered = chart{c, "All traffic that reaches the line, estimated from flow samples."}
 		case "probe_loss":
-			loss = chart{c, "Measured."}
+			loss = chart{c, "Measured by probes."}
 		}
 	}
 	if total := plot.Of(v.GetTraffic()); len(out) != 1 && total.Top() > 0 {

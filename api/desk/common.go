@@ -201,7 +201,7 @@ func systemHealthOf(st *pb.StatusResponse) systemHealth {
 		s.SessionsAll += n.GetSessionsWanted()
 		switch {
 		case !n.GetAnswered():
-			s.Problems = append(s.Problems, "node "+n.GetId()+" does not answer")
+			s.Problems = append(s.Problems, "node "+n.GetId()+" does not respond")
 			continue
 		case n.GetUnready() != "":
 			s.Problems = append(s.Problems, "node "+n.GetId()+" is not ready: "+n.GetUnready())

@@ -91,7 +91,7 @@ type Desk struct {
 // dependency is missing.
 func New(cfg Config, deps Deps) (*Desk, error) {
 	if deps.Inside == nil || deps.SignIn == nil || deps.Logger == nil || deps.Changes == nil {
-		return nil, errors.New("cannot make the web UI without a way to the API, a sign-in, a logger and a count of changes")
+		return nil, errors.New("cannot create the web UI: Deps.Inside, Deps.SignIn, Deps.Logger and Deps.Changes are required")
 	}
 	d := &Desk{
 		cfg: cfg, deps: deps, mux: http.NewServeMux(), pages: make(map[string]*page), conns: newConnPool(deps.Inside), live: newLiveHub(),
@@ -132,7 +132,7 @@ func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Strict-Transport-Security", "max-age=31536000")
 	h.Set("Cache-Control", "no-store")
 	if err := d.crossOrigin.Check(r); err != nil {
-		http.Error(w, "Requests from another site's pages are not answered.", http.StatusForbidden)
+		http.Error(w, "Cross-origin requests are not allowed.", http.StatusForbidden)
 		return
 	}
 	if strings.HasPrefix(r.URL.Path, "/static/") {

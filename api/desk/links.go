@@ -117,7 +117,7 @@ func dailyRateCurve(days []*pb.LinkDay) plot.Curve {
 	if len(c.Arrives) < 2 || c.Top() == 0 {
 		return plot.Curve{}
 	}
-	c.Alt = fmt.Sprintf("At most %s on a day since %s", format.Rate(c.Top()), c.Start.Format(time.DateOnly))
+	c.Alt = fmt.Sprintf("Highest daily mean: %s (since %s)", format.Rate(c.Top()), c.Start.Format(time.DateOnly))
 	return c
 }
 

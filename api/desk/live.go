@@ -217,19 +217,19 @@ func (d *Desk) refreshView(ctx context.Context, s *liveView, p *page, r *http.Re
 	defer cancel()
 	f, err := d.renderShared(ctx, s, p, r)
 	if err != nil {
-		d.deps.Logger.Debug("live page failed", "path", r.URL.Path, "error", err)
+		d.deps.Logger.Debug("cannot refresh live page", "path", r.URL.Path, "error", err)
 		return
 	}
 	var title bytes.Buffer
 	if err := p.template.ExecuteTemplate(&title, "title", f); err != nil {
-		d.deps.Logger.Error("cannot make page", "page", p.file, "region", "title", "error", err)
+		d.deps.Logger.Error("cannot render page", "page", p.file, "region", "title", "error", err)
 		return
 	}
 	all := []region{newRegion("<title>" + title.String() + " – tidegate</title>")}
 	for _, name := range regionSwapModes() {
 		var b bytes.Buffer
 		if err := p.template.ExecuteTemplate(&b, name[0], f); err != nil {
-			d.deps.Logger.Error("cannot make page", "page", p.file, "region", name[0], "error", err)
+			d.deps.Logger.Error("cannot render page", "page", p.file, "region", name[0], "error", err)
 			return
 		}
 		all = append(all, newRegion(fmt.Sprintf(`<hx-partial hx-target="#%s" hx-swap="%s">%s</hx-partial>`, name[0], name[1], b.String())))
@@ -243,7 +243,7 @@ func (d *Desk) renderShared(ctx context.Context, s *liveView, p *page, r *http.R
 	d.live.mu.Lock()
 	viewers := slices.Clone(s.viewers)
 	d.live.mu.Unlock()
-	err := errors.New("nobody watches the page")
+	err := errors.New("the live page has no viewers")
 	for _, u := range viewers {
 		var f *frame
 		f, err = d.render(ctx, p, *u, r.Clone(ctx))

@@ -74,7 +74,7 @@ func fullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
 
 func loadErrorText(err error) string {
 	if status.Code(err) == codes.DeadlineExceeded {
-		return "the flow store has not answered yet"
+		return "the flow store has not responded yet"
 	}
 	return status.Convert(err).Message()
 }

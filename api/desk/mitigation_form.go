@@ -138,7 +138,7 @@ func (o mitigationForm) action() (*pb.Action, error) {
 		if argument != "" {
 			return nil
 		}
-		return status.Error(codes.InvalidArgument, "Action: name "+what)
+		return status.Error(codes.InvalidArgument, "Action: specify "+what)
 	}
 	switch o.Do {
 	case "rate":
@@ -162,9 +162,9 @@ func (o mitigationForm) action() (*pb.Action, error) {
 		return &pb.Action{Mark: o.Mark}, missing(o.Mark, "a DSCP")
 	case "policy":
 		if o.Vector == choiceKeep {
-			return nil, missing("", "a vector, whose policy says what to do")
+			return nil, missing("", "a vector, so that its policy can choose the action")
 		}
-		return nil, missing(o.Vector, "a vector, whose policy says what to do")
+		return nil, missing(o.Vector, "a vector, so that its policy can choose the action")
 	case choiceKeep:
 		if o.Vector != "" && o.Vector != choiceKeep {
 			// With a new vector and no action, the vector's policy would choose the action.
@@ -172,7 +172,7 @@ func (o mitigationForm) action() (*pb.Action, error) {
 		}
 		return nil, nil
 	default:
-		return nil, status.Errorf(codes.InvalidArgument, "Action: %.40q is none of the choices", o.Do)
+		return nil, status.Errorf(codes.InvalidArgument, "Action: %.40q is not a valid choice", o.Do)
 	}
 }
 
@@ -190,7 +190,7 @@ func (o mitigationForm) request(requestID string) (*pb.PreviewRequest, error) {
 			return nil, status.Error(codes.InvalidArgument, "Lifetime: "+err.Error())
 		}
 		if life <= 0 {
-			return nil, status.Error(codes.InvalidArgument, "Lifetime: it must be longer than 0, such as 30m")
+			return nil, status.Error(codes.InvalidArgument, "Lifetime: must be greater than 0, such as 30m")
 		}
 		lifetime = durationpb.New(life)
 	}

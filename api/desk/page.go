@@ -60,7 +60,7 @@ func (p *page) parse() error {
 	t, err := template.New(p.file).Funcs(templateFuncs()).ParseFS(pageFiles,
 		"pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/rule.tmpl", "pages/summary.tmpl", "pages/"+p.file)
 	if err != nil {
-		return fmt.Errorf("cannot read page %s: %w", p.path, err)
+		return fmt.Errorf("cannot parse the template of page %s: %w", p.path, err)
 	}
 	p.template = t
 	return nil
@@ -201,8 +201,8 @@ func (d *Desk) serveAction(do action) http.Handler {
 func (d *Desk) writePage(w http.ResponseWriter, code int, t *template.Template, f *frame) {
 	var b bytes.Buffer
 	if err := t.ExecuteTemplate(&b, "frame", f); err != nil {
-		d.deps.Logger.Error("cannot make page", "page", t.Name(), "error", err)
-		http.Error(w, "This page cannot be made; the node's log says why.", http.StatusInternalServerError)
+		d.deps.Logger.Error("cannot render page", "page", t.Name(), "error", err)
+		http.Error(w, "Cannot render this page. See the node's log for the cause.", http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -211,7 +211,7 @@ func (d *Desk) writePage(w http.ResponseWriter, code int, t *template.Template, 
 }
 
 // errNotFound is the error of a page whose subject does not exist, or is hidden from the user.
-var errNotFound = errors.New("there is nothing by that name")
+var errNotFound = errors.New("the requested page or object does not exist")
 
 // errorView holds the data of the error page.
 type errorView struct {
@@ -225,27 +225,27 @@ type errorView struct {
 
 // writeErrorPage writes an error page whose HTTP status and title depend on the gRPC code of err.
 func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.User, err error) {
-	code, t := http.StatusInternalServerError, errorView{Title: "This did not work", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/")}
+	code, t := http.StatusInternalServerError, errorView{Title: "The request failed", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/")}
 	switch c := status.Code(err); {
 	case errors.Is(err, errNotFound), c == codes.NotFound:
 		code, t.Title = http.StatusNotFound, "Not found"
 	case c == codes.PermissionDenied:
-		code, t.Title = http.StatusForbidden, "You may not do this"
+		code, t.Title = http.StatusForbidden, "Permission denied"
 		if denied, ok := errors.AsType[*roleError](err); ok {
-			t.Text = fmt.Sprintf("You have role %s. It takes role %s.", u.Role, denied.allowedRoles())
+			t.Text = fmt.Sprintf("You have role %s. This action requires role %s.", u.Role, denied.allowedRoles())
 		}
 	case c == codes.InvalidArgument, c == codes.FailedPrecondition, c == codes.AlreadyExists:
-		code, t.Title = http.StatusConflict, "This was not done"
+		code, t.Title = http.StatusConflict, "The request was refused"
 	case c == codes.ResourceExhausted:
 		code, t.Title = http.StatusTooManyRequests, "A limit was reached"
 	case (c == codes.Unavailable || c == codes.DeadlineExceeded) && r.Method == http.MethodPost:
-		code, t.Title = http.StatusServiceUnavailable, "It may have been done"
+		code, t.Title = http.StatusServiceUnavailable, "The outcome is unknown"
 		t.Again = r.PostForm
 		t.To = r.URL.Path
 	case c == codes.Unavailable, c == codes.DeadlineExceeded:
-		code, t.Title = http.StatusServiceUnavailable, "This node cannot answer now"
+		code, t.Title = http.StatusServiceUnavailable, "This node is temporarily unavailable"
 	default:
-		d.deps.Logger.Warn("page failed", "path", r.URL.Path, "error", err)
+		d.deps.Logger.Warn("web UI request failed", "path", r.URL.Path, "error", err)
 	}
 	p := &page{file: "trouble.tmpl"}
 	if perr := p.parse(); perr != nil {

@@ -36,7 +36,7 @@ func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb
 		i = 0
 	}
 	if i < 0 {
-		return nil, status.Error(codes.NotFound, "This attack has no prepared rule any more: it may be over, or mitigated.")
+		return nil, status.Error(codes.NotFound, "This attack no longer has a prepared rule: the attack may have ended or already be mitigated.")
 	}
 	a := candidates[i]
 	order := a.GetPrepared()

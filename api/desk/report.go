@@ -80,7 +80,7 @@ func parseReportQuery(r *http.Request) (report.Question, error) {
 	q.Since = from.At
 	q.Until = cmp.Or(to.End, to.At)
 	if errFrom != nil || errTo != nil || !q.Until.After(q.Since) {
-		return q, status.Error(codes.InvalidArgument, "a report needs its first and its last day, in that order, such as 2026-11-01 and 2026-11-30")
+		return q, status.Error(codes.InvalidArgument, "invalid report period: enter the first day, then the last, such as 2026-11-01 and 2026-11-30")
 	}
 	return q, nil
 }

@@ -61,7 +61,7 @@ func findAttack(ctx context.Context, api *API, r *http.Request) (*pb.GetAttackRe
 	if text := query.Get("at"); text != "" {
 		t, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return nil, status.Error(codes.NotFound, "the time in the address is not valid")
+			return nil, status.Error(codes.NotFound, "the parameter \"at\" in the URL is not a valid RFC 3339 time")
 		}
 		req.At = timestamppb.New(t)
 	}

@@ -24,20 +24,22 @@ import (
 // templateFuncs returns the functions that the page templates can call.
 func templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"clock":  clockText,
-		"stamp":  func(t any) string { return utcTime(t).Format(time.RFC3339) },
-		"day":    func(t any) string { return utcTime(t).Format("2006-01-02 15:04") },
-		"date":   func(t any) string { return utcTime(t).Format(time.DateOnly) },
-		"span":   durationText,
-		"until":  func(now time.Time, t any) string { return durationText(utcTime(t).Sub(now)) },
-		"ago":    func(now time.Time, t any) string { return durationText(now.Sub(utcTime(t))) },
-		"bits":   format.Rate,
-		"count":  formatCount,
-		"words":  func(s string) string { return strings.NewReplacer("_", " ", "-", " ").Replace(s) },
-		"list":   func(l []string) string { return strings.Join(l, ", ") },
-		"plot":   plot.Curve.Draw,
-		"spark":  plot.Curve.Small,
-		"strip":  func(s addressStrip) template.HTML { return s.draw("Solid is acted on, outlined is left alone") },
+		"clock": clockText,
+		"stamp": func(t any) string { return utcTime(t).Format(time.RFC3339) },
+		"day":   func(t any) string { return utcTime(t).Format("2006-01-02 15:04") },
+		"date":  func(t any) string { return utcTime(t).Format(time.DateOnly) },
+		"span":  durationText,
+		"until": func(now time.Time, t any) string { return durationText(utcTime(t).Sub(now)) },
+		"ago":   func(now time.Time, t any) string { return durationText(now.Sub(utcTime(t))) },
+		"bits":  format.Rate,
+		"count": formatCount,
+		"words": func(s string) string { return strings.NewReplacer("_", " ", "-", " ").Replace(s) },
+		"list":  func(l []string) string { return strings.Join(l, ", ") },
+		"plot":  plot.Curve.Draw,
+		"spark": plot.Curve.Small,
+		"strip": func(s addressStrip) template.HTML {
+			return s.draw("Solid: addresses that the rules cover. Outlined: addresses that they do not cover")
+		},
 		"vector": func(v string) string { return attack.Vector(v).Words() },
 		"done":   currentActionText, "ending": expectedEnd, "state": mitigationStateToken, "startFor": startPreviewURL, "blackholeAt": blackholePreviewURL,
 		"action": actionText, "rules": displayRules, "targets": targetsText, "name": customerName, "yaml": asYAML,
@@ -71,7 +73,7 @@ func utcTime(t any) time.Time {
 		return t.AsTime()
 	default:
 		// This is a bug in a template, which the page's test detects.
-		panic(fmt.Sprintf("%T is no time", t))
+		panic(fmt.Sprintf("%T is not a time.Time or a protobuf timestamp", t))
 	}
 }
 

@@ -29,7 +29,7 @@ func Event(kind, text string) (string, string) {
 // ChangeKind returns the display text for a kind of change in the raft log. For example,
 // "PutMitigation" becomes "mitigation updated".
 func Change(kind string) string {
-	if text, ok := map[string]string{"PutAttack": "attack report", "PutResult": "answer stored", "NoteMailed": "mail sent", "PutLetter": "link email", "NoteDifferences": "differences recorded"}[kind]; ok {
+	if text, ok := map[string]string{"PutAttack": "attack report", "PutResult": "request result stored", "NoteMailed": "mail sent", "PutLetter": "link email", "NoteDifferences": "differences recorded"}[kind]; ok {
 		return text
 	}
 	words := strings.ToLower(regexp.MustCompile("([a-z])([A-Z])").ReplaceAllString(kind, "$1 $2"))

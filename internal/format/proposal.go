@@ -25,11 +25,11 @@ func PreparedAction(limitBits float64, routerRate string) string {
 // ProposalOutcome compares the shares of legitimate traffic that arrive with and without a rule. As
 // in DeliveredShare, it gives no number for a full line.
 func ProposalOutcome(with, without float64) string {
-	text := "up to " + Percent(with) + " of the legitimate traffic arrives with it"
+	text := "up to " + Percent(with) + " of the legitimate traffic arrives with the rule"
 	if without < 1 {
-		return text + ", and the line is full without"
+		return text + ", and the line is full without it"
 	}
-	return text + ", and all of it without"
+	return text + ", and all of it without the rule"
 }
 
 // ProposalCost returns a sentence about the estimated effect of a prepared rule on legitimate
@@ -38,7 +38,7 @@ func ProposalOutcome(with, without float64) string {
 func ProposalCost(with, without, worstService float64, doubtful bool) string {
 	text := fmt.Sprintf("Estimate: %s; the worst-hit service loses %s.", ProposalOutcome(with, without), Percent(worstService))
 	if doubtful {
-		text += " The new traffic that it matches may be legitimate too."
+		text += " The new traffic that the rule matches may be legitimate too."
 	}
 	return text
 }
@@ -46,7 +46,7 @@ func ProposalCost(with, without, worstService float64, doubtful bool) string {
 // SignatureCost returns a sentence about the estimated effect of discarding the traffic that
 // matches an attack's signatures. worstService is nil if the loss was not measured.
 func SignatureCost(attack float64, worstService *float64) string {
-	text := "Estimate: it stops " + Percent(attack) + " of the attack; "
+	text := "Estimate: the rule stops " + Percent(attack) + " of the attack; "
 	if worstService == nil {
 		return text + "the cost to legitimate traffic is unknown."
 	}

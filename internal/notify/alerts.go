@@ -112,7 +112,8 @@ type reportedAttack struct {
 
 // heartbeatAlert returns the alert named Heartbeat.
 func heartbeatAlert() Alert {
-	return newAlert(Heartbeat, severityNone, "heartbeat", "tidegate can send alerts", "This alert is always sent. Have somebody told when it stops.")
+	return newAlert(Heartbeat, severityNone, "heartbeat", "tidegate can send alerts",
+		"This alert always fires. Route it to a dead man's switch that notifies you when it stops.")
 }
 
 // TrafficAlerts returns the leader's alerts about attacks, harm, mitigations and approvals. Both
@@ -179,13 +180,13 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", severityPage, "approval "+id,
-				fmt.Sprintf("%s asks to %s. Approve or reject it by %s.", o.By.Who(), orderDescription(o.Kind), clockText(o.Until)), "").
+				fmt.Sprintf("%s requests approval to %s. Approve or reject it by %s.", o.By.Who(), orderDescription(o.Kind), clockText(o.Until)), "").
 				withVerbatimDescription(fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).withLabel("approval", id))
 		}
 	}
 	if f, frozen := s.Frozen(); frozen {
-		out = append(out, newAlert("TidegatePoliciesStopped", severityInfo, "freeze", "Policies start nothing: the cluster is frozen.", "").
-			withVerbatimDescription(fmt.Sprintf("Frozen by %s: %s. End it with: tidegate cluster unfreeze", f.By.Who(), f.Reason)))
+		out = append(out, newAlert("TidegatePoliciesStopped", severityInfo, "freeze", "The cluster is frozen: policies start no mitigations.", "").
+			withVerbatimDescription(fmt.Sprintf("Frozen by %s: %s. Unfreeze with: tidegate cluster unfreeze", f.By.Who(), f.Reason)))
 	}
 	return out
 }
@@ -262,11 +263,11 @@ func approvalAlert(s *policy.State, m *policy.Mitigation, r reportedAttack) Aler
 func approvalDescription(m *policy.Mitigation) string {
 	switch m.Awaits.Kind {
 	case policy.AskStep:
-		return fmt.Sprintf("the next step of M%d", m.ID)
+		return fmt.Sprintf("the next escalation step of M%d", m.ID)
 	case policy.AskRelax:
-		return fmt.Sprintf("the milder step of M%d", m.ID)
+		return fmt.Sprintf("the de-escalation of M%d", m.ID)
 	case policy.AskExtend:
-		return fmt.Sprintf("a longer lifetime of M%d", m.ID)
+		return fmt.Sprintf("the extension of M%d", m.ID)
 	case policy.AskStart:
 	}
 	return m.Action.Words().Noun
@@ -277,14 +278,14 @@ func approvalDescription(m *policy.Mitigation) string {
 func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 	if p.link.IsValid() {
 		return newAlert(alertLinkAttacked, severityPage, customerIncidentLabel(p.customer),
-			fmt.Sprintf("%s: its link %s is attacked, %s. Filter it on the routers.", customerName(s, p.customer), p.link, r.description()),
-			"tidegate never acts on links. Print one access list for all attacked links: tidegate attack show "+p.link.String()).
+			fmt.Sprintf("%s: its link %s is under attack, %s. Filter it on the routers.", customerName(s, p.customer), p.link, r.description()),
+			"tidegate never announces rules for link addresses. Print one access list for all attacked links: tidegate attack show "+p.link.String()).
 			withLabel("customer", string(p.customer)).withLabel("link", p.link.String())
 	}
 	summary, why := fmt.Sprintf("%s: %s, not mitigated", customerName(s, p.customer), r.description()), "Why: "+r.Why.Text+"."
 	if r.Why.Code == incident.UnreachedCode {
 		summary += ": " + r.Why.Text
-		why += fmt.Sprintf(" See each session with: tidegate peers. What it would do: tidegate mitigation show M%d", r.Status.Mitigation)
+		why += fmt.Sprintf(" See each session with: tidegate peers. See the rules with: tidegate mitigation show M%d", r.Status.Mitigation)
 	}
 	return newAlert("TidegateAttackNotMitigated", severityPage, customerIncidentLabel(p.customer), summary+".", why).withLabel("customer", string(p.customer))
 }
@@ -297,7 +298,7 @@ func getsThroughAlert(s *policy.State, r reportedAttack) Alert {
 	}
 	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(r.Customer),
 		fmt.Sprintf("%s: %s, %s gets through M%d.", customerName(s, r.Customer), r.description(), incident.Percent(r.Share), r.Status.Mitigation),
-		fmt.Sprintf("See what each router does with its rules: tidegate mitigation show M%d", r.Status.Mitigation)).withLabel("customer", string(r.Customer))
+		fmt.Sprintf("See how each router enforces the rules: tidegate mitigation show M%d", r.Status.Mitigation)).withLabel("customer", string(r.Customer))
 }
 
 // upstreamGracePeriod is how long a transit circuit may be full before an alert fires. It gives a
@@ -325,7 +326,7 @@ func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[stri
 		}
 		last, holds := since[u.Name], "and the provider has not been asked to discard anything"
 		start := fmt.Sprintf("tidegate mitigation start --target ADDRESS --upstream %s --reason TEXT", u.Name)
-		do := "See what fills it: tidegate attack list. Send the provider the request from tidegate attack show ADDRESS"
+		do := "List the attacks that fill it: tidegate attack list. Send the provider the request from tidegate attack show ADDRESS"
 		if !u.FiltersOnly() {
 			do += ". Blackhole the largest target: " + start
 		}
@@ -339,7 +340,9 @@ func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[stri
 				last = slices.MaxFunc([]time.Time{last, m.Created, m.StepSince}, time.Time.Compare)
 			}
 			holds = "although the provider has been asked to discard traffic to " + format.Plural(len(asked[u.Name]), "target")
-			do = "See what is wrong: tidegate upstream list. If other targets fill it now (tidegate attack list), blackhole the largest: " + start + ". Else call the provider"
+			do = "Check for problems: tidegate upstream list. " +
+				"If attacks on other targets now fill the circuit (tidegate attack list), blackhole the largest: " + start +
+				". Otherwise call the provider"
 		}
 		if why := s.Unrelieved(load); why.Code != "" {
 			do += ". Escalation has stopped: " + why.Text

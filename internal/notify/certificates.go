@@ -17,7 +17,7 @@ func (n *Notifier) certificateAlerts() []Alert {
 		}
 		advice := "Renew with: tidegate pki renew DIR"
 		if w.Revoked {
-			advice = "Find out who still uses it."
+			advice = "Find out which client still uses the revoked certificate."
 		}
 		a := newAlert(name, severity, "certificates", n.cfg.Node+": "+w.Text+".", "See tidegate pki status. "+advice)
 		if w.Identity != "" {

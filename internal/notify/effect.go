@@ -49,7 +49,8 @@ func mitigationHarmAlerts(s *policy.State, effects incident.Effects) []Alert {
 	for _, c := range slices.Sorted(maps.Keys(worst)) {
 		h := worst[c]
 		out = append(out, newAlert("TidegateMitigationHarms", h.severity, customerIncidentLabel(c), fmt.Sprintf("%s: %s.", customerName(s, c), h.Harm()),
-			fmt.Sprintf("Narrow or withdraw its rules: tidegate mitigation show M%d. Derive rules that spare it: tidegate mitigation suggest --target ADDRESS", h.HarmedBy)).
+			fmt.Sprintf("Narrow or withdraw the rules: tidegate mitigation show M%d. "+
+				"Get rules that do not match the legitimate traffic: tidegate mitigation suggest --target ADDRESS", h.HarmedBy)).
 			withLabel("customer", string(c)))
 	}
 	return out
@@ -98,7 +99,7 @@ func unreportedLeakAlerts(s *policy.State, store *incident.Store, alerted map[in
 // flows instead of measured by router counters.
 func estimatedLeakAlert(c inventory.CustomerID, target netip.Prefix, summary string) Alert {
 	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(c), summary,
-		fmt.Sprintf("Derive rules for what is left: tidegate mitigation suggest --target %s", target)).withLabel("customer", string(c))
+		fmt.Sprintf("Get rules for the remaining attack traffic: tidegate mitigation suggest --target %s", target)).withLabel("customer", string(c))
 }
 
 // isObservedByChoice reports whether an attack is only observed because its mitigation was ended or
@@ -111,7 +112,7 @@ func isObservedByChoice(why reason.Code) bool {
 // alert does not page.
 func largeObservedAlert(s *policy.State, r reportedAttack) Alert {
 	return newAlert("TidegateLargeAttackObserved", severityInfo, customerIncidentLabel(r.Customer),
-		fmt.Sprintf("%s: %s, only observed.", customerName(s, r.Customer), r.description()), "Why: "+r.Why.Text+".").withLabel("customer", string(r.Customer))
+		fmt.Sprintf("%s: %s, observed but not mitigated.", customerName(s, r.Customer), r.description()), "Why: "+r.Why.Text+".").withLabel("customer", string(r.Customer))
 }
 
 // customerHarmAlerts returns a page for each customer that the harm check finds harmed or cannot
@@ -125,7 +126,7 @@ func customerHarmAlerts(s *policy.State, harms []*pb.Harm) (out []Alert) {
 		c := inventory.CustomerID(h.GetCustomer())
 		advice := "Review its rules: tidegate mitigation list --customer " + h.GetCustomer()
 		if target := h.GetTarget(); target != "" {
-			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Derive rules: tidegate mitigation suggest --target %s", target, target)
+			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Get suggested rules: tidegate mitigation suggest --target %s", target, target)
 		}
 		name := alertCustomerHarmed
 		summary := fmt.Sprintf("%s is harmed: %s.", customerName(s, c), h.GetText())

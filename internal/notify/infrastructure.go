@@ -25,6 +25,6 @@ func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
 		return nil
 	}
 	return []Alert{newAlert("TidegateInfrastructureAttacked", severityPage, "infrastructure",
-		fmt.Sprintf("Our own address %s is attacked, %s. Filter it on the routers.", largest.Targets[0], largest.description()),
-		fmt.Sprintf("tidegate never acts on infrastructure. %s in all: tidegate attack list", format.Plural(count, "attack")))}
+		fmt.Sprintf("Our own address %s is under attack, %s. Filter it on the routers.", largest.Targets[0], largest.description()),
+		fmt.Sprintf("tidegate never announces rules for infrastructure addresses. %s in total: tidegate attack list", format.Plural(count, "attack")))}
 }

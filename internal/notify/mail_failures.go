@@ -31,8 +31,9 @@ func (n *Notifier) customerMailAlerts(s *policy.State) []Alert {
 	var out []Alert
 	for _, id := range slices.Sorted(maps.Keys(failuresByCustomer)) {
 		all := failuresByCustomer[id]
-		out = append(out, newAlert("TidegateCustomerNotTold", severityInfo, customerIncidentLabel(id), customerName(s, id)+": not everybody could be told by mail. Call them.",
-			reason.List(all, strings.Clone)+". See whom to call with: tidegate customer show "+string(id)).withLabel("customer", string(id)))
+		out = append(out, newAlert("TidegateCustomerNotTold", severityInfo, customerIncidentLabel(id),
+			customerName(s, id)+": email to a contact has failed or is delayed. Call the customer.",
+			reason.List(all, strings.Clone)+". See the contacts with: tidegate customer show "+string(id)).withLabel("customer", string(id)))
 	}
 	return out
 }
@@ -42,7 +43,7 @@ func (n *Notifier) staffMailAlerts() []Alert {
 	var out []Alert
 	for _, m := range n.mailers {
 		if failure := m.failure.Load(); failure != nil {
-			summary := "Alerts cannot be mailed to " + m.to + "."
+			summary := "Cannot email alerts to " + m.to + "."
 			out = append(out, newAlert("TidegateStaffMailFails", severityWarning, "staff mail", summary, mail.OneLine(*failure)).withLabel("address", m.to))
 		}
 	}

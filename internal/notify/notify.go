@@ -338,8 +338,10 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 	case now.Sub(n.leaderSeenAt) >= nodeGracePeriod:
 		// Every node without a leader sends this alert with the same labels, so Alertmanager treats
 		// them as one alert.
-		out = append(out, newAlert(alertLeaderUnknown, severityPage, "no leader", "A node finds no leader of tidegate: new attacks may not be mitigated.",
-			"Rules that are announced stay for now. Start the nodes that are down, and check TCP between their raft addresses. tidegate cluster status"))
+		out = append(out, newAlert(alertLeaderUnknown, severityPage, "no leader",
+			"A tidegate node cannot find a cluster leader: new attacks may not be mitigated.",
+			"Announced rules remain for now. Start the nodes that are down, and check TCP connectivity between their raft addresses. "+
+				"See: tidegate cluster status"))
 	}
 	out = append(out, n.certificateAlerts()...)
 	problems := n.deps.Unready()
@@ -383,10 +385,10 @@ func (n *Notifier) send(ctx context.Context, alerts []Alert) {
 		}
 		switch err := errs[i]; {
 		case err != nil && !n.failingReceivers[to.URL]:
-			n.deps.Logger.Warn("alerts are not taken", "url", to.URL, "error", err)
+			n.deps.Logger.Warn("cannot deliver alerts to receiver", "url", to.URL, "error", err)
 			n.failingReceivers[to.URL] = true
 		case err == nil && n.failingReceivers[to.URL]:
-			n.deps.Logger.Info("alerts are taken again", "url", to.URL)
+			n.deps.Logger.Info("alert delivery to receiver restored", "url", to.URL)
 			delete(n.failingReceivers, to.URL)
 		}
 	}
@@ -397,7 +399,7 @@ func (n *Notifier) post(ctx context.Context, to Receiver, body []byte) error {
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.URL, bytes.NewReader(body))
 	if err != nil {
-		return fmt.Errorf("cannot make request: %w", err)
+		return fmt.Errorf("cannot create the HTTP request: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
 	if to.Token != "" {
@@ -418,7 +420,7 @@ func (n *Notifier) post(ctx context.Context, to Receiver, body []byte) error {
 	defer func() { _ = resp.Body.Close() }() // The relevant part of the body has been read by then.
 	if resp.StatusCode/100 != 2 {
 		text, err := io.ReadAll(io.LimitReader(resp.Body, 200))
-		return errors.Join(fmt.Errorf("it answered %s: %s", resp.Status, text), err)
+		return errors.Join(fmt.Errorf("the receiver returned %s: %s", resp.Status, text), err)
 	}
 	return nil
 }

@@ -140,7 +140,7 @@ func (a Alert) addIncidentStatus(about *pb.Incident) {
 func noRouterAlerts(store *incident.Store) (out []Alert) {
 	for _, router := range store.RoutersWithout(incident.AnyMitigation) {
 		summary := "Attacks cannot be mitigated: no router has a BGP session (" + router + ")."
-		a := newAlert("TidegateRouterWithoutSession", severityPage, "routers", summary, "See why, and what to configure: tidegate peers")
+		a := newAlert("TidegateRouterWithoutSession", severityPage, "routers", summary, "See the cause and the required configuration: tidegate peers")
 		out = append(out, a.withLabel("router", router))
 	}
 	return out

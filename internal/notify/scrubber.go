@@ -29,7 +29,7 @@ func scrubberAlerts(s *policy.State, now time.Time) []Alert {
 		if id := fmt.Sprintf("M%d", m.ID); m.Suspended() {
 			out = append(out, newAlert("TidegateMitigationSuspended", severityPage, customerIncidentLabel(m.Customer),
 				fmt.Sprintf("%s: %s is %s.", customerName(s, m.Customer), id, m.FallbackText()),
-				fmt.Sprintf("It resumes when the scrubber is usable. To filter meanwhile: tidegate mitigation change %s --rate RATE --reason TEXT", id)).
+				fmt.Sprintf("The diversion resumes when the scrubber is usable. To filter until then: tidegate mitigation change %s --rate RATE --reason TEXT", id)).
 				withLabel("customer", string(m.Customer)).withLabel("mitigation", id))
 		}
 	}
@@ -38,7 +38,7 @@ func scrubberAlerts(s *policy.State, now time.Time) []Alert {
 
 func scrubberStateText(state policy.ScrubberState) string {
 	if state == policy.ScrubberUnknown {
-		return "of unknown health"
+		return "in an unknown state"
 	}
 	return string(state)
 }

@@ -28,7 +28,7 @@ func partlyEnforcedAlerts(s *policy.State) []Alert {
 		out = append(out, newAlert(alertPartlyEnforced, severity, customerIncidentLabel(id),
 			fmt.Sprintf("%s: %s only partly enforced.", customerName(s, id), format.Plural(len(ms), "mitigation")),
 			reason.List(ms, func(m *policy.Mitigation) string { return fmt.Sprintf("M%d: %s", m.ID, m.Shortfall()) })+
-				". Change or withdraw one of the overlapping mitigations, or make room on the router.").withLabel("customer", string(id)))
+				". Change or withdraw one of the overlapping mitigations, or free up rule capacity on the router.").withLabel("customer", string(id)))
 	}
 	return out
 }

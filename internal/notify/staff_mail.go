@@ -255,7 +255,7 @@ func (m *staffMailer) send(ctx context.Context, n *threadChanges, incidents map[
 	text := mail.Text{Subject: n.subjectTag(stillFiring) + " " + subject, Body: n.body(m.cfg, incidents, stillFiring)}
 	if err := m.deps.SendMail(ctx, mail.Message{To: m.to, ID: id, References: references, Text: text}); err != nil {
 		if m.failure.Swap(new(err.Error())) == nil && ctx.Err() == nil {
-			m.deps.Logger.Warn("cannot mail alerts", "to", m.to, "error", err)
+			m.deps.Logger.Warn("cannot email alerts", "to", m.to, "error", err)
 		}
 		m.retryAt = time.Now().Add(mailRetry)
 		return
@@ -295,7 +295,7 @@ func (m *staffMailer) recordMailed(ctx context.Context) {
 		By: policy.Principal("member/" + m.cfg.Node), Reason: "mail to staff", Request: &decide.MailedRequest{Alerts: m.unrecorded[:count:count]},
 	})
 	if err != nil {
-		m.deps.Logger.Debug("cannot record mailed alerts yet", "error", err)
+		m.deps.Logger.Debug("cannot record emailed alerts in the raft log; will retry", "error", err)
 		return
 	}
 	m.unrecorded = m.unrecorded[count:]

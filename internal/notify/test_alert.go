@@ -48,7 +48,7 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 				err = withURL.Err
 			}
 			if err != nil && ctx.Err() != nil {
-				delivery.Error = fmt.Sprintf("it did not answer within %s", testTimeout)
+				delivery.Error = fmt.Sprintf("no response within %s", testTimeout)
 			} else if err != nil {
 				delivery.Error = mail.OneLine(err.Error())
 			}

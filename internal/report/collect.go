@@ -54,7 +54,7 @@ type NotOfError struct{ ID, Customer, Of string }
 
 // Error implements error.
 func (e *NotOfError) Error() string {
-	return fmt.Sprintf("%s is a mitigation of %s, not of %s", e.ID, e.Of, e.Customer)
+	return fmt.Sprintf("mitigation %s belongs to customer %s, not to %s", e.ID, e.Of, e.Customer)
 }
 
 // Collect fetches the data that q selects from the API, and builds the report. With a customer's
@@ -184,7 +184,7 @@ func (api API) callerCustomer(ctx context.Context, named string, denied error) (
 	}
 	own := r.GetDocuments()[0].GetCustomer().GetId()
 	if named != "" && named != own {
-		return "", status.Errorf(codes.NotFound, "there is no customer %q for you, only %s", named, own)
+		return "", status.Errorf(codes.NotFound, "customer %q not found: your credentials give access only to %s", named, own)
 	}
 	return own, nil
 }

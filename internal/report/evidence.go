@@ -73,15 +73,15 @@ func CollectEvidence(ctx context.Context, incidents pb.IncidentServiceClient, id
 	}
 	in := r.GetIncident()
 	if in.GetSources().GetExpired() {
-		return nil, status.Errorf(codes.NotFound, "the sources of %s were deleted at the end of their retention", in.GetId())
+		return nil, status.Errorf(codes.NotFound, "the source addresses of %s were deleted because their retention period has expired", in.GetId())
 	}
 	none := len(in.GetSources().GetSources()) == 0
 	if in.GetMark().GetNotAnAttack() || none && in.GetSources().GetWithheld() > 0 {
 		return nil, status.Errorf(codes.NotFound, "there is no evidence for %s: its traffic was marked as legitimate", in.GetId())
 	}
 	if none {
-		why := append([]string{"that takes flow samples of its unusual traffic"}, r.GetMissing()...)
-		return nil, status.Errorf(codes.NotFound, "no sources of %s are on record: %s", in.GetId(), strings.Join(why, "; "))
+		why := append([]string{"recording them requires flow samples of the incident's anomalous traffic"}, r.GetMissing()...)
+		return nil, status.Errorf(codes.NotFound, "no source addresses are recorded for %s: %s", in.GetId(), strings.Join(why, "; "))
 	}
 	e := evidenceOf(in)
 	e.Missing = r.GetMissing()

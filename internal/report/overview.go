@@ -177,15 +177,17 @@ func (o *Overview) Figures() []Figure {
 
 // Notes returns a paragraph that explains what the overview's statistics include and exclude.
 func (o *Overview) Notes() string {
-	notes := []string{"An incident is all attacks on one victim until ten minutes pass without one. False alarms are not counted as incidents."}
+	notes := []string{
+		"An incident groups the attacks on one victim, and ends after ten minutes without an attack. False alarms are not counted as incidents.",
+	}
 	if o.MedianSecondsToMitigate != nil {
-		notes = append(notes, "The time to mitigate runs from the detector's first report to the first rule, so it leaves out the time to detect.")
+		notes = append(notes, "The time to mitigate runs from the detector's first report to the first rule, so it excludes the time to detect.")
 	}
 	if o.Failed > 0 {
-		notes = append(notes, "In "+format.Plural(o.Failed, "incident")+" the rules reached no router or fell short.")
+		notes = append(notes, "In "+format.Plural(o.Failed, "incident")+" the rules reached no router or did not prevent harm.")
 	}
 	if o.Harm.Unrecorded > 0 {
-		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose whole time counts as unknown.")
+		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose entire duration counts as unknown.")
 	}
 	if rest := o.Incidents - o.Mitigated - o.Failed; rest > 0 {
 		notes = append(notes, fmt.Sprintf("Without a rule: %d on link addresses, %d in observe mode, %d other.", o.OnLinks, o.Observed, rest-o.OnLinks-o.Observed))

@@ -65,7 +65,7 @@ func (r *Report) Summary() []string {
 	if harmful != nil {
 		out = append(out, fmt.Sprintf("Highest loss of legitimate traffic, by %s: %s.", harmful.ID, harmful.Outcome.LostText()))
 	}
-	add("Too much of the attack passed for a time (estimate)", leaked)
+	add("Too much attack traffic passed the rules at times (estimate)", leaked)
 	if largest != nil {
 		out = append(out, fmt.Sprintf("Highest peak: %s (%s). Passed: %s.", largest.Outcome.PeakText(), largest.ID, largest.Outcome.PassedText()))
 	}

@@ -64,7 +64,7 @@ func (r *Report) Write(w io.Writer, f Format) error {
 	case HTML:
 		err = template.Must(template.New("report.html.tmpl").Funcs(templateFuncs()).ParseFS(templates, "*.html.tmpl")).Execute(&b, r)
 	default:
-		return fmt.Errorf("cannot write a report as %q: write html, markdown, csv or json", f)
+		return fmt.Errorf("cannot write a report as %q: use html, markdown, csv or json", f)
 	}
 	if err == nil {
 		_, err = w.Write(b.Bytes())

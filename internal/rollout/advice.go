@@ -27,7 +27,7 @@ func capacityAdvice(s *policy.State, selected func(customer string) bool) []*pb.
 		}
 	}
 	return collectorhealth.NewAdvice("no_capacity", names, "Customers without a capacity (%[2]d): %[1]s. "+
-		"The detector has to guess when they are overloaded. Add capacity to their documents or to the imported table.", len(names))
+		"The detector has to guess when their lines are overloaded. Add capacity to their documents or to the imported table.", len(names))
 }
 
 func policyAdvice(s *policy.State, detectors []string) []*pb.Advice {
@@ -48,7 +48,7 @@ func proposalAdvice(s *policy.State) []*pb.Advice {
 	}
 	fix := "Apply default-proposal from tidegate policy defaults"
 	if s.Level() < policy.LevelOutcome {
-		fix += " after tidegate cluster finalize"
+		fix += " after running tidegate cluster finalize"
 	}
 	return collectorhealth.NewAdvice("no_proposal_policy", names,
 		"None of the policies (%s) has require: proposal, so a flood that resembles legitimate traffic may get no rule. %s.", fix)
@@ -84,11 +84,13 @@ func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 				high = append(high, ref.String())
 			}
 		}
-		advice := collectorhealth.NewAdvice("legacy_confidence", legacy, "Written for an earlier version's confidence: %s. To keep that working, "+
-			"harmful floods are still reported with 0.9, to all policies. Lower the threshold to accept %.4g, their current confidence.", flood)
+		advice := collectorhealth.NewAdvice("legacy_confidence", legacy,
+			"These documents use the confidence values of an earlier version: %s. For compatibility, harmful floods are still reported "+
+				"to all policies with confidence 0.9. Lower the threshold to accept %.4g, the current confidence of such floods.", flood)
 		if len(legacy) == 0 {
-			advice = collectorhealth.NewAdvice("high_confidence", high, "The confidence threshold of %s is above that of harmful floods (%.4g). "+
-				"Lower it to mitigate them, or write %.4g to select only unwanted traffic.", flood, trust*unwantedConfidence)
+			advice = collectorhealth.NewAdvice("high_confidence", high,
+				"The confidence threshold of %s is above the confidence of harmful floods (%.4g). "+
+					"Lower it to mitigate them, or set it to %.4g to select only unwanted traffic.", flood, trust*unwantedConfidence)
 		}
 		out = append(out, advice...)
 	}

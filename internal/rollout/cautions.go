@@ -45,9 +45,10 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 		collectorhealth.NewAdvice("", changed[inventory.DetectionMitigate], "The detection mode of %s becomes mitigate (live)."),
 		collectorhealth.NewAdvice("", changed[inventory.DetectionObserve], "The detection mode of %s becomes observe."),
 		collectorhealth.NewAdvice("", dropped, "This removes detection.mode from %s, which may start or stop automatic mitigation. See tidegate detector status."),
-		collectorhealth.NewAdvice("", ignored, "The detection.mode of %s has no effect: tidegate detector live or observe has set the other mode since."),
+		collectorhealth.NewAdvice("", ignored,
+			"The detection.mode of %s has no effect: a later tidegate detector live or observe command has overridden it."),
 		collectorhealth.NewAdvice("", customersKeepingMode(s, applied, detectors),
-			"These customers keep the mode that an earlier tidegate detector live or observe gave them: %s. See tidegate detector trial."),
+			"These customers keep the mode set by an earlier tidegate detector live or observe command: %s. See tidegate detector trial."),
 		collectorhealth.UnusedSettings(applied, detectors),
 		collectors.Overrides(customersRequestedLive(s, applied, detectors)),
 	)

@@ -18,7 +18,7 @@ func providerCautions(s *policy.State, applied []inventory.Document) (out []stri
 			continue
 		}
 		if added := newOfficialPrefixes(s, applied); len(added) > 0 {
-			out = append(out, fmt.Sprintf("The provider's filter on %s may reject rules for %s; send it the new output of tidegate router setup %[1]s",
+			out = append(out, fmt.Sprintf("The provider's filter on %s may reject rules for %s; send the provider the new output of tidegate router setup %[1]s",
 				r.Name, space.List(added)))
 		}
 	}

@@ -85,7 +85,7 @@ func (f Facts) observeModeAdvice(selected func(customer string) bool) []*pb.Advi
 			names = append(names, string(c.ID))
 		}
 	}
-	return collectorhealth.NewAdvice("observed_by_document", names, "Customers whose own document asks for observe mode: %s. Going live overrides that.")
+	return collectorhealth.NewAdvice("observed_by_document", names, "Customers whose own document sets observe mode: %s. Going live overrides that.")
 }
 
 func countIncident(tally *pb.TrialTally, in *pb.Incident) {
@@ -127,7 +127,7 @@ func (f Facts) setupAdvice() (out []*pb.Advice) {
 		}
 	}
 	routers := collectorhealth.NewAdvice("unqualified_routers", unqualified,
-		"Routers that are not qualified: %s. They may drop more or less than a rule says. See tidegate router qualify --help.")
+		"Routers that are not qualified: %s. They may drop more or less than a rule specifies. See tidegate router qualify --help.")
 	return slices.Concat(out, routers, policyAdvice(f.State, f.Collectors.Detectors()))
 }
 
@@ -168,7 +168,8 @@ func (f Facts) detectionAdvice(customers []*pb.CustomerTrial) []*pb.Advice {
 		}
 	}
 	advice := collectorhealth.NewAdvice("not_watched", unwatched,
-		"Customers whose usual traffic is not known yet: %s. A rule cannot spare services that were never seen. See tidegate detector status.")
+		"Customers whose baseline traffic is not known yet: %s. Rules cannot exempt services that have not been seen. "+
+			"See tidegate detector status.")
 	return append(advice, f.Collectors.Overrides(all)...)
 }
 

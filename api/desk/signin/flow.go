@@ -66,7 +66,7 @@ func (s *SignIn) redirectToProvider(w http.ResponseWriter, r *http.Request) {
 		// Older nodes support neither OIDC accounts nor the revocation of sign-ins.
 		s.renderPage(w, page{
 			status: http.StatusServiceUnavailable, Title: "The cluster is being upgraded",
-			Text: "You can sign in with the provider once an admin has run tidegate cluster finalize.", ByLink: true,
+			Text: "You can sign in with the identity provider after an admin has run tidegate cluster finalize.", ByLink: true,
 		})
 		return
 	}
@@ -92,17 +92,18 @@ func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		s.renderPage(w, page{
-			status: http.StatusBadRequest, Title: "This sign-in did not begin here",
-			Text: "It was begun in another browser or more than 10 minutes ago, or was finished before.", Href: Path, Link: "Begin again",
+			status: http.StatusBadRequest, Title: "This sign-in attempt is not valid",
+			Text: "It was started in another browser or more than 10 minutes ago, or has already been completed.",
+			Href: Path, Link: "Sign in again",
 		})
 		return
 	}
 	if why := r.FormValue("error"); why != "" {
-		s.deps.Logger.Warn("the provider refused a sign-in", "error", why, "description", r.FormValue("error_description"))
+		s.deps.Logger.Warn("OIDC provider refused a sign-in", "error", why, "description", r.FormValue("error_description"))
 		s.renderPage(w, page{
-			status: http.StatusForbidden, Title: "The provider did not sign you in",
-			Text: fmt.Sprintf("It says: %.100s. %.500s", why, r.FormValue("error_description")),
-			Href: Path, Link: "Begin again", ByLink: true,
+			status: http.StatusForbidden, Title: "The identity provider refused the sign-in",
+			Text: fmt.Sprintf("The provider returned: %.100s. %.500s", why, r.FormValue("error_description")),
+			Href: Path, Link: "Sign in again", ByLink: true,
 		})
 		return
 	}
@@ -110,10 +111,10 @@ func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
 	choices := s.allowedIdentities(id, claims)
 	switch {
 	case errors.Is(err, errClaim):
-		s.deps.Logger.Error("cannot sign somebody in", "error", err)
+		s.deps.Logger.Error("OIDC sign-in failed: cannot identify the user", "error", err)
 		s.renderPage(w, page{
-			status: http.StatusInternalServerError, Title: "The provider does not say who you are",
-			Text: "Tell an admin: " + err.Error() + ".", ByLink: true,
+			status: http.StatusInternalServerError, Title: "The identity provider did not identify you",
+			Text: "Report this error to an admin: " + err.Error() + ".", ByLink: true,
 		})
 		return
 	case err != nil:
@@ -121,7 +122,7 @@ func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
 		return
 	case len(choices) == 0:
 		why := s.provider.explainMissingRole(claims)
-		s.deps.Logger.Warn("no group of an account has a role", "name", id.Name, "account", id.Account, "why", why)
+		s.deps.Logger.Warn("OIDC sign-in refused: the account's groups grant no role", "name", id.Name, "account", id.Account, "why", why)
 		s.renderPage(w, noRolePage(id.Name, why))
 		return
 	}
@@ -164,15 +165,16 @@ func choiceName(id auth.Identity) string {
 func (s *SignIn) showProviderError(w http.ResponseWriter, err error) {
 	s.deps.Logger.Warn("OIDC sign-in failed", "error", err)
 	p := page{
-		status: http.StatusServiceUnavailable, Title: "The provider does not answer",
-		Text: "Mitigations are not affected. The log of node " + s.cfg.Node + " has the cause.", Href: Path, Link: "Try again", ByLink: true,
+		status: http.StatusServiceUnavailable, Title: "The identity provider is unreachable",
+		Text: "Mitigations are not affected. See the log of node " + s.cfg.Node + " for the cause.",
+		Href: Path, Link: "Try again", ByLink: true,
 	}
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		p.Title = "The provider did not confirm the sign-in"
-		p.Text = fmt.Sprintf("It says: %.100s. %.500s", cmp.Or(refusal.ErrorCode, refusal.Response.Status), refusal.ErrorDescription)
+		p.Title = "The identity provider did not confirm the sign-in"
+		p.Text = fmt.Sprintf("The provider returned: %.100s. %.500s", cmp.Or(refusal.ErrorCode, refusal.Response.Status), refusal.ErrorDescription)
 	} else if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
-		p.Title = "The provider's answer cannot be used"
-		p.Text = fmt.Sprintf("Tell an admin: %.300s.", err)
+		p.Title = "The identity provider's response is not valid"
+		p.Text = fmt.Sprintf("Report this error to an admin: %.300s.", err)
 	}
 	s.renderPage(w, p)
 }

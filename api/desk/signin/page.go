@@ -41,7 +41,7 @@ func (s *SignIn) renderPage(w http.ResponseWriter, p page) {
 		err = t.Execute(&b, p)
 	}
 	if err != nil {
-		s.deps.Logger.Error("cannot make page", "error", err)
+		s.deps.Logger.Error("cannot render page", "error", err)
 		http.Error(w, p.Title+". "+p.Text, http.StatusInternalServerError)
 		return
 	}
@@ -60,10 +60,13 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 	e, ok := s.currentSession(r, true)
 	if !ok {
 		if u, ok := s.User(r); ok {
-			s.renderPage(w, page{Title: "You are " + u.Name, Text: "This browser has a certificate for role " + string(u.Role) + ".", Href: next, Link: "Go on"})
+			s.renderPage(w, page{
+				Title: "You are " + u.Name, Text: "This browser has a certificate for role " + string(u.Role) + ".",
+				Href: next, Link: "Continue",
+			})
 			return
 		}
-		p := page{Title: "Sign in", Text: "This node knows you by a URL from tidegate desk, or by a certificate in your browser.", ByLink: true}
+		p := page{Title: "Sign in", Text: "Sign in with a link from tidegate desk, or with a client certificate in your browser.", ByLink: true}
 		if s.provider != nil {
 			p.Text = ""
 			p.Href = providerPath + "?next=" + url.QueryEscape(next)
@@ -74,11 +77,11 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 	}
 	p := page{Title: "Which role do you need?", Text: "You can change it here at any time."}
 	if e.identity.Role != "" {
-		p = page{Title: "You are " + e.identity.Name, Text: "You have role " + string(e.identity.Role) + ".", Href: next, Link: "Go on"}
+		p = page{Title: "You are " + e.identity.Name, Text: "You have role " + string(e.identity.Role) + ".", Href: next, Link: "Continue"}
 	}
 	for _, id := range e.choices {
 		if name := choiceName(id); id != e.identity {
-			p.Forms = append(p.Forms, form{Action: rolePath, Name: "role", Value: name, Button: "Go on as " + name, Note: roleDescription(id.Role), Next: next})
+			p.Forms = append(p.Forms, form{Action: rolePath, Name: "role", Value: name, Button: "Continue as " + name, Note: roleDescription(id.Role), Next: next})
 		}
 	}
 	p.Forms = append(p.Forms, form{Action: signOutPath, Button: "Sign out"})
@@ -89,7 +92,7 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 func roleDescription(r auth.Role) string {
 	switch r {
 	case auth.Approver:
-		return "approves what others ask for"
+		return "approves or rejects other users' requests"
 	case auth.Customer:
 		return "sees this customer's attacks and reports"
 	default:
@@ -106,8 +109,9 @@ func hostOf(address string) string {
 
 func linkExpiredPage() page {
 	return page{
-		status: http.StatusGone, Title: "This link is used up or too old", ByLink: true,
-		Text: fmt.Sprintf("It signs in once, within %d minutes. If you did not use it yourself, somebody else did: tell an admin.", int(LinkTime.Minutes())),
+		status: http.StatusGone, Title: "This sign-in link has expired or was already used", ByLink: true,
+		Text: fmt.Sprintf("A link works once, within %d minutes. If you did not use it, another person may have: notify an admin.",
+			int(LinkTime.Minutes())),
 	}
 }
 
@@ -115,7 +119,7 @@ func linkExpiredPage() page {
 // grant no role.
 func noRolePage(name, explanation string) page {
 	return page{
-		status: http.StatusForbidden, Title: "You have no role here", Href: Path, Link: "Sign in again",
-		Text: "The provider knows you as " + name + ". " + explanation,
+		status: http.StatusForbidden, Title: "Your account has no tidegate role", Href: Path, Link: "Sign in again",
+		Text: "The identity provider authenticated you as " + name + ". " + explanation,
 	}
 }

@@ -109,7 +109,7 @@ func (p *oidcClient) authorizationURL(ctx context.Context, f authFlow) (string, 
 }
 
 // errClaim means that the provider's response does not identify the user.
-var errClaim = errors.New("the provider does not say who this is")
+var errClaim = errors.New("the OIDC provider did not identify the user")
 
 // exchangeCode exchanges an authorization code for an ID token, verifies the token, and returns the
 // user's identity, without a role, and the claims.
@@ -128,7 +128,7 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 	ctx = oidc.ClientContext(ctx, p.client)
 	token, err := cfg.Exchange(ctx, code, oauth2.VerifierOption(f.verifier))
 	if err != nil {
-		return id, nil, fmt.Errorf("cannot exchange the code: %w", err)
+		return id, nil, fmt.Errorf("cannot exchange the authorization code: %w", err)
 	}
 	raw, _ := token.Extra("id_token").(string)
 	idToken, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, raw)
@@ -136,7 +136,7 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 		return id, nil, fmt.Errorf("cannot verify the ID token: %w", err)
 	}
 	if idToken.Nonce != f.nonce {
-		return id, nil, fmt.Errorf("cannot use the ID token: %w: it is for another sign-in", errClaim)
+		return id, nil, fmt.Errorf("cannot use the ID token: %w: the nonce belongs to another sign-in", errClaim)
 	}
 	if err := idToken.Claims(&claims); err != nil {
 		return id, nil, fmt.Errorf("cannot read the ID token: %w", err)
@@ -147,18 +147,18 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 	if p.needsUserInfo(claims) && found.UserInfoEndpoint() != "" {
 		userInfo, err := found.UserInfo(ctx, oauth2.StaticTokenSource(token))
 		if err != nil {
-			return id, nil, fmt.Errorf("cannot ask for the groups: %w", err)
+			return id, nil, fmt.Errorf("cannot fetch the groups from the UserInfo endpoint: %w", err)
 		}
 		if userInfo.Subject != idToken.Subject {
-			return id, nil, fmt.Errorf("cannot use the user's details: %w: they are of another account", errClaim)
+			return id, nil, fmt.Errorf("cannot use the UserInfo response: %w: its subject differs from the ID token's", errClaim)
 		}
 		if err := userInfo.Claims(&claims); err != nil {
-			return id, nil, fmt.Errorf("cannot read the user's details: %w", err)
+			return id, nil, fmt.Errorf("cannot parse the UserInfo response: %w", err)
 		}
 	}
 	name, _ := claims[p.cfg.Name].(string)
 	if id = (auth.Identity{Name: sanitizeName(name), Account: account}); id.Name == "" {
-		return id, nil, fmt.Errorf("cannot use claim %q: %w: it holds no name; add its scope, or set oidc.name to one of %s",
+		return id, nil, fmt.Errorf("cannot use claim %q: %w: the claim contains no name; add its scope, or set oidc.name to one of %s",
 			p.cfg.Name, errClaim, strings.Join(slices.Sorted(maps.Keys(claims)), ", "))
 	}
 	return id, claims, nil
@@ -234,18 +234,20 @@ func (p *oidcClient) hasGroupsOverage(claims map[string]any) bool {
 // explainMissingRole returns a text for the user that explains why the claims grant no role, and
 // how to fix that.
 func (p *oidcClient) explainMissingRole(claims map[string]any) string {
-	need := "You need one of these: " + strings.Join(slices.Sorted(maps.Keys(p.cfg.Roles)), ", ") + "."
+	need := "You must be in one of these groups: " + strings.Join(slices.Sorted(maps.Keys(p.cfg.Roles)), ", ") + "."
 	switch groups := claims[p.cfg.Groups]; {
 	case p.cfg.Customer != "" && !p.hasGroupsOverage(claims):
 		// Outsiders may read this text, so it does not name the staff groups.
-		return fmt.Sprintf("Your groups give no role, and your claim %q names no customer: %.200q. Ask the network operator.", p.cfg.Customer, claimStrings(claims[p.cfg.Customer]))
+		return fmt.Sprintf("Your groups grant no role, and your claim %q matches no customer: %.200q. Contact the network operator.",
+			p.cfg.Customer, claimStrings(claims[p.cfg.Customer]))
 	case groups != nil:
 		return fmt.Sprintf("Your groups are %.1000s. %s", fmt.Sprint(groups), need)
 	case p.hasGroupsOverage(claims):
 		return "You are in too many groups for the ID token (groups overage). An admin must have the provider send only the groups " +
 			"assigned to this application, or use app roles with oidc.groups: roles."
 	}
-	return fmt.Sprintf("It sent no claim %q: you are in no group, or an admin must add that claim to the ID token. %s", p.cfg.Groups, need)
+	return fmt.Sprintf("The provider sent no claim %q: you are in no group, or an admin must add that claim to the ID token. %s",
+		p.cfg.Groups, need)
 }
 
 // accountID returns the account's ID in the form SUBJECT.CLIENT, where both parts are hashes. A

@@ -79,7 +79,7 @@ type SignIn struct {
 // New returns a SignIn. It returns an error if a dependency is missing.
 func New(cfg Config, deps Deps) (*SignIn, error) {
 	if deps.State == nil || deps.Logger == nil {
-		return nil, errors.New("cannot make the sign-in without the state and a logger")
+		return nil, errors.New("cannot create the sign-in handler: Deps.State and Deps.Logger are required")
 	}
 	cfg.URL = strings.TrimSuffix(cfg.URL, "/")
 	s := &SignIn{
@@ -201,7 +201,7 @@ func (s *SignIn) showLinkConfirmation(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.renderPage(w, page{
-		Title: "Sign in as " + e.identity.Name, Text: "You will have role " + string(e.identity.Role) + " on this node. The link is used up by that.",
+		Title: "Sign in as " + e.identity.Name, Text: "You will have role " + string(e.identity.Role) + " on this node. The link works only once.",
 		Forms: []form{{Action: linkPath, Name: "link", Value: secret, Button: "Sign in as " + e.identity.Name}},
 	})
 }
@@ -216,6 +216,6 @@ func (s *SignIn) redeemLink(w http.ResponseWriter, r *http.Request) {
 	// Clear the link's expiry time, so that the session gets its full lifetime.
 	e.expires = time.Time{}
 	s.startSession(w, r, e)
-	s.deps.Logger.Info("signed in by a link", "by", e.identity.String())
+	s.deps.Logger.Info("signed in with a one-time link", "by", e.identity.String())
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 }

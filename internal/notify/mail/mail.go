@@ -308,7 +308,7 @@ func (s *Sender) writeToLog(ctx context.Context, req *decide.MailedRequest) bool
 	defer cancel()
 	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: policy.Principal("member/" + s.cfg.Node), Reason: format.AuditMailed, Request: req})
 	if err != nil {
-		s.deps.Logger.Debug("cannot record the state of mail yet", "error", err)
+		s.deps.Logger.Debug("cannot record email status in the raft log; will retry", "error", err)
 	}
 	return err == nil
 }

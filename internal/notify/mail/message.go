@@ -70,7 +70,7 @@ func (c *Config) encode(m Message) (*mail.Msg, error) {
 		err = errors.Join(err, msg.ReplyTo(c.ReplyTo))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot write to this address: %w", err)
+		return nil, fmt.Errorf("invalid sender, recipient or reply-to address: %w", err)
 	}
 	msg.SetMessageIDWithValue(m.ID)
 	if ancestors := strings.Fields(m.References); len(ancestors) > 0 {

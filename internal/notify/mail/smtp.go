@@ -74,7 +74,7 @@ func (s *Sender) send(ctx context.Context, st *policy.State, letters []*customer
 		default:
 			s.recordDelay(st, l, began, err)
 			if s.mailBackoffs[l.id].err == nil {
-				s.deps.Logger.Warn("mail to a customer is not taken", "customer", l.customer.ID, "to", l.to, "error", smtpErrorText(err))
+				s.deps.Logger.Warn("mail server did not accept an email to a customer", "customer", l.customer.ID, "to", l.to, "error", smtpErrorText(err))
 			}
 			s.mailBackoffs[l.id] = s.mailBackoffs[l.id].next(time.Now(), err)
 		}
@@ -96,14 +96,14 @@ func (s *Sender) recordServerFailure(ctx context.Context, err error) {
 		return
 	}
 	if s.serverBackoff.err == nil {
-		s.deps.Logger.Warn("the mail server fails: customers are not told for now", "server", s.cfg.Server, "error", err)
+		s.deps.Logger.Warn("mail server unavailable; customer emails are delayed", "server", s.cfg.Server, "error", err)
 	}
 	s.serverBackoff = s.serverBackoff.next(time.Now(), err)
 }
 
 func (s *Sender) recordServerSuccess() {
 	if s.serverBackoff.err != nil {
-		s.deps.Logger.Info("the mail server takes mail again", "server", s.cfg.Server)
+		s.deps.Logger.Info("mail server accepts email again", "server", s.cfg.Server)
 	}
 	s.serverBackoff = backoff{}
 }

@@ -139,7 +139,8 @@ func ReadTexts(dir, language string) (*Texts, error) {
 		return nil, err
 	}
 	if t.attacks.all[language] == nil {
-		return nil, fmt.Errorf("there is no template for the language %q: write %s, or name another language", language, filepath.Join(dir, language+templateExtension))
+		return nil, fmt.Errorf("there is no template for the language %q: create %s, or choose another language",
+			language, filepath.Join(dir, language+templateExtension))
 	}
 	folder := func(name string) string {
 		path := filepath.Join(dir, name)
@@ -183,7 +184,7 @@ func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir str
 		path := filepath.Join(dir, name)
 		info, err := fs.Stat(files, name)
 		if err == nil && info.Size() > maxTemplateBytes {
-			err = fmt.Errorf("it has %d octets, the most is %d", info.Size(), maxTemplateBytes)
+			err = fmt.Errorf("the file has %d bytes; the maximum is %d", info.Size(), maxTemplateBytes)
 		}
 		var data []byte
 		if err == nil {
@@ -219,7 +220,7 @@ func executeTemplate(one *template.Template, m any) (Text, error) {
 	subject = cleanLine(subject, 200)
 	body = strings.Trim(body, "\n") + "\n"
 	if !ok || subject == "" || strings.TrimSpace(body) == "" {
-		return Text{}, errors.New("it must begin with a line \"Subject: …\", and then have a text")
+		return Text{}, errors.New("the output must begin with a line \"Subject: …\", followed by a body")
 	}
 	return Text{subject, body}, nil
 }
@@ -243,13 +244,13 @@ func (t *templates) render(language string, m any, log *slog.Logger) Text {
 	if err == nil {
 		return out
 	}
-	log.Error("a template for mail fails, and that of tidegate is used", "template", one.Name(), "error", err)
+	log.Error("email template failed; using the built-in template", "template", one.Name(), "error", err)
 	ours := t.builtin[language]
 	if ours == nil {
 		ours = t.builtin[DefaultLanguage]
 	}
 	if out, err = executeTemplate(ours, m); err != nil {
-		log.Error("cannot write mail", "error", err)
+		log.Error("cannot render email", "error", err)
 	}
 	return out
 }
@@ -278,7 +279,7 @@ func (t *Texts) Preview(c *pb.Customer) (to []string, texts []Text, err error) {
 		}
 		text, err := executeTemplate(t.attacks.forLanguage(c.GetMail().GetLanguage()), m)
 		if err != nil {
-			return nil, nil, fmt.Errorf("cannot write mail: %w", err)
+			return nil, nil, fmt.Errorf("cannot render email: %w", err)
 		}
 		texts = append(texts, text)
 	}

@@ -38,7 +38,7 @@ func (c Curve) levelsLegend() string {
 	case c.drawnCapacity() > 0:
 		text = " Long dashes: capacity, " + format.Rate(c.Capacity) + "."
 	case c.Capacity > 0:
-		text = " The capacity, " + format.Rate(c.Capacity) + ", is far above."
+		text = " The capacity, " + format.Rate(c.Capacity) + ", is above the chart's range."
 	}
 	if c.Usual > 0 {
 		text += " Short dashes: usual traffic, " + format.Rate(c.Usual) + "."
