@@ -4,7 +4,7 @@ templates: [tidegate.tmpl]
 
 route:
   receiver: chat
-  # Incidents that begin together share a thread, so thirty victims are one message. Alerts from Prometheus have a job instead.
+  # Incidents that begin together share a thread, so thirty victims produce one message. Prometheus alerts have a job label instead.
   group_by: [cluster, thread, job]
   group_wait: 15s
   group_interval: 1m
@@ -19,11 +19,11 @@ route:
     - receiver: chat
 
 inhibit_rules:
-  # A node that is cut off finds no leader, while the others have one.
+  # An isolated node reports no leader even if the others have one. The heartbeat proves that a leader exists.
   - {source_matchers: ['alertname="TidegateHeartbeat"'], target_matchers: ['alertname="TidegateLeaderUnknown"'], equal: [cluster]}
   # The nodes have paged already. With several clusters, label each scrape job with its cluster, and add "equal: [cluster]".
   - {source_matchers: ['alertname="TidegateLeaderUnknown"'], target_matchers: ['alertname="TidegateNoLeader"']}
-  # The leader pages when no router is left. The alert of Prometheus, which has no thread, would page for the same routers again.
+  # The leader pages when no router has a session. The Prometheus alert, which has no thread label, would page for the same routers again.
   - source_matchers: ['alertname="TidegateRouterWithoutSession"', 'thread!=""']
     target_matchers: ['alertname="TidegateRouterWithoutSession"', 'thread=""']
     equal: [router]
@@ -38,7 +38,7 @@ receivers:
         fallback: '{{ template "tidegate.title" . }}'
         color: '{{ template "tidegate.slack.color" . }}'
         text: '{{ template "tidegate.slack.text" . }}'
-        mrkdwn_in: [pretext] # not the text, where a * or _ in a name would format it
+        mrkdwn_in: [pretext] # excludes the text, where a * or _ in a name would be read as formatting
     # For Microsoft Teams, uncomment these lines. They need Alertmanager 0.28 or newer, and the URL of a Teams workflow.
     #msteamsv2_configs:
     #  - webhook_url: https://teams.invalid/REPLACE
@@ -48,7 +48,7 @@ receivers:
 
   - name: on-call
     pagerduty_configs:
-      - routing_key: REPLACE # of an Events API v2 integration
+      - routing_key: REPLACE # the key of an Events API v2 integration
         url: https://events.pagerduty.com/v2/enqueue
         severity: critical
         description: '{{ template "tidegate.pagerduty.summary" . }}'

@@ -1,22 +1,22 @@
-# Alerts for clusters of tidegate, each scraped as a job whose name begins with "tidegate": docs/guide/alerts.md#monitor-tidegate-with-prometheus.
+# Alerts for tidegate clusters, each scraped as a job whose name begins with "tidegate": docs/guide/alerts.md#monitor-tidegate-with-prometheus.
 # Severity page: mitigations cannot start, or are not on the routers. Everything else can wait until the morning.
-# The nodes send some of these alerts themselves. Such rules end with "unless … tidegate_alerts_delivered", so that nobody is paged twice.
+# The nodes send some of these alerts themselves. Such rules end with "unless … tidegate_alerts_delivered", to avoid duplicate pages.
 groups:
   - name: tidegate
-    # With the default of a minute, lost detection would not alert within 90 s.
+    # With the default interval of one minute, lost detection would not alert within 90 s.
     interval: 5s
     rules:
       - alert: TidegateNoLeader
-        # A node that does not answer has no tidegate_leader, and counts as 0.
+        # A node that cannot be scraped has no tidegate_leader series, and counts as 0.
         expr: max by (job) (tidegate_leader or 0 * up{job=~"tidegate.*"}) == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }} has no leader: nothing new is mitigated. Start the nodes that are down, and check TCP between their raft addresses."
+          summary: "{{ $labels.job }} has no leader: new attacks are not mitigated. Start the nodes that are down, and check TCP connectivity between their raft addresses."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#no-leader
 
       - alert: TidegateNothingAnnounced
-        # Each speaker is lost, or withdrew everything because somebody asked it to.
+        # Every speaker is either unreachable or has withdrawn all rules at an operator's request.
         expr: max by (job) (tidegate_leader) == 1 unless on (job) tidegate_bgp_out == 0
         for: 2m
         labels: {severity: page}
@@ -29,18 +29,18 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "No node has a BGP session with {{ $labels.router }}: it has no rules. `tidegate peers` says why, and what to configure."
+          summary: "No node has a BGP session with {{ $labels.router }}, so the router has no rules. `tidegate peers` shows the cause and the required configuration."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#a-router-does-not-receive-rules
 
       - alert: TidegateRouterMissesRules
-        # A rule is on a router if one node has sent it.
+        # A router has a rule if at least one node has advertised it.
         expr: |
           min by (job, router) (sum without (state) (tidegate_bgp_routes{state=~"queued|over_budget|quarantined"})) > 0
             and on (job, router) tidegate_bgp_session_established == 1
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.router }} misses {{ $value }} rules. `tidegate rules` says why; if they are over budget, withdraw less important mitigations."
+          summary: "{{ $labels.router }} is missing {{ $value }} rules. `tidegate rules` shows why; if they are over budget, withdraw less important mitigations."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#a-router-does-not-receive-rules
 
       - alert: TidegateUpstreamFull
@@ -52,7 +52,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "The transit circuit to {{ $labels.upstream }} is full: {{ $value | humanize }}bps arrive. `tidegate attack list` shows what fills it; `tidegate mitigation start --target ADDRESS --upstream {{ $labels.upstream }} --reason TEXT` takes that address offline."
+          summary: "The transit circuit to {{ $labels.upstream }} is full: {{ $value | humanize }}bps inbound. `tidegate attack list` shows the attacks that fill it; `tidegate mitigation start --target ADDRESS --upstream {{ $labels.upstream }} --reason TEXT` takes that address offline."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/providers.md#a-transit-circuit-is-full
 
       - alert: TidegateMitigationLeaks
@@ -63,7 +63,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} mitigations let too much of an attack through. `tidegate attack list` shows them; `tidegate mitigation suggest --target ADDRESS` derives rules for what is left."
+          summary: "{{ $value }} mitigations let too much of an attack through. `tidegate attack list` shows them; `tidegate mitigation suggest --target ADDRESS` suggests rules for the remaining traffic."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#an-attack-gets-through
 
       - alert: TidegateMitigationHarms
@@ -83,17 +83,17 @@ groups:
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} customers get flood-like traffic and may be offline. `tidegate attack list` names them."
+          summary: "{{ $value }} customers receive flood-like traffic and may be offline. `tidegate attack list` names them."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/on-call.md#a-customer-may-be-offline
 
       - alert: TidegateCustomerHarmed
-        # The leader has waited long enough, so there is no "for".
+        # The leader already delays this metric, so the rule needs no "for".
         expr: |
           max by (job) (tidegate_customers_harmed) > 0
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} customers are harmed by unusual traffic or by our rules. `tidegate attack list` names them."
+          summary: "{{ $value }} customers are harmed by anomalous traffic or by our rules. `tidegate attack list` names them."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/on-call.md#1-look
 
       - alert: TidegateHarmCheckFailing
@@ -102,7 +102,7 @@ groups:
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         labels: {severity: warning}
         annotations:
-          summary: "Harm to customers may go unnoticed. `tidegate attack list` says why."
+          summary: "Harm to customers may go unnoticed. `tidegate attack list` shows why."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#detection-is-lost
 
       - alert: TidegateHistoryFailing
@@ -110,7 +110,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot write its incident history. Mitigations go on. Check its disk and its log."
+          summary: "{{ $labels.instance }} cannot write its incident history. Mitigations are not affected. Check its disk and its log."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/reference/failure-modes.md#incident-history
 
       - alert: TidegateApprovalNeeded
@@ -120,37 +120,37 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} mitigations start only when somebody approves them. Run `tidegate approval list`, then `tidegate approval approve` or `reject`."
+          summary: "{{ $value }} mitigations need approval before they start. Run `tidegate approval list`, then `tidegate approval approve` or `reject`."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/on-call.md#approve-a-request
 
       - alert: TidegateFrozen
-        # Who freezes a cluster is there to act manually. After an hour it may have been forgotten.
+        # An operator who freezes a cluster handles attacks manually. After an hour, the freeze may have been forgotten.
         expr: max by (job) (tidegate_frozen) == 1
         for: 1h
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }} has been frozen for an hour: policies start nothing. If nobody needs that any more, run `tidegate cluster unfreeze`."
+          summary: "{{ $labels.job }} has been frozen for an hour: policies start no mitigations. If the freeze is no longer needed, run `tidegate cluster unfreeze`."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/on-call.md#return-to-normal
 
       - alert: TidegateDetectorQuarantined
-        # Where another collector covers it, TidegateDetectionDegraded warns instead.
+        # If another collector provides coverage, TidegateDetectionDegraded warns instead.
         expr: |
           max by (job) (tidegate_quarantined_detectors) > 0
             unless max by (job) (tidegate_detection_problems{severity="page", kind="quarantine"}) == 0
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         labels: {severity: page}
         annotations:
-          summary: "The signals of {{ $value }} detectors start nothing. `tidegate detector list` says why; when the detector is mended, run `tidegate detector release NAME`."
+          summary: "{{ $value }} detectors are quarantined, so their signals start no mitigations. `tidegate detector list` shows why; when the detector is fixed, run `tidegate detector release NAME`."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#a-detector-is-quarantined
 
       - alert: TidegateDetectionLost
-        # A node that is cut off misses collectors that the others hear. The nodes have waited long enough, so there is no "for".
+        # "min" ignores an isolated node, which misses reports that the others receive. The nodes already delay this metric, so there is no "for".
         expr: |
           min by (job, kind) (tidegate_detection_problems{severity="page", kind!="quarantine"}) > 0
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         labels: {severity: page}
         annotations:
-          summary: "Attacks may go undetected in {{ $labels.job }}: {{ $labels.kind }}. `tidegate detector status` says what to do."
+          summary: "Attacks may go undetected in {{ $labels.job }}: {{ $labels.kind }}. `tidegate detector status` shows what to do."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#detection-is-lost
 
       - alert: TidegateDetectionDegraded
@@ -159,7 +159,7 @@ groups:
             unless on (job) max_over_time(tidegate_alerts_delivered[2m]) == 1
         labels: {severity: warning}
         annotations:
-          summary: "Detection in {{ $labels.job }} still works, but has a fault: {{ $labels.kind }}. `tidegate detector status` says what to do."
+          summary: "Detection in {{ $labels.job }} still works, but has a fault: {{ $labels.kind }}. `tidegate detector status` shows what to do."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#detection-is-lost
 
       - alert: TidegateNodeDown
@@ -167,7 +167,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Start tidegate there: the others keep the rules, but the cluster may not survive the loss of another node."
+          summary: "{{ $labels.instance }} does not respond. Start tidegate there: the others keep the rules, but the cluster may not survive the loss of another node."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#a-node-is-not-ready
 
       - alert: TidegateNodeNotReady
@@ -175,7 +175,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not apply the log, does not announce, or differs from other nodes. `tidegate cluster status` says why."
+          summary: "{{ $labels.instance }} is not applying the raft log, is not announcing rules, or has diverged from the other nodes. `tidegate cluster status` shows why."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#a-node-is-not-ready
 
       - alert: TidegateCertificateEnds
@@ -196,7 +196,7 @@ groups:
         expr: min by (job, token) (tidegate_token_end_seconds) - time() < 7 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "Token {{ $labels.token }} ends in {{ $value | humanizeDuration }}. Make a new one for the program that uses it, then revoke this one."
+          summary: "Token {{ $labels.token }} expires in {{ $value | humanizeDuration }}. Create a new one for the program that uses it, then revoke this one."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/cluster.md#create-tokens-for-programs
 
       - alert: TidegateCountersDown
@@ -204,7 +204,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The counters of {{ $labels.router }} cannot be polled, so it is unknown whether it enforces rules. `tidegate router counters` says why."
+          summary: "The counters of {{ $labels.router }} cannot be polled, so it is unknown whether it enforces rules. `tidegate router counters` shows why."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/routers.md#collect-rule-counters
 
       - alert: TidegateSlowDisk
@@ -212,7 +212,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} to commit an entry. Look for what else uses its disk, then at the network between the nodes."
+          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} to commit a raft log entry. Check for other load on its disk, then check the network between the nodes."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/reference/failure-modes.md#quorum-disks-and-state
 
       - alert: TidegateAuditProblem
@@ -220,5 +220,5 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot write its audit file, or somebody changed it. `tidegate cluster status` names the file: make room, or run `tidegate audit verify FILE`."
+          summary: "{{ $labels.instance }} cannot write its audit file, or the file was modified. `tidegate cluster status` names the file: free up disk space, or run `tidegate audit verify FILE`."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/reference/cli.md#audit-files
