@@ -243,7 +243,7 @@ func updateDelay(t *testing.T, c *http.Client, at string, change func(), page st
 				heard = true
 				close(first)
 			}
-			if strings.Contains(line, "It is over") && len(over) == 0 {
+			if strings.Contains(line, "This mitigation has ended") && len(over) == 0 {
 				over <- time.Now()
 			}
 		}) // returns when ctx ends

@@ -78,7 +78,7 @@ func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 		s.issue("approver/carol", "approver")
 		s.as("approver").mustRun("approval", "approve", "M1", "--reason", "seen")
 		b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("main .lead")))
-		b.wantText("main", "This was not done", "approver/carol approved it")
+		b.wantText("main", "The request was refused", "approver/carol approved it")
 	})
 	t.Run("the preview is out of date", func(t *testing.T) {
 		b.t = t
@@ -108,11 +108,11 @@ func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 		s.issue("viewer/eve", "viewer")
 		b.signIn(s, "viewer")
 		b.run(chromedp.Navigate(at + "/start?target=203.0.113.10"))
-		b.wantText("#would", "Role admin or operator can start it.")
+		b.wantText("#would", "Starting this mitigation requires role admin or operator.")
 		s.issue("customer/uni-a/bob", "customer")
 		b.signIn(s, "customer")
 		b.run(chromedp.Navigate(at + "/audit"))
-		b.wantText("main", "You may not do this", "You have role customer. It takes role admin or operator or viewer or approver.")
+		b.wantText("main", "Permission denied", "You have role customer. This action requires role admin or operator or viewer or approver.")
 	})
 	t.Run("the node is killed", func(t *testing.T) {
 		b.t = t

@@ -179,7 +179,7 @@ func TestDesk(t *testing.T) {
 	b.press("Preview a mitigation", chromedp.WaitVisible(chromedp.CSS("#go")))
 	b.wantText("#would", "This would act on 2 addresses of University A")
 	b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#M1")))
-	b.wantText("#M1", "You asked for this", "University A needs you", "dst 203.0.113.10/31 proto tcp")
+	b.wantText("#M1", "You made this request", "University A needs you", "dst 203.0.113.10/31 proto tcp")
 	b.signIn(s, "approver")
 	b.run(chromedp.Navigate(at+"/approvals#M1"), chromedp.WaitVisible(chromedp.CSS("#M1")))
 	b.wantText("#M1", "University A needs you", "dst 203.0.113.10/31 proto tcp")
@@ -193,7 +193,7 @@ func TestDesk(t *testing.T) {
 	}
 
 	s.as("operator").mustRun("mitigation", "withdraw", "M1", "--reason", "test")
-	b.run(chromedp.WaitVisible(chromedp.Search(`//p[contains(., "It is over")]`))) // without a reload
+	b.run(chromedp.WaitVisible(chromedp.Search(`//p[contains(., "This mitigation has ended")]`))) // without a reload
 	b.checkConsoleErrors()
 }
 

@@ -101,7 +101,7 @@ func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	const customer = `{kind: Customer, id: odd, name: "R&D <!here> [a](b)", official: [198.18.7.0/24], links: [{prefix: 198.18.8.0/31}]}`
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "odd.yaml", customer))
 	s.as("detector").run("signal", "send", "--attack", "a", "--target", "198.18.8.1", "--vector", "udp_flood", "--bps", "2G")
-	const attacked = ": its link 198.18.8.0/31 is attacked, UDP flood 2Gbps. Filter it on the routers."
+	const attacked = ": its link 198.18.8.0/31 is under attack, UDP flood 2Gbps. Filter it on the routers."
 	eventually(t, "all receivers have the attack", func(context.Context) error {
 		return errors.Join(
 			o.checkReceived("slack", "ACTION NEEDED: R&amp;D &lt;!here&gt; [a](b)"+attacked, "<https://desk.example/incidents/I", "peak 2Gbps", "!<!here>"),

@@ -312,12 +312,12 @@ func TestPagesReportMissingLeader(t *testing.T) {
 	s := newSite(t)
 	s.cluster.Lead("")
 	code, body, _ := s.do("operator/olga", http.MethodGet, "/", nil)
-	if code != http.StatusOK || !strings.Contains(body, "n1 knows no leader") || !strings.Contains(body, "The system has problems") {
-		t.Errorf("GET / = %d, want 200 with \"n1 knows no leader\" and \"The system has problems\"; body:\n%s", code, body)
+	if code != http.StatusOK || !strings.Contains(body, "n1 has no leader, data") || !strings.Contains(body, "The system has problems") {
+		t.Errorf("GET / = %d, want 200 with \"n1 has no leader, data\" and \"The system has problems\"; body:\n%s", code, body)
 	}
 	code, body, _ = s.do("operator/olga", http.MethodPost, "/attacks/M1/withdraw", url.Values{"reason": {"x"}})
-	if code != http.StatusServiceUnavailable || !strings.Contains(body, "It may have been done") {
-		t.Errorf("withdraw = %d, want 503 with \"It may have been done\"; body:\n%s", code, body)
+	if code != http.StatusServiceUnavailable || !strings.Contains(body, "The outcome is unknown") {
+		t.Errorf("withdraw = %d, want 503 with \"The outcome is unknown\"; body:\n%s", code, body)
 	}
 }
 
@@ -337,6 +337,6 @@ func TestForbiddenPageNamesAllowedRoles(t *testing.T) {
 	if code != http.StatusForbidden {
 		t.Errorf("GET /audit as a customer = %d, want %d", code, http.StatusForbidden)
 	}
-	const want = "You have role customer. It takes role admin or operator or viewer or approver."
+	const want = "You have role customer. This action requires role admin or operator or viewer or approver."
 	checkText(t, pageText(body), want)
 }

@@ -29,7 +29,7 @@ func (s *site) reportLinkTraffic(link string) {
 // queues one email.
 func TestCustomerEmailIsPreviewedAndQueuedOnce(t *testing.T) {
 	s := newSite(t)
-	if code, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil); code != http.StatusOK || !strings.Contains(body, "Who sends from a link address is not known") {
+	if code, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil); code != http.StatusOK || !strings.Contains(body, "Use of link addresses is unknown") {
 		t.Errorf("GET /links before any flow data = %d, want 200 and a note that the senders are not known; body:\n%s", code, body)
 	}
 	s.reportLinkTraffic("203.0.113.4/30")
@@ -37,8 +37,8 @@ func TestCustomerEmailIsPreviewedAndQueuedOnce(t *testing.T) {
 		{"operator/olga", "/links", "1 link still sends from its own address"},
 		{"operator/olga", "/links", `href="/letters?customer=uni-a"`},
 		{"viewer/vera", "/links", "92.6Mbps"},
-		{"viewer/vera", "/links/203.0.113.5", "203.0.113.4/30 still sends from its own address"},
-		{"customer/uni-a/carl", "/links/203.0.113.5", "203.0.113.4/30 still sends from its own address"},
+		{"viewer/vera", "/links/203.0.113.5", "203.0.113.4/30 still sends traffic from its link address"},
+		{"customer/uni-a/carl", "/links/203.0.113.5", "203.0.113.4/30 still sends traffic from its link address"},
 		{"operator/olga", "/letters?customer=uni-a", "Connections to:  tcp/443"},
 		{"viewer/vera", "/letters?customer=uni-a", "Not found"},
 		{"operator/olga", "/links/192.0.2.1", "Not found"},
@@ -78,7 +78,7 @@ func TestLinksPageWarnsOfFilteredSender(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil)
-	for _, want := range []string{"A filter cuts customers off", "The filter for links-4 cuts off uni-a, who still sends from there.", "1 block is not free yet"} {
+	for _, want := range []string{"A filter cuts customers off", "The filter for links-4 cuts off uni-a, who still sends from a link address in that block.", "1 block is not free yet"} {
 		if !strings.Contains(body, want) {
 			t.Errorf("GET /links lacks %q; body:\n%s", want, body)
 		}

@@ -121,7 +121,7 @@ func TestNowPageSummarizesAttacks(t *testing.T) {
 		{"overblocking", []*pb.Attack{harms}, nil, []string{"needs you", "49 % 98 % of udp/53 replies", "Change M1", "!No action"}},
 		{"another mitigation overblocks", []*pb.Attack{other}, nil, []string{"replies, by M7", "Change M7", "!Change M1"}},
 		{"a manual rule overblocks", nil, harms.GetEffect(), []string{"drops legitimate traffic", "98 % of udp/53 replies", "!No action"}},
-		{"a manual rule leaks", nil, &pb.Effect{AttackBitsPerSecond: new(10e9), PassedShare: new(0.6), Leaks: true}, []string{"A rule leaks", "!No action"}},
+		{"a manual rule leaks", nil, &pb.Effect{AttackBitsPerSecond: new(10e9), PassedShare: new(0.6), Leaks: true}, []string{"A rule lets attack traffic through", "!No action"}},
 		{"two detectors report one attack", []*pb.Attack{reported("flowmon"), reported("tap")}, nil, []string{"7Gbps", "!14Gbps"}},
 		{"packet rate", []*pb.Attack{{
 			Customer: "uni-a", Mitigation: "M1", State: pb.AttackState_ATTACK_STATE_HELD, InboundBitsPerSecond: 38e6, PacketsPerSecond: 1e3,
@@ -257,7 +257,7 @@ func TestHeadlineReportsProblems(t *testing.T) {
 		s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
 		s.checkPage("operator/olga", "/", "No action is needed", "!Offline")
 		s.start("203.0.113.10", "", &pb.Action{Discard: true})
-		s.checkPage("operator/olga", "/", "Offline, since all traffic is discarded: 203.0.113.10 .", "!No action")
+		s.checkPage("operator/olga", "/", "Offline, because all traffic is discarded: 203.0.113.10 .", "!No action")
 	})
 	t.Run("a mark stops nothing", func(t *testing.T) {
 		s := newSite(t)

@@ -49,10 +49,11 @@ func TestMitigationFormAction(t *testing.T) {
 func TestStartFormRejectsInvalidInput(t *testing.T) {
 	s := newSite(t)
 	for query, want := range map[string]string{
-		"life=soon": "Lifetime: ", "life=0s": "longer than 0", "life=400d": "lifetime", "do=explode": "none of the choices", "do=policy": "name a vector",
+		"life=soon": "Lifetime: ", "life=0s": "greater than 0", "life=400d": "lifetime",
+		"do=explode": "not a valid choice", "do=policy": "specify a vector",
 		"do=redirect": "route target", "do=redirect&redirect=x": "no route target", "vector=syn_flod": "syn_flood", "groups=nowhere": "nowhere",
 	} {
-		s.checkPage("operator/olga", "/start?target=203.0.113.9&"+query, "This cannot be started", want)
+		s.checkPage("operator/olga", "/start?target=203.0.113.9&"+query, "This mitigation cannot be started", want)
 	}
 }
 
@@ -83,7 +84,7 @@ func TestChangeMitigationForm(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Rate: "50Mbps"})
 	s.checkPage("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: limit to 50Mbps")
-	s.checkPage("viewer/vera", "/attacks/M1/change?do=discard", "Role admin or operator can change it")
+	s.checkPage("viewer/vera", "/attacks/M1/change?do=discard", "Changing this mitigation requires role admin or operator")
 	for _, step := range []struct{ id, query, next, rule string }{
 		{"M1", "do=keep&vector=keep&life=3h", "M1", "dst 203.0.113.9/32 proto udp sport 53 => rate 50Mbps"},
 		{"M1", "do=discard&vector=keep", "M2", "dst 203.0.113.9/32 proto udp sport 53 => discard"},
@@ -124,7 +125,7 @@ func TestStaleApprovalFormIsRejected(t *testing.T) {
 	s.report("a", "203.0.113.9")
 	for _, button := range []string{"approve", "break-glass"} {
 		_, body, _ := s.do("admin/root", http.MethodPost, "/approvals/M1/"+button, url.Values{"state": {"M1@earlier"}, "reason": {"x"}})
-		if checkText(t, pageText(body), "This was not done", "another request"); s.mitigation("M1").GetPhase() != "pending" {
+		if checkText(t, pageText(body), "The request was refused", "has changed since the page was loaded"); s.mitigation("M1").GetPhase() != "pending" {
 			t.Fatalf("after a stale %s form: M1 is not pending, want it pending", button)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto 17; sport 123"}, "do": {"rate"}, "rate": {"8.000Mbps"}, "reason": {"test"}}
-	s.checkPage("operator/olga", "/start?"+fields.Encode(), "I mean separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
+	s.checkPage("operator/olga", "/start?"+fields.Encode(), "I want separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "semicolon") {
 		t.Errorf("POST /start without confirmation = %d, want 409 that mentions the semicolon; body: %s", code, body)
 	}

@@ -139,7 +139,7 @@ func TestConditionAlerts(t *testing.T) {
 		{"a large attack is only observed", func(w *fixture) {
 			s := attack.Signal{Source: "flowmon", AttackID: "a", Vector: "udp_flood", Targets: prefixes("203.0.113.10/32"), BitsPerSecond: 40e9}
 			w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
-		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, only observed."}},
+		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, observed but not mitigated."}},
 		{"flow analysis estimates a leak and collateral damage", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
@@ -184,7 +184,7 @@ func TestConditionAlerts(t *testing.T) {
 			w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
 		}, nil},
 		{"a link is attacked", func(w *fixture) { w.sendSignal("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
-			"page customer uni-a: University A: its link 100.64.0.0/30 is attacked, UDP flood 2Gbps. Filter it on the routers.",
+			"page customer uni-a: University A: its link 100.64.0.0/30 is under attack, UDP flood 2Gbps. Filter it on the routers.",
 		}},
 		{"one attack awaits approval and another is unmitigated", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.0/28")
@@ -234,8 +234,8 @@ func TestConditionAlerts(t *testing.T) {
 			for n := range w.State().Notices() {
 				w.write(&decide.MailedRequest{Mails: []policy.Mailed{{Notices: []policy.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: policy.EventNotTold, Text: "why"}}})
 			}
-		}, []string{"info customer uni-a: University A: not everybody could be told by mail. Call them."}},
-		{"the cluster is frozen", func(w *fixture) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: Policies start nothing: the cluster is frozen."}},
+		}, []string{"info customer uni-a: University A: email to a contact has failed or is delayed. Call the customer."}},
+		{"the cluster is frozen", func(w *fixture) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: The cluster is frozen: policies start no mitigations."}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

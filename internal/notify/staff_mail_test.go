@@ -180,7 +180,7 @@ func TestStaffMail(t *testing.T) {
 			s.write(&decide.UnfreezeRequest{})
 			s.expectMails(2 * time.Second)
 			s.write(&decide.FreezeRequest{})
-			s.expectMails(4*time.Second, "[tidegate info] Policies start nothing")
+			s.expectMails(4*time.Second, "[tidegate info] The cluster is frozen")
 			s.write(&decide.UnfreezeRequest{})
 			s.expectMails(15 * time.Second)
 			s.write(&decide.FreezeRequest{})
@@ -198,7 +198,8 @@ func TestStaffMail(t *testing.T) {
 		{"each node reports that there is no leader", "", func(s *staffMailFixture) {
 			s.expectMails(time.Second)
 			s.Lead("")
-			s.expectMails(time.Minute, "[tidegate page] A node finds no leader", "[tidegate page] A node finds no leader")
+			s.expectMails(time.Minute, "[tidegate page] A tidegate node cannot find a cluster leader",
+				"[tidegate page] A tidegate node cannot find a cluster leader")
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {

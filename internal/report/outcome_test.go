@@ -66,7 +66,7 @@ func TestSummary(t *testing.T) {
 		"All traffic to the targets was discarded: M2.",
 		"1 attack on link addresses, which are never mitigated automatically.",
 		"Highest loss of legitimate traffic, by M1: under 1 %; 98 % of udp/53 replies (estimate).",
-		"Too much of the attack passed for a time (estimate): M1.",
+		"Too much attack traffic passed the rules at times (estimate): M1.",
 		"Highest peak: 42Gbps (M1). Passed: 7 % (estimate).",
 		"How much traffic passed is unknown: M2.",
 	}

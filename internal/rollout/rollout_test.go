@@ -96,7 +96,7 @@ func TestCautions(t *testing.T) {
 		"a new mode":                           {customer(1, observe), "Customer/c1 becomes observe"},
 		"a flag overrides it":                  {customer(1, live), "no effect for c1 on collector site0"},
 		"a flag overrides the detector's mode": {detector("flows", live), "no effect for c1 on collector site0"},
-		"a customer stays live":                {detector("flows", observe), "gave them: c3"},
+		"a customer stays live":                {detector("flows", observe), "live or observe command: c3"},
 		"a collector's name":                   {detector("site0", observe), "certificate: flows"},
 	} {
 		got := strings.Join(rollout.Cautions(stateWithThreeCustomers(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
@@ -218,7 +218,7 @@ func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
 	dualStack := customer(9, "")
 	dualStack.Official = append(dualStack.Official, netip.MustParsePrefix("2001:db8:9::/48"))
 	got := rollout.Cautions(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)
-	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24, 2001:db8:9::/48; send it the new output of tidegate router setup transit"}
+	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24, 2001:db8:9::/48; send the provider the new output of tidegate router setup transit"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("Cautions() (-want +got):\n%s", diff)
 	}

@@ -146,10 +146,10 @@ func TestProvider(t *testing.T) {
 		{name: "operator", claims: said("alice", []string{"x", "noc"}), code: 200, says: "/attack/M17 operator/alice" + account, who: "operator/alice" + account},
 		{name: "one group", claims: said("alice", "all"), code: 200, who: "viewer/alice" + account},
 		{name: "the strongest", claims: said("alice", []string{"all", "noc", "leads", "roots"}), code: 200, who: "admin/alice" + account},
-		{name: "two to choose from", claims: said("alice", []string{"all", "noc", "leads"}), code: 200, says: "Go on as approver", who: "nobody"},
+		{name: "two to choose from", claims: said("alice", []string{"all", "noc", "leads"}), code: 200, says: "Continue as approver", who: "nobody"},
 		{name: "a mail address", claims: said("alice@example.net", "noc"), code: 200, who: "operator/alice" + account},
-		{name: "no group", claims: said("alice", nil), code: 403, says: "one of these: all, leads, noc, roots", who: "nobody"},
-		{name: "other groups", claims: said("alice", []string{"sales"}), code: 403, says: "You have no role here", who: "nobody"},
+		{name: "no group", claims: said("alice", nil), code: 403, says: "one of these groups: all, leads, noc, roots", who: "nobody"},
+		{name: "other groups", claims: said("alice", []string{"sales"}), code: 403, says: "Your account has no tidegate role", who: "nobody"},
 		{name: "a group path", claims: said("alice", "/noc"), code: 200, who: "operator/alice" + account},
 		{name: "a subgroup", claims: said("alice", "/guests/noc"), code: 403, says: "Your groups are /guests/noc", who: "nobody"},
 		{
@@ -163,7 +163,7 @@ func TestProvider(t *testing.T) {
 			name: "an object ID", code: 200, who: "operator/alice;account=" + hashAccount("t", "o") + ".oid",
 			claims: map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc", "tid": "t", "oid": "o"},
 		},
-		{name: "no name", claims: said("", "noc"), code: 500, says: "does not say who you are", who: "nobody"},
+		{name: "no name", claims: said("", "noc"), code: 500, says: "did not identify you", who: "nobody"},
 		{
 			name: "groups when asked", claims: map[string]any{"sub": "s1"}, code: 200, who: "operator/alice" + account,
 			change: func(l *fakeProvider, _ *site) { l.info = said("alice", "noc") },
@@ -193,7 +193,7 @@ func TestProvider(t *testing.T) {
 			change: func(_ *fakeProvider, s *site) { s.provider.cfg.Secret = "x" },
 		},
 		{
-			name: "refused", claims: said("alice", "noc"), code: 403, says: "It says: access_denied.", who: "nobody",
+			name: "refused", claims: said("alice", "noc"), code: 403, says: "The provider returned: access_denied.", who: "nobody",
 			change: func(l *fakeProvider, _ *site) { l.error = "access_denied" },
 		},
 		{

@@ -133,7 +133,7 @@ func TestFalseAlarmMailOmitsVector(t *testing.T) {
 func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 	t.Parallel()
 	for language, want := range map[string][]string{
-		"en": {"Attack: addresses of University A cannot be reached", "have our provider transit-a discard all traffic to these addresses", "these addresses cannot be reached from other networks"},
+		"en": {"Attack: addresses of University A cannot be reached", "have asked our provider transit-a to discard all traffic to these addresses", "these addresses cannot be reached from other networks"},
 		"fr": {"des adresses de University A sont injoignables", "notre fournisseur transit-a rejette tout", "ces adresses sont injoignables depuis les autres réseaux"},
 	} {
 		w := newFixture(t, func(c *inventory.Customer) { c.Mail.Language = language })
@@ -168,7 +168,7 @@ func TestReadTextsValidatesCustomTemplates(t *testing.T) {
 		{"syntax", "fr.tmpl", "Subject: {{.Customer\n\nx", "", "fr.tmpl"},
 		{"an unknown field", "fr.tmpl", "Subject: x\n\n{{.Operator}}", "", "can't evaluate field Operator"},
 		{"a field that only some mails reach", "fr.tmpl", "Subject: x\n\n{{if .Over}}{{.Operator}}{{end}}x", "", "can't evaluate field Operator"},
-		{"no subject", "fr.tmpl", "Bonjour\n\nx", "", `it must begin with a line "Subject: …"`},
+		{"no subject", "fr.tmpl", "Bonjour\n\nx", "", `the output must begin with a line "Subject: …"`},
 		{"no template for the default", "fr.tmpl", "Subject: x\n\nx", "de", `no template for the language "de"`},
 	} {
 		t.Run(row.name, func(t *testing.T) {
