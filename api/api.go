@@ -287,7 +287,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		return nil, fmt.Errorf("cannot use cluster name %q: %w", cfg.Cluster, err)
 	}
 	if deps.Controller == nil || deps.Logger == nil {
-		return nil, errors.New("cannot make the API without a controller and a logger")
+		return nil, errors.New("cannot create the API server: a controller and a logger are required")
 	}
 	if deps.Now == nil {
 		deps.Now = time.Now

@@ -32,7 +32,7 @@ func wantsLinearizable(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	v := &convert.Violations{}
-	v.Add(auth.Consistency, "it is not a consistency that a call can have", "write "+linearizable+", or leave it out")
+	v.Add(auth.Consistency, "it is not a valid consistency level", "write "+linearizable+", or omit it")
 	return false, v.Err()
 }
 
@@ -81,7 +81,7 @@ func newResponseFor(method string) (proto.Message, error) {
 	}
 	t, err := protoregistry.GlobalTypes.FindMessageByName(sd.Methods().ByName(name).Output().FullName())
 	if err != nil {
-		return nil, fmt.Errorf("cannot make an answer of %q: %w", method, err)
+		return nil, fmt.Errorf("cannot create a response message for %q: %w", method, err)
 	}
 	return t.New().Interface(), nil
 }
@@ -89,7 +89,7 @@ func newResponseFor(method string) (proto.Message, error) {
 func splitMethod(method string) (service protoreflect.FullName, name protoreflect.Name, err error) {
 	full := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
 	if !full.IsValid() {
-		return "", "", fmt.Errorf("cannot use the method name %q", method)
+		return "", "", fmt.Errorf("invalid method name %q", method)
 	}
 	return full.Parent(), full.Name(), nil
 }

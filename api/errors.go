@@ -67,22 +67,22 @@ const (
 func Reasons() []reason.Info {
 	return []reason.Info{
 		{Code: ReasonNotFound, Meaning: "no such document or router"},
-		{Code: ReasonNoLeader, Meaning: "no leader, or not reachable from this node: try again"},
-		{Code: ReasonOutcomeUnknown, Meaning: "the leader changed: send it again with the same request id"},
-		{Code: ReasonNotApplied, Meaning: "certainly not done: try again"},
-		{Code: ReasonOverloaded, Meaning: "too many requests wait: try again"},
-		{Code: ReasonStopped, Meaning: "this node no longer decides: ask another one"},
-		{Code: ReasonAnswerTooLarge, Meaning: "the answer does not fit into one message: ask for pages or less"},
-		{Code: ReasonRateLimited, Meaning: "too many calls a second: try again after the time stated"},
-		{Code: ReasonTooManyStreams, Meaning: "too many open streams of this caller"},
-		{Code: ReasonNoDesk, Meaning: "this node serves no pages: ask one whose config file has a desk section"},
-		{Code: ReasonNoMail, Meaning: "the leader sends no mail to customers: write a section mail, without staff_only, into the file of every node"},
-		{Code: ReasonLockout, Meaning: "the certificate to revoke is the caller's own, or that of a running node"},
-		{Code: ReasonNoProof, Meaning: "a link is made only for a caller with a certificate or a token, by the node that is asked"},
-		{Code: ReasonStreamed, Meaning: "a stream cannot be read from the leader: leave out --consistent"},
-		{Code: ReasonLevelTooEarly, Meaning: "a node is not known to run a version with the level: upgrade or start it"},
-		{Code: ReasonNotJoining, Meaning: "the new node does not wait to join, does not answer, or shows another name"},
-		{Code: ReasonAskOperator, Meaning: "to customers only: the reason concerns the operator or other customers"},
+		{Code: ReasonNoLeader, Meaning: "the cluster has no leader, or this node cannot reach it: try again"},
+		{Code: ReasonOutcomeUnknown, Meaning: "the leader changed, so the outcome is unknown: resend the request with the same request ID"},
+		{Code: ReasonNotApplied, Meaning: "the request was definitely not applied: try again"},
+		{Code: ReasonOverloaded, Meaning: "too many requests are queued: try again"},
+		{Code: ReasonStopped, Meaning: "this node no longer serves requests: try another node"},
+		{Code: ReasonAnswerTooLarge, Meaning: "the response does not fit into one message: use pagination or a narrower query"},
+		{Code: ReasonRateLimited, Meaning: "too many calls per second: try again after the stated delay"},
+		{Code: ReasonTooManyStreams, Meaning: "the caller has too many open streams"},
+		{Code: ReasonNoDesk, Meaning: "this node serves no web UI: use a node whose config file has a desk section"},
+		{Code: ReasonNoMail, Meaning: "customer mail is not configured on the leader: add a mail section without staff_only to every node's config file"},
+		{Code: ReasonLockout, Meaning: "the certificate to revoke is in use by the caller or by a running node"},
+		{Code: ReasonNoProof, Meaning: "a sign-in link requires a certificate or token that is presented directly to the node"},
+		{Code: ReasonStreamed, Meaning: "streams do not support consistent reads: omit --consistent"},
+		{Code: ReasonLevelTooEarly, Meaning: "a node is not known to support the new cluster level: upgrade or start it"},
+		{Code: ReasonNotJoining, Meaning: "the new node is not waiting to join, does not respond, or has a different name"},
+		{Code: ReasonAskOperator, Meaning: "shown to customers instead of a reason that concerns the operator or other customers"},
 	}
 }
 
@@ -129,11 +129,11 @@ const maxListedNames = 10
 func describeKnownNames(noun string, names []string) string {
 	switch n := len(names); {
 	case n == 0:
-		return "there is none"
+		return "no " + noun + "s are defined"
 	case n > maxListedNames:
 		return fmt.Sprintf("there are %d %ss: %s and %d more", n, noun, strings.Join(names[:maxListedNames], ", "), n-maxListedNames)
 	default:
-		return "there is " + strings.Join(names, ", ")
+		return "known " + noun + "s: " + strings.Join(names, ", ")
 	}
 }
 

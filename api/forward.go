@@ -85,7 +85,7 @@ func runOnLeader[T any, P responsePointer[T]](ctx context.Context, s *Server, me
 func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, method string, req, resp any) error {
 	caller, ok := auth.CallerFrom(ctx)
 	if !ok {
-		return errors.New("cannot forward a call of nobody")
+		return errors.New("cannot forward a call without an authenticated caller")
 	}
 	if caller.Via != "" || !to.Known || to.Leader.APIAddress == "" {
 		return to
@@ -131,7 +131,7 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 
 var (
 	errForwardTimeout = errors.New("the leader did not answer in time")
-	errLeaderChanged  = errors.New("another node leads by now")
+	errLeaderChanged  = errors.New("the leader has changed")
 )
 
 // formerLeaderGrace returns how long a replaced leader may take to respond to a call that was
@@ -167,7 +167,7 @@ func (s *Server) cancelOnLeaderChange(ctx context.Context, leader string, grace 
 
 func (s *Server) dial(m controller.Member) (grpc.ClientConnInterface, error) {
 	if s.deps.Dial == nil {
-		return nil, fmt.Errorf("cannot reach member %q: this node has no way to call others", m.ID)
+		return nil, fmt.Errorf("cannot reach member %q: this node is not configured to connect to other nodes", m.ID)
 	}
 	return s.deps.Dial(m)
 }
@@ -177,7 +177,7 @@ func (s *Server) dial(m controller.Member) (grpc.ClientConnInterface, error) {
 func authenticatedCaller(ctx context.Context) (auth.Caller, error) {
 	c, ok := auth.CallerFrom(ctx)
 	if !ok {
-		return c, status.Error(codes.Unauthenticated, "nobody was authenticated")
+		return c, status.Error(codes.Unauthenticated, "the caller is not authenticated")
 	}
 	return c, nil
 }
@@ -190,9 +190,9 @@ func newCommand(ctx context.Context, v *convert.Violations, w writeRequest) (con
 		return controller.Command{}, err
 	}
 	if id := w.GetRequestId(); !v.TooLong("request_id", id, MaxRequestID) {
-		v.Text("request_id", id, MaxRequestID, "choose a new one, such as a UUID, and use it again to repeat the same request")
+		v.Text("request_id", id, MaxRequestID, "choose a new ID, such as a UUID, and reuse it only to retry the same request")
 	}
-	v.Text("reason", w.GetReason(), MaxReason, "say why, for those who look at it later")
+	v.Text("reason", w.GetReason(), MaxReason, "give a reason for the audit log")
 	return controller.Command{By: c.Principal(), Reason: w.GetReason(), RequestID: policy.RequestID(w.GetRequestId())}, nil
 }
 

@@ -93,7 +93,7 @@ func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.Str
 	asked, bad := wantsLinearizable(ss.Context())
 	hasConsistencyHeader := asked || bad != nil
 	if err == nil && hasConsistencyHeader && !isMultipartMethod(info.FullMethod) {
-		err = WithReason(codes.InvalidArgument, ReasonStreamed, "a stream shows changes as this node receives them: leave out "+auth.Consistency).Err()
+		err = WithReason(codes.InvalidArgument, ReasonStreamed, "streams do not support consistent reads: omit "+auth.Consistency).Err()
 	}
 	if err == nil {
 		err = s.rateLimitUnlessAdmitted(ss.Context(), caller)
@@ -129,7 +129,7 @@ func (s *Server) runStreamHandler(ctx context.Context, srv any, ss grpc.ServerSt
 		if p := recover(); p != nil {
 			err = s.reportPanic(ctx, method, p)
 		} else if err != nil && context.Cause(ctx) == errDraining { //nolint:errorlint // The cause is the exact value passed to cancel.
-			err = status.Error(codes.Unavailable, "the node is stopping; ask another one")
+			err = status.Error(codes.Unavailable, "the node is stopping; try another node")
 		} else if err != nil && context.Cause(ctx) == errTokenEnded { //nolint:errorlint // The cause is the exact value passed to cancel.
 			err = status.Error(codes.Unauthenticated, errTokenEnded.Error())
 		}

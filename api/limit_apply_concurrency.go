@@ -93,7 +93,7 @@ func (s *Server) acquireMethodSlot(ctx context.Context, method string) (end func
 	case turn <- struct{}{}:
 		return func() { <-turn }, nil
 	case <-time.After(maxPartTime):
-		return nil, retryStatus(ReasonOverloaded, "another request with very many documents is under way on this node; send it again a little later").Err()
+		return nil, retryStatus(ReasonOverloaded, "this node is processing another large plan or apply request; try again shortly").Err()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -16,12 +16,12 @@ import (
 var (
 	ErrApplyTooLong      = applyLimitError(MaxParts, "uncompressed")
 	errCompressedTooLong = applyLimitError(controller.MaxEntry, "compressed")
-	errApplyMemoryLimit  = fmt.Errorf("these documents take more memory than one request may: %d MiB, and %d MiB from an administrator; "+
+	errApplyMemoryLimit  = fmt.Errorf("these documents exceed the memory limit of one request (%d MiB, or %d MiB for an administrator); "+
 		"apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)
 )
 
 func applyLimitError(most int, how string) error {
-	return fmt.Errorf("this is more than one apply may have, %d MiB %s; apply the documents in several steps, without --prune", most>>20, how)
+	return fmt.Errorf("the documents exceed the size limit of one apply (%d MiB %s); apply the documents in several steps, without --prune", most>>20, how)
 }
 
 // ApplySize tracks the size of an apply or plan request while its files or parts arrive. An

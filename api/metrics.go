@@ -22,14 +22,14 @@ type metrics struct {
 func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "requests_total", Help: "Calls that ended, by method, gRPC code and role of the caller.",
+			Namespace: "tidegate", Subsystem: "api", Name: "requests_total", Help: "Completed API calls, by method, gRPC code and role of the caller.",
 		}, []string{"method", "code", "role"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "request_seconds", Help: "How long unary calls took.",
+			Namespace: "tidegate", Subsystem: "api", Name: "request_seconds", Help: "Duration of unary API calls.",
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 14),
 		}, []string{"method"}),
 		streams: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "streams", Help: "Streams that are open, by method.",
+			Namespace: "tidegate", Subsystem: "api", Name: "streams", Help: "Open API streams, by method.",
 		}, []string{"method"}),
 		signals: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: "tidegate", Subsystem: "api", Name: "signals_total", Help: "Signals answered, by verdict and reason code.",
@@ -38,7 +38,7 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 			Namespace: "tidegate", Subsystem: "api", Name: "forwards_total", Help: "Calls forwarded to the leader, by gRPC status code.",
 		}, []string{"code"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "panics_total", Help: "Calls that ended in a panic. Any is a fault of the program.",
+			Namespace: "tidegate", Subsystem: "api", Name: "panics_total", Help: "API calls that ended in a panic. Each one indicates a bug.",
 		}),
 	}
 	if r == nil {

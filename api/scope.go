@@ -82,12 +82,12 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 		return s.checkOwnsLink(own, r.GetLink())
 	case *pb.GetDocumentRequest:
 		if k := r.GetRef().GetKind(); k != string(inventory.KindCustomer) || r.GetRef().GetName() != string(own) {
-			return notYoursError(fmt.Sprintf("there is no %s named %s for you, only Customer %s", convert.Quote(k), convert.Quote(r.GetRef().GetName()), own))
+			return notYoursError(fmt.Sprintf("no %s named %s is visible to you; you can access only Customer %s", convert.Quote(k), convert.Quote(r.GetRef().GetName()), own))
 		}
 		return nil
 	case *pb.ListDocumentsRequest:
 		if r.GetKind() != "" && r.GetKind() != string(inventory.KindCustomer) {
-			return notYoursError(fmt.Sprintf("there is no document of kind %s for you, only Customer %s", convert.Quote(r.GetKind()), own))
+			return notYoursError(fmt.Sprintf("no document of kind %s is visible to you; you can access only Customer %s", convert.Quote(r.GetKind()), own))
 		}
 		r.Kind = string(inventory.KindCustomer)
 		return nil
@@ -106,7 +106,7 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 // another customer.
 func restrictToCustomer(field *string, own inventory.CustomerID) error {
 	if *field != "" && *field != string(own) {
-		return notYoursError(fmt.Sprintf("there is no customer %s for you, only %s", convert.Quote(*field), own))
+		return notYoursError(fmt.Sprintf("no customer %s is visible to you; you can access only %s", convert.Quote(*field), own))
 	}
 	*field = string(own)
 	return nil
@@ -151,7 +151,7 @@ func notYoursError(text string) error { return &notFoundError{message: text, cod
 // unscopedMessageError returns the error for a message type that has no customer filter, so that
 // scoping fails closed.
 func unscopedMessageError(m any) error {
-	return fmt.Errorf("cannot show a %T to a customer: it is not said what of it is the customer's own", m)
+	return fmt.Errorf("cannot show a %T to a customer: this message type has no customer filter", m)
 }
 
 // scopeResponse returns resp reduced to the data that a customer may see. It returns the responses
@@ -302,7 +302,7 @@ func errorForCaller(c auth.Caller, st *status.Status) error {
 	case code == string(reason.UnknownCustomer):
 		return WithReason(st.Code(), string(reason.NotYours), fmt.Sprintf("there is no customer %s: ask the operator", convert.Quote(string(c.CustomerID())))).Err()
 	case code == string(reason.RequestIDReused):
-		return WithReason(st.Code(), code, "the request id was used before, for another request: choose a new one").Err()
+		return WithReason(st.Code(), code, "the request ID was already used for another request: choose a new one").Err()
 	case code == "" && st.Code() != codes.FailedPrecondition, slices.Contains(customerVisibleReasons(), code):
 		return st.Err()
 	}
@@ -564,14 +564,14 @@ func (o *customerScope) filterLookup(in *pb.LookupResponse) *pb.LookupResponse {
 		return out
 	}
 	out.Protected = true
-	out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it is protected, and customer %s has it in %s.", o.id, in.GetOfficial())
+	out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it is protected, and belongs to customer %s (%s).", o.id, in.GetOfficial())
 	if ownLink {
 		out.Link = &pb.Link{Prefix: in.GetLink().GetPrefix(), Pe: in.GetLink().GetPe(), Interface: in.GetLink().GetInterface(), State: in.GetLink().GetState()}
 		out.LinkCustomer = in.GetLinkCustomer()
 		out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it lies in link %s of customer %s.", in.GetLink().GetPrefix(), o.id)
 	}
 	if len(in.GetStillCarried()) > 0 {
-		out.Text += " A rule from before it was protected may still be in place: ask the operator."
+		out.Text += " A rule from before the address was protected may still be active: ask the operator."
 	}
 	return out
 }

@@ -46,7 +46,7 @@ func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) 
 	v := &convert.Violations{}
 	limit := int(req.GetLimit())
 	if limit > maxAuditRecords {
-		v.Add("limit", fmt.Sprintf("%d is more than an answer holds", limit), fmt.Sprintf("ask for at most %d, and go on after the last one", maxAuditRecords))
+		v.Add("limit", fmt.Sprintf("%d is too large", limit), fmt.Sprintf("request at most %d, and continue after the last record", maxAuditRecords))
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.Ver
 	var prev *policy.AuditRecord
 	for r := range st.AuditFrom(0) {
 		if r.Hash != r.Sum() || prev != nil && !r.Follows(prev) {
-			out.Problem = fmt.Sprintf("record %d does not have the hash that it states, or does not follow the one before", r.Seq)
+			out.Problem = fmt.Sprintf("record %d has an incorrect hash, or does not chain to the previous record", r.Seq)
 			break
 		}
 		prev = r

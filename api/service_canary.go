@@ -26,7 +26,7 @@ func (s *Server) sendCanaryResult(ctx context.Context, result decide.CanaryReque
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		s.log.WarnContext(ctx, "cannot tell the leader whether the canary accepts a rule", "mitigation", req.GetId(), "error", err)
+		s.log.WarnContext(ctx, "cannot report the canary result to the leader", "mitigation", req.GetId(), "error", err)
 	}
 }
 

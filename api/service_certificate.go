@@ -64,7 +64,7 @@ func (s *certificateService) certificatesOnOtherNodes(ctx context.Context, by au
 				r, err = pb.NewCertificateServiceClient(conn).ListCertificates(ctx, &pb.ListCertificatesRequest{})
 			}
 			if err != nil {
-				s.log.DebugContext(ctx, "member does not list its certificates", "node", m.ID, "error", err)
+				s.log.DebugContext(ctx, "cannot list the certificates of a member", "node", m.ID, "error", err)
 			}
 			lists[i] = r.GetCertificates()
 		})
@@ -98,7 +98,7 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.Rev
 		v := &convert.Violations{}
 		id, err := auth.ParseIdentity(req.GetIdentity())
 		if err != nil || id.Token != "" || id.Account != "" {
-			v.Add("identity", "it is not the identity of a certificate", "write ROLE/NAME, e.g. operator/alice")
+			v.Add("identity", "it is not a valid certificate identity", "write ROLE/NAME, e.g. operator/alice")
 		}
 		out, err := s.submitRequest(ctx, v, req, &decide.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
 		if err != nil {

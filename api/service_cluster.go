@@ -107,12 +107,12 @@ func Unready(c interface {
 	case st.Removed != "":
 		return append(reasons, st.Removed)
 	case st.Joining:
-		return append(reasons, "waits to be made a member: run tidegate cluster join")
+		return append(reasons, "waiting to join the cluster: run tidegate cluster join")
 	case !known:
 		reasons = append(reasons, "no leader is known")
 	}
 	if !st.CaughtUp {
-		reasons = append(reasons, "not caught up with a leader since the start")
+		reasons = append(reasons, "not caught up with a leader since startup")
 	}
 	if st.Behind != "" {
 		reasons = append(reasons, st.Behind)
@@ -248,7 +248,7 @@ func ignoredSettingsText(settings []string) string {
 	if len(settings) == 0 {
 		return ""
 	}
-	return "the speaker is of an older version and leaves out " + strings.Join(settings, ", ") + ": end and start this node when the others announce its rules"
+	return "the speaker runs an older version and ignores " + strings.Join(settings, ", ") + ": stop and start this node while the other nodes announce the rules"
 }
 
 // missingFamiliesText returns a warning, with a remedy, about the address families that a session
@@ -265,13 +265,13 @@ func missingFamiliesText(s *wanted.SessionStatus) string {
 	if s.Router.Carries == wanted.RTBH || s.Router.Carries == wanted.Upstream {
 		kind = "unicast"
 	}
-	return fmt.Sprintf("the router does not offer %[1]s %[2]s, so it receives no such rule: activate %[1]s %[2]s for us on the router, or take %[3]s out of families in its document",
+	return fmt.Sprintf("the router does not offer %[1]s %[2]s, so it receives no such rules: enable %[1]s %[2]s on the router's session with tidegate, or remove %[3]s from families in its document",
 		strings.Join(names, " and "), kind, strings.Join(words, " and "))
 }
 
 // drainText describes the drain of a node, without a final period.
 func drainText(o *wanted.Out) string {
-	text := "out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there"
+	text := "out: all routes are withdrawn from this node's sessions until tidegate speaker resume is run on it"
 	if o.By != "" {
 		text += fmt.Sprintf("; requested by %s at %s: %s", o.By, o.Since.UTC().Format(time.RFC3339), o.Reason)
 	}
@@ -301,15 +301,15 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	case wanted.RouteRefused:
 		return pb.RuleState_RULE_STATE_REFUSED, r.Detail
 	case wanted.RouteOverBudget:
-		return pb.RuleState_RULE_STATE_OVER_BUDGET, cmp.Or(r.Detail, "the router's budget is used up")
+		return pb.RuleState_RULE_STATE_OVER_BUDGET, cmp.Or(r.Detail, "the router's rule budget is exhausted")
 	case wanted.RouteExpired:
-		return pb.RuleState_RULE_STATE_COMMITTED, "its lifetime or the lease is over, so it is not announced"
+		return pb.RuleState_RULE_STATE_COMMITTED, "not announced: the rule's lifetime or the node's lease has expired"
 	case wanted.RouteOut:
-		return pb.RuleState_RULE_STATE_COMMITTED, "the node is out at an operator's request, so it is not announced"
+		return pb.RuleState_RULE_STATE_COMMITTED, "not announced: an operator has drained the node"
 	case wanted.RouteNoSession:
 		return pb.RuleState_RULE_STATE_NO_SESSION, "the session is not established"
 	case wanted.RouteNoFamily:
-		return pb.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's family"
+		return pb.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's address family"
 	default:
 		return pb.RuleState_RULE_STATE_UNKNOWN, "the speaker reports state " + convert.Quote(string(r.State))
 	}
@@ -320,9 +320,9 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 func unsentRuleDetail(r *wanted.RouteStatus) string {
 	switch {
 	case !r.Since.IsZero():
-		return "its earlier action is announced until then"
+		return "the rule's previous action stays announced until this time"
 	case r.State == wanted.RoutePaced:
-		return "waits for the router's rules per second"
+		return "delayed by the router's limit on rules per second"
 	default:
 		return ""
 	}
@@ -431,7 +431,7 @@ func (s *Server) callLocalStatus(ctx context.Context, m controller.Member, p wan
 	}
 	l, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, localStatusRequestFor(p))
 	if err == nil && (l.GetNode() == nil || l.GetSpeaker() == nil) {
-		return nil, status.Error(status.Code(err), "the answer is empty")
+		return nil, status.Error(status.Code(err), "the response is empty")
 	}
 	return l, err
 }

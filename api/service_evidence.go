@@ -41,7 +41,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 		return nil, err
 	}
 	if err := s.routerCounters.Put(caller.Name, req, s.deps.Elapsed()); err != nil {
-		return nil, status.Errorf(codes.FailedPrecondition, "cannot take the report of %s: %v; remove it from counters in the config file", caller.Name, err)
+		return nil, status.Errorf(codes.FailedPrecondition, "cannot accept the report of %s: %v; remove the router from counters in the config file", caller.Name, err)
 	}
 	return &pb.ReportEvidenceResponse{}, nil
 }
@@ -49,14 +49,14 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 // validateEvidence validates a router's report on one rule, and adds any violations to v.
 func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || keyText(flowspec.Key(raw)) != r.GetKey() {
-		v.Add(field+".key", convert.Quote(r.GetKey())+" is no key of a rule", "write its bytes in lower-case hex, as Rule.key has them")
+		v.Add(field+".key", convert.Quote(r.GetKey())+" is not a valid rule key", "write the key in lower-case hex, as in Rule.key")
 	}
 	if st := r.GetState(); st != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN &&
 		(st < pb.EvidenceState_EVIDENCE_STATE_REFUSED || st > pb.EvidenceState_EVIDENCE_STATE_HITTING) {
-		v.Add(field+".state", fmt.Sprintf("%s says nothing of a rule that the router has", st), "say unknown, refused, accepted, installed or hitting")
+		v.Add(field+".state", fmt.Sprintf("%s is not a valid state for a reported rule", st), "use unknown, refused, accepted, installed or hitting")
 	}
 	if d := r.GetSinceHit(); d != nil && (d.CheckValid() != nil || d.AsDuration() < 0) {
-		v.Add(field+".since_hit", "it is no time that has passed", "say how long ago the last packet met the rule, or nothing")
+		v.Add(field+".since_hit", "it is negative or not a valid duration", "give the time since a packet last matched the rule, or omit it")
 	}
 	v.TooLong(field+".detail", r.GetDetail(), MaxReason)
 }

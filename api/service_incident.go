@@ -36,10 +36,10 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 		v.PageToken()
 	}
 	if req.GetUntil() != nil && !f.Until.After(f.Since) {
-		v.Add("until", "it is not after since", "name a later time")
+		v.Add("until", "it must be later than since", "give a later time")
 	}
 	if req.GetLimit() > MaxListed {
-		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d", MaxListed))
+		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d", MaxListed))
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequ
 func (s *incidentService) findIncident(req *pb.GetIncidentRequest) (*pb.Incident, error) {
 	if !incident.IsID(req.GetId()) {
 		v := &convert.Violations{}
-		v.Add("id", convert.Quote(req.GetId())+" is not the ID of an incident", "take one from tidegate attack list --since 24h")
+		v.Add("id", convert.Quote(req.GetId())+" is not a valid incident ID", "use an ID from tidegate attack list --since 24h")
 		return nil, v.Err()
 	}
 	in := s.deps.History.Incident(req.GetId(), req.GetWithSources())
@@ -127,7 +127,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	why := strings.TrimSpace(req.GetReason())
 	if why == "" || utf8.RuneCountInString(why) > MaxReason || strings.ContainsFunc(why, unicode.IsControl) {
 		v := &convert.Violations{}
-		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("say what the traffic was, in at most %d characters", MaxReason))
+		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("describe the traffic in at most %d characters", MaxReason))
 		return nil, v.Err()
 	}
 	in, err := s.findIncident(&pb.GetIncidentRequest{Id: req.GetId()})
@@ -140,7 +140,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	if err := s.deps.History.Mark(in.GetId(), in.GetMark()); err != nil {
 		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; try another node", err)
 	}
-	s.log.InfoContext(ctx, "an incident was marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
+	s.log.InfoContext(ctx, "incident marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
 	incident.StripDetails(in)
 	out := &pb.MarkIncidentResponse{Incident: incident.Shown(in)}
 	if !s.waitForHistoryCopy(ctx) {

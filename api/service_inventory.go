@@ -29,7 +29,7 @@ type inventoryService struct {
 // violations to v.
 func parseApplyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb.DocumentRef, prune bool, allow uint32) *decide.ApplyRequest {
 	if len(docs)+len(deletes) == 0 {
-		v.Add("documents", "there is none", "send at least one document, or name one in deletes")
+		v.Add("documents", "the request has no documents", "send at least one document, or name one in deletes")
 	}
 	out, list := convert.DocumentsFrom(docs)
 	v.List = append(v.List, list...)
@@ -245,7 +245,7 @@ func staleRulesWarning(nodes []*pb.Carrier) string {
 	for _, n := range nodes {
 		names = append(names, n.GetNode())
 	}
-	return fmt.Sprintf("A rule from before it was protected may still be announced by %s.", strings.Join(slices.Compact(names), ", "))
+	return fmt.Sprintf("A rule from before the address was protected may still be announced by %s.", strings.Join(slices.Compact(names), ", "))
 }
 
 func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupResponse {

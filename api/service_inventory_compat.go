@@ -100,7 +100,7 @@ func warnOfKeptFields(plan *pb.Plan, customers []string) {
 		return
 	}
 	plan.Cautions = append(plan.Cautions, "the stored detection, circuit and packet_capacity of "+format.Some(customers, named)+
-		" are kept, because this older command line may not know these fields. To remove them, use the current command line")
+		" are kept, because this older CLI may not support these fields. To remove them, use the current CLI")
 }
 
 // keepCustomerFields copies the fields that an older CLI may not know from stored to c. It copies

@@ -65,7 +65,7 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 		}
 		for _, b := range blocks {
 			if slices.ContainsFunc(b.block.Prefixes, func(p netip.Prefix) bool { return space.Inside(stray.Prefix, p) }) {
-				b.strays = append(b.strays, stray.Prefix.Addr().String()+" (no link has it)")
+				b.strays = append(b.strays, stray.Prefix.Addr().String()+" (not in any link)")
 			}
 		}
 	}
@@ -90,9 +90,9 @@ func (s *linkService) linkProblem(st *policy.State) string {
 	}
 	switch last := st.Ledger().Last(); {
 	case last == 0:
-		return "no flows have been judged yet. With a new flow store, " + linkusage.FirstVerdict(st.At())
+		return "no flows have been evaluated yet. With a new flow store, " + linkusage.FirstVerdict(st.At())
 	case links.DayOf(st.At())-last > maxLedgerAgeDays:
-		return fmt.Sprintf("no flows have been judged since %s", last)
+		return fmt.Sprintf("no flows have been evaluated since %s", last)
 	}
 	return ""
 }
@@ -249,7 +249,7 @@ func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.Ge
 }
 
 func linkNotFound(p netip.Prefix) error {
-	return &notFoundError{message: fmt.Sprintf("%s lies in no link of a customer", space.Text(p))}
+	return &notFoundError{message: fmt.Sprintf("%s is not in any customer's link", space.Text(p))}
 }
 
 // PlanLinks records a renumbering agreement with a customer, or the date by which a block must be

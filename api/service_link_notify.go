@@ -46,7 +46,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 			return out, s.addLetterTexts(st, due, out.GetLetters())
 		}
 		if s.deps.Letters == nil {
-			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail, "the leader sends no mail to customers: write a section mail, without staff_only, into the file of every node").Err()
+			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail, "customer mail is not configured on the leader: add a mail section without staff_only to every node's config file").Err()
 		}
 		w, err := s.submitRequest(ctx, &convert.Violations{}, req, queue)
 		if err != nil {

@@ -71,17 +71,17 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 func linkNote(st *policy.State, l *policy.Link) string {
 	switch {
 	case l.Record != nil && l.Record.Gone != 0:
-		return fmt.Sprintf("it has not been in the inventory since %s", l.Record.Gone)
+		return fmt.Sprintf("the link has not been in the inventory since %s", l.Record.Gone)
 	case l.Finding.Stage == links.StageSending && l.Finding.Last.Basis == links.Unscaled:
-		return "the rate is a lower bound: its router does not export its sampling rate"
+		return "the rate is a lower bound: the link's router does not export its sampling rate"
 	case l.Finding.Stage == links.StageSending && l.Finding.Last.Basis == links.Inbound:
-		return "the rate is what it received: its outbound traffic is not sampled"
+		return "the rate is that of inbound traffic: the link's outbound traffic is not sampled"
 	case l.Finding.Why != "":
 		return describeUnknownReason(l.Finding.Why)
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays == 0:
-		return "there is no complete day of flow records for it yet"
+		return "there is no complete day of flow records for the link yet"
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays < links.CleanDays:
-		return fmt.Sprintf("too little is known: flows of %s were judged, and %d are enough", format.Plural(l.Finding.CleanDays, "day"), links.CleanDays)
+		return fmt.Sprintf("not enough data: flows of %s were evaluated, and %d are needed", format.Plural(l.Finding.CleanDays, "day"), links.CleanDays)
 	case l.Finding.Stage == links.StageClean:
 		return st.Ledger().Note()
 	}
@@ -93,25 +93,25 @@ func linkNote(st *policy.State, l *policy.Link) string {
 func describeUnknownReason(why string) string {
 	code, seenAt := linkusage.SplitReason(why)
 	if seenAt != "" {
-		seenAt = "; seen on " + seenAt + ": if that is the link, set its pe and interface to it"
+		seenAt = "; seen on " + seenAt + ": if that interface is the link, correct the link's pe and interface"
 	}
 	if text, ok := map[string]string{
-		linkusage.ExporterSilent:  "its router did not report flows all day",
-		linkusage.QuietCustomer:   "the customer sent less than half of its usual traffic: a holiday, or a line that stands by",
-		linkusage.NoFlows:         "no flow records tell of its customer, or not for long enough",
-		linkusage.LowSampling:     "so few packets are sampled that it may have sent 10kbps unseen",
-		linkusage.UnknownSampling: "its router does not say how many packets it samples",
-		linkusage.LittleTraffic:   "it sent something, but too little to call it use",
-		linkusage.OtherInterface:  "it sent by another interface than the inventory has, or others forged its address",
-		linkusage.WrongInterface:  "it lately sent by another interface than the inventory has",
-		linkusage.OneWay:          "answers came to it, though it was not seen sending",
-		linkusage.SeveralLinks:    "only outside interfaces are sampled, and the customer has other links",
-		linkusage.TooManyFlows:    "there were more flows than can be judged",
+		linkusage.ExporterSilent:  "the link's router did not export flows for the whole day",
+		linkusage.QuietCustomer:   "the customer sent less than half of its normal traffic: possibly a holiday or a standby line",
+		linkusage.NoFlows:         "the customer has no flow records, or not for long enough",
+		linkusage.LowSampling:     "sampling is so sparse that the link may have sent 10kbps undetected",
+		linkusage.UnknownSampling: "the link's router does not export its sampling rate",
+		linkusage.LittleTraffic:   "the link sent traffic, but too little to count as in use",
+		linkusage.OtherInterface:  "the link's address sent through an interface other than the one in the inventory, or was spoofed",
+		linkusage.WrongInterface:  "the link's address recently sent through an interface other than the one in the inventory",
+		linkusage.OneWay:          "the link received replies, but was not seen sending",
+		linkusage.SeveralLinks:    "only external interfaces are sampled, and the customer has other links",
+		linkusage.TooManyFlows:    "there were too many flows to evaluate",
 		linkusage.NoFamily:        "the customer has no other traffic of this address family in the flow store: check that the router exports it",
-		linkusage.DamagedFile:     "a flow file of that day is damaged: the leader's log names it",
-		links.Receiving:           "it receives traffic that it was not seen answering: a flood, or a one-way stream",
-		links.OverLimit:           "it sends more routing traffic, ICMP or scan replies than a router alone would",
-		links.NotInInventory:      "it was not in the inventory",
+		linkusage.DamagedFile:     "a flow file of that day is damaged: see the leader's log for its name",
+		links.Receiving:           "the link receives traffic but was not seen replying: possibly a flood or a one-way stream",
+		links.OverLimit:           "the link sends more routing traffic, ICMP or scan replies than a router alone would",
+		links.NotInInventory:      "the link was not in the inventory",
 	}[code]; ok {
 		return text + seenAt
 	}
@@ -154,19 +154,19 @@ func linkEvents(st *policy.State, l *policy.Link) []*pb.LinkEvent {
 	const flows = "flows"
 	switch f := &l.Finding; f.Stage {
 	case links.StageSending:
-		add(f.Since.Time(), flows, "it sends", "")
+		add(f.Since.Time(), flows, "the link is sending traffic", "")
 	case links.StageClean:
 		if f.Last.Day != 0 {
-			add(f.Last.Day.Time(), flows, "it sent for the last time", "")
+			add(f.Last.Day.Time(), flows, "the link last sent traffic", "")
 		}
-		add(f.Since.Time(), flows, "it does not send any more", "")
+		add(f.Since.Time(), flows, "the link no longer sends traffic", "")
 	default:
 	}
 	add(l.Plan.Set.At, l.Plan.Set.By, "the plan was recorded", l.Plan.Set.Why)
 	b := st.LinkBlock(l.Block)
-	date := "got the date " + b.Due.String()
+	date := "is due on " + b.Due.String()
 	if b.Due == 0 {
-		date = "no longer has a date"
+		date = "no longer has a due date"
 	}
 	add(b.Planned.At, b.Planned.By, fmt.Sprintf("block %s %s", b.Name, date), b.Planned.Why)
 	filter := "no"
@@ -180,7 +180,7 @@ func linkEvents(st *policy.State, l *policy.Link) []*pb.LinkEvent {
 		case letter.Failed != "":
 			text = "could not be sent: " + text
 		case !letter.Queued.IsZero():
-			text = "waits to be sent: " + text
+			text = "queued for sending: " + text
 		}
 		add(letter.Day.Time(), "mail", text, letter.Failed)
 	}

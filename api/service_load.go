@@ -96,7 +96,7 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Customer) []string {
 	var out []string
 	if discards := s.deps.Collectors.Port(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
-		out = append(out, "the customer's port discards "+format.Percent(discards)+" of the packets, by its counters")
+		out = append(out, "the customer's port discards "+format.Percent(discards)+" of the packets, according to its counters")
 	}
 	if c.Circuit.Name == "" {
 		return out

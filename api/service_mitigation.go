@@ -142,7 +142,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 		start.AtOnce = s.skipCanaryReason(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
 		order = start
 	case req.GetStart() != nil:
-		v.Add("change", "it stands beside start", "send one of the two")
+		v.Add("change", "it cannot be combined with start", "send one of the two")
 	default:
 		change := convert.ChangeRequest(v, s.ctrl.State(), req.GetChange())
 		change.AtOnce = s.skipCanaryReason(ctx, req.GetChange().GetAtOnce(), change.Match, change.Action)
@@ -210,7 +210,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	}
 	if limit > MaxListed {
 		v := &convert.Violations{}
-		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d", MaxListed))
+		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d", MaxListed))
 		return nil, v.Err()
 	}
 	first := (max(int(req.GetPage()), 1) - 1) * limit

@@ -18,7 +18,7 @@ type probeService struct {
 func (s *probeService) PollProbes(ctx context.Context, req *pb.PollProbesRequest) (*pb.PollProbesResponse, error) {
 	if n := len(req.GetCustomers()); n > probes.MaxPolled {
 		v := &convert.Violations{}
-		v.Add("customers", fmt.Sprintf("%d are too many", n), fmt.Sprintf("ask for the %d most urgent", probes.MaxPolled))
+		v.Add("customers", fmt.Sprintf("the list has %d entries", n), fmt.Sprintf("request only the %d most urgent", probes.MaxPolled))
 		return nil, v.Err()
 	}
 	const method = pb.ProbeService_PollProbes_FullMethodName

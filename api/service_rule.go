@@ -16,7 +16,7 @@ import (
 )
 
 // noEvidence is the RouterEvidence text of a rule for which no router has reported counters.
-const noEvidence = "unknown: routers give no evidence over FlowSpec sessions"
+const noEvidence = "unknown: FlowSpec sessions do not report whether a router installed the rule"
 
 type ruleService struct {
 	pb.UnimplementedRuleServiceServer
@@ -151,11 +151,11 @@ func ruleStateOnSession(n nodeStatus, router string, known map[sessionKey]*pb.Ru
 		return r
 	}
 	row.State = pb.RuleState_RULE_STATE_COMMITTED
-	row.Detail = "the node's speaker has not received it yet"
+	row.Detail = "the node's speaker has not received the rule yet"
 	if n.speaker.GetOut() != nil {
-		row.Detail = "not announced: the node is out at an operator's request"
+		row.Detail = "not announced: an operator has drained the node"
 	} else if why := n.node.GetUnready(); why != "" {
-		row.Detail = "not announced: the node waits for a leader (" + why + ")"
+		row.Detail = "not announced: the node is waiting for a leader (" + why + ")"
 	}
 	return row
 }

@@ -115,7 +115,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 		return err
 	}
 	if len(verdicts) != len(valid) {
-		return fmt.Errorf("cannot answer %d signals with %d verdicts", len(valid), len(verdicts))
+		return fmt.Errorf("cannot answer the batch: %d signals produced %d verdicts", len(valid), len(verdicts))
 	}
 	converted := make([]*pb.Verdict, len(verdicts))
 	for i, v := range verdicts {
@@ -151,7 +151,7 @@ func (s *signalService) forwardSignals(ctx context.Context, to *controller.NotLe
 		return err
 	}
 	if len(resp.GetVerdicts()) != len(indexes) {
-		return fmt.Errorf("cannot use the leader's %d verdicts on %d signals", len(resp.GetVerdicts()), len(indexes))
+		return fmt.Errorf("the leader returned %d verdicts for %d signals", len(resp.GetVerdicts()), len(indexes))
 	}
 	for i, v := range resp.GetVerdicts() {
 		out[indexes[i]] = v
@@ -208,7 +208,7 @@ func (s *signalService) setRetryVerdicts(ctx context.Context, err error, indexes
 	st, known := statusOf(err)
 	text, code := st.Message(), ErrorReason(st.Err())
 	if !known {
-		s.log.ErrorContext(ctx, "cannot judge signals", "error", err)
+		s.log.ErrorContext(ctx, "cannot evaluate signals", "error", err)
 	}
 	if code == "" {
 		code = ReasonNoLeader
@@ -259,11 +259,11 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		source = by.Name
 	}
 	if by.Role == auth.Detector && source != by.Name {
-		return nil, status.Errorf(codes.PermissionDenied, "%s may not speak for detector %s", by.Identity, convert.Quote(source))
+		return nil, status.Errorf(codes.PermissionDenied, "%s may not act as detector %s", by.Identity, convert.Quote(source))
 	}
 	v := &convert.Violations{}
 	if err := auth.CheckName(source); err != nil {
-		v.Add("source", err.Error(), "name a detector as in its certificate")
+		v.Add("source", err.Error(), "use the detector name from its certificate")
 	}
 	v.Prefix = "signal."
 	sig := v.Signal(source, req.GetSignal())

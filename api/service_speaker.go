@@ -67,7 +67,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	nodeState := s.ctrl.Status()
 	following := nodeState.Serving && nodeState.CaughtUp && !nodeState.Differs
 	if !following || nodeState.Removed != "" {
-		return nil, WithReason(codes.FailedPrecondition, ReasonStopped, "this node does not follow the cluster: ask another one").Err()
+		return nil, WithReason(codes.FailedPrecondition, ReasonStopped, "this node is not in sync with the cluster: try another node").Err()
 	}
 	s.speakers.record(c.Name, speakerReport{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
 	st := s.ctrl.State()

@@ -37,7 +37,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 		v.Add("targets", "there are too many", "name the prefix that contains them")
 	}
 	if req.GetSince().AsDuration() < 0 {
-		v.Add("since", "it is negative", "say how long ago the attack began, such as 45m")
+		v.Add("since", "it is negative", "specify how long ago the attack began, such as 45m")
 	}
 	if err := v.Err(); err != nil {
 		return nil, err

@@ -121,4 +121,4 @@ func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenReque
 }
 
 // errTokenEnded is the cancellation cause of a stream whose token has expired or was revoked.
-var errTokenEnded = errors.New("the token is not valid any more")
+var errTokenEnded = errors.New("the token has expired or was revoked")

@@ -28,10 +28,10 @@ type trafficService struct {
 func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksRequest) (*pb.ListAttacksResponse, error) {
 	v := &convert.Violations{}
 	if req.GetOverlapping() && req.GetMitigation() == "" {
-		v.Add("overlapping", "it needs a mitigation", "name one, such as M17")
+		v.Add("overlapping", "it requires a mitigation", "name one, such as M17")
 	}
 	if req.GetLimit() > MaxListed {
-		v.Add("limit", fmt.Sprintf("%d is too great", req.GetLimit()), fmt.Sprintf("ask for at most %d", MaxListed))
+		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d", MaxListed))
 	}
 	st, now := s.ctrl.State(), s.deps.Now()
 	customer, mitigation, err := parseTrafficSelector(v, st, req)
@@ -125,7 +125,7 @@ func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f histo
 	slices.SortStableFunc(out.GetRecorded(), compareLatestFirst)
 	out.Missing = s.deps.History.Missing(f.Since)
 	if len(out.GetIncidents()) == maxRecorded || len(out.GetRecorded()) == maxRecorded {
-		out.Missing = append(out.Missing, fmt.Sprintf("only the latest %d are listed: ask for one customer, or a shorter period", maxRecorded))
+		out.Missing = append(out.Missing, fmt.Sprintf("only the latest %d are listed: select one customer or a shorter period", maxRecorded))
 	}
 }
 
@@ -160,7 +160,7 @@ func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest
 		last = v.Duration("last", req.GetLast(), true)
 	}
 	if req.GetHistory() && req.GetMitigation() == "" {
-		v.Add("history", "it needs a mitigation", "name one, such as M17")
+		v.Add("history", "it requires a mitigation", "name one, such as M17")
 	}
 	st := s.ctrl.State()
 	store := s.deps.Traffic

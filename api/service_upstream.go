@@ -53,10 +53,10 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 		switch {
 		case !ok:
 		case packets > 0:
-			v.Add("rate", convert.Quote(req.GetRate())+" is a rate of packets", "write bits such as 97Gbps")
+			v.Add("rate", convert.Quote(req.GetRate())+" is a packet rate", "write a bit rate such as 97Gbps")
 		case upstream.Absurd(u, rate):
 			v.Add("rate", fmt.Sprintf("%s is more than twice the capacity of %s, which is %s", convert.Quote(req.GetRate()), u.Name, u.Capacity),
-				"write what arrives, in bits such as 97Gbps, or correct the capacity in the document of the upstream")
+				"write the inbound bit rate, such as 97Gbps, or correct the capacity in the upstream's document")
 		}
 		over := v.Duration("over", req.GetOver(), false)
 		if over < 0 || over > maxAveragingPeriod {
@@ -80,7 +80,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 		}
 		text := fmt.Sprintf("the transit circuits to %s are %s: %s", u.Name, full, arrives)
 		if rate > 0 {
-			text += fmt.Sprintf(", and they carry %s", u.Capacity)
+			text += fmt.Sprintf(", and their capacity is %s", u.Capacity)
 		}
 		return &pb.ReportLoadResponse{Text: text}, nil
 	})
@@ -111,7 +111,7 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstrea
 		return s.upstreamStatuses(ctx, s.ctrl.Loads(), ""), nil
 	})
 	if err != nil && ctx.Err() == nil {
-		return s.upstreamStatuses(ctx, nil, "only the leader knows how full its transit circuits are, and it does not answer"), nil
+		return s.upstreamStatuses(ctx, nil, "the load of its transit circuits is unknown: only the leader has it, and the leader does not answer"), nil
 	}
 	return out, err
 }
@@ -160,7 +160,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 			}
 			session := upstreamSession(r.Router, peers.byRouter[r.Router])
 			if len(session.GetNodes()) == 0 {
-				cautions = append(cautions, "no node has a session with "+r.Router+": it passes nothing on")
+				cautions = append(cautions, "no node has a session with "+r.Router+", so it passes no routes to the upstream")
 			}
 			one.Sessions = append(one.Sessions, session)
 		}
@@ -201,13 +201,13 @@ func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 // missingLoadText explains that an upstream's load is not reported, and gives the consequence and
 // the cause or remedy.
 func (s *upstreamService) missingLoadText(name string) string {
-	text := "the load of its transit circuits is not reported, so no policy asks it"
+	text := "the load of its transit circuits is not reported, so no policy escalates to this upstream"
 	if s.deps.LoadProblem != nil {
 		if why := s.deps.LoadProblem(name); why != "" {
 			return text + ": " + why
 		}
 	}
-	return text + ": write the interface of each of its routers, and snmp in the file of each node; or report it with tidegate upstream load"
+	return text + ": set interface for each of its routers and snmp in each node's config file, or report the load with tidegate upstream load"
 }
 
 func upstreamRouteProto(r upstream.Route) *pb.UpstreamRoute {

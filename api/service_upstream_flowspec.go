@@ -46,7 +46,7 @@ func providerPeer(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out 
 		cautions = append(cautions, "no node has a session with "+r.Name+", so it gets no rules")
 	}
 	if slices.ContainsFunc(peers, func(p *pb.Peer) bool { return p.GetRefused() > 0 }) {
-		cautions = append(cautions, "a node holds rules back: see tidegate rules --router "+r.Name)
+		cautions = append(cautions, "a node is withholding rules: see tidegate rules --router "+r.Name)
 	}
 	if omitted > 0 {
 		cautions = append(cautions, fmt.Sprintf("%s does not get %s", r.Name, format.Plural(omitted, "rule")))

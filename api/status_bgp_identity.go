@@ -19,10 +19,10 @@ func warnOfDuplicateBGPIdentities(nodes []nodeStatus) {
 			case i == j || n.node == nil || o.node == nil:
 			case sharedBGPSource(n.node, o.node).address != "":
 				s := sharedBGPSource(n.node, o.node)
-				text = fmt.Sprintf("has the BGP address %s, and so has %s: a router keeps a session with one of them only; give each node a bgp.%s of its own",
+				text = fmt.Sprintf("shares the BGP address %s with %s: a router keeps a session with only one of them; give each node its own bgp.%s",
 					s.address, o.member.ID, s.key)
 			case n.node.GetRouterId() != "" && n.node.GetRouterId() == o.node.GetRouterId():
-				text = fmt.Sprintf("has the BGP router ID %s, and so has %s: a router may take them for one; give each node a bgp.router_id of its own",
+				text = fmt.Sprintf("shares the BGP router ID %s with %s: a router may treat them as one peer; give each node its own bgp.router_id",
 					n.node.GetRouterId(), o.member.ID)
 			}
 			if text == "" {

@@ -184,7 +184,7 @@ const (
 func (s *Server) nodeCarrier(n *nodeStatus, rules staleRules) *pb.Carrier {
 	st, detail := s.ctrl.State(), n.describeUnreachable()
 	if n.node != nil {
-		detail = appendReason("has not applied what the cluster decided", n.node.GetUnready())
+		detail = appendReason("has not applied the cluster's latest changes", n.node.GetUnready())
 	}
 	for r := range st.Routers() {
 		// A hung speaker withdraws nothing, so the rules remain until the router's hold and restart
@@ -259,7 +259,7 @@ func (s *Server) removedCarriers() []*pb.Carrier {
 		if routers := s.worstCaseStaleRules().routers; len(routers) > 0 {
 			out = append(out, &pb.Carrier{
 				Node: m.Name, Routers: routers, Until: convert.TimeProto(until),
-				Detail: "was removed at " + m.Removed.UTC().Format(time.RFC3339) + " and has not said that it withdrew everything",
+				Detail: "was removed at " + m.Removed.UTC().Format(time.RFC3339) + " and has not confirmed that it withdrew all its routes",
 			})
 		}
 	}

@@ -171,13 +171,13 @@ func describeCallFailure(ctx context.Context, err error) string {
 		return "the connection broke"
 	case strings.Contains(text, "authentication handshake failed"), strings.Contains(text, "remote error: tls"):
 		// The cases above cover handshakes that failed because of the network.
-		return "one of the two certificates was not accepted"
+		return "TLS handshake failed: one side rejected the other's certificate"
 	case strings.Contains(text, "no route to host"), strings.Contains(text, "unreachable"):
-		return "no route to it"
+		return "no route to host"
 	case strings.Contains(text, "no such host"):
-		return "its name is not known"
+		return "cannot resolve its host name"
 	case st.Code() == codes.Unauthenticated:
-		return "it does not take this node for a member"
+		return "it does not recognise this node as a cluster member"
 	case st.Code() == codes.Unavailable:
 		return "the connection broke"
 	default:

@@ -117,11 +117,11 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		return nil, fmt.Errorf("cannot read backup: the file is not a tidegate backup, or it is %w", ErrCorrupt)
 	}
 	if len(rest) < sha256.Size {
-		return nil, fmt.Errorf("cannot read backup: it was cut short: %w", ErrCorrupt)
+		return nil, fmt.Errorf("cannot read backup: it is truncated: %w", ErrCorrupt)
 	}
 	b := &Backup{Digest: sha256.Sum256(data[:len(data)-sha256.Size])}
 	if !bytes.HasSuffix(data, b.Digest[:]) {
-		return nil, fmt.Errorf("cannot use backup: it was changed or cut short, its checksum is wrong: %w", ErrCorrupt)
+		return nil, fmt.Errorf("cannot use backup: its checksum is wrong, so it was modified or truncated: %w", ErrCorrupt)
 	}
 	line, snap, _ := bytes.Cut(rest[:len(rest)-sha256.Size], []byte("\n"))
 	head := struct {
@@ -129,7 +129,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		History []byte `json:"history"`
 	}{BackupHead: &b.BackupHead}
 	if err := json.Unmarshal(line, &head); err != nil {
-		return nil, fmt.Errorf("cannot read the head of the backup: %w: %w", ErrCorrupt, err)
+		return nil, fmt.Errorf("cannot read the backup header: %w: %w", ErrCorrupt, err)
 	}
 	b.History = string(head.History)
 	if b.State, err = codec.ReadSnapshot(bytes.NewReader(snap)); err != nil {
@@ -169,13 +169,13 @@ func (c *Controller) Restore(b *Backup) error {
 	defer func() { _ = t.Close() }()
 	sink, err := c.stores.Snapshots.Create(raft.SnapshotVersionMax, uint64(s.Index()), 1, c.bootstrapConfiguration(), uint64(s.Index()), t)
 	if err != nil {
-		return fmt.Errorf("cannot make snapshot: %w", err)
+		return fmt.Errorf("cannot create snapshot: %w", err)
 	}
 	if err := (&snapshot{state: s}).Persist(sink); err != nil {
 		return err
 	}
 	if err := c.stores.Stable.SetUint64([]byte("CurrentTerm"), 1); err != nil {
-		return fmt.Errorf("cannot write the term: %w", err)
+		return fmt.Errorf("cannot write the raft term: %w", err)
 	}
 	return nil
 }
@@ -243,7 +243,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	if why := c.storedDivergence(); why != "" {
 		// A diverged node would stop again at once, and its State is not the one that the cluster
 		// decided.
-		return out, fmt.Errorf("cannot recover: %w%s; take another survivor, or restore a backup", ErrDiverged, divergenceDetail(why))
+		return out, fmt.Errorf("cannot recover: %w%s; recover from another surviving node, or restore a backup", ErrDiverged, divergenceDetail(why))
 	}
 	last, err := c.replayAll()
 	if err != nil {
@@ -322,7 +322,7 @@ func (c *Controller) removeOtherMembers(s *policy.State, last raft.Log, reason s
 		return nil, err
 	}
 	if err := c.stores.Log.StoreLog(&raft.Log{Index: last.Index + 1, Term: max(last.Term, 1), Type: raft.LogCommand, Data: data}); err != nil {
-		return nil, fmt.Errorf("cannot write to the log: %w", err)
+		return nil, fmt.Errorf("cannot write to the raft log: %w", err)
 	}
 	return names, nil
 }

@@ -124,7 +124,7 @@ func (b *batch) addDecision(cmd Command, digest [32]byte, d decide.Decision) (de
 	case errors.Is(err, ErrTooLarge):
 		return refusal(reason.TooLarge, err), nil
 	case err != nil:
-		b.log.Error("a decision cannot be carried out and is thrown away", "error", err)
+		b.log.Error("cannot apply a decision; discarding it", "error", err)
 		return refusal(reason.Internal, errors.New("the decision came out inconsistent and was thrown away; the log of the leader says more")), nil
 	}
 	return d, nil

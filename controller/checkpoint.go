@@ -174,7 +174,7 @@ func (c *divergenceChecker) compareCheckpoints() error {
 	}
 	slices.Sort(names)
 	if len(names) > 0 && !slices.Equal(names, c.differingNodes) {
-		c.log.Error("the state of another node is not that of this one, though both have the same log", "nodes", names)
+		c.log.Error("state differs from another node's, although both have the same raft log", "nodes", names)
 	}
 	c.differingNodes = names
 	return nil
@@ -204,7 +204,7 @@ func (c *Controller) HeardCheckpoints(node string, theirs []Checkpoint) {
 // data on its disk is no more trustworthy than its State.
 func (c *Controller) haltDiverged(cause error) {
 	if err := c.stores.Stable.Set([]byte(divergedKey), []byte(cause.Error())); err != nil {
-		c.log.Error("cannot record for the next start that this node stopped", "error", err)
+		c.log.Error("cannot record this node's state divergence for the next start", "error", err)
 	}
 	c.fsm.halt(cause)
 }
@@ -223,6 +223,6 @@ func (c *Controller) storedDivergence() string {
 // diverged.
 func (c *Controller) haltIfDivergedBefore() {
 	if why := c.storedDivergence(); why != "" {
-		c.fsm.halt(fmt.Errorf("%s: remove this node, empty its data directory and have it join again", why))
+		c.fsm.halt(fmt.Errorf("%s: remove this node from the cluster, empty its data directory and join it again", why))
 	}
 }

@@ -239,10 +239,10 @@ func (c Config) validate() error {
 		return err
 	}
 	if c.QueueLength < 0 || c.LeaseEvery < 0 || c.Lease < 0 {
-		return fmt.Errorf("cannot use queue length %d, lease %s every %s: none may be negative", c.QueueLength, c.Lease, c.LeaseEvery)
+		return fmt.Errorf("queue length %d, lease %s and lease renewal interval %s must not be negative", c.QueueLength, c.Lease, c.LeaseEvery)
 	}
 	if c.Lease < 2*c.LeaseEvery {
-		return fmt.Errorf("cannot use lease %s: it must be at least twice the %s after which it is renewed", c.Lease, c.LeaseEvery)
+		return fmt.Errorf("cannot use lease %s: it must be at least twice the renewal interval of %s", c.Lease, c.LeaseEvery)
 	}
 	if c.Lease > math.MaxInt64/4 {
 		return fmt.Errorf("cannot use lease %s: too long", c.Lease)
@@ -252,10 +252,10 @@ func (c Config) validate() error {
 
 func (d Deps) validate(needsTransport bool) error {
 	if d.Speaker == nil || d.Elapsed == nil || d.Now == nil {
-		return fmt.Errorf("cannot work without a speaker, an elapsed clock and a wall clock")
+		return fmt.Errorf("cannot create the controller: a speaker, an elapsed clock and a wall clock are required")
 	}
 	if d.Streams == nil && d.Transport == nil && needsTransport {
-		return fmt.Errorf("cannot work without a transport for raft")
+		return fmt.Errorf("cannot create the controller: a raft transport is required")
 	}
 	return nil
 }

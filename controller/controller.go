@@ -153,7 +153,7 @@ func (c *Controller) openStores() error {
 	// Snapshots contain the whole state, and raft makes them world-readable if the data directory
 	// is.
 	if err := os.Chmod(filepath.Join(c.cfg.DataDir, "snapshots"), 0o700); err != nil {
-		return fmt.Errorf("cannot close the snapshots to other users: %w", err)
+		return fmt.Errorf("cannot restrict the permissions of the snapshot directory: %w", err)
 	}
 	c.stores = Stores{Log: store, Stable: store, Snapshots: snaps}
 	return nil
@@ -267,7 +267,7 @@ func (c *Controller) startRaft() (*raftRuntime, error) {
 		err = raft.BootstrapCluster(conf, c.stores.Log, c.stores.Stable, c.stores.Snapshots, w, c.bootstrapConfiguration())
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("cannot begin as a member of the cluster: %w", err), w.Close())
+		return nil, errors.Join(fmt.Errorf("cannot bootstrap the raft cluster: %w", err), w.Close())
 	}
 	d := newMonitoredStore(c.stores, c.deps.Elapsed)
 	r := &raftRuntime{transport: w, disk: d}
@@ -374,10 +374,10 @@ func (c *Controller) handOverLeadership(r *raftRuntime) {
 	select {
 	case err := <-done:
 		if err != nil {
-			c.log.Warn("could not hand leadership over", "error", err)
+			c.log.Warn("cannot transfer leadership", "error", err)
 		}
 	case <-t.C:
-		c.log.Warn("could not hand leadership over in time")
+		c.log.Warn("leadership transfer timed out")
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // ErrLocked if this or another process already holds the lock.
 func lockDir(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("cannot make data directory %q: %w", dir, err)
+		return nil, fmt.Errorf("cannot create data directory %q: %w", dir, err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, "LOCK"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -34,9 +34,9 @@ func (c *Controller) withRemedy(err error) error {
 	case !errors.Is(err, ErrCorrupt):
 		return err
 	case len(c.cfg.Members) > 1 || c.cfg.Join:
-		return fmt.Errorf("%w; move the data directory %q away and start this node again: it learns everything from the others", err, c.cfg.DataDir)
+		return fmt.Errorf("%w; move the data directory %q away and start this node again: it copies all data from the other nodes", err, c.cfg.DataDir)
 	default:
-		return fmt.Errorf("%w; no other node has the data: restore a backup with tidegate cluster restore; without one move the data directory %q away, "+
+		return fmt.Errorf("%w; no other node has the data: restore a backup with tidegate cluster restore; without a backup, move the data directory %q away, "+
 			"start this node again and apply the inventory", err, c.cfg.DataDir)
 	}
 }

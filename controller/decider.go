@@ -101,7 +101,7 @@ func (d *decider) run(ctx context.Context) error {
 				return err
 			}
 			if err != nil && ctx.Err() == nil {
-				d.log.Warn("stopped deciding", "error", err)
+				d.log.Warn("leader stopped processing requests", "error", err)
 			}
 		}
 		retry := time.NewTimer(sessionRetryDelay)
@@ -172,10 +172,10 @@ func (d *decider) runSession(ctx context.Context, leads <-chan bool) error {
 		return fmt.Errorf("cannot begin term %d: %w", term, err)
 	}
 	if d.raft.State() != raft.Leader || d.raft.CurrentTerm() != term {
-		return fmt.Errorf("cannot begin term %d: it is over", term)
+		return fmt.Errorf("cannot begin term %d: the term has already ended", term)
 	}
 	s := d.newSession(term)
-	d.log.Info("leading", "term", term, "index", d.fsm.state.Load().Index())
+	d.log.Info("became leader", "term", term, "index", d.fsm.state.Load().Index())
 	d.metrics.elections.Inc()
 	defer s.failRemainingWork()
 	if d.fsm.state.Load().Index() == 0 {
@@ -200,7 +200,7 @@ func (d *decider) newSession(term uint64) *leaderSession {
 	s.cache.reportTimes = d.reportTimes.reset()
 	var credible bool
 	if s.anchor, credible = d.tracker.resumeLogTime(st, s.start); !credible {
-		d.log.Error("the wall clock is not credible: set it right and restart the nodes", "last_entry", st.At(), "taken", s.anchor)
+		d.log.Error("the wall clock is implausible: correct it and restart the nodes", "last_entry", st.At(), "taken", s.anchor)
 	}
 	d.tracker.setOwnClock(term, s.anchor, s.start) // Only the leader knows the log time exactly.
 	s.leaseAt = s.anchor
@@ -368,7 +368,7 @@ func (s *leaderSession) processBatch() error {
 		s.backlogFirst = !s.backlogFirst && len(s.writes)+len(s.chunks) > 0
 		return nil
 	}
-	return fmt.Errorf("other entries came first twice: %w", ErrNotApplied)
+	return fmt.Errorf("the entry conflicted with other log entries twice: %w", ErrNotApplied)
 }
 
 // fillBatch adds queued work to b until the batch is full or its time limit has passed. It returns
@@ -407,7 +407,7 @@ func (s *leaderSession) commit(b *batch) (applyResult, error) {
 	if len(b.items) == 0 {
 		if len(b.writes) > 0 {
 			if err := awaitFuture(s.raft.VerifyLeader(), s.fsm.stopped, s.stalled); err != nil {
-				return applyResult{}, fmt.Errorf("cannot refuse: %w", err)
+				return applyResult{}, fmt.Errorf("cannot verify leadership: %w", err)
 			}
 		}
 		return applyResult{state: b.base}, nil
@@ -424,7 +424,7 @@ func (s *leaderSession) commit(b *batch) (applyResult, error) {
 	s.metrics.commit.Observe(s.commitTook.Seconds())
 	res, ok := f.Response().(applyResult)
 	if !ok {
-		return applyResult{}, fmt.Errorf("cannot commit: unexpected answer %T: %w", f.Response(), ErrOutcomeUnknown)
+		return applyResult{}, fmt.Errorf("cannot commit: unexpected raft response %T: %w", f.Response(), ErrOutcomeUnknown)
 	}
 	return res, res.err
 }

@@ -25,7 +25,7 @@ var (
 	ErrLocked = errors.New("another process uses this data directory")
 	// ErrStalled means that this node, as leader, could neither commit nor step down, for example
 	// because its disk hangs.
-	ErrStalled = errors.New("leader makes no progress: does the disk hang?")
+	ErrStalled = errors.New("the leader makes no progress; check whether its disk hangs")
 	// ErrTooLarge means that a log entry would exceed the size limit.
 	ErrTooLarge = codec.ErrTooLarge
 	// ErrCorrupt means that data read from disk or received from another node is damaged.
@@ -47,5 +47,5 @@ func (e *NotLeaderError) Error() string {
 	if !e.Known {
 		return "not the leader, and no leader is known"
 	}
-	return fmt.Sprintf("not the leader; that is %q at %s", e.Leader.ID, e.Leader.APIAddress)
+	return fmt.Sprintf("not the leader; the leader is %q at %s", e.Leader.ID, e.Leader.APIAddress)
 }

@@ -16,7 +16,7 @@ func (r *reconciler) logFreezeAndQuarantines(now *policy.State) {
 	case freezes && (!frozen || is != was):
 		r.log.Warn("the cluster is FROZEN: policies start no mitigations", "by", is.By, "reason", is.Reason, "since", is.Since, "until", is.Until)
 	case frozen && !freezes:
-		r.log.Warn("the cluster is not frozen any more: policies start mitigations again", "frozen_by", was.By, "since", was.Since)
+		r.log.Warn("the cluster is no longer frozen: policies start mitigations again", "frozen_by", was.By, "since", was.Since)
 	}
 	if before.QuarantineCount() == 0 && now.QuarantineCount() == 0 {
 		return
@@ -32,6 +32,6 @@ func (r *reconciler) logFreezeAndQuarantines(now *policy.State) {
 		delete(previous, q.Source)
 	}
 	for source := range previous {
-		r.log.Warn("a detector is out of quarantine", "detector", source)
+		r.log.Warn("detector released from quarantine", "detector", source)
 	}
 }

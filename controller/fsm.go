@@ -72,7 +72,7 @@ func (f *fsm) apply(l *logEntry) applyResult {
 		return applyResult{err: f.stopReason()}
 	}
 	if conflict {
-		f.log.Warn("log entry has no effect: it was decided on another state", "index", l.Index, "state", s.Index())
+		f.log.Warn("log entry ignored: it was based on an outdated state", "index", l.Index, "state", s.Index())
 		return applyResult{state: s, conflict: true}
 	}
 	f.appliedEntries.Add(1)
@@ -158,7 +158,7 @@ func (f *fsm) halt(err error) {
 		return
 	}
 	f.reason = err
-	f.log.Error("this node stops deciding: it cannot follow the log; its routes stay announced until they expire", "error", err)
+	f.log.Error("this node has stopped applying the raft log; its routes stay announced until they expire", "error", err)
 	close(f.stopped)
 }
 
@@ -172,7 +172,7 @@ func (f *fsm) stopReason() error {
 // entry that could not be applied.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.stopReason(); err != nil {
-		return nil, fmt.Errorf("cannot make snapshot: %w: %w", ErrStopped, err)
+		return nil, fmt.Errorf("cannot create snapshot: %w: %w", ErrStopped, err)
 	}
 	return &snapshot{state: f.state.Load(), pause: newSnapshotPause(f.appliedBytes.Load)}, nil
 }

@@ -73,10 +73,10 @@ func (k *memberSync) run(ctx context.Context) {
 			continue
 		}
 		if err := awaitFuture(f, ctx.Done(), k.stalled); err != nil {
-			k.log.Warn("cannot change the members of raft yet", "what", description, "error", err)
+			k.log.Warn("cannot change raft membership yet", "what", description, "error", err)
 			continue
 		}
-		k.log.Info("the members of raft changed", "what", description)
+		k.log.Info("raft membership changed", "what", description)
 	}
 }
 
@@ -102,11 +102,11 @@ func (k *memberSync) startNextChange() (description string, f raft.Future) {
 			delete(k.caughtUpSince, id)
 			return m.Name + " joins", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
 		case srv.Address != address && srv.Suffrage == raft.Voter:
-			return m.Name + " has another address", k.raft.AddVoter(id, address, 0, enqueueTimeout)
+			return m.Name + " changes its address", k.raft.AddVoter(id, address, 0, enqueueTimeout)
 		case srv.Address != address:
-			return m.Name + " has another address", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
+			return m.Name + " changes its address", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
 		case srv.Suffrage != raft.Voter && k.isReadyToVote(id, commit):
-			return m.Name + " votes", k.raft.AddVoter(id, address, 0, enqueueTimeout)
+			return m.Name + " becomes a voter", k.raft.AddVoter(id, address, 0, enqueueTimeout)
 		}
 	}
 	return k.removeMember(s, known)
@@ -124,7 +124,7 @@ func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.
 			continue
 		}
 		if m.Name == k.self {
-			return m.Name + " hands over, since it was removed", k.raft.LeadershipTransfer()
+			return m.Name + " transfers leadership, because it was removed", k.raft.LeadershipTransfer()
 		}
 		if k.transport.contactWith(id).knownCommit >= uint64(s.Index()) || k.gracePeriodExpired(id) {
 			return m.Name + " leaves", k.raft.RemoveServer(id, 0, enqueueTimeout)

@@ -163,9 +163,9 @@ func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 	if len(diff) == 0 || c.selfIfAddressChanged() != nil {
 		return nil
 	}
-	text := "the configured members differ from those stored in the data directory, which hold: " + strings.Join(diff, "; ")
+	text := "the configured members differ from those stored in the data directory, which take precedence: " + strings.Join(diff, "; ")
 	c.detail.Store(&text)
-	c.log.Warn("the configured members are not those of the cluster; the stored ones hold", "differences", diff)
+	c.log.Warn("the configured members differ from the cluster's; using the stored members", "differences", diff)
 	return nil
 }
 
@@ -179,15 +179,15 @@ func memberDifferences(configured []Member, stored []raft.Server) (out []string)
 	for _, m := range configured {
 		switch addr, ok := rest[m.ID]; {
 		case !ok:
-			out = append(out, fmt.Sprintf("%q is configured and not stored", m.ID))
+			out = append(out, fmt.Sprintf("%q is configured but not stored", m.ID))
 		case addr != m.RaftAddress:
-			out = append(out, fmt.Sprintf("%q has raft address %q in the configuration, stored is %q", m.ID, m.RaftAddress, addr))
+			out = append(out, fmt.Sprintf("%q has raft address %q in the configuration, but %q is stored", m.ID, m.RaftAddress, addr))
 		}
 		delete(rest, m.ID)
 	}
 	for _, s := range stored {
 		if _, left := rest[string(s.ID)]; left {
-			out = append(out, fmt.Sprintf("%q at %q is stored and not configured", s.ID, s.Address))
+			out = append(out, fmt.Sprintf("%q at %q is stored but not configured", s.ID, s.Address))
 		}
 	}
 	return out

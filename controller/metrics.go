@@ -37,20 +37,20 @@ func newMetrics() *metrics {
 			Name: "tidegate_decisions_total", Help: "Signals and writes answered by this node as leader.",
 		}, []string{"verdict", "code"}),
 		shed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "tidegate_shed_signals_total", Help: "Signals answered with retry because their source has too many waiting.",
+			Name: "tidegate_shed_signals_total", Help: "Signals answered with retry because their source has too many queued.",
 		}, []string{"source"}),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "tidegate_commit_seconds", Help: "Time from handing an entry to raft to its application on the leader.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 		}),
 		conflicts: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tidegate_conflicts_total", Help: "Entries that did nothing because they were decided on another state.",
+			Name: "tidegate_conflicts_total", Help: "Raft log entries that were ignored because they were based on an outdated state.",
 		}),
 		breakGlass: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tidegate_break_glass_total", Help: "Mitigations and requests that were carried out without approval, as this node applied them.",
+			Name: "tidegate_break_glass_total", Help: "Mitigations and requests that bypassed a required approval, counted as this node applied them.",
 		}),
 		elections: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tidegate_elections_total", Help: "Terms that this node began to lead.",
+			Name: "tidegate_elections_total", Help: "Raft terms in which this node became the leader.",
 		}),
 		sources: make(map[policy.Principal]bool),
 	}
@@ -72,28 +72,28 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 		gauge("tidegate_pending_approvals", "Requests that await approval.", func() float64 {
 			return float64(c.State().AwaitingCount())
 		}),
-		gauge("tidegate_pending_mitigations", "Mitigations that start only when somebody approves them.", func() float64 {
+		gauge("tidegate_pending_mitigations", "Mitigations that await approval before they start.", func() float64 {
 			return float64(c.State().PendingCount())
 		}),
 		gauge("tidegate_break_glass_mitigations", "Mitigations that are active without the approval that they need.", func() float64 {
 			return float64(c.State().UnapprovedCount())
 		}),
 		m.breakGlass,
-		gauge("tidegate_waiting_signals", "Signals that wait to be judged.", func() float64 {
+		gauge("tidegate_waiting_signals", "Signals queued for evaluation.", func() float64 {
 			_, n := c.queue.length()
 			return float64(n)
 		}),
-		gauge("tidegate_waiting_writes", "Writes that wait to be decided.", func() float64 {
+		gauge("tidegate_waiting_writes", "Writes queued for a decision.", func() float64 {
 			n, _ := c.queue.length()
 			return float64(n)
 		}),
-		gauge("tidegate_lease_remaining_seconds", "Time for which this node goes on announcing without a live leader.", func() float64 {
+		gauge("tidegate_lease_remaining_seconds", "Remaining time for which this node keeps announcing routes without a live leader.", func() float64 {
 			return c.leaseRemaining().Seconds()
 		}),
-		gauge("tidegate_serving", "1 while this node follows the log; 0 when it stopped for good.", func() float64 {
+		gauge("tidegate_serving", "1 while this node applies the raft log; 0 once it has stopped permanently.", func() float64 {
 			return boolToFloat(c.fsm.stopReason() == nil)
 		}),
-		gauge("tidegate_behind", "1 while this node lacks what the cluster has committed, as when its disk is full; else 0.", func() float64 {
+		gauge("tidegate_behind", "1 while this node has not applied committed raft log entries, for example because its disk is full; else 0.", func() float64 {
 			r := c.runtime.Load()
 			return boolToFloat(r != nil && r.lagReason() != "")
 		}),
@@ -103,7 +103,7 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 			}
 			return float64(len(c.checker.differingNodeNames()))
 		}),
-		gauge("tidegate_frozen", "1 while the cluster is frozen: policies start nothing.", func() float64 {
+		gauge("tidegate_frozen", "1 while the cluster is frozen: policies start no mitigations.", func() float64 {
 			_, frozen := c.State().Frozen()
 			return boolToFloat(frozen)
 		}),
@@ -111,7 +111,7 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 			return float64(c.State().QuarantineCount())
 		}),
 		gauge("tidegate_leader", "1 while this node is the leader.", func() float64 { return boolToFloat(c.leaderTerm() != 0) }),
-		tokenExpiryCollector{c.State, prometheus.NewDesc("tidegate_token_end_seconds", "Unix time at which a token ends, or has ended; revoked ones are left out.", []string{"token"}, nil)},
+		tokenExpiryCollector{c.State, prometheus.NewDesc("tidegate_token_end_seconds", "Unix time at which a token expires or expired. Revoked tokens are omitted.", []string{"token"}, nil)},
 	}
 	for _, col := range collectors {
 		if err := r.Register(col); err != nil && !errors.As(err, &prometheus.AlreadyRegisteredError{}) {

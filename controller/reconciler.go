@@ -118,7 +118,7 @@ func (r *reconciler) currentState(ctx context.Context) *policy.State {
 func (r *reconciler) updateSpeaker(ctx context.Context, s *policy.State) wanted.Instant {
 	set, next := r.desiredSet(s, r.tracker.lastSync())
 	if err := r.speaker.Set(ctx, set); err != nil && ctx.Err() == nil {
-		r.log.Error("the speaker refused what is to be announced", "index", s.Index(), "error", err)
+		r.log.Error("cannot send the desired routes to the speaker", "index", s.Index(), "error", err)
 		next = r.elapsed() + wanted.Instant(setRetryDelay)
 	}
 	r.logFreezeAndQuarantines(s)

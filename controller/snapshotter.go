@@ -47,7 +47,7 @@ func (c *Controller) newSnapshotter(r *raftRuntime) *snapshotter {
 		progress: func() logProgress { return logProgress{c.fsm.appliedEntries.Load(), c.fsm.appliedBytes.Load()} },
 		takeSnapshot: func() raft.Future {
 			if err := c.limitTrailingLogs(r); err != nil {
-				c.log.Warn("the log may take more room than it should", "error", err)
+				c.log.Warn("cannot limit the size of the raft log", "error", err)
 			}
 			return r.raft.Snapshot()
 		},

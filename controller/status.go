@@ -68,7 +68,7 @@ func (c *Controller) Status() Status {
 	}
 	if names := c.checker.differingNodeNames(); names != nil {
 		st.Differs = true
-		st.Detail = "its state is not that of " + strings.Join(names, ", ") + ", and no majority says who is right"
+		st.Detail = "its state differs from that of " + strings.Join(names, ", ") + ", and there is no majority to decide which is correct"
 	}
 	r := c.runtime.Load()
 	if r == nil {
@@ -99,7 +99,7 @@ func (r *raftRuntime) lagReason() string {
 	if late < overdueAfter || r.raft.State() == raft.Leader {
 		return ""
 	}
-	text := fmt.Sprintf("has not applied what was committed %s ago, and announces what it announced before", late.Round(time.Second))
+	text := fmt.Sprintf("has not applied log entries that were committed %s ago, and still announces its earlier routes", late.Round(time.Second))
 	if why := r.disk.describeProblem(); why != "" {
 		text += ": " + why
 	}

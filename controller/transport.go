@@ -25,7 +25,7 @@ type streamLayer struct {
 func (s streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	m, ok := s.member(string(address))
 	if !ok {
-		return nil, fmt.Errorf("cannot dial %q: it is no member's raft address", address)
+		return nil, fmt.Errorf("cannot dial %q: no member has this raft address", address)
 	}
 	conn, err := s.Streams.Dial(m, timeout)
 	if err != nil {

@@ -79,7 +79,7 @@ func (d *monitoredStore) writeDelay() (waits, idle time.Duration) {
 // describeProblem describes a hanging or failed disk write. It returns "" if there is none.
 func (d *monitoredStore) describeProblem() string {
 	if waits, _ := d.writeDelay(); waits >= overdueAfter {
-		return fmt.Sprintf("its disk has not answered for %s", waits.Round(time.Second))
+		return fmt.Sprintf("its disk has not responded for %s", waits.Round(time.Second))
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -145,11 +145,11 @@ func (w *watchdog) run(ctx context.Context) error {
 		switch {
 		case waits >= diskHangLimit && !w.othersHaveQuorum():
 			if !warned {
-				w.log.Error("the disk hangs and no follower can take over: this node keeps leading, but decides nothing until the disk answers", "write_takes", waits)
+				w.log.Error("the disk hangs and no follower can take over: this node stays leader, but cannot commit changes until the disk responds", "write_takes", waits)
 			}
 			warned = true
 		case waits >= diskHangLimit:
-			w.log.Error("the disk hangs: this leader hands over", "write_takes", waits)
+			w.log.Error("the disk hangs: this leader steps down", "write_takes", waits)
 			// Raft's main goroutine is blocked on the disk and cannot stop the heartbeats.
 			w.stopSending()
 			close(w.stalled)

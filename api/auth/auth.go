@@ -164,13 +164,13 @@ func CheckName(s string) error {
 		return errors.New("the name is empty")
 	}
 	if len(s) > MaxName {
-		return fmt.Errorf("the name has %d characters; at most %d", len(s), MaxName)
+		return fmt.Errorf("the name has %d characters; the maximum is %d", len(s), MaxName)
 	}
 	for i, c := range []byte(s) {
 		letter := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
 		alnum := letter || c >= '0' && c <= '9'
 		if !alnum && (i == 0 || !strings.ContainsRune(".-_", rune(c))) {
-			return fmt.Errorf("character %q at position %d of the name; letters, digits and, not at the start, . - _ are allowed", c, i+1)
+			return fmt.Errorf("invalid character %q at position %d of the name; use letters, digits and, except at the start, . - _", c, i+1)
 		}
 	}
 	return nil
@@ -185,7 +185,7 @@ func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
 		return Identity{}, err
 	}
 	if in != cluster {
-		return Identity{}, fmt.Errorf("cannot use certificate: %w: it belongs to cluster %q, this is %q", ErrIdentity, spelling.Short(in), cluster)
+		return Identity{}, fmt.Errorf("cannot use certificate: %w: it belongs to cluster %q, but this cluster is %q", ErrIdentity, spelling.Short(in), cluster)
 	}
 	return id, nil
 }
@@ -193,7 +193,7 @@ func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
 // certificateIdentity returns the identity and the cluster name from the tidegate URI in cert.
 func certificateIdentity(cert *x509.Certificate) (Identity, string, error) {
 	if cert == nil {
-		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: there is none", ErrIdentity)
+		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: no certificate was presented", ErrIdentity)
 	}
 	var found *url.URL
 	for _, u := range cert.URIs {

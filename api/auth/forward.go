@@ -56,7 +56,7 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 	needsMembership := id.Role == Member && fullMethod != pb.MemberService_WantedRoutes_FullMethodName
 	checkMembership := needsMembership && a.Belongs != nil
 	if err == nil && checkMembership && !a.Belongs(id.Name) {
-		err = fmt.Errorf("cannot tell who is calling: %w: %s is no member of the cluster, or is none any more", ErrIdentity, id.Name)
+		err = fmt.Errorf("cannot authenticate the caller: %w: %s is not a member of the cluster, or was removed", ErrIdentity, id.Name)
 	}
 	if err != nil {
 		return Caller{}, status.Error(codes.Unauthenticated, err.Error())
@@ -85,7 +85,7 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: no connection", ErrIdentity)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: no connection", ErrIdentity)
 	}
 	if v, ok := p.AuthInfo.(Vouched); ok && v.id != (Identity{}) {
 		if v.id.Token == "" {
@@ -100,12 +100,12 @@ func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, er
 	}
 	info := on.TLSInfo
 	if !ok {
-		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: the connection is not TLS", ErrIdentity)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: the connection is not TLS", ErrIdentity)
 	}
 	// Trust only VerifiedChains, because PeerCertificates holds unverified data from the client.
 	if len(info.State.VerifiedChains) == 0 || len(info.State.VerifiedChains[0]) == 0 {
 		if !info.State.HandshakeComplete {
-			return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: the connection is not TLS", ErrIdentity)
+			return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: the connection is not TLS", ErrIdentity)
 		}
 		id, perSecond, err := a.authenticateToken(ctx)
 		if err == nil {
@@ -114,7 +114,7 @@ func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, er
 		return id, perSecond, err
 	}
 	if len(metadata.ValueFromIncomingContext(ctx, Authorization)) > 0 {
-		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: there are a certificate and a token; show one of them", ErrIdentity)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: both a certificate and a token were presented; use only one", ErrIdentity)
 	}
 	id, err := FromCertificate(info.State.VerifiedChains[0][0], a.Cluster)
 	return id, 0, err
@@ -147,7 +147,7 @@ func effectiveCaller(ctx context.Context, id Identity) (Caller, error) {
 		return Caller{Identity: id}, nil
 	}
 	if id.Role != Member {
-		return Caller{}, status.Errorf(codes.PermissionDenied, "%s may not speak for another: only members forward calls", id)
+		return Caller{}, status.Errorf(codes.PermissionDenied, "%s may not act on behalf of another caller: only members forward calls", id)
 	}
 	if len(behalf) != 1 || len(hop) != 1 || hop[0] != "1" {
 		return Caller{}, status.Errorf(codes.PermissionDenied, "a forwarded call needs exactly one %s and %s: 1", OnBehalfOf, Hop)
@@ -157,7 +157,7 @@ func effectiveCaller(ctx context.Context, id Identity) (Caller, error) {
 		return Caller{}, status.Error(codes.PermissionDenied, err.Error())
 	}
 	if who.Role == Member {
-		return Caller{}, status.Errorf(codes.PermissionDenied, "a member calls for itself, not for %s", who)
+		return Caller{}, status.Errorf(codes.PermissionDenied, "a member may not forward a call on behalf of another member (%s)", who)
 	}
 	return Caller{Identity: who, Via: id.Name}, nil
 }
@@ -177,11 +177,11 @@ func Forward(ctx context.Context, c Caller) context.Context {
 
 func deniedMessage(c Caller, method string, holders []Role) string {
 	if len(holders) == 0 {
-		return fmt.Sprintf("%s may not call %s: no role may", c.Identity, method)
+		return fmt.Sprintf("%s may not call %s: no role is allowed to call it", c.Identity, method)
 	}
 	var names []string
 	for _, r := range holders {
 		names = append(names, string(r))
 	}
-	return fmt.Sprintf("%s may not call %s: it takes a certificate of role %s", c.Identity, method, strings.Join(names, " or "))
+	return fmt.Sprintf("%s may not call %s: it requires a certificate of role %s", c.Identity, method, strings.Join(names, " or "))
 }

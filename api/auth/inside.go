@@ -55,7 +55,7 @@ func (Vouched) AuthType() string { return "tidegate-vouched" }
 // returns an error if the name is invalid.
 func Vouch(name string) (Vouched, error) {
 	if err := CheckName(name); err != nil {
-		return Vouched{}, fmt.Errorf("cannot vouch for detector %q: %w", spelling.Short(name), err)
+		return Vouched{}, fmt.Errorf("cannot create in-process credentials for detector %q: %w", spelling.Short(name), err)
 	}
 	return Vouched{id: Identity{Role: Detector, Name: name}}, nil
 }
@@ -66,10 +66,10 @@ func Vouch(name string) (Vouched, error) {
 // call.
 func VouchFor(id Identity) (Vouched, error) {
 	if read, err := ParseIdentity(id.String()); err != nil || read != id {
-		return Vouched{}, fmt.Errorf("cannot vouch for %q: %w", spelling.Short(id.String()), ErrIdentity)
+		return Vouched{}, fmt.Errorf("cannot create in-process credentials for %q: %w", spelling.Short(id.String()), ErrIdentity)
 	}
 	if !id.Role.IsPerson() {
-		return Vouched{}, fmt.Errorf("cannot vouch for %s: %w: want a person", id, ErrIdentity)
+		return Vouched{}, fmt.Errorf("cannot create in-process credentials for %s: %w: the role is not for human users", id, ErrIdentity)
 	}
 	return Vouched{id: id}, nil
 }
@@ -101,7 +101,7 @@ func (i *Inside) Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.
 	}, opts...)
 	conn, err := grpc.NewClient("passthrough:///inside", opts...)
 	if err != nil {
-		return nil, fmt.Errorf("cannot dial this node from inside: %w", err)
+		return nil, fmt.Errorf("cannot open an in-process connection to this node: %w", err)
 	}
 	return conn, nil
 }

@@ -68,7 +68,7 @@ func LoadKeys(f Files, cluster, name string, log *slog.Logger) (*Keys, error) {
 func (k *Keys) load() (*tlsMaterial, error) {
 	m, err := loadMaterial(k.files, k.cluster)
 	if err == nil && m.id.Name != k.name {
-		err = fmt.Errorf("certificate %q names %s, and this node is %q", k.files.Cert, m.id, k.name)
+		err = fmt.Errorf("certificate %q names %s, but this node is %q", k.files.Cert, m.id, k.name)
 	}
 	return m, err
 }
@@ -116,7 +116,7 @@ func (k *Keys) Look() bool {
 	k.current.Store(m)
 	k.problem.Store(nil)
 	k.Review()
-	k.log.Info("new certificate files are used from now on", "identity", m.id.String(), "good_until", m.cert.Leaf.NotAfter.UTC().Format(time.RFC3339))
+	k.log.Info("certificate files reloaded", "identity", m.id.String(), "good_until", m.cert.Leaf.NotAfter.UTC().Format(time.RFC3339))
 	return true
 }
 
@@ -130,7 +130,7 @@ func (k *Keys) Run(ctx context.Context, reload <-chan os.Signal, now func() time
 		k.Look()
 		if left := k.Expires().Sub(now()); left < RenewalWarning && now().Sub(k.lastExpiryWarning) >= 24*time.Hour {
 			k.lastExpiryWarning = now()
-			k.log.Warn("the node's certificate expires soon; put a new one into its files; the node loads it without a restart",
+			k.log.Warn("the node's certificate expires soon; replace its files, and the node reloads them without a restart",
 				"file", k.files.Cert, "good_until", k.Expires().UTC().Format(time.RFC3339), "left", left.Round(time.Minute).String())
 		}
 		select {

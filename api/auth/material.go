@@ -140,7 +140,7 @@ func (m *tlsMaterial) verifyRoleCA(cs tls.ConnectionState) error {
 		opts.Intermediates.AddCert(c)
 	}
 	if _, err := cs.PeerCertificates[0].Verify(opts); err != nil {
-		return fmt.Errorf("cannot accept %s: its CA is not one for certificates of role %s: %w", id, id.Role, err)
+		return fmt.Errorf("cannot accept %s: its CA may not issue certificates of role %s: %w", id, id.Role, err)
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (f Files) Identity() (Identity, string, error) {
 
 // errNotMember is the error for a certificate that has another role where a member's certificate is
 // required.
-var errNotMember = errors.New("the certificate is not a member's")
+var errNotMember = errors.New("the certificate does not have the role member")
 
 // ServerTLS returns the TLS 1.3 configuration of a node's API listener. The node's certificate must
 // name a member of the cluster. Clients must present a certificate from the CA for their role. The
@@ -133,7 +133,7 @@ func loadMemberFiles(f Files, cluster string) (tls.Certificate, *x509.CertPool, 
 	if err != nil {
 		return tls.Certificate{}, nil, err
 	}
-	fix := fmt.Sprintf("a node of cluster %q (the name in the config file, %q without a cluster section) needs one of member/NAME: tidegate pki issue makes it",
+	fix := fmt.Sprintf("a node of cluster %q (the name in the config file, or %q without a cluster section) needs a certificate for member/NAME: create one with tidegate pki issue",
 		cluster, "tidegate")
 	if in != cluster && id.Role != Member {
 		return tls.Certificate{}, nil, fmt.Errorf("cannot use certificate %q of %q in cluster %q: %w, and it belongs to another cluster; %s", f.Cert, id, in, errNotMember, fix)
@@ -163,7 +163,7 @@ func verifyMember(cluster, name string) func(tls.ConnectionState) error {
 			return fmt.Errorf("cannot accept peer %q: %w", id, errNotMember)
 		}
 		if name != "" && id.Name != name {
-			return fmt.Errorf("cannot accept peer %q: member %q was called", id, name)
+			return fmt.Errorf("cannot accept peer %q: expected member %q", id, name)
 		}
 		return nil
 	}

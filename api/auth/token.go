@@ -45,7 +45,7 @@ const (
 func NewToken(cluster, name string) (string, error) {
 	for _, n := range []string{cluster, name} {
 		if err := CheckName(n); err != nil {
-			return "", fmt.Errorf("cannot make a token: %w", err)
+			return "", fmt.Errorf("cannot create a token: %w", err)
 		}
 	}
 	secret := make([]byte, secretBytes)
@@ -76,25 +76,25 @@ type TokenBook interface {
 }
 
 // errInvalidToken is returned alike for an unknown, wrong, expired or revoked token.
-var errInvalidToken = fmt.Errorf("cannot tell who is calling: %w: the token is not known here, or not valid any more", ErrIdentity)
+var errInvalidToken = fmt.Errorf("cannot authenticate the caller: %w: the token is unknown, expired or revoked", ErrIdentity)
 
 // authenticateToken validates the bearer token in the call's metadata, and returns its identity and
 // its rate limit in calls per second.
 func (a *Authenticator) authenticateToken(ctx context.Context) (Identity, int, error) {
 	list := metadata.ValueFromIncomingContext(ctx, Authorization)
 	if len(list) == 0 {
-		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: no verified client certificate, and no token", ErrIdentity)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: no verified client certificate, and no token", ErrIdentity)
 	}
 	scheme, text, _ := strings.Cut(list[0], " ")
 	if len(list) != 1 || !strings.EqualFold(scheme, "Bearer") {
-		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: want one %s: Bearer TOKEN", ErrIdentity, Authorization)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: want exactly one header %s: Bearer TOKEN", ErrIdentity, Authorization)
 	}
 	cluster, name, err := ParseToken(text)
 	if err != nil {
 		return Identity{}, 0, err
 	}
 	if cluster != a.Cluster {
-		return Identity{}, 0, fmt.Errorf("cannot use token: %w: it belongs to cluster %q, this is %q", ErrIdentity, cluster, a.Cluster)
+		return Identity{}, 0, fmt.Errorf("cannot use token: %w: it belongs to cluster %q, but this cluster is %q", ErrIdentity, cluster, a.Cluster)
 	}
 	hash := TokenHash(text)
 	known := ident.Token{}
@@ -193,7 +193,7 @@ func ClientFrom(dir string) (cfg *tls.Config, bearer Bearer, cluster string, err
 		return nil, "", "", fmt.Errorf("cannot read token: %w", err)
 	}
 	if _, err := os.Stat(f.Cert); err == nil {
-		return nil, "", "", fmt.Errorf("%q holds both %s and %s: who is calling? keep one of them", dir, CertFile, TokenFile)
+		return nil, "", "", fmt.Errorf("%q holds both %s and %s, so the identity is ambiguous: remove one of them", dir, CertFile, TokenFile)
 	}
 	token := strings.TrimSpace(strict.Secret(text))
 	cluster, _, err = ParseToken(token)

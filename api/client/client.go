@@ -70,7 +70,7 @@ type Client struct {
 // New returns a Client for the given servers. It does not connect until the first call.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Servers) == 0 {
-		return nil, errors.New("cannot make a client without a server")
+		return nil, errors.New("cannot create a client: no server is configured")
 	}
 	tlsConfig := cfg.TLS
 	bearer := auth.Bearer("")
@@ -140,7 +140,7 @@ func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdi
 		wait := minRetryDelay
 		switch {
 		case err == nil && len(resp.GetVerdicts()) != len(pending):
-			return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(pending))
+			return nil, fmt.Errorf("the server returned %d verdicts for %d signals", len(resp.GetVerdicts()), len(pending))
 		case err == nil:
 			var again []int
 			again, wait = storeVerdicts(resp.GetVerdicts(), pending, out)
@@ -148,7 +148,7 @@ func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdi
 				return out, nil
 			}
 			pending = again
-			last = errors.New("signals are still to be sent again")
+			last = errors.New("some signals still need to be retried")
 		case status.Code(err) != codes.Unavailable && ctx.Err() == nil:
 			return nil, err
 		default:
@@ -182,7 +182,7 @@ func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.V
 		return nil, err
 	}
 	if len(resp.GetVerdicts()) != len(signals) {
-		return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(signals))
+		return nil, fmt.Errorf("the server returned %d verdicts for %d signals", len(resp.GetVerdicts()), len(signals))
 	}
 	return resp.GetVerdicts(), nil
 }

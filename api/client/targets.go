@@ -44,7 +44,7 @@ func (c *Client) targetsPage(ctx context.Context, token string) (best *pb.ListTa
 			best = page
 		}
 		if page.GetStale() {
-			return status.Error(codes.Unavailable, "its inventory may be stale")
+			return status.Error(codes.Unavailable, "the node's inventory may be stale")
 		}
 		return nil
 	})

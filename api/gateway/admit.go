@@ -37,7 +37,7 @@ func (g *Gateway) admitBeforeBody(ctx context.Context, r *http.Request) metadata
 // this acquires is held until ctx ends.
 func (g *Gateway) checkAdmission(ctx context.Context, r *http.Request, method string) error {
 	if r.TLS == nil {
-		return errors.New("the request did not come in over TLS")
+		return errors.New("the request did not use TLS")
 	}
 	return g.deps.Inside.Admit(ctx, credentials.TLSInfo{State: *r.TLS}, r.Header.Values("Authorization"), method)
 }

@@ -90,7 +90,7 @@ func (c *httpClient) grpcConn(state *tls.ConnectionState) (*grpc.ClientConn, err
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		return nil, status.Error(codes.Canceled, "the client is gone")
+		return nil, status.Error(codes.Canceled, "the client has disconnected")
 	}
 	if c.conn != nil {
 		return c.conn, nil
@@ -134,7 +134,7 @@ func callerConn(ctx context.Context) (*grpc.ClientConn, error) {
 	one, _ := ctx.Value(httpClientKey{}).(*httpClient)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
 	if one == nil || state == nil {
-		return nil, errors.New("the request did not come in over TLS")
+		return nil, errors.New("the request did not use TLS")
 	}
 	return one.grpcConn(state)
 }

@@ -94,21 +94,21 @@ func addFieldDetails(st *status.Status) *status.Status {
 	if m := regexp.MustCompile(fieldPattern).FindStringSubmatch(text); m != nil {
 		field = m[1]
 	}
-	text = regexp.MustCompile(parseErrorPattern).ReplaceAllString(text, "$1 is not a value that it can have")
-	return api.Malformed(field, text, "see "+OpenAPIPath+" for the fields there are")
+	text = regexp.MustCompile(parseErrorPattern).ReplaceAllString(text, "$1 is not a valid value")
+	return api.Malformed(field, text, "see "+OpenAPIPath+" for the valid fields")
 }
 
 // bodyTooLongStatus returns the status for a request body larger than MaxBody.
 func bodyTooLongStatus(r *http.Request) *status.Status {
 	if strings.HasPrefix(r.URL.Path, "/v1/documents:") {
 		return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge,
-			fmt.Sprintf("the body is longer than %d bytes; send the documents in parts, one a line, to %s_parts", MaxBody, r.URL.Path))
+			fmt.Sprintf("the body is longer than %d bytes; send the documents in parts, one per line, to %s_parts", MaxBody, r.URL.Path))
 	}
 	return api.BodyTooLong(MaxBody)
 }
 
 func decodeLimitStatus() *status.Status {
-	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge, "the body has too many parts, or too deep ones, to be read at once; send it in several requests")
+	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge, "the body has too many elements, or is nested too deeply; split it into several requests")
 }
 
 // routingErrorStatus returns the status for an unknown path, an unsupported HTTP method or a
@@ -116,10 +116,10 @@ func decodeLimitStatus() *status.Status {
 func routingErrorStatus(r *http.Request, code int) *status.Status {
 	switch code {
 	case http.StatusNotFound:
-		return status.Newf(codes.NotFound, "there is nothing at %q; %s lists what there is", spelling.Short(r.URL.Path), OpenAPIPath)
+		return status.Newf(codes.NotFound, "path %q not found; %s lists the valid paths", spelling.Short(r.URL.Path), OpenAPIPath)
 	case http.StatusMethodNotAllowed:
-		return status.Newf(codes.Unimplemented, "%s is not a method of %q; %s lists what there is", spelling.Short(r.Method), spelling.Short(r.URL.Path), OpenAPIPath)
+		return status.Newf(codes.Unimplemented, "method %s is not allowed for %q; %s lists the valid methods", spelling.Short(r.Method), spelling.Short(r.URL.Path), OpenAPIPath)
 	default:
-		return status.Newf(codes.InvalidArgument, "the path %q cannot be read", spelling.Short(r.URL.Path))
+		return status.Newf(codes.InvalidArgument, "the path %q is malformed", spelling.Short(r.URL.Path))
 	}
 }

@@ -115,7 +115,7 @@ type Gateway struct {
 // missing.
 func New(cfg Config, deps Deps) (*Gateway, error) {
 	if deps.Inside == nil || deps.Logger == nil {
-		return nil, errors.New("cannot make the gateway without a way to the API and a logger")
+		return nil, errors.New("cannot create the gateway: an API dialer and a logger are required")
 	}
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = defaultTimeout
@@ -237,7 +237,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	// Reject cross-origin requests, because a browser attaches its client certificate to them.
 	case ForeignPage(g.guard, r):
-		WriteError(w, status.New(codes.PermissionDenied, "requests from another site's pages are not answered"))
+		WriteError(w, status.New(codes.PermissionDenied, "cross-origin browser requests are not allowed"))
 	case r.URL.Path == OpenAPIPath && (r.Method == http.MethodGet || r.Method == http.MethodHead):
 		h.Set("Content-Type", "application/json")
 		_, _ = w.Write(OpenAPI) // A write error means that the client has disconnected.
@@ -285,7 +285,7 @@ func responseContext(ctx context.Context) context.Context {
 // serveUnary handles a call with one request and one response.
 func (g *Gateway) serveUnary(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.URL.RawQuery != "" {
-		WriteError(w, api.Malformed("query", "a "+r.Method+" takes its fields in the body", "leave out what follows the question mark"))
+		WriteError(w, api.Malformed("query", "a "+r.Method+" takes its fields in the body", "remove the query string from the URL"))
 		return
 	}
 	r.Body = &unaryBody{ReadCloser: http.MaxBytesReader(w, r.Body, MaxBody), length: r.ContentLength}

@@ -154,7 +154,7 @@ func newLineReader(b io.ReadCloser) *lineReader {
 // Read always fails. It exists so that a lineReader can be used as a request body; the decoder
 // calls nextLine instead.
 func (l *lineReader) Read([]byte) (int, error) {
-	return 0, errors.New("cannot read a stream but by the line")
+	return 0, errors.New("a stream can only be read line by line")
 }
 
 // nextLine returns the next non-blank line, or io.EOF at the end of the body.

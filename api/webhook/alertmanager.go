@@ -28,18 +28,18 @@ const (
 func extractAlerts(body any) ([]any, error) {
 	object, ok := body.(map[string]any)
 	if !ok {
-		return nil, malformedError("body", "it is not an object", "post what Alertmanager posts")
+		return nil, malformedError("body", "it is not an object", "send an Alertmanager webhook payload")
 	}
 	switch version := object["version"]; version {
 	case "4", "1":
 	case nil:
-		return nil, malformedError("version", "it is missing: neither Alertmanager nor Grafana made this", "post what Alertmanager posts, version 4")
+		return nil, malformedError("version", "it is missing, so the body is not from Alertmanager or Grafana", "send an Alertmanager webhook payload, version 4")
 	default:
-		return nil, malformedError("version", fmt.Sprintf("version %q of Alertmanager's webhook is not known", spelling.Short(fmt.Sprint(version))), "post version 4")
+		return nil, malformedError("version", fmt.Sprintf("version %q of Alertmanager's webhook is not supported", spelling.Short(fmt.Sprint(version))), "post version 4")
 	}
 	list, ok := object["alerts"].([]any)
 	if !ok {
-		return nil, malformedError("alerts", "it is not a list", "post what Alertmanager posts")
+		return nil, malformedError("alerts", "it is not a list", "send an Alertmanager webhook payload")
 	}
 	return list, nil
 }

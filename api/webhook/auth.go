@@ -50,13 +50,13 @@ func newVerifier(p Proof, text string) (*verifier, error) {
 	if digest, hashed := strings.CutPrefix(text, "sha256:"); hashed && p == Bearer {
 		b, err := hex.DecodeString(digest)
 		if err != nil || len(b) != len(s.tokenHash) {
-			return nil, errors.New("cannot use the secret: after sha256: there must be 64 hexadecimal digits")
+			return nil, errors.New("cannot use the secret: sha256: must be followed by 64 hexadecimal digits")
 		}
 		copy(s.tokenHash[:], b)
 		return s, nil
 	}
 	if len(text) < MinSecret {
-		return nil, fmt.Errorf("cannot use the secret: it has %d bytes; at least %d keep it from being guessed", len(text), MinSecret)
+		return nil, fmt.Errorf("cannot use the secret: it has %d bytes; use at least %d so that it cannot be guessed", len(text), MinSecret)
 	}
 	s.key = []byte(text)
 	s.tokenHash = sha256.Sum256([]byte(text))
@@ -91,7 +91,7 @@ func (s *verifier) parseSignatureHeaders(h http.Header, now time.Time, p *reques
 	digest, ok := strings.CutPrefix(sums[0], "sha256=")
 	b, err := hex.DecodeString(digest)
 	if !ok || err != nil || len(b) != len(p.sum) {
-		return status.Errorf(codes.Unauthenticated, "%s must be sha256= and 64 hexadecimal digits", signing.SignatureHeader)
+		return status.Errorf(codes.Unauthenticated, "%s must be sha256= followed by 64 hexadecimal digits", signing.SignatureHeader)
 	}
 	copy(p.sum[:], b)
 	p.stamp = stamps[0]
@@ -99,7 +99,7 @@ func (s *verifier) parseSignatureHeaders(h http.Header, now time.Time, p *reques
 		return status.Errorf(codes.Unauthenticated, "%s must be seconds since 1970, with at most nine decimals", signing.TimestampHeader)
 	}
 	if d := now.Sub(p.at); d > Window || d < -Window {
-		return status.Errorf(codes.Unauthenticated, "%s is %s from this node's clock; at most %s are accepted", signing.TimestampHeader, d.Abs().Round(time.Second), Window)
+		return status.Errorf(codes.Unauthenticated, "%s is %s from this node's clock; at most %s of clock skew is accepted", signing.TimestampHeader, d.Abs().Round(time.Second), Window)
 	}
 	return nil
 }
@@ -143,12 +143,12 @@ func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
 		s.order = s.order[1:]
 	}
 	if r := s.seen[p.sum]; r != nil && r.processed {
-		return status.Error(codes.Unauthenticated, "this request was sent before: sign it again with a new time")
+		return status.Error(codes.Unauthenticated, "this request was sent before, and replays are rejected: sign it again with a new timestamp")
 	} else if r != nil {
-		return unavailableError("the same request is being judged", time.Second)
+		return unavailableError("the same request is still being processed", time.Second)
 	}
 	if len(s.order) >= maxSeenSignatures {
-		return unavailableError("too many signatures are remembered", time.Second)
+		return unavailableError("the cache of request signatures is full", time.Second)
 	}
 	// A timestamp may be one Window ahead and then stays valid for another Window. Using this fixed
 	// lifetime makes entries expire in the order of arrival.

@@ -43,7 +43,7 @@ func decodeJSON(data []byte) (any, error) {
 		return nil, err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("something follows it")
+		return nil, errors.New("unexpected data after the first JSON value")
 	}
 	return convertNumbers(body), nil
 }

@@ -110,11 +110,11 @@ func checkMapping(c Hook) []Problem {
 		case !slices.Contains(known, key):
 			out = append(out, Problem{"map." + key, "unknown key; known here: " + strings.Join(known, ", ")})
 		case c.Kind == Alertmanager && (key == fieldAttackID || key == fieldSeq || key == fieldKind):
-			out = append(out, Problem{"map." + key, "an alert's own fingerprint, times and status are used for it"})
+			out = append(out, Problem{"map." + key, "cannot be set for Alertmanager: it is derived from the alert's fingerprint, times and status"})
 		}
 	}
 	if c.Kind == Alertmanager && c.Each != "" {
-		out = append(out, Problem{keyEach, "an Alertmanager's alerts are the signals"})
+		out = append(out, Problem{keyEach, "cannot be set for Alertmanager: each alert becomes one signal"})
 	}
 	if c.Kind == JSON {
 		for _, key := range []string{fieldAttackID, fieldTargets, fieldVector} {
@@ -192,7 +192,7 @@ func (m *mapping) mapBody(ctx context.Context, data []byte, at time.Time) ([]map
 		return nil, err
 	}
 	if len(items) > maxItems {
-		return nil, malformedError(keyEach, fmt.Sprintf("there are more than %d signals in it", maxItems), "post them in several parts")
+		return nil, malformedError(keyEach, fmt.Sprintf("the body has more than %d signals", maxItems), "post them in several parts")
 	}
 	out := make([]mappedSignal, len(items))
 	for i, item := range items {
@@ -222,7 +222,7 @@ func (m *mapping) extractItems(ctx context.Context, body any) ([]any, error) {
 	}
 	v, _, err := m.each.ContextEval(ctx, map[string]any{"body": body, "item": body})
 	if err != nil {
-		return nil, malformedError(keyEach, describeEvalError(err), "post what the mapping expects")
+		return nil, malformedError(keyEach, describeEvalError(err), "send a body that matches the webhook's mapping")
 	}
 	list, ok := v.(traits.Lister)
 	if !ok {

@@ -35,7 +35,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		gateway.WriteError(rec, status.New(codes.NotFound, "there is no such webhook"))
 	case r.Method != http.MethodPost:
 		name = one.Name
-		gateway.WriteError(rec, status.New(codes.Unimplemented, "a webhook takes POST"))
+		gateway.WriteError(rec, status.New(codes.Unimplemented, "a webhook accepts only POST"))
 	default:
 		name = one.Name
 		if err := h.serve(rec, r, one); err != nil {
@@ -96,7 +96,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *activeHook)
 	gateway.Known(r, auth.Identity{Role: auth.Detector, Name: one.Source})
 	release, ok := one.acquireSlot(r.Context())
 	if !ok {
-		return unavailableError("too many requests to webhook "+one.Name+" are being judged", time.Second)
+		return unavailableError("too many requests to webhook "+one.Name+" are in progress", time.Second)
 	}
 	defer release()
 	if one.Proof != HMAC {
@@ -125,14 +125,14 @@ func (h *Handler) authenticateBeforeBody(r *http.Request, one *activeHook, p *re
 	case Certificate:
 	}
 	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
-		return nil, status.Errorf(codes.Unauthenticated, "webhook %s takes a client certificate of detector/%s", one.Name, one.Source)
+		return nil, status.Errorf(codes.Unauthenticated, "webhook %s requires a client certificate of detector/%s", one.Name, one.Source)
 	}
 	id, err := auth.FromCertificate(r.TLS.VerifiedChains[0][0], h.cluster)
 	if err != nil {
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	}
 	if id != (auth.Identity{Role: auth.Detector, Name: one.Source}) {
-		return nil, status.Errorf(codes.PermissionDenied, "%s may not post to webhook %s: it takes a certificate of detector/%s", id, one.Name, one.Source)
+		return nil, status.Errorf(codes.PermissionDenied, "%s may not post to webhook %s: it requires a certificate of detector/%s", id, one.Name, one.Source)
 	}
 	return r.TLS, nil
 }
@@ -141,7 +141,7 @@ func (h *Handler) authenticateBeforeBody(r *http.Request, one *activeHook, p *re
 // retryable error if the limit is exceeded.
 func (h *activeHook) checkRateLimit(now time.Time) error {
 	if wait := h.limit.acquire(now); wait > 0 {
-		return unavailableError(fmt.Sprintf("webhook %s takes %v requests a second", h.Name, h.PerSecond), wait)
+		return unavailableError(fmt.Sprintf("webhook %s is limited to %v requests per second", h.Name, h.PerSecond), wait)
 	}
 	return nil
 }
@@ -195,7 +195,7 @@ func (h *Handler) attachWarnings(ctx context.Context, one *activeHook, signals [
 		}
 	}
 	if count > 0 {
-		h.deps.Logger.WarnContext(ctx, "webhook cannot be read in full", "webhook", one.Name, "signals", len(verdicts), "affected", count, "problem", api.WithoutValues(first))
+		h.deps.Logger.WarnContext(ctx, "webhook request has unreadable values", "webhook", one.Name, "signals", len(verdicts), "affected", count, "problem", api.WithoutValues(first))
 	}
 }
 
@@ -266,7 +266,7 @@ func reportBatch(ctx context.Context, client pb.SignalServiceClient, signals []m
 			return err
 		}
 		if len(resp.GetVerdicts()) != len(indexes) {
-			return status.Error(codes.Internal, "not every signal was answered")
+			return status.Error(codes.Internal, "the API did not return a verdict for every signal")
 		}
 		var again []int
 		for j, v := range resp.GetVerdicts() {

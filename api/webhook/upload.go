@@ -61,10 +61,10 @@ func (h *activeHook) readBody(w http.ResponseWriter, r *http.Request) ([]byte, e
 		return nil, api.BodyTooLong(limit).Err()
 	}
 	if err != nil {
-		return nil, unavailableError("the body did not come whole in time", time.Second)
+		return nil, unavailableError("the body was not received completely in time", time.Second)
 	}
 	if api.HeavyJSON(body) {
-		return nil, malformedError("body", "it is not JSON about attacks: it has too many parts, or too deep ones", "post fewer signals at once")
+		return nil, malformedError("body", "it has too many elements, or is nested too deeply", "post fewer signals at once")
 	}
 	return body, nil
 }

@@ -141,7 +141,7 @@ type activeHook struct {
 // webhook and its problem.
 func New(cfg Config, deps Deps) (*Handler, error) {
 	if deps.Inside == nil || deps.Logger == nil {
-		return nil, errors.New("cannot make webhooks without a way to the API and a logger")
+		return nil, errors.New("cannot create webhooks: an API dialer and a logger are required")
 	}
 	if deps.Now == nil {
 		deps.Now = time.Now
@@ -149,16 +149,16 @@ func New(cfg Config, deps Deps) (*Handler, error) {
 	h := &Handler{
 		cluster: cfg.Cluster, deps: deps, hooks: map[string]*activeHook{},
 		metrics: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "webhook", Name: "requests_total", Help: "Requests to webhooks, by name and HTTP status of the answer.",
+			Namespace: "tidegate", Subsystem: "webhook", Name: "requests_total", Help: "Requests to webhooks, by name and HTTP response status.",
 		}, []string{"webhook", "status"}),
 	}
 	for _, c := range cfg.Hooks {
 		if _, twice := h.hooks[c.Name]; twice {
-			return nil, fmt.Errorf("cannot make webhook %q: there are two of that name", c.Name)
+			return nil, fmt.Errorf("cannot create webhook %q: the name is used twice", c.Name)
 		}
 		one, err := newHook(c, deps.Now())
 		if err != nil {
-			return nil, fmt.Errorf("cannot make webhook %q: %w", c.Name, err)
+			return nil, fmt.Errorf("cannot create webhook %q: %w", c.Name, err)
 		}
 		h.hooks[c.Name] = one
 	}
@@ -206,7 +206,7 @@ func Check(c Hook) []Problem {
 	var out []Problem
 	add := func(key, format string, args ...any) { out = append(out, Problem{key, fmt.Sprintf(format, args...)}) }
 	if err := auth.CheckName(c.Source); err != nil {
-		add("source", "%q cannot be the name of a detector: %s", c.Source, err)
+		add("source", "%q is not a valid detector name: %s", c.Source, err)
 	}
 	switch c.Kind {
 	case Alertmanager, JSON:

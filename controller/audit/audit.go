@@ -193,7 +193,7 @@ func (e *Encoder) writeLine(kind string, h *lineHeader, v any) error {
 	line := append(append(append([]byte{}, body...), `,"line":"`...), sum.String()...)
 	line = append(line, "\"}\n"...)
 	if len(line) > maxLineBytes {
-		return fmt.Errorf("cannot write audit line of %d bytes: at most %d", len(line), maxLineBytes)
+		return fmt.Errorf("cannot write audit line of %d bytes: the maximum is %d", len(line), maxLineBytes)
 	}
 	if _, err := e.w.Write(line); err != nil {
 		return fmt.Errorf("cannot write audit line: %w", err)
@@ -217,7 +217,7 @@ func lineDigest(before Digest, body []byte) Digest {
 func splitLineField(line []byte) (body []byte, field Digest, err error) {
 	cut := len(line) - lineFieldLength
 	if cut < 0 || !bytes.HasPrefix(line[cut:], []byte(`,"line":"`)) || !bytes.HasSuffix(line, []byte(`"}`)) {
-		return nil, field, errors.New("does not end in its line field")
+		return nil, field, errors.New("does not end with the \"line\" checksum field")
 	}
 	digits := line[cut+len(`,"line":"`) : len(line)-len(`"}`)]
 	return line[:cut], field, field.UnmarshalText(digits)

@@ -29,7 +29,7 @@ func (w *Writer) checkRotatedFiles() {
 	for name := range w.rotated {
 		if !slices.Contains(files, name) {
 			delete(w.rotated, name)
-			w.reportTampering(name, "somebody removed the audit file; the files of other nodes have its records")
+			w.reportTampering(name, "the audit file was removed externally; the files of other nodes have its records")
 		}
 	}
 	if w.rotated == nil {
@@ -76,7 +76,7 @@ func (w *Writer) verifyRotatedFile(name string, next ...File) {
 		w.reportTampering(name, "cannot read the audit file", "error", err)
 	case len(report.Problems) > 0:
 		p := report.Problems[0]
-		w.reportTampering(name, "somebody changed the audit file; compare it with the files of other nodes", "line", p.Line, "line_problem", p.Text)
+		w.reportTampering(name, "the audit file was modified externally; compare it with the files of other nodes", "line", p.Line, "line_problem", p.Text)
 	}
 }
 

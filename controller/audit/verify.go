@@ -70,7 +70,7 @@ func Verify(onRecord func(*policy.AuditRecord), files ...File) (*Report, error) 
 	for i, f := range files {
 		v := verifier{Report: out, file: f.Name, onRecord: onRecord, isFirstFile: i == 0}
 		if out.Torn {
-			out.addProblem(files[i-1].Name, out.Lines, "the last line is cut off, and another file follows")
+			out.addProblem(files[i-1].Name, out.Lines, "the last line is truncated, and another file follows")
 			out.Torn = false
 		}
 		if err := v.verifyFile(f.Data); err != nil {
@@ -152,7 +152,7 @@ func (v *verifier) checkLine(line []byte) {
 	case err != nil:
 		v.addProblem(v.file, v.line, "%v", err)
 	case lineDigest(before, body) != field:
-		v.addProblem(v.file, v.line, "was changed, or the line before it was")
+		v.addProblem(v.file, v.line, "was changed, or the previous line was changed")
 	}
 }
 
@@ -188,7 +188,7 @@ func (v *verifier) checkContent(kind string, line []byte) error {
 		v.Refused += r.Count
 		return nil
 	}
-	return fmt.Errorf("is of the unknown kind %q", kind)
+	return fmt.Errorf("has the unknown kind %q", kind)
 }
 
 // decodeStrict decodes a JSON line and rejects unknown fields.
@@ -204,7 +204,7 @@ func decodeStrict(line []byte, into any) error {
 // checkBegin checks that b is the first line of its file and continues the previous file.
 func (v *verifier) checkBegin(b Begin) error {
 	if v.line != 1 {
-		return errors.New("is the beginning of a file, in the middle of one")
+		return errors.New("is a file header in the middle of a file")
 	}
 	seq, hash := v.seq, v.hash
 	v.seq, v.hash = b.Seq, b.Hash
@@ -216,10 +216,10 @@ func (v *verifier) checkBegin(b Begin) error {
 		return nil // The line itself states that it does not continue the previous file.
 	}
 	if b.After != v.prevFileDigest {
-		return errors.New("does not continue the file before: lines at its end were removed or changed, or a file is missing")
+		return errors.New("does not continue the previous file: lines at its end were removed or changed, or a file is missing")
 	}
 	if b.Seq != seq || b.Hash != hash && hash != (Digest{}) {
-		return fmt.Errorf("begins after record %d, and the file before ends with record %d", b.Seq, seq)
+		return fmt.Errorf("begins after record %d, but the previous file ends with record %d", b.Seq, seq)
 	}
 	return nil
 }
@@ -239,7 +239,7 @@ func (v *verifier) checkRecord(r *policy.AuditRecord) error {
 	}
 	switch {
 	case r.Hash != r.Sum():
-		return fmt.Errorf("record %d was changed: it does not have the hash that it states", r.Seq)
+		return fmt.Errorf("record %d was changed: its hash does not match its content", r.Seq)
 	case r.Seq != seq+1:
 		return fmt.Errorf("record %d follows record %d: records were removed, added or moved", r.Seq, seq)
 	case seq == 0 && r.Prev != [32]byte{}, hash != (Digest{}) && Digest(r.Prev) != hash:

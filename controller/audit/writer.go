@@ -112,7 +112,7 @@ func (w *Writer) Written() (seq uint64, failure string) {
 // reportTampering logs that an audit file was modified externally, and stores the text for Written
 // and the metrics.
 func (w *Writer) reportTampering(file, text string, args ...any) {
-	w.log.Error("an audit file is not as this node left it", append([]any{"file", file, "problem", text}, args...)...)
+	w.log.Error("audit file integrity check failed", append([]any{"file", file, "problem", text}, args...)...)
 	text = filepath.Base(file) + ": " + text
 	w.tampering.Store(&text)
 }
@@ -164,7 +164,7 @@ func sleep(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 func (w *Writer) reportFailure(err error) {
 	text := err.Error()
 	if old := w.failure.Swap(&text); old == nil || *old != text {
-		w.log.Error("cannot keep the audit file; the records stay in the cluster's state, and the node tries again", "error", err)
+		w.log.Error("cannot write the audit file; the records stay in the cluster's state, and the node will retry", "error", err)
 	}
 	w.closeFile() // The next batch reopens the file and verifies its content.
 }
@@ -183,7 +183,7 @@ func (w *Writer) closeFile() {
 // counts that would be held back.
 func (w *Writer) writeBatch(last bool) error {
 	if w.file != nil && !w.isFileUnmodified() {
-		w.reportTampering(w.name, "somebody else wrote to the audit file, replaced or removed it; compare it with the files of other nodes")
+		w.reportTampering(w.name, "the audit file was modified, replaced or removed externally; compare it with the files of other nodes")
 		w.closeFile()
 	}
 	var states []*policy.State
@@ -281,7 +281,7 @@ func (w *Writer) writeRecords(s *policy.State) error {
 // rotateAfterHashMismatch reports that the file's last record differs from the cluster's record r,
 // starts a new file, and writes all records of s to it.
 func (w *Writer) rotateAfterHashMismatch(s *policy.State, r *policy.AuditRecord) error {
-	w.reportTampering(w.name, "the audit file was changed: its last record is not the cluster's; it is left as it is, and a new one begins",
+	w.reportTampering(w.name, "the audit file was changed: its last record differs from the cluster's; the file is kept, and a new one is started",
 		"seq", r.Seq, "file_hash", w.hash.String(), "cluster_hash", Digest(r.Hash).String())
 	why := fmt.Sprintf("record %d of %s is not the cluster's", r.Seq, filepath.Base(w.name))
 	w.seq, w.hash = 0, Digest{}
@@ -314,7 +314,7 @@ func Files(dir string) ([]string, error) {
 // open resumes the newest audit file, or creates the first one.
 func (w *Writer) open() error {
 	if err := os.MkdirAll(w.cfg.Dir, 0o700); err != nil {
-		return fmt.Errorf("cannot make audit directory: %w", err)
+		return fmt.Errorf("cannot create audit directory: %w", err)
 	}
 	files, err := Files(w.cfg.Dir)
 	if err != nil {
@@ -344,27 +344,27 @@ func (w *Writer) resumeFile() error {
 	w.seq, w.hash = report.seq, report.hash
 	if report.Lines == 0 { // Not even the first line is complete.
 		if err := f.Truncate(0); err != nil {
-			return fmt.Errorf("cannot cut audit file: %w", err)
+			return fmt.Errorf("cannot truncate audit file: %w", err)
 		}
 		return w.writeBeginLine(f, Begin{Why: "the beginning of this file was cut off"})
 	}
 	if len(report.Problems) > 0 {
 		p := report.Problems[0]
-		w.reportTampering(w.name, "the audit file was changed; it is left as it is, and a new one begins", "line", p.Line, "line_problem", p.Text)
+		w.reportTampering(w.name, "the audit file was changed; the file is kept, and a new one is started", "line", p.Line, "line_problem", p.Text)
 		w.seq, w.hash = 0, Digest{} // Write all records that the State still holds again.
 		return w.rotate(fmt.Sprintf("line %d of %s: %s", p.Line, filepath.Base(w.name), p.Text))
 	}
 	if report.Torn {
-		w.log.Warn("the last line of the audit file has no end; it is cut off", "file", w.name, "line", report.Lines+1)
+		w.log.Warn("the last line of the audit file is incomplete; truncating it", "file", w.name, "line", report.Lines+1)
 		if err := f.Truncate(report.completeBytes); err != nil {
-			return fmt.Errorf("cannot cut audit file: %w", err)
+			return fmt.Errorf("cannot truncate audit file: %w", err)
 		}
 	}
 	if why := report.Begin.Why; why != "" {
 		// The file was started because of tampering before a restart. Keep reporting that until an
 		// operator has removed the older files.
 		if files, err := Files(w.cfg.Dir); err == nil && len(files) > 1 {
-			text := "a file was changed, and " + filepath.Base(w.name) + " begun: " + why
+			text := "an audit file was changed, so " + filepath.Base(w.name) + " was started: " + why
 			w.tampering.CompareAndSwap(nil, &text)
 		}
 	}
@@ -395,7 +395,7 @@ func (w *Writer) rotate(reason string) error {
 func (w *Writer) createFile(name string, b Begin) error {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return fmt.Errorf("cannot begin audit file: %w", err)
+		return fmt.Errorf("cannot create audit file: %w", err)
 	}
 	w.name = name
 	return w.writeBeginLine(f, b)

@@ -47,7 +47,7 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	a := Alerts{Token: readSecretName(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * analyzer.DefaultMaxLoss}
 	switch a.User, a.Secret = sub.Text("user"), readSecretName(sub, "secret", secrets); {
 	case (a.User == "") != (a.Secret == ""):
-		sub.Bad("user", "and secret go together; write both, or neither")
+		sub.Bad("user", "and secret must be set together; write both, or neither")
 	case a.User != "" && a.Token != "":
 		sub.Bad("token", "cannot be combined with user and secret; keep one of them")
 	case strings.Contains(a.User, ":"):
@@ -62,14 +62,14 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	for _, item := range sub.Texts("alertmanager") {
 		if !isURL(item.Value) {
 			// Do not quote the URL in the message, because it may contain a password.
-			item.Bad("is not an address such as http://127.0.0.1:9093; for basic authentication write user and secret")
+			item.Bad("is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
 		}
 		a.Alertmanagers = append(a.Alertmanagers, item.Value)
 	}
 	for _, one := range sub.List("webhooks") {
 		w := AlertWebhook{URL: one.Text("url"), Secret: readSecretName(one, "secret", secrets)}
 		if !isURL(w.URL) {
-			one.Bad("url", "is not an address such as https://ops.example.net/alerts, without a user")
+			one.Bad("url", "must be a URL without credentials, such as https://ops.example.net/alerts")
 		}
 		if w.Secret == "" {
 			one.Bad("secret", "is missing; write the name of the secret that signs the requests")

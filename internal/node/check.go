@@ -102,7 +102,7 @@ func (c *checker) add(g Grade, subject, format string, args ...any) {
 // about an even number of members.
 func (c *checker) checkMembership() {
 	if len(c.cfg.Cluster.Members) == 0 {
-		c.add(Good, "node", "%s, alone", c.cfg.Node)
+		c.add(Good, "node", "%s, standalone", c.cfg.Node)
 		return
 	}
 	var others []string
@@ -112,10 +112,10 @@ func (c *checker) checkMembership() {
 			continue
 		}
 		if !listensOn(c.cfg.Cluster.Raft, m.Raft) {
-			c.add(Caution, "cluster.raft", "listens on %s, but the others connect to %s", c.cfg.Cluster.Raft, m.Raft)
+			c.add(Caution, "cluster.raft", "listens on %s, but the other nodes connect to %s", c.cfg.Cluster.Raft, m.Raft)
 		}
 		if !listensOn(c.cfg.API, m.API) {
-			c.add(Caution, "api", "listens on %s, but the others connect to %s", c.cfg.API, m.API)
+			c.add(Caution, "api", "listens on %s, but the other nodes connect to %s", c.cfg.API, m.API)
 		}
 	}
 	if len(others) == 0 {
@@ -124,7 +124,7 @@ func (c *checker) checkMembership() {
 	}
 	c.add(Good, "node", "%s of cluster %s, with %s", c.cfg.Node, c.cfg.Cluster.Name, strings.Join(others, ", "))
 	if n := len(c.cfg.Cluster.Members); n%2 == 0 {
-		c.add(Caution, "cluster.members", "%d members tolerate the loss of no more nodes than %d do", n, n-1)
+		c.add(Caution, "cluster.members", "%d members tolerate no more node failures than %d; use an odd number", n, n-1)
 	}
 }
 
@@ -143,7 +143,7 @@ func (c *checker) checkCertificates() {
 	f := c.cfg.certificateFiles()
 	if c.cfg.ownsPKI() {
 		if _, err := os.Stat(f.Cert); err != nil {
-			c.add(Good, "tls", "no certificates named: the first start makes them in %s", filepath.Join(c.cfg.DataDir, "pki"))
+			c.add(Good, "tls", "no certificates configured: the first start creates them in %s", filepath.Join(c.cfg.DataDir, "pki"))
 			return
 		}
 	}
@@ -159,9 +159,9 @@ func (c *checker) checkCertificates() {
 	left := cert.Leaf.NotAfter.Sub(c.now)
 	switch _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: pool, CurrentTime: c.now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}); {
 	case err != nil:
-		c.add(Bad, "tls", "%q is not accepted by the authority %q: %s", f.Cert, f.CA, err)
+		c.add(Bad, "tls", "%q cannot be verified with the CA %q: %s", f.Cert, f.CA, err)
 	case left < certificateWarningPeriod:
-		c.add(Caution, "tls", "%s, ends on %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
+		c.add(Caution, "tls", "%s, expires on %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	default:
 		c.add(Good, "tls", "%s, valid until %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	}
@@ -182,7 +182,7 @@ func (c *checker) checkCertificateHosts(cert *x509.Certificate, id auth.Identity
 		if m.ID == c.cfg.Node {
 			addresses = []string{m.API, m.Raft}
 			grade = Bad
-			callers = "the others"
+			callers = "the other nodes"
 		}
 	}
 	seen := map[string]bool{}
@@ -211,10 +211,10 @@ func (c *checker) checkDataDir() {
 			_, err = os.Stat(parent)
 		}
 		if err := checkWritable(parent); err != nil {
-			c.add(Bad, "data_dir", "%q does not exist and cannot be made: %s", dir, err)
+			c.add(Bad, "data_dir", "%q does not exist and cannot be created: %s", dir, err)
 			return
 		}
-		c.add(Good, "data_dir", "%s, made at the first start", dir)
+		c.add(Good, "data_dir", "%s, created at the first start", dir)
 	case err != nil:
 		c.add(Bad, "data_dir", "%s", err)
 	case !info.IsDir():
@@ -251,7 +251,7 @@ func (c *checker) checkListenAddresses() {
 		l, err := net.Listen("tcp", a.address)
 		switch {
 		case errors.Is(err, syscall.EADDRINUSE):
-			c.add(Caution, a.key, "%s is in use: does this node run already?", a.address)
+			c.add(Caution, a.key, "%s is in use: is this node already running?", a.address)
 		case err != nil:
 			c.add(Bad, a.key, "cannot open %s: %s", a.address, explainListenError(a.address, err))
 		default:

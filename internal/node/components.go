@@ -43,7 +43,7 @@ func runComponents(ctx context.Context, components []component) error {
 			case own.Err() != nil && (err == nil || isCancelled(err)):
 				return nil
 			case err == nil:
-				return fmt.Errorf("%s ended by itself", p.name)
+				return fmt.Errorf("%s stopped unexpectedly", p.name)
 			default:
 				return fmt.Errorf("%s: %w", p.name, err)
 			}

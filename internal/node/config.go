@@ -147,7 +147,7 @@ func ReadConfig(file string) (Config, error) {
 	}
 	dir, err := filepath.Abs(filepath.Dir(file))
 	if err != nil {
-		return Config{}, fmt.Errorf("cannot tell where %q lies: %w", file, err)
+		return Config{}, fmt.Errorf("cannot determine the directory of %q: %w", file, err)
 	}
 	return ParseConfig(file, dir, data)
 }
@@ -193,7 +193,7 @@ func readTopLevel(s *strict.Section, dir string) Config {
 		HTTP:    readListenAddress(s, "http", DefaultHTTP),
 	}
 	if c.DataDir == "" {
-		s.Bad("data_dir", "is missing; write the directory that this node keeps its log in, e.g. /var/lib/tidegate")
+		s.Bad("data_dir", "is missing; write the directory for this node's raft log, e.g. /var/lib/tidegate")
 	}
 	if t, ok := s.Sub("tls"); ok {
 		c.TLS = readTLS(t, dir)
@@ -210,7 +210,7 @@ func readTopLevel(s *strict.Section, dir string) Config {
 		c.Cluster = Cluster{Name: DefaultCluster}
 	}
 	if len(c.Cluster.Members) > 0 && c.TLS == (TLSFiles{}) {
-		s.Bad("tls", "is missing; a cluster section needs certificates of one authority: make them with `tidegate pki`, or leave out cluster on a single node")
+		s.Bad("tls", "is missing; a cluster section needs certificates from one CA: create them with `tidegate pki`, or leave out cluster on a single node")
 	}
 	c.Speaker = readSpeaker(s, dir)
 	if err := remote.CheckPath(c.SpeakerSocket()); err != nil && c.DataDir != "" {
@@ -328,7 +328,7 @@ func readSourceAddresses(s *strict.Section, key string) (either, ipv6 netip.Addr
 	case ipv6.Is4():
 		s.Bad(key+"_ipv6", "%s is an IPv4 address; write it under %s", ipv6, key)
 	case ipv6.IsValid() && either.Is6():
-		s.Bad(key+"_ipv6", "%s has an IPv6 address already; write the IPv4 address there, or leave one of the two out", key)
+		s.Bad(key+"_ipv6", "%s already has an IPv6 address; write the IPv4 address there, or leave one of the two out", key)
 	}
 	return either, ipv6
 }
@@ -353,7 +353,7 @@ func readSecrets(s *strict.Section, dir string) map[string]string {
 func readCluster(s *strict.Section, self string) Cluster {
 	c := Cluster{Name: readName(s, "name"), Raft: readListenAddress(s, "raft", "")}
 	if strings.HasSuffix(c.Raft, ":0") {
-		s.Bad("raft", "%q has no port; write the one at which members has this node", c.Raft)
+		s.Bad("raft", "%q has no port; write the port of this node's raft address under members", c.Raft)
 	}
 	profile, ok := s.Text("timing"), false
 	if c.Timing, ok = controller.TimingProfile(profile); !ok {
@@ -363,7 +363,7 @@ func readCluster(s *strict.Section, self string) Cluster {
 	seen := map[string]string{}
 	once := func(m *strict.Section, key, value string) {
 		if first, twice := seen[key+value]; twice && value != "" {
-			m.Bad(key, "%q is also that of %s", value, first)
+			m.Bad(key, "%q is already used by %s", value, first)
 		}
 		seen[key+value] = m.Path()
 	}
@@ -376,7 +376,7 @@ func readCluster(s *strict.Section, self string) Cluster {
 		c.Members = append(c.Members, member)
 	}
 	if self != "" && !slices.ContainsFunc(c.Members, func(m Member) bool { return m.ID == self }) {
-		s.Bad("members", "do not list this node, %q; write every node of the cluster, this one too", self)
+		s.Bad("members", "does not include this node, %q; list every node of the cluster, including this one", self)
 	}
 	s.Done()
 	return c
@@ -463,9 +463,9 @@ func readListenAddress(s *strict.Section, key, byDefault string) string {
 func readMemberAddress(s *strict.Section, key string) string {
 	text := s.Text(key)
 	if text == "" {
-		s.Bad(key, "is missing; write host:port, as the other nodes reach it")
+		s.Bad(key, "is missing; write the host:port at which the other nodes reach this member")
 	} else if err := api.CheckCalled(text); err != nil {
-		s.Bad(key, "%s; write host:port, as the other nodes reach it", err)
+		s.Bad(key, "%s; write the host:port at which the other nodes reach this member", err)
 	}
 	return text
 }

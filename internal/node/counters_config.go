@@ -66,11 +66,11 @@ func readCounters(s *strict.Section, dir string, secrets map[string]string, snmp
 	for _, item := range sub.List("routers") {
 		r := readPolledRouter(item, dir, secrets, snmp, gnmi)
 		if first, twice := seen[r.Name]; twice && r.Name != "" {
-			item.Bad("name", "%q is also that of %s", r.Name, first)
+			item.Bad("name", "%q is already used by %s", r.Name, first)
 		}
 		table := r.Address.String() + " " + cmp.Or(r.VRF, "default")
 		if first, twice := seen[table]; twice && r.Address.IsValid() {
-			item.Bad("address", "%s is also that of %s, so its traffic would count twice", r.Address, first)
+			item.Bad("address", "%s is already used by %s, so its traffic would count twice", r.Address, first)
 		}
 		seen[r.Name], seen[table] = item.Path(), item.Path()
 		c.Routers = append(c.Routers, r)
@@ -137,13 +137,13 @@ func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
 	sub.Into("plaintext", &c.Plaintext)
 	switch {
 	case (c.User == "") != (c.PasswordSecret == ""), c.User == "" && c.Cert == "":
-		sub.Bad("user", "and password_secret are both needed, unless a client certificate signs in; e.g. {user: tidegate, password_secret: gnmi}")
+		sub.Bad("user", "and password_secret are both needed, unless a client certificate is used; e.g. {user: tidegate, password_secret: gnmi}")
 	case strings.ContainsFunc(c.User, notVisibleASCII):
 		sub.Bad("user", "may only have ASCII characters, without spaces")
 	case (c.Cert == "") != (c.Key == ""):
 		sub.Bad("cert", "and key are both needed for a client certificate")
 	case c.Plaintext && c.CA+c.ServerName+c.Cert != "":
-		sub.Bad("plaintext", "excludes ca, server_name, cert and key")
+		sub.Bad("plaintext", "cannot be combined with ca, server_name, cert or key")
 	}
 	sub.Done()
 	return c

@@ -69,7 +69,7 @@ func newCrashTracker(dir string, log *slog.Logger, now func() time.Time) (*crash
 	maps.DeleteFunc(w.crashes, func(_ netip.Addr, r crashRecord) bool { return now().Sub(r.Last) > crashRetention })
 	text, err := os.ReadFile(crashFile(dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Error("cannot read why the last speaker crashed", "err", err)
+		log.Error("cannot read the previous speaker's crash report", "err", err)
 	}
 	if len(text) > 0 {
 		if err := atomicfile.Write(lastCrashFile(dir), text); err != nil {
@@ -105,7 +105,7 @@ func (w *crashTracker) readJSON(file string, into any) {
 		err = json.Unmarshal(data, into)
 	}
 	if err != nil {
-		w.log.Error("cannot read what is known of earlier crashes", "file", file, "err", err)
+		w.log.Error("cannot read the records of earlier speaker crashes", "file", file, "err", err)
 	}
 }
 
@@ -115,7 +115,7 @@ func (w *crashTracker) writeJSON(file string, v any) {
 		err = atomicfile.Write(file, append(data, '\n'))
 	}
 	if err != nil {
-		w.log.Error("cannot record which router to blame for a crash", "file", file, "err", err)
+		w.log.Error("cannot save the records that attribute speaker crashes to routers", "file", file, "err", err)
 	}
 }
 
@@ -125,7 +125,7 @@ func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord,
 	summary, engine := parseCrash(text)
 	culprit, known := engines[engine]
 	if !known {
-		w.log.Error("the last speaker crashed, but not by a message of a router", "what", summary, "file", lastCrashFile(w.dir))
+		w.log.Error("the previous speaker crashed, but not because of a router's message", "what", summary, "file", lastCrashFile(w.dir))
 		return
 	}
 	r := w.crashes[culprit.Address]
@@ -134,7 +134,7 @@ func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord,
 	r.Last = now
 	r.What = summary
 	w.crashes[culprit.Address] = r
-	w.log.Error("the last speaker crashed while it read a message of a router", "router", culprit.Router, "address", culprit.Address, "times", r.Count, "what", summary, "file", lastCrashFile(w.dir))
+	w.log.Error("the previous speaker crashed while reading a router's message", "router", culprit.Router, "address", culprit.Address, "times", r.Count, "what", summary, "file", lastCrashFile(w.dir))
 	w.writeJSON(crashesFile(w.dir), w.crashes)
 }
 
@@ -147,7 +147,7 @@ func (w *crashTracker) quarantineReason(a netip.Addr) string {
 	if !ok || r.Count < crashLimit {
 		return ""
 	}
-	return fmt.Sprintf("quarantined: messages of the router crashed the speaker %d times, last at %s (%s); to try it again: tidegate speaker unquarantine %s",
+	return fmt.Sprintf("quarantined: messages from the router crashed the speaker %d times, last at %s (%s); to try it again: tidegate speaker unquarantine %s",
 		r.Count, r.Last.UTC().Format(time.RFC3339), r.What, r.Router)
 }
 
@@ -174,7 +174,7 @@ func (w *crashTracker) releaseRouter(router string) (description string, hadCras
 		err = atomicfile.Write(crashesFile(w.dir), append(data, '\n'))
 	}
 	if err != nil {
-		return "", true, fmt.Errorf("cannot forget the crashes of %q: %w", router, err)
+		return "", true, fmt.Errorf("cannot delete the crash record of %q: %w", router, err)
 	}
 	w.crashes = left
 	return fmt.Sprintf("its messages crashed the speaker %s, last at %s (%s)", formatTimes(known.Count), known.Last.UTC().Format(time.RFC3339), known.What), true, nil

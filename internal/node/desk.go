@@ -40,10 +40,10 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 	if d.URL == "" && isWildcardAddress(d.Listen) {
 		sub.Bad("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
 	} else if d.URL != "" && !isURL(d.URL) {
-		sub.Bad("url", "%q is not an address such as https://tidegate.example.net", d.URL)
+		sub.Bad("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
 	}
 	if (d.Cert == "") != (d.Key == "") {
-		sub.Bad("cert", "and key go together: write both, or neither for the node's own certificate")
+		sub.Bad("cert", "and key must be set together: write both, or neither to use the node's own certificate")
 	}
 	d.OIDC = readOIDC(sub, secrets)
 	sub.Done()

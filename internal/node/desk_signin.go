@@ -29,10 +29,10 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 		Issuer: sub.Text("issuer"), ClientID: sub.Text("client_id"), Name: sub.Text("name"), Groups: sub.Text("groups"), Roles: map[string]auth.Role{},
 	}}
 	if !isURL(o.Issuer) || !strings.HasPrefix(o.Issuer, "https://") {
-		sub.Bad("issuer", "is not an address such as https://login.example.net/realms/ops")
+		sub.Bad("issuer", "is not an HTTPS URL such as https://login.example.net/realms/ops")
 	}
 	if o.ClientID == "" {
-		sub.Bad("client_id", "is missing; write the name under which the provider knows this web UI")
+		sub.Bad("client_id", "is missing; write the client ID that the provider assigned to this web UI")
 	}
 	for _, scope := range sub.Texts("scopes") {
 		o.Scopes = append(o.Scopes, scope.Value)
@@ -52,18 +52,18 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 		for _, value := range customers.Rest() {
 			o.Customers[value] = customers.Text(value)
 			if err := auth.CheckName(o.Customers[value]); err != nil {
-				customers.Bad(value, "is not the ID of a customer: %v", err)
+				customers.Bad(value, "is not a valid customer ID: %v", err)
 			}
 		}
 		if len(o.Customers) == 0 {
 			sub.Bad("customers", "is empty; map values of the claim to customer IDs, or leave it out if the values are the IDs")
 		}
 		if o.Customer == "" {
-			sub.Bad("customer", "is missing; write the claim whose values customers maps, e.g. customer: groups")
+			sub.Bad("customer", "is missing; write the claim whose values are mapped under customers, e.g. customer: groups")
 		}
 	}
 	if len(o.Roles) == 0 && o.Customer == "" {
-		sub.Bad("roles", "is missing; write which group of the provider has which role, e.g. roles: {noc: operator}")
+		sub.Bad("roles", "is missing; map the provider's groups to roles, e.g. roles: {noc: operator}")
 	}
 	sub.Done()
 	return o

@@ -64,7 +64,7 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 		}
 		if !isURL(f.ClickHouse.URL) {
 			// Do not quote the URL in the message, because it may contain a password.
-			c.Bad("url", "is not an address such as http://127.0.0.1:8123, without a user")
+			c.Bad("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
 		}
 		c.Done()
 	}
@@ -75,11 +75,11 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 	if c, ok := sub.Sub("collector"); ok {
 		stores++
 		if f.Collector = c.Text("url"); !isURL(f.Collector) {
-			c.Bad("url", "is not an address such as http://127.0.0.1:7490")
+			c.Bad("url", "is not a valid URL such as http://127.0.0.1:7490")
 		}
 		for _, item := range c.Texts("shards") {
 			if !isURL(item.Value) {
-				item.Bad("is not an address such as http://127.0.0.1:7490")
+				item.Bad("is not a valid URL such as http://127.0.0.1:7490")
 			}
 			f.Shards = append(f.Shards, item.Value)
 		}
@@ -104,12 +104,12 @@ func readNfdump(s *strict.Section, dir string) Nfdump {
 		n.Directories = append(n.Directories, path)
 	}
 	if len(n.Directories) == 0 {
-		s.Bad("directories", "is missing; write those in which nfcapd writes, one for each router, e.g. [/var/cache/nfdump/pe1]")
+		s.Bad("directories", "is missing; list the directories that nfcapd writes to, one for each router, e.g. [/var/cache/nfdump/pe1]")
 	}
 	if zone := s.Text("time_zone"); zone != "" {
 		var err error
 		if n.Zone, err = time.LoadLocation(zone); err != nil {
-			s.Bad("time_zone", "%q is not known; write one such as Europe/Paris", zone)
+			s.Bad("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
 		}
 	}
 	s.Done()
@@ -185,5 +185,5 @@ func recentFlows(ctx context.Context, store flow.Store, now time.Time) (a *flow.
 			return a, err
 		}
 	}
-	return nil, fmt.Errorf("no recent flows; check that the routers export: %w", err)
+	return nil, fmt.Errorf("no recent flows; check that the routers export flows: %w", err)
 }

@@ -33,7 +33,7 @@ func newStatusHandler(unready func() []string, metrics prometheus.Gatherer) http
 	guard := http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if gateway.ForeignPage(guard, r) {
-			http.Error(w, "requests from another site's pages are not answered", http.StatusForbidden)
+			http.Error(w, "cross-origin browser requests are not allowed", http.StatusForbidden)
 			return
 		}
 		mux.ServeHTTP(w, r)

@@ -56,7 +56,7 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 		}
 	}
 	if (m.User == "") != (m.Secret == "") {
-		sub.Bad("user", "and secret go together; write both, or neither")
+		sub.Bad("user", "and secret must be set together; write both, or neither")
 	}
 	if m.OAuth != nil && m.User == "" {
 		sub.Bad("user", "is missing; with oauth write the mailbox as user, and name the client secret under secret")
@@ -70,7 +70,7 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	var err error
 	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" {
 		// "Local" may differ between nodes.
-		sub.Bad("time_zone", "%q is not known; write one such as Europe/Paris", zone)
+		sub.Bad("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
 	}
 	sub.Done()
 	return m
@@ -152,7 +152,7 @@ func (w *wiring) newMailer(server *api.Server, attacks mail.Attacks, past *histo
 	cfg, log := w.n.cfg, w.n.log.With("part", "mail")
 	texts, err := cfg.Mail.loadTemplates()
 	if err != nil {
-		log.Error("the templates for mail cannot be used: customers get those of tidegate", "error", err)
+		log.Error("cannot load the mail templates; using the built-in templates", "error", err)
 	}
 	config := w.customerMailConfig()
 	config.Texts = texts
@@ -204,8 +204,8 @@ func (c *checker) checkMail() {
 		return
 	}
 	if _, err := m.loadTemplates(); err != nil {
-		c.add(Caution, "mail.templates", "%s; until then customers get the text of tidegate", err)
+		c.add(Caution, "mail.templates", "%s; until this is fixed, the built-in templates are used", err)
 		return
 	}
-	c.add(Good, "mail", "from %s by %s", m.From, m.Server)
+	c.add(Good, "mail", "from %s via %s", m.From, m.Server)
 }

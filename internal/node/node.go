@@ -72,7 +72,7 @@ type Node struct {
 // starts nothing and writes no files.
 func New(cfg Config, deps Deps) (*Node, error) {
 	if deps.Logger == nil {
-		return nil, errors.New("cannot make a node without a logger")
+		return nil, errors.New("cannot create a node without a logger")
 	}
 	secrets, err := readSecretFiles(cfg.Secrets)
 	if err != nil {
@@ -299,7 +299,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	w.registry.MustRegister(upstream.NewCollector(w.controller), scrubber.NewCollector(w.controller.State))
 	w.registry.MustRegister(collectorhealth.NewMetrics(detectors, w.controller.State))
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "tidegate_ready", Help: "1 when this node is ready for work, as /readyz says; else 0.",
+		Name: "tidegate_ready", Help: "1 when this node is ready for work, as reported by /readyz; else 0.",
 	}, func() float64 {
 		if len(w.unreadyReasons()) > 0 {
 			return 0

@@ -17,8 +17,10 @@ import (
 // noopSpeaker is the placeholder speaker for offline operations on a stopped node.
 type noopSpeaker struct{}
 
-func (noopSpeaker) Set(context.Context, wanted.Set) error { return errors.New("the node does not run") }
-func (noopSpeaker) Report(wanted.Part) wanted.Status      { return wanted.Status{} }
+func (noopSpeaker) Set(context.Context, wanted.Set) error {
+	return errors.New("the node is not running")
+}
+func (noopSpeaker) Report(wanted.Part) wanted.Status { return wanted.Status{} }
 
 // openOfflineController opens the data of a stopped node. It returns controller.ErrLocked if the
 // node is running.
@@ -82,11 +84,11 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 func moveAside(dir string, now time.Time) (string, error) {
 	to := filepath.Join(dir, "before-restore-"+now.UTC().Format("20060102T150405Z"))
 	if err := os.Mkdir(to, 0o700); err != nil {
-		return "", fmt.Errorf("cannot keep the old data: %w", err)
+		return "", fmt.Errorf("cannot move the old data aside: %w", err)
 	}
 	for _, name := range []string{"raft.db", "raft.db-journal", "snapshots", "audit"} {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return to, fmt.Errorf("cannot keep the old data: %w", err)
+			return to, fmt.Errorf("cannot move the old data aside: %w", err)
 		}
 	}
 	return to, nil

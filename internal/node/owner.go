@@ -48,7 +48,7 @@ func restoreDataDirOwner(cfg Config) error {
 		return root.Lchown(path, int(owner.Uid), int(owner.Gid))
 	})
 	if err != nil {
-		err = fmt.Errorf("cannot give %q to user %d, who runs the node; use chown -R: %w", cfg.DataDir, owner.Uid, err)
+		err = fmt.Errorf("cannot change the owner of %q to user %d, who runs the node; use chown -R: %w", cfg.DataDir, owner.Uid, err)
 	}
 	return errors.Join(err, root.Close())
 }

@@ -63,7 +63,7 @@ func ensureOwnPKI(cfg Config, log *slog.Logger) error {
 	); err != nil {
 		return fmt.Errorf("%w: %w", ErrTLS, err)
 	}
-	log.Info("certificates of this node's own authority: use one as --tls-dir",
+	log.Info("using this node's own CA; pass one of these certificate directories as --tls-dir",
 		"admin", dirs.Admin, "operator", dirs.Operator, "detector", dirs.Detector)
 	return nil
 }

@@ -97,7 +97,7 @@ func (c *memberConn) Read(b []byte) (int, error) {
 		c.name = id.Name
 	}
 	if c.name != "" && !c.accepts(c.name) {
-		return 0, fmt.Errorf("cannot accept raft messages of %q: it was removed from the cluster", c.name)
+		return 0, fmt.Errorf("cannot accept raft messages from %q: it was removed from the cluster", c.name)
 	}
 	return n, err
 }

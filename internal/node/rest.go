@@ -36,7 +36,7 @@ func readREST(s *strict.Section, secrets map[string]string) REST {
 	for _, one := range sub.List("webhooks") {
 		w := readWebhook(one, secrets)
 		if names[w.Name] && w.Name != "" {
-			one.Bad("name", "%q is also that of another webhook", w.Name)
+			one.Bad("name", "%q is already used by another webhook", w.Name)
 		}
 		names[w.Name] = true
 		// With a shared secret, a request signed for one webhook could be replayed to another.
@@ -60,7 +60,7 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 	if text := s.Text("per_second"); text != "" {
 		var err error
 		if w.PerSecond, err = strconv.ParseFloat(text, 64); err != nil || w.PerSecond <= 0 {
-			s.Bad("per_second", "%q is not a number of requests", text)
+			s.Bad("per_second", "%q is not a positive number", text)
 			w.PerSecond = 0
 		}
 	}
@@ -120,7 +120,7 @@ func (n *Node) webhooksWithSecrets() ([]webhook.Hook, error) {
 		if w.SecretName != "" {
 			secret, ok := n.secret(w.SecretName)
 			if !ok {
-				return nil, fmt.Errorf("%w: webhook %q has none", ErrSecret, w.Name)
+				return nil, fmt.Errorf("%w: webhook %q has no secret", ErrSecret, w.Name)
 			}
 			w.Secret = secret
 		}

@@ -35,9 +35,9 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 	c.Cipher = readAlgorithm(sub, "cipher", snmp.Ciphers())
 	switch v3 := c.User != "" || c.PasswordSecret != "" || c.PrivacySecret != ""; {
 	case v3 && c.CommunitySecret != "":
-		sub.Bad("community_secret", "is of SNMPv2c, and user and passwords are of SNMPv3; write one of the two")
+		sub.Bad("community_secret", "is for SNMPv2c, but user and passwords are for SNMPv3; configure only one version")
 	case v3 && (c.User == "" || c.PasswordSecret == ""):
-		sub.Bad("user", "needs password_secret, and the other way round; e.g. {user: tidegate, password_secret: snmp}")
+		sub.Bad("user", "and password_secret must be set together; e.g. {user: tidegate, password_secret: snmp}")
 	case !v3 && c.CommunitySecret == "":
 		s.Bad("snmp", "has neither user nor community_secret; write {user: tidegate, password_secret: snmp}, or {community_secret: snmp} for SNMPv2c")
 	}

@@ -103,7 +103,7 @@ func newUnquarantineHandler(release func(string) (string, bool, error), s *bgp.S
 			known += "; "
 			fallthrough
 		case n > 0:
-			known += fmt.Sprintf("it ended its session after rules, and %d were quarantined", n)
+			known += fmt.Sprintf("it reset its session after receiving rules, and %d rules were quarantined", n)
 		}
 		return known, was || n > 0, nil
 	}
@@ -165,7 +165,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 		return err
 	}
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
-		return fmt.Errorf("cannot make data directory %q: %w", cfg.DataDir, err)
+		return fmt.Errorf("cannot create data directory %q: %w", cfg.DataDir, err)
 	}
 	listener, claim, err := listenAsSoleSpeaker(ctx, cfg, log)
 	if err != nil {
@@ -199,7 +199,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	restoreRoutes(ctx, store, narrowed, log)
 	follow, verified, end := newFollowerComponent(ctx, cfg, narrowed, roster, log, func() {
 		if feed.Orphaned() {
-			log.Warn("this node was removed from the cluster and its controller is gone: the speaker ends")
+			log.Warn("this node was removed from the cluster and its controller is gone: stopping the speaker")
 			stop()
 		}
 	})
@@ -268,7 +268,7 @@ func listenAsSoleSpeaker(ctx context.Context, cfg Config, log *slog.Logger) (lis
 	if ended == 0 {
 		return l, claim, nil
 	}
-	log.Warn("ended another speaker of this node, which had lost its controller", "pid", ended)
+	log.Warn("stopped another speaker of this node, which had lost its controller", "pid", ended)
 	// Listen again: the stopped speaker may have removed the socket, if its data directory once had
 	// the same path.
 	if err := l.Close(); err != nil {
@@ -291,7 +291,7 @@ func newFollowerComponent(ctx context.Context, cfg Config, s *remote.Narrowed, r
 	}
 	keys, err := loadKeys(cfg, log)
 	if err != nil {
-		log.Error("the speaker cannot ask the other nodes which routes are withdrawn, and relies on its controller alone", "err", err)
+		log.Error("the speaker cannot query the other nodes for withdrawn routes, and relies only on the local controller", "err", err)
 		return idle, false, func() {}
 	}
 	d := api.NewDialer(keys.Client, cfg.Cluster.Name)
@@ -317,9 +317,9 @@ func restoreRoutes(ctx context.Context, from *remote.Store, to remote.Announcer,
 	}
 	switch {
 	case err == nil:
-		log.Info("restored the routes of the last process", "revision", set.Revision, "routes", len(set.Routes))
+		log.Info("restored the routes of the previous speaker process", "revision", set.Revision, "routes", len(set.Routes))
 	case !errors.Is(err, fs.ErrNotExist):
-		log.Error("cannot restore the routes of the last process: nothing is advertised until the controller answers", "err", err)
+		log.Error("cannot restore the routes of the previous speaker process: nothing is advertised until the controller answers", "err", err)
 	}
 }
 
@@ -330,7 +330,7 @@ func bootID() (string, error) {
 		return "", nil // not Linux; see newElapsedClock
 	}
 	if err != nil {
-		return "", fmt.Errorf("cannot tell this boot from others: %w", err)
+		return "", fmt.Errorf("cannot read the boot ID: %w", err)
 	}
 	return strings.TrimSpace(string(b)), nil
 }

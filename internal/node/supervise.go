@@ -33,7 +33,7 @@ const (
 // stops the speaker cleanly.
 func (s *supervisor) run(ctx context.Context) error {
 	if len(s.command) == 0 {
-		return errors.New("cannot start a speaker: the command for it is not set")
+		return errors.New("cannot start a speaker: no command is configured")
 	}
 	wait := minBackoff
 	for ctx.Err() == nil {
@@ -45,7 +45,7 @@ func (s *supervisor) run(ctx context.Context) error {
 		if time.Since(began) > backoffResetAfter {
 			wait = minBackoff
 		}
-		s.log.Error("the speaker's process has ended and is started again", "err", err, "after", time.Since(began).Round(time.Millisecond), "in", wait)
+		s.log.Error("speaker process exited; restarting it", "err", err, "after", time.Since(began).Round(time.Millisecond), "in", wait)
 		t := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
@@ -76,12 +76,12 @@ func (s *supervisor) superviseOnce(ctx context.Context) error {
 func (s *supervisor) adopt(ctx context.Context, c *remote.Client) error {
 	st, err := c.Status(ctx, &speakerv1.StatusRequest{})
 	if err != nil {
-		return fmt.Errorf("cannot ask the speaker that runs already: %w", err)
+		return fmt.Errorf("cannot query the running speaker: %w", err)
 	}
 	if !st.GetSpeaker().GetOwnProcess() {
 		return errors.New("another node's process holds the speaker's socket")
 	}
-	s.log.Warn("a speaker runs already, and is taken over with its routes", "pid", st.GetSpeaker().GetPid())
+	s.log.Warn("a speaker is already running; adopting it with its routes", "pid", st.GetSpeaker().GetPid())
 	t := time.NewTicker(adoptPollInterval)
 	defer t.Stop()
 	for {
@@ -91,7 +91,7 @@ func (s *supervisor) adopt(ctx context.Context, c *remote.Client) error {
 		case <-t.C:
 		}
 		if s.speakerIsGone() {
-			return errors.New("the speaker that was taken over has ended")
+			return errors.New("the adopted speaker has exited")
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (s *supervisor) runProcess(ctx context.Context) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start the speaker: %w", err)
 	}
-	s.log.Info("the speaker's process is started", "pid", cmd.Process.Pid)
+	s.log.Info("speaker process started", "pid", cmd.Process.Pid)
 	ended := make(chan struct{})
 	var waitErr error // valid once ended is closed
 	go func() {
@@ -137,7 +137,7 @@ func (s *supervisor) runProcess(ctx context.Context) error {
 		}
 	})
 	if err != nil {
-		s.log.Error("the speaker does not stop and is killed: routers keep its routes for a minute at most", "err", err)
+		s.log.Error("the speaker did not stop; killing it, and routers keep its routes for a minute at most", "err", err)
 		err := cmd.Process.Kill()
 		<-ended
 		return err
@@ -147,7 +147,7 @@ func (s *supervisor) runProcess(ctx context.Context) error {
 
 func exitError(err error) error {
 	if err == nil {
-		return errors.New("it ended without an error")
+		return errors.New("exited without an error")
 	}
 	return err
 }
@@ -165,7 +165,7 @@ func (s *supervisor) stopSpeaker(ended func() bool) error {
 	go func() {
 		defer close(requestDone)
 		if err := p.Shutdown(ctx); err != nil && ctx.Err() == nil {
-			s.log.Debug("the speaker ended before it answered", "err", err)
+			s.log.Debug("the speaker exited before it answered the shutdown request", "err", err)
 		}
 	}()
 	defer func() {
@@ -178,7 +178,7 @@ func (s *supervisor) stopSpeaker(ended func() bool) error {
 	for !ended() {
 		select {
 		case <-ctx.Done():
-			return errors.New("the speaker has not ended in time")
+			return errors.New("the speaker did not exit in time")
 		case <-t.C:
 		}
 	}

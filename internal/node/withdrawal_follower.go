@@ -121,11 +121,11 @@ func (f *withdrawalFollower) syncOnce(ctx context.Context) bool {
 		err = f.speaker.Follow(ctx, v)
 	}
 	if err != nil {
-		f.log.Error("cannot withdraw what the cluster has withdrawn", "err", err)
+		f.log.Error("cannot apply the route withdrawals reported by the other nodes", "err", err)
 		return false
 	}
 	if now := f.speaker.Standing().Routes; now != at.Routes {
-		f.log.Warn("went over to what the other nodes want, since this node's controller does not follow", "routes", now, "before", at.Routes, "revision", v.Revision)
+		f.log.Warn("the local controller is behind; adjusted the routes to the other nodes' state", "routes", now, "before", at.Routes, "revision", v.Revision)
 	}
 	return true
 }
@@ -161,7 +161,7 @@ func viewFromResponse(a *pb.WantedRoutesResponse, requestedAt wanted.Instant) (r
 		if r.GetRule() != "" {
 			var err error
 			if out.Rule, err = flowspec.ParseRule(r.GetRule()); err != nil {
-				return v, fmt.Errorf("cannot read what another node wants: %w", err)
+				return v, fmt.Errorf("cannot parse a rule from another node: %w", err)
 			}
 		}
 		if left := r.GetRemaining().AsDuration(); left > 0 {

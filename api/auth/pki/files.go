@@ -17,7 +17,7 @@ import (
 const CAKeyFile = "ca-key.pem"
 
 // ErrExists is wrapped by the error that Write returns when it would have to overwrite a file.
-var ErrExists = errors.New("file exists already")
+var ErrExists = errors.New("file already exists")
 
 // Write writes the bundle to dir as ca.pem, cert.pem and key.pem, and creates dir with mode 0700 if
 // necessary. A new key file is readable only by its owner, and a replaced file keeps its owner,
@@ -59,14 +59,14 @@ type pendingFile struct {
 
 func writeFiles(dir string, overwrite bool, files []pendingFile) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("cannot make directory %q: %w", dir, err)
+		return fmt.Errorf("cannot create directory %q: %w", dir, err)
 	}
 	if !overwrite {
 		for _, f := range files {
 			if _, err := os.Lstat(filepath.Join(dir, f.name)); err == nil {
 				return fmt.Errorf("cannot write %q: %w", filepath.Join(dir, f.name), ErrExists)
 			} else if !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("cannot look for %q: %w", filepath.Join(dir, f.name), err)
+				return fmt.Errorf("cannot check whether %q exists: %w", filepath.Join(dir, f.name), err)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func (f pendingFile) stage(tmp *os.File, path string) error {
 		f.mode = old.Mode().Perm()
 		if owner, ok := old.Sys().(*syscall.Stat_t); ok {
 			if err := tmp.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
-				return fmt.Errorf("cannot keep its owner and group; run this as root: %w", err)
+				return fmt.Errorf("cannot preserve the file's owner and group; run this as root: %w", err)
 			}
 		}
 	}

@@ -54,17 +54,17 @@ func (ca *CA) Note(dir, out string, b *Bundle) error {
 	}
 	id, err := auth.FromCertificate(c, ca.Cluster)
 	if err != nil {
-		return fmt.Errorf("cannot record what was issued: %w", err)
+		return fmt.Errorf("cannot record the issued certificate: %w", err)
 	}
 	line, err := json.Marshal(Issued{
 		Who: id.String(), Hosts: hostsOf(c), Serial: c.SerialNumber.Text(16), At: time.Now().UTC().Truncate(time.Second), Until: c.NotAfter.UTC(), Authority: ca.Fingerprint(), Directory: out,
 	})
 	if err != nil {
-		return fmt.Errorf("cannot record what was issued: %w", err)
+		return fmt.Errorf("cannot record the issued certificate: %w", err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, IssuedFile), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("cannot record what was issued: %w", err)
+		return fmt.Errorf("cannot record the issued certificate: %w", err)
 	}
 	_, err = f.Write(append(line, '\n'))
 	return errors.Join(err, f.Close())
@@ -79,14 +79,14 @@ func ReadIssued(dir string) ([]Issued, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("cannot read what was issued: %w", err)
+		return nil, fmt.Errorf("cannot read the list of issued certificates: %w", err)
 	}
 	var out []Issued
 	sc := bufio.NewScanner(bytes.NewReader(data))
 	for n := 1; sc.Scan(); n++ {
 		var i Issued
 		if err := json.Unmarshal(sc.Bytes(), &i); err != nil {
-			return nil, fmt.Errorf("cannot read what was issued: line %d of %q: %w", n, filepath.Join(dir, IssuedFile), err)
+			return nil, fmt.Errorf("cannot read the list of issued certificates: line %d of %q: %w", n, filepath.Join(dir, IssuedFile), err)
 		}
 		out = append(out, i)
 	}
@@ -125,11 +125,11 @@ func (ca *CA) Renew(dir string, lifetime time.Duration) (*Bundle, error) {
 		return nil, fmt.Errorf("cannot renew: %w", err)
 	}
 	if err := old.CheckSignatureFrom(ca.Cert); err != nil {
-		return nil, fmt.Errorf("cannot renew what is in %q: another CA issued it, not %s of cluster %s", dir, ca.Fingerprint(), ca.Cluster)
+		return nil, fmt.Errorf("cannot renew the certificate in %q: another CA issued it, not %s of cluster %s", dir, ca.Fingerprint(), ca.Cluster)
 	}
 	id, err := auth.FromCertificate(old, ca.Cluster)
 	if err != nil {
-		return nil, fmt.Errorf("cannot renew what is in %q: %w", dir, err)
+		return nil, fmt.Errorf("cannot renew the certificate in %q: %w", dir, err)
 	}
 	if lifetime == 0 {
 		lifetime = LeafLifetime

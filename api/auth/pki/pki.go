@@ -52,7 +52,7 @@ type Bundle struct {
 // NewCA creates a self-signed ECDSA P-256 CA for the cluster. The CA cannot issue intermediate CAs.
 func NewCA(cluster string) (*CA, error) {
 	if err := auth.CheckName(cluster); err != nil {
-		return nil, fmt.Errorf("cannot make a CA for cluster %q: %w", cluster, err)
+		return nil, fmt.Errorf("cannot create a CA for cluster %q: %w", cluster, err)
 	}
 	key, serial, err := newKeyAndSerial()
 	if err != nil {
@@ -71,7 +71,7 @@ func NewCA(cluster string) (*CA, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
 	if err != nil {
-		return nil, fmt.Errorf("cannot make the CA's certificate: %w", err)
+		return nil, fmt.Errorf("cannot create the CA's certificate: %w", err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -91,14 +91,14 @@ func (ca *CA) Issue(role auth.Role, name string, hosts ...string) (*Bundle, erro
 // CA.
 func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, hosts ...string) (*Bundle, error) {
 	if lifetime < time.Second {
-		return nil, fmt.Errorf("cannot issue a certificate with lifetime %s: write a positive one, e.g. 90d", lifetime)
+		return nil, fmt.Errorf("cannot issue a certificate with lifetime %s: write a positive duration, e.g. 90d", lifetime)
 	}
 	id, err := auth.ParseIdentity(string(role) + "/" + name)
 	if err != nil {
 		return nil, fmt.Errorf("cannot issue a certificate: %w", err)
 	}
 	if (role == auth.Member) != (len(hosts) > 0) {
-		return nil, fmt.Errorf("cannot issue a certificate for %s: a member's needs the addresses at which others reach it, others have none", id)
+		return nil, fmt.Errorf("cannot issue a certificate for %s: a member certificate needs the addresses at which the node is reached, and other roles must have none", id)
 	}
 	key, serial, err := newKeyAndSerial()
 	if err != nil {
@@ -125,7 +125,7 @@ func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, host
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, ca.Cert, &key.PublicKey, ca.key)
 	if err != nil {
-		return nil, fmt.Errorf("cannot make the certificate of %s: %w", id, err)
+		return nil, fmt.Errorf("cannot create the certificate of %s: %w", id, err)
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
@@ -138,7 +138,7 @@ func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, host
 func addHost(tmpl *x509.Certificate, h string) error {
 	if a, err := netip.ParseAddr(h); err == nil {
 		if a.Zone() != "" || a.IsUnspecified() {
-			return fmt.Errorf("nobody can be reached at address %q", h)
+			return fmt.Errorf("cannot use address %q: it is unspecified or has a zone", h)
 		}
 		tmpl.IPAddresses = append(tmpl.IPAddresses, a.Unmap().AsSlice())
 		return nil
@@ -181,7 +181,7 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 	}
 	cluster, ok := strings.CutPrefix(cert.Subject.CommonName, "tidegate ")
 	if !ok || !cert.IsCA || auth.CheckName(cluster) != nil {
-		return nil, fmt.Errorf("cannot use the CA: certificate of %q was not made by tidegate pki", cert.Subject.CommonName)
+		return nil, fmt.Errorf("cannot use the CA: certificate of %q was not created by tidegate pki", cert.Subject.CommonName)
 	}
 	return &CA{Cluster: cluster, Cert: cert, key: key}, nil
 }
@@ -189,13 +189,13 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 func newKeyAndSerial() (*ecdsa.PrivateKey, *big.Int, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, fmt.Errorf("cannot make a key: %w", err)
+		return nil, nil, fmt.Errorf("cannot generate a key: %w", err)
 	}
 	// A 127-bit serial number is positive and fits in the 20 octets that RFC 5280 section 4.1.2.2
 	// allows.
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return nil, nil, fmt.Errorf("cannot draw a serial number: %w", err)
+		return nil, nil, fmt.Errorf("cannot generate a serial number: %w", err)
 	}
 	return key, n.Add(n, big.NewInt(1)), nil
 }

@@ -34,7 +34,7 @@ func Provide(dir, cluster string, holders ...Holder) error {
 		return err
 	}
 	if ca.Cluster != cluster {
-		return fmt.Errorf("cannot issue certificates for cluster %q: the CA in %q is that of cluster %q", cluster, dir, ca.Cluster)
+		return fmt.Errorf("cannot issue certificates for cluster %q: the CA in %q belongs to cluster %q", cluster, dir, ca.Cluster)
 	}
 	for _, h := range holders {
 		if ca.shouldKeepCertificate(h) {

@@ -14,7 +14,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"
+const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a document name"
 
 // parseAction converts an action, which must set exactly one of discard, rate, redirect,
 // redirect_ip, mark, rtbh, upstream and scrubber. Policy later checks whether the action is allowed
@@ -41,13 +41,13 @@ func (v *Violations) parseAction(a *pb.Action) attack.Action {
 	}
 	switch {
 	case len(setFields) == 0 && (a.GetSample() || a.GetContinue()):
-		v.Add(field, "sample and continue go with an action, and there is none", actionExample)
+		v.Add(field, "sample and continue require an action, but none is set", actionExample)
 		return attack.Action{}
 	case len(setFields) == 0:
-		v.Add(field, "it is not said what to do", actionExample)
+		v.Add(field, "no action is specified", actionExample)
 		return attack.Action{}
 	case len(setFields) > 1:
-		v.Add(field, strings.Join(setFields, " and ")+" exclude each other", "leave all but one out")
+		v.Add(field, strings.Join(setFields, " and ")+" are mutually exclusive", "keep only one")
 		return attack.Action{}
 	case a.GetCopy() && a.GetRedirectIp() == "":
 		v.Add(field+".copy", "there is no address to copy to", "write redirect_ip, or leave copy out")
@@ -68,7 +68,7 @@ func (v *Violations) parseMainAction(field string, a *pb.Action) attack.Action {
 		return v.parseUpstreamAction(field+".upstream", a.GetUpstream())
 	case a.GetScrubber() != "":
 		if !inventory.IsName(a.GetScrubber()) {
-			v.Add(field+".scrubber", Quote(a.GetScrubber())+" is not a name", "write the name of a Scrubber document")
+			v.Add(field+".scrubber", Quote(a.GetScrubber())+" is not a valid name", "write the name of a Scrubber document")
 			return attack.Action{}
 		}
 		return attack.Scrub(a.GetScrubber())
@@ -96,7 +96,7 @@ func (v *Violations) parseMainAction(field string, a *pb.Action) attack.Action {
 func (v *Violations) parseRouteTarget(field, s string) (flowspec.RouteTarget, bool) {
 	t, err := flowspec.ParseRouteTarget(s)
 	if err != nil {
-		problem := Quote(s) + " is no route target"
+		problem := Quote(s) + " is not a valid route target"
 		if resemblesRouteTarget(s) {
 			problem += ": " + causeText(err)
 		}
@@ -129,7 +129,7 @@ func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 		names[i] = strings.TrimSpace(names[i])
 		name, class, one := strings.Cut(names[i], "/")
 		if !inventory.IsName(name) || one && !inventory.IsName(class) {
-			v.Add(field, Quote(s)+" does not name upstreams", "write the name of an Upstream document, such as transit-a, several as transit-a,transit-b, or a class of packets as transit-a/ntp")
+			v.Add(field, Quote(s)+" is not a valid list of upstreams", "write the name of an Upstream document, such as transit-a, several as transit-a,transit-b, or a class of packets as transit-a/ntp")
 			return attack.Action{}
 		}
 	}
@@ -147,7 +147,7 @@ func (v *Violations) parseRateAction(field, s string) attack.Action {
 	case bytes > 0:
 		return attack.Action{Kind: attack.RateLimit, Rate: bytes}
 	}
-	v.Add(field, Quote(s)+" lets nothing through", "write discard: true if that is meant")
+	v.Add(field, Quote(s)+" would drop all traffic", "write discard: true if that is intended")
 	return attack.Action{}
 }
 

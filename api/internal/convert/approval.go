@@ -29,7 +29,7 @@ func parseApprovalLimits(v *Violations, out *inventory.Safeguards, in *pb.Safegu
 	if in.ApprovalRemovals != nil {
 		out.ApprovalRemovals = int(in.GetApprovalRemovals())
 		if out.ApprovalRemovals == 0 {
-			v.Add("approval_removals", "0 is no bound", "write at least 1, or leave it out, which stands for 100")
+			v.Add("approval_removals", "0 is not a valid limit", "write at least 1, or omit it for the default of 100")
 		}
 	}
 	if in.GetApprovalTimeout() != nil {

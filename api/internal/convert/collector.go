@@ -40,7 +40,7 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	optional("collector.local_mode", c.GetLocalMode())
 	optional("collector.kafka_problem", c.GetKafkaProblem())
 	if s := (shard.Shard{Index: c.GetShard(), Count: c.GetShards()}); !s.Valid() {
-		v.Add("collector.shard", "there is no shard "+s.String(), fmt.Sprintf("count from 1 to shards, which is at most %d", shard.Max))
+		v.Add("collector.shard", "there is no shard "+s.String(), fmt.Sprintf("use an index from 1 to shards, and set shards to at most %d", shard.Max))
 	}
 	if !req.GetSentAt().IsValid() {
 		v.Add("sent_at", "it is missing", "write the collector's time")
@@ -49,11 +49,11 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 		v.Add("collector.started", "it is missing", "write when the collector started")
 	}
 	if n := len(c.GetExporters()); n > maxExporters {
-		v.Add("collector.exporters", fmt.Sprintf("there are %d", n), fmt.Sprintf("send at most %d", maxExporters))
+		v.Add("collector.exporters", fmt.Sprintf("the list has %d entries", n), fmt.Sprintf("send at most %d", maxExporters))
 		return v.Err()
 	}
 	if size := proto.Size(&pb.Collector{Services: c.GetServices()}); size > maxServiceBytes {
-		v.Add("collector.services", fmt.Sprintf("they take %d bytes", size), "send the rest with the next report")
+		v.Add("collector.services", fmt.Sprintf("the list has %d bytes", size), "send the rest with the next report")
 	}
 	figures := []float64{c.GetLoad(), c.GetLostShare()}
 	for i, e := range c.GetExporters() {
@@ -65,7 +65,7 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 		}
 		texts := slices.Concat([]string{e.GetProtocol(), e.GetSamplingOrigin()}, e.GetMissingFields(), e.GetAdvice())
 		if len(texts) > maxExporterTexts {
-			v.Add(field, "it has too many texts", "shorten advice and missing_fields")
+			v.Add(field, "it has too many text entries", "shorten advice and missing_fields")
 			continue
 		}
 		for _, text := range texts {
@@ -88,7 +88,7 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 		optional("collector.customers.port_problems", strings.Join(one.GetPortProblems(), "; "))
 	}
 	if slices.ContainsFunc(figures, func(f float64) bool { return f < 0 || math.IsNaN(f) || math.IsInf(f, 0) }) {
-		v.Add("collector", "a rate or share is negative or not finite", "send numbers from 0")
+		v.Add("collector", "a rate or share is negative or not finite", "send finite, non-negative numbers")
 	}
 	return v.Err()
 }

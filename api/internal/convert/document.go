@@ -44,7 +44,7 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 	for _, doc := range out {
 		ref := doc.Ref()
 		if seen[ref] && len(list) < maxViolations {
-			list = append(list, reason.Violation{Document: ref.String(), Problem: "the document stands twice in the request", Fix: "remove one of the two"})
+			list = append(list, reason.Violation{Document: ref.String(), Problem: "the document appears twice in the request", Fix: "remove one of the two"})
 		}
 		seen[ref] = true
 	}
@@ -202,7 +202,7 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 		// An upstream session forms its own group. Policy rejects any other group name.
 		out.Group = cmp.Or(out.Group, out.Name)
 	default:
-		v.Add("carries", Quote(s)+" is not what a session can carry", "write flowspec, rtbh or upstream")
+		v.Add("carries", Quote(s)+" is not a valid session type", "write flowspec, rtbh or upstream")
 	}
 	// Addresses with a zone and IPv4-mapped addresses are accepted here. Policy rejects them with
 	// specific messages.
@@ -289,7 +289,7 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 // toUint8 converts n. If n exceeds 255, it adds a violation that suggests example and returns 0.
 func (v *Violations) toUint8(field string, n uint32, example string) uint8 {
 	if n > math.MaxUint8 {
-		v.Add(field, fmt.Sprintf("%d is too great", n), "write "+example)
+		v.Add(field, fmt.Sprintf("%d is too large", n), "write "+example)
 		return 0
 	}
 	return uint8(n)

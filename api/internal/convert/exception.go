@@ -24,7 +24,7 @@ func (v *Violations) ExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
 		return cmp.Or(lifetime, policy.DefaultExceptionLifetime)
 	}
 	if lifetime != 0 {
-		v.Add("legitimate_for", "it is the lifetime of an exception, and none is asked for", "set legitimate, or leave it out")
+		v.Add("legitimate_for", "it sets the lifetime of an exception, but no exception is requested", "set legitimate, or omit legitimate_for")
 	}
 	return 0
 }
@@ -74,7 +74,7 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 		return out
 	}
 	if _, named := match.Component(flowspec.SourcePrefix); named {
-		v.Add("sources", "the match names a source as well", "keep one of the two")
+		v.Add("sources", "the match also has a source prefix", "keep one of the two")
 	}
 	for _, source := range v.Prefixes("sources", in.GetSources()) {
 		if source.IsValid() && space.FamilyOf(source) != family {

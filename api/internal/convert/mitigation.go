@@ -93,7 +93,7 @@ const vectorKeyword = "vector"
 func (v *Violations) parseVectorAndMatch(match string, family flowspec.Family) (vector attack.Vector, m flowspec.Match) {
 	if words := strings.Fields(match); len(words) > 0 && words[0] == vectorKeyword {
 		if len(words) == 1 {
-			v.Add("match", "it names no vector", attack.VectorFix("write vector and", ""))
+			v.Add("match", "the vector name is missing", attack.VectorFix("write vector and", ""))
 			return vector, m
 		}
 		vector, match = attack.Vector(words[1]), strings.Join(words[2:], " ")

@@ -60,7 +60,7 @@ func (v *Violations) parseOptionalBitRate(field, s string) flowspec.BytesPerSeco
 	}
 	r, packets, ok := v.Limit(field, s)
 	if ok && packets > 0 {
-		v.Add(field, Quote(s)+" is a rate of packets", "write bits, such as 500Mbps")
+		v.Add(field, Quote(s)+" is a packet rate", "write a bit rate, such as 500Mbps")
 	}
 	return r
 }
@@ -73,7 +73,7 @@ func (v *Violations) parseOptionalPacketRate(field, s string) flowspec.PacketsPe
 	}
 	bytes, r, ok := v.Limit(field, s)
 	if ok && bytes > 0 {
-		v.Add(field, Quote(s)+" is no rate of packets", "write one such as 100kpps")
+		v.Add(field, Quote(s)+" is not a packet rate", "write one such as 100kpps")
 	}
 	return r
 }

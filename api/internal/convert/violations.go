@@ -128,7 +128,7 @@ func (v *Violations) Address(field, s string) netip.Addr {
 	case wrong != nil:
 		v.Add(field, strings.Replace(wrong.Problem, "IP prefix", "IP address", 1), example)
 	case !p.IsSingleIP():
-		v.Add(field, Quote(s)+" is a prefix", example)
+		v.Add(field, Quote(s)+" is a prefix, not a single address", example)
 	default:
 		return p.Addr()
 	}
@@ -271,7 +271,7 @@ func FormatID(id policy.MitigationID) string {
 
 // AddInvalidPageToken adds a violation for an invalid page_token field.
 func (v *Violations) PageToken() {
-	v.Add("page_token", "it is none that an answer has given", "write the next_page_token of the answer before, or leave it out")
+	v.Add("page_token", "it is not a valid page token", "use next_page_token from the previous response, or omit it")
 }
 
 // ApprovalID parses the ID of a mitigation or of an approval request, such as M17 or A3. If s is
@@ -287,7 +287,7 @@ func (v *Violations) ApprovalID(field, s string) (m policy.MitigationID, o polic
 // Detector adds a violation if name is not a valid detector name.
 func (v *Violations) Detector(name string) {
 	if err := auth.CheckName(name); err != nil {
-		v.Add("detector", err.Error(), "name a detector as in its certificate")
+		v.Add("detector", err.Error(), "use the detector name from its certificate")
 	}
 }
 
@@ -298,7 +298,7 @@ func (v *Violations) Day(field, text string) links.Day {
 	}
 	d, err := links.ParseDay(text)
 	if err != nil {
-		v.Add(field, Quote(text)+" is not a day", "write it as 2026-12-21")
+		v.Add(field, Quote(text)+" is not a valid date", "write it as 2026-12-21")
 	}
 	return d
 }
@@ -306,7 +306,7 @@ func (v *Violations) Day(field, text string) links.Day {
 // Member adds a violation if name is not a valid node name.
 func (v *Violations) Member(field, name string) {
 	if err := auth.CheckName(name); err != nil {
-		v.Add(field, err.Error(), "name a node as in its certificate")
+		v.Add(field, err.Error(), "use the node name from its certificate")
 	}
 }
 

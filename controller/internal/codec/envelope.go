@@ -68,11 +68,11 @@ func compressionOptions() []zstd.EOption {
 func NewPacker() (*Packer, error) {
 	enc, err := zstd.NewWriter(nil, compressionOptions()...)
 	if err != nil {
-		return nil, fmt.Errorf("cannot make compressor: %w", err)
+		return nil, fmt.Errorf("cannot create compressor: %w", err)
 	}
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBody))
 	if err != nil {
-		return nil, fmt.Errorf("cannot make decompressor: %w", err)
+		return nil, fmt.Errorf("cannot create decompressor: %w", err)
 	}
 	return &Packer{enc: enc, dec: dec}, nil
 }
@@ -175,7 +175,7 @@ func (p *Packer) Unpack(b []byte) (Envelope, error) {
 		return Envelope{}, fmt.Errorf("cannot use entry of type %d: %w", e.GetType(), ErrUnknownRecord)
 	}
 	if e.GetLevel() == 0 || e.GetLevel() > uint32(policy.LevelMax) {
-		return Envelope{}, fmt.Errorf("cannot use entry of level %d, this version knows up to %d: %w", e.GetLevel(), uint32(policy.LevelMax), ErrUnknownRecord)
+		return Envelope{}, fmt.Errorf("cannot use entry of level %d; this version supports levels up to %d: %w", e.GetLevel(), uint32(policy.LevelMax), ErrUnknownRecord)
 	}
 	body, err := p.decompressBody(&e)
 	if err != nil {

@@ -208,7 +208,7 @@ func (r *recordReader) readHeader() error {
 // decompressor verify its checksum.
 func (r *recordReader) expectEOF() error {
 	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("cannot read snapshot: something follows its end: %w", ErrCorrupt)
+		return fmt.Errorf("cannot read snapshot: unexpected data after its end: %w", ErrCorrupt)
 	}
 	return nil
 }

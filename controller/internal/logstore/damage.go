@@ -99,7 +99,7 @@ func checkLength(path string) error {
 		return fmt.Errorf("%w: it has no valid meta page", codec.ErrCorrupt)
 	}
 	if info.Size() < need {
-		return fmt.Errorf("%w: it was cut short, to %d octets of %d", codec.ErrCorrupt, info.Size(), need)
+		return fmt.Errorf("%w: it is truncated to %d of %d bytes", codec.ErrCorrupt, info.Size(), need)
 	}
 	return nil
 }

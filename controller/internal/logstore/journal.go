@@ -47,14 +47,14 @@ func importJournal(tx *bbolt.Tx, path string) error {
 	case err != nil:
 		return err
 	case len(data) < journalSize:
-		return fmt.Errorf("%w: its journal %q was cut short, to %d octets of %d", codec.ErrCorrupt, path, len(data), journalSize)
+		return fmt.Errorf("%w: its journal %q is truncated to %d of %d bytes", codec.ErrCorrupt, path, len(data), journalSize)
 	}
 	logs, commit, err := readJournalRecords(data, mark)
 	if err != nil {
 		return fmt.Errorf("its journal %q: %w", path, err)
 	}
 	if len(logs) > 0 && logs[0].Index != boundaryIndex(tx, (*bbolt.Cursor).Last)+1 {
-		return fmt.Errorf("%w: its journal %q does not continue it", codec.ErrCorrupt, path)
+		return fmt.Errorf("%w: its journal %q does not continue from the last log entry", codec.ErrCorrupt, path)
 	}
 	return errors.Join(putLogs(tx, logs, commit), meta.Delete(markKey()))
 }
