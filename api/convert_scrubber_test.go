@@ -40,7 +40,7 @@ func TestScrubberDocumentRoundTrip(t *testing.T) {
 		t.Errorf("ListScrubbers() = %v, %v; want one scrubber with state unknown and capacity 40e9", list, err)
 	}
 	want.Ipv4.RouteTarget = "666"
-	if _, err := putDocument(t, l, "bad", doc); err == nil || !strings.Contains(err.Error(), `ipv4.route_target: "666" is no route target`) {
+	if _, err := putDocument(t, l, "bad", doc); err == nil || !strings.Contains(err.Error(), `ipv4.route_target: "666" is not a valid route target`) {
 		t.Errorf("Apply with route target \"666\": error = %v, want a violation of ipv4.route_target", err)
 	}
 }

@@ -71,7 +71,7 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 	}{
 		{"packets", func(u *pb.Upstream) { u.Capacity = "5kpps" }, `capacity: "5kpps" is a rate of packets`},
 		{"a link of 100 bits", func(u *pb.Upstream) { u.Capacity = "100" }, "capacity: 100bps is not a plausible capacity for transit circuits of a provider"},
-		{"/300", func(u *pb.Upstream) { u.LongestIpv4 = 300 }, "longest_ipv4: 300 is too great"},
+		{"/300", func(u *pb.Upstream) { u.LongestIpv4 = 300 }, "longest_ipv4: 300 is too large"},
 		{"no protocol", func(u *pb.Upstream) { u.Classes[0].Protocol = "" }, "classes[0].protocol: the protocol is missing"},
 		{"a misspelt protocol", func(u *pb.Upstream) { u.Classes[0].Protocol = "upd" }, `classes[0].protocol: "upd" is not a protocol`},
 		{"a misspelt port", func(u *pb.Upstream) { u.Classes[0].DestinationPorts = []string{"x"} }, `classes[0].destination_ports[0]: "x" is neither a number`},

@@ -102,5 +102,6 @@ func isMultipartMethod(method string) bool {
 
 // decodeLimitError returns the error for a message whose decoded form would need too much memory.
 func decodeLimitError() error {
-	return WithReason(codes.InvalidArgument, ReasonTooLarge, "the request is too large to decode at once; split it into several requests, and send documents with PlanParts or ApplyParts").Err()
+	return WithReason(codes.InvalidArgument, ReasonTooLarge,
+		"the request is too large to decode at once; split it into several requests, and send documents with PlanParts or ApplyParts").Err()
 }

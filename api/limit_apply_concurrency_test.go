@@ -79,7 +79,7 @@ func TestGreedyPrincipal(t *testing.T) {
 	for _, err := range errs {
 		if err == nil {
 			answered++
-		} else if !strings.Contains(err.Error(), "has too many long requests or answers under way") {
+		} else if !strings.Contains(err.Error(), "has too many large requests or responses in progress") {
 			t.Error(err)
 		}
 	}

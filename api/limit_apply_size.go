@@ -21,7 +21,8 @@ var (
 )
 
 func applyLimitError(most int, how string) error {
-	return fmt.Errorf("the documents exceed the size limit of one apply (%d MiB %s); apply the documents in several steps, without --prune", most>>20, how)
+	return fmt.Errorf("the documents exceed the size limit of one apply (%d MiB %s); apply the documents in several steps, "+
+		"without --prune", most>>20, how)
 }
 
 // ApplySize tracks the size of an apply or plan request while its files or parts arrive. An

@@ -33,7 +33,7 @@ func TestApplySizeEstimateEnforcesLimits(t *testing.T) {
 	}{
 		{"64 MiB uncompressed", func() string { return "name: &a " + long + "\ncontacts: [*a, *a, *a, *a]" }, 12_000, 13_500},
 		{"8 MiB compressed", func() string { return fmt.Sprintf("id: %s\nname: %s\ncontacts: [%s]", word(), word(), word()) }, 280_000, 325_000},
-		{"400 MiB from an administrator", func() string { return "id: a" }, 640_000, 690_000},
+		{"400 MiB for an administrator", func() string { return "id: a" }, 640_000, 690_000},
 	} {
 		var text []byte
 		for i := 1; i <= row.fails; i++ {

@@ -132,7 +132,8 @@ func (l *principalLimiter) admitDocumentRequest(ctx context.Context, c auth.Call
 		most = maxDocumentsViewer
 	}
 	if *n >= most {
-		return resourceExhaustedError(ReasonRateLimited, defaultRetryDelay, "%s has reached the limit of %d open plan or apply requests on this node; wait for them to finish", c.Identity, *n)
+		return resourceExhaustedError(ReasonRateLimited, defaultRetryDelay,
+			"%s has reached the limit of %d open plan or apply requests on this node; wait for them to finish", c.Identity, *n)
 	}
 	*n++
 	context.AfterFunc(ctx, func() {
@@ -153,7 +154,8 @@ func (l *principalLimiter) admitStream(c auth.Caller) (closed func(), err error)
 	defer l.mu.Unlock()
 	b := l.refilledBucket(c)
 	if b.streams >= l.Streams {
-		return nil, resourceExhaustedError(ReasonTooManyStreams, defaultRetryDelay, "%s has %d streams open on this node, and the limit is %d; close one first", c.Identity, b.streams, l.Streams)
+		return nil, resourceExhaustedError(ReasonTooManyStreams, defaultRetryDelay,
+			"%s has %d streams open on this node, and the limit is %d; close one first", c.Identity, b.streams, l.Streams)
 	}
 	b.streams++
 	return func() {

@@ -60,7 +60,8 @@ func (l *principalLimiter) acquire(ctx context.Context, c auth.Caller, n int64, 
 	defer cancel()
 	if selectSemaphore(b).Acquire(waits, n) != nil {
 		done()
-		return nil, resourceExhaustedError(ReasonRateLimited, defaultRetryDelay, "%s has too many large requests or responses in progress on this node: wait for them to finish, or request less data", c.Identity)
+		return nil, resourceExhaustedError(ReasonRateLimited, defaultRetryDelay, "%s has too many large requests or responses in "+
+			"progress on this node: wait for them to finish, or request less data", c.Identity)
 	}
 	return func() { selectSemaphore(b).Release(n); done() }, nil
 }

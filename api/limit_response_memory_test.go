@@ -36,7 +36,7 @@ func TestUnreadResponsesAreLimitedPerPrincipal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := count(greedy, 600_000); ErrorReason(err) != ReasonRateLimited || !strings.Contains(err.Error(), "viewer/greedy has too many long requests or answers under way") {
+		if _, err := count(greedy, 600_000); ErrorReason(err) != ReasonRateLimited || !strings.Contains(err.Error(), "viewer/greedy has too many large requests or responses in progress") {
 			t.Errorf("second large response: error = %v, want reason rate_limited for viewer/greedy", err)
 		}
 		if _, err := count(greedy, 1000); err != nil {

@@ -46,9 +46,9 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		change func(*pb.StartRequest)
 		want   string // the violations, or the reason code of the refusal
 	}{
-		{"no request id", func(r *pb.StartRequest) { r.RequestId = "" }, "request_id: it is missing; choose a new one, such as a UUID, and use it again to repeat the same request"},
+		{"no request id", func(r *pb.StartRequest) { r.RequestId = "" }, "request_id: it is missing; choose a new ID, such as a UUID, and reuse it only to retry the same request"},
 		{"long request id", func(r *pb.StartRequest) { r.RequestId = strings.Repeat("x", 129) }, "request_id: it has 129 bytes; use at most 128"},
-		{"no reason", func(r *pb.StartRequest) { r.Reason = " " }, "reason: it is missing; say why, for those who look at it later"},
+		{"no reason", func(r *pb.StartRequest) { r.Reason = " " }, "reason: it is missing; give a reason for the audit log"},
 		{"long reason", func(r *pb.StartRequest) { r.Reason = strings.Repeat("ü", 1001) }, "reason: it has 1001 characters; use at most 1000"},
 		{"reason of two lines", func(r *pb.StartRequest) { r.Reason = "a\nb" }, "reason: it has control characters; write one line of plain text"},
 		{"no target", func(r *pb.StartRequest) { r.Targets = nil }, "targets: there is none; name at least one prefix or address"},
@@ -67,8 +67,8 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		{"an accept rule", func(r *pb.StartRequest) { r.Match = "proto udp => accept" }, `match: column 11: "=>": a match has no action; give the action separately; accept rules are not supported`},
 		{"another word for len", func(r *pb.StartRequest) { r.Match = "proto udp lengths 100" }, `match: column 11: "lengths": unknown condition; did you mean len?`},
 		{"length 70000", func(r *pb.StartRequest) { r.Match = "len 70000" }, `match: column 5: "70000": packet length is above 65535; write conditions such as "proto udp sport 53", without a destination`},
-		{"no action", func(r *pb.StartRequest) { r.Action = nil }, "action: it is not said what to do; write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with the name of one"},
-		{"two actions", func(r *pb.StartRequest) { r.Action = &pb.Action{Discard: true, Rate: "1Mbps"} }, "action: discard and rate exclude each other; leave all but one out"},
+		{"no action", func(r *pb.StartRequest) { r.Action = nil }, "action: no action is specified; write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a document name"},
+		{"two actions", func(r *pb.StartRequest) { r.Action = &pb.Action{Discard: true, Rate: "1Mbps"} }, "action: discard and rate are mutually exclusive; keep only one"},
 		{"mark 64", func(r *pb.StartRequest) { r.Action = &pb.Action{Mark: "64"} }, "action.mark: DSCP 64 is above 63; write a DSCP from 0 to 63, or a name such as ef, cs1 or af31"},
 		{"blackhole with a match", func(r *pb.StartRequest) { r.Action = &pb.Action{Rtbh: true} }, `match: a blackhole route takes every packet to its destination, whatever the match says: "ipv4 proto udp sport 53"; leave the match out, or discard by a rule`},
 		{"blackhole of a /24", func(r *pb.StartRequest) {
@@ -76,7 +76,7 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		}, "rtbh_too_wide"},
 		{"blackhole that no router takes", func(r *pb.StartRequest) { r.Action, r.Match = &pb.Action{Rtbh: true}, "" }, "no_router"},
 		{"redirect to the other family", func(r *pb.StartRequest) { r.Action = &pb.Action{RedirectIp: "2001:db8::1"} }, "action.redirect_ip: IPv4 packets cannot be redirected to 2001:db8::1, which is of the other family; write an IPv4 address"},
-		{"rate 0", func(r *pb.StartRequest) { r.Action = &pb.Action{Rate: "0bps"} }, `action.rate: "0bps" lets nothing through; write discard: true if that is meant`},
+		{"rate 0", func(r *pb.StartRequest) { r.Action = &pb.Action{Rate: "0bps"} }, `action.rate: "0bps" would drop all traffic; write discard: true if that is intended`},
 		{"negative lifetime", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(-time.Hour) }, "lifetime: the lifetime -1h is negative; send a positive duration"},
 		{"lifetime 0", func(r *pb.StartRequest) { r.Lifetime = durationpb.New(0) }, "lifetime: it is zero; write a duration such as 30m or 2h, or leave it out for the default"},
 		{"lifetime overflows", func(r *pb.StartRequest) { r.Lifetime = &durationpb.Duration{Seconds: math.MaxInt64} }, "lifetime: it is not a valid duration; write a duration such as 30m or 2h"},

@@ -88,7 +88,7 @@ func heapPeak(f func()) int {
 
 // isTooLargeError reports whether err rejects a request because of its size.
 func isTooLargeError(err error) bool {
-	return err != nil && regexp.MustCompile("too_large|too many parts|larger than max|more than 20000 signals").MatchString(err.Error())
+	return err != nil && regexp.MustCompile("too_large|too large to decode at once|too many elements|larger than max|more than 20000 signals").MatchString(err.Error())
 }
 
 // TestNoRequestTakesMuchMemory checks that the largest accepted request of each shape uses at most

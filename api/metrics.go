@@ -22,7 +22,8 @@ type metrics struct {
 func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "requests_total", Help: "Completed API calls, by method, gRPC code and role of the caller.",
+			Namespace: "tidegate", Subsystem: "api", Name: "requests_total",
+			Help: "Completed API calls, by method, gRPC code and role of the caller.",
 		}, []string{"method", "code", "role"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Namespace: "tidegate", Subsystem: "api", Name: "request_seconds", Help: "Duration of unary API calls.",
@@ -38,7 +39,8 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 			Namespace: "tidegate", Subsystem: "api", Name: "forwards_total", Help: "Calls forwarded to the leader, by gRPC status code.",
 		}, []string{"code"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "api", Name: "panics_total", Help: "API calls that ended in a panic. Each one indicates a bug.",
+			Namespace: "tidegate", Subsystem: "api", Name: "panics_total",
+			Help: "API calls that ended in a panic. Each one indicates a bug.",
 		}),
 	}
 	if r == nil {

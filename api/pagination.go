@@ -35,7 +35,8 @@ func pageSize(asked uint32) int {
 // answerTooLarge returns the error for a response that does not fit into one message. The code is
 // FailedPrecondition, because retrying the same request cannot succeed.
 func answerTooLarge(what, how string) error {
-	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge, fmt.Sprintf("%s do not fit into one response of %d MiB: retry with %s", what, maxResponseSize>>20, how)).Err()
+	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge,
+		fmt.Sprintf("%s do not fit into one response of %d MiB: retry with %s", what, maxResponseSize>>20, how)).Err()
 }
 
 // ListDocuments returns the documents of one kind, or of all kinds. It paginates only if the

@@ -365,7 +365,7 @@ func TestRESTErrorResponses(t *testing.T) {
 		{"a wrong type", "POST", "/v1/mitigations", `{"targets":["203.0.113.9"],"reason":["a"]}`, 400, codes.InvalidArgument, "must be a single value", "reason"},
 		{"a duration without a unit", "POST", "/v1/mitigations", `{"targets":["203.0.113.9"],"lifetime":"90"}`, 400, codes.InvalidArgument, "has no unit; write 90s for seconds", "lifetime"},
 		{"an unknown query", "GET", "/v1/mitigations?custmer=a", "", 400, codes.InvalidArgument, "unknown field", "custmer"},
-		{"a query that is no number", "GET", "/v1/mitigations?limit=many", "", 400, codes.InvalidArgument, `"limit: \"many\" is not a value`, "limit"},
+		{"a query that is no number", "GET", "/v1/mitigations?limit=many", "", 400, codes.InvalidArgument, `"limit: \"many\" is not a valid value`, "limit"},
 		{"a query with a body", "POST", "/v1/mitigations:withdraw_all?customer=uni-a", `{"request_id":"x","reason":"y"}`, 400, codes.InvalidArgument, "in the body", "query"},
 		{"no target", "POST", "/v1/mitigations", `{"request_id":"x","reason":"y","action":{"discard":true}}`, 400, codes.InvalidArgument, "targets", "targets"},
 		{"host bits", "POST", "/v1/mitigations", `{"request_id":"x","reason":"y","targets":["203.0.113.9/24"],"action":{"discard":true}}`, 400, codes.InvalidArgument, "host bits", "targets[0]"},
@@ -375,7 +375,7 @@ func TestRESTErrorResponses(t *testing.T) {
 		{"no such mitigation", "GET", "/v1/mitigations/M99", "", 404, codes.NotFound, "no mitigation M99", ""},
 		{"no such path", "GET", "/v2/mitigations", "", 404, codes.NotFound, "/v2/mitigations", ""},
 		{"no such method", "DELETE", "/v1/mitigations/M1", "", 501, codes.Unimplemented, "DELETE", ""},
-		{"a member's RPC", "POST", "/tidegate.v1.MemberService/LocalStatus", "{}", 404, codes.NotFound, "nothing at", ""},
+		{"a member's RPC", "POST", "/tidegate.v1.MemberService/LocalStatus", "{}", 404, codes.NotFound, "not found; /openapi.json lists the valid paths", ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			a := doRequest(t, operator, row.method, url+row.path, row.body)

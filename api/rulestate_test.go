@@ -19,8 +19,8 @@ func TestRuleState(t *testing.T) {
 		detail string
 	}{
 		{"queued", wanted.RouteStatus{State: wanted.RouteQueued}, pb.RuleState_RULE_STATE_COMMITTED, ""},
-		{"queued with another action before", wanted.RouteStatus{State: wanted.RouteQueued, Since: before}, pb.RuleState_RULE_STATE_COMMITTED, "its earlier action is announced until then"},
-		{"paced", wanted.RouteStatus{State: wanted.RoutePaced}, pb.RuleState_RULE_STATE_COMMITTED, "waits for the router's rules per second"},
+		{"queued with another action before", wanted.RouteStatus{State: wanted.RouteQueued, Since: before}, pb.RuleState_RULE_STATE_COMMITTED, "the rule's previous action stays announced until this time"},
+		{"paced", wanted.RouteStatus{State: wanted.RoutePaced}, pb.RuleState_RULE_STATE_COMMITTED, "delayed by the router's limit on rules per second"},
 		{"sending", wanted.RouteStatus{State: wanted.RouteSending}, pb.RuleState_RULE_STATE_COMMITTED, ""},
 		{"sent", wanted.RouteStatus{State: wanted.RouteSent, Since: before}, pb.RuleState_RULE_STATE_SENT, ""},
 		{"superseded", wanted.RouteStatus{State: wanted.RouteSuperseded}, pb.RuleState_RULE_STATE_SENT, "being replaced"},
@@ -28,10 +28,10 @@ func TestRuleState(t *testing.T) {
 		{"refused while out", wanted.RouteStatus{State: wanted.RouteWithdrawing, Detail: "protected"}, pb.RuleState_RULE_STATE_SENT, "being withdrawn: protected"},
 		{"refused", wanted.RouteStatus{State: wanted.RouteRefused, Detail: "protected"}, pb.RuleState_RULE_STATE_REFUSED, "protected"},
 		{"over budget", wanted.RouteStatus{State: wanted.RouteOverBudget}, pb.RuleState_RULE_STATE_OVER_BUDGET, "the router's budget is used up"},
-		{"out", wanted.RouteStatus{State: wanted.RouteOut}, pb.RuleState_RULE_STATE_COMMITTED, "the node is out at an operator's request, so it is not announced"},
-		{"expired", wanted.RouteStatus{State: wanted.RouteExpired}, pb.RuleState_RULE_STATE_COMMITTED, "its lifetime or the lease is over, so it is not announced"},
+		{"out", wanted.RouteStatus{State: wanted.RouteOut}, pb.RuleState_RULE_STATE_COMMITTED, "not announced: an operator has drained the node"},
+		{"expired", wanted.RouteStatus{State: wanted.RouteExpired}, pb.RuleState_RULE_STATE_COMMITTED, "not announced: the rule's lifetime or the node's lease has expired"},
 		{"no session", wanted.RouteStatus{State: wanted.RouteNoSession}, pb.RuleState_RULE_STATE_NO_SESSION, "the session is not established"},
-		{"no family", wanted.RouteStatus{State: wanted.RouteNoFamily}, pb.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's family"},
+		{"no family", wanted.RouteStatus{State: wanted.RouteNoFamily}, pb.RuleState_RULE_STATE_NO_SESSION, "the session does not carry the rule's address family"},
 		{"unknown state", wanted.RouteStatus{State: "glowing"}, pb.RuleState_RULE_STATE_UNKNOWN, `the speaker reports state "glowing"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {

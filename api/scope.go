@@ -82,12 +82,14 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 		return s.checkOwnsLink(own, r.GetLink())
 	case *pb.GetDocumentRequest:
 		if k := r.GetRef().GetKind(); k != string(inventory.KindCustomer) || r.GetRef().GetName() != string(own) {
-			return notYoursError(fmt.Sprintf("no %s named %s is visible to you; you can access only Customer %s", convert.Quote(k), convert.Quote(r.GetRef().GetName()), own))
+			return notYoursError(fmt.Sprintf("no %s named %s is visible to you; you can access only Customer %s", convert.Quote(k),
+				convert.Quote(r.GetRef().GetName()), own))
 		}
 		return nil
 	case *pb.ListDocumentsRequest:
 		if r.GetKind() != "" && r.GetKind() != string(inventory.KindCustomer) {
-			return notYoursError(fmt.Sprintf("no document of kind %s is visible to you; you can access only Customer %s", convert.Quote(r.GetKind()), own))
+			return notYoursError(fmt.Sprintf("no document of kind %s is visible to you; you can access only Customer %s",
+				convert.Quote(r.GetKind()), own))
 		}
 		r.Kind = string(inventory.KindCustomer)
 		return nil
@@ -564,7 +566,8 @@ func (o *customerScope) filterLookup(in *pb.LookupResponse) *pb.LookupResponse {
 		return out
 	}
 	out.Protected = true
-	out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it is protected, and belongs to customer %s (%s).", o.id, in.GetOfficial())
+	out.Text = fmt.Sprintf("No rule ever acts on packets to the address: it is protected, and belongs to customer %s (%s).", o.id,
+		in.GetOfficial())
 	if ownLink {
 		out.Link = &pb.Link{Prefix: in.GetLink().GetPrefix(), Pe: in.GetLink().GetPe(), Interface: in.GetLink().GetInterface(), State: in.GetLink().GetState()}
 		out.LinkCustomer = in.GetLinkCustomer()

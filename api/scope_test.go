@@ -82,7 +82,7 @@ func customerCalls() []customerCall {
 		{method: pb.LinkService_ListLinks_FullMethodName, req: &pb.ListLinksRequest{}, has: []string{"203.0.113.4/30", "198.51.100.0/31"}},
 		{method: pb.LinkService_ListLinks_FullMethodName, req: &pb.ListLinksRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
 		{method: pb.LinkService_GetLink_FullMethodName, req: &pb.GetLinkRequest{Link: "203.0.113.5"}, has: []string{"203.0.113.4/30"}},
-		{method: pb.LinkService_GetLink_FullMethodName, req: &pb.GetLinkRequest{Link: "100.64.0.1"}, code: codes.NotFound, has: []string{"in no link"}},
+		{method: pb.LinkService_GetLink_FullMethodName, req: &pb.GetLinkRequest{Link: "100.64.0.1"}, code: codes.NotFound, has: []string{"not in any customer's link"}},
 		{method: pb.InventoryService_ListDocuments_FullMethodName, req: &pb.ListDocumentsRequest{}, has: []string{`id:"uni-a"`, "203.0.113.4/30"}},
 		{method: pb.InventoryService_ListDocuments_FullMethodName, req: &pb.ListDocumentsRequest{Kind: "Router"}, code: codes.NotFound, reason: notYours},
 		{method: pb.InventoryService_GetDocument_FullMethodName, req: document("Customer", "uni-a"), has: []string{`id:"uni-a"`}},

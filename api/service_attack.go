@@ -35,8 +35,9 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 	for _, row := range s.deps.Traffic.Rows(st, "", s.deps.Now()) {
 		if over && filterSelectsAttack(f, st, &row) {
 			out = &pb.GetAttackResponse{Read: out.GetRead(), Summary: &pb.AttackSummary{
-				Attack:  row.Proto(st),
-				Missing: []string{"the attack's traffic is not recorded yet: it has just begun, or too many other attacks have higher priority"},
+				Attack: row.Proto(st),
+				Missing: []string{"the attack's traffic is not recorded yet: it has just begun, " +
+					"or too many other attacks have higher priority"},
 			}}
 		}
 		a := out.GetSummary().GetAttack()
@@ -199,7 +200,8 @@ func (o *customerScope) filterSummary(in *pb.AttackSummary) *pb.AttackSummary {
 	out := &pb.AttackSummary{Attack: a, Ended: in.GetEnded(), CapacityBitsPerSecond: in.GetCapacityBitsPerSecond(), Actions: in.GetActions()}
 	if len(a.GetTargets()) < len(in.GetAttack().GetTargets()) || o.mayIncludeNestedCustomers(in.GetAttack()) {
 		a.Effect = nil
-		out.Missing = []string{"the attack's traffic is not shown, because some of it goes to addresses that are not yours: ask the operator"}
+		out.Missing = []string{"the attack's traffic is not shown, because some of it goes to addresses that are not yours: " +
+			"ask the operator"}
 		return out
 	}
 	out.Traffic = in.GetTraffic()

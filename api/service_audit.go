@@ -46,7 +46,8 @@ func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) 
 	v := &convert.Violations{}
 	limit := int(req.GetLimit())
 	if limit > maxAuditRecords {
-		v.Add("limit", fmt.Sprintf("%d is too large", limit), fmt.Sprintf("request at most %d, and continue after the last record", maxAuditRecords))
+		v.Add("limit", fmt.Sprintf("%d is too large", limit),
+			fmt.Sprintf("request at most %d, and continue after the last record", maxAuditRecords))
 	}
 	if err := v.Err(); err != nil {
 		return nil, err

@@ -248,7 +248,8 @@ func ignoredSettingsText(settings []string) string {
 	if len(settings) == 0 {
 		return ""
 	}
-	return "the speaker runs an older version and ignores " + strings.Join(settings, ", ") + ": stop and start this node while the other nodes announce the rules"
+	return "the speaker runs an older version and ignores " + strings.Join(settings, ", ") +
+		": stop and start this node while the other nodes announce the rules"
 }
 
 // missingFamiliesText returns a warning, with a remedy, about the address families that a session
@@ -265,7 +266,8 @@ func missingFamiliesText(s *wanted.SessionStatus) string {
 	if s.Router.Carries == wanted.RTBH || s.Router.Carries == wanted.Upstream {
 		kind = "unicast"
 	}
-	return fmt.Sprintf("the router does not offer %[1]s %[2]s, so it receives no such rules: enable %[1]s %[2]s on the router's session with tidegate, or remove %[3]s from families in its document",
+	return fmt.Sprintf("the router does not offer %[1]s %[2]s, so it receives no such rules: "+
+		"enable %[1]s %[2]s on the router's session with tidegate, or remove %[3]s from families in its document",
 		strings.Join(names, " and "), kind, strings.Join(words, " and "))
 }
 
@@ -301,7 +303,7 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	case wanted.RouteRefused:
 		return pb.RuleState_RULE_STATE_REFUSED, r.Detail
 	case wanted.RouteOverBudget:
-		return pb.RuleState_RULE_STATE_OVER_BUDGET, cmp.Or(r.Detail, "the router's rule budget is exhausted")
+		return pb.RuleState_RULE_STATE_OVER_BUDGET, cmp.Or(r.Detail, "the router's budget is used up")
 	case wanted.RouteExpired:
 		return pb.RuleState_RULE_STATE_COMMITTED, "not announced: the rule's lifetime or the node's lease has expired"
 	case wanted.RouteOut:

@@ -28,7 +28,8 @@ type detectionService struct {
 func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionRequest) (*pb.GetDetectionResponse, error) {
 	if req.GetLimit() > MaxListed {
 		v := &convert.Violations{}
-		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d, and use offset for the rest", MaxListed))
+		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()),
+			fmt.Sprintf("request at most %d, and use offset for the rest", MaxListed))
 		return nil, v.Err()
 	}
 	st := s.ctrl.State()

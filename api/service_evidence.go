@@ -41,7 +41,8 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 		return nil, err
 	}
 	if err := s.routerCounters.Put(caller.Name, req, s.deps.Elapsed()); err != nil {
-		return nil, status.Errorf(codes.FailedPrecondition, "cannot accept the report of %s: %v; remove the router from counters in the config file", caller.Name, err)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"cannot accept the report of %s: %v; remove the router from counters in the config file", caller.Name, err)
 	}
 	return &pb.ReportEvidenceResponse{}, nil
 }
@@ -53,10 +54,12 @@ func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 	}
 	if st := r.GetState(); st != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN &&
 		(st < pb.EvidenceState_EVIDENCE_STATE_REFUSED || st > pb.EvidenceState_EVIDENCE_STATE_HITTING) {
-		v.Add(field+".state", fmt.Sprintf("%s is not a valid state for a reported rule", st), "use unknown, refused, accepted, installed or hitting")
+		v.Add(field+".state", fmt.Sprintf("%s is not a valid state for a reported rule", st),
+			"use unknown, refused, accepted, installed or hitting")
 	}
 	if d := r.GetSinceHit(); d != nil && (d.CheckValid() != nil || d.AsDuration() < 0) {
-		v.Add(field+".since_hit", "it is negative or not a valid duration", "give the time since a packet last matched the rule, or omit it")
+		v.Add(field+".since_hit", "it is negative or not a valid duration",
+			"give the time since a packet last matched the rule, or omit it")
 	}
 	v.TooLong(field+".detail", r.GetDetail(), MaxReason)
 }

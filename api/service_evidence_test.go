@@ -35,7 +35,7 @@ func TestEvidence(t *testing.T) {
 			t.Errorf("router_evidence = %q, want %q", got, want)
 		}
 	}
-	const unknown = "unknown: routers give no evidence over FlowSpec sessions"
+	const unknown = "unknown: FlowSpec sessions do not report whether a router installed the rule"
 	words(unknown)
 
 	report := func(node, router string, said ...*pb.RuleEvidence) error {
@@ -99,7 +99,7 @@ func TestReportEvidenceRejectsInvalidReports(t *testing.T) {
 		code         codes.Code
 		text         string
 	}{
-		{"a router without a document", "edge9", good, codes.NotFound, `there is no router "edge9"; there is edge1, edge2`},
+		{"a router without a document", "edge9", good, codes.NotFound, `there is no router "edge9"; known routers: edge1, edge2`},
 		{"no key", "edge1", &pb.RuleEvidence{Key: "dst", State: good.GetState()}, codes.InvalidArgument, "rules[0].key"},
 		{"absent", "edge1", &pb.RuleEvidence{Key: "01", State: pb.EvidenceState_EVIDENCE_STATE_ABSENT}, codes.InvalidArgument, "rules[0].state"},
 		{"negative since_hit", "edge1", &pb.RuleEvidence{Key: "01", State: good.GetState(), SinceHit: durationpb.New(-1)}, codes.InvalidArgument, "rules[0].since_hit"},

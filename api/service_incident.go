@@ -140,7 +140,8 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	if err := s.deps.History.Mark(in.GetId(), in.GetMark()); err != nil {
 		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; try another node", err)
 	}
-	s.log.InfoContext(ctx, "incident marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(), "reason", why)
+	s.log.InfoContext(ctx, "incident marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(),
+		"reason", why)
 	incident.StripDetails(in)
 	out := &pb.MarkIncidentResponse{Incident: incident.Shown(in)}
 	if !s.waitForHistoryCopy(ctx) {

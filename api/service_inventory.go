@@ -245,7 +245,8 @@ func staleRulesWarning(nodes []*pb.Carrier) string {
 	for _, n := range nodes {
 		names = append(names, n.GetNode())
 	}
-	return fmt.Sprintf("A rule from before the address was protected may still be announced by %s.", strings.Join(slices.Compact(names), ", "))
+	return fmt.Sprintf("A rule from before the address was protected may still be announced by %s.",
+		strings.Join(slices.Compact(names), ", "))
 }
 
 func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupResponse {

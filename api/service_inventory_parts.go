@@ -105,7 +105,8 @@ func checkDocumentSizes(whole protoreflect.Message) error {
 	for i := range docs.Len() {
 		if proto.Size(docs.Get(i).Message().Interface()) > MaxMessage-PartSize {
 			// The first part also holds the other fields of the request.
-			v.Add(fmt.Sprintf("documents[%d]", i), fmt.Sprintf("the document is longer than %d MiB", (MaxMessage-PartSize)>>20), "split it into several documents")
+			v.Add(fmt.Sprintf("documents[%d]", i), fmt.Sprintf("the document is longer than %d MiB", (MaxMessage-PartSize)>>20),
+				"split it into several documents")
 		}
 	}
 	if len(v.List) == 0 {
@@ -270,9 +271,11 @@ func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) fu
 		case <-ctx.Done(): // The client has disconnected or the node is stopping.
 			return req, ctx.Err()
 		case <-time.After(maxPartTime):
-			return req, status.Errorf(codes.DeadlineExceeded, "the next part of the request did not arrive within %s; nothing was changed", maxPartTime)
+			return req, status.Errorf(codes.DeadlineExceeded,
+				"the next part of the request did not arrive within %s; nothing was changed", maxPartTime)
 		case <-all:
-			return req, status.Errorf(codes.DeadlineExceeded, "not all parts of the request arrived within %s; nothing was changed", maxPartsTime)
+			return req, status.Errorf(codes.DeadlineExceeded, "not all parts of the request arrived within %s; nothing was changed",
+				maxPartsTime)
 		}
 	}
 }

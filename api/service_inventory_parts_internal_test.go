@@ -22,8 +22,8 @@ func TestWithPartTimeouts(t *testing.T) {
 		want  string
 	}{
 		{"a slow line", 20 * time.Second, 15, "EOF"},
-		{"nothing comes", time.Minute, 1, "the next part of the request did not come within 30s"},
-		{"for ever", 20 * time.Second, 1000, "not all parts of the request came within 10m0s"},
+		{"nothing comes", time.Minute, 1, "the next part of the request did not arrive within 30s"},
+		{"for ever", 20 * time.Second, 1000, "not all parts of the request arrived within 10m0s"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

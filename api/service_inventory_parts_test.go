@@ -155,7 +155,7 @@ func TestPlanPartsRejectsOversizedRequest(t *testing.T) {
 	}{
 		{"uncompressed", []*pb.Document{long}, 9, "64 MiB uncompressed"},
 		{"compressed", []*pb.Document{noisy}, 2, "8 MiB compressed"},
-		{"memory", empty, 3, "more memory than one request may: 80 MiB"},
+		{"memory", empty, 3, "exceed the memory limit of one request (80 MiB"},
 	} {
 		stream, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).PlanParts(t.Context())
 		if err != nil {

@@ -46,7 +46,8 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 			return out, s.addLetterTexts(st, due, out.GetLetters())
 		}
 		if s.deps.Letters == nil {
-			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail, "customer mail is not configured on the leader: add a mail section without staff_only to every node's config file").Err()
+			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail,
+				"customer mail is not configured on the leader: add a mail section without staff_only to every node's config file").Err()
 		}
 		w, err := s.submitRequest(ctx, &convert.Violations{}, req, queue)
 		if err != nil {

@@ -81,7 +81,8 @@ func linkNote(st *policy.State, l *policy.Link) string {
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays == 0:
 		return "there is no complete day of flow records for the link yet"
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays < links.CleanDays:
-		return fmt.Sprintf("not enough data: flows of %s were evaluated, and %d are needed", format.Plural(l.Finding.CleanDays, "day"), links.CleanDays)
+		return fmt.Sprintf("not enough data: flows of %s were evaluated, and %d are needed", format.Plural(l.Finding.CleanDays, "day"),
+			links.CleanDays)
 	case l.Finding.Stage == links.StageClean:
 		return st.Ledger().Note()
 	}

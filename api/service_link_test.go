@@ -78,7 +78,7 @@ func TestLinkService(t *testing.T) {
 			plan.GetDeadline() + `" clean_days:8 owner:"Kim"`,
 		`customer:"uni-a" owner:"Kim" deadline:"` + plan.GetDeadline() + `" moves_to:"203.0.113.9/32"`,
 		"2 1 8",
-		"flows it sends; operator/alice the plan was recorded: called; operator/alice block links-1 got the date " + (today + 20).String() + ": plan; operator/alice block links-1 has a counting filter at the edge: ticket 7",
+		"flows the link is sending traffic; operator/alice the plan was recorded: called; operator/alice block links-1 is due on " + (today + 20).String() + ": plan; operator/alice block links-1 has a counting filter at the edge: ticket 7",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("summary, links, plan, counts and events (-want +got):\n%s", diff)
@@ -87,8 +87,8 @@ func TestLinkService(t *testing.T) {
 	if err := l.fake.Put(&policy.PutLease{}); err != nil {
 		t.Fatal(err)
 	}
-	if sum, err = links.GetLinkSummary(t.Context(), &pb.GetLinkSummaryRequest{}); sum.GetProblem() != "no flows have been judged since "+(today-1).String() {
-		t.Errorf("4 days later: problem = %q, %v; want \"no flows have been judged since %s\"", sum.GetProblem(), err, (today - 1).String())
+	if sum, err = links.GetLinkSummary(t.Context(), &pb.GetLinkSummaryRequest{}); sum.GetProblem() != "no flows have been evaluated since "+(today-1).String() {
+		t.Errorf("4 days later: problem = %q, %v; want \"no flows have been evaluated since %s\"", sum.GetProblem(), err, (today - 1).String())
 	}
 }
 
@@ -105,7 +105,7 @@ func TestSenderOutsideLinksHoldsBackBlock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]string{"198.51.100.9 (no link has it)"}, sum.GetBlocks()[0].GetHeldBackBy()); diff != "" {
+	if diff := cmp.Diff([]string{"198.51.100.9 (not in any link)"}, sum.GetBlocks()[0].GetHeldBackBy()); diff != "" {
 		t.Errorf("held_back_by (-want +got):\n%s", diff)
 	}
 }

@@ -47,7 +47,8 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 		}
 		v.Member("name", req.GetName())
 		if err := CheckCalled(req.GetApiAddress()); err != nil {
-			v.Add("api_address", err.Error(), "write the host:port at which the other nodes reach the node's gRPC API, such as 192.0.2.4:7400")
+			v.Add("api_address", err.Error(),
+				"write the host:port at which the other nodes reach the node's gRPC API, such as 192.0.2.4:7400")
 		}
 		if err := v.Err(); err != nil {
 			return nil, err
@@ -75,7 +76,8 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 	}
 	members, self := s.ctrl.Members(), s.ctrl.Status().NodeID
 	if i := slices.IndexFunc(members, func(o controller.Member) bool { return o.ID == self }); i >= 0 && !strings.Contains(members[i].RaftAddress, ":") {
-		return refuse("node %s is standalone and does not listen for other nodes: run tidegate init --member ADDRESS on its machine to see the missing settings, and how to restart it while routers keep the rules", self)
+		return refuse("node %s is standalone and does not listen for other nodes: run tidegate init --member ADDRESS on its machine to "+
+			"see the missing settings, and how to restart it while routers keep the rules", self)
 	}
 	conn, err := s.dial(m)
 	if err != nil {
@@ -85,23 +87,27 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 	defer cancel()
 	resp, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, &pb.LocalStatusRequest{})
 	if err != nil {
-		return refuse("at %s there is no node %s that is ready to join (%s): start it with join: true in the cluster section of its config file; its certificate must name %s",
+		return refuse("at %s there is no node %s that is ready to join (%s): "+
+			"start it with join: true in the cluster section of its config file; its certificate must name %s",
 			m.APIAddress, m.ID, describeCallFailure(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
 	}
 	node := resp.GetNode()
 	old, known := s.ctrl.State().Member(m.ID)
 	switch level := s.ctrl.State().Level(); {
 	case policy.Level(node.GetLevel()) < level:
-		return refuse("%s runs version %s, which does not support level %d of this cluster: upgrade it first", m.ID, node.GetVersion(), level)
+		return refuse("%s runs version %s, which does not support level %d of this cluster: upgrade it first", m.ID,
+			node.GetVersion(), level)
 	case !node.GetJoining() && (!known || !old.Removed.IsZero()):
-		return refuse("%s is not waiting to join: it already has its own data. Stop it, empty its data directory, and start it with join: true in the cluster section of its config file", m.ID)
+		return refuse("%s is not waiting to join: it already has its own data. Stop it, empty its data directory, "+
+			"and start it with join: true in the cluster section of its config file", m.ID)
 	}
 	if err := CheckCalled(node.GetRaftAddress()); err != nil {
 		return refuse("the raft address of %s cannot be used: %s; correct it in the cluster section of its config file, and start it again", m.ID, err)
 	}
 	m.RaftAddress = node.GetRaftAddress()
 	if a, b, apart := findLoopbackMismatch(append(members, m)); apart {
-		return refuse("%s has the loopback address %s but %s has %s, so nodes on other machines cannot reach %[1]s: set a reachable address in the cluster section of its config file, and restart it",
+		return refuse("%s has the loopback address %s but %s has %s, so nodes on other machines cannot reach %[1]s: "+
+			"set a reachable address in the cluster section of its config file, and restart it",
 			a.name, a.address, b.name, b.address)
 	}
 	return m.RaftAddress, nil
@@ -169,7 +175,8 @@ func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb
 		resp := &pb.RemoveResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
 		if out.Decision.Verdict.Kind == policy.Ended {
 			resp.SilentAtLatest = convert.TimeProto(latest)
-			resp.Text += fmt.Sprintf(". The node withdraws its routes as soon as it learns of the removal; if it is unreachable, routers may keep them until %s", latest.UTC().Format(time.RFC3339))
+			resp.Text += fmt.Sprintf(". The node withdraws its routes as soon as it learns of the removal; if it is unreachable, "+
+				"routers may keep them until %s", latest.UTC().Format(time.RFC3339))
 		}
 		return resp, nil
 	})
@@ -203,7 +210,8 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 			if err := s.ctrl.Transfer(ctx, req.GetTo()); err != nil {
 				// The code must not be Unavailable: clients would retry automatically, and the
 				// request ID has already been used.
-				return nil, WithReason(codes.FailedPrecondition, ReasonNotApplied, fmt.Sprintf("cannot transfer leadership (%v): check which node is the leader, and try again", err)).Err()
+				return nil, WithReason(codes.FailedPrecondition, ReasonNotApplied,
+					fmt.Sprintf("cannot transfer leadership (%v): check which node is the leader, and try again", err)).Err()
 			}
 		}
 		if m, _, known := s.ctrl.Leader(); known {
@@ -260,8 +268,9 @@ func (s *Server) checkAllNodesSupport(ctx context.Context, level policy.Level) e
 	if len(blockers) == 0 {
 		return nil
 	}
-	return WithReason(codes.FailedPrecondition, ReasonLevelTooEarly, fmt.Sprintf("not every node is known to support cluster level %d: %s; "+
-		"upgrade or start them first, because an older version stops at an unknown log entry", level, strings.Join(blockers, ", "))).Err()
+	return WithReason(codes.FailedPrecondition, ReasonLevelTooEarly,
+		fmt.Sprintf("not every node is known to support cluster level %d: %s; "+
+			"upgrade or start them first, because an older version stops at an unknown log entry", level, strings.Join(blockers, ", "))).Err()
 }
 
 // submitCommand submits a write to the controller, and returns a refusal as an error.

@@ -39,8 +39,8 @@ func TestMembership(t *testing.T) {
 		name, address, text string
 		joining             bool
 	}{
-		{"n3", n3.addr, "has data of its own", false},
-		{"n4", n3.addr, "one of the two certificates was not accepted", true}, // the address of n3
+		{"n3", n3.addr, "already has its own data", false},
+		{"n4", n3.addr, "TLS handshake failed: one side rejected the other's certificate", true}, // the address of n3
 		{"n3", "127.0.0.1:1", "tidegate://" + testCluster + "/member/n3", true},
 	} {
 		n3.ctrl.Joining.Store(row.joining)
@@ -53,8 +53,8 @@ func TestMembership(t *testing.T) {
 		{":7400", "host:port"},
 		{"192.0.2.4:0", "no port from 1"},
 		{"192.0.2.4:grpc", "no port from 1"},
-		{"0.0.0.0:7400", "nobody can connect to it"},
-		{"[::]:7400", "nobody can connect to it"},
+		{"0.0.0.0:7400", "which other nodes cannot connect to"},
+		{"[::]:7400", "which other nodes cannot connect to"},
 	} {
 		if err := join("n3", row.address); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "api_address: ") || !strings.Contains(err.Error(), row.text) {
 			t.Errorf("Join(n3 at %s) error = %v, want InvalidArgument for api_address with %q", row.address, err, row.text)
@@ -85,8 +85,8 @@ func TestMembership(t *testing.T) {
 	// The removed member's certificate is still valid, but must be rejected, because a member can
 	// call on behalf of any principal.
 	_, err = pb.NewMemberServiceClient(l.dial("n1", auth.Member, "n3")).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
-	if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "n3 is no member") {
-		t.Errorf("LocalStatus() as a removed member: error = %v, want Unauthenticated with \"n3 is no member\"", err)
+	if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "n3 is not a member") {
+		t.Errorf("LocalStatus() as a removed member: error = %v, want Unauthenticated with \"n3 is not a member\"", err)
 	}
 	// A client of the removed node has valid credentials. It gets Unavailable instead of
 	// Unauthenticated, so that it tries another node.
@@ -105,10 +105,10 @@ func TestJoinRequiresReachableRaftAddresses(t *testing.T) {
 	n2.ctrl.Joining.Store(true)
 	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
 	for _, row := range []struct{ name, n1, n2, text string }{
-		{"the first runs by itself", "n1", "", "n1 runs by itself and listens for no other"},
+		{"the first runs by itself", "n1", "", "n1 is standalone and does not listen for other nodes"},
 		{"the second runs by itself", "", "n2", `the raft address of n2 cannot be used: "n2" is not host:port`},
 		{"the second listens on all addresses", "", "0.0.0.0:7500", "the raft address of n2 cannot be used"},
-		{"the first is on loopback", "", "192.0.2.2:7500", "n2 at 192.0.2.2:7500, so they are on one machine or cannot reach each other"},
+		{"the first is on loopback", "", "192.0.2.2:7500", "but n2 has 192.0.2.2:7500, so nodes on other machines cannot reach"},
 		{"both are on loopback", "", "", ""},
 	} {
 		n1.ctrl.SetRaftAddress(row.n1)

@@ -57,7 +57,8 @@ func (s *Server) runRuleReporter(ctx context.Context) {
 				continue
 			}
 			if err := s.quarantineRule(ctx, k); err != nil && ctx.Err() == nil {
-				s.log.WarnContext(ctx, "cannot report a quarantined rule to the leader; the quarantine applies only on this node", "router", k.Router, "rule", k.Key.String(), "error", err)
+				s.log.WarnContext(ctx, "cannot report a quarantined rule to the leader; the quarantine applies only on this node",
+					"router", k.Router, "rule", k.Key.String(), "error", err)
 				next = ruleReportRetryInterval
 			}
 		}
@@ -130,7 +131,8 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequ
 		}
 		key, err := hex.DecodeString(req.GetKey())
 		if err != nil {
-			v.Add("key", fmt.Sprintf("%s is not hexadecimal", convert.Quote(req.GetKey())), "send the key as tidegate rules -o json shows it, or omit it")
+			v.Add("key", fmt.Sprintf("%s is not hexadecimal", convert.Quote(req.GetKey())),
+				"send the key as tidegate rules -o json shows it, or omit it")
 		}
 		if err := v.Err(); err != nil {
 			return nil, err

@@ -34,7 +34,8 @@ type rolloutService struct {
 func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*pb.GetTrialResponse, error) {
 	v := &convert.Violations{}
 	if req.GetLimit() > MaxListed {
-		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d, and use offset for the rest", MaxListed))
+		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()),
+			fmt.Sprintf("request at most %d, and use offset for the rest", MaxListed))
 	}
 	now := s.deps.Now()
 	since := now.Add(-defaultTrial)

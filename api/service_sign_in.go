@@ -33,11 +33,13 @@ func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (
 		return nil, err
 	}
 	if s.deps.Links == nil {
-		return nil, WithReason(codes.FailedPrecondition, ReasonNoDesk, "this node serves no web UI: add a desk section to its config file, or use another node").Err()
+		return nil, WithReason(codes.FailedPrecondition, ReasonNoDesk,
+			"this node serves no web UI: add a desk section to its config file, or use another node").Err()
 	}
 	if _, ok := auth.CertificateEnds(ctx); !ok {
 		// Without this check, a signed-in user could stay signed in for ever by creating new links.
-		return nil, WithReason(codes.FailedPrecondition, ReasonNoProof, "a sign-in link requires a certificate or token that is presented directly to this node: connect to the node itself").Err()
+		return nil, WithReason(codes.FailedPrecondition, ReasonNoProof,
+			"a sign-in link requires a certificate or token that is presented directly to this node: connect to the node itself").Err()
 	}
 	url, expires := s.deps.Links.Link(c.Identity, auth.PeerCertificate(ctx))
 	return &pb.CreateLinkResponse{Url: url, Expires: timestamppb.New(expires)}, nil

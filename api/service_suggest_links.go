@@ -106,12 +106,14 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	out.Suggestion = cmp.Or(out.GetLinks()[0].GetSuggestion(), &pb.Suggestion{Verdict: "too_few_samples", Notes: []string{why}})
 	out.Link = out.GetLinks()[0].GetLink()
 	if others := len(attacked) - len(wanted); others > 0 {
-		note := fmt.Sprintf("the access list omits %s, and an interface accepts only one list: add --all-links", format.Plural(others, "other attacked link"))
+		note := fmt.Sprintf("the access list omits %s, and an interface accepts only one list: add --all-links",
+			format.Plural(others, "other attacked link"))
 		out.Suggestion.Notes = append(out.Suggestion.Notes, note)
 	}
 	for _, link := range skipped {
 		if !slices.ContainsFunc(attacked, func(l attackedLink) bool { return l.Prefix == link }) {
-			note := fmt.Sprintf("the access list omits %s, whose traffic may be legitimate: name it in tidegate mitigation suggest to filter it", link)
+			note := fmt.Sprintf("the access list omits %s, whose traffic may be legitimate: "+
+				"name it in tidegate mitigation suggest to filter it", link)
 			out.Suggestion.Notes = append(out.Suggestion.Notes, note)
 		}
 	}

@@ -54,7 +54,7 @@ func TestCombinedAccessList(t *testing.T) {
 				t.Errorf("Suggest() = %v, %v; want the list tidegate_attacks-v4, with %s included = %v", got, err, other, row.filtered)
 			}
 			notes := fmt.Sprint(got.GetSuggestion().GetNotes())
-			if strings.Contains(notes, "leaves out 203.0.113.4/30") == row.filtered {
+			if strings.Contains(notes, "omits 203.0.113.4/30") == row.filtered {
 				t.Errorf("notes = %s, want the link reported as left out = %v", notes, !row.filtered)
 			}
 		})

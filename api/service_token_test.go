@@ -157,7 +157,7 @@ func TestTokensRefused(t *testing.T) {
 		}
 		r.Hash = r.GetHash()[:63] + digit
 	})
-	const answer = "the token is not known here, or not valid any more"
+	const answer = "the token is unknown, expired or revoked"
 	for _, row := range []struct{ name, token, text string }{
 		{"another secret", fresh(testCluster, "good"), answer},
 		{"an unknown name", fresh(testCluster, "nobody"), answer},
@@ -184,15 +184,15 @@ func TestTokensRefused(t *testing.T) {
 	t.Run("beside a certificate", func(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+good)
 		_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Viewer, "v")).List(ctx, &pb.ListRequest{})
-		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "show one of them") {
-			t.Errorf("List() error = %v, want Unauthenticated with \"show one of them\"", err)
+		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "a token were presented; use only one") {
+			t.Errorf("List() error = %v, want Unauthenticated with \"a token were presented; use only one\"", err)
 		}
 	})
 	t.Run("beside another one", func(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), auth.Authorization, "Bearer "+revoked)
 		_, err := pb.NewMitigationServiceClient(l.dialWithToken("n1", good)).List(ctx, &pb.ListRequest{})
-		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "want one "+auth.Authorization) {
-			t.Errorf("List() error = %v, want Unauthenticated with %q", err, "want one "+auth.Authorization)
+		if status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "want exactly one header "+auth.Authorization) {
+			t.Errorf("List() error = %v, want Unauthenticated with %q", err, "want exactly one header "+auth.Authorization)
 		}
 	})
 	t.Run("forwarded by a node that missed the revocation", func(t *testing.T) {

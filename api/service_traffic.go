@@ -125,7 +125,8 @@ func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f histo
 	slices.SortStableFunc(out.GetRecorded(), compareLatestFirst)
 	out.Missing = s.deps.History.Missing(f.Since)
 	if len(out.GetIncidents()) == maxRecorded || len(out.GetRecorded()) == maxRecorded {
-		out.Missing = append(out.Missing, fmt.Sprintf("only the latest %d are listed: select one customer or a shorter period", maxRecorded))
+		out.Missing = append(out.Missing,
+			fmt.Sprintf("only the latest %d are listed: select one customer or a shorter period", maxRecorded))
 	}
 }
 

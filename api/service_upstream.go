@@ -111,7 +111,8 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstrea
 		return s.upstreamStatuses(ctx, s.ctrl.Loads(), ""), nil
 	})
 	if err != nil && ctx.Err() == nil {
-		return s.upstreamStatuses(ctx, nil, "the load of its transit circuits is unknown: only the leader has it, and the leader does not answer"), nil
+		return s.upstreamStatuses(ctx, nil,
+			"the load of its transit circuits is unknown: only the leader has it, and the leader does not answer"), nil
 	}
 	return out, err
 }
@@ -207,7 +208,8 @@ func (s *upstreamService) missingLoadText(name string) string {
 			return text + ": " + why
 		}
 	}
-	return text + ": set interface for each of its routers and snmp in each node's config file, or report the load with tidegate upstream load"
+	return text +
+		": set interface for each of its routers and snmp in each node's config file, or report the load with tidegate upstream load"
 }
 
 func upstreamRouteProto(r upstream.Route) *pb.UpstreamRoute {

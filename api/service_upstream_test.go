@@ -64,16 +64,16 @@ func TestReportLoad(t *testing.T) {
 		text     string
 		known    bool // whether the leader stores the report
 	}{
-		{"full", auth.Detector, "flowmon", "transit-a", "97Gbps", 0, codes.OK, "the transit circuits to transit-a are full: 97Gbps arrives, and they carry 100Gbps", true},
-		{"not full, by a router", auth.Router, "edge1", "transit-a", "40 Gbit/s", 10 * time.Second, codes.OK, "the transit circuits to transit-a are not full: 40Gbps arrives, and they carry 100Gbps", true},
+		{"full", auth.Detector, "flowmon", "transit-a", "97Gbps", 0, codes.OK, "the transit circuits to transit-a are full: 97Gbps arrives, and their capacity is 100Gbps", true},
+		{"not full, by a router", auth.Router, "edge1", "transit-a", "40 Gbit/s", 10 * time.Second, codes.OK, "the transit circuits to transit-a are not full: 40Gbps arrives, and their capacity is 100Gbps", true},
 		{"nothing, by an operator", auth.Operator, "alice", "transit-a", "0bps", 0, codes.OK, "the transit circuits to transit-a are not full: nothing arrives", true},
 		{"no capacity", auth.Detector, "other", "transit-b", "97Gbps", 0, codes.OK, "its document has no capacity", true},
 		{"a quarantined detector", auth.Detector, "mad", "transit-a", "97Gbps", 0, codes.OK, "mad is quarantined, so its report was ignored", false},
-		{"an unknown upstream", auth.Detector, "x", "transit", "97Gbps", 0, codes.NotFound, `there is no upstream "transit"; there is transit-a, transit-b`, false},
+		{"an unknown upstream", auth.Detector, "x", "transit", "97Gbps", 0, codes.NotFound, `there is no upstream "transit"; known upstreams: transit-a, transit-b`, false},
 		{"no unit", auth.Detector, "x", "transit-a", "97", 0, codes.InvalidArgument, `"97" has no unit; write 97bps for bits`, false},
 		{"negative", auth.Detector, "x", "transit-a", "-1Gbps", 0, codes.InvalidArgument, "is negative; write a rate such as", false},
-		{"packets", auth.Detector, "x", "transit-a", "5Mpps", 0, codes.InvalidArgument, "is a rate of packets; write bits such as 97Gbps", false},
-		{"bytes for bits", auth.Detector, "x", "transit-a", "97GBps", 0, codes.InvalidArgument, "is more than twice the capacity of transit-a, which is 100Gbps; write what arrives", false},
+		{"packets", auth.Detector, "x", "transit-a", "5Mpps", 0, codes.InvalidArgument, "is a packet rate; write a bit rate such as 97Gbps", false},
+		{"bytes for bits", auth.Detector, "x", "transit-a", "97GBps", 0, codes.InvalidArgument, "is more than twice the capacity of transit-a, which is 100Gbps; write the inbound bit rate", false},
 		{"nothing at all", auth.Detector, "x", "transit-a", "", 0, codes.InvalidArgument, "rate: ", false},
 		{"over an hour", auth.Detector, "x", "transit-a", "97Gbps", time.Hour, codes.InvalidArgument, "over: 1h is not a valid averaging time; write at most 5m, or leave it out", false},
 		{"over less than nothing", auth.Detector, "x", "transit-a", "97Gbps", -time.Second, codes.InvalidArgument, "over: ", false},
@@ -144,8 +144,8 @@ func TestListUpstreams(t *testing.T) {
 		t.Errorf("transit-a 3 minutes later = %v, want no load and a caution that it is not reported", a)
 	}
 	l.fake.Lead("")
-	if a, _ = list(); a.GetRoutes() != 1 || !strings.Contains(a.GetCaution(), "only the leader knows") {
-		t.Errorf("transit-a without a leader = %v, want 1 route and the caution \"only the leader knows\"", a)
+	if a, _ = list(); a.GetRoutes() != 1 || !strings.Contains(a.GetCaution(), "only the leader has it") {
+		t.Errorf("transit-a without a leader = %v, want 1 route and the caution \"only the leader has it\"", a)
 	}
 }
 

@@ -19,10 +19,12 @@ func warnOfDuplicateBGPIdentities(nodes []nodeStatus) {
 			case i == j || n.node == nil || o.node == nil:
 			case sharedBGPSource(n.node, o.node).address != "":
 				s := sharedBGPSource(n.node, o.node)
-				text = fmt.Sprintf("shares the BGP address %s with %s: a router keeps a session with only one of them; give each node its own bgp.%s",
+				text = fmt.Sprintf("shares the BGP address %s with %s: a router keeps a session with only one of them; "+
+					"give each node its own bgp.%s",
 					s.address, o.member.ID, s.key)
 			case n.node.GetRouterId() != "" && n.node.GetRouterId() == o.node.GetRouterId():
-				text = fmt.Sprintf("shares the BGP router ID %s with %s: a router may treat them as one peer; give each node its own bgp.router_id",
+				text = fmt.Sprintf("shares the BGP router ID %s with %s: a router may treat them as one peer; "+
+					"give each node its own bgp.router_id",
 					n.node.GetRouterId(), o.member.ID)
 			}
 			if text == "" {

@@ -15,8 +15,8 @@ import (
 // gets a warning in its status and on its sessions, because routers cannot distinguish the two.
 func TestTellApart(t *testing.T) {
 	const (
-		address = "has the BGP address 192.0.2.1, and so has n2: a router keeps a session with one of them only; give each node a bgp.%s of its own"
-		id      = "has the BGP router ID 192.0.2.1, and so has n2: a router may take them for one; give each node a bgp.router_id of its own"
+		address = "shares the BGP address 192.0.2.1 with n2: a router keeps a session with only one of them; give each node its own bgp.%s"
+		id      = "shares the BGP router ID 192.0.2.1 with n2: a router may treat them as one peer; give each node its own bgp.router_id"
 	)
 	for _, tt := range []struct {
 		name  string

@@ -28,12 +28,12 @@ func TestListPeersWarnsOfMissingFamily(t *testing.T) {
 		{
 			"one family",
 			wanted.SessionStatus{Router: both, State: wanted.SessionEstablished, Families: []flowspec.Family{flowspec.IPv4}},
-			"the router does not offer IPv6 FlowSpec, so it receives no such rule: activate IPv6 FlowSpec for us on the router, or take ipv6 out of families in its document",
+			"the router does not offer IPv6 FlowSpec, so it receives no such rules: enable IPv6 FlowSpec on the router's session with tidegate, or remove ipv6 from families in its document",
 		},
 		{
 			"none",
 			wanted.SessionStatus{Router: both, State: wanted.SessionEstablished},
-			"the router does not offer IPv4 and IPv6 FlowSpec, so it receives no such rule: activate IPv4 and IPv6 FlowSpec for us on the router, or take ipv4 and ipv6 out of families in its document",
+			"the router does not offer IPv4 and IPv6 FlowSpec, so it receives no such rules: enable IPv4 and IPv6 FlowSpec on the router's session with tidegate, or remove ipv4 and ipv6 from families in its document",
 		},
 	}
 	l := newLab(t, "n1")

@@ -114,7 +114,7 @@ func TestListRules(t *testing.T) {
 	}
 
 	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Router: "nope"})
-	if want := `there is no router "nope"; there is edge1, edge2`; status.Code(err) != codes.NotFound || status.Convert(err).Message() != want {
+	if want := `there is no router "nope"; known routers: edge1, edge2`; status.Code(err) != codes.NotFound || status.Convert(err).Message() != want {
 		t.Errorf("ListRules(unknown router) error = %v, want NotFound with %q", err, want)
 	}
 	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M99"})
@@ -190,8 +190,8 @@ func TestForMemberRejectsDifferentMember(t *testing.T) {
 	}
 	conn := l.dialTLS("n2", auth.ForMember(cfg, testCluster, "n3"))
 	_, err = pb.NewMemberServiceClient(conn).LocalStatus(t.Context(), &pb.LocalStatusRequest{})
-	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), `was called`) {
-		t.Errorf("LocalStatus() error = %v, want Unavailable with \"was called\"", err)
+	if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), `expected member`) {
+		t.Errorf("LocalStatus() error = %v, want Unavailable with \"expected member\"", err)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestNodeWithoutLeaderContactIsUnready(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const why = "not caught up with a leader since the start"
+	const why = "not caught up with a leader since startup"
 	if n := st.GetNodes(); n[0].GetUnready() != "" || n[1].GetUnready() != why || !st.GetRead().GetNoLeaderSinceStart() {
 		t.Errorf("Status() = %v, want only n2 unready, and no_leader_since_start", st)
 	}
@@ -227,7 +227,7 @@ func TestNodeWithoutLeaderContactIsUnready(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := rulesAsText(rules.GetRules()); len(got) != 2 || !strings.Contains(got[1], "n2 | edge1 | COMMITTED | not announced: the node waits for a leader") {
+	if got := rulesAsText(rules.GetRules()); len(got) != 2 || !strings.Contains(got[1], "n2 | edge1 | COMMITTED | not announced: the node is waiting for a leader") {
 		t.Errorf("rules = %q, want 2 rows, the second COMMITTED on n2 while it waits for a leader", got)
 	}
 }

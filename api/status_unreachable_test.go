@@ -80,9 +80,9 @@ func TestDescribeCallFailure(t *testing.T) {
 	for text, want := range map[string]string{
 		"authentication handshake failed: EOF":             "the connection broke",
 		"authentication handshake failed: i/o timeout":     "no answer in time",
-		"transport: authentication handshake failed: x509": "one of the two certificates was not accepted",
+		"transport: authentication handshake failed: x509": "TLS handshake failed: one side rejected the other's certificate",
 		"dial tcp 192.0.2.1:1: i/o timeout":                "no answer in time",
-		"connect: no route to host":                        "no route to it",
+		"connect: no route to host":                        "no route to host",
 		"error reading from server: EOF":                   "the connection broke",
 	} {
 		if got := describeCallFailure(t.Context(), status.Error(codes.Unavailable, text)); got != want {

@@ -243,7 +243,8 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	if why := c.storedDivergence(); why != "" {
 		// A diverged node would stop again at once, and its State is not the one that the cluster
 		// decided.
-		return out, fmt.Errorf("cannot recover: %w%s; recover from another surviving node, or restore a backup", ErrDiverged, divergenceDetail(why))
+		return out, fmt.Errorf("cannot recover: %w%s; recover from another surviving node, or restore a backup", ErrDiverged,
+			divergenceDetail(why))
 	}
 	last, err := c.replayAll()
 	if err != nil {

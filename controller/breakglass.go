@@ -19,12 +19,14 @@ func (c *Controller) logBreakGlass(before, now *policy.State) {
 				by, why = ev.By, ev.Text
 			}
 		}
-		c.log.Warn("break-glass: mitigation applied without approval", "mitigation", fmt.Sprintf("M%d", m.ID), "customer", m.Customer, "by", by,
+		c.log.Warn("break-glass: mitigation applied without approval", "mitigation", fmt.Sprintf("M%d", m.ID),
+			"customer", m.Customer, "by", by,
 			"why", why, "until", m.BreakGlassUntil, "index", now.Index(), "at", now.At())
 	}
 	for _, o := range orders {
 		c.metrics.breakGlass.Inc()
-		c.log.Warn("break-glass: request applied without approval", "approval", fmt.Sprintf("A%d", o.ID), "what", o.What(), "by", o.DecidedBy,
+		c.log.Warn("break-glass: request applied without approval", "approval", fmt.Sprintf("A%d", o.ID), "what", o.What(),
+			"by", o.DecidedBy,
 			"why", o.Note, "index", now.Index(), "at", now.At())
 	}
 }

@@ -88,7 +88,7 @@ func TestDivergentNodeFreezes(t *testing.T) {
 				cl.kill(bad)
 				cl.startNode(bad)
 				time.Sleep(time.Minute)
-				if st := bad.c.Status(); st.Serving || !strings.Contains(st.StoppedBecause, "have it join again") {
+				if st := bad.c.Status(); st.Serving || !strings.Contains(st.StoppedBecause, "empty its data directory and join it again") {
 					t.Errorf("after a restart: status = %+v, want it stopped with the advice to join again", st)
 				}
 				cl.kill(bad)
@@ -113,7 +113,7 @@ func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
 		cl.writeEntries(40)
 		cl.exchangeCheckpoints()
 		for _, n := range cl.nodes {
-			if st := n.c.Status(); !st.Serving || !strings.Contains(st.Detail, "no majority says who is right") {
+			if st := n.c.Status(); !st.Serving || !strings.Contains(st.Detail, "no majority to decide which is correct") {
 				t.Errorf("%s: status = %+v, want Serving with a Detail about the missing majority", n.id, st)
 			}
 		}

@@ -239,7 +239,8 @@ func (c Config) validate() error {
 		return err
 	}
 	if c.QueueLength < 0 || c.LeaseEvery < 0 || c.Lease < 0 {
-		return fmt.Errorf("queue length %d, lease %s and lease renewal interval %s must not be negative", c.QueueLength, c.Lease, c.LeaseEvery)
+		return fmt.Errorf("queue length %d, lease %s and lease renewal interval %s must not be negative", c.QueueLength, c.Lease,
+			c.LeaseEvery)
 	}
 	if c.Lease < 2*c.LeaseEvery {
 		return fmt.Errorf("cannot use lease %s: it must be at least twice the renewal interval of %s", c.Lease, c.LeaseEvery)

@@ -34,9 +34,10 @@ func (c *Controller) withRemedy(err error) error {
 	case !errors.Is(err, ErrCorrupt):
 		return err
 	case len(c.cfg.Members) > 1 || c.cfg.Join:
-		return fmt.Errorf("%w; move the data directory %q away and start this node again: it copies all data from the other nodes", err, c.cfg.DataDir)
+		return fmt.Errorf("%w; move the data directory %q away and start this node again: it copies all data from the other nodes", err,
+			c.cfg.DataDir)
 	default:
-		return fmt.Errorf("%w; no other node has the data: restore a backup with tidegate cluster restore; without a backup, move the data directory %q away, "+
-			"start this node again and apply the inventory", err, c.cfg.DataDir)
+		return fmt.Errorf("%w; no other node has the data: restore a backup with tidegate cluster restore; without a backup, "+
+			"move the data directory %q away, start this node again and apply the inventory", err, c.cfg.DataDir)
 	}
 }

@@ -15,8 +15,8 @@ func TestRemedy(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{"one of three", Config{Members: three}, "learns everything from the others"},
-		{"one that joined", Config{Members: three[:1], Join: true}, "learns everything from the others"},
+		{"one of three", Config{Members: three}, "copies all data from the other nodes"},
+		{"one that joined", Config{Members: three[:1], Join: true}, "copies all data from the other nodes"},
 		{"a node that is alone", Config{Members: three[:1]}, "restore a backup"},
 	} {
 		c := &Controller{cfg: tt.cfg}

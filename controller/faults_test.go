@@ -354,9 +354,9 @@ func TestConfiguredMemberMismatchIsReported(t *testing.T) {
 		n.cfg.Members = []Member{{ID: "n1", RaftAddress: "raft-n1"}, {ID: "n2", RaftAddress: "elsewhere"}, {ID: "n4", RaftAddress: "raft-n4"}}
 		cl.startNode(n)
 		cl.waitForSync()
-		want := `the configured members differ from those stored in the data directory, which hold: ` +
-			`"n2" has raft address "elsewhere" in the configuration, stored is "raft-n2"; "n4" is configured and not stored; ` +
-			`"n3" at "raft-n3" is stored and not configured`
+		want := `the configured members differ from those stored in the data directory, which take precedence: ` +
+			`"n2" has raft address "elsewhere" in the configuration, but "raft-n2" is stored; "n4" is configured but not stored; ` +
+			`"n3" at "raft-n3" is stored but not configured`
 		if diff := cmp.Diff(want, n.c.Status().Detail); diff != "" {
 			t.Errorf("detail (-want +got):\n%s", diff)
 		}

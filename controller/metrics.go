@@ -47,7 +47,8 @@ func newMetrics() *metrics {
 			Name: "tidegate_conflicts_total", Help: "Raft log entries that were ignored because they were based on an outdated state.",
 		}),
 		breakGlass: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tidegate_break_glass_total", Help: "Mitigations and requests that bypassed a required approval, counted as this node applied them.",
+			Name: "tidegate_break_glass_total",
+			Help: "Mitigations and requests that bypassed a required approval, counted as this node applied them.",
 		}),
 		elections: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tidegate_elections_total", Help: "Raft terms in which this node became the leader.",
@@ -87,16 +88,18 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 			n, _ := c.queue.length()
 			return float64(n)
 		}),
-		gauge("tidegate_lease_remaining_seconds", "Remaining time for which this node keeps announcing routes without a live leader.", func() float64 {
-			return c.leaseRemaining().Seconds()
-		}),
+		gauge("tidegate_lease_remaining_seconds", "Remaining time for which this node keeps announcing routes without a live leader.",
+			func() float64 {
+				return c.leaseRemaining().Seconds()
+			}),
 		gauge("tidegate_serving", "1 while this node applies the raft log; 0 once it has stopped permanently.", func() float64 {
 			return boolToFloat(c.fsm.stopReason() == nil)
 		}),
-		gauge("tidegate_behind", "1 while this node has not applied committed raft log entries, for example because its disk is full; else 0.", func() float64 {
-			r := c.runtime.Load()
-			return boolToFloat(r != nil && r.lagReason() != "")
-		}),
+		gauge("tidegate_behind",
+			"1 while this node has not applied committed raft log entries, for example because its disk is full; else 0.", func() float64 {
+				r := c.runtime.Load()
+				return boolToFloat(r != nil && r.lagReason() != "")
+			}),
 		gauge("tidegate_diverged_nodes", "Nodes whose state differs from this one's, or -1 when this one differs from the majority and stopped.", func() float64 {
 			if errors.Is(c.fsm.stopReason(), ErrDiverged) {
 				return -1
@@ -111,7 +114,8 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 			return float64(c.State().QuarantineCount())
 		}),
 		gauge("tidegate_leader", "1 while this node is the leader.", func() float64 { return boolToFloat(c.leaderTerm() != 0) }),
-		tokenExpiryCollector{c.State, prometheus.NewDesc("tidegate_token_end_seconds", "Unix time at which a token expires or expired. Revoked tokens are omitted.", []string{"token"}, nil)},
+		tokenExpiryCollector{c.State, prometheus.NewDesc("tidegate_token_end_seconds",
+			"Unix time at which a token expires or expired. Revoked tokens are omitted.", []string{"token"}, nil)},
 	}
 	for _, col := range collectors {
 		if err := r.Register(col); err != nil && !errors.As(err, &prometheus.AlreadyRegisteredError{}) {

@@ -99,7 +99,8 @@ func (r *raftRuntime) lagReason() string {
 	if late < overdueAfter || r.raft.State() == raft.Leader {
 		return ""
 	}
-	text := fmt.Sprintf("has not applied log entries that were committed %s ago, and still announces its earlier routes", late.Round(time.Second))
+	text := fmt.Sprintf("has not applied log entries that were committed %s ago, and still announces its earlier routes",
+		late.Round(time.Second))
 	if why := r.disk.describeProblem(); why != "" {
 		text += ": " + why
 	}

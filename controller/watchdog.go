@@ -145,7 +145,8 @@ func (w *watchdog) run(ctx context.Context) error {
 		switch {
 		case waits >= diskHangLimit && !w.othersHaveQuorum():
 			if !warned {
-				w.log.Error("the disk hangs and no follower can take over: this node stays leader, but cannot commit changes until the disk responds", "write_takes", waits)
+				w.log.Error("the disk hangs and no follower can take over: this node stays leader, "+
+					"but cannot commit changes until the disk responds", "write_takes", waits)
 			}
 			warned = true
 		case waits >= diskHangLimit:

@@ -60,7 +60,7 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 		{"rate of half a packet", "operator", start("--target", good, "--rate", "0.5pps"), exitMalformed, "action.rate: 0.5 packets/s is below 1 packet/s"},
 		{"mark 64", "operator", start("--target", good, "--mark", "64"), exitMalformed, "action.mark: DSCP 64 is above 63"},
 		{"unknown DSCP name", "operator", start("--target", good, "--mark", "af44"), exitMalformed, `action.mark: "af44" is not a DSCP`},
-		{"no route target", "operator", start("--target", good, "--redirect", "scrubber"), exitMalformed, `action.redirect: "scrubber" is no route target`},
+		{"no route target", "operator", start("--target", good, "--redirect", "scrubber"), exitMalformed, `action.redirect: "scrubber" is not a valid route target`},
 		{"IPv6 route target for IPv4", "operator", start("--target", good, "--redirect", "[2001:db8::1]:1"), exitMalformed, "an IPv6 route target cannot redirect IPv4 packets"},
 		{"redirect to the other family", "operator", start("--target", good, "--redirect-ip", "2001:db8::1"), exitMalformed, "IPv4 packets cannot be redirected to 2001:db8::1"},
 		{"copy without an address", "operator", start("--target", good, "--discard", "--copy"), exitMalformed, "--copy needs an address"},

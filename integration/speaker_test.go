@@ -257,7 +257,7 @@ func TestCrashingRouter(t *testing.T) {
 	// The speaker crashes, restarts, and crashes again when the router resends the route.
 	eventually(t, "the router is quarantined", func(context.Context) error {
 		text := oneLine(s.as("operator").run("peers"))
-		if !strings.Contains(text, "quarantined: messages of the router crashed the speaker 2 times") {
+		if !strings.Contains(text, "quarantined: messages from the router crashed the speaker 2 times") {
 			return errors.New(text)
 		}
 		return nil

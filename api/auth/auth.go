@@ -170,7 +170,8 @@ func CheckName(s string) error {
 		letter := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
 		alnum := letter || c >= '0' && c <= '9'
 		if !alnum && (i == 0 || !strings.ContainsRune(".-_", rune(c))) {
-			return fmt.Errorf("invalid character %q at position %d of the name; use letters, digits and, except at the start, . - _", c, i+1)
+			return fmt.Errorf("invalid character %q at position %d of the name; use letters, digits and, "+
+				"except at the start, . - _", c, i+1)
 		}
 	}
 	return nil
@@ -185,7 +186,8 @@ func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
 		return Identity{}, err
 	}
 	if in != cluster {
-		return Identity{}, fmt.Errorf("cannot use certificate: %w: it belongs to cluster %q, but this cluster is %q", ErrIdentity, spelling.Short(in), cluster)
+		return Identity{}, fmt.Errorf("cannot use certificate: %w: it belongs to cluster %q, but this cluster is %q", ErrIdentity,
+			spelling.Short(in), cluster)
 	}
 	return id, nil
 }

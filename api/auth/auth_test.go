@@ -177,7 +177,7 @@ func TestMemberTLS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s, c := handshake(t, server, cfg); s == nil || c == nil || !strings.Contains(s.Error(), "not a member's") {
+		if s, c := handshake(t, server, cfg); s == nil || c == nil || !strings.Contains(s.Error(), "does not have the role member") {
 			t.Errorf("%s as client of a member: server error %v, client error %v; want both, the first with \"not a member's\"", role, s, c)
 		}
 		api, err := auth.ServerTLS(issueFiles(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
@@ -205,7 +205,7 @@ func TestMemberTLS(t *testing.T) {
 	}
 	// A server must not use a certificate that comes from the right CA but is not a member's.
 	f := issueFiles(t, ca, auth.Operator, "mallory")
-	if _, err := auth.ServerTLS(f, "lab"); err == nil || !strings.Contains(err.Error(), "not a member's") {
+	if _, err := auth.ServerTLS(f, "lab"); err == nil || !strings.Contains(err.Error(), "does not have the role member") {
 		t.Errorf("ServerTLS with an operator's certificate: error %v, want \"not a member's\"", err)
 	}
 	pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
@@ -222,7 +222,7 @@ func TestMemberTLS(t *testing.T) {
 	if s, c := handshake(t, server, auth.ForMember(client, "lab", "n1")); s != nil || c != nil {
 		t.Errorf("ForMember(n1) to n1: server error %v, client error %v; want none", s, c)
 	}
-	if _, c := handshake(t, server, auth.ForMember(client, "lab", "n2")); c == nil || !strings.Contains(c.Error(), `member "n2" was called`) {
+	if _, c := handshake(t, server, auth.ForMember(client, "lab", "n2")); c == nil || !strings.Contains(c.Error(), `expected member "n2"`) {
 		t.Errorf("ForMember(n2) to n1: client error %v, want one that names n2 as the called member", c)
 	}
 }

@@ -114,7 +114,8 @@ func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, er
 		return id, perSecond, err
 	}
 	if len(metadata.ValueFromIncomingContext(ctx, Authorization)) > 0 {
-		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: both a certificate and a token were presented; use only one", ErrIdentity)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: both a certificate and a token were presented; "+
+			"use only one", ErrIdentity)
 	}
 	id, err := FromCertificate(info.State.VerifiedChains[0][0], a.Cluster)
 	return id, 0, err

@@ -150,7 +150,7 @@ func TestKeysRunReloadsFilesAndWarnsOfExpiry(t *testing.T) {
 		if n := strings.Count(log.String(), "expires soon"); n != 2 {
 			t.Errorf("warned %d times in 26 hours, want 2", n)
 		}
-		count := func() int { return strings.Count(log.String(), "new certificate files are used") }
+		count := func() int { return strings.Count(log.String(), "certificate files reloaded") }
 		writeMemberFiles(t, dir, fresh, "n1", "127.0.0.1")
 		time.Sleep(auth.LookEvery)
 		synctest.Wait()
@@ -216,7 +216,7 @@ func TestTrust(t *testing.T) {
 				if ok := s == nil && c == nil; ok != (kind == want) {
 					t.Errorf("%s: %s from the CA for %s: server error %v, client error %v; want success: %t", name, role, kind, s, c, kind == want)
 				}
-				if kind != want && (s == nil || !strings.Contains(s.Error(), "its CA is not one for certificates of role "+string(role))) {
+				if kind != want && (s == nil || !strings.Contains(s.Error(), "its CA may not issue certificates of role "+string(role))) {
 					t.Errorf("%s: %s from the CA for %s: server error %v, want one that the CA is not for this role", name, role, kind, s)
 				}
 			}

@@ -133,7 +133,8 @@ func loadMemberFiles(f Files, cluster string) (tls.Certificate, *x509.CertPool, 
 	if err != nil {
 		return tls.Certificate{}, nil, err
 	}
-	fix := fmt.Sprintf("a node of cluster %q (the name in the config file, or %q without a cluster section) needs a certificate for member/NAME: create one with tidegate pki issue",
+	fix := fmt.Sprintf("a node of cluster %q (the name in the config file, "+
+		"or %q without a cluster section) needs a certificate for member/NAME: create one with tidegate pki issue",
 		cluster, "tidegate")
 	if in != cluster && id.Role != Member {
 		return tls.Certificate{}, nil, fmt.Errorf("cannot use certificate %q of %q in cluster %q: %w, and it belongs to another cluster; %s", f.Cert, id, in, errNotMember, fix)

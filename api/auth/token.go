@@ -87,14 +87,16 @@ func (a *Authenticator) authenticateToken(ctx context.Context) (Identity, int, e
 	}
 	scheme, text, _ := strings.Cut(list[0], " ")
 	if len(list) != 1 || !strings.EqualFold(scheme, "Bearer") {
-		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: want exactly one header %s: Bearer TOKEN", ErrIdentity, Authorization)
+		return Identity{}, 0, fmt.Errorf("cannot authenticate the caller: %w: want exactly one header %s: Bearer TOKEN", ErrIdentity,
+			Authorization)
 	}
 	cluster, name, err := ParseToken(text)
 	if err != nil {
 		return Identity{}, 0, err
 	}
 	if cluster != a.Cluster {
-		return Identity{}, 0, fmt.Errorf("cannot use token: %w: it belongs to cluster %q, but this cluster is %q", ErrIdentity, cluster, a.Cluster)
+		return Identity{}, 0, fmt.Errorf("cannot use token: %w: it belongs to cluster %q, but this cluster is %q", ErrIdentity,
+			cluster, a.Cluster)
 	}
 	hash := TokenHash(text)
 	known := ident.Token{}
@@ -193,7 +195,8 @@ func ClientFrom(dir string) (cfg *tls.Config, bearer Bearer, cluster string, err
 		return nil, "", "", fmt.Errorf("cannot read token: %w", err)
 	}
 	if _, err := os.Stat(f.Cert); err == nil {
-		return nil, "", "", fmt.Errorf("%q holds both %s and %s, so the identity is ambiguous: remove one of them", dir, CertFile, TokenFile)
+		return nil, "", "", fmt.Errorf("%q holds both %s and %s, so the identity is ambiguous: remove one of them", dir,
+			CertFile, TokenFile)
 	}
 	token := strings.TrimSpace(strict.Secret(text))
 	cluster, _, err = ParseToken(token)

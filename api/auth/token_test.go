@@ -74,7 +74,7 @@ func TestClientFrom(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, auth.TokenFile), []byte(token+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, _, err := auth.ClientFrom(dir); err == nil || !strings.Contains(err.Error(), "keep one of them") {
+	if _, _, _, err := auth.ClientFrom(dir); err == nil || !strings.Contains(err.Error(), "ambiguous: remove one of them") {
 		t.Errorf("ClientFrom with a certificate and a token: error %v, want \"keep one of them\"", err)
 	}
 	for _, name := range []string{f.Cert, f.Key} {

@@ -51,7 +51,7 @@ func TestStartFormRejectsInvalidInput(t *testing.T) {
 	for query, want := range map[string]string{
 		"life=soon": "Lifetime: ", "life=0s": "greater than 0", "life=400d": "lifetime",
 		"do=explode": "not a valid choice", "do=policy": "specify a vector",
-		"do=redirect": "route target", "do=redirect&redirect=x": "no route target", "vector=syn_flod": "syn_flood", "groups=nowhere": "nowhere",
+		"do=redirect": "route target", "do=redirect&redirect=x": "not a valid route target", "vector=syn_flod": "syn_flood", "groups=nowhere": "nowhere",
 	} {
 		s.checkPage("operator/olga", "/start?target=203.0.113.9&"+query, "This mitigation cannot be started", want)
 	}

@@ -108,7 +108,8 @@ func bodyTooLongStatus(r *http.Request) *status.Status {
 }
 
 func decodeLimitStatus() *status.Status {
-	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge, "the body has too many elements, or is nested too deeply; split it into several requests")
+	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge,
+		"the body has too many elements, or is nested too deeply; split it into several requests")
 }
 
 // routingErrorStatus returns the status for an unknown path, an unsupported HTTP method or a
@@ -118,7 +119,8 @@ func routingErrorStatus(r *http.Request, code int) *status.Status {
 	case http.StatusNotFound:
 		return status.Newf(codes.NotFound, "path %q not found; %s lists the valid paths", spelling.Short(r.URL.Path), OpenAPIPath)
 	case http.StatusMethodNotAllowed:
-		return status.Newf(codes.Unimplemented, "method %s is not allowed for %q; %s lists the valid methods", spelling.Short(r.Method), spelling.Short(r.URL.Path), OpenAPIPath)
+		return status.Newf(codes.Unimplemented, "method %s is not allowed for %q; %s lists the valid methods", spelling.Short(r.Method),
+			spelling.Short(r.URL.Path), OpenAPIPath)
 	default:
 		return status.Newf(codes.InvalidArgument, "the path %q is malformed", spelling.Short(r.URL.Path))
 	}

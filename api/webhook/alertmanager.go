@@ -33,9 +33,11 @@ func extractAlerts(body any) ([]any, error) {
 	switch version := object["version"]; version {
 	case "4", "1":
 	case nil:
-		return nil, malformedError("version", "it is missing, so the body is not from Alertmanager or Grafana", "send an Alertmanager webhook payload, version 4")
+		return nil, malformedError("version", "it is missing, so the body is not from Alertmanager or Grafana",
+			"send an Alertmanager webhook payload, version 4")
 	default:
-		return nil, malformedError("version", fmt.Sprintf("version %q of Alertmanager's webhook is not supported", spelling.Short(fmt.Sprint(version))), "post version 4")
+		return nil, malformedError("version",
+			fmt.Sprintf("version %q of Alertmanager's webhook is not supported", spelling.Short(fmt.Sprint(version))), "post version 4")
 	}
 	list, ok := object["alerts"].([]any)
 	if !ok {

@@ -99,7 +99,8 @@ func (s *verifier) parseSignatureHeaders(h http.Header, now time.Time, p *reques
 		return status.Errorf(codes.Unauthenticated, "%s must be seconds since 1970, with at most nine decimals", signing.TimestampHeader)
 	}
 	if d := now.Sub(p.at); d > Window || d < -Window {
-		return status.Errorf(codes.Unauthenticated, "%s is %s from this node's clock; at most %s of clock skew is accepted", signing.TimestampHeader, d.Abs().Round(time.Second), Window)
+		return status.Errorf(codes.Unauthenticated, "%s is %s from this node's clock; at most %s of clock skew is accepted",
+			signing.TimestampHeader, d.Abs().Round(time.Second), Window)
 	}
 	return nil
 }
@@ -143,7 +144,8 @@ func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
 		s.order = s.order[1:]
 	}
 	if r := s.seen[p.sum]; r != nil && r.processed {
-		return status.Error(codes.Unauthenticated, "this request was sent before, and replays are rejected: sign it again with a new timestamp")
+		return status.Error(codes.Unauthenticated,
+			"this request was sent before, and replays are rejected: sign it again with a new timestamp")
 	} else if r != nil {
 		return unavailableError("the same request is still being processed", time.Second)
 	}

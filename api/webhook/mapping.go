@@ -110,7 +110,8 @@ func checkMapping(c Hook) []Problem {
 		case !slices.Contains(known, key):
 			out = append(out, Problem{"map." + key, "unknown key; known here: " + strings.Join(known, ", ")})
 		case c.Kind == Alertmanager && (key == fieldAttackID || key == fieldSeq || key == fieldKind):
-			out = append(out, Problem{"map." + key, "cannot be set for Alertmanager: it is derived from the alert's fingerprint, times and status"})
+			out = append(out,
+				Problem{"map." + key, "cannot be set for Alertmanager: it is derived from the alert's fingerprint, times and status"})
 		}
 	}
 	if c.Kind == Alertmanager && c.Each != "" {

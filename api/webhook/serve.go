@@ -132,7 +132,8 @@ func (h *Handler) authenticateBeforeBody(r *http.Request, one *activeHook, p *re
 		return nil, status.Error(codes.Unauthenticated, err.Error())
 	}
 	if id != (auth.Identity{Role: auth.Detector, Name: one.Source}) {
-		return nil, status.Errorf(codes.PermissionDenied, "%s may not post to webhook %s: it requires a certificate of detector/%s", id, one.Name, one.Source)
+		return nil, status.Errorf(codes.PermissionDenied, "%s may not post to webhook %s: it requires a certificate of detector/%s", id,
+			one.Name, one.Source)
 	}
 	return r.TLS, nil
 }
@@ -195,7 +196,8 @@ func (h *Handler) attachWarnings(ctx context.Context, one *activeHook, signals [
 		}
 	}
 	if count > 0 {
-		h.deps.Logger.WarnContext(ctx, "webhook request has unreadable values", "webhook", one.Name, "signals", len(verdicts), "affected", count, "problem", api.WithoutValues(first))
+		h.deps.Logger.WarnContext(ctx, "webhook request has unreadable values", "webhook", one.Name, "signals", len(verdicts),
+			"affected", count, "problem", api.WithoutValues(first))
 	}
 }
 

@@ -149,7 +149,8 @@ func New(cfg Config, deps Deps) (*Handler, error) {
 	h := &Handler{
 		cluster: cfg.Cluster, deps: deps, hooks: map[string]*activeHook{},
 		metrics: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Namespace: "tidegate", Subsystem: "webhook", Name: "requests_total", Help: "Requests to webhooks, by name and HTTP response status.",
+			Namespace: "tidegate", Subsystem: "webhook", Name: "requests_total",
+			Help: "Requests to webhooks, by name and HTTP response status.",
 		}, []string{"webhook", "status"}),
 	}
 	for _, c := range cfg.Hooks {

@@ -273,8 +273,8 @@ func TestProof(t *testing.T) {
 		{"the digest is not the token", "am", "{}", bearer("Bearer " + hooks()[0].Secret), nil, 401, "bearer token"},
 		{"basic", "flat", flat, bearer("Basic " + token), nil, 401, "bearer token"},
 		{"a certificate instead of a token", "flat", flat, nil, l.verifiedTLSState(auth.Detector, "scrubber"), 401, "bearer token"},
-		{"a token instead of a certificate", "cert", flat, bearer("Bearer " + token), nil, 401, "takes a client certificate of detector/flowmon"},
-		{"an unverified certificate", "cert", flat, nil, &tls.ConnectionState{}, 401, "takes a client certificate"},
+		{"a token instead of a certificate", "cert", flat, bearer("Bearer " + token), nil, 401, "requires a client certificate of detector/flowmon"},
+		{"an unverified certificate", "cert", flat, nil, &tls.ConnectionState{}, 401, "requires a client certificate"},
 		{"another detector's certificate", "cert", flat, nil, l.verifiedTLSState(auth.Detector, "other"), 403, "detector/other may not post"},
 		{"an operator of the same name", "cert", flat, nil, l.verifiedTLSState(auth.Operator, "flowmon"), 403, "operator/flowmon may not post"},
 		{"an admin", "cert", flat, nil, l.verifiedTLSState(auth.Admin, "root"), 403, "admin/root may not post"},
@@ -356,8 +356,8 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 		says       string
 	}{
 		{"not JSON", `{"id":`, 400, "", "it is not JSON"},
-		{"two objects", flat + flat, 400, "", "something follows it"},
-		{"too deep", strings.Repeat("[", 100_000), 400, "", "it is not JSON"},
+		{"two objects", flat + flat, 400, "", "unexpected data after the first JSON value"},
+		{"too deep", strings.Repeat("[", 100_000), 400, "", "nested too deeply"},
 		{"no target", `{"id":"a","state":"start"}`, 400, "refused malformed", "no such key: ips"},
 		{"no id", `{"state":"start","ips":"203.0.113.20"}`, 400, "refused malformed", "no such key: id"},
 		{"an id that is an object", `{"id":{"a":1},"state":"start","ips":"203.0.113.20"}`, 400, "refused malformed", "not a text"},

@@ -65,7 +65,7 @@ func TestAuditListExportAndVerify(t *testing.T) {
 	if err := os.WriteFile(changed, bytes.Replace(data, []byte("first inventory"), []byte("other inventory"), 1), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := must(3, "audit", "verify", "--offline", changed); !strings.Contains(got, "was changed: it does not have the hash that it states") {
+	if got := must(3, "audit", "verify", "--offline", changed); !strings.Contains(got, "was changed: its hash does not match its content") {
 		t.Errorf("audit verify of a modified file = %q, want a hash mismatch", got)
 	}
 	// The export of another cluster is consistent in itself, but does not match this cluster.

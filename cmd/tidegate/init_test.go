@@ -40,7 +40,7 @@ func TestInitFlags(t *testing.T) {
 		{"an address of another machine", with("--address", "192.0.2.77"), "192.0.2.77 is not an address of this machine, which has 127.0.0.1"},
 		{"an invalid name", with("--name", "n 1"), "--name: character ' '"},
 		{"a name in use", with("--member", "n1=127.98.0.3"), "the name n1 is in use: write another one, as in n9=127.98.0.3"},
-		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: does this node run already? End what listens there, or write another --port"},
+		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: is this node already running? End what listens there, or write another --port"},
 		{"a directory below a file", with("--dir", "/dev/null/x"), `cannot write to "/dev/null/x"`},
 		{"a base port that is too high", with("--port", "65500"), "--port 65500 leaves no room"},
 	} {

@@ -23,7 +23,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"an unknown vector", operator, "", "mitigation start --vector syn_flod --target " + host + " --reason flood", 2, "", "write syn_flood"},
 		{"a vector without a policy", operator, "", "mitigation preview --vector syn_flood --target " + host, 3, "refused (no_policy)", ""},
 		{"that vector with an action", operator, "", "mitigation preview --vector syn_flood --match dport=443 --rate 10Mbps --target " + host, 0, "proto tcp dport 443 tcp-flags syn&!any:ack => rate 10Mbps", ""},
-		{"the match keyword vector without a name", operator, "", "mitigation preview --match vector --rate 10Mbps --target " + host, 2, "", "it names no vector"},
+		{"the match keyword vector without a name", operator, "", "mitigation preview --match vector --rate 10Mbps --target " + host, 2, "", "the vector name is missing"},
 		{
 			"a discard of all new connections warns", operator, "", "mitigation preview --match proto=tcp=dport=443=tcp-flags=syn --discard --target " + host, 0,
 			"Caution: this discards every new TCP connection to port 443 of " + host, "",

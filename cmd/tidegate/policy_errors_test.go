@@ -16,9 +16,9 @@ func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 		{"another word for discard", "action: {drop: true}", "action.drop: unknown key; known here: discard"},
 		{"a rate without a unit", "action: {rate: 10M}", `"10M" has no unit; write 10Mbps for bits`},
 		{"a rate that is a number", "action: {rate: 10}", `action.rate: "10" has no unit; write 10bps`},
-		{"two actions", "action: {rate: 10Mbps, discard: true}", "discard and rate exclude each other"},
-		{"no action", "vectors: [udp_flood]", "it is not said what to do; write discard: true"},
-		{"an invalid route target", "action: {redirect: scrubber}", `action.redirect: "scrubber" is no route target; write the VRF's import route target`},
+		{"two actions", "action: {rate: 10Mbps, discard: true}", "discard and rate are mutually exclusive"},
+		{"no action", "vectors: [udp_flood]", "no action is specified; write discard: true"},
+		{"an invalid route target", "action: {redirect: scrubber}", `action.redirect: "scrubber" is not a valid route target; write the VRF's import route target`},
 		{"a step milder than the one before", "ladder:\n  - action: {discard: true}\n  - action: {rate: 10Mbps}\n    after: 5m", "rate 10Mbps does not do more than discard of the step before"},
 		{"a step without a time", "ladder:\n  - action: {rate: 10Mbps}\n  - action: {discard: true}", "ladder[1].after: it is not said after how long the step is taken"},
 		{"a first step that waits", "ladder:\n  - action: {rate: 10Mbps}\n    after: 5m", "ladder[0].after: the first step is taken at once, not after 5m; leave it out"},
@@ -43,7 +43,7 @@ func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 		{"an unknown group", "action: {discard: true}\ngroups: [core]", `no router is in group "core"`},
 		{"relax without a ladder", "action: {discard: true}\nrelax: auto", "it takes several escalation steps (ladder), and a hold-down time"},
 		{"an unknown relax value", "action: {discard: true}\nrelax: 'yes'", `"yes" is not known; write auto, approve or never`},
-		{"a packet rate for min_rate", "action: {discard: true}\nmin_rate: 2Mpps", `"2Mpps" is a rate of packets; write bits`},
+		{"a packet rate for min_rate", "action: {discard: true}\nmin_rate: 2Mpps", `"2Mpps" is a packet rate; write a bit rate`},
 	} {
 		t.Run(r.name, func(t *testing.T) {
 			code, _, stderr := s.run(s.pki.Admin, "kind: Policy\nname: p\n"+r.text+"\n", "apply", "-f", "-")

@@ -58,7 +58,7 @@ func TestSpeakerCommands(t *testing.T) {
 		{"the state in cluster status", "cluster|status", 0, " OUT\n", ""},
 		{"peers", "peers", 0, "To announce again, run on solo: tidegate speaker resume", ""},
 		{"peers as JSON", "peers|-o|json", 0, `"out": true`, ""},
-		{"rules", "rules", 0, "committed by solo (the node is out at an operator's request, so it is not announced)", ""},
+		{"rules", "rules", 0, "committed by solo (not announced: an operator has drained the node)", ""},
 		{"resume", "speaker|resume|--config|" + file, 0, "solo advertises the active rules again. was out by ", ""},
 		{"unquarantine a router that is not quarantined", "speaker|unquarantine|edge1|--config|" + file, 0, "edge1 is not quarantined on solo, has no quarantined rules there, and its messages caused no crash", ""},
 		{"unquarantine without a router", "speaker|unquarantine|--config|" + file, 2, "", "ROUTER is missing"},

@@ -76,7 +76,8 @@ func (w *Writer) verifyRotatedFile(name string, next ...File) {
 		w.reportTampering(name, "cannot read the audit file", "error", err)
 	case len(report.Problems) > 0:
 		p := report.Problems[0]
-		w.reportTampering(name, "the audit file was modified externally; compare it with the files of other nodes", "line", p.Line, "line_problem", p.Text)
+		w.reportTampering(name, "the audit file was modified externally; compare it with the files of other nodes", "line", p.Line,
+			"line_problem", p.Text)
 	}
 }
 

@@ -88,24 +88,24 @@ func TestTampering(t *testing.T) {
 		{"a reason is changed", func(l [][]byte) [][]byte {
 			l[3] = bytes.Replace(l[3], []byte("4711"), []byte("4712"), 1)
 			return l
-		}, []string{"f1:4: record 3 was changed: it does not have the hash that it states"}, false},
+		}, []string{"f1:4: record 3 was changed: its hash does not match its content"}, false},
 		{"the principal is changed", func(l [][]byte) [][]byte {
 			l[3] = bytes.Replace(l[3], []byte("operator/alice"), []byte("operator/mallo"), 1)
 			return l
-		}, []string{"f1:4: record 3 was changed: it does not have the hash that it states"}, false},
+		}, []string{"f1:4: record 3 was changed: its hash does not match its content"}, false},
 		{"a space is added", func(l [][]byte) [][]byte {
 			l[3] = bytes.Replace(l[3], []byte(`"seq":3`), []byte(`"seq": 3`), 1)
 			return l
-		}, []string{"f1:4: was changed, or the line before it was"}, false},
+		}, []string{"f1:4: was changed, or the previous line was changed"}, false},
 		{"a refusal is changed", func(l [][]byte) [][]byte {
 			l[7] = bytes.Replace(l[7], []byte(`"count":3`), []byte(`"count":1`), 1)
 			return l
-		}, []string{"f1:8: was changed, or the line before it was"}, false},
+		}, []string{"f1:8: was changed, or the previous line was changed"}, false},
 		{"the line field is changed", func(l [][]byte) [][]byte {
 			l[3] = bytes.Replace(l[3], []byte(`"line":"`), []byte(`"line":"00`), 1)
 			return l
 		}, []string{
-			"f1:4: was changed: it does not end in its line field",
+			"f1:4: was changed: it does not end with the \"line\" checksum field",
 			"f1:5: record 4 follows record 2: records were removed, added or moved",
 		}, false},
 		{"a line is removed", func(l [][]byte) [][]byte { return append(l[:3:3], l[4:]...) }, []string{
@@ -140,7 +140,7 @@ func TestTampering(t *testing.T) {
 		}, nil, true},
 		{"everything is removed", func([][]byte) [][]byte { return nil }, []string{"f1:1: the file is empty"}, false},
 		{"a line of something else", func(l [][]byte) [][]byte { return append(l[:2:2], []byte("hello\n")) }, []string{
-			"f1:3: was changed: it does not end in its line field",
+			"f1:3: was changed: it does not end with the \"line\" checksum field",
 		}, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -214,10 +214,10 @@ func TestVerifyDetectsForgedLinesWithValidDigests(t *testing.T) {
 	}{
 		{"two files", [][]byte{whole, write(next, records[2])}, ""},
 		{"a record with a new hash", [][]byte{write(audit.Begin{}, records[0], &changed, records[2])}, "f1:4: record 3 does not follow record 2 of this file: one of them was changed"},
-		{"a line from another node's file", [][]byte{append(short, others...)}, "f1:4: was changed, or the line before it was"},
+		{"a line from another node's file", [][]byte{append(short, others...)}, "f1:4: was changed, or the previous line was changed"},
 		{"a gap with the wrong range", [][]byte{write(audit.Begin{}, records[0], audit.Gap{From: 3, To: 3}, records[3])}, "f1:3: states that records 3 to 3 are missing after record 1"},
-		{"the last line of a file is removed", [][]byte{short, write(next, records[2])}, "f2:1: does not continue the file before: lines at its end were removed or changed, or a file is missing"},
-		{"a file that skips a record", [][]byte{whole, write(skips, records[3])}, "f2:1: begins after record 3, and the file before ends with record 2"},
+		{"the last line of a file is removed", [][]byte{short, write(next, records[2])}, "f2:1: does not continue the previous file: lines at its end were removed or changed, or a file is missing"},
+		{"a file that skips a record", [][]byte{whole, write(skips, records[3])}, "f2:1: begins after record 3, but the previous file ends with record 2"},
 	} {
 		got := ""
 		if r := verify(t, row.files...); len(r.Problems) > 0 {

@@ -281,7 +281,8 @@ func (w *Writer) writeRecords(s *policy.State) error {
 // rotateAfterHashMismatch reports that the file's last record differs from the cluster's record r,
 // starts a new file, and writes all records of s to it.
 func (w *Writer) rotateAfterHashMismatch(s *policy.State, r *policy.AuditRecord) error {
-	w.reportTampering(w.name, "the audit file was changed: its last record differs from the cluster's; the file is kept, and a new one is started",
+	w.reportTampering(w.name,
+		"the audit file was changed: its last record differs from the cluster's; the file is kept, and a new one is started",
 		"seq", r.Seq, "file_hash", w.hash.String(), "cluster_hash", Digest(r.Hash).String())
 	why := fmt.Sprintf("record %d of %s is not the cluster's", r.Seq, filepath.Base(w.name))
 	w.seq, w.hash = 0, Digest{}
@@ -350,7 +351,8 @@ func (w *Writer) resumeFile() error {
 	}
 	if len(report.Problems) > 0 {
 		p := report.Problems[0]
-		w.reportTampering(w.name, "the audit file was changed; the file is kept, and a new one is started", "line", p.Line, "line_problem", p.Text)
+		w.reportTampering(w.name, "the audit file was changed; the file is kept, and a new one is started", "line", p.Line,
+			"line_problem", p.Text)
 		w.seq, w.hash = 0, Digest{} // Write all records that the State still holds again.
 		return w.rotate(fmt.Sprintf("line %d of %s: %s", p.Line, filepath.Base(w.name), p.Text))
 	}

@@ -339,15 +339,15 @@ func TestWriterReportsChangesToRotatedFile(t *testing.T) {
 		{"copied back as it was", func(name string, data []byte) error { return os.WriteFile(name, data, 0o600) }, "", false},
 		{"a word changed", func(name string, data []byte) error {
 			return os.WriteFile(name, bytes.Replace(data, []byte("4711"), []byte("4712"), 1), 0o600)
-		}, "somebody changed the audit file", true},
+		}, "the audit file was modified externally", true},
 		{"the last line removed", func(name string, data []byte) error {
 			return os.WriteFile(name, data[:bytes.LastIndexByte(data[:len(data)-1], '\n')+1], 0o600)
-		}, "somebody changed the audit file", true},
-		{"emptied", func(name string, _ []byte) error { return os.WriteFile(name, nil, 0o600) }, "somebody changed the audit file", true},
+		}, "the audit file was modified externally", true},
+		{"emptied", func(name string, _ []byte) error { return os.WriteFile(name, nil, 0o600) }, "the audit file was modified externally", true},
 		{"the first line changed", func(name string, data []byte) error {
 			return os.WriteFile(name, bytes.Replace(data, []byte("{"), []byte("["), 1), 0o600)
-		}, "somebody changed the audit file", true},
-		{"removed", func(name string, _ []byte) error { return os.Remove(name) }, "somebody removed the audit file", false},
+		}, "the audit file was modified externally", true},
+		{"removed", func(name string, _ []byte) error { return os.Remove(name) }, "the audit file was removed externally", false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -446,11 +446,11 @@ func TestWriterCatchesUpAfterDiskFailure(t *testing.T) {
 		b.start()
 		b.src.set(appendRecords(t, policy.NewState(), 5))
 		time.Sleep(time.Minute)
-		if _, failure := b.w.Written(); !strings.Contains(failure, "cannot make audit directory") {
-			t.Errorf("Written() failure = %q, want it to contain \"cannot make audit directory\"", failure)
+		if _, failure := b.w.Written(); !strings.Contains(failure, "cannot create audit directory") {
+			t.Errorf("Written() failure = %q, want it to contain \"cannot create audit directory\"", failure)
 		}
 		b.expectMetrics(map[string]float64{"tidegate_audit_behind_records": 5, "tidegate_audit_last_record": 0, "tidegate_audit_records_total": 0})
-		if n := strings.Count(b.log.String(), "cannot keep the audit file"); n != 1 {
+		if n := strings.Count(b.log.String(), "cannot write the audit file"); n != 1 {
 			t.Errorf("the failure was logged %d times, want 1", n)
 		}
 		if err := os.Remove(b.dir); err != nil {

@@ -30,8 +30,8 @@ func TestReadAlerts(t *testing.T) {
 		{"mail without a server", "  mail: [a@example.net]\n", Alerts{}, "alerts.mail: needs a mail server"},
 		{"no mail address", "  mail: [soc]\n", Alerts{}, "is not a mail address"},
 		{"an unknown severity", "  mail_severity: critical\n", Alerts{}, "write info, warning or page"},
-		{"no address", "  alertmanager: [\"127.0.0.1:9093\"]\n", Alerts{}, "is not an address such as http://127.0.0.1:9093"},
-		{"a password in the address", "  alertmanager: [\"http://me:pa55@127.0.0.1:9093\"]\n", Alerts{}, "is not an address"},
+		{"no address", "  alertmanager: [\"127.0.0.1:9093\"]\n", Alerts{}, "is not a valid URL such as http://127.0.0.1:9093"},
+		{"a password in the address", "  alertmanager: [\"http://me:pa55@127.0.0.1:9093\"]\n", Alerts{}, "is not a valid URL"},
 		{"an unknown secret", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  token: other\n", Alerts{}, "alerts.token: is not the name of one of the secrets"},
 		{"a webhook that is not signed", "  webhooks: [{url: \"http://127.0.0.1/x\"}]\n", Alerts{}, "alerts.webhooks[0].secret: is missing"},
 	} {

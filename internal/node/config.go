@@ -210,7 +210,8 @@ func readTopLevel(s *strict.Section, dir string) Config {
 		c.Cluster = Cluster{Name: DefaultCluster}
 	}
 	if len(c.Cluster.Members) > 0 && c.TLS == (TLSFiles{}) {
-		s.Bad("tls", "is missing; a cluster section needs certificates from one CA: create them with `tidegate pki`, or leave out cluster on a single node")
+		s.Bad("tls", "is missing; a cluster section needs certificates from one CA: create them with `tidegate pki`, "+
+			"or leave out cluster on a single node")
 	}
 	c.Speaker = readSpeaker(s, dir)
 	if err := remote.CheckPath(c.SpeakerSocket()); err != nil && c.DataDir != "" {

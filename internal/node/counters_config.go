@@ -137,7 +137,8 @@ func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
 	sub.Into("plaintext", &c.Plaintext)
 	switch {
 	case (c.User == "") != (c.PasswordSecret == ""), c.User == "" && c.Cert == "":
-		sub.Bad("user", "and password_secret are both needed, unless a client certificate is used; e.g. {user: tidegate, password_secret: gnmi}")
+		sub.Bad("user",
+			"and password_secret are both needed, unless a client certificate is used; e.g. {user: tidegate, password_secret: gnmi}")
 	case strings.ContainsFunc(c.User, notVisibleASCII):
 		sub.Bad("user", "may only have ASCII characters, without spaces")
 	case (c.Cert == "") != (c.Key == ""):

@@ -46,12 +46,12 @@ func TestCountersConfigRefused(t *testing.T) {
 		"routers: [{" + junos + "}]":                                                                         "snmp: is missing",
 		"routers: [{" + xr + "}]":                                                                            "gnmi: is missing",
 		"routers: [{" + xr + snmp + "}]":                                                                     "does not apply",
-		"routers: [{" + junos + snmp + "}, {" + junos + snmp + "}]":                                          "is also that of",
+		"routers: [{" + junos + snmp + "}, {" + junos + snmp + "}]":                                          "is already used by",
 		"routers: [{" + junos + snmp + "}, {name: e2, reader: junos-snmp, address: 192.0.2.11" + snmp + "}]": "count twice",
 		"routers: [{" + xr + ", gnmi: {user: u, password_secret: hunter2}}]":                                 "is not the name of one of the secrets",
 		"routers: [{" + xr + ", gnmi: {user: u, password: hunter2}}]":                                        "password_secret",
 		"routers: [{" + xr + ", gnmi: {cert: c.pem}}]":                                                       "and key are both needed",
-		"routers: [{" + xr + ", gnmi: {user: u, password_secret: a, ca: c.pem, plaintext: true}}]":           "excludes",
+		"routers: [{" + xr + ", gnmi: {user: u, password_secret: a, ca: c.pem, plaintext: true}}]":           "cannot be combined with ca",
 	} {
 		if _, err := ParseConfig("n1.yaml", "/etc", []byte(countersConfigHeader+"counters: {"+section+"}\n")); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("ParseConfig(counters: {%s}) error = %v, want one containing %q and no password", section, err, want)

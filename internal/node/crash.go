@@ -134,7 +134,8 @@ func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord,
 	r.Last = now
 	r.What = summary
 	w.crashes[culprit.Address] = r
-	w.log.Error("the previous speaker crashed while reading a router's message", "router", culprit.Router, "address", culprit.Address, "times", r.Count, "what", summary, "file", lastCrashFile(w.dir))
+	w.log.Error("the previous speaker crashed while reading a router's message", "router", culprit.Router, "address", culprit.Address,
+		"times", r.Count, "what", summary, "file", lastCrashFile(w.dir))
 	w.writeJSON(crashesFile(w.dir), w.crashes)
 }
 
@@ -147,7 +148,8 @@ func (w *crashTracker) quarantineReason(a netip.Addr) string {
 	if !ok || r.Count < crashLimit {
 		return ""
 	}
-	return fmt.Sprintf("quarantined: messages from the router crashed the speaker %d times, last at %s (%s); to try it again: tidegate speaker unquarantine %s",
+	return fmt.Sprintf("quarantined: messages from the router crashed the speaker %d times, last at %s (%s); to try it again: "+
+		"tidegate speaker unquarantine %s",
 		r.Count, r.Last.UTC().Format(time.RFC3339), r.What, r.Router)
 }
 

@@ -138,8 +138,8 @@ func TestCrashTrackerQuarantinesAfterSecondCrash(t *testing.T) {
 	if q := runProcess(edge2, nil); len(q) > 0 {
 		t.Errorf("after the retention period: quarantined %v, want none", q)
 	}
-	if !strings.Contains(log.String(), "crashed while it read a message of a router") {
-		t.Errorf("log = %q, want it to contain \"crashed while it read a message of a router\"", log.String())
+	if !strings.Contains(log.String(), "crashed while reading a router's message") {
+		t.Errorf("log = %q, want it to contain \"crashed while reading a router's message\"", log.String())
 	}
 	if !t.Run("released", func(t *testing.T) { testRelease(t, t.TempDir(), reading) }) {
 		return

@@ -27,7 +27,8 @@ func (c *checker) checkCollectors() {
 			c.add(Caution, subject, "%s (as of %s)", p.GetText(), at.UTC().Format(time.RFC3339))
 		}
 	case summary.GetState() != collectorhealth.OK || c.now.Sub(at) > collectorsFileMaxAge:
-		c.add(Caution, subject, "collector status unknown since %s; while the node runs, see tidegate detector status", at.UTC().Format(time.RFC3339))
+		c.add(Caution, subject, "collector status unknown since %s; while the node runs, see tidegate detector status",
+			at.UTC().Format(time.RFC3339))
 	default:
 		c.add(Good, subject, "%d of %d collectors are working", summary.GetCollectorsWorking(), summary.GetCollectors())
 	}

@@ -22,9 +22,9 @@ func TestReadMail(t *testing.T) {
 		{"an unclosed bracket", `{server: "127.0.0.1:25", from: "NOC <noc@example.net"}`, "is not a mail address; write one such as noc@example.net"},
 		{"an unknown TLS mode", `{server: "mx.example.net:25", from: a@example.net, tls: maybe}`, "write starttls, implicit or none"},
 		{"a password without TLS", `{server: "mx.example.net:25", from: a@example.net, tls: none, user: u, secret: smtp}`, "password unencrypted"},
-		{"a user without a secret", `{server: "127.0.0.1:25", from: noc@example.net, user: u}`, "mail.user: and secret go together"},
+		{"a user without a secret", `{server: "127.0.0.1:25", from: noc@example.net, user: u}`, "mail.user: and secret must be set together"},
 		{"a secret that is not listed", `{server: "127.0.0.1:25", from: noc@example.net, user: u, secret: hunter2}`, "mail.secret: is not the name of one of the secrets"},
-		{"an unknown time zone", `{server: "127.0.0.1:25", from: noc@example.net, time_zone: Paris}`, `mail.time_zone: "Paris" is not known`},
+		{"an unknown time zone", `{server: "127.0.0.1:25", from: noc@example.net, time_zone: Paris}`, `mail.time_zone: "Paris" is not a known time zone`},
 		{"an unknown key", `{server: "127.0.0.1:25", from: noc@example.net, port: 25}`, "mail.port: "},
 	} {
 		t.Run(row.name, func(t *testing.T) {

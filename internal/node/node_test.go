@@ -209,8 +209,8 @@ func TestNodeStaysDrainedWithDamagedDrainFile(t *testing.T) {
 	if err != nil || !strings.Contains(st.GetSpeaker().GetOut().GetTrouble(), "damaged") {
 		t.Errorf("Status() = %v, %v; want a drain whose trouble mentions \"damaged\"", st, err)
 	}
-	if got := getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusServiceUnavailable); !strings.Contains(got, "out: everything is withdrawn") {
-		t.Errorf("GET /readyz = %q, want it to contain \"out: everything is withdrawn\"", got)
+	if got := getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusServiceUnavailable); !strings.Contains(got, "out: all routes are withdrawn") {
+		t.Errorf("GET /readyz = %q, want it to contain \"out: all routes are withdrawn\"", got)
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -275,8 +275,8 @@ func TestNewRefuses(t *testing.T) {
 		want   string
 	}{
 		{"files that are not there", func(c *Config) { c.TLS = TLSFiles{CA: "/nope/ca", Cert: "/nope/cert", Key: "/nope/key"} }, "/nope/cert"},
-		{"the certificate of another node", func(c *Config) { c.TLS = tlsFor(auth.Member, "n2", "127.0.0.1") }, `names member/n2, and this node is "solo"`},
-		{"the certificate of an operator", func(c *Config) { c.TLS = tlsFor(auth.Operator, "solo") }, "not a member's"},
+		{"the certificate of another node", func(c *Config) { c.TLS = tlsFor(auth.Member, "n2", "127.0.0.1") }, `names member/n2, but this node is "solo"`},
+		{"the certificate of an operator", func(c *Config) { c.TLS = tlsFor(auth.Operator, "solo") }, "does not have the role member"},
 		{"the certificate of another cluster", func(c *Config) { c.TLS, c.Cluster.Name = tlsFor(auth.Member, "solo", "127.0.0.1"), "other" }, `belongs to cluster "demo"`},
 		{"a secret that is not there", func(c *Config) { c.Secrets = map[string]string{"md5": "/nope/secret"} }, `cannot read secret "md5"`},
 		{"a secret that is empty", func(c *Config) { c.Secrets = map[string]string{"md5": empty} }, "is empty"},
@@ -339,8 +339,8 @@ func TestRunComponentsStopsInReverseOrder(t *testing.T) {
 
 func TestRunComponentsFailsIfOneReturnsEarly(t *testing.T) {
 	err := runComponents(t.Context(), []component{{"a", func(context.Context) error { return nil }}})
-	if err == nil || err.Error() != "a ended by itself" {
-		t.Errorf("runComponents() = %v, want the error \"a ended by itself\"", err)
+	if err == nil || err.Error() != "a stopped unexpectedly" {
+		t.Errorf("runComponents() = %v, want the error \"a stopped unexpectedly\"", err)
 	}
 }
 
@@ -365,13 +365,13 @@ func TestUnready(t *testing.T) {
 	}{
 		{"ready", fakeCluster{true, good}, nil, nil},
 		{"no leader", fakeCluster{false, good}, nil, []string{"no leader is known"}},
-		{"behind", fakeCluster{true, controller.Status{Serving: true}}, nil, []string{"not caught up with a leader since the start"}},
+		{"behind", fakeCluster{true, controller.Status{Serving: true}}, nil, []string{"not caught up with a leader since startup"}},
 		{"stopped", fakeCluster{true, controller.Status{CaughtUp: true, StoppedBecause: "entry 7 is unknown"}}, nil, []string{"not serving: entry 7 is unknown"}},
 		{"drained", fakeCluster{true, good}, &wanted.Out{By: "root", Reason: "wrong rule", Since: at}, []string{
-			"out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there; requested by root at 2026-11-24T03:00:00Z: wrong rule",
+			"out: all routes are withdrawn from this node's sessions until tidegate speaker resume is run on it; requested by root at 2026-11-24T03:00:00Z: wrong rule",
 		}},
 		{"drained with a damaged record", fakeCluster{true, good}, &wanted.Out{Trouble: "it is damaged"}, []string{
-			"out: everything is withdrawn from this node's sessions until tidegate speaker resume is run there: it is damaged",
+			"out: all routes are withdrawn from this node's sessions until tidegate speaker resume is run on it: it is damaged",
 		}},
 	}
 	for _, r := range rows {

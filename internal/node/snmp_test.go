@@ -22,9 +22,9 @@ func TestReadSNMP(t *testing.T) {
 		{"all of SNMPv3", `{user: tidegate, password_secret: a, privacy_secret: b, hash: sha1, cipher: AES-256-C}`, SNMP{User: "tidegate", PasswordSecret: "a", PrivacySecret: "b", Hash: "sha1", Cipher: "aes256c"}, ""},
 		{"an unknown cipher", `{user: u, password_secret: a, cipher: des}`, SNMP{}, "not one of aes128, aes192, aes192c"},
 		{"nothing", `{}`, SNMP{}, "snmp: has neither user nor community_secret; write {user: tidegate"},
-		{"both", `{community_secret: a, user: tidegate, password_secret: a}`, SNMP{}, "write one of the two"},
-		{"no password", `{user: tidegate}`, SNMP{}, "needs password_secret"},
-		{"no user", `{privacy_secret: a}`, SNMP{}, "needs password_secret"},
+		{"both", `{community_secret: a, user: tidegate, password_secret: a}`, SNMP{}, "configure only one version"},
+		{"no password", `{user: tidegate}`, SNMP{}, "and password_secret must be set together"},
+		{"no user", `{privacy_secret: a}`, SNMP{}, "and password_secret must be set together"},
 		{"another hash", `{user: tidegate, password_secret: a, hash: md5}`, SNMP{}, `"md5" is not one of sha1, sha224, sha256`},
 		{"a community in place of its name", `{community_secret: hunter2}`, SNMP{}, "is not the name of one of the secrets"},
 	} {

@@ -319,7 +319,8 @@ func restoreRoutes(ctx context.Context, from *remote.Store, to remote.Announcer,
 	case err == nil:
 		log.Info("restored the routes of the previous speaker process", "revision", set.Revision, "routes", len(set.Routes))
 	case !errors.Is(err, fs.ErrNotExist):
-		log.Error("cannot restore the routes of the previous speaker process: nothing is advertised until the controller answers", "err", err)
+		log.Error("cannot restore the routes of the previous speaker process: "+
+			"nothing is advertised until the controller answers", "err", err)
 	}
 }
 

@@ -125,7 +125,8 @@ func (f *withdrawalFollower) syncOnce(ctx context.Context) bool {
 		return false
 	}
 	if now := f.speaker.Standing().Routes; now != at.Routes {
-		f.log.Warn("the local controller is behind; adjusted the routes to the other nodes' state", "routes", now, "before", at.Routes, "revision", v.Revision)
+		f.log.Warn("the local controller is behind; adjusted the routes to the other nodes' state", "routes", now, "before", at.Routes,
+			"revision", v.Revision)
 	}
 	return true
 }

@@ -125,7 +125,8 @@ func (ca *CA) Renew(dir string, lifetime time.Duration) (*Bundle, error) {
 		return nil, fmt.Errorf("cannot renew: %w", err)
 	}
 	if err := old.CheckSignatureFrom(ca.Cert); err != nil {
-		return nil, fmt.Errorf("cannot renew the certificate in %q: another CA issued it, not %s of cluster %s", dir, ca.Fingerprint(), ca.Cluster)
+		return nil, fmt.Errorf("cannot renew the certificate in %q: another CA issued it, not %s of cluster %s", dir,
+			ca.Fingerprint(), ca.Cluster)
 	}
 	id, err := auth.FromCertificate(old, ca.Cluster)
 	if err != nil {

@@ -98,7 +98,8 @@ func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, host
 		return nil, fmt.Errorf("cannot issue a certificate: %w", err)
 	}
 	if (role == auth.Member) != (len(hosts) > 0) {
-		return nil, fmt.Errorf("cannot issue a certificate for %s: a member certificate needs the addresses at which the node is reached, and other roles must have none", id)
+		return nil, fmt.Errorf("cannot issue a certificate for %s: "+
+			"a member certificate needs the addresses at which the node is reached, and other roles must have none", id)
 	}
 	key, serial, err := newKeyAndSerial()
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a document name"
+const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, " +
+	"or upstream or scrubber with a document name"
 
 // parseAction converts an action, which must set exactly one of discard, rate, redirect,
 // redirect_ip, mark, rtbh, upstream and scrubber. Policy later checks whether the action is allowed
@@ -129,7 +130,8 @@ func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 		names[i] = strings.TrimSpace(names[i])
 		name, class, one := strings.Cut(names[i], "/")
 		if !inventory.IsName(name) || one && !inventory.IsName(class) {
-			v.Add(field, Quote(s)+" is not a valid list of upstreams", "write the name of an Upstream document, such as transit-a, several as transit-a,transit-b, or a class of packets as transit-a/ntp")
+			v.Add(field, Quote(s)+" is not a valid list of upstreams", "write the name of an Upstream document, such as transit-a, "+
+				"several as transit-a,transit-b, or a class of packets as transit-a/ntp")
 			return attack.Action{}
 		}
 	}

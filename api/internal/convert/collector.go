@@ -40,7 +40,8 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	optional("collector.local_mode", c.GetLocalMode())
 	optional("collector.kafka_problem", c.GetKafkaProblem())
 	if s := (shard.Shard{Index: c.GetShard(), Count: c.GetShards()}); !s.Valid() {
-		v.Add("collector.shard", "there is no shard "+s.String(), fmt.Sprintf("use an index from 1 to shards, and set shards to at most %d", shard.Max))
+		v.Add("collector.shard", "there is no shard "+s.String(),
+			fmt.Sprintf("use an index from 1 to shards, and set shards to at most %d", shard.Max))
 	}
 	if !req.GetSentAt().IsValid() {
 		v.Add("sent_at", "it is missing", "write the collector's time")

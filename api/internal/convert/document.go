@@ -44,7 +44,9 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 	for _, doc := range out {
 		ref := doc.Ref()
 		if seen[ref] && len(list) < maxViolations {
-			list = append(list, reason.Violation{Document: ref.String(), Problem: "the document appears twice in the request", Fix: "remove one of the two"})
+			list = append(list, reason.Violation{
+				Document: ref.String(), Problem: "the document appears twice in the request", Fix: "remove one of the two",
+			})
 		}
 		seen[ref] = true
 	}

@@ -24,7 +24,8 @@ func (v *Violations) ExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
 		return cmp.Or(lifetime, policy.DefaultExceptionLifetime)
 	}
 	if lifetime != 0 {
-		v.Add("legitimate_for", "it sets the lifetime of an exception, but no exception is requested", "set legitimate, or omit legitimate_for")
+		v.Add("legitimate_for", "it sets the lifetime of an exception, but no exception is requested",
+			"set legitimate, or omit legitimate_for")
 	}
 	return 0
 }

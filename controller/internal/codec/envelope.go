@@ -175,7 +175,8 @@ func (p *Packer) Unpack(b []byte) (Envelope, error) {
 		return Envelope{}, fmt.Errorf("cannot use entry of type %d: %w", e.GetType(), ErrUnknownRecord)
 	}
 	if e.GetLevel() == 0 || e.GetLevel() > uint32(policy.LevelMax) {
-		return Envelope{}, fmt.Errorf("cannot use entry of level %d; this version supports levels up to %d: %w", e.GetLevel(), uint32(policy.LevelMax), ErrUnknownRecord)
+		return Envelope{}, fmt.Errorf("cannot use entry of level %d; this version supports levels up to %d: %w", e.GetLevel(),
+			uint32(policy.LevelMax), ErrUnknownRecord)
 	}
 	body, err := p.decompressBody(&e)
 	if err != nil {

@@ -189,7 +189,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 	}{
 		{"the same member again", false, "n1", "127.99.0.2 is the address of n2, whose files are in "},
 		{"a new first node", true, "n1", "the name n2 is in use: the files of that node would be in "},
-		{"a first node with another name", true, "first", `names member/n1, and this node is "first"; move "`},
+		{"a first node with another name", true, "first", `names member/n1, but this node is "first"; move "`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newSpec(t)
