@@ -187,7 +187,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"prune with documents in a hidden folder", admin, "", "plan|--prune|-f|" + inventories, 2, "", ".generated is hidden and not read, so --prune would remove"},
 		{"files that are too large together", admin, "", "apply|-f|" + half + "|-f|" + half, 2, "", "exceed the size limit of one apply (8 MiB compressed); apply the documents in several steps"},
 		{"too many documents are rejected before a later syntax error", admin, strings.Repeat("---\nkind: Customer\nid: a\n", 800_000) + "[", "apply|-f|-", 2, "", "exceed the memory limit of one request"},
-		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "64 MiB uncompressed; apply the documents in several steps, without --prune"},
+		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "(64 MiB uncompressed); apply the documents in several steps, without --prune"},
 		{"prune half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
 		{"desk on a node without a web UI", operator, "", "desk", 3, "", "this node serves no web UI"},
 		{"sign out a user", admin, "", "desk|revoke|alice|--reason|left", 0, "alice is signed out of the web UI on every node, and can sign in again.", ""},
