@@ -401,7 +401,7 @@ func violations(pkg listedPackage) []string {
 	path := strings.TrimPrefix(pkg.ImportPath, modulePath)
 	from, ok := layerOf(path)
 	if !ok {
-		return []string{fmt.Sprintf("%s is in no layer: add it to this table and to CONTRIBUTING.md, or move it", pkg.ImportPath)}
+		return []string{fmt.Sprintf("%s is in no layer: add it to this table, or move it", pkg.ImportPath)}
 	}
 	var found []string
 	for _, imp := range pkg.Imports {
@@ -739,11 +739,11 @@ func TestImportRulesDetectViolations(t *testing.T) {
 		},
 		{
 			name: "a package in no layer is rejected", path: "util",
-			want: []string{modulePath + "util is in no layer: add it to this table and to CONTRIBUTING.md, or move it"},
+			want: []string{modulePath + "util is in no layer: add it to this table, or move it"},
 		},
 		{
 			name: "a name that only begins like a layer is in no layer", path: "policymaker",
-			want: []string{modulePath + "policymaker is in no layer: add it to this table and to CONTRIBUTING.md, or move it"},
+			want: []string{modulePath + "policymaker is in no layer: add it to this table, or move it"},
 		},
 		{
 			name: "a package in no layer may not be imported", path: "internal/node", imp: []string{modulePath + "util"},
