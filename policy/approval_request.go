@@ -136,7 +136,7 @@ func (s *State) hasObsoleteWithdrawal() bool {
 // putRequest adds or replaces a PendingRequest and updates its indexes.
 func (s *State) putRequest(o *PendingRequest) error {
 	if o.ID == 0 || o.ID == math.MaxUint64 || o.Status == "" {
-		return fmt.Errorf("cannot put order %d with status %q: %w", o.ID, o.Status, ErrBadChange)
+		return fmt.Errorf("cannot store approval request %d with status %q: %w", o.ID, o.Status, ErrBadChange)
 	}
 	k := table.NumberKey(uint64(o.ID))
 	if old, ok := s.requests.Get(k); ok {

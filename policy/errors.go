@@ -10,7 +10,7 @@ var (
 	// ErrUnknownChange means that this version does not know the type of a change or record.
 	ErrUnknownChange = errors.New("unknown kind of change")
 	// ErrBadChange means that a change is invalid: no version of Decide could have produced it.
-	ErrBadChange = errors.New("change makes no sense")
+	ErrBadChange = errors.New("invalid change")
 	// ErrIncomplete means that the records do not form a complete State.
 	ErrIncomplete = errors.New("records are incomplete")
 )

@@ -150,10 +150,11 @@ func (s *State) Composes() bool { return s.Level() >= LevelDefence }
 
 func (s *State) putLevel(c *PutLevel) error {
 	if c == nil || c.Level < s.Level() {
-		return fmt.Errorf("cannot lower the level of %d: %w", s.Level(), ErrBadChange)
+		return fmt.Errorf("cannot lower the cluster level from %d: %w", s.Level(), ErrBadChange)
 	}
 	if c.Level > LevelMax {
-		return fmt.Errorf("cannot go on at level %d, this version knows up to %d: %w", c.Level, LevelMax, ErrUnknownChange)
+		return fmt.Errorf("cannot continue at cluster level %d, this version supports levels up to %d: %w",
+			c.Level, LevelMax, ErrUnknownChange)
 	}
 	composed := s.Composes()
 	if s.level = c.Level; s.Composes() && !composed {

@@ -37,33 +37,33 @@ func (s *State) applyLinkChange(c Change) error {
 	switch c := c.(type) {
 	case *NoteLinkDay:
 		if c == nil || c.Change.Day <= 0 {
-			return fmt.Errorf("cannot note links of no day: %w", ErrBadChange)
+			return fmt.Errorf("cannot record link usage without a day: %w", ErrBadChange)
 		}
 		s.ledger.Apply(&c.Change)
 		return nil
 	case *PutLinks:
 		if c == nil {
-			return fmt.Errorf("cannot put links: %w", ErrBadChange)
+			return fmt.Errorf("cannot store link records: %w", ErrBadChange)
 		}
 		s.ledger.Own()
 		s.ledger.Restore(c.Judged, c.Note, c.Strays, c.Records)
 		return nil
 	case *PutLinkPlan:
 		if c == nil || c.Plan.Customer == "" {
-			return fmt.Errorf("cannot put plan of no customer: %w", ErrBadChange)
+			return fmt.Errorf("cannot store a renumbering plan without a customer: %w", ErrBadChange)
 		}
 		s.putLinkPlan(c.Plan)
 		return nil
 	case *PutLinkBlock:
 		if c == nil || c.Block.Name == "" {
-			return fmt.Errorf("cannot put block without a name: %w", ErrBadChange)
+			return fmt.Errorf("cannot store a link block without a name: %w", ErrBadChange)
 		}
 		b := c.Block
 		s.linkBlocks.Set([]byte(b.Name), &b)
 		return nil
 	case *PutLetter:
 		if c == nil || c.Letter.Customer == "" {
-			return fmt.Errorf("cannot put letter to no customer: %w", ErrBadChange)
+			return fmt.Errorf("cannot store an email without a customer: %w", ErrBadChange)
 		}
 		l := c.Letter
 		s.putLetter(&l)

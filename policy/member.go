@@ -111,7 +111,7 @@ func (s *State) applyMembershipChange(c Change, e Entry) error {
 		return s.putLevel(c)
 	case *PutMember:
 		if c == nil || c.Member.Name == "" {
-			return fmt.Errorf("cannot put member without a name: %w", ErrBadChange)
+			return fmt.Errorf("cannot store a member without a name: %w", ErrBadChange)
 		}
 		m := c.Member
 		m.Since, m.By = s.at, e.By

@@ -54,7 +54,8 @@ func (s *State) CanaryCount() int { return s.canaries.N }
 // If several mitigations share a rule, the first one in a trial provides the explanation.
 func (s *State) appendCanaryWithheld(out []wanted.Withheld) []wanted.Withheld {
 	for h := range s.canaries.Values() {
-		why := fmt.Sprintf("not yet: M%d goes to the canary %s first, and here when that has accepted it for %s", h.ID, h.Canary.Router, reason.Span(h.Canary.Trial()))
+		why := fmt.Sprintf("not yet: M%d is on trial at the canary %s, and is sent to this router once the canary has accepted it for %s",
+			h.ID, h.Canary.Router, reason.Span(h.Canary.Trial()))
 		for _, k := range h.keys {
 			r, ok := s.routes.Get([]byte(k))
 			if !ok || r.canaryMitigationID() != h.ID {

@@ -98,7 +98,7 @@ func (m *Mitigation) RouteNotes() []string {
 		notes = append(notes, text)
 	}
 	for _, name := range m.OffloadedTo() {
-		notes = append(notes, fmt.Sprintf("%s is asked to enforce its rules too: tidegate upstream list shows which", name))
+		notes = append(notes, fmt.Sprintf("its rules are also offered to upstream %s for filtering: see tidegate upstream list", name))
 	}
 	for _, k := range m.Kept {
 		notes = append(notes, fmt.Sprintf("the earlier step (%s) stays in force: %s", k.Action,

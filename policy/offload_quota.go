@@ -76,7 +76,8 @@ func (q *providerQuota) placeStricterRules(limit *flowspec.Rule) string {
 		}
 		q.place(i)
 		if other.Omitted != "" {
-			return fmt.Sprintf("it needs a stricter rule of M%d before it, which is left out: %s", other.Mitigation.ID, other.Omitted)
+			return fmt.Sprintf("this rate limit depends on a stricter rule of M%d, which is not sent: %s",
+				other.Mitigation.ID, other.Omitted)
 		}
 	}
 	return ""

@@ -31,7 +31,7 @@ func (*PutQuarantine) isRecord() {}
 
 func (s *State) putQuarantine(q Quarantine) error {
 	if q.Source == "" {
-		return fmt.Errorf("cannot put quarantine without a source: %w", ErrBadChange)
+		return fmt.Errorf("cannot store a quarantine without a detector name: %w", ErrBadChange)
 	}
 	s.quarantines.Set([]byte(q.Source), &q)
 	return nil

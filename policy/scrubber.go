@@ -80,7 +80,7 @@ type ScrubberCheck struct {
 
 func (s *State) putScrubberStatus(c *PutScrubberStatus) error {
 	if c == nil || c.Status.Name == "" {
-		return fmt.Errorf("cannot put scrubber status without a name: %w", ErrBadChange)
+		return fmt.Errorf("cannot store a scrubber status without a name: %w", ErrBadChange)
 	}
 	status := c.Status
 	s.scrubbers.Set([]byte(status.Name), &status)
@@ -200,7 +200,7 @@ func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberRep
 		}
 	}
 	if now.Sub(st.TurnedAway) < ScrubberTurnedAwayFor {
-		full = cmp.Or(full, fmt.Sprintf("scrubber %s had no room for a new attack", d.Name))
+		full = cmp.Or(full, fmt.Sprintf("scrubber %s had no capacity for a new attack", d.Name))
 	}
 	switch hold := st.HoldDown(d); {
 	case d.Disabled:

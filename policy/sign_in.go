@@ -61,7 +61,7 @@ func (s *State) RecentSignInRevocations(now time.Time) int {
 
 func (s *State) putRevokedSignIns(r *RevokeSignIns) error {
 	if r.Name == "" {
-		return fmt.Errorf("cannot revoke the sign-ins of nobody: %w", ErrBadChange)
+		return fmt.Errorf("cannot revoke sign-ins without a user name: %w", ErrBadChange)
 	}
 	s.signInRevocations.Set([]byte(r.Name), r)
 	return nil

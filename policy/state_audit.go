@@ -345,7 +345,7 @@ func (s *State) yieldAuditRecords(yield func(Record) bool) bool {
 // that means that the history in the snapshot was altered.
 func (b *restorer) addAuditRecord(r *AuditRecord) error {
 	if r == nil || r.Seq == 0 || r.Hash != r.Sum() {
-		return fmt.Errorf("audit record does not have the hash that it states: %w", ErrBadChange)
+		return fmt.Errorf("audit record does not match its stored hash: %w", ErrBadChange)
 	}
 	last := b.s.audit.last()
 	if last != nil && !r.Follows(last) {

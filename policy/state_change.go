@@ -15,7 +15,7 @@ func (s *State) applyChange(c Change, e Entry) error {
 		return s.deleteDocument(c)
 	case *PutMitigation:
 		if c == nil || c.Mitigation == nil {
-			return fmt.Errorf("cannot put mitigation: %w", ErrBadChange)
+			return fmt.Errorf("cannot store mitigation: %w", ErrBadChange)
 		}
 		m := *c.Mitigation
 		m.Changed, m.History = s.index, withEntryIndex(m.History, s.index)
@@ -26,7 +26,7 @@ func (s *State) applyChange(c Change, e Entry) error {
 		return s.endMitigation(c, e)
 	case *PutAttack:
 		if c == nil {
-			return fmt.Errorf("cannot put attack: %w", ErrBadChange)
+			return fmt.Errorf("cannot store attack: %w", ErrBadChange)
 		}
 		a := c.Attack
 		a.At = s.at
@@ -34,7 +34,7 @@ func (s *State) applyChange(c Change, e Entry) error {
 		return nil
 	case *PutResult:
 		if c == nil || c.Result.RequestID == "" {
-			return fmt.Errorf("cannot put result without a request id: %w", ErrBadChange)
+			return fmt.Errorf("cannot store a result without a request id: %w", ErrBadChange)
 		}
 		r := c.Result
 		r.Index, r.At = s.index, s.at
@@ -69,14 +69,14 @@ func (s *State) applyControlChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutOrder:
 		if c == nil {
-			return fmt.Errorf("cannot put order: %w", ErrBadChange)
+			return fmt.Errorf("cannot store approval request: %w", ErrBadChange)
 		}
 		o := c.Order
 		o.Changed = s.index
 		return s.putRequest(&o)
 	case *PutFreeze:
 		if c == nil {
-			return fmt.Errorf("cannot put freeze: %w", ErrBadChange)
+			return fmt.Errorf("cannot store freeze: %w", ErrBadChange)
 		}
 		f := c.Freeze
 		f.Since = s.at
@@ -87,7 +87,7 @@ func (s *State) applyControlChange(c Change, e Entry) error {
 		return nil
 	case *PutQuarantine:
 		if c == nil {
-			return fmt.Errorf("cannot put quarantine: %w", ErrBadChange)
+			return fmt.Errorf("cannot store quarantine: %w", ErrBadChange)
 		}
 		q := c.Quarantine
 		q.Since = s.at
@@ -120,7 +120,7 @@ func (s *State) applyControlChange(c Change, e Entry) error {
 
 func (s *State) putDocument(c *PutDocument) error {
 	if c == nil || inventory.RefOf(c.Document).Name == "" {
-		return fmt.Errorf("cannot put document without a name: %w", ErrBadChange)
+		return fmt.Errorf("cannot store a document without a name: %w", ErrBadChange)
 	}
 	if err := s.inv.Put(c.Document); err != nil {
 		return err

@@ -176,7 +176,7 @@ func appendStruct(b []byte, v reflect.Value) []byte {
 	}
 	fields, ok := hashedFields[v.Type()]
 	if !ok {
-		panic("cannot digest a struct that hashedFields lacks: " + v.Type().String())
+		panic("cannot digest a struct that is missing from hashedFields: " + v.Type().String())
 	}
 	for _, f := range fields {
 		if v := v.Field(f.Index); !IsEmpty(v) {

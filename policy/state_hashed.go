@@ -290,7 +290,7 @@ func PlacesOf(of any, fields string) []FieldPlace {
 		old := slices.ContainsFunc(places, func(p FieldPlace) bool { return p.Index == i })
 		switch {
 		case old && tagged:
-			panic(fmt.Sprintf("%s.%s is in the first logs: remove its level", t, f.Name))
+			panic(fmt.Sprintf("%s.%s is part of the original log format: remove its level tag", t, f.Name))
 		case old || !f.IsExported() || f.Tag.Get("json") == "-":
 			continue
 		case i < end:
@@ -303,7 +303,8 @@ func PlacesOf(of any, fields string) []FieldPlace {
 		level, err := strconv.ParseUint(digits, 10, 32)
 		validLevel := err == nil && Level(level) >= LevelRelease && Level(level) <= LevelMax
 		if !validLevel || name == "" {
-			panic(fmt.Sprintf("%s.%s has no valid level: write `level:\"%d\"` behind it; a newer level has a line in policy/level.go first", t, f.Name, LevelMax))
+			panic(fmt.Sprintf("%s.%s has no valid level tag: add `level:\"%d\"`; a newer level must first be declared in policy/level.go",
+				t, f.Name, LevelMax))
 		}
 		places = append(places, FieldPlace{Number: len(places) + 1, Index: i, Name: name, Level: Level(level)})
 	}

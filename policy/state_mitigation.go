@@ -13,10 +13,10 @@ import (
 
 func (s *State) putMitigation(m *Mitigation) error {
 	if m.ID == 0 || m.ID == math.MaxUint64 {
-		return fmt.Errorf("cannot put mitigation with id %d: %w", m.ID, ErrBadChange)
+		return fmt.Errorf("cannot store mitigation with id %d: %w", m.ID, ErrBadChange)
 	}
 	if !m.Announced() && m.Phase != Over && m.Phase != Pending {
-		return fmt.Errorf("cannot put mitigation %d in phase %d: %w", m.ID, m.Phase, ErrBadChange)
+		return fmt.Errorf("cannot store mitigation %d in phase %d: %w", m.ID, m.Phase, ErrBadChange)
 	}
 	next := &keyedMitigation{Mitigation: m, keys: m.claimKeys()}
 	old, _ := s.mitigations.Get(table.NumberKey(uint64(m.ID)))

@@ -198,7 +198,7 @@ type restorer struct {
 func (b *restorer) add(r Record) error {
 	if m, ok := r.(*MetaRecord); ok {
 		if b.n != 0 || m == nil {
-			return fmt.Errorf("the meta record must come first, and once: %w", ErrOrder)
+			return fmt.Errorf("the meta record must come first and only once: %w", ErrOrder)
 		}
 		b.meta = m
 		b.s.index = m.Index
@@ -230,7 +230,7 @@ func (b *restorer) add(r Record) error {
 		return b.addRoute(r)
 	case *PutAttack:
 		if r == nil {
-			return fmt.Errorf("no attack: %w", ErrBadChange)
+			return fmt.Errorf("empty attack record: %w", ErrBadChange)
 		}
 		a := r.Attack
 		b.s.putAttack(&a)
@@ -252,25 +252,25 @@ func (b *restorer) addControlRecord(r Record) error {
 	switch r := r.(type) {
 	case *PutFreeze:
 		if r == nil {
-			return fmt.Errorf("no freeze: %w", ErrBadChange)
+			return fmt.Errorf("empty freeze record: %w", ErrBadChange)
 		}
 		f := r.Freeze
 		b.s.freeze = &f
 		return nil
 	case *PutQuarantine:
 		if r == nil {
-			return fmt.Errorf("no quarantine: %w", ErrBadChange)
+			return fmt.Errorf("empty quarantine record: %w", ErrBadChange)
 		}
 		return b.s.putQuarantine(r.Quarantine)
 	case *PutOrder:
 		if r == nil {
-			return fmt.Errorf("no order: %w", ErrBadChange)
+			return fmt.Errorf("empty approval request record: %w", ErrBadChange)
 		}
 		o := r.Order
 		return b.s.putRequest(&o)
 	case *PutToken:
 		if r == nil {
-			return fmt.Errorf("no token: %w", ErrBadChange)
+			return fmt.Errorf("empty token record: %w", ErrBadChange)
 		}
 		t := r.Token
 		return b.s.putToken(&t)
@@ -283,7 +283,7 @@ func (b *restorer) addControlRecord(r Record) error {
 		return nil
 	case *PutQuarantinedRule:
 		if r == nil {
-			return fmt.Errorf("no quarantined rule: %w", ErrBadChange)
+			return fmt.Errorf("empty rule quarantine record: %w", ErrBadChange)
 		}
 		u := r.Rule
 		return b.s.putQuarantinedRule(&u)
@@ -297,7 +297,7 @@ func (b *restorer) addControlRecord(r Record) error {
 		return b.s.revokeCertificate(r)
 	case *RevokeSignIns:
 		if r == nil {
-			return fmt.Errorf("no revocation: %w", ErrBadChange)
+			return fmt.Errorf("empty sign-in revocation record: %w", ErrBadChange)
 		}
 		return b.s.putRevokedSignIns(r)
 	case *PutLinks, *PutLinkPlan, *PutLinkBlock, *PutLetter:
@@ -310,10 +310,10 @@ func (b *restorer) addControlRecord(r Record) error {
 
 func (b *restorer) addMitigation(r *PutMitigation) error {
 	if r == nil || r.Mitigation == nil {
-		return fmt.Errorf("no mitigation: %w", ErrBadChange)
+		return fmt.Errorf("empty mitigation record: %w", ErrBadChange)
 	}
 	if b.routes > 0 {
-		return fmt.Errorf("mitigation after routes: %w", ErrOrder)
+		return fmt.Errorf("mitigation record after route records: %w", ErrOrder)
 	}
 	m := *r.Mitigation
 	return b.s.putMitigation(&m)
@@ -321,7 +321,7 @@ func (b *restorer) addMitigation(r *PutMitigation) error {
 
 func (b *restorer) addRoute(r *RouteRecord) error {
 	if r == nil {
-		return fmt.Errorf("no route: %w", ErrBadChange)
+		return fmt.Errorf("empty route record: %w", ErrBadChange)
 	}
 	old, ok := b.s.routes.Get([]byte(r.Key))
 	if !ok {
@@ -341,11 +341,11 @@ func (b *restorer) finish() error {
 	case b.meta == nil:
 		return fmt.Errorf("no records: %w", ErrIncomplete)
 	case b.n-1 != b.meta.Count:
-		return fmt.Errorf("%d records of %d: %w", b.n-1, b.meta.Count, ErrIncomplete)
+		return fmt.Errorf("found %d records, expected %d: %w", b.n-1, b.meta.Count, ErrIncomplete)
 	case b.routes != b.s.routes.N:
 		return fmt.Errorf("%d route records for %d routes: %w", b.routes, b.s.routes.N, ErrIncomplete)
 	case b.meta.NextID < b.s.nextID:
-		return fmt.Errorf("next mitigation %d, but there is %d: %w", b.meta.NextID, b.s.nextID-1, ErrIncomplete)
+		return fmt.Errorf("the next mitigation ID is %d, but ID %d is already in use: %w", b.meta.NextID, b.s.nextID-1, ErrIncomplete)
 	}
 	b.s.nextID = b.meta.NextID
 	b.s.nextApprovalID = max(b.s.nextApprovalID, b.meta.NextOrder+1)

@@ -96,7 +96,7 @@ func (s *State) applyRuleQuarantineChange(c Change, e Entry) error {
 		s.quarantinedRules.Remove(quarantinedRuleKey(c.Router, c.Key))
 		return nil
 	}
-	return fmt.Errorf("cannot carry out change of type %T: %w", c, ErrUnknownChange)
+	return fmt.Errorf("cannot apply change of type %T: %w", c, ErrUnknownChange)
 }
 
 // pruneQuarantinedRules removes the rule quarantines that have expired, or whose route or router no

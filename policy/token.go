@@ -68,7 +68,7 @@ func tokenEndKey(t *Token) []byte { return append(table.AppendTime(nil, Forgotte
 
 func (s *State) putToken(t *Token) error {
 	if t.Name == "" || t.Hash == [32]byte{} {
-		return fmt.Errorf("cannot put token without a name and a hash: %w", ErrBadChange)
+		return fmt.Errorf("cannot store a token without a name and a hash: %w", ErrBadChange)
 	}
 	if old, ok := s.tokens.Get([]byte(t.Name)); ok {
 		s.tokensByEnd.Remove(tokenEndKey(old))
@@ -84,7 +84,7 @@ func (s *State) applyTokenChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutToken:
 		if c == nil {
-			return fmt.Errorf("cannot put token: %w", ErrBadChange)
+			return fmt.Errorf("cannot store token: %w", ErrBadChange)
 		}
 		t := c.Token
 		t.Created, t.By = s.at, e.By
@@ -101,7 +101,7 @@ func (s *State) applyTokenChange(c Change, e Entry) error {
 		t.Revoked, t.RevokedBy = s.at, e.By
 		return s.putToken(&t)
 	}
-	return fmt.Errorf("cannot carry out change of type %T: %w", c, ErrUnknownChange)
+	return fmt.Errorf("cannot apply change of type %T: %w", c, ErrUnknownChange)
 }
 
 func (s *State) pruneTokens() {

@@ -289,10 +289,11 @@ func (a Action) Check(f flowspec.Family) []reason.Violation {
 			out = newViolations("mark", fmt.Sprintf("DSCP %d is above %d", a.DSCP, maxDSCP), "write a DSCP from 0 to 63, or a name such as ef, cs1 or af31")
 		}
 	default:
-		return newViolations("", "it is not said what to do", missingActionFix)
+		return newViolations("", "the action is missing", missingActionFix)
 	}
 	if field := a.foreignField(); field != "" {
-		out = append(out, newViolations(field, fmt.Sprintf("a %s has no %s", a.Words().Noun, field), "leave it out, or leave out what it does not go with")...)
+		out = append(out, newViolations(field, fmt.Sprintf("action %s cannot be combined with %s", a.Words().Noun, field),
+			"remove one of the two")...)
 	}
 	return append(out, a.checkModifiers()...)
 }
@@ -311,7 +312,8 @@ func (a Action) checkModifiers() []reason.Violation {
 	case a.Kind == RTBH && a.Continue:
 		return newViolations("continue", "a blackhole route discards everything to the address: there are no later rules", "leave it out")
 	case a.Continue && a.Holds() == HoldAll:
-		return newViolations("continue", fmt.Sprintf("nothing is left for later rules: a %s takes every packet away", a.Words().Noun), "leave it out")
+		return newViolations("continue", fmt.Sprintf("nothing is left for later rules: a %s consumes every packet", a.Words().Noun),
+			"leave it out")
 	}
 	return nil
 }
@@ -321,7 +323,8 @@ func (a Action) checkModifiers() []reason.Violation {
 func (a Action) checkUpstreams() []reason.Violation {
 	for _, name := range a.Upstream() {
 		if upstream, _, class := strings.Cut(name, "/"); class && slices.Contains(a.Upstream(), upstream) {
-			return newViolations("upstream", fmt.Sprintf("%s discards everything, and %s a part of it", upstream, name), "write one of the two")
+			return newViolations("upstream", fmt.Sprintf("%s already discards all traffic, including class %s", upstream, name),
+				"write one of the two")
 		}
 	}
 	return nil

@@ -91,7 +91,8 @@ func Vectors() []VectorInfo {
 	for _, name := range names {
 		info, _ := InfoOf(name)
 		if info.Description == "" {
-			info.Description = fmt.Sprintf("UDP from source port %s, and UDP fragments after the first", reason.List(info.SourcePorts, RangeText))
+			info.Description = fmt.Sprintf("UDP from source port %s, and non-initial UDP fragments",
+				reason.List(info.SourcePorts, RangeText))
 		}
 		out = append(out, info)
 	}
@@ -172,7 +173,7 @@ func InfoOf(v Vector) (VectorInfo, bool) {
 		info.Description = "ICMP, except ICMPv4 type 3, ICMPv6 types 1-4 (path MTU discovery) and 133-137 (neighbour discovery)"
 	case VectorFragmentFlood:
 		info.OnlyFragments = true
-		info.Description = "fragments, the first ones among them, of the protocols of the signal if it names any"
+		info.Description = "all fragments, including initial ones, of the protocols of the signal if it names any"
 		info.Hits = "whatever is fragmented on its way looks the same: large answers of DNS, tunnels over a smaller MTU"
 	case VectorGREFlood:
 		info.Protocols = []uint8{protoGRE}
@@ -186,7 +187,7 @@ func InfoOf(v Vector) (VectorInfo, bool) {
 		info.Description = "many addresses at once: the protocols and ports of the signal, or every packet to the targets"
 	case VectorUnknown:
 		info.NeedsProtocol = true
-		info.Description = "the protocols and ports of the signal, at least a protocol"
+		info.Description = "the protocols and ports of the signal, which must name at least a protocol"
 	default:
 		return VectorInfo{}, false
 	}

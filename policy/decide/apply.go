@@ -60,13 +60,14 @@ func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 		return pending
 	}
 	d.Changes = append(d.Changes, recordBreakGlass(o, s, need, e))
-	d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it: %s", d.Verdict.Reason.Text, need.Text)
+	d.Verdict.Reason = reason.BreakGlass.Textf("%s; approval was bypassed: %s", d.Verdict.Reason.Text, need.Text)
 	return d
 }
 
 // refuseWeakenedApprovals refuses a break-glass apply that would weaken approval requirements.
 func refuseWeakenedApprovals(plan *ApplyPlan, weakenings []string) Decision {
-	d := refusef(reason.BreakGlassRefused, "this weakens approvals, which needs approval, also with --break-glass: %s; apply it without --break-glass, and have it approved",
+	d := refusef(reason.BreakGlassRefused, "this weakens approval requirements, which needs approval even with --break-glass: %s; "+
+		"apply it without --break-glass, and have it approved",
 		strings.Join(weakenings, "; "))
 	d.Plan = plan
 	return d
@@ -105,26 +106,27 @@ func (d *Decision) countWithdrawals(s *policy.State) int {
 
 func unchangedText(n int) string {
 	if n == 1 {
-		return "the document is as stated: nothing to change"
+		return "the document is up to date: nothing to change"
 	}
-	return fmt.Sprintf("all %d documents are as stated: nothing to change", n)
+	return fmt.Sprintf("all %d documents are up to date: nothing to change", n)
 }
 
 // summary returns the verdict text that describes the effects of the apply.
 func (a *applyOperation) summary() string {
 	p := &a.plan
-	text := fmt.Sprintf("%s added, %d changed, %d removed, %d unchanged; %s before, %d after; %s cut again, %d ended",
+	text := fmt.Sprintf("%s added, %d changed, %d removed, %d unchanged; %s before, %d after; %s recomputed, %d ended",
 		format.Plural(len(p.Added), "document"), len(p.Changed), len(p.Removed), len(p.Unchanged), format.Plural(p.LinksBefore, "link"), p.LinksAfter,
 		format.Plural(len(p.Narrowed), "mitigation"), len(p.Ended))
 	if n := len(p.GivesUp); n > 0 {
-		text += fmt.Sprintf("; more passes than before: %s", reason.List(p.GivesUp, strings.Clone))
+		text += fmt.Sprintf("; more traffic passes than before: %s", reason.List(p.GivesUp, strings.Clone))
 	}
 	if n := len(p.Unenforced); n > 0 {
 		text += fmt.Sprintf("; %s %s left without any router: nothing enforces %s", policy.MitigationList(p.Unenforced), reason.Choose(n, "is", "are"),
 			reason.Choose(n, "it", "them"))
 	}
 	if len(p.Resets) > 0 {
-		text += fmt.Sprintf("; the BGP sessions with %s are closed and opened again: until then the %s none of our rules", reason.List(p.Resets, Reset.text),
+		text += fmt.Sprintf("; the BGP sessions with %s are reset: until they are re-established, the %s no tidegate rules",
+			reason.List(p.Resets, Reset.text),
 			reason.Choose(len(p.Resets), "router holds", "routers hold"))
 	}
 	return text
@@ -143,8 +145,8 @@ func validateDocuments(docs []inventory.Document) []reason.Violation {
 		ref := doc.Ref()
 		if seen[ref] {
 			vs = append(vs, reason.Violation{
-				Document: ref.String(), Field: "name", Problem: fmt.Sprintf("%s %q is there twice", ref.Kind, ref.Name),
-				Fix: "leave one of the two away",
+				Document: ref.String(), Field: "name", Problem: fmt.Sprintf("%s %q is defined twice", ref.Kind, ref.Name),
+				Fix: "remove one of the two",
 			})
 		}
 		seen[ref] = true
@@ -215,15 +217,16 @@ func newApplyOperation(s *policy.State, r *ApplyRequest) *applyOperation {
 func validateDeletes(s *policy.State, r *ApplyRequest) []reason.Violation {
 	var vs violations
 	if r.Prune && len(r.Deletes) > 0 {
-		vs.add("deletes", "leave one of the two out", "prune removes all documents that are not stated")
+		vs.add("deletes", "remove one of the two",
+			"deletes cannot be combined with prune, which removes all documents that are not in the request")
 	}
 	for i, ref := range r.Deletes {
 		at := fmt.Sprintf("deletes[%d]", i)
 		if _, exists := s.Document(ref); !exists {
-			vs.add(at, "tidegate document list has all", "there is no document %s", inventory.Clip(ref.String()))
+			vs.add(at, "see tidegate document list", "there is no document %s", inventory.Clip(ref.String()))
 		}
 		if slices.ContainsFunc(r.Documents, func(d inventory.Document) bool { return d != nil && inventory.RefOf(d) == ref }) {
-			vs.add(at, "leave one of the two out", "%s is to be deleted and applied", ref)
+			vs.add(at, "remove one of the two", "%s is both deleted and applied", ref)
 		}
 	}
 	return vs

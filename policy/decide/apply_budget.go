@@ -114,10 +114,11 @@ func (b *routerBudget) checkChangedRouters(changed map[string]bool) reason.Reaso
 		switch {
 		case !changed[r.Name]:
 		case room.Routes > room.RoutesStop:
-			return reason.RouterBudget.Textf("router %s (group %s) would have %s and may have %d (%s): "+
+			return reason.RouterBudget.Textf("router %s (group %s) would have %s, above its limit of %d (%s): "+
 				"withdraw mitigations first, or raise the limit", r.Name, r.Group, format.Plural(room.Routes, "active "+policy.RouteWord(r.Kind())), room.RoutesStop, routeLimitText(r, *room))
 		case room.EntriesStop > 0 && room.Entries > room.EntriesStop:
-			return reason.RouterEntries.Textf("router %s (group %s, profile %s) would hold %d table entries and may hold %d (80 %% of its table): "+
+			return reason.RouterEntries.Textf("router %s (group %s, profile %s) would hold %d table entries, "+
+				"above its limit of %d (80 %% of its table): "+
 				"withdraw mitigations first, or raise max_entries", r.Name, r.Group, r.Profile, room.Entries, room.EntriesStop)
 		}
 	}

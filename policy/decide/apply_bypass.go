@@ -37,7 +37,7 @@ func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 			continue
 		}
 		if lost := lostCustomers(gated, s, after[gated.Name], customers); len(lost) > 0 {
-			bypasses = append(bypasses, fmt.Sprintf("policy %s, which asks for approval, would no longer answer for %s",
+			bypasses = append(bypasses, fmt.Sprintf("policy %s, which requires approval, would no longer apply to %s",
 				gated.Name, reason.List(lost, func(id inventory.CustomerID) string { return "customer " + string(id) })))
 		}
 		guardedNow, guardedBefore := gated.Guards(now), gated.Guards(was)
@@ -58,7 +58,8 @@ func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 				if bypassedBefore {
 					continue
 				}
-				bypasses = append(bypasses, fmt.Sprintf("policy %s would answer %s without approval, for which policy %s asks", p.Name, v, gated.Name))
+				bypasses = append(bypasses,
+					fmt.Sprintf("policy %s would mitigate %s without the approval that policy %s requires", p.Name, v, gated.Name))
 				break
 			}
 		}

@@ -71,7 +71,7 @@ func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
 	j.changes = slices.Clip(j.changes)
 	var err error
 	if j.precomputed, err = s.Precompute(j.changes); err != nil {
-		return refuse(refusef(reason.Internal, "the documents could not be tried: %v", err))
+		return refuse(refusef(reason.Internal, "cannot evaluate the documents: %v", err))
 	}
 	after := j.precomputed.State()
 	j.plan.LinksAfter = after.LinkCount()
@@ -102,7 +102,7 @@ func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry
 	}
 	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), Precomputed: j.precomputed}, a.changes)
 	if err != nil {
-		return refusef(reason.Internal, "the documents could not be tried: %v", err)
+		return refusef(reason.Internal, "cannot evaluate the documents: %v", err)
 	}
 	recomputed := a.recomputeMitigations(after, e)
 	budget := recomputed.budget
@@ -112,7 +112,8 @@ func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry
 		return refusef(reason.Internal, "cannot move mitigations off scrubbers: %v", err)
 	}
 	if m, p, short := findTooWideBlackhole(after); short && s.Safeguards() != after.Safeguards() {
-		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.RTBHTooWide.Textf("M%d blackholes %s, for which the safeguards would permit no route any more: withdraw it first, or leave shortest_rtbh as it is", m.ID, p)}}
+		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.RTBHTooWide.Textf(
+			"M%d blackholes %s, which is wider than the new safeguards permit: withdraw it first, or leave shortest_rtbh unchanged", m.ID, p)}}
 	}
 	refusal := budget.checkChangedRouters(a.changedRouters)
 	if refusal.Code == "" {

@@ -86,7 +86,8 @@ func (r *recomputation) checkUpstreamLimits() reason.Reason {
 			}
 		}
 		if len(routes) > d.MaxRoutes {
-			return reason.UpstreamRoutes.Textf("upstream %s is asked for %s, and would take %d (max_routes): withdraw mitigations first, or raise max_routes",
+			return reason.UpstreamRoutes.Textf("upstream %s would have %s, above its limit of %d (max_routes): "+
+				"withdraw mitigations first, or raise max_routes",
 				name, format.Plural(len(routes), "route"), d.MaxRoutes)
 		}
 	}

@@ -136,21 +136,23 @@ func uncoveredSpace(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix
 func (a *applyOperation) removalRefusalText(s *policy.State, losses []linkLoss, stated int) string {
 	text := fmt.Sprintf("this removes %d of %s", len(a.plan.LinksRemoved), format.Plural(a.plan.LinksBefore, "link"))
 	if n := len(a.plan.LinksRemoved); n > 0 {
-		text += fmt.Sprintf(" (%.1f %%, without a number at most %v %%): %s", float64(n)*100/float64(a.plan.LinksBefore),
+		text += fmt.Sprintf(" (%.1f %%, the limit without confirmation is %v %%): %s", float64(n)*100/float64(a.plan.LinksBefore),
 			s.Safeguards().MaxRemovedLinksPercent, reason.List(a.plan.LinksRemoved, netip.Prefix.String))
 	}
 	if len(losses) > 0 {
 		text += "; these customers would lose at least half of their links: " + reason.List(losses, linkLoss.text)
 	}
 	if groups := a.plan.GroupsGone; len(groups) > 0 {
-		text += fmt.Sprintf("; the last router of %s %s: mitigations for it alone reach no router", reason.Choose(len(groups), "group", "groups"), reason.List(groups, strings.Clone))
+		text += fmt.Sprintf("; it removes the last router of %s %s: mitigations sent only there would reach no router",
+			reason.Choose(len(groups), "group", "groups"), reason.List(groups, strings.Clone))
 	}
 	if n := a.plan.RemovalsToAllow - len(a.plan.LinksRemoved) - len(a.plan.GroupsGone); n > 0 {
-		text += fmt.Sprintf("; and protection of %s of blocks: gone is %s", format.Plural(n, "prefix"), reason.List(a.plan.ProtectedRemoved, netip.Prefix.String))
+		text += fmt.Sprintf("; it removes protection from %s of protected blocks: %s would be unprotected",
+			format.Plural(n, "prefix"), reason.List(a.plan.ProtectedRemoved, netip.Prefix.String))
 	}
-	text += fmt.Sprintf(". Nothing was changed. If that is meant, allow exactly %s", format.Plural(a.plan.RemovalsToAllow, "removal"))
+	text += fmt.Sprintf(". Nothing was changed. If this is intended, allow exactly %s", format.Plural(a.plan.RemovalsToAllow, "removal"))
 	if stated != 0 {
-		text += fmt.Sprintf(" (%d %s stated)", stated, reason.Choose(stated, "was", "were"))
+		text += fmt.Sprintf(" (the request allowed %d)", stated)
 	}
 	return text
 }

@@ -26,7 +26,7 @@ func (*RevokeCertificatesRequest) isRequest() {}
 func decideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e policy.Entry) Decision {
 	var vs violations
 	if n := len(r.Serials); n == 0 || n > maxSerials {
-		vs.add("serials", fmt.Sprintf("name 1 to %d", maxSerials), "there are %d serial numbers", n)
+		vs.add("serials", fmt.Sprintf("specify 1 to %d", maxSerials), "there are %d serial numbers", n)
 		return refuseMalformed(vs)
 	}
 	var d Decision

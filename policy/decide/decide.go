@@ -287,5 +287,5 @@ func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 	if d, ok := decideMembership(s, r); ok {
 		return d
 	}
-	return refusef(reason.UnknownRequest, "a request of type %T is not known to this version", r)
+	return refusef(reason.UnknownRequest, "this version does not support requests of type %T", r)
 }

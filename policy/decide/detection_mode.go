@@ -26,7 +26,7 @@ func decideSetMode(s *policy.State, r *SetModeRequest) Decision {
 		vs.add("mode", "write observe or mitigate", "%q is not a mode", inventory.Clip(string(r.Mode)))
 	}
 	if r.All == (len(r.Customers) > 0) {
-		vs.add("customers", "choose some customers, or all", "the selection is empty or ambiguous")
+		vs.add("customers", "specify either a list of customers or all", "the selection is empty or ambiguous")
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)

@@ -44,7 +44,8 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 		return refuseMalformed(vs)
 	}
 	if slices.ContainsFunc(m.AttackMatches(), func(match flowspec.Match) bool { return len(match.Components) == 0 }) {
-		return refusef(reason.TooVague, "M%d takes every packet to %s, so an exception would end all defence there: withdraw it without --legitimate",
+		return refusef(reason.TooVague, "M%d matches every packet to %s, so an exception would disable all automatic mitigation there: "+
+			"withdraw it without --legitimate",
 			m.ID, space.List(m.Targets))
 	}
 	x := policy.Exception{Withdrawal: withdrawalOf(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason}
@@ -68,7 +69,7 @@ func (d Decision) withStoredException(s *policy.State, x policy.Exception, e pol
 		}
 	}
 	if held >= MaxExceptions {
-		return refusef(reason.TooLarge, "there are %d exceptions, the most that is kept: remove some first", held)
+		return refusef(reason.TooLarge, "there are %d exceptions, which is the maximum: remove some first", held)
 	}
 	d.Changes = append(d.Changes, &policy.PutException{Exception: x})
 	return d

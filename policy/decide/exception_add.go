@@ -95,7 +95,7 @@ func (vs *violations) checkSoleOwner(s *policy.State, targets []netip.Prefix) in
 		case !ok:
 			vs.add("targets", fix, "%s is not within a customer's official prefixes", space.Text(t))
 		case owner != "" && c.ID != owner:
-			vs.add("targets", fix, "they belong to %s and to %s", owner, c.ID)
+			vs.add("targets", fix, "the targets belong to two customers, %s and %s", owner, c.ID)
 		default:
 			owner = c.ID
 		}
@@ -118,7 +118,8 @@ func (vs *violations) checkExceptionMatches(r *AddExceptionRequest) []flowspec.M
 		}
 		narrows := func(c flowspec.Component) bool { return c.Type != flowspec.SourcePrefix || c.Prefix.Bits() > 0 }
 		if !slices.ContainsFunc(checked.Components, narrows) {
-			vs.add("match", "name the senders, or the protocol and port", "the exception would cover every packet, and end all defence of its targets")
+			vs.add("match", "specify source prefixes, or the protocol and port",
+				"the exception would cover every packet and disable all automatic mitigation for its targets")
 		}
 		out = append(out, checked)
 	}

@@ -25,9 +25,10 @@ func decideFreeze(s *policy.State, r *FreezeRequest, e policy.Entry) Decision {
 		return refuseMalformed(vs)
 	}
 	f := newFreeze(r.Duration, e)
-	text := "the cluster is frozen " + freezeUntilText(f) + ": policies start, escalate and revive no mitigation; active ones stay until they end"
+	text := "the cluster is frozen " + freezeUntilText(f) + ": policies do not start, escalate or reactivate mitigations; " +
+		"active ones stay until they end"
 	if old, was := s.Frozen(); was {
-		text += fmt.Sprintf("; this takes the place of the freeze by %s", old.By)
+		text += fmt.Sprintf("; this replaces the freeze by %s", old.By)
 	}
 	return Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.Frozen, Text: text}}, Changes: []policy.Change{&policy.PutFreeze{Freeze: f}}}
 }
@@ -56,7 +57,7 @@ func (vs *violations) checkOptionalDuration(field string, d time.Duration) {
 	case d != 0 && d < inventory.ShortestLife:
 		vs.add(field, fmt.Sprintf("send at least %s, or none", inventory.ShortestLife), "the duration %s is shorter than %s", d, inventory.ShortestLife)
 	case d > inventory.LongestLifetime:
-		vs.add(field, "send none: then it holds until it is ended", "the duration %s is longer than %s", d, inventory.LongestLifetime)
+		vs.add(field, "omit it for no time limit", "the duration %s is longer than %s", d, inventory.LongestLifetime)
 	}
 }
 
@@ -66,7 +67,8 @@ func decideUnfreeze(s *policy.State) Decision {
 		return observef(reason.NothingToDo, 0, "the cluster is not frozen")
 	}
 	return Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Unfrozen.Textf("the freeze by %s since %s is over: policies start mitigations again",
+		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Unfrozen.Textf("the freeze by %s since %s has ended: "+
+			"policies start mitigations again",
 			f.By, f.Since.UTC().Format(time.RFC3339))},
 		Changes: []policy.Change{&policy.EndFreeze{}},
 	}

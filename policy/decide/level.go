@@ -16,12 +16,14 @@ func (*FinalizeRequest) isRequest() {}
 func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 	switch {
 	case r.Level > policy.LevelMax || r.Level < policy.LevelFirst:
-		return refusef(reason.Level, "this version knows levels %d to %d, and not %d", policy.LevelFirst, policy.LevelMax, r.Level)
+		return refusef(reason.Level, "this version supports cluster levels %d to %d, not %d", policy.LevelFirst, policy.LevelMax, r.Level)
 	case r.Level <= s.Level():
-		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the cluster is at level %d already", s.Level())}}
+		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the cluster is already at level %d",
+			s.Level())}}
 	}
 	d := Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Finalized.Textf("the cluster is at level %d from now on: a version that does not know it cannot take part any more", r.Level)},
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Finalized.Textf("the cluster is at level %d from now on: "+
+			"versions that do not support this level can no longer be members", r.Level)},
 		Changes: []policy.Change{&policy.PutLevel{Level: r.Level}},
 	}
 	if _, begun := s.AuditHead(); !begun {
@@ -30,7 +32,7 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 	d.Changes = append(d.Changes, markLegacyConfidence(s, r.Level)...)
 	if marks, ids := markUncomposed(s, r.Level); len(ids) > 0 {
 		d.Changes = append(d.Changes, marks...)
-		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their present rules", policy.MitigationList(ids))
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their current rules", policy.MitigationList(ids))
 	}
 	return d
 }

@@ -98,7 +98,7 @@ func letterFor(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 	}
 	if !inBlock || l.Kind == "" {
 		if l.Kind = ""; len(r.Customers) > 0 {
-			skipReason = "no email is needed: none of its links is known to send"
+			skipReason = "no email is needed: no traffic is known from its link addresses"
 		}
 		return l, skipReason
 	}
@@ -111,14 +111,14 @@ func letterSkipReason(s *policy.State, l *LetterDue, last *links.Letter, again b
 	deadline := s.LinkPlan(l.Customer.ID).Deadline
 	switch {
 	case len(l.To) == 0:
-		return "it has no mail address: call it"
+		return "the customer has no mail address: call them"
 	case last != nil && !last.Queued.IsZero():
-		return "an email waits to be sent"
+		return "an email is already queued"
 	case again || l.Kind == policy.LetterClean:
 	case last != nil && today-last.Day < policy.LetterPause:
-		return fmt.Sprintf("it had an email on %s", last.Day)
+		return fmt.Sprintf("the customer was already emailed on %s", last.Day)
 	case deadline >= today:
-		return fmt.Sprintf("it means to be done by %s", deadline)
+		return fmt.Sprintf("the customer plans to finish renumbering by %s", deadline)
 	}
 	return ""
 }
@@ -132,9 +132,10 @@ func decideQueueLetters(s *policy.State, r *QueueLettersRequest, e policy.Entry)
 		}
 	}
 	if len(due) == 0 {
-		return observef(reason.NothingToDo, 0, "no letter is due")
+		return observef(reason.NothingToDo, 0, "no email is due")
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.LettersQueued.Textf("letters to %s wait to be sent", format.Plural(len(due), "customer"))}
+	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.LettersQueued.Textf("emails to %s are queued",
+		format.Plural(len(due), "customer"))}
 	return d
 }
 

@@ -48,7 +48,8 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 	validForCustomer := r.Block == "" && r.Plan.Customer != "" && r.Due == 0
 	if !validForBlock && !validForCustomer {
 		var vs violations
-		vs.add("plan.customer", "name a customer and write its date in plan.deadline, or name a block and write its date in due", "a plan is for one of the two")
+		vs.add("plan.customer", "name a customer and write its date in plan.deadline, or name a block and write its date in due",
+			"a plan must be for either a customer or a block")
 		return refuseMalformed(vs)
 	}
 	if r.Block != "" {
@@ -73,7 +74,8 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 		return refuseMalformed(vs)
 	}
 	if p.Owner == old.Owner && p.Deadline == old.Deadline && p.Notes == old.Notes && slices.Equal(p.MovesTo, old.MovesTo) {
-		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the plan for customer %s says this already", p.Customer)}}
+		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the plan for customer %s is unchanged",
+			p.Customer)}}
 	}
 	text := linkPlanText(&p)
 	d := Decision{
@@ -83,7 +85,8 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 	for m := range s.ActiveOf(inventory.CustomerID(p.Customer)) {
 		// Warn about running mitigations, but leave their withdrawal to an operator.
 		if at := space.Intersect(space.Fewest(m.Cut.Pieces), space.Fewest(p.MovesTo)); m.TakesAll() && len(at) > 0 {
-			d.Verdict.Reason.Text += fmt.Sprintf("; M%d discards everything to %s now: withdraw it if the customer sends from there already", m.ID, space.List(at))
+			d.Verdict.Reason.Text += fmt.Sprintf("; M%d currently discards all traffic to %s: "+
+				"withdraw it if the customer already uses these addresses", m.ID, space.List(at))
 		}
 	}
 	return d
@@ -115,10 +118,10 @@ func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, t
 	vs.checkText("plan.owner", p.Owner, maxOwnerLength, false)
 	vs.checkText("plan.notes", p.Notes, maxNotesLength, true)
 	if p.Deadline != 0 && p.Deadline < today && p.Deadline != old.Deadline {
-		vs.add("plan.deadline", "write a day to come", "%s is over", p.Deadline)
+		vs.add("plan.deadline", "write a future date", "%s is in the past", p.Deadline)
 	}
 	if n := len(p.MovesTo); n > maxMovesTo {
-		vs.add("plan.moves_to", fmt.Sprintf("write at most %d, or the prefix that holds them", maxMovesTo), "there are %d prefixes", n)
+		vs.add("plan.moves_to", fmt.Sprintf("write at most %d, or a prefix that covers them", maxMovesTo), "there are %d prefixes", n)
 		return vs
 	}
 	for i, at := range p.MovesTo {
@@ -126,7 +129,8 @@ func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, t
 		if problem, fix := inventory.CheckPrefix(at); problem != "" {
 			vs.add(field, fix, "%s", problem)
 		} else if ex, ok := s.Covering(at); ok {
-			vs.add(field, "write an address that the customer can be defended at", "%s is protected: %s", space.Text(at), space.ExemptList([]space.Exemption{ex}))
+			vs.add(field, "write an address at which attacks can be mitigated", "%s is protected: %s",
+				space.Text(at), space.ExemptList([]space.Exemption{ex}))
 		} else if !s.Owns(c, at) {
 			vs.add(field, "write addresses of the customer", "%s is not in an official prefix of customer %s: %s", space.Text(at), c.ID, c.OwnSpace())
 		}
@@ -139,7 +143,7 @@ func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, t
 func (vs *violations) checkText(field, text string, maxBytes int, allowNewlines bool) {
 	switch {
 	case len(text) > maxBytes:
-		vs.add(field, fmt.Sprintf("use at most %d", maxBytes), "it has %d bytes", len(text))
+		vs.add(field, fmt.Sprintf("use at most %d bytes", maxBytes), "the text has %d bytes", len(text))
 	case !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) && !(allowNewlines && r == '\n') }):
 		vs.add(field, "write plain text in UTF-8", "%q has characters that cannot be printed", inventory.Clip(text))
 	}
@@ -148,7 +152,7 @@ func (vs *violations) checkText(field, text string, maxBytes int, allowNewlines 
 func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) Decision {
 	if r.Filter != links.NoFilter && r.Filter != links.Counting && r.Filter != links.Denying {
 		var vs violations
-		vs.add("filter", "write none, counting or denying", "%q is not a filter", inventory.Clip(string(r.Filter)))
+		vs.add("filter", "write none, counting or denying", "%q is not a valid filter", inventory.Clip(string(r.Filter)))
 		return refuseMalformed(vs)
 	}
 	d := decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
@@ -185,11 +189,13 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 		}
 	}
 	if sending > 0 {
-		d.Verdict.Reason.Text += fmt.Sprintf("; %s in it still %s, and their customers are cut off by it: tidegate links list --block %s",
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s in the block still %s traffic, so the filter cuts off customers: "+
+			"see tidegate links list --block %s",
 			format.Plural(sending, "link"), reason.Choose(sending, "sends", "send"), r.Block)
 	}
 	if unknown > 0 {
-		d.Verdict.Reason.Text += fmt.Sprintf("; of %s in it too little is known to say that nobody is cut off", format.Plural(unknown, "link"))
+		d.Verdict.Reason.Text += fmt.Sprintf("; the usage of %s in the block is unknown, so the filter may cut off customers",
+			format.Plural(unknown, "link"))
 	}
 	return d
 }
@@ -200,7 +206,8 @@ func decideLinkBlock(s *policy.State, name string, e policy.Entry, change func(*
 	doc, ok := s.Block(name)
 	switch {
 	case !ok && s.LinkBlock(name).Filter == links.NoFilter:
-		return refusef(reason.UnknownBlock, "there is no protected block %q: tidegate document list --kind ProtectedBlock", inventory.Clip(name))
+		return refusef(reason.UnknownBlock, "there is no protected block %q: see tidegate document list --kind ProtectedBlock",
+			inventory.Clip(name))
 	case ok && doc.Kind != inventory.BlockLinks:
 		return refusef(reason.UnknownBlock, "protected block %s is of kind %s: only blocks of kind %s have links", name, doc.Kind, inventory.BlockLinks)
 	}
@@ -208,7 +215,8 @@ func decideLinkBlock(s *policy.State, name string, e policy.Entry, change func(*
 	due := b.Due
 	text := change(&b)
 	if text == "" {
-		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("this is recorded of block %s already", name)}}
+		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("this is already recorded for block %s",
+			name)}}
 	}
 	if b.Due != due {
 		b.Planned = links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}

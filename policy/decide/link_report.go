@@ -26,17 +26,18 @@ func decideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) D
 	endsEarly := report.Over && report.Day == today
 	if report.Day <= 0 || report.Day > today || endsEarly {
 		var vs violations
-		vs.add("report.day", "report a day that is over, or what was sent today so far", "%q is not over: it is %s", report.Day, today)
+		vs.add("report.day", "report a past day, or today's traffic so far", "%q is not a completed day: today is %s", report.Day, today)
 		return refuseMalformed(vs)
 	}
 	if today-report.Day >= links.Kept {
-		return observef(reason.NothingToDo, 0, "%s is too long ago: the ledger takes reports on the latest %d days", report.Day, links.Kept)
+		return observef(reason.NothingToDo, 0, "%s is too long ago: link usage is only recorded for the last %d days",
+			report.Day, links.Kept)
 	}
 	c, news := s.Ledger().Compare(&report, linkPrefixes(s))
 	if !news {
-		return observef(reason.NothingToDo, 0, "the ledger has all of this")
+		return observef(reason.NothingToDo, 0, "this link usage is already recorded")
 	}
-	text := fmt.Sprintf("%s so far: %s more", report.Day, format.Plural(len(c.Sending), "link")+reason.Choose(len(c.Sending), " sends", " send"))
+	text := fmt.Sprintf("%s so far: traffic seen from %s", report.Day, format.Plural(len(c.Sending), "more link"))
 	if report.Over {
 		text = fmt.Sprintf("%s is evaluated: %s changed", report.Day, format.Plural(c.Size(), "link"))
 	}

@@ -57,7 +57,7 @@ func decideMembership(s *policy.State, r Request) (Decision, bool) {
 }
 
 func decideRecordMembers(s *policy.State, r *RecordRequest) Decision {
-	d := Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the members are known")}}
+	d := Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the members are already recorded")}}
 	if s.MemberCount() > 0 && (len(r.Members) != 1 || !s.Moved(r.Members[0])) {
 		return d
 	}
@@ -70,10 +70,10 @@ func decideRecordMembers(s *policy.State, r *RecordRequest) Decision {
 func decideJoin(s *policy.State, m *policy.Member) Decision {
 	var vs violations
 	if !inventory.IsName(m.Name) {
-		vs.add("name", "write letters, digits, . - and _", "%q is not a name", inventory.Clip(m.Name))
+		vs.add("name", "write letters, digits, . - and _", "%q is not a valid name", inventory.Clip(m.Name))
 	}
 	if m.RaftAddress == "" || m.APIAddress == "" {
-		vs.add("api_address", "write host:port, as the other nodes reach it", "an address is missing")
+		vs.add("api_address", "write host:port, at which the other nodes can reach it", "an address is missing")
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)
@@ -81,16 +81,20 @@ func decideJoin(s *policy.State, m *policy.Member) Decision {
 	for old := range s.Members() {
 		switch {
 		case old.Name == m.Name && old.RaftAddress == m.RaftAddress && old.APIAddress == m.APIAddress:
-			return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("%s is a member at these addresses already", m.Name)}}
+			return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf(
+				"%s is already a member with these addresses", m.Name)}}
 		case old.Name != m.Name && (old.RaftAddress == m.RaftAddress || old.APIAddress == m.APIAddress):
-			return refusef(reason.MemberExists, "%s has the address %s or %s: give %s addresses of its own, or remove %s first", old.Name, m.RaftAddress, m.APIAddress, m.Name, old.Name)
+			return refusef(reason.MemberExists, "%s already uses the address %s or %s: give %s addresses of its own, or remove %s first",
+				old.Name, m.RaftAddress, m.APIAddress, m.Name, old.Name)
 		}
 	}
 	if old, known := s.Member(m.Name); (!known || !old.Removed.IsZero()) && s.MemberCount() >= policy.MaxMembers {
-		return refusef(reason.MemberLimit, "the cluster has %d members, at most %d are: remove one first", s.MemberCount(), policy.MaxMembers)
+		return refusef(reason.MemberLimit, "the cluster has %d members, and the maximum is %d: remove one first",
+			s.MemberCount(), policy.MaxMembers)
 	}
 	return Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.MemberJoins.Textf("%s is a member now: it receives the log, announces what the others announce, and votes once it has caught up", m.Name)},
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.MemberJoins.Textf("%s is a member now: "+
+			"it receives the log, announces the same routes as the other nodes, and votes once it has caught up", m.Name)},
 		Changes: []policy.Change{&policy.PutMember{Member: policy.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}}},
 	}
 }
@@ -101,7 +105,7 @@ func decideRemoveMember(s *policy.State, r *RemoveRequest) Decision {
 	m, ok := s.Member(r.Name)
 	switch {
 	case !ok:
-		return refusef(reason.UnknownMember, "%q is no member; the members are %s", inventory.Clip(r.Name), memberNamesText(s))
+		return refusef(reason.UnknownMember, "%q is not a member; the members are %s", inventory.Clip(r.Name), memberNamesText(s))
 	case !m.Removed.IsZero():
 		return observef(reason.NothingToDo, 0, "%s was removed by %s at %s", m.Name, m.RemovedBy, m.Removed.UTC().Format(time.RFC3339))
 	}
@@ -124,17 +128,19 @@ func decideRemoveMember(s *policy.State, r *RemoveRequest) Decision {
 	need := len(remaining)/2 + 1
 	switch {
 	case len(remaining) == 0:
-		return refusef(reason.QuorumLost, "%s is the only one that votes: without it nobody would decide anything", m.Name)
+		return refusef(reason.QuorumLost, "cannot remove %s: it is the only voting member", m.Name)
 	case len(responding) < need:
-		return refusef(reason.QuorumLost, "without %s these would vote: %s. Of them %s, and %d must for a decision: start the others again first, or remove one of those that are gone",
+		return refusef(reason.QuorumLost, "removing %s would lose the quorum: of the remaining voters (%s), %s, and the quorum is %d; "+
+			"restart the others first, or remove an unreachable member instead",
 			m.Name, strings.Join(remaining, ", "), respondersText(responding), need)
 	case len(responding) < (len(remaining)+len(leaving))/2+1:
-		return refusef(reason.QuorumLost, "%s was removed a moment ago and still votes: without %s too nothing might be decided any more; ask again in a few seconds",
+		return refusef(reason.QuorumLost,
+			"%s was removed a moment ago and still votes: removing %s as well could lose the quorum; try again in a few seconds",
 			strings.Join(leaving, ", "), m.Name)
 	}
 	text := fmt.Sprintf("%s is removed; %s left to vote: %s", m.Name, countWithVerb(len(remaining)), strings.Join(remaining, ", "))
 	if spare := len(remaining) - need; spare == 0 {
-		text += "; none of them may fail now without decisions coming to a halt"
+		text += "; the cluster now loses its quorum if any of them fails"
 	}
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Reason{Code: reason.MemberRemoved, Text: text}},
@@ -159,11 +165,11 @@ func countWithVerb(n int) string {
 func respondersText(names []string) string {
 	switch len(names) {
 	case 0:
-		return "none answers"
+		return "none responds"
 	case 1:
-		return "only " + names[0] + " answers"
+		return "only " + names[0] + " responds"
 	}
-	return "only " + strings.Join(names, ", ") + " answer"
+	return "only " + strings.Join(names, ", ") + " respond"
 }
 
 func memberNamesText(s *policy.State) string {
@@ -172,7 +178,7 @@ func memberNamesText(s *policy.State) string {
 		names = append(names, m.Name)
 	}
 	if names == nil {
-		return "not written down yet"
+		return "not recorded yet"
 	}
 	return strings.Join(names, ", ")
 }
@@ -182,7 +188,7 @@ func decideMoveLeader(s *policy.State, r *MoveLeaderRequest) Decision {
 	for _, v := range r.Voters {
 		switch {
 		case v.Leads && v.Name == r.To:
-			return observef(reason.NothingToDo, 0, "%s leads already", v.Name)
+			return observef(reason.NothingToDo, 0, "%s is already the leader", v.Name)
 		case v.Leads || !v.Answers || wasRemoved(s, v.Name):
 			continue
 		}
@@ -190,9 +196,10 @@ func decideMoveLeader(s *policy.State, r *MoveLeaderRequest) Decision {
 	}
 	switch {
 	case len(others) == 0:
-		return refusef(reason.NoSuccessor, "no other member that votes answers: nobody could lead")
+		return refusef(reason.NoSuccessor, "cannot transfer leadership: no other voting member responds")
 	case r.To != "" && !slices.Contains(others, r.To):
-		return refusef(reason.NoSuccessor, "%s cannot lead now: it is no member, does not vote yet, or does not answer; %s could", inventory.Clip(r.To), strings.Join(others, ", "))
+		return refusef(reason.NoSuccessor, "%s cannot become leader: it is not a member, does not vote yet, or does not respond; "+
+			"eligible members: %s", inventory.Clip(r.To), strings.Join(others, ", "))
 	}
 	to := r.To
 	if to == "" {

@@ -163,7 +163,7 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	m, ok := s.Mitigation(r.ID)
 	onTrial := ok && m.Announced() && m.Canary.Router != ""
 	if !onTrial || m.Canary.Router != r.Router {
-		return observef(reason.NothingToDo, r.ID, "M%d is not tried at %q", r.ID, inventory.Clip(r.Router))
+		return observef(reason.NothingToDo, r.ID, "M%d is not on canary trial at %q", r.ID, inventory.Clip(r.Router))
 	}
 	if !r.Accepted {
 		var d Decision
@@ -204,7 +204,8 @@ func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 	cp.Canary = policy.Canary{}
 	cp.Notes = notesWithoutCanary(m)
 	startCanary(&cp, s, &cp.Variants[0], atOnce, e)
-	d := updateDecision(reason.Started, &cp, fmt.Sprintf("M%d, which only the canary %s had, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
+	d := updateDecision(reason.Started, &cp,
+		fmt.Sprintf("M%d, which was on trial at the canary %s, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
 	d.endReplaced(s, &cp, e)
 	return d.withSuperseded(s, &cp, supersededBy(&cp, s), e)
 }
@@ -228,7 +229,8 @@ func (f *relatedMitigations) keepReplacedDuringTrial(s *policy.State, p *draft, 
 		reason = p.checkRouterCapacity(s)
 	}
 	if reason.Code != "" {
-		reason.Text += fmt.Sprintf("; it takes the place of %s only when the canary %s has accepted it, or at once with --at-once", policy.MitigationList(idsOf(weaker)), m.Canary.Router)
+		reason.Text += fmt.Sprintf("; it replaces %s only when the canary %s has accepted it, or at once with --at-once",
+			policy.MitigationList(idsOf(weaker)), m.Canary.Router)
 	}
 	return reason
 }

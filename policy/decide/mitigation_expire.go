@@ -44,7 +44,7 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 		}
 		var err error
 		if trial, err = trial.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, []policy.Change{change}); err != nil {
-			return refusef(reason.Internal, "the end of M%d could not be tried: %v", m.ID, err)
+			return refusef(reason.Internal, "cannot evaluate the end of M%d: %v", m.ID, err)
 		}
 	}
 	limits := d.expireFreezeAndQuarantines(s, e)
@@ -52,18 +52,18 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 	if len(d.Changes) == 0 {
 		return observef(reason.NothingToDo, 0, "no mitigation is past its lifetime or hold-down time")
 	}
-	text := fmt.Sprintf("the lifetime of %s is over", format.Plural(expired, "mitigation"))
+	text := fmt.Sprintf("%s expired", format.Plural(expired, "mitigation"))
 	if n := len(d.Changes) - expired - limits - lapsed - undecided - probes - waits - narrowed; n > 0 {
-		text += fmt.Sprintf(", the hold-down time of %d", n)
+		text += fmt.Sprintf(", %d reached the end of the hold-down time", n)
 	}
 	if limits > 0 {
-		text += fmt.Sprintf(", and %s or freeze", format.Plural(limits, "quarantine"))
+		text += fmt.Sprintf(", and %s or %s expired", format.Plural(limits, "quarantine"), reason.Choose(limits, "freeze", "freezes"))
 	}
 	if lapsed > 0 {
-		text += fmt.Sprintf(", %d lapsed without an approval", lapsed)
+		text += fmt.Sprintf(", %d lapsed without approval", lapsed)
 	}
 	if undecided > 0 {
-		text += fmt.Sprintf(", and %s at one router without a result", format.Plural(undecided, "trial"))
+		text += fmt.Sprintf(", and %s gave no result", format.Plural(undecided, "canary trial"))
 	}
 	if probes > 0 {
 		text += fmt.Sprintf(", and %s lifted for a probe", format.Plural(probes, "step")+reason.Choose(probes, " is", " are"))

@@ -105,18 +105,18 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 		d.Changes = append(d.Changes, part.Changes...)
 		var err error
 		if trial, err = trial.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, part.Changes); err != nil {
-			return refusef(reason.Internal, "the step of M%d could not be tried: %v", m.ID, err)
+			return refusef(reason.Internal, "cannot evaluate the escalation of M%d: %v", m.ID, err)
 		}
 	}
 	switch {
 	case len(d.Changes) == 0 && waits.Code != "":
 		return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: waits}}
 	case len(d.Changes) == 0:
-		return observef(reason.NothingToDo, 0, "no mitigation takes a step")
+		return observef(reason.NothingToDo, 0, "no mitigation needs to escalate")
 	}
-	text := fmt.Sprintf("%s the next step, %d stay where they are", format.Plural(taken, "mitigation")+reason.Choose(taken, " takes", " take"), blocked)
+	text := fmt.Sprintf("%s escalated, %d blocked", format.Plural(taken, "mitigation"), blocked)
 	if awaiting > 0 {
-		text += fmt.Sprintf(", %d await approval for it", awaiting)
+		text += fmt.Sprintf(", %d awaiting approval", awaiting)
 	}
 	if len(gains) > 0 {
 		text += "; " + strings.Join(gains, "; ")

@@ -53,7 +53,7 @@ func adjustHoldDown(m *policy.Mitigation, oldExpiry time.Time, e policy.Entry) s
 		if m.Phase == policy.Ending {
 			m.EndsAt = m.Hold.Until
 		}
-		return fmt.Sprintf(" at the latest; it asks %s: %s", m.Action, holdText(m))
+		return fmt.Sprintf(" at the latest; its action is %s: %s", m.Action, holdText(m))
 	}
 	if m.Phase != policy.Ending {
 		return ""
@@ -63,7 +63,8 @@ func adjustHoldDown(m *policy.Mitigation, oldExpiry time.Time, e policy.Entry) s
 	} else if m.EndsAt.After(m.Expires) {
 		m.EndsAt = m.Expires
 	}
-	return fmt.Sprintf(" at the latest; its attack is over, and it stays announced for a hold-down time until %s", m.EndsAt.UTC().Format(time.RFC3339))
+	return fmt.Sprintf(" at the latest; its attack has ended, and it stays announced for a hold-down time until %s",
+		m.EndsAt.UTC().Format(time.RFC3339))
 }
 
 // tryHoldDown starts the hold-down time of m instead of ending it, and reports whether it did so.

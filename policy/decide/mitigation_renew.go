@@ -81,7 +81,7 @@ func decideRenew(s *policy.State, r *RenewRequest, e policy.Entry) Decision {
 		known.At = e.At
 		d.Changes = append(d.Changes, &policy.PutAttack{Attack: known})
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Renewed.Textf("%s %s full lifetime again",
-		format.Plural(len(d.Mitigations), "mitigation"), reason.Choose(len(d.Mitigations), "has its", "have their"))}
+	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Renewed.Textf("%s renewed to %s full lifetime",
+		format.Plural(len(d.Mitigations), "mitigation"), reason.Choose(len(d.Mitigations), "its", "their"))}
 	return d
 }

@@ -40,9 +40,10 @@ func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 		d.Changes = append(d.Changes, s.LinkAttackChanges(r.Attack, links.DayOf(s.At()))...)
 	}
 	if len(d.Changes) == 0 {
-		return observef(reason.NothingToDo, 0, "no notice waits for these mails")
+		return observef(reason.NothingToDo, 0, "no queued notice matches these emails")
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.Mailed.Textf("what became of %s is recorded", format.Plural(len(d.Changes), "mail"))}
+	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.Mailed.Textf("the delivery status of %s is recorded",
+		format.Plural(len(d.Changes), "email"))}
 	return d
 }
 

@@ -228,7 +228,7 @@ func (p *draft) makeStartPending(s *policy.State, m *policy.Mitigation, need rea
 	if m.Replaces != 0 && !p.inheritsLifetime {
 		m.Awaits.Lifetime = m.Lifetime
 	}
-	d := pendingDecision(m, fmt.Sprintf("M%d (%s for customer %s) awaits approval by somebody else than %s: %s", m.ID,
+	d := pendingDecision(m, fmt.Sprintf("M%d (%s for customer %s) awaits approval by a person other than %s: %s", m.ID,
 		format.Plural(len(m.Rules), policy.RouteWord(m.Action.RouteKind())), m.Customer, e.By, need.Text))
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: m}}
 	return d
@@ -265,7 +265,7 @@ func markBreakGlass(m *policy.Mitigation, sg *inventory.Safeguards, need reason.
 func validateBreakGlassReason(breakGlass bool, e policy.Entry) []reason.Violation {
 	var vs violations
 	if breakGlass && strings.TrimSpace(e.Reason) == "" {
-		vs.add("reason", "say why there is no time for an approval", "acting without approval needs a reason")
+		vs.add("reason", "explain why there is no time for an approval", "acting without approval needs a reason")
 	}
 	return vs
 }

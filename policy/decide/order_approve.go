@@ -80,7 +80,7 @@ func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision 
 	case policy.AskExtend:
 		return approveExtend(s, m, r.BreakGlass, e)
 	}
-	return refusef(reason.Internal, "M%d awaits %q, which this version does not know", m.ID, m.Awaits.Kind)
+	return refusef(reason.Internal, "M%d awaits an approval of kind %q, which this version does not support", m.ID, m.Awaits.Kind)
 }
 
 // mitigationAwaitingApproval returns the mitigation with the given ID if it has an open approval
@@ -92,16 +92,20 @@ func mitigationAwaitingApproval(s *policy.State, id policy.MitigationID, e polic
 	case !ok:
 		return nil, refusef(reason.UnknownApproval, "there is no mitigation M%d", id)
 	case m.Phase == policy.Over:
-		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: it is over since %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
+		d = refusef(reason.ApprovalOver, "M%d has no pending approval: it ended at %s (%s)",
+			id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
 	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What == policy.EventApproved:
-		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: %s approved it at %s", id, m.ApprovedBy, m.ApprovedAt.UTC().Format(time.RFC3339))
+		d = refusef(reason.ApprovalOver, "M%d has no pending approval: %s approved it at %s",
+			id, m.ApprovedBy, m.ApprovedAt.UTC().Format(time.RFC3339))
 	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What != "":
 		ev := lastApprovalOutcome(m)
-		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: %s at %s by %s: %s", id, ev.What, ev.At.UTC().Format(time.RFC3339), ev.By, ev.Text)
+		d = refusef(reason.ApprovalOver, "M%d has no pending approval: %s at %s by %s: %s",
+			id, ev.What, ev.At.UTC().Format(time.RFC3339), ev.By, ev.Text)
 	case m.Awaits.Kind == "":
-		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval", id)
+		d = refusef(reason.ApprovalOver, "M%d has no pending approval", id)
 	case !m.Awaits.Until.After(e.At):
-		d = refusef(reason.ApprovalOver, "%s of M%d lapsed at %s", m.Asked(), id, m.Awaits.Until.UTC().Format(time.RFC3339))
+		d = refusef(reason.ApprovalOver, "the approval request for M%d (%s) lapsed at %s",
+			id, m.Asked(), m.Awaits.Until.UTC().Format(time.RFC3339))
 	default:
 		return m, Decision{}
 	}
@@ -127,15 +131,15 @@ func refuseSamePerson(s *policy.State, subject string, requester policy.Principa
 	switch {
 	case requester == e.By:
 	case samePerson(requester, e.By) && requester.Account() != "" && strings.EqualFold(requester.Account(), e.By.Account()):
-		details = append(details, "both are one account at the provider")
+		details = append(details, "both are the same account at the identity provider")
 	case samePerson(requester, e.By):
-		details = append(details, "the same name is the same person, whatever the role")
+		details = append(details, "the same name counts as the same person in any role")
 	default:
 		for _, p := range []policy.Principal{requester, e.By} {
 			if maker, known := tokenCreator(s, p); !known {
-				details = append(details, fmt.Sprintf("nobody knows any more who made token %s", p.Token()))
+				details = append(details, fmt.Sprintf("the creator of token %s is no longer known", p.Token()))
 			} else if p.Token() != "" {
-				details = append(details, fmt.Sprintf("%s made token %s", maker, p.Token()))
+				details = append(details, fmt.Sprintf("%s created token %s", maker, p.Token()))
 				if t, _ := s.Token(p.Token()); t.Person != "" {
 					details = append(details, fmt.Sprintf("%s uses it", t.Person))
 				}
@@ -146,7 +150,8 @@ func refuseSamePerson(s *policy.State, subject string, requester policy.Principa
 	if len(details) > 0 {
 		because = ": " + strings.Join(details, ", ")
 	}
-	return refusef(reason.SecondPerson, "%s cannot approve %s, for which %s asked%s; it takes somebody of another name, of role approver or admin", e.By, subject, requester, because)
+	return refusef(reason.SecondPerson, "%s cannot approve %s, which %s requested%s; "+
+		"a different person with role approver or admin must approve it", e.By, subject, requester, because)
 }
 
 // samePerson reports whether p and q are the same human: the same principal, or the same name in
@@ -232,7 +237,8 @@ func approvedCode(breakGlass bool) reason.Code {
 func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	sg := s.Safeguards()
 	if replacedHasEnded(m, s) {
-		return refusef(reason.ApprovalChanged, "M%d, whose place M%d would take, is over: reject this, and start another one if it is still needed", m.Replaces, m.ID)
+		return refusef(reason.ApprovalChanged, "cannot start M%d: it would replace M%d, which has ended; "+
+			"reject M%d and start a new mitigation if one is still needed", m.ID, m.Replaces, m.ID)
 	}
 	before, alone := currentMitigationOfCauses(s, m, e)
 	p, found, refusal := reevaluate(m, s, before, alone, m.Action)
@@ -243,7 +249,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		return refuse(refusal)
 	}
 	if r := checkSources(s, p.variants); breakGlass && r.Code != "" {
-		return refuse(reason.Reason{Code: r.Code, Text: r.Text + ": that needs approval, also with --break-glass"})
+		return refuse(reason.Reason{Code: r.Code, Text: r.Text + ": that needs approval, even with --break-glass"})
 	}
 	rules, refusal := makeRules(p.ruleParts(), p.action, p.limitShares)
 	if refusal.Code != "" {
@@ -328,7 +334,7 @@ func (d Decision) withCausesMoved(s *policy.State, m *policy.Mitigation, e polic
 		part.Changes = append(part.Changes, attack)
 		next, err := trial.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, part.Changes)
 		if err != nil {
-			return refusef(reason.Internal, "the approval of M%d could not be tried: %v", m.ID, err)
+			return refusef(reason.Internal, "cannot evaluate the approval of M%d: %v", m.ID, err)
 		}
 		trial = next
 		d.updateMitigations(part.Mitigations)
@@ -346,11 +352,13 @@ func checkAttackOngoing(m *policy.Mitigation, r *policy.AttackReport, e policy.E
 	case r == nil:
 		return "", reason.Reason{}
 	case r.At.IsZero():
-		return "", reason.NotReported.Textf("the attack of M%d was not reported to this leader yet, and a step is taken only for one that goes on: %s", m.ID, fix)
+		return "", reason.NotReported.Textf("the attack of M%d has not been reported to this leader yet, "+
+			"and only an ongoing attack can be escalated: %s", m.ID, fix)
 	}
 	age := reason.Span(max(e.At.Sub(r.At), 0).Truncate(time.Second))
 	if e.At.Sub(r.At) > policy.EscalationFreshness {
-		return "", reason.NotReported.Textf("the attack of M%d was last reported %s ago, at %s, and a step is taken only within %s of a report: %s",
+		return "", reason.NotReported.Textf("the attack of M%d was last reported %s ago, at %s, "+
+			"and escalation is permitted only within %s of a report: %s",
 			m.ID, age, r.At.UTC().Format(time.RFC3339), reason.Span(policy.EscalationFreshness), fix)
 	}
 	return fmt.Sprintf("; the attack was last reported %s ago", age), reason.Reason{}
@@ -378,8 +386,9 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 		text += "; " + holdText(next)
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
-	d := updateDecision(approvedCode(r.BreakGlass), next, fmt.Sprintf("M%d takes step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
-		next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), reportText))
+	d := updateDecision(approvedCode(r.BreakGlass), next,
+		fmt.Sprintf("M%d escalates to step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
+			next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), reportText))
 	return d.withSuperseded(s, next, supersededBy(next, s), e)
 }
 
@@ -400,7 +409,7 @@ func checkCircuitStillFull(m *policy.Mitigation, s *policy.State, r *ApproveRequ
 // approveRelax moves m down to the previous escalation step, for another hold-down time.
 func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	if breakGlass {
-		return refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, also with --break-glass; without approval it ends at %s",
+		return refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, even with --break-glass; without approval it ends at %s",
 			m.ID, m.Due().UTC().Format(time.RFC3339))
 	}
 	next, refusal := relaxStep(m, s, m.Awaits.Step, e)
@@ -411,8 +420,9 @@ func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	next.Awaits = m.Awaits
 	markApproved(next, false, s.Safeguards(), "re-checked", e)
 	next.Awaits = nextRequest
-	return updateDecision(reason.Approved, next, fmt.Sprintf("M%d goes down to step %d of %d, %s instead of %s, until %s", m.ID, next.Step+1, len(m.Ladder),
-		next.Action, m.Action, next.EndsAt.UTC().Format(time.RFC3339)))
+	return updateDecision(reason.Approved, next,
+		fmt.Sprintf("M%d de-escalates to step %d of %d, %s instead of %s, until %s", m.ID, next.Step+1, len(m.Ladder),
+			next.Action, m.Action, next.EndsAt.UTC().Format(time.RFC3339)))
 }
 
 // approveExtend grants the requested lifetime to m. If m was started with break-glass, the approval
@@ -466,7 +476,7 @@ func approvePendingRequest(s *policy.State, r *ApproveRequest, e policy.Entry) D
 	}
 	d.Changes = append(d.Changes, closeRequest(*o, status, e.Reason, e))
 	d.Verdict.Approval = o.ID
-	d.Verdict.Reason = approvedCode(r.BreakGlass).Textf("A%d, asked for by %s, is carried out: %s", o.ID, o.By, d.Verdict.Reason.Text)
+	d.Verdict.Reason = approvedCode(r.BreakGlass).Textf("A%d, requested by %s, is executed: %s", o.ID, o.By, d.Verdict.Reason.Text)
 	return d
 }
 
@@ -519,7 +529,8 @@ func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveR
 		d = j.decide(s, r, e)
 	}
 	if more := excessScopeText(d.Plan.scope(), o.Effect); more != "" {
-		return Decision{Plan: d.Plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.ApprovalChanged.Textf("A%d would do more now than what %s asked for: %s; reject it, and apply again", o.ID, o.By, more)}}
+		return Decision{Plan: d.Plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.ApprovalChanged.Textf(
+			"A%d would now do more than %s requested: %s; reject it, and apply again", o.ID, o.By, more)}}
 	}
 	if approval.BreakGlass && d.Verdict.Kind == policy.Mitigated {
 		if weakenings := j.weakenedApprovals(); len(weakenings) > 0 {
@@ -554,7 +565,7 @@ func excessScopeText(x policy.RequestScope, requested policy.RequestScope) strin
 		{"mitigations ended", x.Ended, requested.Ended},
 	} {
 		if n.now > n.requested {
-			more = append(more, fmt.Sprintf("%d %s, asked were %d", n.now, n.what, n.requested))
+			more = append(more, fmt.Sprintf("%d %s instead of %d", n.now, n.what, n.requested))
 		}
 	}
 	return strings.Join(more, "; ")
@@ -565,7 +576,7 @@ func excessScopeText(x policy.RequestScope, requested policy.RequestScope) strin
 func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 	if strings.TrimSpace(e.Reason) == "" {
 		var vs violations
-		vs.add("reason", "say why not", "a rejection needs a reason")
+		vs.add("reason", "explain why you reject the request", "a rejection needs a reason")
 		return refuseMalformed(vs)
 	}
 	if r.Order != 0 {
@@ -583,14 +594,16 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 		return refusal
 	}
 	if m.Phase == policy.Pending {
-		d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf("M%d is rejected and never was announced", m.ID)}}
+		d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf(
+			"M%d is rejected and was never announced", m.ID)}}
 		d.endMitigation(m, policy.EndRejected, e.Reason, e)
 		return d.withCappedMitigations(s, m, e)
 	}
 	cp := *m
 	text := fmt.Sprintf("%s: %s", m.Asked(), e.Reason)
 	clearApprovalRequest(&cp, policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
-	d := updateDecision(reason.Rejected, &cp, fmt.Sprintf("%s of M%d is rejected: it stays as it is", m.Asked(), m.ID))
+	d := updateDecision(reason.Rejected, &cp,
+		fmt.Sprintf("the request for M%d (%s) is rejected: the mitigation stays as it is", m.ID, m.Asked()))
 	d.Verdict.Kind = policy.Ended
 	return d
 }

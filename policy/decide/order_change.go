@@ -60,14 +60,18 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 	switch {
 	case len(vs) > 0:
 	case r.changesOnlyLifetime():
-		vs = append(vs, reason.Violation{Field: "action", Problem: "it is not said what to change", Fix: "name another action, match, target or lifetime"})
+		vs = append(vs, reason.Violation{
+			Field: "action", Problem: "the request changes nothing", Fix: "name another action, match, target or lifetime",
+		})
 	case m.Origin == policy.FromPolicy && !space.Covered(m.Targets, start.Targets):
 		vs = append(vs, reason.Violation{
-			Field: "targets", Problem: fmt.Sprintf("M%d answers reports on %s, too, and nothing else would", m.ID, space.List(space.Subtract(m.Targets, start.Targets))),
-			Fix: "keep its targets, or start another mitigation beside it",
+			Field: "targets", Problem: fmt.Sprintf("M%d also mitigates reported attacks on %s, which would be left unmitigated",
+				m.ID, space.List(space.Subtract(m.Targets, start.Targets))),
+			Fix: "keep its targets, or start an additional mitigation",
 		})
 	case variants[0].Family != match.Family:
-		vs = append(vs, reason.Violation{Field: "match", Problem: fmt.Sprintf("that of M%d is %s, the targets are %s", m.ID, variants[0].Family, match.Family), Fix: "write a match as well"})
+		vs = append(vs, reason.Violation{Field: "match", Problem: fmt.Sprintf("the match of M%d is %s, but the targets are %s",
+			m.ID, variants[0].Family, match.Family), Fix: "write a match as well"})
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)
@@ -81,7 +85,8 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 	}
 	if p.identicalTo(m) && r.Lifetime == 0 {
 		return Decision{
-			Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d does exactly this: nothing to change", m.ID)},
+			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf(
+				"M%d already does exactly this: nothing to change", m.ID)},
 			Mitigations: []*policy.Mitigation{m},
 		}
 	}
@@ -93,7 +98,8 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 		return promoteToAllRouters(trial, s, r.AtOnce, e)
 	case p.identicalTo(trial):
 		return Decision{
-			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: trial.ID, Reason: reason.AlreadyActive.Textf("M%d does exactly this, and takes the place of M%d when the canary %s has accepted it, or at once with --at-once",
+			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: trial.ID, Reason: reason.AlreadyActive.Textf(
+				"M%d already does exactly this, and replaces M%d when the canary %s has accepted it, or at once with --at-once",
 				trial.ID, m.ID, trial.Canary.Router)},
 			Mitigations: []*policy.Mitigation{trial},
 		}
@@ -172,7 +178,7 @@ func (d *Decision) endReplaced(s *policy.State, m *policy.Mitigation, e policy.E
 	}
 	d.endMitigation(old, cause, fmt.Sprintf("%sM%d takes its place", changedNotePrefix, m.ID), e)
 	recordReplacement(m, []*policy.Mitigation{old}, "", e)
-	d.Verdict.Reason.Text += fmt.Sprintf("; it takes the place of M%d, whose rules are withdrawn once routers have these", old.ID)
+	d.Verdict.Reason.Text += fmt.Sprintf("; it replaces M%d, whose rules are withdrawn once the routers have the new ones", old.ID)
 	if old.Origin == policy.FromPolicy {
 		d.Verdict.Reason.Text += fmt.Sprintf("; reports of the attack do not renew it: it ends at %s unless it is extended", m.Expires.UTC().Format(time.RFC3339))
 	}

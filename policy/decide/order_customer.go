@@ -35,10 +35,10 @@ func authorizeCustomer(s *policy.State, id inventory.CustomerID, r Request) (ref
 	case *WithdrawRequest:
 		refusal = checkCustomerWithdrawOrExtend(c, s, r.ID, false)
 		if refusal.Code == "" && r.LegitimateFor != 0 {
-			refusal = reason.NotYours.Textf("only the operator stores exceptions: withdraw without --legitimate, and ask the operator")
+			refusal = reason.NotYours.Textf("only the operator can create exceptions: withdraw without --legitimate, and ask the operator")
 		}
 	default:
-		refusal = reason.NotYours.Textf("customers do not ask for this: ask the operator")
+		refusal = reason.NotYours.Textf("customers cannot make this request: ask the operator")
 	}
 	if refusal.Code == "" {
 		return Decision{}, false
@@ -60,13 +60,13 @@ func checkCustomerStart(customer *inventory.Customer, s *policy.State, r *StartR
 	}
 	switch {
 	case r.BreakGlass:
-		return reason.SelfService.Textf("a customer does not go past an approval: leave break_glass out")
+		return reason.SelfService.Textf("a customer cannot bypass an approval: leave break_glass out")
 	case len(r.Others) > 0:
-		return reason.SelfService.Textf("a customer's request has one match: start a mitigation for each")
+		return reason.SelfService.Textf("a customer's request may have only one match: start a separate mitigation for each match")
 	case len(r.Groups) > 0:
-		return reason.SelfService.Textf("a customer does not choose routers: leave groups out")
+		return reason.SelfService.Textf("a customer cannot choose routers: leave groups out")
 	case r.Action.Sample || r.Action.Continue:
-		return reason.SelfService.Textf("a customer's request has no sample and no continue: leave them out")
+		return reason.SelfService.Textf("a customer cannot use sample or continue: leave them out")
 	case r.Vector != "" && r.Action.Kind == 0:
 		// applyPolicyDefaults checks the action that the policy supplies.
 		return reason.Reason{}
@@ -102,7 +102,7 @@ func checkCustomerWithdrawOrExtend(customer *inventory.Customer, s *policy.State
 	case m.Source == customerSource(customer.ID):
 		return reason.Reason{} // A customer may always withdraw its own mitigation.
 	case m.Origin == policy.FromPolicy && !extend:
-		return customer.May(inventory.SelfWithdraw, "withdraw what policies started")
+		return customer.May(inventory.SelfWithdraw, "withdraw automatic mitigations")
 	}
 	return reason.SelfService.Textf("M%d was not started by customer %s: ask the operator to extend or withdraw it", id, customer.ID)
 }

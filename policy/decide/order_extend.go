@@ -20,7 +20,8 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	case r.By == 0:
 		vs.checkLifetime(r.Lifetime, false)
 	case r.By < 0 || r.Lifetime != 0:
-		vs.add("by", "send a positive duration, and no lifetime", "the lifetime is %s, and is to grow by %s", reason.Span(r.Lifetime), reason.Span(r.By))
+		vs.add("by", "send a positive duration, and no lifetime", "invalid combination of lifetime %s and extension by %s",
+			reason.Span(r.Lifetime), reason.Span(r.By))
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)
@@ -45,7 +46,8 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 		notes, refused, need = evaluateExtension(m, s, e.At.Add(lifetime))
 		switch {
 		case refused.Code != "":
-			refused.Text = fmt.Sprintf("M%d would not be started today, so it is not extended: %s; it goes on until %s", m.ID, refused.Text, m.Expires.UTC().Format(time.RFC3339))
+			refused.Text = fmt.Sprintf("cannot extend M%d, because starting it now would be refused: %s; it stays active until %s",
+				m.ID, refused.Text, m.Expires.UTC().Format(time.RFC3339))
 			return refuse(refused)
 		case need.Code != "":
 			return requestExtensionApproval(m, lifetime, need, s.Safeguards(), e)
@@ -126,10 +128,11 @@ func refusePending(m *policy.Mitigation) Decision {
 // It refuses if m already has an approval request of another kind.
 func requestExtensionApproval(m *policy.Mitigation, lifetime time.Duration, need reason.Reason, sg *inventory.Safeguards, e policy.Entry) Decision {
 	if m.Awaits.Kind != "" && m.Awaits.Kind != policy.AskExtend {
-		return refusef(reason.MitigationPending, "%s of M%d awaits approval: have that decided first", m.Asked(), m.ID)
+		return refusef(reason.MitigationPending, "another request for M%d (%s) awaits approval: have it approved or rejected first",
+			m.ID, m.Asked())
 	}
 	if m.Awaits.Kind == policy.AskExtend && m.Awaits.Lifetime == lifetime {
-		return pendingDecision(m, fmt.Sprintf("%s of M%d awaits approval already", m.Asked(), m.ID))
+		return pendingDecision(m, fmt.Sprintf("%s for M%d already awaits approval", m.Asked(), m.ID))
 	}
 	cp := *m
 	requestApproval(&cp, policy.PendingApproval{Kind: policy.AskExtend, Lifetime: lifetime, Why: need}, sg, e)
@@ -146,7 +149,7 @@ func unendedMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigat
 	case !ok:
 		return nil, refusef(reason.UnknownMitigation, "there is no mitigation M%d", id)
 	case m.Phase == policy.Over:
-		d := refusef(reason.MitigationOver, "M%d is over since %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
+		d := refusef(reason.MitigationOver, "M%d ended at %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
 		d.Verdict.Mitigation = id
 		return nil, d
 	}

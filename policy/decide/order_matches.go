@@ -24,11 +24,11 @@ func validateMatches(r *StartRequest) ([]flowspec.Match, []reason.Violation) {
 	takesAll := func(m flowspec.Match) bool { return len(m.Components) == 0 }
 	switch {
 	case r.Vector != "":
-		vs.add("match", "leave the vector out, or write one match", "a vector has several matches beside it")
+		vs.add("match", "leave the vector out, or write one match", "a vector cannot be combined with several matches")
 	case len(r.Others) >= MaxOrderedMatches:
 		vs.add("match", fmt.Sprintf("write at most %d", MaxOrderedMatches), "there are too many matches")
 	case takesAll(r.Match) || slices.ContainsFunc(r.Others, takesAll):
-		vs.add("match", "remove it, or the semicolon at the end", "one of the matches takes every packet")
+		vs.add("match", "remove it, or the semicolon at the end", "one of the matches is empty and would match every packet")
 	}
 	if len(vs) > 0 {
 		return matches, vs

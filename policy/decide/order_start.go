@@ -50,7 +50,8 @@ func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
 func (p *draft) startUnlessPending(s *policy.State, breakGlass bool, e policy.Entry) Decision {
 	need, pending := p.approvalReason(s), p.findIdenticalPending(s)
 	if need.Code != "" && pending != nil && !breakGlass {
-		return pendingDecision(pending, fmt.Sprintf("M%d asks for exactly this already, for %s, and awaits approval: %s", pending.ID, pending.By, pending.Awaits.Why.Text))
+		return pendingDecision(pending, fmt.Sprintf("M%d is an identical request by %s and already awaits approval: %s",
+			pending.ID, pending.By, pending.Awaits.Why.Text))
 	}
 	return p.startManual(s, breakGlass, need, pending, e)
 }
@@ -131,7 +132,7 @@ func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 // mitigation that already awaits approval, or nil.
 func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) Decision {
 	if bad := checkSources(s, p.variants); breakGlass && bad.Code != "" {
-		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, also with --break-glass"})
+		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, even with --break-glass"})
 	}
 	found := findRelated(s, p, nil, false)
 	if reason := found.checkAdmission(s, p); reason.Code != "" {
@@ -175,7 +176,7 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 	}
 	if need.Code != "" {
 		markBreakGlass(m, s.Safeguards(), need, e)
-		d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it, and it ends at %s at the latest: %s", d.Verdict.Reason.Text,
+		d.Verdict.Reason = reason.BreakGlass.Textf("%s; approval was bypassed, and it ends at %s at the latest: %s", d.Verdict.Reason.Text,
 			m.Expires.UTC().Format(time.RFC3339), need.Text)
 	}
 	if pending != nil {
@@ -219,22 +220,22 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	}
 	f := family
 	if len(m.Components) > 0 && r.Action.Kind == attack.RTBH {
-		consequence := "a blackhole route takes every packet to its destination"
+		consequence := "a blackhole route discards every packet to its destination"
 		if !r.Action.GivesUp() {
 			consequence = "the provider discards the packets of its class"
 		}
-		vs.add("match", "leave the match out, or discard by a rule", "%s, whatever the match says: %q", consequence, m.String())
+		vs.add("match", "leave the match out, or discard with a FlowSpec rule", "%s, regardless of the match %q", consequence, m.String())
 		return m, vs
 	}
 	if len(r.Groups) > 0 && r.Action.RouteKind() == wanted.Upstream {
-		vs.add("groups", "leave groups out", "which routers reach an upstream is said by its document")
+		vs.add("groups", "leave groups out", "the Upstream document determines which routers are used")
 		return m, vs
 	}
 	if len(m.Components) == 0 {
 		return flowspec.Match{Family: f}, vs
 	}
 	if dst, has := m.Component(flowspec.DestinationPrefix); has {
-		vs.add("match", "name it in the targets, and leave it out here", "the match names a destination, %q, beside the targets", dst.String())
+		vs.add("match", "move it to the targets", "the match must not contain a destination, but has %q", dst.String())
 		return m, vs
 	}
 	if m.Family != f {

@@ -20,13 +20,15 @@ func (p *draft) applyPolicyDefaults(s *policy.State, r *StartRequest, match *flo
 	f := space.FamilyOf(p.targets[0])
 	protocols, all := protocolsOf(match)
 	if !all {
-		return reason.UnsafeMatch.Textf("vector %s with %q makes no match: it names more than %d protocols; name fewer, or leave the vector out", r.Vector, match.String(), attack.MaxProtocols)
+		return reason.UnsafeMatch.Textf("vector %s with %q gives no valid match: it names more than %d protocols; "+
+			"name fewer, or leave the vector out", r.Vector, match.String(), attack.MaxProtocols)
 	}
 	sig := &attack.Signal{Kind: attack.SignalStart, Vector: r.Vector, Targets: p.targets, Protocols: protocols, Confidence: 1}
 	pol := policyForManualStart(s, sig, p.customer)
 	hasAction := r.Action != (attack.Action{})
 	if pol == nil && !hasAction {
-		return reason.NoPolicy.Textf("no policy answers vector %s for customer %s: say what to do, e.g. a rate of 10Mbps", r.Vector, p.customer.ID)
+		return reason.NoPolicy.Textf("no policy covers vector %s for customer %s: specify an action, e.g. a rate of 10Mbps",
+			r.Vector, p.customer.ID)
 	}
 	var notes []string
 	if pol != nil {
@@ -114,7 +116,8 @@ func protocolsOf(m *flowspec.Match) (out []uint8, all bool) {
 // overriding those of the vector, and notes about the result.
 func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	if a.Kind == attack.RTBH && len(own.Components) > 0 {
-		return nil, nil, reason.Contradiction.Textf("a blackhole route takes every packet to its destination, whatever the match says: %q; leave the match out, or name another action", own.String())
+		return nil, nil, reason.Contradiction.Textf("a blackhole route discards every packet to its destination, "+
+			"regardless of the match %q; leave the match out, or name another action", own.String())
 	}
 	if a.Scrubber != "" && len(own.Components) == 0 {
 		return policy.MatchAll(f), nil, reason.Reason{}
@@ -132,7 +135,7 @@ func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action,
 			err = flowspec.CheckSafe(m)
 		}
 		if err != nil {
-			return nil, nil, reason.UnsafeMatch.Textf("vector %s with %q makes no match: %v", sig.Vector, own.String(), err)
+			return nil, nil, reason.UnsafeMatch.Textf("vector %s with %q gives no valid match: %v", sig.Vector, own.String(), err)
 		}
 		if text := m.Conflict(); text != "" {
 			conflict = text
@@ -141,7 +144,8 @@ func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action,
 		out, hasFragmentRule = append(out, m), hasFragmentRule || fragments
 	}
 	if len(out) == 0 {
-		return nil, nil, reason.Contradiction.Textf("vector %s with %q: %s; leave the vector out to match that alone", sig.Vector, own.String(), conflict)
+		return nil, nil, reason.Contradiction.Textf("vector %s with %q: %s; leave the vector out to use only this match",
+			sig.Vector, own.String(), conflict)
 	}
 	if !hasFragmentRule {
 		notes = append(notes, matchNotes(own)...)

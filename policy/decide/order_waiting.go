@@ -16,11 +16,13 @@ import (
 func makeRequestPending(o policy.PendingRequest, s *policy.State, need reason.Reason, hint string, e policy.Entry) Decision {
 	for other := range s.OpenOrders() {
 		if sameRequest(other, &o) {
-			return Decision{Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf("A%d asks for exactly this already and awaits approval: %s", other.ID, other.Why.Text)}}
+			return Decision{Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf(
+				"A%d is an identical request and already awaits approval: %s", other.ID, other.Why.Text)}}
 		}
 	}
 	if n := s.OpenOrderCount(); n >= policy.MaxOpenOrders {
-		return refusef(reason.PendingLimit, "%s await approval, at most %d may: approve or reject some (tidegate approval list), or let them lapse",
+		return refusef(reason.PendingLimit,
+			"%s await approval, and the maximum is %d: approve or reject some (tidegate approval list), or let them lapse",
 			format.Plural(n, "request"), policy.MaxOpenOrders)
 	}
 	o.ID = s.NextApprovalID()
@@ -31,7 +33,9 @@ func makeRequestPending(o policy.PendingRequest, s *policy.State, need reason.Re
 	o.At = e.At
 	o.Until = e.At.Add(s.Safeguards().ApproveTimeout())
 	return Decision{
-		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf("A%d (%s) awaits approval by somebody else than %s until %s, and nothing was changed: %s; approve it with tidegate approval approve A%d%s",
+		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf(
+			"A%d (%s) awaits approval by a person other than %s until %s, and nothing was changed: %s; "+
+				"approve it with tidegate approval approve A%d%s",
 			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), need.Text, o.ID, hint)},
 		Changes: []policy.Change{&policy.PutOrder{Order: o}},
 	}
@@ -41,9 +45,9 @@ func makeRequestPending(o policy.PendingRequest, s *policy.State, need reason.Re
 // approval.
 func breakGlassHint(o *policy.PendingRequest) string {
 	if o.Kind != policy.OrderWithdrawAll {
-		return ", or ask again with --break-glass"
+		return ", or retry with --break-glass"
 	}
-	return ", or ask again with --break-glass; tidegate speaker withdraw-all on each node takes everything off the routers without either"
+	return ", or retry with --break-glass; tidegate speaker withdraw-all on each node withdraws all routes and needs no approval"
 }
 
 // sameRequest reports whether both pending requests are for the same operation, regardless of who
@@ -96,7 +100,7 @@ func (d Decision) withObsoleteAppliesClosed(s *policy.State, precomputed *policy
 	}
 	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason, Precomputed: precomputed}, d.Changes)
 	if err != nil {
-		return refusef(reason.Internal, "the documents could not be tried: %v", err)
+		return refusef(reason.Internal, "cannot evaluate the documents: %v", err)
 	}
 	for o := range s.OpenOrders() {
 		if o.Kind != policy.OrderApply || o.ID == except {

@@ -20,7 +20,7 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 	}
 	text := fmt.Sprintf("M%d is withdrawn: %s", m.ID, format.Plural(len(m.Rules), "rule"))
 	if m.Phase == policy.Pending {
-		text = fmt.Sprintf("M%d is withdrawn: it awaited approval and never was announced", m.ID)
+		text = fmt.Sprintf("M%d is withdrawn: it awaited approval and was never announced", m.ID)
 	}
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
 	if r.LegitimateFor != 0 {
@@ -32,7 +32,7 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 	d.endMitigation(m, policy.EndWithdrawn, e.Reason, e)
 	if trial := replacementOnTrial(s, m); trial != nil {
 		d.endMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
-		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to take its place", trial.ID)
+		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to replace it", trial.ID)
 	}
 	if r.LegitimateFor != 0 {
 		return d.withException(s, m, r, e)
@@ -85,7 +85,7 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 		return d
 	}
 	d.Changes = append(d.Changes, recordBreakGlass(o, s, need, e))
-	d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it: %s", d.Verdict.Reason.Text, need.Text)
+	d.Verdict.Reason = reason.BreakGlass.Textf("%s; approval was bypassed: %s", d.Verdict.Reason.Text, need.Text)
 	return d
 }
 
@@ -93,7 +93,8 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
 	vs := violations(validateBreakGlassReason(r.BreakGlass, e))
 	if r.Freeze && r.Customer != "" {
-		vs.add("freeze", "leave one of the two out", "a freeze holds for every customer, and the mitigations of %s only are to be withdrawn", r.Customer)
+		vs.add("freeze", "leave one of the two out", "a freeze applies to all customers, but the withdrawal is limited to customer %s",
+			r.Customer)
 	}
 	vs.checkOptionalDuration("freeze_for", r.FreezeFor)
 	return vs
@@ -131,7 +132,8 @@ func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.Mit
 func (d *Decision) withFreeze(limit time.Duration, e policy.Entry) Decision {
 	n, f := len(d.Changes), newFreeze(limit, e)
 	d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: f})
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s %s withdrawn, and the cluster is frozen %s: nothing starts again by itself",
+	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s %s withdrawn, and the cluster is frozen %s: "+
+		"no mitigation starts automatically",
 		format.Plural(n, "mitigation"), reason.Choose(n, "is", "are"), freezeUntilText(f))}
 	return *d
 }

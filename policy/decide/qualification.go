@@ -113,7 +113,7 @@ func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entr
 		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(name))
 	}
 	if !inventory.IsName(id) {
-		vs.add("run", "write letters and digits", "%q is not the ID of a run", inventory.Clip(id))
+		vs.add("run", "write letters and digits", "%q is not a valid run ID", inventory.Clip(id))
 	}
 	if len(vs) > 0 {
 		return nil, refuseMalformed(vs)
@@ -129,7 +129,7 @@ func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entr
 			"qualify it when they have ended", name, format.Plural(routes, "rule"))
 	case !own && !start:
 		return nil, refusef(reason.CannotQualify, "the qualification of %s has ended, because it expired, was withdrawn, "+
-			"or gave way to a mitigation or a changed document: start it again", name)
+			"or was interrupted by a mitigation or a changed document: start it again", name)
 	case !own && running:
 		return nil, refusef(reason.CannotQualify, "%s is qualifying router %s: wait for that run; if it was killed, it expires at %s",
 			run.By, run.Router, run.Expires.UTC().Format(time.RFC3339))
@@ -166,11 +166,11 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 	addresses, declared := router.TestAddresses(rule.Match.Family)
 	inTestPrefix := hasDestination && declared && space.Inside(dst, addresses)
 	if !inTestPrefix || !router.Speaks(rule.Match.Family) {
-		return reason.CannotQualify.Textf("%q is not for the first 16 addresses of a test prefix of router %s", rule, router.Name)
+		return reason.CannotQualify.Textf("%q is not within the first 16 addresses of a test prefix of router %s", rule, router.Name)
 	}
 	action, ok := testAction(rule.Actions)
 	if !ok {
-		return reason.CannotQualify.Textf("%q: a test rule has one action, which discards, limits or marks", rule)
+		return reason.CannotQualify.Textf("%q: a test rule must have exactly one action: discard, rate limit or mark", rule)
 	}
 	p := &draft{origin: policy.FromOperator, targets: []netip.Prefix{dst}, variants: []flowspec.Match{withoutDestination(rule.Match)}, action: action}
 	p.cut.Pieces = p.targets
@@ -298,7 +298,8 @@ func (r *FinishQualificationRequest) validate() violations {
 		vs.checkSingleLine(field+".name", c.Name)
 		vs.checkSingleLine(field+".detail", c.Detail)
 		if !slices.Contains(policy.CheckOutcomes(), c.Outcome) {
-			vs.add(field+".outcome", fmt.Sprintf("write one of %v", policy.CheckOutcomes()), "%q is not an outcome", inventory.Clip(string(c.Outcome)))
+			vs.add(field+".outcome", fmt.Sprintf("write one of %v", policy.CheckOutcomes()), "%q is not a valid outcome",
+				inventory.Clip(string(c.Outcome)))
 		}
 		invalid := func(rule flowspec.Rule) bool { return rule.Match.Family != c.Family || rule.Validate() != nil }
 		if len(c.Rules) == 0 || slices.ContainsFunc(c.Rules, invalid) {
@@ -307,7 +308,7 @@ func (r *FinishQualificationRequest) validate() violations {
 		rules += len(c.Rules)
 	}
 	if rules > MaxCheckedRules {
-		vs.add("checks", fmt.Sprintf("send at most %d rules", MaxCheckedRules), "they have %d rules together", rules)
+		vs.add("checks", fmt.Sprintf("send at most %d rules", MaxCheckedRules), "the checks have %d rules in total", rules)
 	}
 	return vs
 }

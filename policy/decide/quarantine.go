@@ -33,30 +33,33 @@ func decideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) Dec
 	var vs violations
 	vs.checkOptionalDuration("duration", r.Duration)
 	if !inventory.IsName(r.Source) {
-		vs.add("source", "send the name of a detector as it stands in its certificate", "%q is not a name", inventory.Clip(r.Source))
+		vs.add("source", "send the name of a detector as it appears in its certificate", "%q is not a valid name", inventory.Clip(r.Source))
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)
 	}
 	old, quarantined := s.Quarantined(r.Source, e.At)
 	if quarantined && r.Automatic {
-		return observef(reason.NothingToDo, 0, "%s is in quarantine already", r.Source)
+		return observef(reason.NothingToDo, 0, "%s is already in quarantine", r.Source)
 	}
 	if _, kept := s.Quarantine(r.Source); !kept && s.QuarantineCount() >= MaxQuarantines {
-		return refusef(reason.MitigationLimit, "%d detectors are in quarantine, at most %d can be: release some", s.QuarantineCount(), MaxQuarantines)
+		return refusef(reason.MitigationLimit, "%d detectors are in quarantine, and the maximum is %d: release some",
+			s.QuarantineCount(), MaxQuarantines)
 	}
 	q := policy.Quarantine{Source: r.Source, By: e.By, Reason: e.Reason, Since: e.At, Automatic: r.Automatic}
 	if r.Duration > 0 {
 		q.Until = e.At.Add(r.Duration)
 	}
 	started, _ := s.StartedBy(r.Source)
-	text := fmt.Sprintf("%s is in quarantine %s: its signals start nothing new; %s that it started %s while the attack is reported: withdraw what is wrong",
+	text := fmt.Sprintf("%s is in quarantine %s: its signals start no new mitigations; "+
+		"%s that it started %s while the attack is reported: withdraw any that are wrong",
 		r.Source, quarantineUntilText(&q), format.Plural(started, "active mitigation"), reason.Choose(started, "stays", "stay"))
 	if quarantined {
-		text += fmt.Sprintf("; this takes the place of the quarantine by %s", old.By)
+		text += fmt.Sprintf("; this replaces the quarantine by %s", old.By)
 	}
 	if !isKnownDetector(s, r.Source) {
-		text += fmt.Sprintf("; Caution: no detector of that name is known here, neither by a document nor by a signal: if it is misspelt, release %s and name the right one", r.Source)
+		text += fmt.Sprintf("; Caution: no detector of that name is known from any document or signal: "+
+			"if it is misspelt, release %s and quarantine the right one", r.Source)
 	}
 	return Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.SourceQuarantined, Text: text}}, Changes: []policy.Change{&policy.PutQuarantine{Quarantine: q}}}
 }
@@ -77,10 +80,11 @@ func quarantineUntilText(q *policy.Quarantine) string {
 func decideReleaseDetector(s *policy.State, r *ReleaseRequest) Decision {
 	q, ok := s.Quarantine(r.Source)
 	if !ok {
-		return observef(reason.NothingToDo, 0, "%q is in no quarantine", inventory.Clip(r.Source))
+		return observef(reason.NothingToDo, 0, "%q is not in quarantine", inventory.Clip(r.Source))
 	}
 	return Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.SourceReleased.Textf("%s is released, and its signals count again: the quarantine by %s since %s is over",
+		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.SourceReleased.Textf("%s is released, and its signals count again: "+
+			"the quarantine by %s since %s has ended",
 			q.Source, q.By, q.Since.UTC().Format(time.RFC3339))},
 		Changes: []policy.Change{&policy.EndQuarantine{Source: q.Source}},
 	}

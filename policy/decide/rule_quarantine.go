@@ -49,7 +49,8 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 		return refuseMalformed(vs)
 	}
 	if !policy.BlamesRule(r.Said) {
-		return observef(reason.NothingToDo, 0, "%s ended its session for something else than a rule (%s)", r.Router, inventory.Clip(r.Said))
+		return observef(reason.NothingToDo, 0, "%s ended its session for a reason unrelated to any rule (%s)",
+			r.Router, inventory.Clip(r.Said))
 	}
 	claims := s.Claims(r.Key)
 	ok := len(claims) > 0
@@ -61,9 +62,10 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 	case !ok:
 		return observef(reason.NothingToDo, 0, "no mitigation has the rule any more")
 	case s.IsQuarantined(r.Router, r.Key):
-		return observef(reason.NothingToDo, 0, "the rule is quarantined at %s already", r.Router)
+		return observef(reason.NothingToDo, 0, "the rule is already quarantined at %s", r.Router)
 	case s.QuarantinedRuleCount() >= MaxQuarantinedRules:
-		return refusef(reason.MitigationLimit, "%d rules are quarantined, at most %d can be: each node quarantines this one at %s by itself", s.QuarantinedRuleCount(), MaxQuarantinedRules, r.Router)
+		return refusef(reason.MitigationLimit, "%d rules are quarantined, and the maximum is %d: "+
+			"each node quarantines this rule at %s locally", s.QuarantinedRuleCount(), MaxQuarantinedRules, r.Router)
 	}
 	u := policy.QuarantinedRule{Router: r.Router, Key: r.Key, Said: inventory.Clip(cmp.Or(r.Said, "no reason")), By: e.By, Since: e.At, Until: e.At.Add(ruleQuarantineTime)}
 	route := routeText(claims[0])
@@ -145,9 +147,10 @@ func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		}
 	}
 	if n == 0 {
-		return observef(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; tidegate rules --router %s shows what a node has quarantined by itself", r.Router, r.Router)
+		return observef(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; "+
+			"tidegate rules --router %s shows the rules that a node has quarantined locally", r.Router, r.Router)
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; if it ends a session after one, "+
-		"that is quarantined again", r.Router, format.Plural(n, "rule"))}
+	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; "+
+		"if a rule resets the session, that rule is quarantined again", r.Router, format.Plural(n, "rule"))}
 	return d
 }

@@ -22,12 +22,14 @@ func decideRevokeSignIns(s *policy.State, r *RevokeSignInsRequest, e policy.Entr
 		name = r.Name
 	}
 	if !inventory.IsName(name) || ofCustomer && !inventory.IsName(customer) {
-		vs.add("name", "write the name without role, or CUSTOMER/NAME for somebody of a customer", "%q is not a name", inventory.Clip(r.Name))
+		vs.add("name", "write the name without the role, or CUSTOMER/NAME for a customer's user", "%q is not a valid name",
+			inventory.Clip(r.Name))
 		return refuseMalformed(vs)
 	}
 	recent := s.RecentSignInRevocations(e.At)
 	if recent >= policy.MaxRevocations {
-		return refusef(reason.SignInLimit, "%d names were revoked in the last %s, at most %d can be: restart the nodes one by one, which ends their sign-ins",
+		return refusef(reason.SignInLimit,
+			"%d users were signed out in the last %s, and the maximum is %d: restart the nodes one by one, which ends all sign-ins",
 			recent, reason.Span(policy.SignInMemory), policy.MaxRevocations)
 	}
 	return Decision{

@@ -36,18 +36,19 @@ func (*RevokeTokenRequest) isRequest() {}
 func (vs *violations) checkTokenScope(s *policy.State, t *policy.Token) {
 	switch _, known := s.Customer(t.Customer); {
 	case t.Role != "customer" && t.Customer != "":
-		vs.add("customer", "leave it out, or write role customer", "a token of role %s belongs to no customer", inventory.Clip(t.Role))
+		vs.add("customer", "leave it out, or write role customer", "a token of role %s cannot belong to a customer", inventory.Clip(t.Role))
 	case t.Role == "customer" && !known:
 		vs.add("customer", "name a customer of the inventory", "there is no customer %q", inventory.Clip(string(t.Customer)))
 	case t.Role == "customer" && !inventory.IsName(string(t.Customer)):
-		vs.add("customer", "give the customer an id of letters, digits, . - and _", "%q cannot stand in an identity", inventory.Clip(string(t.Customer)))
+		vs.add("customer", "give the customer an id of letters, digits, . - and _", "%q is not valid as part of an identity",
+			inventory.Clip(string(t.Customer)))
 	}
 	switch {
 	case t.Source == "":
 	case t.Role != "detector":
-		vs.add("source", "leave it out, or write role detector", "a token of role %s reports nothing", inventory.Clip(t.Role))
+		vs.add("source", "leave it out, or write role detector", "a token of role %s cannot send signals", inventory.Clip(t.Role))
 	case !inventory.IsName(t.Source):
-		vs.add("source", "name a detector", "%q is not a name", inventory.Clip(t.Source))
+		vs.add("source", "name a detector", "%q is not a valid name", inventory.Clip(t.Source))
 	}
 }
 
@@ -55,20 +56,23 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 	var vs violations
 	t := &r.Token
 	if !inventory.IsName(t.Name) {
-		vs.add("name", "write letters, digits, . - and _", "%q is not a name", inventory.Clip(t.Name))
+		vs.add("name", "write letters, digits, . - and _", "%q is not a valid name", inventory.Clip(t.Name))
 	}
 	if !slices.Contains(TokenRoles(), t.Role) {
-		vs.add("role", "write "+strings.Join(TokenRoles(), ", ")+"; members, admins and approvers show a certificate", "a token has no role %q", inventory.Clip(t.Role))
+		vs.add("role", "write "+strings.Join(TokenRoles(), ", ")+"; members, admins and approvers need a certificate",
+			"%q is not a valid role for a token", inventory.Clip(t.Role))
 	}
 	vs.checkTokenScope(s, t)
 	if r.Lifetime < inventory.ShortestLife || r.Lifetime > policy.MaxTokenLifetime {
 		vs.add("lifetime", fmt.Sprintf("write %s to %s", reason.Span(inventory.ShortestLife), reason.Span(policy.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
 	}
 	if t.Person != "" && !inventory.IsName(t.Person) {
-		vs.add("person", "write the name as it stands in that person's certificate, without the role", "%q is not a name", inventory.Clip(t.Person))
+		vs.add("person", "write the name as it appears in that person's certificate, without the role", "%q is not a valid name",
+			inventory.Clip(t.Person))
 	}
 	if t.PerSecond < 0 || t.PerSecond > maxCallsPerSecond {
-		vs.add("per_second", fmt.Sprintf("write 1 to %d calls a second, or leave it out", maxCallsPerSecond), "%d is no bound", t.PerSecond)
+		vs.add("per_second", fmt.Sprintf("write 1 to %d calls a second, or leave it out", maxCallsPerSecond),
+			"%d is not a valid rate limit", t.PerSecond)
 	}
 	if t.Hash == [32]byte{} {
 		vs.add("hash", "send the SHA-256 of the token, in hexadecimal digits", "it is missing")
@@ -82,16 +86,17 @@ func decideCreateToken(s *policy.State, r *CreateTokenRequest, e policy.Entry) D
 	}
 	t := r.Token
 	if old, ok := s.Token(t.Name); ok {
-		return refusef(reason.TokenExists, "token %s exists, or did until lately: made by %s at %s, remembered until %s; choose another name",
+		return refusef(reason.TokenExists,
+			"token %s exists or existed recently: created by %s at %s, its name is reserved until %s; choose another name",
 			t.Name, old.By, old.Created.UTC().Format(time.RFC3339), policy.ForgottenAt(&old).UTC().Format(time.RFC3339))
 	}
 	for old := range s.Tokens() {
 		if old.Hash == t.Hash {
-			return refusef(reason.TokenExists, "token %s has this hash: make a new token", old.Name)
+			return refusef(reason.TokenExists, "token %s already has this hash: generate a new token", old.Name)
 		}
 	}
 	if s.TokenCount() >= policy.MaxTokens {
-		return refusef(reason.TokenLimit, "%d tokens are remembered, at most %d are: one that expired or was revoked is forgotten after %s",
+		return refusef(reason.TokenLimit, "%d tokens are stored, and the maximum is %d: an expired or revoked token is deleted after %s",
 			s.TokenCount(), policy.MaxTokens, reason.Span(policy.TokenMemory))
 	}
 	t.By = e.By

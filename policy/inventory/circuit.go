@@ -32,7 +32,7 @@ func (c *documentValidator) validateCapacities(d *Customer) {
 	plausible := d.PacketCapacity >= minPacketCapacity && d.PacketCapacity <= maxThreshold
 	if d.PacketCapacity != 0 && !plausible {
 		c.addViolation("packet_capacity", fmt.Sprintf("%s is not a plausible packet capacity", d.PacketCapacity),
-			"write what the customer's firewall forwards, such as 500kpps")
+			"write the packet rate that the customer's firewall can forward, such as 500kpps")
 	}
 	if d.Circuit == (Circuit{}) {
 		return

@@ -120,14 +120,14 @@ func (c *crossValidator) validateNesting(d *Customer) {
 		return
 	}
 	if c.isNestedIn(parent, d.ID) {
-		c.addViolation(d.Ref(), "within", fmt.Sprintf("%q lies within %q itself: the nesting is a circle", d.Within, d.ID),
+		c.addViolation(d.Ref(), "within", fmt.Sprintf("%q lies within %q itself: the nesting is circular", d.Within, d.ID),
 			"leave out within for the outermost customer")
 		return
 	}
 	for i, p := range d.Official {
 		if !slices.ContainsFunc(parent.Official, func(q netip.Prefix) bool { return prefixContains(q, p) }) {
-			c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s is not inside an official prefix of %q, in which %q is declared to lie",
-				p, parent.ID, d.ID), "correct the prefix, leave out within, or make a customer of its own for this prefix")
+			c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s is not inside an official prefix of %q, the parent of %q",
+				p, parent.ID, d.ID), "correct the prefix, leave out within, or create a separate customer for this prefix")
 		}
 	}
 }
@@ -165,7 +165,7 @@ func (c *crossValidator) validateOfficialOverlap(d *Customer, i int, p netip.Pre
 			case p == q:
 				if !c.touched[other.Ref()] || d.ID < other.ID {
 					c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s is also an official prefix of customer %q", p, other.ID),
-						"remove it from one of the two: space has one owner")
+						"remove it from one of the two: a prefix can have only one owner")
 				}
 			case !c.isNestedIn(d, other.ID):
 				c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),
@@ -201,7 +201,8 @@ func (c *crossValidator) validateLinkOverlap(d *Customer, i int, p netip.Prefix)
 			if p == q {
 				problem = fmt.Sprintf("%s is also a link of customer %q", p, e.Name)
 			}
-			c.addViolation(d.Ref(), indexedField("links", i)+".prefix", problem, "correct the prefix, or remove it from one of the two: a link has one customer")
+			c.addViolation(d.Ref(), indexedField("links", i)+".prefix", problem,
+				"correct the prefix, or remove it from one of the two: a link belongs to only one customer")
 		}
 	}
 	for q, ps := range opaque.Read(c.inv.protected).Table.Supernets(p) {
@@ -229,7 +230,7 @@ func (c *crossValidator) validateLinkBlock(d *Customer, i int, p netip.Prefix) {
 	}
 	if !slices.ContainsFunc(b.Prefixes, func(q netip.Prefix) bool { return prefixContains(q, p) }) {
 		c.addViolation(d.Ref(), field, fmt.Sprintf("protected block %q does not contain %s", name, p),
-			"name the block that the link was taken from, or correct one of the two prefixes")
+			"name the block that the link was allocated from, or correct one of the two prefixes")
 	}
 }
 
@@ -324,7 +325,7 @@ func (c *crossValidator) validateUniqueRouterAddresses() {
 		}
 		if c.touched[at.Ref()] {
 			c.addViolation(at.Ref(), "address", fmt.Sprintf("%s is also the address of router %q", a, against.Name),
-				"correct one of the two: there is one session to an address")
+				"correct one of the two: only one BGP session per address is possible")
 		}
 	}
 }
@@ -338,11 +339,13 @@ func (c *crossValidator) validateCanaryRouter() {
 	}
 	switch r, ok := c.inv.Router(d.CanaryRouter); {
 	case !ok:
-		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("there is no router %q", Clip(d.CanaryRouter)), "correct the name, or leave it out for the first by name")
+		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("there is no router %q", Clip(d.CanaryRouter)),
+			"correct the name, or leave it out to use the first router by name")
 	case r.Provider:
 		c.addViolation(d.Ref(), "canary_router", r.Name+" belongs to a provider", "name one of your own routers, or leave it out")
 	case r.Clients > 0:
-		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("%s is a route reflector, whose clients would all try a rule at once", r.Name), "name a router with a session of its own, or leave it out")
+		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("%s is a route reflector, whose clients would all receive a trial "+
+			"rule at once", r.Name), "name a router that is not a route reflector, or leave it out")
 	}
 }
 

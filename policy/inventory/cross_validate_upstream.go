@@ -25,13 +25,15 @@ func (c *crossValidator) validateUpstreams() {
 				continue
 			}
 			session, here := UpstreamRouter{Router: e.Router, Neighbour: e.Neighbour}, upstreamField{d, indexedField("routers", i) + ".neighbour"}
-			c.reportSharedValue(e.Neighbour, here, sessions[session], "correct one of the two: a neighbour of a router is one provider")
+			c.reportSharedValue(e.Neighbour, here, sessions[session],
+				"correct one of the two: a BGP neighbour belongs to only one provider")
 			sessions[session] = here
 		}
 		for _, m := range d.blackholeServices() {
 			if tag, err := community.Parse(m.tag); err == nil {
 				here := upstreamField{d, m.fieldPath("tag")}
-				c.reportSharedValue(tag.String(), here, tags[tag], "give each a tag of its own, by which edge routers tell them apart")
+				c.reportSharedValue(tag.String(), here, tags[tag],
+					"give each upstream its own tag, so that edge routers can distinguish them")
 				tags[tag] = here
 			}
 		}
@@ -76,7 +78,7 @@ func (c *crossValidator) reportSharedValue(value string, a, b upstreamField, fix
 // routes to the provider.
 func (c *crossValidator) validateEdgeRouter(d *Upstream, i int) {
 	name, at := d.Routers[i].Router, indexedField("routers", i)+".router"
-	const another = "a Router document of its own for the edge router, with another of its addresses and carries: upstream"
+	const another = "a separate Router document for the edge router, with another of its addresses and carries: upstream"
 	switch r, ok := c.inv.Router(name); {
 	case !ok:
 		c.addViolation(d.Ref(), at, fmt.Sprintf("there is no router %q", Clip(name)), "correct the name, or add "+another)
@@ -84,7 +86,7 @@ func (c *crossValidator) validateEdgeRouter(d *Upstream, i int) {
 	case r.Clients > 0:
 		c.addViolation(d.Ref(), at, fmt.Sprintf("%s is a route reflector, and blackholes for a provider go directly to the edge router", name), "name "+another)
 	case r.Kind() != wanted.Upstream:
-		c.addViolation(d.Ref(), at, fmt.Sprintf("the session with %s does not carry upstream", name), "name "+another)
+		c.addViolation(d.Ref(), at, fmt.Sprintf("the session with %s does not carry upstream routes", name), "name "+another)
 	}
 }
 

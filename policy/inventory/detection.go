@@ -52,7 +52,7 @@ const minDetectionRate = 125
 // that NaN fails them.
 func (c *documentValidator) validateDetection(d *Detection) {
 	if d.Mode != "" && d.Mode != DetectionObserve && d.Mode != DetectionMitigate {
-		c.addViolation("detection.mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write observe or mitigate")
+		c.addViolation("detection.mode", fmt.Sprintf("%q is not a valid mode", Clip(string(d.Mode))), "write observe or mitigate")
 	}
 	plausible := d.MinRate >= minDetectionRate && d.MinRate <= maxThreshold
 	if d.MinRate != 0 && !plausible {

@@ -502,7 +502,8 @@ func (d *Safeguards) Bulk(n int) reason.Reason {
 	if d.ApprovalWithdrawals == 0 || n <= d.ApprovalWithdrawals {
 		return reason.Reason{}
 	}
-	return Needed([]string{fmt.Sprintf("%s would end, above %d (approval_withdrawals)", format.Plural(n, "active mitigation"), d.ApprovalWithdrawals)})
+	return Needed([]string{fmt.Sprintf("%s would end, above the limit of %d (approval_withdrawals)",
+		format.Plural(n, "active mitigation"), d.ApprovalWithdrawals)})
 }
 
 // Sweeping returns the reason why an apply with the given number of removals needs approval, or the
@@ -511,7 +512,8 @@ func (d *Safeguards) Sweeping(removals int) reason.Reason {
 	if removals <= d.UnapprovedRemovals() {
 		return reason.Reason{}
 	}
-	return Needed([]string{fmt.Sprintf("%s of links, protected space and router groups, above %d (approval_removals)", format.Plural(removals, "removal"), d.UnapprovedRemovals())})
+	return Needed([]string{fmt.Sprintf("%s of links, protected space and router groups, above the limit of %d (approval_removals)",
+		format.Plural(removals, "removal"), d.UnapprovedRemovals())})
 }
 
 // ShortestRTBH returns the minimum prefix length of a blackhole route of family f.

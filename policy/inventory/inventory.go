@@ -186,7 +186,7 @@ func (inv *Inventory) Put(doc Document) error {
 		return nil
 	}
 	if err := inv.Remove(RefOf(doc)); err != nil {
-		return fmt.Errorf("cannot put document: %w", err)
+		return fmt.Errorf("cannot store document: %w", err)
 	}
 	switch d := doc.(type) {
 	case *ProtectedBlock:

@@ -88,7 +88,7 @@ func (c *documentValidator) validateMail(d *Customer) {
 		switch {
 		case s == MailToNobody && len(d.Mail.To) == 1:
 		case s == MailToNobody:
-			c.addViolation(field, "none stands beside addresses", "write none alone, or remove it")
+			c.addViolation(field, "none cannot be combined with addresses", "write none alone, or remove it")
 		case !isEmailAddress(s) || !slices.Contains(d.Contacts, s):
 			c.addViolation(field, fmt.Sprintf("%q is not a mail address among the contacts", Clip(s)), "add it to contacts, or remove it here")
 		case slices.Index(d.Mail.To, s) < i:
@@ -97,9 +97,11 @@ func (c *documentValidator) validateMail(d *Customer) {
 	}
 	notLowercase := func(r rune) bool { return r < 'a' || r > 'z' }
 	if l := d.Mail.Language; l != "" && (len(l) != 2 || strings.ContainsFunc(l, notLowercase)) {
-		c.addViolation("mail.language", fmt.Sprintf("%q is not a language", Clip(l)), "write en, fr, or the two letters of another one that your templates have")
+		c.addViolation("mail.language", fmt.Sprintf("%q is not a valid language code", Clip(l)),
+			"write en, fr, or another two-letter code for which you have templates")
 	}
 	if _, _, ok := parseTimeRange(d.Mail.QuietHours); !ok && d.Mail.QuietHours != "" {
-		c.addViolation("mail.quiet_hours", fmt.Sprintf("%q is not a part of the day", Clip(d.Mail.QuietHours)), "write 22:00-07:00")
+		c.addViolation("mail.quiet_hours", fmt.Sprintf("%q is not a valid time range", Clip(d.Mail.QuietHours)),
+			"write a range such as 22:00-07:00")
 	}
 }

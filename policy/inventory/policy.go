@@ -221,14 +221,15 @@ func (d *Policy) validateSignalHandling(c *documentValidator) {
 	c.validateThreshold("min_rate", float64(d.MinRate), "write it with its unit, such as 500Mbps")
 	c.validateThreshold("min_packets", float64(d.MinPackets), "write it with its unit, such as 100kpps")
 	if v := d.MinConfidence; !(v >= 0 && v <= 1) {
-		c.addViolation("min_confidence", fmt.Sprintf("%v is not from 0 to 1", v), "write a number such as 0.8")
+		c.addViolation("min_confidence", fmt.Sprintf("%v is not between 0 and 1", v), "write a number such as 0.8")
 	}
 	if d.Mode != ModeAuto && d.Mode != ModeObserve && d.Mode != ModeApprove {
-		c.addViolation("mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write auto, observe or approve")
+		c.addViolation("mode", fmt.Sprintf("%q is not a valid mode", Clip(string(d.Mode))), "write auto, observe or approve")
 	}
 	if d.When != "" {
 		if _, err := CompileCondition(d.When); err != nil {
-			c.addViolation("when", fmt.Sprintf("the condition cannot be used: %v", err), "tidegate policy variables lists what a condition may speak of")
+			c.addViolation("when", fmt.Sprintf("the condition cannot be used: %v", err),
+				"tidegate policy variables lists the variables that a condition can use")
 		}
 	}
 	d.validateHints(c)
@@ -242,11 +243,12 @@ func (d *Policy) validateSignalHandling(c *documentValidator) {
 	c.validateRange("max_per_hour", d.MaxPerHour, 0, maxCount)
 	c.validateAggregate(d.Aggregate)
 	if v := d.MaxCollateral; !(v >= 0 && v <= 100) { // The negated comparison also rejects NaN.
-		c.addViolation("max_collateral", fmt.Sprintf("%v is no percentage", v), "write one such as 1%, or leave it out")
+		c.addViolation("max_collateral", fmt.Sprintf("%v is not a valid percentage", v), "write one such as 1%, or leave it out")
 	}
 	c.validateRange("quorum", d.Quorum, 0, MaxQuorum)
 	if n := len(d.Sources); n > 0 && d.Quorum > n {
-		c.addViolation("quorum", fmt.Sprintf("%d detectors are asked for, and it listens to %d", d.Quorum, n), "name more sources, or a smaller number")
+		c.addViolation("quorum", fmt.Sprintf("%d detectors are required, but sources lists only %d", d.Quorum, n),
+			"add more sources, or lower the quorum")
 	}
 }
 
@@ -255,12 +257,13 @@ func (d *Policy) validateRequirementAndTuning(c *documentValidator) {
 	switch {
 	case d.Require == "":
 	case d.Require != RequireCleanSignature && d.Require != RequireDistinctHints && d.Require != RequireProposal:
-		c.addViolation("require", fmt.Sprintf("%q is not a requirement", Clip(string(d.Require))), "write clean_signature, distinct_hints or proposal")
+		c.addViolation("require", fmt.Sprintf("%q is not a valid requirement", Clip(string(d.Require))),
+			"write clean_signature, distinct_hints or proposal")
 	case len(d.MatchOn) > 0:
-		c.addViolation("match_on", "it would widen the match that require has checked", "remove one of the two")
+		c.addViolation("match_on", "it cannot be combined with require, because it would widen the checked match", "remove one of the two")
 	}
 	if v := d.TrustHints; !(v >= 0 && v <= 1) {
-		c.addViolation("trust_hints", fmt.Sprintf("%v is not from 0 to 1", v), "write a confidence such as 0.8")
+		c.addViolation("trust_hints", fmt.Sprintf("%v is not between 0 and 1", v), "write a confidence such as 0.8")
 	}
 	if v := d.CapacityShare; !(v >= 0 && v <= 100) {
 		c.addViolation("capacity_share", fmt.Sprintf("%v is not a percentage", v), "write one such as 5%")
@@ -293,12 +296,12 @@ func (d *Policy) validateHints(c *documentValidator) {
 	for i, h := range d.MatchOn {
 		switch {
 		case !slices.Contains(knownHints(), h):
-			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is not a hint", Clip(string(h))),
+			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is not a valid hint", Clip(string(h))),
 				"write "+reason.List(knownHints(), func(h Hint) string { return string(h) }))
 		case seen[h]:
 			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is listed twice", h), "remove one of the two")
 		case h == HintNone && len(d.MatchOn) > 1:
-			c.addViolation(indexedField("match_on", i), "none stands beside other hints", "write it alone, or leave it out")
+			c.addViolation(indexedField("match_on", i), "none cannot be combined with other hints", "write it alone, or leave it out")
 		}
 		seen[h] = true
 	}

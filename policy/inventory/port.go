@@ -24,7 +24,8 @@ const maxPorts = 16
 // same protocol (sFlow or SNMP) and none may be listed twice.
 func (c *documentValidator) validateCustomerPorts(ports []Port) {
 	if len(ports) > maxPorts {
-		c.addViolation("ports", fmt.Sprintf("there are %d, at most %d", len(ports), maxPorts), "name the bundle instead of its members")
+		c.addViolation("ports", fmt.Sprintf("there are %d ports, but the maximum is %d", len(ports), maxPorts),
+			"name the bundle instead of its members")
 		return
 	}
 	agents := make([]netip.AddrPort, len(ports))
@@ -42,7 +43,7 @@ func (c *documentValidator) validateCustomerPorts(ports []Port) {
 		}
 	}
 	if slices.ContainsFunc(ports, func(p Port) bool { return (p.SNMP == "") != (ports[0].SNMP == "") }) {
-		c.addViolation("ports", "some have sflow and others snmp", "use one of the two for all ports of a customer")
+		c.addViolation("ports", "some ports use sflow and others snmp", "use one of the two for all ports of a customer")
 	}
 }
 
@@ -50,7 +51,8 @@ func (c *documentValidator) validateCustomerPorts(ports []Port) {
 // agent's address.
 func (c *documentValidator) validatePortAgent(field string, p Port) netip.AddrPort {
 	if (p.SFlow == "") == (p.SNMP == "") {
-		c.addViolation(field, "it needs either sflow or snmp", "write where its counters come from, such as {sflow: 192.0.2.11, interface: xe-0/0/1}")
+		c.addViolation(field, "a port needs exactly one of sflow and snmp",
+			"write the source of its counters, such as {sflow: 192.0.2.11, interface: xe-0/0/1}")
 		return netip.AddrPort{}
 	}
 	agent, err := ParseAgent(p.SFlow + p.SNMP)
@@ -64,7 +66,7 @@ func (c *documentValidator) validatePortAgent(field string, p Port) netip.AddrPo
 	}
 	if p.SNMP != "" && !valid {
 		c.addViolation(field+".snmp", fmt.Sprintf("%q is not the address of a router, with or without a port", Clip(p.SNMP)),
-			"write where the router answers SNMP, such as 192.0.2.11 or 192.0.2.11:1161")
+			"write the address of the router's SNMP agent, such as 192.0.2.11 or 192.0.2.11:1161")
 	}
 	return agent
 }

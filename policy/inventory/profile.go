@@ -76,8 +76,8 @@ func (c *documentValidator) validateFeatures(field string, list []profile.Featur
 			nearest := slices.MinFunc(known, func(a, b profile.Feature) int {
 				return spelling.Distance(written, string(a)) - spelling.Distance(written, string(b))
 			})
-			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is not a feature", written),
-				fmt.Sprintf("the nearest is %s; docs/reference/routers.md#restricted-profiles lists all", nearest))
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is not a known feature", written),
+				fmt.Sprintf("the closest match is %s; docs/reference/routers.md#restricted-profiles lists all", nearest))
 		case slices.Contains(list[:i], feature):
 			c.addViolation(indexedField(field, i), "the feature is listed twice", "remove one of the two")
 		}
@@ -124,7 +124,8 @@ func (c *crossValidator) resolveProfile(ref DocumentRef, field, name string) (*p
 }
 
 func unknownProfileFix() string {
-	return "write one of " + strings.Join(profile.Names(), ", ") + ", or the name of a Profile document; for any other model generic, with accept_untested: true"
+	return "write one of " + strings.Join(profile.Names(), ", ") +
+		", or the name of a Profile document; for any other model write generic, with accept_untested: true"
 }
 
 // validateRouterProfiles validates the routers that refer to a Profile document. Router.Validate

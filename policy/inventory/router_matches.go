@@ -31,7 +31,8 @@ func (d *Router) MatchesLike(other *Router) bool {
 
 func (c *documentValidator) validateExtraMatches(d *Router) {
 	if len(d.ExtraMatches) > 0 && d.Kind() != wanted.FlowSpec {
-		c.addViolation("extra_matches", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
+		c.addViolation("extra_matches", "this setting applies only to FlowSpec rules, but the session carries blackhole routes",
+			"leave it out")
 		return
 	}
 	c.validateListLength("extra_matches", len(d.ExtraMatches), int(flowspec.FlowLabel))
@@ -39,7 +40,7 @@ func (c *documentValidator) validateExtraMatches(d *Router) {
 		_, known := profile.MatchNamed(name)
 		switch {
 		case !known:
-			c.addViolation(indexedField("extra_matches", i), fmt.Sprintf("%q is not a match", Clip(name)),
+			c.addViolation(indexedField("extra_matches", i), fmt.Sprintf("%q is not a known match component", Clip(name)),
 				"write one of "+strings.Join(profile.MatchNames(), ", "))
 		case slices.Contains(d.ExtraMatches[:i], name):
 			c.addViolation(indexedField("extra_matches", i), "the match is listed twice", "remove one of the two")

@@ -35,7 +35,8 @@ func (d *Upstream) Validate() []reason.Violation {
 	validateNames(&c, "flowspec", d.FlowSpec)
 	if d.Capacity != 0 && !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
 		// The negated comparison also rejects NaN.
-		c.addViolation("capacity", fmt.Sprintf("%s is not a plausible capacity for transit circuits of a provider", d.Capacity), "write what all of them carry together, such as 100Gbps")
+		c.addViolation("capacity", fmt.Sprintf("%s is not a plausible capacity for transit circuits of a provider", d.Capacity),
+			"write their total capacity, such as 100Gbps")
 	}
 	c.validateUpstreamClasses(d.Classes)
 	c.validateBlackholeServices(d)
@@ -44,18 +45,22 @@ func (d *Upstream) Validate() []reason.Violation {
 	c.validateRange("shortest_ipv6", int(d.ShortestIPv6), 0, 128)
 	c.validateRange("longest_ipv6", int(d.LongestIPv6), 0, 128)
 	if !d.TakesHosts(flowspec.IPv4) && d.LongestIPv4 < 32 {
-		c.addViolation("longest_ipv4", fmt.Sprintf("the provider takes nothing longer than /%d, and tidegate announces single addresses only: a /%[1]d would take the target's neighbours offline too", d.LongestIPv4),
-			"ask the provider to take a /32 with its blackhole communities, then write 32, or leave it out")
+		c.addViolation("longest_ipv4", fmt.Sprintf("the provider accepts no prefix longer than /%d, "+
+			"but tidegate announces only single addresses: a /%[1]d would take the target's neighbours offline too", d.LongestIPv4),
+			"ask the provider to accept a /32 with its blackhole communities, then write 32, or leave it out")
 	}
 	if l := d.LongestIPv6; l != 0 && l < d.ShortestIPv6 {
-		c.addViolation("longest_ipv6", fmt.Sprintf("/%d is shorter than shortest_ipv6, /%d", l, d.ShortestIPv6), "write the prefix lengths that the provider takes, or leave both out")
+		c.addViolation("longest_ipv6", fmt.Sprintf("/%d is shorter than shortest_ipv6, /%d", l, d.ShortestIPv6),
+			"write the prefix lengths that the provider accepts, or leave both out")
 	}
 	c.validateRange("max_routes", d.MaxRoutes, 0, maxCount)
 	if d.Effect != EffectFull && d.Effect != EffectPartial {
-		c.addViolation("effect", fmt.Sprintf("%q is not known", Clip(string(d.Effect))), "write full, or partial for the route server of an exchange")
+		c.addViolation("effect", fmt.Sprintf("%q is not a valid effect", Clip(string(d.Effect))),
+			"write full, or partial for the route server of an exchange")
 	}
 	if d.RPKI != RPKIExempt && d.RPKI != RPKIOrigin {
-		c.addViolation("rpki", fmt.Sprintf("%q is not known", Clip(string(d.RPKI))), "write exempt, or origin if the provider drops blackhole routes that are invalid")
+		c.addViolation("rpki", fmt.Sprintf("%q is not a valid rpki setting", Clip(string(d.RPKI))),
+			"write exempt, or origin if the provider drops blackhole routes that are RPKI-invalid")
 	}
 	c.validateText("note", d.Note)
 	return c.violations
@@ -63,7 +68,8 @@ func (d *Upstream) Validate() []reason.Violation {
 
 func (c *documentValidator) validateUpstreamRouters(list []UpstreamRouter) {
 	if len(list) == 0 {
-		c.addViolation("routers", "the list is empty, so no router can ask the provider", "list the edge routers with a circuit to it, such as {router: edge1-upstream, neighbour: 192.0.2.1}")
+		c.addViolation("routers", "the list is empty, so no router can send blackhole routes to the provider",
+			"list the edge routers that connect to it, such as {router: edge1-upstream, neighbour: 192.0.2.1}")
 	}
 	if c.validateListLength("routers", len(list), maxUpstreamRouters); len(list) > maxUpstreamRouters {
 		return
@@ -78,7 +84,8 @@ func (c *documentValidator) validateUpstreamRouters(list []UpstreamRouter) {
 		}
 		c.validateText(at+".interface", r.Interface)
 		if agent, err := ParseAgent(r.SNMP); r.SNMP != "" && (err != nil || agent.Port() == 0) {
-			c.addViolation(at+".snmp", fmt.Sprintf("%q is not an address with or without a port", Clip(r.SNMP)), "write where the router answers SNMP, such as 192.0.2.1 or 192.0.2.1:1161")
+			c.addViolation(at+".snmp", fmt.Sprintf("%q is not a valid address or address:port", Clip(r.SNMP)),
+				"write the address of the router's SNMP agent, such as 192.0.2.1 or 192.0.2.1:1161")
 		} else if r.SNMP != "" {
 			c.validateRouterAddress(at+".snmp", agent.Addr())
 		}
@@ -90,8 +97,9 @@ func (c *documentValidator) validateUpstreamRouters(list []UpstreamRouter) {
 
 func (c *documentValidator) validateUpstreamClasses(list []UpstreamClass) {
 	if len(list) > maxUpstreamClasses {
-		c.addViolation("classes", fmt.Sprintf("there are %d, at most %d: edge routers keep an entry for each combination of them", len(list), maxUpstreamClasses),
-			"write those that you would ask for; the upstream's name alone discards everything")
+		c.addViolation("classes", fmt.Sprintf("there are %d classes, but the maximum is %d: "+
+			"edge routers keep an entry for each combination of them", len(list), maxUpstreamClasses),
+			"list only the classes that you would use; the upstream's name alone discards everything")
 		return
 	}
 	seen := map[string]bool{}
@@ -99,7 +107,7 @@ func (c *documentValidator) validateUpstreamClasses(list []UpstreamClass) {
 		at := indexedField("classes", i)
 		c.validateName(at+".name", k.Name)
 		if seen[k.Name] {
-			c.addViolation(at+".name", fmt.Sprintf("%q is there twice", Clip(k.Name)), "give each class a name of its own")
+			c.addViolation(at+".name", fmt.Sprintf("%q is listed twice", Clip(k.Name)), "give each class a unique name")
 		}
 		seen[k.Name] = true
 		if k.Protocol == 0 {
@@ -126,7 +134,8 @@ func (c *documentValidator) validateBlackholeServices(d *Upstream) {
 		case m.path == "":
 			fullBlackhole = own
 		case len(own) > 0 && maps.Equal(own, fullBlackhole):
-			c.addViolation(at, "with these the provider discards everything, not this class alone", "write what its documentation names for the class, or remove the class")
+			c.addViolation(at, "with these communities the provider discards all traffic, not only this class",
+				"write the communities that the provider documents for the class, or remove the class")
 		}
 	}
 	tags := map[community.Community]string{}
@@ -140,7 +149,8 @@ func (c *documentValidator) validateBlackholeServices(d *Upstream) {
 		case provider[tag]:
 			c.addViolation(at, fmt.Sprintf("%s is also one of the provider's communities", tag), tagFix)
 		case tags[tag] != "":
-			c.addViolation(at, fmt.Sprintf("%s is also the tag of %s: the edge router could not tell them apart", tag, tags[tag]), "give each a tag of its own")
+			c.addViolation(at, fmt.Sprintf("%s is also the tag of %s: the edge router could not distinguish them", tag, tags[tag]),
+				"give each a unique tag")
 		}
 		tags[tag] = m.name
 	}
@@ -152,7 +162,7 @@ const tagFix = "write a community of your own ASN that nothing else uses, such a
 // community that edge routers can use as a tag.
 func (c *documentValidator) parseTag(field, text string) (community.Community, bool) {
 	if text == "" {
-		c.addViolation(field, "it is missing: edge routers tell providers apart by it", tagFix)
+		c.addViolation(field, "it is missing: edge routers need the tag to distinguish providers", tagFix)
 		return community.Community{}, false
 	}
 	tag, ok := c.parseCommunity(field, text)
@@ -176,7 +186,8 @@ func (c *documentValidator) parseTag(field, text string) (community.Community, b
 // adds violations for an empty or overlong list, and for invalid or duplicate entries.
 func (c *documentValidator) parseCommunities(field string, list []string) map[community.Community]bool {
 	if len(list) == 0 {
-		c.addViolation(field, "the provider's blackhole communities are missing", "write what its documentation names, such as 65535:666 (RFC 7999)")
+		c.addViolation(field, "the provider's blackhole communities are missing",
+			"write the communities that the provider documents, such as 65535:666 (RFC 7999)")
 	}
 	c.validateListLength(field, len(list), maxCommunities)
 	seen := map[community.Community]bool{}

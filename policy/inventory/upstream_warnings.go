@@ -57,7 +57,8 @@ func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 			out = append(out, fmt.Sprintf("router %s belongs to a provider and receives nothing: add it to flowspec in an Upstream document", r.Name))
 		}
 		if r.Kind() == wanted.Upstream && !named[r.Name] {
-			out = append(out, fmt.Sprintf("router %s carries upstream and receives nothing, since no Upstream document names it: add it to the routers of one", r.Name))
+			out = append(out, fmt.Sprintf("router %s has carries: upstream but receives no routes, "+
+				"because no Upstream document lists it: add it to routers in an Upstream document", r.Name))
 		}
 	}
 	return out
@@ -69,14 +70,16 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 		out = append(out, fmt.Sprintf("upstream %s ", d.Name)+fmt.Sprintf(format, args...))
 	}
 	if d.Capacity == 0 {
-		add("has no capacity, so its circuits never count as full and no policy asks it; write what they carry together, such as capacity: 100Gbps")
+		add("has no capacity, so its circuits never count as full and no policy uses it; " +
+			"write their total capacity, such as capacity: 100Gbps")
 	}
 	if d.FiltersOnly() {
 		return out
 	}
 	if d.RPKI == RPKIOrigin {
-		add("drops blackhole routes that are invalid by RPKI, and a single address nearly always is, so no policy asks it: ask the provider to exempt routes with its blackhole communities from " +
-			"validation. Never make a ROA or a maxLength for them: others could then take over the addresses (RFC 9319 section 6)")
+		add("drops blackhole routes that are RPKI-invalid, as host routes nearly always are, so no policy uses it: " +
+			"ask the provider to exempt routes with its blackhole communities from " +
+			"validation. Never create a ROA or a maxLength for them: others could then hijack the addresses (RFC 9319 section 6)")
 	}
 	edgeASNs := map[flowspec.ASN]bool{}
 	var edges []*Router
@@ -89,9 +92,11 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		switch {
 		case f == flowspec.IPv6 && !d.TakesHosts(f):
-			add("does not help against attacks on %s: it takes nothing longer than /%d, and tidegate asks for single addresses only; ask the provider to take a /128", f, d.LongestIPv6)
+			add("does not help against attacks on %s: it accepts no prefix longer than /%d, "+
+				"but tidegate announces only single addresses; ask the provider to accept a /128", f, d.LongestIPv6)
 		case !slices.ContainsFunc(edges, func(r *Router) bool { return r.Speaks(f) }):
-			add("does not help against attacks on %s: none of its routers takes such routes; write %s in their documents, and the family if they list families", f, discardFieldName(f))
+			add("does not help against attacks on %s: none of its routers accepts such routes; "+
+				"set %s in their documents, and add the family if they list families", f, discardFieldName(f))
 		}
 	}
 	for _, m := range d.blackholeServices() {
@@ -99,7 +104,8 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 		asn := flowspec.ASN(tag.ASN)
 		foreignASN := len(edges) > 0 && !edgeASNs[asn] && !isPrivateASN(asn)
 		if err == nil && foreignASN {
-			add("has the tag %s of AS %d, which is not that of its routers: others may use it on their own routes; write one of your own ASN", tag, asn)
+			add("has the tag %s of AS %d, which is not the AS of its routers: other networks may use this community; "+
+				"write a community of your own ASN", tag, asn)
 		}
 	}
 	return out

@@ -131,7 +131,8 @@ func (d *Customer) Validate() []reason.Violation {
 	if d.Within != "" {
 		c.validateName("within", string(d.Within))
 		if d.Within == d.ID {
-			c.addViolation("within", "a customer cannot lie within itself", "name the customer whose space this one's is part of, or leave it out")
+			c.addViolation("within", "a customer cannot lie within itself",
+				"name the parent customer whose prefixes contain this customer's, or leave it out")
 		}
 	}
 	c.validateLinks(d.Links)
@@ -172,7 +173,7 @@ func (c *documentValidator) validateLinks(links []Link) {
 		switch l.State {
 		case LinkInUse, LinkMoving, LinkClean, LinkUnstated, "":
 		default:
-			c.addViolation(at+".state", fmt.Sprintf("%q is not a state of a link", l.State), "write in-use, moving, clean or unstated")
+			c.addViolation(at+".state", fmt.Sprintf("%q is not a valid link state", l.State), "write in-use, moving, clean or unstated")
 		}
 	}
 	for i, j := range overlappingPairs(all) {
@@ -181,7 +182,7 @@ func (c *documentValidator) validateLinks(links []Link) {
 			continue
 		}
 		c.addViolation(indexedField("links", i)+".prefix", fmt.Sprintf("%s overlaps %s of links[%d]", all[i], all[j], j),
-			"correct the prefix length of one of the two: links are subnets of their own")
+			"correct the prefix length of one of the two: links must not overlap")
 	}
 }
 
@@ -193,7 +194,7 @@ func (d *ProtectedBlock) Validate() []reason.Violation {
 	switch d.Kind {
 	case BlockLinks, BlockInfrastructure, BlockCustomerEdge, BlockIXPLAN, BlockResolver, BlockController, BlockDetector:
 	default:
-		c.addViolation("purpose", fmt.Sprintf("%q is not a kind of block", d.Kind),
+		c.addViolation("purpose", fmt.Sprintf("%q is not a valid purpose for a block", d.Kind),
 			"write link-block, infrastructure, customer-edge, ixp-lan, resolver, controller or detector")
 	}
 	if len(d.Prefixes) == 0 {
@@ -218,7 +219,7 @@ func (d *Router) Validate() []reason.Violation {
 	for i, f := range d.Families {
 		switch {
 		case f != flowspec.IPv4 && f != flowspec.IPv6:
-			c.addViolation(indexedField("families", i), fmt.Sprintf("there is no family %d", uint8(f)), "write ipv4 or ipv6")
+			c.addViolation(indexedField("families", i), fmt.Sprintf("unknown address family %d", uint8(f)), "write ipv4 or ipv6")
 		case slices.Contains(d.Families[:i], f):
 			c.addViolation(indexedField("families", i), "the family is listed twice", "remove one of the two")
 		}
@@ -226,36 +227,42 @@ func (d *Router) Validate() []reason.Violation {
 	switch d.Validation {
 	case ValidationIBGP9117, ValidationDisabled:
 		if d.carriesBlackholes() {
-			c.addViolation("validation", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
+			c.addViolation("validation", "this setting applies only to FlowSpec rules, but the session carries blackhole routes",
+				"leave it out")
 		}
 	case "":
 		if d.carriesBlackholes() {
 			break
 		}
-		c.addViolation("validation", "it is not said how the router is kept from dropping the rules of a central controller (RFC 8955 section 6)",
+		c.addViolation("validation",
+			"the validation mode is missing: by default a router rejects FlowSpec rules from a central controller (RFC 8955 section 6)",
 			"write ibgp-9117 or disabled-by-import-policy, as the router is configured")
 	default:
-		c.addViolation("validation", fmt.Sprintf("%q is not a way of validation", d.Validation), "write ibgp-9117 or disabled-by-import-policy")
+		c.addViolation("validation", fmt.Sprintf("%q is not a valid validation mode", d.Validation),
+			"write ibgp-9117 or disabled-by-import-policy")
 	}
 	c.validateProfileSettings(d)
 	c.validateExtraMatches(d)
 	c.validateTestPrefixes(d)
 	if d.MaxPrefix == 0 {
-		c.addViolation("max_prefix", "it is missing", "write how many routes the router may take on the session, such as 1000")
+		c.addViolation("max_prefix", "it is missing", "write the router's prefix limit for the session, such as 1000")
 	} else {
 		c.validateRange("max_prefix", d.MaxPrefix, 2, maxCount)
 	}
 	c.validateRange("rules_per_second", d.RulesPerSecond, 0, maxCount)
 	if d.PasswordSecret != "" && !IsName(d.PasswordSecret) {
 		// The message omits the value, which may be the password itself.
-		c.addViolation("password_secret", "it is not a name", "write the name of one of the secrets in the nodes' files: letters, digits, dots, dashes and underscores")
+		c.addViolation("password_secret", "it is not a valid secret name",
+			"write the name of one of the secrets in the nodes' config files: letters, digits, dots, dashes and underscores")
 	}
 	validHoldTime := d.HoldTime >= 3*time.Second && d.HoldTime <= math.MaxUint16*time.Second && d.HoldTime%time.Second == 0
 	if t := d.HoldTime; t != 0 && !validHoldTime {
-		c.addViolation("hold_time", reason.Span(t)+" is no hold time (RFC 4271 section 4.2)", "write whole seconds from 3s on, for example 90s")
+		c.addViolation("hold_time", reason.Span(t)+" is not a valid hold time (RFC 4271 section 4.2)",
+			"write whole seconds, at least 3s, for example 90s")
 	}
 	if d.TTLSecurity && d.Multihop > 1 {
-		c.addViolation("multihop", "TTL security takes packets from direct neighbours only (RFC 5082)", "leave out multihop or ttl_security")
+		c.addViolation("multihop", "TTL security accepts packets only from directly connected neighbours (RFC 5082)",
+			"leave out multihop or ttl_security")
 	}
 	c.validateRouteKind(d)
 	c.validateProviderPeer(d)
@@ -272,7 +279,8 @@ func (c *documentValidator) validateProfileSettings(d *Router) {
 	case d.Clients > 0:
 		c.validateProfileName("client_profile", "the weakest client", d.ClientProfile, d)
 	case d.ClientProfile != "":
-		c.addViolation("clients", "it is not said how many clients this route reflector has", "write their number, or leave out client_profile")
+		c.addViolation("clients", "the number of clients of this route reflector is missing",
+			"write their number, or leave out client_profile")
 	}
 }
 
@@ -281,12 +289,14 @@ func (c *documentValidator) validateProfileSettings(d *Router) {
 func (c *documentValidator) validateProfileName(field, subject, name string, d *Router) {
 	if name == "" {
 		if d.Kind() == wanted.FlowSpec {
-			c.addViolation(field, "it is not said which model "+subject+" is, so that nothing would tell which rules it carries out, and at what price",
+			c.addViolation(field,
+				"the profile of "+subject+" is missing, so it is unknown which rules it supports and how many table entries they use",
 				"write one of "+strings.Join(profile.Names(), ", ")+"; for any other model write generic, with accept_untested: true")
 			return
 		}
 		if d.MaxEntries != 0 {
-			c.addViolation("max_entries", "what a rule costs is known of a profile only", "name the router's profile: "+strings.Join(profile.Names(), ", "))
+			c.addViolation("max_entries", "table entries cannot be counted without a profile",
+				"name the router's profile: "+strings.Join(profile.Names(), ", "))
 		}
 		return
 	}
@@ -308,8 +318,9 @@ func (c *documentValidator) validateProfileSuitability(field string, p *profile.
 	// A route reflector only passes blackhole routes on, so it need not support RTBH itself.
 	reflects := field == "profile" && d.Clients > 0
 	if reflects && p.Base() == "frr" && d.Kind() == wanted.FlowSpec {
-		c.addViolation("profile", "as a route reflector FRR writes messages that are too long when there are several hundred rules, and all clients lose all rules",
-			"write frr-reflector, which limits the rules to what fits into one message")
+		c.addViolation("profile", "as a route reflector FRR sends BGP messages that are too long when there are several hundred rules, "+
+			"and all clients lose all rules",
+			"write frr-reflector, which limits the rules to those that fit into one message")
 	}
 	if d.carriesBlackholes() && !p.RTBH.OK && !reflects {
 		c.addViolation("carries", fmt.Sprintf("profile %s %s", p.Name, p.RTBH.Instead), "announce blackhole routes to other routers")
@@ -325,7 +336,8 @@ func (c *documentValidator) validateRouteKind(d *Router) {
 	case wanted.FlowSpec:
 		for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 			if d.discardNextHop(f).IsValid() {
-				c.addViolation(discardFieldName(f), "it is the next hop of blackhole routes, and the session carries flowspec", "leave it out, or write carries: rtbh, or carries: upstream")
+				c.addViolation(discardFieldName(f), "this next hop applies only to blackhole routes, but the session carries flowspec",
+					"leave it out, or write carries: rtbh, or carries: upstream")
 			}
 		}
 	case wanted.RTBH, wanted.Upstream:
@@ -344,7 +356,7 @@ func (c *documentValidator) validateRouteKind(d *Router) {
 			}
 		}
 	default:
-		c.addViolation("carries", fmt.Sprintf("there is no kind of route %d", uint8(d.Carries)), "write flowspec, rtbh or upstream")
+		c.addViolation("carries", fmt.Sprintf("unknown route kind %d", uint8(d.Carries)), "write flowspec, rtbh or upstream")
 	}
 }
 
@@ -352,10 +364,12 @@ func (c *documentValidator) validateRouteKind(d *Router) {
 // to a provider.
 func (c *documentValidator) validateUpstreamSession(d *Router) {
 	if d.Group != d.Name {
-		c.addViolation("group", fmt.Sprintf("%q: a router that carries upstream is in no group, Upstream documents say which routes it receives", Clip(d.Group)), "leave it out")
+		c.addViolation("group", fmt.Sprintf("%q: a router with carries: upstream cannot be in a group, "+
+			"because Upstream documents determine which routes it receives", Clip(d.Group)), "leave it out")
 	}
 	if d.Clients > 0 {
-		c.addViolation("clients", "a route reflector would pass on to all its clients what one provider is asked for", "write a Router document for a session with the edge router itself")
+		c.addViolation("clients", "a route reflector would send the blackhole routes meant for one provider to all its clients",
+			"write a Router document for a session with the edge router itself")
 	}
 }
 
@@ -385,13 +399,13 @@ func (c *documentValidator) validateDiscardAddress(field string, a netip.Addr, f
 func (c *documentValidator) validateRouterAddress(field string, a netip.Addr) {
 	switch {
 	case !a.IsValid():
-		c.addViolation(field, "the address is missing or is none", "write the address of the BGP session, for example 192.0.2.1")
+		c.addViolation(field, "the address is missing or invalid", "write the address of the BGP session, for example 192.0.2.1")
 	case a.Zone() != "":
-		c.addViolation(field, fmt.Sprintf("%s has a zone, which means something on one machine only", a), "write the global address of the router")
+		c.addViolation(field, fmt.Sprintf("%s has a zone, which is valid only on one host", a), "write the global address of the router")
 	case a.Is4In6():
 		c.addViolation(field, fmt.Sprintf("%s is an IPv4-mapped IPv6 address", a), "write "+a.Unmap().String())
 	case a.IsUnspecified() || a.IsMulticast() || a == ipv4Prefix(255, 255, 255, 255, 32).Addr():
-		c.addViolation(field, fmt.Sprintf("%s is not the address of one machine", a), "write the address of the BGP session, for example 192.0.2.1")
+		c.addViolation(field, fmt.Sprintf("%s is not a unicast address", a), "write the address of the BGP session, for example 192.0.2.1")
 	}
 }
 
@@ -447,7 +461,7 @@ func Below(outer, field string) string {
 func (d *Safeguards) Validate() []reason.Violation {
 	c := documentValidator{ref: d.Ref()}
 	if d.Name != SafeguardsName {
-		c.addViolation("name", fmt.Sprintf("%q: there is one document of this kind only", d.Name), "write name: "+SafeguardsName)
+		c.addViolation("name", fmt.Sprintf("%q: there can be only one Safeguards document", d.Name), "write name: "+SafeguardsName)
 	}
 	c.validateRange("widest_ipv4", int(d.WidestIPv4), minOfficialLengths().v4, 32)
 	c.validateRange("widest_ipv6", int(d.WidestIPv6), minOfficialLengths().v6, 128)
@@ -458,7 +472,8 @@ func (d *Safeguards) Validate() []reason.Violation {
 	c.validateRange("max_rtbh_routes", d.RTBHRoutes(), 1, maxDestinationLimit)
 	c.validateApprovalSettings(d)
 	if t := d.CanaryFor(); t < time.Second || t > time.Hour {
-		c.addViolation("canary_time", reason.Span(t)+" is no time for this", "write 1s to 1h, or leave it out, which stands for "+reason.Span(defaultCanaryTime))
+		c.addViolation("canary_time", reason.Span(t)+" is out of range",
+			"write 1s to 1h, or leave it out for "+reason.Span(defaultCanaryTime))
 	}
 	c.validateLifetime("default_lifetime", d.DefaultLifetime)
 	c.validateLifetime("max_lifetime", d.MaxLifetime)

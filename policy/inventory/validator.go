@@ -52,8 +52,8 @@ func (c *documentValidator) validateName(field, s string) {
 	case s == "":
 		c.addViolation(field, "it is missing", "write a name of letters, digits, dots, dashes and underscores")
 	case !IsName(s):
-		c.addViolation(field, fmt.Sprintf("%q is not a name", Clip(s)),
-			fmt.Sprintf("write at most %d letters, digits, dots, dashes and underscores, a letter or digit first", maxNameLength))
+		c.addViolation(field, fmt.Sprintf("%q is not a valid name", Clip(s)),
+			fmt.Sprintf("write at most %d letters, digits, dots, dashes and underscores, starting with a letter or digit", maxNameLength))
 	}
 }
 
@@ -85,7 +85,7 @@ func (c *documentValidator) validateText(field, s string) {
 	case strings.ContainsFunc(s, unicode.IsControl):
 		c.addViolation(field, fmt.Sprintf("%q has control characters", Clip(s)), "write one line of plain text")
 	case len(s) > maxTextLength:
-		c.addViolation(field, fmt.Sprintf("the text has %d bytes, at most %d", len(s), maxTextLength), "shorten it")
+		c.addViolation(field, fmt.Sprintf("the text has %d bytes, but the maximum is %d", len(s), maxTextLength), "shorten it")
 	}
 }
 
@@ -117,7 +117,7 @@ func (c *documentValidator) validateContact(field, s string) {
 
 func (c *documentValidator) validateListLength(field string, n, limit int) {
 	if n > limit {
-		c.addViolation(field, fmt.Sprintf("there are %d, at most %d", n, limit), "split the document, or remove some")
+		c.addViolation(field, fmt.Sprintf("there are %d entries, but the maximum is %d", n, limit), "split the document, or remove some")
 	}
 }
 

@@ -42,11 +42,13 @@ func (c *documentValidator) validateConsent(d *Customer) {
 	switch d.Mitigation {
 	case ConsentAuto, ConsentManual, ConsentNone:
 	default:
-		c.addViolation("mitigation", fmt.Sprintf("%q is not known", Clip(string(d.Mitigation))), "write auto, manual or none, or leave it out")
+		c.addViolation("mitigation", fmt.Sprintf("%q is not a valid value", Clip(string(d.Mitigation))),
+			"write auto, manual or none, or leave it out")
 	}
 	c.validateVectors("manual_vectors", d.ManualVectors)
 	if d.Mitigation != ConsentAuto && len(d.ManualVectors) > 0 {
-		c.addViolation("manual_vectors", fmt.Sprintf("with mitigation: %s no signal is answered anyway", d.Mitigation), "leave it out, or write mitigation: auto")
+		c.addViolation("manual_vectors", fmt.Sprintf("with mitigation: %s no attack is mitigated automatically anyway", d.Mitigation),
+			"leave it out, or write mitigation: auto")
 	}
 }
 
@@ -76,8 +78,9 @@ func (c *documentValidator) validateSafeguardLimits(d *Safeguards) {
 	c.validateRange("max_starts_per_minute", d.MaxStartsPerMinute, 0, maxCount)
 	c.validateRange("max_starts_per_minute_per_source", d.MaxStartsPerMinutePerSource, 0, maxCount)
 	if all, one := d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource; all > 0 && one > all {
-		c.addViolation("max_starts_per_minute_per_source", fmt.Sprintf("one source may start %d a minute, and all together %d", one, all),
-			fmt.Sprintf("write at most %d, better half of it", all))
+		c.addViolation("max_starts_per_minute_per_source",
+			fmt.Sprintf("the limit of %d per source exceeds the total limit of %d (max_starts_per_minute)", one, all),
+			fmt.Sprintf("write at most %d, preferably half of that", all))
 	}
 	c.validateRange("max_rules_per_minute", d.MaxRulesPerMinute, 0, maxCount)
 	q := &d.Quarantine
@@ -97,7 +100,7 @@ func (c *documentValidator) validateActionPrefixLength(field string, bits, gener
 	case bits > longest:
 		c.addViolation(field, fmt.Sprintf("%d is above %d", bits, longest), fmt.Sprintf("write a prefix length from %d to %d", generalLimit, longest))
 	case bits < generalLimit:
-		c.addViolation(field, fmt.Sprintf("/%d is wider than /%d, the widest target of every action", bits, generalLimit),
+		c.addViolation(field, fmt.Sprintf("/%d is wider than /%d, the widest target permitted for any action", bits, generalLimit),
 			fmt.Sprintf("write %d or more, or leave it out", generalLimit))
 	}
 }
@@ -112,7 +115,7 @@ func (c *documentValidator) validatePercentage(field string, p float64, example 
 // maxThreshold.
 func (c *documentValidator) validateThreshold(field string, v float64, fix string) {
 	if !(v >= 0) || v > maxThreshold {
-		c.addViolation(field, fmt.Sprintf("%v is no threshold", v), fix)
+		c.addViolation(field, fmt.Sprintf("%v is not a valid threshold", v), fix)
 	}
 }
 
@@ -123,9 +126,9 @@ func (c *documentValidator) validateSelfService(d *Customer) {
 		field := indexedField("self_service", i)
 		switch {
 		case w != SelfStart && w != SelfWithdraw:
-			c.addViolation(field, fmt.Sprintf("%q is not known", Clip(string(w))), "write start or withdraw, or leave it out")
+			c.addViolation(field, fmt.Sprintf("%q is not a valid permission", Clip(string(w))), "write start or withdraw, or leave it out")
 		case slices.Index(d.SelfService, w) < i:
-			c.addViolation(field, fmt.Sprintf("%s is there twice", w), "remove one")
+			c.addViolation(field, fmt.Sprintf("%s is listed twice", w), "remove one")
 		}
 	}
 }
@@ -146,10 +149,11 @@ func (c *documentValidator) validateSteps(d *Policy) {
 	}
 	c.rejectUpstreamAsFirstStep(d, "ladder[0].action")
 	if d.Action != (attack.Action{}) {
-		c.addViolation("action", "there is a ladder as well", "make the action the first step of the ladder, or remove the ladder")
+		c.addViolation("action", "a policy cannot have both an action and a ladder",
+			"make the action the first step of the ladder, or remove the ladder")
 	}
 	if n := len(d.Ladder); n > MaxSteps {
-		c.addViolation("ladder", fmt.Sprintf("there are %d steps, at most %d", n, MaxSteps), "leave some out")
+		c.addViolation("ladder", fmt.Sprintf("there are %d steps, but the maximum is %d", n, MaxSteps), "leave some out")
 		return
 	}
 	for i, step := range d.Ladder {
@@ -162,13 +166,15 @@ func (c *documentValidator) validateSteps(d *Policy) {
 			c.addViolation(Below(at, "min_confidence"), fmt.Sprintf("%v is not between 0 and 1", f), "write a confidence such as 0.8, or leave it out")
 		}
 		if step.Mode != ModeAuto && step.Mode != ModeApprove {
-			c.addViolation(Below(at, "mode"), fmt.Sprintf("%q is not the mode of a step", Clip(string(step.Mode))), "write auto or approve")
+			c.addViolation(Below(at, "mode"), fmt.Sprintf("%q is not a valid mode for a step", Clip(string(step.Mode))),
+				"write auto or approve")
 		}
 		c.validateStepDelay(d, i)
 		if i > 0 && actionValid && !step.Action.MoreSevere(d.Ladder[i-1].Action) {
-			c.addViolation(Below(at, "action"), fmt.Sprintf("%s does not do more than %s of the step before", step.Action, d.Ladder[i-1].Action),
+			c.addViolation(Below(at, "action"),
+				fmt.Sprintf("%s is not stronger than %s in the previous step", step.Action, d.Ladder[i-1].Action),
 				"put the steps in this order: copy, mark, rate of packets, rate of bytes, discard, redirect to an address, redirect or scrubber, rtbh, upstream; a lower rate after a higher one, "+
-					"a class of an upstream before all of it")
+					"a class of an upstream before the whole upstream")
 		}
 	}
 }
@@ -178,7 +184,8 @@ func (c *documentValidator) validateSteps(d *Policy) {
 // saturated.
 func (c *documentValidator) rejectUpstreamAsFirstStep(d *Policy, field string) {
 	if d.First().Action.RouteKind() == wanted.Upstream && d.Mode != ModeObserve && !d.AsksAtStart() {
-		c.addViolation(Below(field, "upstream"), "the first step is taken at once, and a provider is asked only while the circuit to it is full", "make it a later escalation step (ladder), or write mode: approve")
+		c.addViolation(Below(field, "upstream"), "the first step applies immediately, but an automatic upstream blackhole requires a "+
+			"full circuit to the provider", "make it a later escalation step (ladder), or write mode: approve")
 	}
 }
 
@@ -188,11 +195,14 @@ func (c *documentValidator) validateStepDelay(d *Policy, i int) {
 	at, step := indexedField("ladder", i), d.Ladder[i]
 	switch {
 	case i == 0 && step.After != 0:
-		c.addViolation(Below(at, "after"), fmt.Sprintf("the first step is taken at once, not after %s", reason.Span(step.After)), "leave it out")
+		c.addViolation(Below(at, "after"), fmt.Sprintf("the first step applies immediately, not after %s", reason.Span(step.After)),
+			"leave it out")
 	case i > 0 && step.After == 0:
-		c.addViolation(Below(at, "after"), "it is not said after how long the step is taken", "write a duration such as 5m: it is counted from the first step")
+		c.addViolation(Below(at, "after"), "the delay of this step is missing",
+			"write a duration such as 5m: it is counted from the first step")
 	case i > 0 && step.After <= d.Ladder[i-1].After:
-		c.addViolation(Below(at, "after"), fmt.Sprintf("%s is not later than the %s of the step before", reason.Span(step.After), reason.Span(d.Ladder[i-1].After)),
+		c.addViolation(Below(at, "after"),
+			fmt.Sprintf("%s is not later than the %s of the previous step", reason.Span(step.After), reason.Span(d.Ladder[i-1].After)),
 			"write a longer time: it is counted from the first step")
 	case step.After > LongestLifetime:
 		c.addViolation(Below(at, "after"), fmt.Sprintf("%s is longer than any lifetime", reason.Span(step.After)), "write a duration such as 5m")
@@ -209,10 +219,11 @@ func (c *documentValidator) validateHoldDown(d *Policy) {
 	case RelaxNever:
 	case RelaxAuto, RelaxApprove:
 		if d.Quiet == 0 || len(d.Ladder) < 2 {
-			c.addViolation("relax", "there is nothing to relax to: it takes several escalation steps (ladder), and a hold-down time", "add them, or leave relax out")
+			c.addViolation("relax", "relax requires several escalation steps (ladder) and a hold-down time (quiet)",
+				"add them, or leave relax out")
 		}
 	default:
-		c.addViolation("relax", fmt.Sprintf("%q is not known", Clip(string(d.Relax))), "write auto, approve or never")
+		c.addViolation("relax", fmt.Sprintf("%q is not a valid value", Clip(string(d.Relax))), "write auto, approve or never")
 	}
 }
 
@@ -236,7 +247,8 @@ func (c *documentValidator) validateServices(d *Customer) {
 		for j, p := range v.Prefixes {
 			field := indexedField(Below(at, "prefixes"), j)
 			if c.validatePrefix(field, p) && !space.Covered([]netip.Prefix{p}, official) {
-				c.addViolation(field, fmt.Sprintf("%s is not inside official prefixes of %s", p, d.ID), "name a part of it, or leave prefixes out for all of it")
+				c.addViolation(field, fmt.Sprintf("%s is not inside the official prefixes of %s", p, d.ID),
+					"write a prefix within them, or leave prefixes out to cover them all")
 			}
 		}
 		c.validatePortRanges(Below(at, "ports"), v.Protocol, v.Ports)

@@ -29,7 +29,7 @@ func DayOf(t time.Time) Day {
 func ParseDay(text string) (Day, error) {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil || t.Unix() <= 0 {
-		return 0, fmt.Errorf("cannot read the day %q: write it as 2026-12-21", text)
+		return 0, fmt.Errorf("cannot parse the date %q: write it as 2026-12-21", text)
 	}
 	return DayOf(t), nil
 }
