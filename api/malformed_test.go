@@ -61,7 +61,7 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		{"zone", func(r *pb.StartRequest) { r.Targets = []string{"fe80::1%eth0"} }, `targets[0]: "fe80::1%eth0" has a zone, which means nothing outside of one machine; leave out the % and what follows`},
 		{"two families", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.77", "2001:db8:a::1"} }, `targets[1]: 2001:db8:a::1/128 is IPv6, but 203.0.113.77/32 is IPv4; send one request per address family`},
 		{"v4 target and v6 source", func(r *pb.StartRequest) { r.Match = "src 2001:db8::/32" }, `match: the match is IPv6, but 203.0.113.77/32 is IPv4; write an IPv4 match`},
-		{"destination in the match", func(r *pb.StartRequest) { r.Match = "dst 203.0.113.77/32 proto udp" }, `match: the match names a destination, "dst 203.0.113.77/32", beside the targets; name it in the targets, and leave it out here`},
+		{"destination in the match", func(r *pb.StartRequest) { r.Match = "dst 203.0.113.77/32 proto udp" }, `match: the match must not contain a destination, but has "dst 203.0.113.77/32"; move it to the targets`},
 		{"port 70000", func(r *pb.StartRequest) { r.Match = "proto udp dport 70000" }, `match: column 17: "70000": destination port is above 65535; write conditions such as "proto udp sport 53", without a destination`},
 		{"a list with a comma", func(r *pb.StartRequest) { r.Match = "proto udp sport 53,54" }, `match: column 19: ",": a comma joins nothing here; use | for a list, such as sport 53|123, and a space between conditions`},
 		{"an accept rule", func(r *pb.StartRequest) { r.Match = "proto udp => accept" }, `match: column 11: "=>": a match has no action; give the action separately; accept rules are not supported`},
@@ -70,7 +70,7 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		{"no action", func(r *pb.StartRequest) { r.Action = nil }, "action: no action is specified; write discard: true, a rate such as 10Mbps or 5kpps, redirect, redirect_ip, mark, rtbh: true, or upstream or scrubber with a document name"},
 		{"two actions", func(r *pb.StartRequest) { r.Action = &pb.Action{Discard: true, Rate: "1Mbps"} }, "action: discard and rate are mutually exclusive; keep only one"},
 		{"mark 64", func(r *pb.StartRequest) { r.Action = &pb.Action{Mark: "64"} }, "action.mark: DSCP 64 is above 63; write a DSCP from 0 to 63, or a name such as ef, cs1 or af31"},
-		{"blackhole with a match", func(r *pb.StartRequest) { r.Action = &pb.Action{Rtbh: true} }, `match: a blackhole route takes every packet to its destination, whatever the match says: "ipv4 proto udp sport 53"; leave the match out, or discard by a rule`},
+		{"blackhole with a match", func(r *pb.StartRequest) { r.Action = &pb.Action{Rtbh: true} }, `match: a blackhole route discards every packet to its destination, regardless of the match "ipv4 proto udp sport 53"; leave the match out, or discard with a FlowSpec rule`},
 		{"blackhole of a /24", func(r *pb.StartRequest) {
 			r.Action, r.Match, r.Targets = &pb.Action{Rtbh: true}, "", []string{"203.0.113.0/24"}
 		}, "rtbh_too_wide"},

@@ -66,7 +66,7 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 		{"copy without an address", "operator", start("--target", good, "--discard", "--copy"), exitMalformed, "--copy needs an address"},
 		{"discard and continue", "operator", start("--target", good, "--discard", "--continue"), exitMalformed, "action.continue: nothing is left for later rules"},
 		{"blackhole and sample", "operator", start("--target", "203.0.113.209", "--rtbh", "--sample"), exitMalformed, "action.sample: a blackhole route"},
-		{"blackhole with a match", "operator", start("--target", "203.0.113.209", "--rtbh", "--match", "proto udp"), exitMalformed, "match: a blackhole route takes every packet"},
+		{"blackhole with a match", "operator", start("--target", "203.0.113.209", "--rtbh", "--match", "proto udp"), exitMalformed, "match: a blackhole route discards every packet"},
 		{"blackhole of a /24", "operator", start("--target", "203.0.113.0/24", "--rtbh"), exitRefused, "(rtbh_too_wide)"},
 		{"blackhole of a link", "operator", start("--target", "203.0.113.5", "--rtbh"), exitRefused, "203.0.113.5 is a link address"},
 		{"blackhole that no router takes", "operator", start("--target", "2001:db8:a:9::1", "--rtbh"), exitRefused, "no router takes IPv6 blackhole routes"},
@@ -116,11 +116,11 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 		{"inventory cut in half", "admin", append(file("half.yaml", halfInventory(inventory)), "--prune"), exitRefused, "allow exactly 6 removals (removals_need_number)"},
 		{
 			"a customer whose links are cut off", "admin", file("links.yaml", inventory[:strings.Index(inventory, "  - {prefix: 198.51.100.0/31")]), exitRefused,
-			"this removes 2 of 5 links (40.0 %, without a number at most 2 %): 198.51.100.0/31, 2001:db8:a:ffff::/127",
+			"this removes 2 of 5 links (40.0 %, the limit without confirmation is 2 %): 198.51.100.0/31, 2001:db8:a:ffff::/127",
 		},
 		{
 			"wrong number in --allow-removals", "admin", append(file("half.yaml", halfInventory(inventory)), "--prune", "--allow-removals", "1"), exitRefused,
-			"allow exactly 6 removals (1 was stated)",
+			"allow exactly 6 removals (the request allowed 1)",
 		},
 		{"withdrawing an unknown mitigation", "operator", []string{"mitigation", "withdraw", "M99", "--reason", "x"}, exitNotFound, "M99"},
 		{"a detector that starts mitigations", "detector", start("--target", good, "--discard"), exitDenied, "may not call"},

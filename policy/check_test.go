@@ -102,7 +102,7 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 			[]wantViolation{{"Customer b official[1]", `21.0.0.0/24 is not inside an official prefix of "a"`, "correct the prefix"}},
 		},
 		{"in a circle", nil, []Change{put(customer("a", "b")), put(customer("b", "a"))}, []wantViolation{
-			{"Customer a within", "circle", "outermost"}, {"Customer b within", "circle", "outermost"},
+			{"Customer a within", "circular", "outermost"}, {"Customer b within", "circular", "outermost"},
 		}},
 		{
 			"parent removed",
@@ -178,13 +178,13 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 			"routers at one address",
 			[]inventory.Document{router("a", "192.0.2.1", "g")},
 			[]Change{put(router("b", "192.0.2.1", "g"))},
-			[]wantViolation{{"Router b address", `192.0.2.1 is also the address of router "a"`, "one session"}},
+			[]wantViolation{{"Router b address", `192.0.2.1 is also the address of router "a"`, "one BGP session"}},
 		},
 		{
 			"routers at one address, the first by name is added",
 			[]inventory.Document{router("b", "192.0.2.1", "g")},
 			[]Change{put(router("a", "192.0.2.1", "g"))},
-			[]wantViolation{{"Router a address", `also the address of router "b"`, "one session"}},
+			[]wantViolation{{"Router a address", `also the address of router "b"`, "one BGP session"}},
 		},
 		{"a policy of known names", []inventory.Document{customer("a", ""), router("r", "192.0.2.1", "g")}, []Change{put(policyFor([]inventory.CustomerID{"a"}, []string{"g"}, time.Hour))}, nil},
 		{"a policy of unknown names", []inventory.Document{customer("a", ""), router("r", "192.0.2.1", "g")}, []Change{put(policyFor([]inventory.CustomerID{"a", "b"}, []string{"g", "h"}, 48*time.Hour))}, []wantViolation{
@@ -258,7 +258,7 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 			"two upstreams with one tag",
 			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("b", 1, "e1")},
 			[]Change{put(withTag(upstream("a", 2, "e1"), "64500:9001"))},
-			[]wantViolation{{"Upstream a tag", `64500:9001 is also tag of upstream "b"`, "of its own"}},
+			[]wantViolation{{"Upstream a tag", `64500:9001 is also tag of upstream "b"`, "its own tag"}},
 		},
 		{
 			"a tag that another provider acts on",

@@ -30,7 +30,7 @@ func TestPlacesOfOrdersAndValidatesFields(t *testing.T) {
 		want  string
 	}{
 		{"a removed field", fieldOrder{good{}, "Name Gone Weight"}, "has no field Gone: keep it, since old logs have it"}, // removing it would shift the later fields
-		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level: write `level:\"7\"`"},
+		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level tag: add `level:\"7\"`"},
 		{"a level that is no number", fieldOrder{struct {
 			Note string `level:"new"`
 		}{}, ""}, "Note has no valid level"},
@@ -39,7 +39,7 @@ func TestPlacesOfOrdersAndValidatesFields(t *testing.T) {
 		}{}, ""}, "Note has no valid level"},
 		{"a level that there is not yet", fieldOrder{struct {
 			Note string `level:"99"`
-		}{}, ""}, "a newer level has a line in policy/level.go first"},
+		}{}, ""}, "a newer level must first be declared in policy/level.go"},
 		{"a new name that is empty", fieldOrder{struct {
 			Note string `level:"3,"`
 		}{}, ""}, "Note has no valid level"},
@@ -49,7 +49,7 @@ func TestPlacesOfOrdersAndValidatesFields(t *testing.T) {
 		}{}, "Name"}, "Note is new: move it to the end of the struct"},
 		{"a level for an old field", fieldOrder{struct {
 			Name string `level:"3"`
-		}{}, "Name"}, "Name is in the first logs: remove its level"},
+		}{}, "Name"}, "Name is part of the original log format: remove its level tag"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

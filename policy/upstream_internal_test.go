@@ -91,16 +91,16 @@ func brokenUpstreams() []brokenDocument {
 	return []brokenDocument{
 		with("no name", func(d *inventory.Upstream) { d.Name = "" }, "name", "missing", "write a name"),
 		with("no ASN", func(d *inventory.Upstream) { d.ASN = 0 }, "asn", "0 is a reserved ASN", "provider's ASN"),
-		with("no routers", func(d *inventory.Upstream) { d.Routers = nil }, "routers", "no router can ask the provider", "list the edge routers"),
-		with("many routers", func(d *inventory.Upstream) { d.Routers = make([]inventory.UpstreamRouter, 65) }, "routers", "there are 65, at most 64", "remove some"),
+		with("no routers", func(d *inventory.Upstream) { d.Routers = nil }, "routers", "no router can send blackhole routes to the provider", "list the edge routers"),
+		with("many routers", func(d *inventory.Upstream) { d.Routers = make([]inventory.UpstreamRouter, 65) }, "routers", "there are 65 entries, but the maximum is 64", "remove some"),
 		with("a router without a name", func(d *inventory.Upstream) { d.Routers[0].Router = "" }, "routers[0].router", "missing", "write a name"),
 		with("a neighbour by name", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "transit-a.example" }, "routers[0].neighbour", `"transit-a.example" is not an IP address`, "192.0.2.1"),
 		with("a neighbour that is a network", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "198.51.100.0/31" }, "routers[0].neighbour", "is not an IP address", "192.0.2.1"),
-		with("a neighbour that is a group", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "224.0.0.5" }, "routers[0].neighbour", "not the address of one machine", "192.0.2.1"),
+		with("a neighbour that is a group", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "224.0.0.5" }, "routers[0].neighbour", "not a unicast address", "192.0.2.1"),
 		with("a session twice", func(d *inventory.Upstream) { d.Routers[1] = d.Routers[0] }, "routers[1]", `"edge1-upstream" is listed twice with the same neighbour`, "remove one"),
-		with("an SNMP address by name", func(d *inventory.Upstream) { d.Routers[0].SNMP = "edge1.example" }, "routers[0].snmp", `"edge1.example" is not an address`, "192.0.2.1:1161"),
-		with("an SNMP address without its port", func(d *inventory.Upstream) { d.Routers[0].SNMP = "192.0.2.1:" }, "routers[0].snmp", "is not an address", "192.0.2.1:1161"),
-		with("an SNMP address of many", func(d *inventory.Upstream) { d.Routers[0].SNMP = "224.0.0.5" }, "routers[0].snmp", "not the address of one machine", "192.0.2.1"),
+		with("an SNMP address by name", func(d *inventory.Upstream) { d.Routers[0].SNMP = "edge1.example" }, "routers[0].snmp", `"edge1.example" is not a valid address`, "192.0.2.1:1161"),
+		with("an SNMP address without its port", func(d *inventory.Upstream) { d.Routers[0].SNMP = "192.0.2.1:" }, "routers[0].snmp", "is not a valid address", "192.0.2.1:1161"),
+		with("an SNMP address of many", func(d *inventory.Upstream) { d.Routers[0].SNMP = "224.0.0.5" }, "routers[0].snmp", "not a unicast address", "192.0.2.1"),
 		with("a long interface", func(d *inventory.Upstream) { d.Routers[0].Interface = strings.Repeat("x", 201) }, "routers[0].interface", "201 bytes", "shorten"),
 		with("a capacity without its unit", func(d *inventory.Upstream) { d.Capacity = 100. / 8 }, "capacity", "100bps is not a plausible capacity", "100Gbps"),
 		with("a capacity that is no number", func(d *inventory.Upstream) { d.Capacity = flowspec.BytesPerSecond(math.NaN()) }, "capacity", "is not a plausible capacity", "100Gbps"),
@@ -120,8 +120,8 @@ func brokenUpstreams() []brokenDocument {
 				k.Name, k.Tag = fmt.Sprint("c", i), fmt.Sprint("64500:", 9100+i)
 				d.Classes = append(d.Classes, k)
 			}
-		}, "classes", "there are 6, at most 5: edge routers keep an entry for each combination", "the upstream's name alone discards everything"),
-		with("one tag for two things", func(d *inventory.Upstream) { d.Classes[1].Tag = "64500:9002" }, "classes[1].tag", "is also the tag of transit-a/ntp", "a tag of its own"),
+		}, "classes", "there are 6 classes, but the maximum is 5: edge routers keep an entry for each combination", "the upstream's name alone discards everything"),
+		with("one tag for two things", func(d *inventory.Upstream) { d.Classes[1].Tag = "64500:9002" }, "classes[1].tag", "is also the tag of transit-a/ntp", "a unique tag"),
 		with("a tag that the provider acts on", func(d *inventory.Upstream) { d.Communities[0] = "64500:9001" }, "tag", "64500:9001 is also one of the provider's communities", "that nothing else uses"),
 
 		with("no communities", func(d *inventory.Upstream) { d.Communities = nil }, "communities", "the provider's blackhole communities are missing", "65535:666"),
@@ -130,37 +130,37 @@ func brokenUpstreams() []brokenDocument {
 		with("a long community", func(d *inventory.Upstream) { d.Communities[1] = strings.Repeat("1", 5000) }, "communities[1]", "…", "64500:666"),
 
 		with("a class without a name", func(d *inventory.Upstream) { d.Classes[0].Name = "" }, "classes[0].name", "missing", "write a name"),
-		with("two classes of one name", func(d *inventory.Upstream) { d.Classes[1].Name = "ntp" }, "classes[1].name", `"ntp" is there twice`, "of its own"),
+		with("two classes of one name", func(d *inventory.Upstream) { d.Classes[1].Name = "ntp" }, "classes[1].name", `"ntp" is listed twice`, "a unique name"),
 		with("a class without a protocol", func(d *inventory.Upstream) { d.Classes[0].Protocol = 0 }, "classes[0].protocol", "the protocol is missing", "tcp, udp"),
 		with("ports of ICMP", func(d *inventory.Upstream) { d.Classes[1].DestinationPorts = []flowspec.Range{flowspec.One(3)} }, "classes[1].destination_ports", "protocol 1 has no ports", "tcp or udp"),
 		with("a port beyond the last", func(d *inventory.Upstream) { d.Classes[0].SourcePorts[0].Hi = 65536 }, "classes[0].source_ports[0]", "is not a range of ports", "8000-8100"),
 		with("a class without a tag", func(d *inventory.Upstream) { d.Classes[0].Tag = "" }, "classes[0].tag", "missing", "64500:9001"),
 		with("a class without communities", func(d *inventory.Upstream) { d.Classes[0].Communities = nil }, "classes[0].communities", "the provider's blackhole communities are missing", "65535:666"),
-		with("a class that is everything", func(d *inventory.Upstream) { d.Classes[0].Communities = []string{"64510:1:666", "blackhole"} }, "classes[0].communities", "discards everything, not this class alone", "for the class"),
+		with("a class that is everything", func(d *inventory.Upstream) { d.Classes[0].Communities = []string{"64510:1:666", "blackhole"} }, "classes[0].communities", "discards all traffic, not only this class", "for the class"),
 
-		with("no single addresses", func(d *inventory.Upstream) { d.LongestIPv4 = 24 }, "longest_ipv4", "and tidegate announces single addresses only: a /24 would take", "ask the provider to take a /32"),
+		with("no single addresses", func(d *inventory.Upstream) { d.LongestIPv4 = 24 }, "longest_ipv4", "but tidegate announces only single addresses: a /24 would take", "ask the provider to accept a /32"),
 		with("/33", func(d *inventory.Upstream) { d.LongestIPv4 = 33 }, "longest_ipv4", "33 is not between 0 and 32", "write a number"),
 		with("/129", func(d *inventory.Upstream) { d.LongestIPv6 = 129 }, "longest_ipv6", "129 is not between 0 and 128", "write a number"),
 		with("no length at all", func(d *inventory.Upstream) { d.ShortestIPv6 = 65 }, "longest_ipv6", "/64 is shorter than shortest_ipv6, /65", "leave both out"),
 		with("a limit below 0", func(d *inventory.Upstream) { d.MaxRoutes = -1 }, "max_routes", "-1 is not between", "write a number"),
-		with("effect", func(d *inventory.Upstream) { d.Effect = "some" }, "effect", `"some" is not known`, "partial for the route server of an exchange"),
-		with("RPKI", func(d *inventory.Upstream) { d.RPKI = "maxlength" }, "rpki", `"maxlength" is not known`, "exempt, or origin"),
+		with("effect", func(d *inventory.Upstream) { d.Effect = "some" }, "effect", `"some" is not a valid effect`, "partial for the route server of an exchange"),
+		with("RPKI", func(d *inventory.Upstream) { d.RPKI = "maxlength" }, "rpki", `"maxlength" is not a valid rpki setting`, "exempt, or origin"),
 		with("note", func(d *inventory.Upstream) { d.Note = "a\nb" }, "note", "control characters", "one line"),
 
-		router("a group", func(d *inventory.Router) { d.Group = "edge" }, "group", "is in no group", "leave it out"),
-		router("clients", func(d *inventory.Router) { d.Clients, d.ClientProfile = 3, "frr" }, "clients", "a route reflector would pass on to all its clients", "edge router itself"),
-		router("validation", func(d *inventory.Router) { d.Validation = inventory.ValidationDisabled }, "validation", "about FlowSpec rules", "leave it out"),
+		router("a group", func(d *inventory.Router) { d.Group = "edge" }, "group", "cannot be in a group", "leave it out"),
+		router("clients", func(d *inventory.Router) { d.Clients, d.ClientProfile = 3, "frr" }, "clients", "a route reflector would send the blackhole routes meant for one provider to all its clients", "edge router itself"),
+		router("validation", func(d *inventory.Router) { d.Validation = inventory.ValidationDisabled }, "validation", "applies only to FlowSpec rules", "leave it out"),
 		router("no next hop", func(d *inventory.Router) { d.DiscardIPv4, d.DiscardIPv6 = netip.Addr{}, netip.Addr{} }, "discard_ipv4", "no next hop", "192.0.2.66"),
 
-		policy("an upstream at once", func(d *inventory.Policy) { d.Action, d.Ladder = d.Ladder[1].Action, nil }, "action.upstream", "only while the circuit to it is full", "a later escalation step"),
+		policy("an upstream at once", func(d *inventory.Policy) { d.Action, d.Ladder = d.Ladder[1].Action, nil }, "action.upstream", "requires a full circuit to the provider", "a later escalation step"),
 		policy("an upstream as the first step", func(d *inventory.Policy) {
 			d.Ladder = []inventory.Step{{Action: attack.AskUpstream("a/ntp")}, d.Ladder[1]}
 			d.Ladder[1].Action = attack.AskUpstream("a")
-		}, "ladder[0].action.upstream", "only while the circuit to it is full", "mode: approve"),
-		policy("a class beside its upstream", func(d *inventory.Policy) { d.Ladder[1].Action = attack.AskUpstream("a", "a/ntp") }, "ladder[1].action.upstream", "a discards everything, and a/ntp a part of it", "one of the two"),
+		}, "ladder[0].action.upstream", "requires a full circuit to the provider", "mode: approve"),
+		policy("a class beside its upstream", func(d *inventory.Policy) { d.Ladder[1].Action = attack.AskUpstream("a", "a/ntp") }, "ladder[1].action.upstream", "a already discards all traffic, including class a/ntp", "one of the two"),
 		policy("another upstream after an upstream", func(d *inventory.Policy) {
 			d.Ladder = append(d.Ladder, inventory.Step{Action: attack.AskUpstream("transit-b"), After: 2e9})
-		}, "ladder[2].action", "upstream transit-b does not do more than upstream transit-a", "a class of an upstream before all of it"),
+		}, "ladder[2].action", "upstream transit-b is not stronger than upstream transit-a", "a class of an upstream before the whole upstream"),
 	}
 }
 
@@ -185,7 +185,7 @@ func TestUpstreamCautions(t *testing.T) {
 		want  []string // a substring of each warning
 	}{
 		{"all is well", []inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
-		{"no capacity", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy asks it"}},
+		{"no capacity", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy uses it"}},
 		{
 			"no capacity, policy added",
 			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 }), upstreamStepPolicy("a/ntp")},
@@ -196,16 +196,16 @@ func TestUpstreamCautions(t *testing.T) {
 			"validation by RPKI",
 			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.RPKI = inventory.RPKIOrigin })},
 			a,
-			[]string{"so no policy asks it: ask the provider to exempt routes"},
+			[]string{"so no policy uses it: ask the provider to exempt routes"},
 		},
-		{"no next hop for IPv6", []inventory.Document{only4, upstream("a", 1, "e1")}, a, []string{"against attacks on IPv6: none of its routers takes such routes; write discard_ipv6"}},
+		{"no next hop for IPv6", []inventory.Document{only4, upstream("a", 1, "e1")}, a, []string{"against attacks on IPv6: none of its routers accepts such routes; set discard_ipv6"}},
 		{"no next hop for IPv6, router added", []inventory.Document{only4, upstream("a", 1, "e1")}, ref(inventory.KindRouter, "e1"), []string{"write discard_ipv6"}},
 		{"a second router has one", []inventory.Document{only4, edgeRouter("e2", "192.0.2.32"), upstream("a", 1, "e1", "e2")}, a, nil},
 		{
 			"no single addresses in IPv6",
 			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.LongestIPv6 = 64 })},
 			a,
-			[]string{"it takes nothing longer than /64"},
+			[]string{"it accepts no prefix longer than /64"},
 		},
 		{
 			"a tag of another AS",
@@ -216,8 +216,8 @@ func TestUpstreamCautions(t *testing.T) {
 		{
 			"a tag of a private ASN", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "64999:1" })}, a, nil,
 		},
-		{"a router without an upstream", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 carries upstream and receives nothing"}},
-		{"the router's upstream is deleted", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, a, []string{"router e1 carries upstream and receives nothing"}},
+		{"a router without an upstream", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 has carries: upstream but receives no routes"}},
+		{"the router's upstream is deleted", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, a, []string{"router e1 has carries: upstream but receives no routes"}},
 		{"something else changes", []inventory.Document{only4, upstream("a", 1, "e1"), edgeRouter("e9", "192.0.2.39")}, ref(inventory.KindCustomer, "c"), nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {

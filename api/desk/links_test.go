@@ -60,8 +60,8 @@ func TestCustomerEmailIsPreviewedAndQueuedOnce(t *testing.T) {
 	if waiting != 1 {
 		t.Errorf("got %d queued emails, want 1", waiting)
 	}
-	if _, body, _ := s.do("operator/olga", http.MethodGet, "/letters?customer=uni-a&again=yes", nil); !strings.Contains(body, "an email waits to be sent") {
-		t.Errorf("after sending: page lacks \"an email waits to be sent\":\n%s", body)
+	if _, body, _ := s.do("operator/olga", http.MethodGet, "/letters?customer=uni-a&again=yes", nil); !strings.Contains(body, "an email is already queued") {
+		t.Errorf("after sending: page lacks \"an email is already queued\":\n%s", body)
 	}
 }
 

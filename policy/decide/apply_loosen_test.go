@@ -107,16 +107,16 @@ func TestBypassingApprovalPolicyNeedsApproval(t *testing.T) {
 		now  inventory.Document
 		text string // substring of the reason for approval; empty if none is needed
 	}{
-		{"a new policy of higher priority", nil, auto(same), "policy quick would answer dns_amplification without approval, for which policy steps asks"},
+		{"a new policy of higher priority", nil, auto(same), "policy quick would mitigate dns_amplification without the approval that policy steps requires"},
 		{"one of lower priority", nil, auto(func(p *inventory.Policy) { p.Priority = 1 }), ""},
 		{"one for other vectors", nil, auto(func(p *inventory.Policy) { p.Vectors = []attack.Vector{attack.VectorSYNFlood} }), ""},
 		{"one that only observes", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), ""},
 		{"one that also needs approval", nil, auto(func(p *inventory.Policy) { p.Mode = inventory.ModeApprove }), ""},
-		{"one that moves up", []inventory.Document{auto(func(p *inventory.Policy) { p.Priority = 1 })}, auto(same), "policy quick would answer"},
+		{"one that moves up", []inventory.Document{auto(func(p *inventory.Policy) { p.Priority = 1 })}, auto(same), "policy quick would mitigate"},
 		{"one that was first already", []inventory.Document{auto(same)}, auto(func(p *inventory.Policy) { p.Lifetime = time.Minute }), ""},
-		{"one that is for more customers", []inventory.Document{auto(func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c"} })}, auto(same), "policy quick would answer"},
-		{"the approval policy moves down", nil, func() *inventory.Policy { p := approvalPolicy(); p.Priority = 1; return p }(), "policy amplification would answer"},
-		{"a customer loses its tag", []inventory.Document{careful, tagged("clinic")}, tagged(), "policy careful, which asks for approval, would no longer answer for customer hospital"},
+		{"one that is for more customers", []inventory.Document{auto(func(p *inventory.Policy) { p.Customers = []inventory.CustomerID{"solo-c"} })}, auto(same), "policy quick would mitigate"},
+		{"the approval policy moves down", nil, func() *inventory.Policy { p := approvalPolicy(); p.Priority = 1; return p }(), "policy amplification would mitigate"},
+		{"a customer loses its tag", []inventory.Document{careful, tagged("clinic")}, tagged(), "policy careful, which requires approval, would no longer apply to customer hospital"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := approvalWorld(t, append([]inventory.Document{approvalPolicy()}, row.was...)...).as("admin/root")
@@ -163,7 +163,7 @@ func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 				}
 				return
 			}
-			expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, "2 active mitigations would end, above 1 (approval_withdrawals)")
+			expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, "2 active mitigations would end, above the limit of 1 (approval_withdrawals)")
 		})
 	}
 }
@@ -178,7 +178,7 @@ func TestApprovingStepNeedsRecentReport(t *testing.T) {
 		code   reason.Code
 		text   string
 	}{
-		{"not reported in this term", &policy.AttackReport{}, reason.NotReported, "was not reported to this leader yet"},
+		{"not reported in this term", &policy.AttackReport{}, reason.NotReported, "has not been reported to this leader yet"},
 		{"long ago", &policy.AttackReport{At: noon().Add(5*time.Minute - 91*time.Second)}, reason.NotReported, "was last reported 1m31s ago"},
 		{"just in time", &policy.AttackReport{At: noon().Add(5*time.Minute - 90*time.Second)}, reason.Approved, "the attack was last reported 1m30s ago"},
 		{"lately", &policy.AttackReport{At: noon().Add(5*time.Minute - 2*time.Second)}, reason.Approved, "the attack was last reported 2s ago"},

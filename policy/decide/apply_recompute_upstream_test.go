@@ -74,7 +74,7 @@ func TestUpstreamMaxRoutesBelowUsageIsRefused(t *testing.T) {
 	d := transitA(providerDocs())
 	d.MaxRoutes = 1
 	r := w.must(policy.Refused, reason.UpstreamRoutes, &decide.ApplyRequest{Documents: []inventory.Document{d}})
-	expectText(t, r.Verdict.Reason, "upstream transit-a is asked for 2 routes", "withdraw mitigations first")
+	expectText(t, r.Verdict.Reason, "upstream transit-a would have 2 routes", "withdraw mitigations first")
 	d.MaxRoutes = 2
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{d}})
 }

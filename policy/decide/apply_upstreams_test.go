@@ -41,7 +41,7 @@ func TestApplyPlanWarnsAboutUpstreamDocuments(t *testing.T) {
 		expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "upstream transit-a has no capacity")
 	}
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[1].Ref()}})
-	expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "router edge1-upstream carries upstream and receives nothing")
+	expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "router edge1-upstream has carries: upstream but receives no routes")
 	if d = w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[0].Ref()}}); len(d.Plan.GroupsGone) > 0 {
 		t.Errorf("after deleting the upstream router: Plan.GroupsGone = %q, want none", d.Plan.GroupsGone)
 	}

@@ -192,7 +192,7 @@ func TestRouterTableIsFilledToAtMost80Percent(t *testing.T) {
 	// A smaller table is refused while the active rules exceed it, and accepted afterwards.
 	small := xrRouter(18)
 	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{small}})
-	expectText(t, d.Verdict.Reason, "would hold 16 table entries and may hold 14", "raise max_entries")
+	expectText(t, d.Verdict.Reason, "would hold 16 table entries, above its limit of 14", "raise max_entries")
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	if got, want := room(), (policy.Room{Routes: 1, RoutesStop: 2400, Entries: 1, EntriesStop: 14}); got != want {
@@ -244,7 +244,7 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 	both := *r
 	both.Families = nil
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
-	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules and may have 16")
+	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules, above its limit of 16")
 	// IPv6 rules do not count toward the detector's share of that router either.
 	w = finalizedWorld(t, withoutAggregation(baseDocsWithout(nil, r))...)
 	for i := range 5 {

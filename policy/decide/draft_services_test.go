@@ -208,7 +208,7 @@ func TestServiceViolations(t *testing.T) {
 		name, field, problem string
 		v                    attack.Service
 	}{
-		{"prefix of another customer", "services[0].prefixes[0]", "not inside official prefixes", service(17, "192.0.2.0/25", 53)},
+		{"prefix of another customer", "services[0].prefixes[0]", "not inside the official prefixes", service(17, "192.0.2.0/25", 53)},
 		{"ports of GRE", "services[0].ports", "protocol 47 has no ports", service(47, "", 53)},
 		{"port out of range", "services[0].ports[0]", "65536 is not a range of ports", service(17, "", 65536)},
 		{"ends before it begins", "services[0].ports[0]", "9-8 is not a range", attack.Service{Protocol: 17, Ports: []flowspec.Range{{Lo: 9, Hi: 8}}}},

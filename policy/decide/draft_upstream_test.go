@@ -280,7 +280,7 @@ func TestChangeBetweenFlowSpecAndUpstream(t *testing.T) {
 	order := discard("203.0.112.7/32")
 	order.Groups, order.Match = []string{"edge"}, udp(t, 123)
 	w.must(policy.Mitigated, reason.Started, order)
-	expectText(t, w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("transit-a/ntp")}).Verdict.Reason, "takes the place of M1")
+	expectText(t, w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("transit-a/ntp")}).Verdict.Reason, "replaces M1")
 	expectEqual(t, "routes", "203.0.112.7 at up-1,up-2: transit-a/ntp", upstreamRoutes(w.s))
 	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 2, Action: attack.AskUpstream("transit-b")})
 	expectEqual(t, "routes", "203.0.112.7 at up-2: transit-b", upstreamRoutes(w.s))

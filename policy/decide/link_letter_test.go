@@ -63,7 +63,7 @@ func TestLettersDueThroughRenumbering(t *testing.T) {
 			w.must(policy.Observed, reason.NothingToDo, &r)
 		}
 	}
-	const none = "; solo-c: it has no mail address: call it"
+	const none = "; solo-c: the customer has no mail address: call them"
 	for _, step := range []struct {
 		name string
 		do   func()
@@ -73,15 +73,15 @@ func TestLettersDueThroughRenumbering(t *testing.T) {
 		{"two links send traffic", report(1, linkA, linkC), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it + none},
 		{"in a block", nil, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
 		{"in a block in which another of its links lies", nil, decide.QueueLettersRequest{Block: "lb-8"}, ""},
-		{"a customer without sending links, and an unknown one", nil, decide.QueueLettersRequest{Customers: []inventory.CustomerID{"lab-b", "nobody"}}, "lab-b: no email is needed: none of its links is known to send; nobody: there is no such customer"},
-		{"an email is queued", queue, decide.QueueLettersRequest{Again: true}, strings.TrimPrefix(none, "; ") + "; uni-a: an email waits to be sent"},
+		{"a customer without sending links, and an unknown one", nil, decide.QueueLettersRequest{Customers: []inventory.CustomerID{"lab-b", "nobody"}}, "lab-b: no email is needed: no traffic is known from its link addresses; nobody: there is no such customer"},
+		{"an email is queued", queue, decide.QueueLettersRequest{Again: true}, strings.TrimPrefix(none, "; ") + "; uni-a: an email is already queued"},
 		{"delivery failed", mailed("no such mailbox"), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a first " + noc + " " + it},
-		{"it was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: it had an email on 2026-05-05"},
+		{"it was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: the customer was already emailed on 2026-05-05"},
 		{"another email is requested", nil, decide.QueueLettersRequest{Block: "lb-7", Again: true}, "uni-a reminder " + noc + " " + it},
 		{"two weeks later", report(14, linkA), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a reminder " + noc + " " + it},
 		{"a date is agreed on", func() {
 			w.must(policy.Merged, reason.LinksPlanned, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Deadline: links.DayOf(w.now) + 2}})
-		}, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: it means to be done by 2026-05-21"},
+		}, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: the customer plans to finish renumbering by 2026-05-21"},
 		{"the link stopped sending", report(20), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a clean " + noc + " " + it},
 		{"the confirmation was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{}, ""},
 		{"the link sends again", report(14, linkA), decide.QueueLettersRequest{}, "uni-a first " + noc + " " + it},

@@ -132,7 +132,7 @@ func TestLinkRequests(t *testing.T) {
 		{"a plan", plan(nil), reason.LinksPlanned, "customer uni-a: done by 2026-06-03, moves to 198.51.100.10, looked after by Kim, with notes"},
 		{"the same again", plan(nil), reason.Unchanged, ""},
 		{"another date", plan(func(p *links.Plan) { p.Deadline += 7 }), reason.LinksPlanned, "2026-06-10"},
-		{"a past date", plan(func(p *links.Plan) { p.Deadline = today() - 1 }), reason.Malformed, "2026-05-03 is over"},
+		{"a past date", plan(func(p *links.Plan) { p.Deadline = today() - 1 }), reason.Malformed, "2026-05-03 is in the past"},
 		{"another customer's address", plan(movesTo("192.0.2.1/32")), reason.Malformed, "192.0.2.1 is not in an official prefix of customer uni-a"},
 		{"a link address", plan(movesTo("203.0.113.5/32")), reason.Malformed, "203.0.113.5 is protected: 203.0.113.4/30 (link of uni-a)"},
 		{"control characters", plan(func(p *links.Plan) { p.Owner = "a\nb" }), reason.Malformed, "plan.owner"},
@@ -144,7 +144,7 @@ func TestLinkRequests(t *testing.T) {
 		{"a block of resolvers", &decide.PlanLinksRequest{Block: "resolvers", Due: today() + 60}, reason.UnknownBlock, "resolver"},
 		{"a block that does not exist", &decide.FilterLinksRequest{Block: "lb-8", Filter: links.Denying}, reason.UnknownBlock, `"lb-8"`},
 		{"an unknown filter value", &decide.FilterLinksRequest{Block: "lb-7", Filter: "open"}, reason.Malformed, `"open"`},
-		{"a filter while a link sends", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}, reason.LinksPlanned, "1 link in it still sends"},
+		{"a filter while a link sends", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}, reason.LinksPlanned, "1 link in the block still sends"},
 		{"a filter that is gone", &decide.FilterLinksRequest{Block: "lb-7"}, reason.LinksPlanned, "block lb-7 has no filter any more"},
 		{"a day that has not ended", linkReport(today()), reason.Malformed, "2026-05-04"},
 		{"a future day", &decide.ReportLinksRequest{Report: links.Report{Day: today() + 1}}, reason.Malformed, "2026-05-05"},
@@ -260,5 +260,5 @@ func TestPolicyDoesNotBlackholeRenumberedAddress(t *testing.T) {
 		t.Errorf("CutsOff() = %q, notes = %q, want a warning about the move to 198.51.100.10 in both", text, m.Notes)
 	}
 	d = w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Notes: "x", MovesTo: pfxs("198.51.100.10/32")}})
-	expectText(t, d.Verdict.Reason, fmt.Sprintf("M%d discards everything to 198.51.100.10 now", m.ID))
+	expectText(t, d.Verdict.Reason, fmt.Sprintf("M%d currently discards all traffic to 198.51.100.10", m.ID))
 }

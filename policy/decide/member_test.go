@@ -162,14 +162,14 @@ func TestRemoveMemberKeepsQuorum(t *testing.T) {
 		code                 reason.Code
 		text                 []string
 	}{
-		{"one of three", "n3", "n1* n2 n3", reason.MemberRemoved, []string{"n1, n2", "none of them may fail"}},
+		{"one of three", "n3", "n1* n2 n3", reason.MemberRemoved, []string{"n1, n2", "loses its quorum if any of them fails"}},
 		{"the one that is dead", "n3", "n1* n2 n3-", reason.MemberRemoved, nil},
 		{"the leader", "n1", "n1* n2 n3", reason.MemberRemoved, []string{"n2, n3"}},
-		{"a live one while another is dead", "n2", "n1* n2 n3-", reason.QuorumLost, []string{"n1, n3", "only n1 answers", "2 must"}},
+		{"a live one while another is dead", "n2", "n1* n2 n3-", reason.QuorumLost, []string{"n1, n3", "only n1 responds", "the quorum is 2"}},
 		{"one of two", "n2", "n1* n2", reason.MemberRemoved, []string{"1 is left"}},
-		{"the last one", "n1", "n1*", reason.QuorumLost, []string{"only one that votes"}},
+		{"the last one", "n1", "n1*", reason.QuorumLost, []string{"only voting member"}},
 		{"one that does not vote yet", "n3", "n1* n2", reason.MemberRemoved, nil},
-		{"one of five with two dead", "n3", "n1* n2 n3 n4- n5-", reason.QuorumLost, []string{"only n1, n2 answer"}},
+		{"one of five with two dead", "n3", "n1* n2 n3 n4- n5-", reason.QuorumLost, []string{"only n1, n2 respond"}},
 		{"a dead one of five with two dead", "n3", "n1* n2 n4 n3- n5-", reason.MemberRemoved, nil},
 		{"an unknown member", "n8", "n1* n2 n3", reason.UnknownMember, []string{"n1, n2, n3"}},
 	} {
@@ -210,11 +210,11 @@ func TestJustRemovedMemberDoesNotCountForQuorum(t *testing.T) {
 		expectText(t, d.Verdict.Reason, text...)
 	}
 	remove(policy.Ended, reason.MemberRemoved, "n3", "n1* n2 n3")
-	remove(policy.Refused, reason.QuorumLost, "n2", "n1* n2 n3", "n3 was removed a moment ago", "ask again")
+	remove(policy.Refused, reason.QuorumLost, "n2", "n1* n2 n3", "n3 was removed a moment ago", "try again")
 	w.must(policy.Refused, reason.NoSuccessor, &decide.MoveLeaderRequest{To: "n3", Voters: voters("n1* n2 n3")})
 	remove(policy.Ended, reason.MemberRemoved, "n2", "n1* n2", "1 is left to vote: n1")
 	for _, votes := range []string{"n1* n2 n3", "n1* n2", "n1*"} {
-		remove(policy.Refused, reason.QuorumLost, "n1", votes, "only one that votes")
+		remove(policy.Refused, reason.QuorumLost, "n1", votes, "only voting member")
 	}
 }
 

@@ -126,7 +126,7 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 			"one of two, and some of many",
 			[]inventory.Document{own("bb", 1), customerWithLinks(497)},
 			4,
-			"this removes 4 of 506 links (0.8 %, without a number at most 2 %)",
+			"this removes 4 of 506 links (0.8 %, the limit without confirmation is 2 %)",
 		},
 		{"some of many", []inventory.Document{customerWithLinks(497)}, 0, ""},
 		{"with a block", []inventory.Document{own("a", 0), &inventory.ProtectedBlock{Name: "lb-7", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.0/29")}}, 2, "allow exactly 2 removals"},
@@ -157,9 +157,9 @@ func TestUnchangedApplyStillCountsLinks(t *testing.T) {
 	if d.Plan.LinksBefore != 4 || d.Plan.LinksAfter != 4 || len(d.Changes) != 0 {
 		t.Errorf("links %d -> %d with %d changes, want 4 -> 4 with 0", d.Plan.LinksBefore, d.Plan.LinksAfter, len(d.Changes))
 	}
-	expectText(t, d.Verdict.Reason, "all 10 documents are as stated: nothing to change")
+	expectText(t, d.Verdict.Reason, "all 10 documents are up to date: nothing to change")
 	d = w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs()[:1]})
-	expectText(t, d.Verdict.Reason, "the document is as stated: nothing to change")
+	expectText(t, d.Verdict.Reason, "the document is up to date: nothing to change")
 }
 
 // TestPlanListsRemovedProtectedSpace checks that the plan lists exactly the addresses that lose
@@ -199,7 +199,7 @@ func TestPlanListsRemovedProtectedSpace(t *testing.T) {
 			if diff := cmp.Diff(pfxs(row.gone...), d.Plan.ProtectedRemoved, comparePrefixes()); diff != "" {
 				t.Errorf("Plan.ProtectedRemoved (-want +got):\n%s", diff)
 			}
-			expectText(t, d.Verdict.Reason, "gone is "+strings.Join(row.gone, ", "))
+			expectText(t, d.Verdict.Reason, "of protected blocks: "+strings.Join(row.gone, ", ")+" would be unprotected")
 			req.AllowRemovals = row.allow
 			w.must(policy.Mitigated, reason.Applied, req)
 		})
@@ -298,7 +298,7 @@ func TestStartWithImpossibleMatchIsRefused(t *testing.T) {
 	req := discard("198.51.100.7/32")
 	req.Match = match(t, "dst 198.51.100.7/32 proto udp")
 	d := w.must(policy.Refused, reason.Malformed, req)
-	expectText(t, d.Verdict.Reason, `match: the match names a destination, "dst 198.51.100.7/32", beside the targets; name it in the targets, and leave it out here`)
+	expectText(t, d.Verdict.Reason, `match: the match must not contain a destination, but has "dst 198.51.100.7/32"; move it to the targets`)
 	req.Match = match(t, "ipv4 dport 1|3|5|7|9|11")
 	d = w.must(policy.Refused, reason.Malformed, req)
 	if n := strings.Count(d.Verdict.Reason.Text, ";"); n != 1 {
@@ -364,10 +364,10 @@ func TestVerdictsUseSingularAndPlural(t *testing.T) {
 	say(w.decide(&decide.WithdrawAllRequest{Customer: "uni-a"}), "1 mitigation of customer uni-a is withdrawn")
 	w.decide(discard("198.51.100.7/32"))
 	w.now = noon().Add(24 * time.Hour)
-	say(w.decide(&decide.ExpireRequest{}), "the lifetime of 1 mitigation is over")
+	say(w.decide(&decide.ExpireRequest{}), "1 mitigation expired")
 	solo := &inventory.Customer{ID: "solo-c", Name: "Solo C", Official: pfxs("192.0.2.0/25")}
 	say(w.decide(&decide.ApplyRequest{Documents: []inventory.Document{solo}}), "allow exactly 1 removal")
-	say(w.decide(&decide.ApplyRequest{Documents: []inventory.Document{solo}, AllowRemovals: 2}), "allow exactly 1 removal (2 were stated)")
+	say(w.decide(&decide.ApplyRequest{Documents: []inventory.Document{solo}, AllowRemovals: 2}), "allow exactly 1 removal (the request allowed 2)")
 	say(w.decide(&decide.ApplyRequest{Documents: []inventory.Document{solo}, AllowRemovals: 1}), "0 documents added, 1 changed")
 }
 

@@ -161,7 +161,7 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 				w.now = due
 				w.asNode(func() {
 					d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-					expectText(t, d.Verdict.Reason, "1 trial at one router without a result")
+					expectText(t, d.Verdict.Reason, "1 canary trial gave no result")
 					// The result arrives after the trial has moved on.
 					w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: name, Accepted: true})
 				})
@@ -233,7 +233,7 @@ func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {
 	}
 	w := finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods)...)
 	weaker(w)
-	expectText(t, w.must(policy.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "place of M1 only when the canary edge-1 has accepted it", "--at-once")
+	expectText(t, w.must(policy.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "replaces M1 only when the canary edge-1 has accepted it", "--at-once")
 	expectText(t, w.must(policy.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
 
 	strict := inventory.DefaultSafeguards()

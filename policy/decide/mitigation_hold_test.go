@@ -231,9 +231,9 @@ func TestOperatorRequestsDuringUpstreamHold(t *testing.T) {
 		asked int           // expected number of upstream routes afterwards
 		until time.Duration // expected remaining lifetime of M1; 0 skips the check
 	}{
-		{"longer", &decide.ExtendRequest{ID: 1, Lifetime: 3 * time.Hour}, "at the latest; it asks upstream transit-a: it holds until 2026-05-04T12:31:00Z", 1, 3 * time.Hour},
+		{"longer", &decide.ExtendRequest{ID: 1, Lifetime: 3 * time.Hour}, "at the latest; its action is upstream transit-a: it holds until 2026-05-04T12:31:00Z", 1, 3 * time.Hour},
 		{"shorter than the hold", &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute}, "M1 now ends in 10m", 1, 10 * time.Minute},
-		{"another action", &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}}, "takes the place of M1", 0, 0},
+		{"another action", &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}}, "replaces M1", 0, 0},
 		{"withdrawn", &decide.WithdrawRequest{ID: 1}, "M1 is withdrawn", 0, 0},
 	} {
 		for _, ended := range []bool{false, true} {
@@ -332,7 +332,7 @@ func TestNoProbeWhileFrozen(t *testing.T) {
 	for i := range 20 {
 		w.now = noon().Add(31*time.Minute + time.Duration(i)*5*time.Minute)
 		d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-		if want := "the lifetime of 0 mitigations is over, and 1 mitigation stays as it is until the cluster is unfrozen"; d.Verdict.Reason.Text != want {
+		if want := "0 mitigations expired, and 1 mitigation stays as it is until the cluster is unfrozen"; d.Verdict.Reason.Text != want {
 			t.Fatalf("verdict = %q, want %q", d.Verdict.Reason.Text, want)
 		}
 		w.expectHold(w.now.Add(5 * time.Minute))

@@ -224,18 +224,18 @@ func TestLadderViolations(t *testing.T) {
 		field string
 		text  string
 	}{
-		{"both action and ladder", change(func(p *inventory.Policy) { p.Action = attack.Action{Kind: attack.Discard} }), "action", "a ladder as well"},
-		{"neither action nor ladder", change(func(p *inventory.Policy) { p.Ladder = nil }), "action", "not said"},
-		{"too many", change(func(p *inventory.Policy) { p.Ladder = make([]inventory.Step, 9) }), "ladder", "9 steps, at most 8"},
-		{"first step is delayed", change(func(p *inventory.Policy) { p.Ladder[0].After = 1 }), "ladder[0].after", "at once"},
+		{"both action and ladder", change(func(p *inventory.Policy) { p.Action = attack.Action{Kind: attack.Discard} }), "action", "both an action and a ladder"},
+		{"neither action nor ladder", change(func(p *inventory.Policy) { p.Ladder = nil }), "action", "the action is missing"},
+		{"too many", change(func(p *inventory.Policy) { p.Ladder = make([]inventory.Step, 9) }), "ladder", "9 steps, but the maximum is 8"},
+		{"first step is delayed", change(func(p *inventory.Policy) { p.Ladder[0].After = 1 }), "ladder[0].after", "applies immediately"},
 		{"same time", change(func(p *inventory.Policy) { p.Ladder[2].After = p.Ladder[1].After }), "ladder[2].after", "not later"},
 		{"delay exceeds any lifetime", change(func(p *inventory.Policy) { p.Ladder[2].After = 1e6 * time.Hour }), "ladder[2].after", "any lifetime"},
 		{"confidence", change(func(p *inventory.Policy) { p.Ladder[1].MinConfidence = 2 }), "ladder[1].min_confidence", "2 is not"},
 		{"milder", change(func(p *inventory.Policy) {
 			p.Ladder[1].Action, p.Ladder[2].Action = p.Ladder[2].Action, p.Ladder[1].Action
-		}), "ladder[2].action", "does not do more"},
-		{"equal", change(func(p *inventory.Policy) { p.Ladder[1].Action = p.Ladder[0].Action }), "ladder[1].action", "does not do more"},
-		{"no action", change(func(p *inventory.Policy) { p.Ladder[1].Action = attack.Action{} }), "ladder[1].action", "not said"},
+		}), "ladder[2].action", "is not stronger than"},
+		{"equal", change(func(p *inventory.Policy) { p.Ladder[1].Action = p.Ladder[0].Action }), "ladder[1].action", "is not stronger than"},
+		{"no action", change(func(p *inventory.Policy) { p.Ladder[1].Action = attack.Action{} }), "ladder[1].action", "the action is missing"},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {

@@ -152,7 +152,7 @@ func TestUpstreamStepExplainsWaitAndEscalation(t *testing.T) {
 	expectText(t, why, "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a")
 	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(9.71234*gbps), 2*gbps))
 	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as fnm-1 says; what is sent to 198.51.100.7 of customer uni-a is discarded there, to save up to 2 other customers"
-	expectText(t, d.Verdict.Reason, "1 mitigation takes the next step", said)
+	expectText(t, d.Verdict.Reason, "1 mitigation escalated", said)
 	m := w.mitigation(1)
 	last := m.History[len(m.History)-1]
 	expectText(t, reason.Reason{Code: last.Code, Text: last.Text}, said, "it holds until 2026-05-04T12:32:00Z")

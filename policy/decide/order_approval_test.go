@@ -265,7 +265,7 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = noon().Add(2 * time.Minute)
 		d := w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
-		expectText(t, d.Verdict.Reason, "0 mitigations take the next step", "1 await approval")
+		expectText(t, d.Verdict.Reason, "0 mitigations escalated", "1 awaiting approval")
 		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
 		if m := w.mitigation(1); m.Step != 0 || m.Awaits.Kind != policy.AskStep || !m.Awaits.Until.Equal(noon().Add(17*time.Minute)) {
 			t.Fatalf("step = %d, Awaits = %+v, want step 0 and AskStep until 12:17", m.Step, m.Awaits)
@@ -403,9 +403,9 @@ func protectedSourceRequest(t testing.TB) *decide.StartRequest {
 func TestMatchOnProtectedSourceNeedsApproval(t *testing.T) {
 	w := newWorld(t)
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
-	expectText(t, d.Verdict.Reason, "192.0.2.53/32", "resolvers", "somebody else than operator/alice")
+	expectText(t, d.Verdict.Reason, "192.0.2.53/32", "resolvers", "a person other than operator/alice")
 	d = w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
-	expectText(t, d.Verdict.Reason, "M1 asks for exactly this already")
+	expectText(t, d.Verdict.Reason, "M1 is an identical request by")
 	hurried := protectedSourceRequest(t)
 	hurried.BreakGlass = true
 	w.must(policy.Refused, reason.SourceProtected, hurried)
@@ -442,7 +442,7 @@ func TestBreakGlassBypassesOnlyApproval(t *testing.T) {
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, wide(false))
 	before := w.s
 	d := w.must(policy.Mitigated, reason.BreakGlass, wide(true))
-	expectText(t, d.Verdict.Reason, "nobody approved it", "approval_addresses")
+	expectText(t, d.Verdict.Reason, "approval was bypassed", "approval_addresses")
 	until := noon().Add(5 * time.Minute)
 	m := w.mitigation(2)
 	if m.Phase != policy.Active || !m.Expires.Equal(until) || !m.BreakGlassUntil.Equal(until) || w.s.UnapprovedCount() != 1 {
@@ -506,7 +506,7 @@ func TestWithdrawAllAwaitsApproval(t *testing.T) {
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Customer: "solo-c"})
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
-	expectText(t, d.Verdict.Reason, "A1", "3 active mitigations would end, above 2 (approval_withdrawals)")
+	expectText(t, d.Verdict.Reason, "A1", "3 active mitigations would end, above the limit of 2 (approval_withdrawals)")
 	if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{}); d.Verdict.Approval != 1 {
 		t.Errorf("repeated request awaits approval as A%d, want A1", d.Verdict.Approval)
 	}
@@ -551,7 +551,7 @@ func TestSamePerson(t *testing.T) {
 				return
 			}
 			for _, r := range []*decide.ApproveRequest{approve(1), {Order: 1}} {
-				expectText(t, w.must(policy.Refused, reason.SecondPerson, r).Verdict.Reason, string(row.asks), "somebody of another name")
+				expectText(t, w.must(policy.Refused, reason.SecondPerson, r).Verdict.Reason, string(row.asks), "a different person with role approver or admin")
 			}
 			w.as("approver/bob").must(policy.Mitigated, reason.Approved, approve(1))
 		})
@@ -616,7 +616,7 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 		w := asked(t)
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(20)}})
 		d := w.as(bob).must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Order: 1})
-		expectText(t, d.Verdict.Reason, "16 links and protected prefixes removed, asked were 11")
+		expectText(t, d.Verdict.Reason, "16 links and protected prefixes removed instead of 11")
 		w.must(policy.Ended, reason.Rejected, &decide.RejectRequest{Order: 1})
 		if w.s.LinkCount() != 20 {
 			t.Errorf("LinkCount() = %d, want 20", w.s.LinkCount())

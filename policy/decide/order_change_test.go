@@ -52,7 +52,7 @@ func TestChangeReplacesMitigation(t *testing.T) {
 			w.now = w.now.Add(time.Minute)
 			c.change.ID = 1
 			d := w.must(policy.Mitigated, reason.Started, &c.change)
-			expectText(t, d.Verdict.Reason, "takes the place of M1")
+			expectText(t, d.Verdict.Reason, "replaces M1")
 			old, now := w.mitigation(1), w.mitigation(2)
 			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
 				t.Errorf("M1: phase %d (%s) at index %d, M2: phase %d at index %d, want Over (%s) and Active at the same index", old.Phase, old.End, old.Changed, now.Phase, now.Changed, c.end)
@@ -88,12 +88,12 @@ func TestChangeThatReplacesNothing(t *testing.T) {
 		code   reason.Code
 		text   string
 	}{
-		{"empty request", nil, decide.ChangeRequest{}, policy.Refused, reason.Malformed, "it is not said what to change"},
-		{"nothing is changed", nil, decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.Merged, reason.AlreadyActive, "M1 does exactly this"},
+		{"empty request", nil, decide.ChangeRequest{}, policy.Refused, reason.Malformed, "the request changes nothing"},
+		{"nothing is changed", nil, decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.Merged, reason.AlreadyActive, "M1 already does exactly this"},
 		{"the lifetime alone", nil, decide.ChangeRequest{Lifetime: 2 * time.Hour}, policy.Mitigated, reason.Extended, "M1 now ends in 2h"},
-		{"the other family", nil, decide.ChangeRequest{Targets: v6}, policy.Refused, reason.Malformed, "that of M1 is IPv4, the targets are IPv6"},
+		{"the other family", nil, decide.ChangeRequest{Targets: v6}, policy.Refused, reason.Malformed, "the match of M1 is IPv4, but the targets are IPv6"},
 		{"a link", nil, decide.ChangeRequest{Targets: pfxs("203.0.113.5/32")}, policy.Refused, reason.TargetProtected, "never acted on"},
-		{"an ended mitigation", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 is over"},
+		{"an ended mitigation", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 ended at"},
 		{"shadows a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.ShieldsStronger, "mitigation change M2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 			t.Errorf("after the approval: M1.Phase = %d, M2.Phase = %d, want Over and Active, with Replaces cleared", w.mitigation(1).Phase, m.Phase)
 		}
 		d := w.must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Mitigation: 3})
-		expectText(t, d.Verdict.Reason, "M1, whose place M3 would take, is over")
+		expectText(t, d.Verdict.Reason, "cannot start M3: it would replace M1, which has ended")
 	})
 	t.Run("canary", func(t *testing.T) {
 		w := newWorld(t)
@@ -334,7 +334,7 @@ func TestChangeDoesNotSilentlyDropProtection(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	d := w.must(policy.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
-	expectText(t, d.Verdict.Reason, "M1 answers reports on 198.51.100.9, too")
+	expectText(t, d.Verdict.Reason, "M1 also mitigates reported attacks on 198.51.100.9")
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	web, refused := match(t, "ipv4 proto tcp dport 80"), match(t, "ipv4 dst 198.51.100.7/32 proto tcp dport 80")
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: web, Action: attack.Action{Kind: attack.Discard}})

@@ -97,9 +97,9 @@ func TestStartByVectorRefusals(t *testing.T) {
 		code reason.Code
 		text string
 	}{
-		{"no policy", "", decide.StartRequest{Vector: attack.VectorGREFlood}, reason.NoPolicy, "say what to do, e.g. a rate of 10Mbps"},
+		{"no policy", "", decide.StartRequest{Vector: attack.VectorGREFlood}, reason.NoPolicy, "specify an action, e.g. a rate of 10Mbps"},
 		{"a typing error", "", decide.StartRequest{Vector: "syn_flod"}, reason.Malformed, "write syn_flood"},
-		{"no vector and no action", "", decide.StartRequest{}, reason.Malformed, "it is not said what to do"},
+		{"no vector and no action", "", decide.StartRequest{}, reason.Malformed, "the action is missing"},
 		{"too vague", "", decide.StartRequest{Vector: attack.VectorUnknown}, reason.TooVague, "name at least a protocol"},
 		{
 			"more protocols than a signal may name", "",

@@ -69,12 +69,12 @@ func TestProfileDocumentIsChecked(t *testing.T) {
 	newWorld(t).must(policy.Refused, reason.Level, applyOf(ownProfile()))
 	w := restrictedWorld(t)
 	for text, request := range map[string]*decide.ApplyRequest{
-		"the nearest is fragment":   applyOf(ownProfile("fragments")),
-		"is a built-in profile":     applyOf(&inventory.Profile{Name: "bird", Base: "bird"}),
-		"is not a built-in profile": applyOf(&inventory.Profile{Name: "second", Base: "own"}),
-		"max_rule_octets":           applyOf(&inventory.Profile{Name: "own", Base: "bird", MaxRuleOctets: 5}),
-		"is untested":               applyOf(&inventory.Profile{Name: "own", Base: "generic"}),
-		`there is no profile "own"`: {Deletes: []inventory.DocumentRef{ownProfile().Ref()}},
+		"the closest match is fragment": applyOf(ownProfile("fragments")),
+		"is a built-in profile":         applyOf(&inventory.Profile{Name: "bird", Base: "bird"}),
+		"is not a built-in profile":     applyOf(&inventory.Profile{Name: "second", Base: "own"}),
+		"max_rule_octets":               applyOf(&inventory.Profile{Name: "own", Base: "bird", MaxRuleOctets: 5}),
+		"is untested":                   applyOf(&inventory.Profile{Name: "own", Base: "generic"}),
+		`there is no profile "own"`:     {Deletes: []inventory.DocumentRef{ownProfile().Ref()}},
 	} {
 		expectText(t, w.must(policy.Refused, reason.Malformed, request).Verdict.Reason, text)
 	}

@@ -385,7 +385,7 @@ func malformedCases() []reasonCase {
 		}, "targets[0]"),
 		sig("drill", func(s *attack.Signal) { s.Drill, s.Targets = true, nil }, "targets"),
 		start("no target", func(r *decide.StartRequest) { r.Targets = nil }, "targets"),
-		start("no action", func(r *decide.StartRequest) { r.Action = attack.Action{} }, "action: it is not said"),
+		start("no action", func(r *decide.StartRequest) { r.Action = attack.Action{} }, "action: the action is missing"),
 		start("0.1 bps", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.RateLimit, Rate: 0.1 / 8} }, "action.rate", "1 byte/s"),
 		start("no rate", func(r *decide.StartRequest) { r.Action = attack.Action{Kind: attack.RateLimit} }, "action.rate"),
 		start("rate NaN", func(r *decide.StartRequest) {

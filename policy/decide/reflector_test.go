@@ -53,7 +53,7 @@ func TestReflectorAndClientsHaveSeparateLimits(t *testing.T) {
 	d := w.must(policy.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
 	expectText(t, d.Verdict.Reason, "router behind rr1 (group edge, profile iosxr-ncs5500) holds 15 table entries and may hold 16")
 	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{reflector(10)}})
-	expectText(t, d.Verdict.Reason, "router behind rr1", "would hold 15 table entries and may hold 8")
+	expectText(t, d.Verdict.Reason, "router behind rr1", "would hold 15 table entries, above its limit of 8")
 }
 
 // TestOnlyReflectorClientsMustSupportRule checks that a rule must be supported by the profile of a
@@ -97,7 +97,7 @@ func TestReflectorIsNoCanary(t *testing.T) {
 	named := inventory.DefaultSafeguards()
 	named.CanaryRouter = rr.Name
 	d := w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Documents: []inventory.Document{named}})
-	expectText(t, d.Verdict.Reason, "canary_router", "a-rr is a route reflector", "session of its own")
+	expectText(t, d.Verdict.Reason, "canary_router", "a-rr is a route reflector", "that is not a route reflector")
 	rr.Group = "far"
 	order.Groups = []string{"far"}
 	w = finalizedWorld(t, baseDocsWithout(nil, rr)...)

@@ -82,8 +82,8 @@ func TestAccountIsAPerson(t *testing.T) {
 		code         reason.Code
 		says         string
 	}{
-		{"one account in two roles", "operator/alice;account=a1", "approver/alice;account=a1", reason.SecondPerson, "both are one account at the provider"},
-		{"one account that was renamed", "operator/alice;account=a1", "approver/ali;account=a1", reason.SecondPerson, "both are one account at the provider"},
+		{"one account in two roles", "operator/alice;account=a1", "approver/alice;account=a1", reason.SecondPerson, "both are the same account at the identity provider"},
+		{"one account that was renamed", "operator/alice;account=a1", "approver/ali;account=a1", reason.SecondPerson, "both are the same account at the identity provider"},
 		{"two accounts of one name", "operator/alice;account=a1", "approver/alice;account=a2", reason.Approved, ""},
 		{"one name at two clients", "operator/alice;account=a1.c1", "approver/alice;account=a2.c2", reason.SecondPerson, "the same name"},
 		{"one name before and after an upgrade", "operator/alice;account=a1", "approver/alice;account=a2.oid", reason.SecondPerson, "the same name"},
@@ -91,8 +91,8 @@ func TestAccountIsAPerson(t *testing.T) {
 		{"two people at two clients", "operator/alice;account=a1.c1", "approver/bob;account=a2.c2", reason.Approved, ""},
 		{"namesakes at one client", "operator/alice;account=a1.c1", "approver/alice;account=a2.c1", reason.Approved, ""},
 		{"two accounts", "operator/alice;account=a1", "approver/bob;account=a2", reason.Approved, ""},
-		{"an account, and a certificate of its name", "operator/alice;account=a1", "approver/Alice", reason.SecondPerson, "the same name is the same person"},
-		{"a certificate, and an account of its name", "operator/alice", "admin/alice;account=a1", reason.SecondPerson, "the same name is the same person"},
+		{"an account, and a certificate of its name", "operator/alice;account=a1", "approver/Alice", reason.SecondPerson, "the same name counts as the same person"},
+		{"a certificate, and an account of its name", "operator/alice", "admin/alice;account=a1", reason.SecondPerson, "the same name counts as the same person"},
 		{"an account, and another certificate", "operator/alice;account=a1", "approver/bob", reason.Approved, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -73,17 +73,17 @@ func permissionCases() []reasonCase {
 	ten := withoutAggregation(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
 	return []reasonCase{
 		{name: "freeze", req: freeze[0], kind: policy.Mitigated, code: reason.Frozen, text: []string{"2026-05-04T13:00:00Z"}},
-		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: policy.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "takes the place"}},
+		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: policy.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "replaces the freeze"}},
 		{name: "freeze with a negative duration", req: &decide.FreezeRequest{Duration: -1}, kind: policy.Refused, code: reason.Malformed, text: []string{"duration"}},
 		{name: "while frozen", first: freeze, req: one, kind: policy.Observed, code: reason.Frozen, text: []string{"operator/alice", "ticket 4711", "manually", "unfreeze"}},
 		{name: "by hand while frozen", first: freeze, req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
 		{name: "unfreeze", first: freeze, req: &decide.UnfreezeRequest{}, kind: policy.Ended, code: reason.Unfrozen, text: []string{"operator/alice"}},
 		{name: "unfreeze what is not frozen", req: &decide.UnfreezeRequest{}, kind: policy.Observed, code: reason.NothingToDo},
 		{name: "withdraw all and freeze", first: dnsSignals(2), req: &decide.WithdrawAllRequest{Freeze: true}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"2 mitigations are withdrawn", "frozen"}},
-		{name: "freeze for one customer", req: &decide.WithdrawAllRequest{Freeze: true, Customer: "uni-a"}, kind: policy.Refused, code: reason.Malformed, text: []string{"every customer"}},
+		{name: "freeze for one customer", req: &decide.WithdrawAllRequest{Freeze: true, Customer: "uni-a"}, kind: policy.Refused, code: reason.Malformed, text: []string{"all customers"}},
 
 		{name: "quarantine", first: dnsSignals(1), req: quarantine[0], kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"fnm-1", "until it is released", "1 active mitigation"}},
-		{name: "quarantine of an unknown detector", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known here", "release fmn-1"}},
+		{name: "quarantine of an unknown detector", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known from any document or signal", "release fmn-1"}},
 		{name: "quarantine with an invalid name", req: &decide.QuarantineRequest{Source: "a b"}, kind: policy.Refused, code: reason.Malformed, text: []string{"source"}},
 		{name: "quarantined already", first: quarantine, req: &decide.QuarantineRequest{Source: "fnm-1", Automatic: true}, kind: policy.Observed, code: reason.NothingToDo},
 		{name: "in quarantine", first: quarantine, req: one, kind: policy.Observed, code: reason.SourceQuarantined, text: []string{"fnm-1", "operator/alice", "ticket 4711"}},

@@ -132,12 +132,12 @@ func TestTokenIsNoSecondPerson(t *testing.T) {
 		code  reason.Code
 		says  string
 	}{
-		{"its creator", nil, "admin/root", reason.SecondPerson, ": admin/root made token ci, "},
-		{"its creator after revoking it", []decide.Request{&decide.RevokeTokenRequest{Name: "ci"}}, "admin/root", reason.SecondPerson, ": admin/root made token ci, "},
-		{"its creator in another role", nil, "approver/root", reason.SecondPerson, ": admin/root made token ci, "},
-		{"by a token that is forgotten", nil, "admin/x;token=gone", reason.SecondPerson, "nobody knows any more who made token gone"},
+		{"its creator", nil, "admin/root", reason.SecondPerson, ": admin/root created token ci, "},
+		{"its creator after revoking it", []decide.Request{&decide.RevokeTokenRequest{Name: "ci"}}, "admin/root", reason.SecondPerson, ": admin/root created token ci, "},
+		{"its creator in another role", nil, "approver/root", reason.SecondPerson, ": admin/root created token ci, "},
+		{"by a token that is forgotten", nil, "admin/x;token=gone", reason.SecondPerson, "the creator of token gone is no longer known"},
 		{"its user", nil, "approver/Carol", reason.SecondPerson, "carol uses it"},
-		{"a person with the token's name", nil, "approver/CI", reason.SecondPerson, "the same name is the same person"},
+		{"a person with the token's name", nil, "approver/CI", reason.SecondPerson, "the same name counts as the same person"},
 		{"another admin", nil, "admin/ada", reason.Approved, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {

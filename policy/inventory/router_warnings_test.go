@@ -30,7 +30,7 @@ func TestRouterCaution(t *testing.T) {
 		{"blackholes, eBGP over one hop", holes, func(d *inventory.Router) { d.Multihop = 1 }, 65001, "multihop: 2"},
 		{"blackholes, multihop", holes, func(d *inventory.Router) { d.Multihop = 2 }, 65001, ""},
 		{"blackholes, iBGP", holes, func(*inventory.Router) {}, 65010, ""},
-		{"upstream, eBGP", edge, func(*inventory.Router) {}, 65001, "edge1 is in AS 65010 and the nodes are in AS 65001: over eBGP NO_EXPORT does not keep these routes from the router's iBGP neighbours"},
+		{"upstream, eBGP", edge, func(*inventory.Router) {}, 65001, "edge1 is in AS 65010 and the nodes are in AS 65001: over eBGP NO_EXPORT does not keep these routes from reaching the router's iBGP neighbours"},
 		{"upstream, iBGP", edge, func(*inventory.Router) {}, 65010, ""},
 		{"our AS is not known", holes, func(*inventory.Router) {}, 0, ""},
 	} {
