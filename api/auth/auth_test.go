@@ -178,7 +178,7 @@ func TestMemberTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s, c := handshake(t, server, cfg); s == nil || c == nil || !strings.Contains(s.Error(), "does not have the role member") {
-			t.Errorf("%s as client of a member: server error %v, client error %v; want both, the first with \"not a member's\"", role, s, c)
+			t.Errorf("%s as client of a member: server error %v, client error %v; want both, the first with \"does not have the role member\"", role, s, c)
 		}
 		api, err := auth.ServerTLS(issueFiles(t, ca, auth.Member, "n2", "127.0.0.1"), "lab")
 		if err != nil {
@@ -206,7 +206,7 @@ func TestMemberTLS(t *testing.T) {
 	// A server must not use a certificate that comes from the right CA but is not a member's.
 	f := issueFiles(t, ca, auth.Operator, "mallory")
 	if _, err := auth.ServerTLS(f, "lab"); err == nil || !strings.Contains(err.Error(), "does not have the role member") {
-		t.Errorf("ServerTLS with an operator's certificate: error %v, want \"not a member's\"", err)
+		t.Errorf("ServerTLS with an operator's certificate: error %v, want \"does not have the role member\"", err)
 	}
 	pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {

@@ -75,7 +75,7 @@ func TestClientFrom(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, _, err := auth.ClientFrom(dir); err == nil || !strings.Contains(err.Error(), "ambiguous: remove one of them") {
-		t.Errorf("ClientFrom with a certificate and a token: error %v, want \"keep one of them\"", err)
+		t.Errorf("ClientFrom with a certificate and a token: error %v, want \"remove one of them\"", err)
 	}
 	for _, name := range []string{f.Cert, f.Key} {
 		if err := os.Remove(name); err != nil {
