@@ -82,7 +82,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 // prints nothing unless a write was sent and the exit code leaves its outcome unknown.
 func (a *app) printRetryHint(code int) {
 	if a.requestID != "" && (code == client.ExitUnavailable || code == client.ExitFailed) {
-		fmt.Fprintf(a.stderr, "To repeat this write without doing it twice, add --request-id %s\n", a.requestID)
+		fmt.Fprintf(a.stderr, "To retry without applying the change twice, add --request-id %s\n", a.requestID)
 	}
 }
 
@@ -174,7 +174,7 @@ func (a *app) withClientAndTimeout(ctx context.Context, f func(context.Context, 
 // withClient creates a cluster client, calls f with it and closes it.
 func (a *app) withClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
 	if a.timeout <= 0 {
-		return &client.UsageError{Text: fmt.Sprintf("--timeout %s leaves no time for an answer; write a duration such as 15s", a.timeout)}
+		return &client.UsageError{Text: fmt.Sprintf("--timeout %s must be positive; use a duration such as 15s", a.timeout)}
 	}
 	a.warnOfConfigError()
 	c, err := client.New(client.Config{Servers: a.servers, TLSDir: a.tlsDir, Patience: retryPeriod, Timeout: a.timeout, Notice: a.printNotice, Waiting: a.showWaitingFor, Consistent: a.consistent})
@@ -253,7 +253,7 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		case len(args) < len(names):
 			return &client.UsageError{Text: fmt.Sprintf("%s is missing; usage: %s", names[len(args)], cmd.UseLine())}
 		case len(args) > len(names):
-			return &client.UsageError{Text: fmt.Sprintf("%q is one argument too many; usage: %s", args[len(names)], cmd.UseLine())}
+			return &client.UsageError{Text: fmt.Sprintf("unexpected argument %q; usage: %s", args[len(names)], cmd.UseLine())}
 		default:
 			return nil
 		}
@@ -264,14 +264,15 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 type writeFlags struct{ reason, requestID string }
 
 func (w *writeFlags) addFlags(c *cobra.Command) {
-	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is recorded with the change"+mandatorySuffix)
-	c.Flags().StringVar(&w.requestID, "request-id", "", "id of this write: to repeat one whose outcome is unknown, give its id (default: random)")
+	c.Flags().StringVar(&w.reason, "reason", "", "reason for the change, recorded in the audit log"+mandatorySuffix)
+	c.Flags().StringVar(&w.requestID, "request-id", "",
+		"request ID; reuse it to safely retry a change whose outcome is unknown (default: random)")
 }
 
 // requireReason returns the value of --reason as valid UTF-8, or a usage error if it is blank.
 func (w *writeFlags) requireReason() (string, error) {
 	if strings.TrimSpace(w.reason) == "" {
-		return "", &client.UsageError{Text: `--reason is missing; say why, e.g. --reason "DNS flood, ticket 4711"; it is recorded with the change`}
+		return "", &client.UsageError{Text: `--reason is missing; give a reason for the audit log, e.g. --reason "DNS flood, ticket 4711"`}
 	}
 	return client.UTF8(w.reason), nil
 }

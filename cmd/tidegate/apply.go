@@ -20,26 +20,29 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const applyLong = `Reads documents (Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy, Safeguards, Detector) from a file in YAML or JSON, from
-all *.yaml, *.yml and *.json files below a directory, or from standard input (-f -), and applies them all or none, in one
-step. Active mitigations are narrowed in the same step when protection is added.
+const applyLong = `Applies documents (Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy,
+Safeguards, Detector) to the cluster atomically. It reads a YAML or JSON file, all *.yaml, *.yml and
+*.json files below a directory, or standard input (-f -). If the documents protect more addresses,
+active mitigations are narrowed in the same step.
 
-  tidegate plan -f inventory/                     what would change
-  tidegate apply -f inventory/                    change it
-  tidegate apply -f inventory/ --prune            the files are the whole inventory: remove what is not in them
+  tidegate plan -f inventory/                     preview the changes
+  tidegate apply -f inventory/                    apply them
+  tidegate apply -f inventory/ --prune            also delete documents that are not in the files
   tidegate document list -o yaml > copy.yaml      write the inventory to a file
 
-An apply that removes more than a few links, or protected space, must give their number: --allow-removals N.
-A router profile without a recorded run is accepted only with accept_untested: true in the Router document, or with
---accept-untested, which sets it in every such Router document of the files.`
+To remove protected address space or more than a few links, confirm the number of removals with
+--allow-removals N.
 
-const planLong = `Reads documents as apply does, and shows what apply would change: documents, links, protected space that would be
-removed, and mitigations that would be narrowed or ended. Nothing is changed. The exit code is that of apply: 3 when it
-would be refused.
+A router profile without a recorded test run requires accept_untested: true in the Router document.
+--accept-untested sets this field in every Router document in the files that needs it.`
+
+const planLong = `Previews tidegate apply. It lists the documents and links that would change, the protected address
+space that would be removed, and the mitigations that would be narrowed or ended.
+Nothing is changed. The exit code is the same as for apply: 3 if the change would be refused.
 
   tidegate plan -f inventory/
-  tidegate plan -f inventory/ --prune             as if the files were the whole inventory
-  tidegate plan -f inventory/ --routers DIR       name the subnets of your routers that would not be protected`
+  tidegate plan -f inventory/ --prune             treat the files as the complete inventory
+  tidegate plan -f inventory/ --routers DIR       list router subnets that would not be protected`
 
 // documentFlags holds the flags that apply and plan share, and the documents loaded from their
 // files. Other commands also use it to load documents.
@@ -58,11 +61,13 @@ type documentFlags struct {
 }
 
 func (f *documentFlags) addFlags(c *cobra.Command) {
-	c.Flags().StringArrayVarP(&f.files, "file", "f", nil, "file, directory, or - for standard input (mandatory); repeat it for several")
+	c.Flags().StringArrayVarP(&f.files, "file", "f", nil,
+		"file or directory with documents, or - for standard input; repeatable (mandatory)")
 	c.Flags().BoolVar(&f.prune, "prune", false, "remove documents that are not in the files")
 	c.Flags().StringSliceVar(&f.deletes, "delete", nil, "KIND/NAME of a document to delete in the same step, such as Customer/uni-a")
-	c.Flags().Uint32Var(&f.allowRemovals, "allow-removals", 0, "number of links and protected blocks that this apply removes on purpose")
-	c.Flags().BoolVar(&f.acceptUntested, "accept-untested", false, "accept router profiles without a recorded run, as accept_untested: true in their Router documents does")
+	c.Flags().Uint32Var(&f.allowRemovals, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
+	c.Flags().BoolVar(&f.acceptUntested, "accept-untested", false,
+		"accept router profiles without a recorded test run (sets accept_untested: true in their Router documents)")
 	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
 }
 
@@ -82,7 +87,8 @@ func (f *documentFlags) readFiles(a *app) ([][]strict.File, error) {
 		}
 		for _, name := range skipped {
 			if f.prune && strings.HasPrefix(filepath.Base(name), ".") {
-				return nil, fmt.Errorf("%s is hidden and not read, so --prune would remove the documents in it; rename it, or move it out of %s", name, path)
+				return nil, fmt.Errorf("%s is hidden and was skipped, so --prune would remove the documents in it; "+
+					"rename it, or move it out of %s", name, path)
 			}
 		}
 		if len(skipped) > 0 {
@@ -90,7 +96,7 @@ func (f *documentFlags) readFiles(a *app) ([][]strict.File, error) {
 			if more := len(skipped) - 5; more > 0 {
 				text += fmt.Sprintf(" and %d more", more)
 			}
-			a.printNotice("not read, since they are hidden or do not end in .yaml, .yml or .json: " + text)
+			a.printNotice("skipped files that are hidden or do not end in .yaml, .yml or .json: " + text)
 		}
 		all = append(all, files)
 	}
@@ -173,7 +179,7 @@ func (a *app) warnOfAmbiguousRates(docs []*manifest.Document) {
 		a.printNotice("warning: " + warning)
 	}
 	if len(warnings) > maxWarnings {
-		a.printNotice(fmt.Sprintf("warning: %d rates in all are ambiguous", len(warnings)))
+		a.printNotice(fmt.Sprintf("warning: %d rates in total are ambiguous", len(warnings)))
 	}
 }
 
@@ -208,7 +214,7 @@ func (a *app) applyCommand() *cobra.Command {
 	var f documentFlags
 	var w writeFlags
 	var breakGlass bool
-	cmd := a.newCommand("apply -f FILE|DIR", "change the inventory to what the files say", applyLong, exactArgs(),
+	cmd := a.newCommand("apply -f FILE|DIR", "apply documents from files to the inventory", applyLong, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			f.size = api.NewApplySize()
 			docs, err := f.loadDocuments(a)
@@ -238,7 +244,7 @@ func (a *app) applyCommand() *cobra.Command {
 	f.addFlags(cmd)
 	addBreakGlassFlag(cmd, &breakGlass)
 	w.addFlags(cmd)
-	cmd.Flags().Lookup("reason").Usage = `why, in your words (default "apply FILE")`
+	cmd.Flags().Lookup("reason").Usage = `reason for the change (default "apply FILE")`
 	return cmd
 }
 
@@ -267,7 +273,7 @@ func (a *app) planCommand() *cobra.Command {
 	var f documentFlags
 	var vrps string
 	var configurations []string
-	cmd := a.newCommand("plan -f FILE|DIR", "show what apply would do, and change nothing", planLong, exactArgs(),
+	cmd := a.newCommand("plan -f FILE|DIR", "preview the changes that apply would make", planLong, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			f.size = api.NewApplySize()
 			docs, err := f.loadDocuments(a)

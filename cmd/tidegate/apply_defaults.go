@@ -33,7 +33,8 @@ func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []
 		// Keep both lists aligned, because errors refer to documents by index.
 		f.loaded = slices.Delete(f.loaded, i, i+1)
 		docs = slices.Delete(docs, i, i+1)
-		a.printNotice("policy " + defaultProposal + " is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again")
+		a.printNotice("policy " + defaultProposal + " is skipped until the upgrade is finalized: " +
+			"run tidegate cluster finalize, then apply again")
 		return nil
 	})
 	return docs, err

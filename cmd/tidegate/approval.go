@@ -10,14 +10,19 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const approvalLong = `Some requests need the approval of a second person: a mitigation or a step whose policy says so or that acts on many
-addresses, a source that overlaps protected space, a withdrawal of many mitigations, an apply that removes many links. They are
-checked at once, and carried out when somebody other than the requester approves them. An id is that of a mitigation (M17) or of
-another request (A3).
+const approvalLong = `Some requests need the approval of a second person:
 
-  tidegate approval list                                  what awaits approval
-  tidegate approval show M17                              what approving it would do now
-  tidegate approval approve M17 --reason "seen, agreed"   with a certificate of role approver or admin
+  - a mitigation or escalation step that covers many addresses, or whose policy requires approval
+  - a rule whose source prefix overlaps protected address space
+  - a withdrawal of many mitigations
+  - an apply that removes many links
+
+Such a request is validated immediately, and takes effect when a user other than the requester
+approves it. ID is a mitigation ID (M17) or the ID of another request (A3).
+
+  tidegate approval list                                  list pending requests
+  tidegate approval show M17                              preview the effect of approving it
+  tidegate approval approve M17 --reason "seen, agreed"   needs an approver or admin certificate
   tidegate approval reject A3 --reason "wrong customer"`
 
 func (a *app) approvalCommand() *cobra.Command {
@@ -36,20 +41,20 @@ func (a *app) approvalListCommand() *cobra.Command {
 			}
 			return p.Approvals(r)
 		})
-	c.Flags().BoolVar(&req.IncludeDecided, "all", false, "also requests that were decided or lapsed recently")
+	c.Flags().BoolVar(&req.IncludeDecided, "all", false, "include requests that were recently approved, rejected or expired")
 	return c
 }
 
 func (a *app) approvalShowCommand() *cobra.Command {
 	var pcap string
-	cmd := a.newLongRunningCommand("show ID", "show what approving it would do now, and change nothing", "", exactArgs("ID"),
+	cmd := a.newLongRunningCommand("show ID", "show a request and preview the effect of approving it", "", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: args[0], WithImpact: pcap == ""})
 			if err != nil {
 				return err
 			}
 			if pcap != "" && len(r.GetAfter()) > 1 {
-				return &client.UsageError{Text: "--pcap works only for a request about one mitigation; leave it out"}
+				return &client.UsageError{Text: "--pcap works only for a request about one mitigation; omit --pcap"}
 			}
 			if pcap != "" && len(r.GetAfter()) == 1 {
 				if r.Impact, err = impactOnCapture(ctx, c, pcap, r.GetAfter()[0]); err != nil {
@@ -65,7 +70,7 @@ func (a *app) approvalShowCommand() *cobra.Command {
 func (a *app) approvalApproveCommand() *cobra.Command {
 	var w writeFlags
 	var breakGlass bool
-	cmd := a.newClientCommand("approve ID... --reason TEXT", "approve pending requests of somebody else", "", oneOrMoreArgs("ID"),
+	cmd := a.newClientCommand("approve ID... --reason TEXT", "approve other users' pending requests", "", oneOrMoreArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.requireReason()
 			if err != nil {
@@ -93,7 +98,8 @@ func (a *app) approvalApproveCommand() *cobra.Command {
 
 // addBreakGlassFlag adds the --break-glass flag, which bypasses a required approval.
 func addBreakGlassFlag(c *cobra.Command, set *bool) {
-	c.Flags().BoolVar(set, "break-glass", false, "act without approval; every node logs it, and a mitigation ends after break_glass_lifetime")
+	c.Flags().BoolVar(set, "break-glass", false,
+		"bypass the required approval; every node logs this, and a mitigation ends after break_glass_lifetime")
 }
 
 func (a *app) approvalRejectCommand() *cobra.Command {

@@ -21,10 +21,10 @@ func (a *app) attackListCommand() *cobra.Command {
 	var since string
 	var all bool
 	c := a.newLongRunningCommand("list", "list attacks, unmitigated ones first",
-		`PASSED is the share of the attack that reaches the customer. LOSS is the share
-of the worst-hit legitimate service that the rules drop. A figure with ~ is an
-estimate from flow samples, which does not prove that routers enforce the rules;
-- is unknown. -o wide adds details and reasons.`, exactArgs(),
+		`PASSED is the share of the attack traffic that reaches the customer. LOSS is the
+share of the most affected legitimate service that the rules drop. A value with ~
+is estimated from flow samples, and does not prove that routers enforce the rules.
+A dash means unknown. -o wide adds details and reasons.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if since != "" {
 				from, err := a.parseSince(since)
@@ -48,11 +48,12 @@ estimate from flow samples, which does not prove that routers enforce the rules;
 			}
 			return nil
 		})
-	c.Flags().StringVar(&req.Customer, "customer", "", "only those on this customer")
-	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "only those that this mitigation is for")
-	c.Flags().BoolVar(&req.Overlapping, "overlapping", false, "with --mitigation: also other attacks within its targets")
-	c.Flags().StringVar(&since, "since", "", "also the incidents of this time, e.g. 24h")
-	c.Flags().BoolVar(&all, "all", false, "also harmless surges: traffic that may be legitimate, and is small for the line")
-	c.Flags().Uint32Var(&req.Limit, "limit", 0, "list at most this many (default 1000)")
+	c.Flags().StringVar(&req.Customer, "customer", "", "list only attacks on this customer")
+	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "list only attacks that this mitigation handles")
+	c.Flags().BoolVar(&req.Overlapping, "overlapping", false, "with --mitigation: include other attacks within its targets")
+	c.Flags().StringVar(&since, "since", "", "also list past incidents from this period, e.g. 24h")
+	c.Flags().BoolVar(&all, "all", false,
+		"include harmless surges: traffic that may be legitimate and is small relative to the line's capacity")
+	c.Flags().Uint32Var(&req.Limit, "limit", 0, "maximum number of attacks to list (default 1000)")
 	return c
 }

@@ -17,7 +17,7 @@ import (
 
 const attackEvidenceLong = `Exports the sampled sources of an incident for a CERT or an abuse contact: their
 addresses, AS numbers, ports, times in UTC, estimated rates and the sampling rate.
-Name an incident, a mitigation, or an address for the latest incident there.
+The argument is an incident ID, or a mitigation ID or address to select its latest incident.
 
   tidegate attack evidence I20261231-031500-4f2a9c07 -f sources.csv
   tidegate attack evidence 203.0.113.9 --format json`
@@ -47,7 +47,7 @@ func (a *app) attackEvidenceCommand() *cobra.Command {
 			}
 			return a.writeReport(file, form, evidence.Write)
 		})
-	cmd.Flags().StringVar(&formatName, "format", "", "csv or json (default: as the file's name ends, else csv)")
+	cmd.Flags().StringVar(&formatName, "format", "", "output format: csv or json (default: from the file extension, otherwise csv)")
 	cmd.Flags().StringVarP(&file, "file", "f", "", "write to this file (default: standard output)")
 	return cmd
 }

@@ -10,9 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const attackMarkLong = `Reports then count the incident as a false alarm. Any incident can be marked:
-mitigated, observed, doubtful, or on a link. The mark changes no rule and adds no
-exception. tidegate attack list --since 24h lists the incidents.`
+const attackMarkLong = `Marks an incident as a false alarm, so that reports count it as one. Any incident
+can be marked: mitigated, observed, doubtful, or on a link. Marking changes no rules
+and adds no exception. To find the ID, run tidegate attack list --since 24h.`
 
 func (a *app) attackMarkCommand() *cobra.Command {
 	var undo bool
@@ -25,7 +25,7 @@ func (a *app) attackMarkCommand() *cobra.Command {
 			}
 			return p.MarkedIncident(r)
 		})
-	c.Flags().StringVar(&reason, "reason", "", "what the traffic was"+mandatorySuffix)
-	c.Flags().BoolVar(&undo, "undo", false, "take the mark back")
+	c.Flags().StringVar(&reason, "reason", "", "description of the traffic, explaining why it was not an attack"+mandatorySuffix)
+	c.Flags().BoolVar(&undo, "undo", false, "remove the false alarm mark")
 	return c
 }

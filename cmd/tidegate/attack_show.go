@@ -17,12 +17,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const attackShowLong = `Name an attacked address or prefix, or a mitigation such as M17; without one, it
-takes the first attack of attack list. It shows the latest attack there, mitigated
-or not: why it was reported, its traffic over time, its composition beside the usual
-one, and what each service gets with and without the rules. For a link under attack
-it adds an access list. With the ID of an incident, it shows all attacks of that
-incident on a timeline; -o wide adds the reasons.`
+const attackShowLong = `Shows the latest attack on an address or prefix, or that of a mitigation such as M17.
+Without an argument, it shows the first attack in tidegate attack list.
+
+The output includes why the attack was reported, its traffic over time, its composition
+compared with normal traffic, and how much of each service is delivered with and without
+the rules. For an attacked link, it also prints an access list.
+
+With an incident ID, it shows all attacks of that incident on a timeline; -o wide adds
+the reasons.`
 
 func (a *app) attackShowCommand() *cobra.Command {
 	var at, format string
@@ -57,7 +60,7 @@ func (a *app) attackShowCommand() *cobra.Command {
 			showAccessList(ctx, c, p, attack, format)
 			return nil
 		})
-	c.Flags().StringVar(&at, "at", "", "the latest attack that had begun by this time, e.g. 22:00")
+	c.Flags().StringVar(&at, "at", "", "show the latest attack that started by this time, e.g. 22:00")
 	c.Flags().StringVar(&format, "format", "", accessListFormatUsage)
 	return c
 }
@@ -84,7 +87,8 @@ func buildAttackRequest(ctx context.Context, c *client.Client, args []string, at
 			return nil, err
 		}
 		if len(list.GetAttacks()) == 0 || len(list.GetAttacks()[0].GetTargets()) == 0 {
-			return nil, &client.NotFoundError{Text: "no attack is reported; tidegate detector status says whether one would be"}
+			return nil, &client.NotFoundError{Text: "no attack is currently reported; " +
+				"run tidegate detector status to check that detection works"}
 		}
 		req.Target = list.GetAttacks()[0].GetTargets()[0]
 	case strings.ContainsAny(args[0], ".:"):

@@ -22,9 +22,10 @@ import (
 )
 
 func (a *app) auditCommand() *cobra.Command {
-	return a.newCommandGroup("audit", "show who changed what, and verify the records",
-		`Every change of the replicated state has a record, which contains the hash of the record before. A node keeps the last
-10,000 in its state, and all of them in files in its data directory, audit/audit-*.jsonl.`,
+	return a.newCommandGroup("audit", "list, verify and export the audit log",
+		`Every change to the replicated state has an audit record, which contains the hash of the previous
+record. Each node keeps the last 10,000 records in its state, and all records in the files
+audit/audit-*.jsonl in its data directory.`,
 		a.auditListCommand(), a.auditVerifyCommand(), a.auditExportCommand())
 }
 
@@ -32,7 +33,7 @@ func (a *app) auditListCommand() *cobra.Command {
 	var req pb.AuditServiceListRequest
 	var since string
 	var leases bool
-	c := a.newLongRunningCommand("list", "show records, the newest first", "", exactArgs(),
+	c := a.newLongRunningCommand("list", "list audit records, newest first", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if since != "" {
 				from, err := a.parseSince(since)
@@ -51,12 +52,12 @@ func (a *app) auditListCommand() *cobra.Command {
 			return p.Audit(r)
 		})
 	f := c.Flags()
-	f.StringVar(&req.By, "by", "", "only what this principal did, ROLE/NAME or ROLE")
-	f.StringVar(&req.Change, "change", "", "only items with this kind of change, e.g. PutDocument")
-	f.StringVar(&req.Object, "object", "", "only what was done to this, e.g. Customer/uni-a or Mitigation/M12")
-	f.StringVar(&since, "since", "", "only what was done in this time, e.g. 24h, or since then, e.g. 2026-12-21T04:03:42Z")
+	f.StringVar(&req.By, "by", "", "show only changes by this principal, as ROLE/NAME or ROLE")
+	f.StringVar(&req.Change, "change", "", "show only changes of this type, e.g. PutDocument")
+	f.StringVar(&req.Object, "object", "", "show only changes to this object, e.g. Customer/uni-a or Mitigation/M12")
+	f.StringVar(&since, "since", "", "show only changes in this period, e.g. 24h, or since this time, e.g. 2026-12-21T04:03:42Z")
 	f.Uint32Var(&req.Limit, "limit", 50, "show at most this many records")
-	f.BoolVar(&leases, "leases", false, "also show the entries by which the leader renews its lease every 30 s")
+	f.BoolVar(&leases, "leases", false, "include the lease renewals that the leader records every 30 s")
 	return c
 }
 
@@ -83,9 +84,9 @@ func forEachAuditRecord(ctx context.Context, c *client.Client, f func(*pb.AuditR
 
 func (a *app) auditExportCommand() *cobra.Command {
 	var file string
-	c := a.newLongRunningCommand("export", "write the records that the cluster holds as JSON lines",
-		`The format is that of the nodes' own files, so "tidegate audit verify" can check it. It has at least the last 10,000
-records; older ones are in the nodes' files.`, exactArgs(),
+	c := a.newLongRunningCommand("export", "export the cluster's audit records as JSON lines",
+		`The export has the same format as the nodes' audit files, so "tidegate audit verify" can check it.
+It contains at least the last 10,000 records; older records are in the nodes' files.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, _ *output.Printer, _ []string) (err error) {
 			out := io.Writer(a.stdout)
 			if file != "" {
@@ -126,11 +127,16 @@ records; older ones are in the nodes' files.`, exactArgs(),
 func (a *app) auditVerifyCommand() *cobra.Command {
 	var offline, gaps bool
 	c := &cobra.Command{
-		Use: "verify [FILE|DIRECTORY]...", Short: "check that no record was changed, removed, added or moved",
-		Long: `Without an argument a node checks the records in its state, and says whether somebody changed or removed one of its files.
-With files, or with a node's audit directory, each line is checked against the line before, and the newest record against the
-cluster, which finds files that were rewritten or cut off. --offline does not ask the cluster. Files may be compressed with gzip;
-other line ends or a byte-order mark do not matter. The exit code is 3 when something was changed or is missing.`,
+		Use: "verify [FILE|DIRECTORY]...", Short: "check that no audit record was changed, removed, added or moved",
+		Long: `Without an argument, a node verifies the audit records in its state, and reports whether any of its
+audit files was modified or deleted.
+
+With files or a node's audit directory, each line is verified against the previous line. The newest
+record is then compared with the cluster, which detects rewritten or truncated files. --offline
+skips this comparison. Files may be compressed with gzip. Line endings and byte-order marks are
+ignored.
+
+The exit code is 3 if a record was modified or is missing.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			a.commandStarted = true
 			p, err := a.newPrinter()
@@ -164,7 +170,7 @@ other line ends or a byte-order mark do not matter. The exit code is 3 when some
 		},
 	}
 	c.Flags().BoolVar(&offline, "offline", false, "do not compare with the cluster")
-	c.Flags().BoolVar(&gaps, "allow-gaps", false, "accept gaps that the file itself names")
+	c.Flags().BoolVar(&gaps, "allow-gaps", false, "accept missing records if the file marks them as a gap")
 	return c
 }
 

@@ -21,9 +21,10 @@ import (
 )
 
 func (a *app) clusterBackupCommand() *cobra.Command {
-	return a.newLongRunningCommand("backup FILE", "write the state of a node to a new file",
-		`Any node answers with its own state; the output says how recent it is. The file has documents, mitigations, incidents, the last audit
-records and hashes of tokens, but no secrets. It is read back and checked before the command ends.`, exactArgs("FILE"),
+	return a.newLongRunningCommand("backup FILE", "back up a node's state to a new file",
+		`The node that responds sends its own copy of the state; the output shows how recent that copy is.
+The backup contains documents, mitigations, incidents, the latest audit records and token hashes,
+but no secrets. The command reads the file back and verifies it before exiting.`, exactArgs("FILE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 			if err != nil {
@@ -35,7 +36,7 @@ records and hashes of tokens, but no secrets. It is read back and checked before
 			if err = errors.Join(err, f.Close()); err != nil {
 				return errors.Join(err, os.Remove(args[0]))
 			}
-			p.Sentence("%s holds the state of %s at %s.", args[0], b.Node, b.At.UTC().Format(time.RFC3339))
+			p.Sentence("%s contains the state of %s at %s.", args[0], b.Node, b.At.UTC().Format(time.RFC3339))
 			printBackupSummary(p, b, true)
 			return nil
 		})
@@ -103,18 +104,19 @@ func requireConfirmation(name, typed string) error {
 	if typed == name {
 		return nil
 	}
-	return &client.UsageError{Text: fmt.Sprintf("nothing was changed; to go on, add --confirm %s", name)}
+	return &client.UsageError{Text: fmt.Sprintf("nothing was changed; to proceed, add --confirm %s", name)}
 }
 
 func (a *app) clusterRestoreCommand() *cobra.Command {
 	var file, confirm string
 	var replace bool
 	c := a.newCommand("restore FILE --config FILE", "restore a backup into a stopped node's data directory",
-		`Stop all nodes. Restore the same backup on every node of the cluster, each with its own file and the same list of members, and then start
-them. A node without the backup could form an empty cluster with the others.
+		`Stop all nodes. Restore the same backup on every node, each with its own config file and the same
+member list, and then start the nodes. A node without the backup could form an empty cluster with
+the others.
 
-Running speakers go on announcing until the nodes are back. Then the mitigations of the backup are announced, unless they have expired,
-and all that started later are withdrawn.`, exactArgs("FILE"),
+Running BGP speakers keep announcing their rules until the nodes are back. The unexpired mitigations
+in the backup are then announced, and all mitigations started after the backup are withdrawn.`, exactArgs("FILE"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			cfg, err := readNodeConfig(file)
 			if err != nil {
@@ -139,36 +141,39 @@ and all that started later are withdrawn.`, exactArgs("FILE"),
 			}
 			aside, err := node.Restore(cfg, version(), b, replace, a.now(), a.newLogger(cfg.Log))
 			if aside != "" {
-				p.Sentence("The earlier data is in %s.", aside)
+				p.Sentence("The node's previous data was moved to %s.", aside)
 			}
 			if errors.Is(err, controller.ErrNotEmpty) {
-				return &client.UsageError{Text: fmt.Sprintf("%s; --replace moves the present data aside", err)}
+				return &client.UsageError{Text: fmt.Sprintf("%s; add --replace to move the existing data aside", err)}
 			}
 			if err != nil {
 				return err
 			}
-			p.Sentence("%s is restored. Do the same on every other node before you start one.", cfg.Node)
+			p.Sentence("%s is restored. Restore the same backup on every other node before you start any node.", cfg.Node)
 			return nil
 		})
 	addConfigFlag(c, &file)
-	c.Flags().BoolVar(&replace, "replace", false, "move the present data of the node aside")
-	c.Flags().StringVar(&confirm, "confirm", "", "the name of the node, to do it")
+	c.Flags().BoolVar(&replace, "replace", false, "move the node's existing data aside before restoring")
+	c.Flags().StringVar(&confirm, "confirm", "", "name of the node, to confirm the restore")
 	return c
 }
 
 func (a *app) clusterRecoverCommand() *cobra.Command {
 	var file, confirm, reason string
-	c := a.newCommand("recover --config FILE --reason TEXT", "make a stopped node the only member, when all others are lost for good",
-		`For a cluster that has lost its majority for good. What only the lost nodes had is lost. Log entries of this node that were never committed take effect.
-Never do this while another node may come back: two clusters would then announce different rules. Destroy or empty the others first. If several nodes
-survive, take the one with the highest APPLIED in tidegate cluster status, and let the others join it with empty data directories.`, exactArgs(),
+	c := a.newCommand("recover --config FILE --reason TEXT", "make a stopped node the only member after all others are permanently lost",
+		`Recovers a cluster that has permanently lost its quorum. Changes that only the lost nodes had
+stored are lost. Uncommitted entries in this node's log take effect.
+
+Never run this while another node may come back: two clusters would then announce different rules.
+First destroy the other nodes or erase their data. If several nodes survive, recover the one with
+the highest APPLIED in tidegate cluster status, and join the others with empty data directories.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			cfg, err := readNodeConfig(file)
 			if err != nil {
 				return err
 			}
 			if strings.TrimSpace(reason) == "" {
-				return &client.UsageError{Text: "--reason is missing; it is recorded with the change"}
+				return &client.UsageError{Text: "--reason is missing; give a reason for the audit log"}
 			}
 			if err := requireConfirmation(cfg.Node, confirm); err != nil {
 				return err
@@ -177,15 +182,16 @@ survive, take the one with the highest APPLIED in tidegate cluster status, and l
 			if err != nil {
 				return err
 			}
-			p.Sentence("%s is the only member from now on, at entry %d of %s, with %d active mitigations.", cfg.Node, done.Index, done.At.UTC().Format(time.RFC3339), done.State.ActiveCount())
+			p.Sentence("%s is now the only member, at log entry %d (%s), with %d active mitigations.",
+				cfg.Node, done.Index, done.At.UTC().Format(time.RFC3339), done.State.ActiveCount())
 			if len(done.Removed) > 0 {
-				p.Sentence("Removed: %s. Never start them again with their data.", strings.Join(done.Removed, ", "))
+				p.Sentence("Removed members: %s. Never restart them with their old data.", strings.Join(done.Removed, ", "))
 			}
-			p.Sentence("Start it, and let new nodes join it.")
+			p.Sentence("Start this node, then join new nodes to it.")
 			return nil
 		})
 	addConfigFlag(c, &file)
-	c.Flags().StringVar(&reason, "reason", "", "why, in your words"+mandatorySuffix)
-	c.Flags().StringVar(&confirm, "confirm", "", "the name of the node, to do it")
+	c.Flags().StringVar(&reason, "reason", "", "reason for the recovery, recorded in the audit log"+mandatorySuffix)
+	c.Flags().StringVar(&confirm, "confirm", "", "name of the node, to confirm the recovery")
 	return c
 }

@@ -15,7 +15,8 @@ import (
 func (a *app) checkCommand() *cobra.Command {
 	var file string
 	c := a.newCommand("check --config FILE", "check a config file, certificates, directory and addresses",
-		"Checks a config file and everything that it names on this machine, and queries the flow store. It starts nothing.", exactArgs(),
+		"Checks a config file and the local resources that it refers to, and queries the flow store.\nIt does not start the node.",
+		exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			cfg, err := readNodeConfig(file)
 			if err != nil {
@@ -30,7 +31,7 @@ func (a *app) checkCommand() *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(found, func(f node.Finding) bool { return f.Grade == node.Bad }) {
-				return alreadyPrinted(&client.UsageError{Text: fmt.Sprintf("%s cannot be used as it is", file)})
+				return alreadyPrinted(&client.UsageError{Text: fmt.Sprintf("config file %s failed the check", file)})
 			}
 			return nil
 		})

@@ -22,7 +22,8 @@ func (a *app) clusterCommand() *cobra.Command {
 }
 
 func (a *app) clusterStatusCommand() *cobra.Command {
-	return a.newClientCommand("status", "show the nodes: the leader, who answers, and how far each one is", "The exit code is 5 if no server knows a leader.", exactArgs(),
+	return a.newClientCommand("status", "show the leader, and each node's reachability and replication progress",
+		"The exit code is 5 if no server knows a leader.", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.ClusterStatus(ctx)
 			if err != nil {
@@ -47,9 +48,10 @@ func (a *app) clusterFreezeCommand() *cobra.Command {
 	var w writeFlags
 	var limit time.Duration
 	cmd := a.newClientCommand("freeze --reason TEXT", "stop policies from starting mitigations",
-		"While the cluster is frozen, policies start, escalate and revive no mitigation: signals are only observed. Active\n"+
-			"mitigations are renewed, narrowed and ended as usual, and operators can still start and withdraw them. To withdraw\n"+
-			"everything in the same step, use tidegate mitigation withdraw-all --freeze.", exactArgs(),
+		"While the cluster is frozen, policies do not start, escalate or resume mitigations: signals are only\n"+
+			"observed. Active mitigations are renewed, narrowed and ended as usual, and operators can still start\n"+
+			"and withdraw mitigations. To withdraw all mitigations in the same step, use\n"+
+			"tidegate mitigation withdraw-all --freeze.", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			reason, err := w.requireReason()
 			if err != nil {
@@ -61,7 +63,7 @@ func (a *app) clusterFreezeCommand() *cobra.Command {
 			}
 			return p.Frozen(r)
 		})
-	durationVar(cmd.Flags(), &limit, "for", 0, "how long, e.g. 2h (default: until it is unfrozen)")
+	durationVar(cmd.Flags(), &limit, "for", 0, "duration of the freeze, e.g. 2h (default: until tidegate cluster unfreeze)")
 	w.addFlags(cmd)
 	return cmd
 }

@@ -28,10 +28,11 @@ func (a *app) newWriteCommand(use, short, long string, args cobra.PositionalArgs
 }
 
 func (a *app) clusterJoinCommand() *cobra.Command {
-	return a.newWriteCommand("join NAME ADDRESS --reason TEXT", "make a running node a member",
-		`ADDRESS is host:port of the node's gRPC API, as the other nodes reach it. The node must already run, with join: true in the
-cluster section of its config file. It receives the state, and at once announces what the others announce. It votes when it has
-been caught up for ten seconds.
+	return a.newWriteCommand("join NAME ADDRESS --reason TEXT", "add a running node to the cluster",
+		`ADDRESS is the host:port at which the other nodes reach the new node's gRPC API. The node must
+already be running, with join: true in the cluster section of its config file. It receives the state
+and immediately announces the same rules as the other nodes. It becomes a voter once it has been in
+sync for ten seconds.
 
   tidegate cluster join n4 192.0.2.4:7400 --reason "a fourth site"`, exactArgs("NAME", "ADDRESS"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, reason string) error {
@@ -45,8 +46,9 @@ been caught up for ten seconds.
 
 func (a *app) clusterRemoveCommand() *cobra.Command {
 	return a.newWriteCommand("remove NAME --reason TEXT", "remove a node from the cluster",
-		`The node withdraws its routes as soon as it learns of the removal, and the cluster no longer accepts its certificate. A leader hands over
-first. The removal is refused when so few of the other nodes answer that they would have no majority.`, exactArgs("NAME"),
+		`The node withdraws its routes as soon as it learns of the removal, and the cluster no longer accepts
+its certificate. If it is the leader, it transfers leadership first. The removal is refused if too
+few of the remaining nodes are reachable to form a quorum.`, exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, reason string) error {
 			r, err := c.Cluster.Remove(ctx, &pb.RemoveRequest{RequestId: id, Reason: reason, Name: args[0]})
 			if err != nil {
@@ -72,8 +74,9 @@ func (a *app) clusterTransferCommand() *cobra.Command {
 
 func (a *app) clusterFinalizeCommand() *cobra.Command {
 	return a.newWriteCommand("finalize --reason TEXT", "finish an upgrade, once all nodes run the new version",
-		`Until then the cluster writes nothing that the older version cannot read, and refuses what is new (level_not_finalized). Every
-node is asked first, and must run a version that knows the new level. Afterwards there is no way back to the older version.`, exactArgs(),
+		`Until an upgrade is finalized, the cluster writes only data that the older version can read, and
+refuses new features (level_not_finalized). This command first checks that every node runs a version
+that supports the new cluster level. After finalizing, you cannot downgrade to the older version.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string, id, reason string) error {
 			r, err := c.Cluster.FinalizeLevel(ctx, &pb.FinalizeLevelRequest{RequestId: id, Reason: reason})
 			if err != nil {

@@ -14,8 +14,8 @@ import (
 )
 
 const testAlertLong = `The leader sends the alert TidegateTest to every Alertmanager, webhook and staff
-address in its config file. The alert ends after two minutes. The exit code is 1
-unless all of them accept it. With --severity page it wakes the person on call.`
+address in its config file. The alert resolves after two minutes. The exit code is 1
+unless all receivers accept it. With --severity page, it pages the on-call engineer.`
 
 func (a *app) clusterTestAlertCommand() *cobra.Command {
 	var severity string
@@ -26,7 +26,7 @@ func (a *app) clusterTestAlertCommand() *cobra.Command {
 				return err
 			}
 			if len(r.GetDeliveries()) == 0 {
-				return fmt.Errorf("the leader %s has nobody to alert: add the section alerts to each node's config file", r.GetNode())
+				return fmt.Errorf("the leader %s has no alert receivers: add an alerts section to each node's config file", r.GetNode())
 			}
 			if err := p.AlertDeliveries(r); err != nil {
 				return err
@@ -36,6 +36,6 @@ func (a *app) clusterTestAlertCommand() *cobra.Command {
 			}
 			return nil
 		})
-	cmd.Flags().StringVar(&severity, "severity", "info", "info, warning or page")
+	cmd.Flags().StringVar(&severity, "severity", "info", "severity of the test alert: info, warning or page")
 	return cmd
 }

@@ -14,9 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const adoptCapacityLong = `Sets the capacity in a customer's document to the one that was measured while its
-line was congested. tidegate customer traffic ID shows that figure. Correct your
-own files or spreadsheet too, or the next apply or import restores their value.
+const adoptCapacityLong = `Sets the capacity in a customer's document to the value measured while its line was
+congested. tidegate customer traffic ID shows this value. Also update your own files
+or spreadsheet, or the next apply or import will restore the old value.
 
   tidegate customer adopt-capacity uni-a`
 
@@ -40,7 +40,7 @@ func (a *app) customerAdoptCapacityCommand() *cobra.Command {
 			return a.applyDocuments(ctx, p, &pb.ApplyRequest{RequestId: w.ensureRequestID(a), Reason: cmp.Or(w.reason, change), Documents: []*pb.Document{document}}, nil)
 		})
 	w.addFlags(cmd)
-	cmd.Flags().Lookup("reason").Usage = "why, in your words (default: the measured capacity)"
+	cmd.Flags().Lookup("reason").Usage = "reason for the change (default: a note with the measured capacity)"
 	return cmd
 }
 
@@ -61,6 +61,6 @@ func documentWithMeasuredCapacity(ctx context.Context, c *client.Client, id stri
 			return stored.GetDocument(), nil
 		}
 	}
-	return nil, fmt.Errorf("cannot adopt the capacity of %q: no working collector has measured it. "+
-		"That takes probes or port counters, and an attack that congests the line", id)
+	return nil, fmt.Errorf("cannot adopt the capacity of %q: no working collector has measured it; "+
+		"a measurement requires probes or port counters, and an attack that congests the line", id)
 }

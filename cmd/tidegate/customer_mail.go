@@ -16,8 +16,8 @@ import (
 
 func (a *app) customerPreviewMailCommand() *cobra.Command {
 	var file string
-	cmd := a.newClientCommand("preview-mail ID", "show the mail that a customer would get of an attack",
-		`Shows who would get mail, and what it would say when an attack begins and when it is over. Nothing is sent.
+	cmd := a.newClientCommand("preview-mail ID", "preview the attack notification emails for a customer",
+		`Shows the recipients and the text of the emails for the start and end of an attack. Nothing is sent.
 
   tidegate customer preview-mail uni-a --config /etc/tidegate/node.yaml`, exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
@@ -42,13 +42,14 @@ func (a *app) customerPreviewMailCommand() *cobra.Command {
 				return err
 			}
 			if section.Server == "" {
-				p.Sentence("No mail is sent by a node whose file has no section mail; --config names the file.\n")
+				p.Sentence("A node sends email only if its config file has a mail section; use --config to preview with that section.\n")
 			}
 			for _, t := range all {
-				p.Sentence("From: %s\nTo: %s\nSubject: %s\n\n%s", cmp.Or(section.From, "-"), cmp.Or(strings.Join(to, ", "), "nobody: the customer has no mail address"), t.Subject, t.Body)
+				p.Sentence("From: %s\nTo: %s\nSubject: %s\n\n%s", cmp.Or(section.From, "-"),
+					cmp.Or(strings.Join(to, ", "), "none: the customer has no email address"), t.Subject, t.Body)
 			}
 			return nil
 		})
-	cmd.Flags().StringVarP(&file, "config", "c", "", "a config file, for its section mail (default: the text of tidegate)")
+	cmd.Flags().StringVarP(&file, "config", "c", "", "config file whose mail section to use (default: the built-in templates)")
 	return cmd
 }

@@ -15,9 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const customerTrafficLong = `Shows the inbound traffic of a customer, an address or a prefix, attacked or not:
-the load against the capacity and the usual load, a chart, and the top hosts,
-services and sources. Without an argument it lists the fullest lines.
+const customerTrafficLong = `Shows the inbound traffic of a customer, address or prefix, whether or not it is under
+attack: the current load compared with the capacity and the normal load, a chart, and the
+top hosts, services and sources. Without an argument, it lists the most utilised lines.
 
   tidegate customer traffic
   tidegate customer traffic uni-a
@@ -26,7 +26,8 @@ services and sources. Without an argument it lists the fullest lines.
 func (a *app) customerTrafficCommand() *cobra.Command {
 	var last time.Duration
 	var limit uint32
-	cmd := a.newLongRunningCommand("traffic [ID|ADDRESS]", "show what fills a customer's line, or the fullest lines", customerTrafficLong, optionalArg("ID|ADDRESS"),
+	cmd := a.newLongRunningCommand("traffic [ID|ADDRESS]", "show a customer's inbound traffic, or the most utilised lines",
+		customerTrafficLong, optionalArg("ID|ADDRESS"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if len(args) == 0 {
 				return showFullestLines(ctx, c, p, limit)
@@ -47,7 +48,7 @@ func (a *app) customerTrafficCommand() *cobra.Command {
 			return p.CustomerLoad(r)
 		})
 	durationVar(cmd.Flags(), &last, "last", 0, "the period of the chart, 5m to 12h (default 1h)")
-	cmd.Flags().Uint32Var(&limit, "limit", 0, "how many lines to list (default 10)")
+	cmd.Flags().Uint32Var(&limit, "limit", 0, "number of customer lines to list (default 10)")
 	return cmd
 }
 
@@ -71,7 +72,7 @@ func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, 
 		return err
 	}
 	if r.GetUnknown() != "" && len(r.GetLines()) == 0 {
-		return fmt.Errorf("cannot list the fullest lines: %s", r.GetUnknown())
+		return fmt.Errorf("cannot list the most utilised lines: %s", r.GetUnknown())
 	}
 	return p.FullestLines(r)
 }

@@ -18,13 +18,16 @@ func (a *app) demoCommand() *cobra.Command {
 	var keep bool
 	var dir string
 	c := a.newCommand("demo", "detect and mitigate a simulated attack on three nodes, in about 30 seconds",
-		`Starts three nodes, a flow collector and an edge router that speaks BGP and exports sFlow of simulated traffic. It detects
-a DNS amplification attack, prints its composition and signature, and measures what the router's rules stop and keep. Then it
-corrects a false alarm, reports more attacks and kills the leader. It needs no root and no configuration, listens on loopback only,
-and removes everything when it ends. The exit code is 0 only if every check passed.`, exactArgs(),
+		`Starts three nodes, a flow collector, and an edge router that speaks BGP and exports sFlow for
+simulated traffic. The demo detects a DNS amplification attack, prints its composition and
+signature, and measures which traffic the router's rules drop and pass. It then corrects a false
+alarm, reports more attacks and kills the leader.
+
+It needs neither root nor configuration, listens on loopback only, and cleans up when it exits. The
+exit code is 0 only if every check passed.`, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			if p.Format != output.Table {
-				return &client.UsageError{Text: "the demo prints text only; leave out -o"}
+				return &client.UsageError{Text: "the demo prints text only; omit -o"}
 			}
 			// By default, SIGPIPE would end this process immediately and leave the child processes
 			// and their directory behind.
@@ -33,11 +36,11 @@ and removes everything when it ends. The exit code is 0 only if every check pass
 			defer signal.Stop(closed)
 			exe, err := os.Executable()
 			if err != nil {
-				return fmt.Errorf("cannot find this program: %w", err)
+				return fmt.Errorf("cannot locate the tidegate executable: %w", err)
 			}
 			return demo.Run(ctx, demo.Config{Out: p.W, Colour: p.Colour, Width: p.Width, Executable: exe, TempDir: dir, Keep: keep})
 		})
-	c.Flags().BoolVar(&keep, "keep", false, "keep it running with live traffic, and print a sign-in URL for the web UI")
-	c.Flags().StringVar(&dir, "dir", "", "directory to make the temporary directory in")
+	c.Flags().BoolVar(&keep, "keep", false, "keep the demo running with live traffic, and print a sign-in URL for the web UI")
+	c.Flags().StringVar(&dir, "dir", "", "parent directory for the demo's temporary files")
 	return c
 }

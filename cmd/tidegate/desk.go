@@ -16,10 +16,12 @@ import (
 func (a *app) deskCommand() *cobra.Command {
 	var open bool
 	c := a.newClientCommand("desk", "print a sign-in URL for a node's web UI",
-		`Prints a sign-in URL for the web UI of the node that answers. It signs you in as who you are for this command, once, and within five
-minutes. It works when the OIDC identity provider is down. Keep it secret.
+		`Prints a sign-in URL for the web UI of the node that responds. The URL signs you in with the
+identity that you use for this command. It can be used once, within five minutes, and works even if
+the OIDC identity provider is down. Keep it secret.
 
---open also opens it. Other users of this machine can see what a browser is started with: leave it out where there are any.`, exactArgs(),
+--open also opens the URL in your browser. Do not use --open on a shared machine, because other
+users can see the URL in the browser's command line.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Desk.CreateLink(ctx, &pb.CreateLinkRequest{})
 			if err != nil {
@@ -30,7 +32,7 @@ minutes. It works when the OIDC identity provider is down. Keep it secret.
 			}
 			return openBrowser(ctx, r.GetUrl())
 		})
-	c.Flags().BoolVar(&open, "open", false, "also open it in your browser")
+	c.Flags().BoolVar(&open, "open", false, "also open the URL in your browser")
 	c.AddCommand(a.deskRevokeCommand())
 	return c
 }
@@ -49,9 +51,10 @@ func openBrowser(ctx context.Context, url string) error {
 
 func (a *app) deskRevokeCommand() *cobra.Command {
 	var w writeFlags
-	c := a.newClientCommand("revoke NAME", "sign somebody out of the web UI of all nodes",
-		`Ends every sign-in of whoever has the name, in any role and at any customer; CUSTOMER/NAME ends those at one. It keeps nobody from
-signing in again: first close the account at the provider, or revoke the token.`, exactArgs("NAME"),
+	c := a.newClientCommand("revoke NAME", "sign a user out of the web UI on all nodes",
+		`Ends all web UI sessions of the user NAME, in any role and for any customer. CUSTOMER/NAME ends only
+the sessions for that customer. The user can still sign in again, so first disable the account at
+the identity provider, or revoke the token.`, exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.requireReason()
 			if err != nil {

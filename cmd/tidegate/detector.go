@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) detectorCommand() *cobra.Command {
-	return a.newCommandGroup("detector", "show the state of detection; go live; quarantine detectors", "",
+	return a.newCommandGroup("detector", "show detection status, switch between observe and live mode, and quarantine detectors", "",
 		a.detectorStatusCommand(), a.detectorTrialCommand(), a.detectorLiveCommand(),
 		a.detectorObserveCommand(), a.detectorForgetCommand(), a.detectorListCommand(),
 		a.detectorQuarantineCommand(), a.detectorReleaseCommand())
@@ -34,8 +34,9 @@ func (a *app) detectorQuarantineCommand() *cobra.Command {
 	var w writeFlags
 	var limit time.Duration
 	cmd := a.newClientCommand("quarantine NAME --reason TEXT", "stop the signals of a detector from starting mitigations",
-		"From now on signals of the detector start and escalate no mitigation. Earlier mitigations stay active while the attack is\n"+
-			"reported, and for their lifetime after that: withdraw what is wrong.", exactArgs("NAME"),
+		"Signals from a quarantined detector do not start or escalate mitigations. Existing mitigations stay\n"+
+			"active while the attack is reported, and then until their lifetime expires. Withdraw any that are\n"+
+			"false positives.", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.requireReason()
 			if err != nil {
@@ -47,7 +48,7 @@ func (a *app) detectorQuarantineCommand() *cobra.Command {
 			}
 			return p.Quarantined(r)
 		})
-	durationVar(cmd.Flags(), &limit, "for", 0, "how long, e.g. 24h (default: until it is released)")
+	durationVar(cmd.Flags(), &limit, "for", 0, "duration of the quarantine, e.g. 24h (default: until tidegate detector release)")
 	w.addFlags(cmd)
 	return cmd
 }

@@ -18,9 +18,10 @@ const (
 	detectorTrialLong = `Counts the incidents that were seen in observe mode, and lists what to set up
 before going live. Mark a false alarm with tidegate attack mark.`
 
-	detectorLiveLong = `Attacks that the collectors detect on these customers get rules from now on, as
-the policies say. The command first shows the trial and what is missing, and
-asks on a terminal. Collectors follow within 15 seconds, without a restart.
+	detectorLiveLong = `Enables automatic mitigation, according to the policies, of the attacks that the
+collectors detect on these customers. The command first shows the results of observe mode
+and any missing setup, and asks for confirmation on a terminal. Collectors apply the change
+within 15 seconds, without a restart.
 
   tidegate detector live uni-a uni-b --reason "a week without false alarms"`
 
@@ -34,7 +35,8 @@ mitigations and other detectors are not affected.
 func (a *app) detectorTrialCommand() *cobra.Command {
 	var since string
 	var req pb.GetTrialRequest
-	cmd := a.newClientCommand("trial [CUSTOMER...]", "show what observe mode found, and what is missing to go live", detectorTrialLong, cobra.ArbitraryArgs,
+	cmd := a.newClientCommand("trial [CUSTOMER...]", "show the results of observe mode and the setup needed to go live",
+		detectorTrialLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			req.Customers = args
 			if since != "" {
@@ -50,7 +52,7 @@ func (a *app) detectorTrialCommand() *cobra.Command {
 			}
 			return p.Trial(trial)
 		})
-	cmd.Flags().StringVar(&since, "since", "", "count the incidents of this time, e.g. 7d (default 30d)")
+	cmd.Flags().StringVar(&since, "since", "", "count incidents in this period, e.g. 7d (default 30d)")
 	cmd.Flags().Uint32Var(&req.Limit, "limit", api.MaxListed, "list at most this many customers")
 	cmd.Flags().Uint32Var(&req.Offset, "offset", 0, "skip this many customers")
 	return cmd
@@ -77,13 +79,13 @@ func (a *app) detectorLiveCommand() *cobra.Command {
 		}
 		return nil
 	}
-	cmd := a.modeCommand("live", "mitigate detected attacks on some customers, or on all", detectorLiveLong, "mitigate", confirm)
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask on a terminal")
+	cmd := a.modeCommand("live", "enable automatic mitigation for some or all customers", detectorLiveLong, "mitigate", confirm)
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
 	return cmd
 }
 
 func (a *app) detectorObserveCommand() *cobra.Command {
-	return a.modeCommand("observe", "take some customers, or all, back to observe mode", detectorObserveLong, "observe", nil)
+	return a.modeCommand("observe", "return some or all customers to observe mode", detectorObserveLong, "observe", nil)
 }
 
 // modeCommand returns a command that sets the detection mode of some or all customers. If confirm
@@ -102,7 +104,7 @@ func (a *app) modeCommand(name, short, long, mode string,
 				return err
 			}
 			if all == (len(customers) > 0) {
-				return &client.UsageError{Text: "name the customers, or write --all instead; tidegate detector trial lists them"}
+				return &client.UsageError{Text: "specify either customer IDs or --all; tidegate detector trial lists the customers"}
 			}
 			if confirm != nil {
 				if err := confirm(ctx, c, p, customers); err != nil {

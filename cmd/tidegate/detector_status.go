@@ -17,9 +17,10 @@ const defaultCustomersShown = 20
 func (a *app) detectorStatusCommand() *cobra.Command {
 	var req pb.GetDetectionRequest
 	c := a.newClientCommand("status", "show whether the collectors would detect an attack",
-		`Shows each collector, each exporter and each customer. CUSTOMERS is the share of
-an exporter's samples that reach a customer. -o wide adds the columns that do not
-fit. Customers are listed unseen first, then learning, then the fullest.`, exactArgs(),
+		`Shows the status of each collector, exporter and customer. CUSTOMERS is the share of
+an exporter's samples that are destined for customers. -o wide adds the columns that do
+not fit. Customers are sorted by state (unseen, learning, watched), then by the normal
+utilisation of their lines.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if req.GetLimit() == 0 && p.Format == output.Table {
 				req.Limit = defaultCustomersShown
@@ -30,15 +31,16 @@ fit. Customers are listed unseen first, then learning, then the fullest.`, exact
 			}
 			return p.Detection(r)
 		})
-	c.Flags().StringVar(&req.Customer, "customer", "", "only this customer")
+	c.Flags().StringVar(&req.Customer, "customer", "", "show only this customer")
 	c.Flags().Uint32Var(&req.Limit, "limit", 0, "list at most this many customers (default 20; 1000 in JSON and YAML)")
 	c.Flags().Uint32Var(&req.Offset, "offset", 0, "skip this many customers")
 	return c
 }
 
 func (a *app) detectorForgetCommand() *cobra.Command {
-	return a.newClientCommand("forget NAME", "end the alerts about a retired collector or exporter",
-		"NAME is a collector's name or an exporter's address, as in tidegate detector\nstatus. Stop it first: one that sends again is watched again.",
+	return a.newClientCommand("forget NAME", "stop the alerts about a retired collector or exporter",
+		"NAME is a collector's name or an exporter's address, as shown by tidegate detector\n"+
+			"status. Stop the collector or exporter first: monitoring resumes if it sends again.",
 		exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Detection.ForgetCollector(ctx, &pb.ForgetCollectorRequest{Name: args[0]})

@@ -19,16 +19,17 @@ func (a *app) documentCommand() *cobra.Command {
 
 func (a *app) documentListCommand() *cobra.Command {
 	var kind string
-	c := a.newLongRunningCommand("list", "list documents; with -o yaml, print the inventory as apply reads it", "", exactArgs(),
+	c := a.newLongRunningCommand("list", "list documents; with -o yaml, print the inventory in a form that apply accepts", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			return p.DocumentPages(a.documentPages(ctx, c, kind))
 		})
-	c.Flags().StringVar(&kind, "kind", "", "only Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector")
+	c.Flags().StringVar(&kind, "kind", "",
+		"list only this kind: Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector")
 	return c
 }
 
 func (a *app) documentGetCommand() *cobra.Command {
-	return a.newClientCommand("get KIND/NAME", "print one document as apply reads it", "", exactArgs("KIND/NAME"),
+	return a.newClientCommand("get KIND/NAME", "print one document in a form that apply accepts", "", exactArgs("KIND/NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			ref, err := parseDocumentRef(args[0])
 			if err != nil {
@@ -51,8 +52,8 @@ func parseDocumentRef(text string) (*pb.DocumentRef, error) {
 	return &pb.DocumentRef{Kind: kind, Name: name}, nil
 }
 
-const deleteLong = `All are deleted, or none. Mitigations of a customer that is deleted end. A deletion that removes more than a few links, or protected
-space, must give their number, as an apply must.
+const deleteLong = `Deletes documents atomically. Deleting a customer ends its mitigations. To remove protected address
+space or more than a few links, confirm the number of removals with --allow-removals N.
 
   tidegate document delete Customer/uni-a Policy/floods --reason "contract ended"`
 
@@ -84,7 +85,7 @@ func (a *app) documentDeleteCommand() *cobra.Command {
 			}
 			return alreadyPrinted(client.Await(r.GetVerdict()))
 		})
-	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that this removes on purpose")
+	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
 	addBreakGlassFlag(cmd, &breakGlass)
 	w.addFlags(cmd)
 	return cmd

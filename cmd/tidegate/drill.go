@@ -15,14 +15,14 @@ import (
 
 func (a *app) drillCommand() *cobra.Command {
 	return a.newCommandGroup("drill", "rehearse an attack with real packets, and measure the response",
-		`Plays an attack in a lab on this machine: a cluster, edge routers, customers, a detector, real packets, faults. Then it
-reports how long each step took, which legitimate packets were lost, and which objectives were missed. It needs Linux and root,
-and leaves nothing behind.
+		`Simulates an attack in a lab on this machine, with a cluster, edge routers, customers, a detector,
+real packets and injected faults. It then reports how long each step took, which legitimate packets
+were lost, and which objectives were missed. It requires Linux and root, and cleans up afterwards.
 
   tidegate drill list
   sudo tidegate drill run dns-amplification
   sudo tidegate drill run all
-  tidegate drill run dns-amplification --against --target 203.0.113.10=192.0.2.7     # ask your own cluster; nothing is announced`,
+  tidegate drill run dns-amplification --against --target 203.0.113.10=192.0.2.7     # preview on your own cluster`,
 		a.drillRunCommand(), a.drillListCommand(), a.drillCheckCommand(), a.drillReportCommand())
 }
 
@@ -36,29 +36,31 @@ func (a *app) drillRunCommand() *cobra.Command {
 	var targets []string
 	var repeat int
 	var c *cobra.Command
-	c = a.newCommand("run SCENARIO|all|FILE…", "play scenarios, and write a report",
-		`Plays scenarios by name, all of them, or files of your own (tidegate drill list; the format is in
-https://github.com/tidegate/tidegate/blob/main/docs/contributing/lab.md). The exit
-code is 0 when every objective was met, and 1 when one was missed.
+	c = a.newCommand("run SCENARIO|all|FILE…", "run scenarios and write a report",
+		`Runs the named built-in scenarios (see tidegate drill list), all of them, or your own scenario files.
+The file format is in https://github.com/tidegate/tidegate/blob/main/docs/contributing/lab.md.
+The exit code is 0 if every objective was met, and 1 if any was missed.
 
-With --people you do what the scenario asks of people: act on the lab's cluster as you would on your own. Without it the drill
-does that itself, and says so.
+With --people, you perform the scenario's operator actions on the lab's cluster, as you would in
+production. Otherwise the drill simulates these actions and notes that it did.
 
-With --deployed the scenarios are played in a lab that containerlab has deployed, with your own routers as edge routers. What
-they did is kept beside the report, as a record for their profile.
+With --deployed, the scenarios run in a lab deployed by containerlab, with your own routers as edge
+routers. Their behaviour is saved next to the report, as a test record for their profile.
 
-With --against the cluster of --server is asked what it would do about each attack. The signals carry the drill mark and are
-only previewed: nothing is reported, logged or announced, there are no packets and no faults, and no root is needed.`,
+With --against, the drill previews how the cluster at --server would respond to each attack. The
+signals are marked as drills and only previewed: nothing is reported, logged or announced. No packets
+are sent, no faults are injected, and root is not required.`,
 		cobra.ArbitraryArgs,
 		func(ctx context.Context, p *output.Printer, args []string) (err error) {
 			if len(args) == 0 {
-				return &client.UsageError{Text: "SCENARIO is missing; tidegate drill list names them, all plays them all"}
+				return &client.UsageError{Text: "SCENARIO is missing; give a name from tidegate drill list, or all to run every scenario"}
 			}
 			if deployed == "" && c.Flags().Changed("deployed") {
-				return &client.UsageError{Text: "--deployed is empty; is a variable not set? write the name of the lab, as containerlab inspect --all shows it"}
+				return &client.UsageError{Text: "--deployed is empty (unset shell variable?); " +
+					"give the lab's name, as shown by containerlab inspect --all"}
 			}
 			if deployed != "" && against {
-				return &client.UsageError{Text: "--against asks a cluster and has no lab: leave --deployed out"}
+				return &client.UsageError{Text: "--against previews on an existing cluster and uses no lab; omit --deployed"}
 			}
 			t, remove, err := drill.FindLab(ctx, deployed, topology)
 			if err != nil {
@@ -98,15 +100,16 @@ only previewed: nothing is reported, logged or announced, there are no packets a
 			return printDrillResult(p, r, page)
 		})
 	f := c.Flags()
-	f.StringVar(&dir, "dir", "drills", "where records and reports are kept; earlier ones there become the trend")
-	f.StringVar(&topology, "topology", "", "containerlab file of a lab of your own")
-	f.StringVar(&deployed, "deployed", "", "name of a lab that containerlab has deployed, to play in")
+	f.StringVar(&dir, "dir", "drills", "directory for records and reports; earlier drills in it are used to show trends")
+	f.StringVar(&topology, "topology", "", "containerlab topology file of your own lab")
+	f.StringVar(&deployed, "deployed", "", "run in this lab, which containerlab has already deployed")
 	f.StringVar(&logs, "logs", "", "keep the logs of the lab's nodes in this directory")
-	f.BoolVar(&people, "people", false, "let people do what the scenario asks of them")
-	f.IntVar(&repeat, "repeat", 1, "how many times to play everything")
-	f.BoolVar(&against, "against", false, "ask the cluster of --server what it would do; nothing is announced")
+	f.BoolVar(&people, "people", false, "perform the scenario's operator actions yourself instead of simulating them")
+	f.IntVar(&repeat, "repeat", 1, "number of times to run each scenario")
+	f.BoolVar(&against, "against", false, "preview how the cluster at --server would respond; nothing is announced")
 	f.StringVar(&detector, "detector", "", "with --against: preview as this detector")
-	f.StringSliceVar(&targets, "target", nil, "with --against: address or prefix of the scenario, and yours, e.g. 203.0.113.10=192.0.2.7")
+	f.StringSliceVar(&targets, "target", nil,
+		"with --against: map an address or prefix in the scenario to one of yours, e.g. 203.0.113.10=192.0.2.7")
 	return c
 }
 
@@ -142,7 +145,7 @@ func (a *app) drillListCommand() *cobra.Command {
 
 func (a *app) drillCheckCommand() *cobra.Command {
 	var topology string
-	c := a.newCommand("check FILE…", "check your own scenarios", "", cobra.ArbitraryArgs,
+	c := a.newCommand("check FILE…", "validate your own scenario files", "", cobra.ArbitraryArgs,
 		func(_ context.Context, p *output.Printer, args []string) (err error) {
 			if len(args) == 0 {
 				args = []string{"all"}
@@ -161,14 +164,14 @@ func (a *app) drillCheckCommand() *cobra.Command {
 			}
 			return nil
 		})
-	c.Flags().StringVar(&topology, "topology", "", "containerlab file of a lab of your own")
+	c.Flags().StringVar(&topology, "topology", "", "containerlab topology file of your own lab")
 	return c
 }
 
 func (a *app) drillReportCommand() *cobra.Command {
 	var dir string
 	c := a.newCommand("report [DRILL]", "evaluate the records of a drill again, and rewrite its report",
-		"DRILL is a directory below --dir (default: the latest). With -o json everything is printed.", cobra.MaximumNArgs(1),
+		"DRILL is a directory below --dir (default: the latest). -o json prints the full results.", cobra.MaximumNArgs(1),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			store := drill.Store{Dir: dir}
 			all, err := store.Sessions()
@@ -177,7 +180,8 @@ func (a *app) drillReportCommand() *cobra.Command {
 			}
 			if len(args) == 0 {
 				if len(all) == 0 {
-					return &client.NotFoundError{Text: fmt.Sprintf("there is no drill in %q; tidegate drill run makes one, --dir says where they are", dir)}
+					return &client.NotFoundError{Text: fmt.Sprintf("there is no drill in %q; "+
+						"run tidegate drill run first, or select another directory with --dir", dir)}
 				}
 				args = all[len(all)-1:]
 			}
@@ -198,6 +202,6 @@ func (a *app) drillReportCommand() *cobra.Command {
 			p.Sentence("\nReport: %s", page)
 			return nil
 		})
-	c.Flags().StringVar(&dir, "dir", "drills", "where records and reports are kept")
+	c.Flags().StringVar(&dir, "dir", "drills", "directory for records and reports")
 	return c
 }

@@ -103,7 +103,7 @@ func describeFlagError(err error) string {
 	case strings.HasPrefix(kind, "int"):
 		expected = "a whole number"
 	}
-	return fmt.Sprintf("--%s %q cannot be read; write %s", bad.GetFlag().Name, bad.GetValue(), expected)
+	return fmt.Sprintf("--%s %q is not valid; expected %s", bad.GetFlag().Name, bad.GetValue(), expected)
 }
 
 // markSelectorFlags makes the named flags, which select the objects that a command acts on, reject
@@ -131,9 +131,9 @@ type selectorValue struct {
 func (f *selectorValue) Set(text string) error {
 	switch {
 	case strings.TrimSpace(text) == "":
-		return errors.New("it is empty, and would mean everything; is a variable not set? leave the flag out if everything is meant")
+		return errors.New("an empty value would select everything (unset shell variable?); omit the flag to select everything")
 	case f.set && f.Type() == "string":
-		return errors.New("it is given twice, and only one counts; write both in one")
+		return errors.New("the flag is given twice, but accepts only one value; combine the values or remove one")
 	}
 	f.set = true
 	return f.Value.Set(text)

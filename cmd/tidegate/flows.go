@@ -24,13 +24,15 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-const flowsLong = `Collects sFlow v5, NetFlow v5 and v9, and IPFIX until SIGTERM or SIGINT. It keeps recent flows in memory, and hourly sums for
-links and customers on disk. Name it in each node's config file:
+const flowsLong = `Collects sFlow v5, NetFlow v5 and v9, and IPFIX until SIGTERM or SIGINT. It keeps recent flows in
+memory, and hourly totals for links and customers on disk. Add the collector to each node's config
+file:
 
   flows: {collector: {url: "http://127.0.0.1:7490"}}
 
-With --detect it learns each customer's traffic, and reports attacks and their signatures to --server, with the detector certificate
-in --tls-dir. Flows are not authenticated: list the routers with --from. Metrics are at /metrics on the --answer address.`
+With --detect, it learns each customer's normal traffic, and reports attacks and their signatures to
+--server, using the detector certificate in --tls-dir. Flows are not authenticated, so list your
+routers with --from. Metrics are served at /metrics on the --answer address.`
 
 // flowsFlags holds the flags of `tidegate flows`.
 type flowsFlags struct {
@@ -61,20 +63,24 @@ func (o *flowsFlags) addFlags(f *pflag.FlagSet) {
 	o.flags = f
 	o.kafka.addFlags(f)
 	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port; with --kafka, none by default")
-	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes that may send; default all")
-	f.StringSliceVar(&o.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export; 1 for those that do not sample")
-	f.StringVar(&o.queryAddress, "answer", "127.0.0.1:7490", "query API address for nodes, host:port")
-	f.StringVar(&o.queryTLSDir, "answer-tls", "", "directory with ca.pem, and cert.pem and key.pem of member/NAME, for nodes on other machines")
-	f.StringVar(&o.cfg.Dir, "data", filepath.Join(defaultDataDir, "flows"), "directory for hourly sums and baselines")
-	durationVar(f, &o.cfg.Keep, "keep", 400*24*time.Hour, "retention of hourly sums")
-	f.IntVar(&o.cfg.Minutes, "minutes", collector.DefaultMinutes, "the flows of this many minutes get most of the memory")
-	f.Int64Var(&o.memory, "memory", 1024, "memory limit in MiB; when it is full, older flows are sampled down")
+	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes of the routers allowed to send flows (default: all)")
+	f.StringSliceVar(&o.sampling, "sampling", nil,
+		"override the sampling rate that routers export: ADDRESS=1000 means 1:1000; use 1 for unsampled flows")
+	f.StringVar(&o.queryAddress, "answer", "127.0.0.1:7490", "listen address of the API that nodes query, host:port")
+	f.StringVar(&o.queryTLSDir, "answer-tls", "",
+		"TLS directory for the query API, with ca.pem and the cert.pem and key.pem of member/NAME; required for remote nodes")
+	f.StringVar(&o.cfg.Dir, "data", filepath.Join(defaultDataDir, "flows"), "directory for hourly totals and baselines")
+	durationVar(f, &o.cfg.Keep, "keep", 400*24*time.Hour, "retention period of hourly totals")
+	f.IntVar(&o.cfg.Minutes, "minutes", collector.DefaultMinutes, "give most of the memory to flows from the last N minutes")
+	f.Int64Var(&o.memory, "memory", 1024, "memory limit in MiB; at the limit, older flows are downsampled")
 	f.BoolVar(&o.detection.enabled, "detect", false, "detect attacks and report them to the cluster")
-	f.StringVar(&o.detection.name, "name", "", "with --detect: name in tidegate detector status (default: generated, and kept in --data)")
-	f.StringVar(&o.detection.shardText, "shard", "", "with --detect: I/N, such as 2/4: watch only that part of the customers")
-	f.StringArrayVar(&o.detection.mergeFiles, "merge-baselines", nil, "with --detect: take over customers from the baselines file of a retired shard; repeatable")
-	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: list what would be mitigated, and announce nothing")
-	f.BoolVar(&o.detection.untilLive, "until-live", false, "with --observe: let tidegate detector live, or a document, end observe mode")
+	f.StringVar(&o.detection.name, "name", "",
+		"with --detect: collector name shown in tidegate detector status (default: generated and stored in --data)")
+	f.StringVar(&o.detection.shardText, "shard", "", "with --detect: monitor only shard I/N of the customers, e.g. 2/4")
+	f.StringArrayVar(&o.detection.mergeFiles, "merge-baselines", nil,
+		"with --detect: import customer baselines from a retired shard's baselines file; repeatable")
+	f.BoolVar(&o.detection.observe, "observe", false, "with --detect: list attacks without announcing any rules")
+	f.BoolVar(&o.detection.untilLive, "until-live", false, "with --observe: allow tidegate detector live or a document to end observe mode")
 	f.StringVar(&o.detection.configFile, "detect-config", "", "with --detect: YAML file with trusted sources and per-customer thresholds")
 }
 
@@ -93,7 +99,7 @@ func (o *flowsFlags) parse() error {
 			return usageError("--sampling %v", err)
 		}
 		if o.cfg.Sampling[p], err = spelling.Whole[uint64](rate, 1, 1<<24); err != nil {
-			return usageError("--sampling %q has no sampling rate (%v); write ADDRESS=1000", text, err)
+			return usageError("--sampling %q has no valid sampling rate (%v); use the form ADDRESS=1000", text, err)
 		}
 	}
 	if err := o.kafka.validate(); err != nil {
@@ -117,7 +123,8 @@ func (o *flowsFlags) parse() error {
 		return usageError("--answer %q is not host:port, e.g. 127.0.0.1:7490", o.queryAddress)
 	}
 	if o.queryTLSDir == "" && !isLoopbackHost(host) {
-		return usageError("--answer %q can be reached from other machines: --answer-tls is missing, a directory with a certificate of member/NAME (tidegate pki issue)", o.queryAddress)
+		return usageError("--answer %q can be reached from other machines, so it requires --answer-tls: "+
+			"a directory with a member/NAME certificate (see tidegate pki issue)", o.queryAddress)
 	}
 	// Recent flows get five eighths of the memory. Half of the rest is headroom for the garbage
 	// collector, and the other half holds the hourly sums.
@@ -190,14 +197,14 @@ func (a *app) runCollector(ctx context.Context, o *flowsFlags) error {
 		scheme = "https"
 	}
 	if len(o.cfg.Listen) > 0 {
-		fmt.Fprintf(a.stdout, "Receives sFlow v5, NetFlow v5 and v9, and IPFIX on %s (UDP).\n", strings.Join(c.Addresses(), ", "))
+		fmt.Fprintf(a.stdout, "Receiving sFlow v5, NetFlow v5 and v9, and IPFIX on %s (UDP).\n", strings.Join(c.Addresses(), ", "))
 	}
 	if topic != nil {
-		fmt.Fprintf(a.stdout, "Reads the Kafka topic %s from %s.\n", o.kafka.Topic, strings.Join(o.kafka.Brokers, ", "))
+		fmt.Fprintf(a.stdout, "Reading the Kafka topic %s from %s.\n", o.kafka.Topic, strings.Join(o.kafka.Brokers, ", "))
 	}
-	fmt.Fprintf(a.stdout, "Answers nodes at %s://%s.\nKeeps what it counts in %s.\n", scheme, l.Addr(), o.cfg.Dir)
+	fmt.Fprintf(a.stdout, "Serving node queries at %s://%s.\nStoring data in %s.\n", scheme, l.Addr(), o.cfg.Dir)
 	if err := a.notifyServiceManager("READY=1"); err != nil {
-		log.Warn("cannot tell the service manager that the collector runs", "err", err)
+		log.Warn("cannot notify the service manager that the collector is ready", "err", err)
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return c.Run(ctx) })

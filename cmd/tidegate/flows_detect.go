@@ -65,7 +65,8 @@ func (o *detectFlags) parse(cfg *collector.Config, fromKafka bool) error {
 		}
 	}
 	if o.name != "" && !isCollectorName(o.name) {
-		return &client.UsageError{Text: fmt.Sprintf("--name %q is not a short word; write one such as paris-1", o.name)}
+		return &client.UsageError{Text: fmt.Sprintf("--name %q is not a valid name; "+
+			"use a short ASCII name without spaces, such as paris-1", o.name)}
 	}
 	if fromKafka && len(cfg.From) == 0 {
 		return &client.UsageError{Text: "--detect with --kafka needs --from: akvorado passes on forged flows too; list the routers' addresses"}
@@ -117,7 +118,7 @@ func readDetectConfig(name string) ([]byte, error) {
 	defer f.Close() //nolint:errcheck // only read
 	data, err := io.ReadAll(io.LimitReader(f, maxDetectConfigBytes+1))
 	if len(data) > maxDetectConfigBytes {
-		return nil, fmt.Errorf("%q is longer than 2 MiB; is it a config file?", name)
+		return nil, fmt.Errorf("%q is larger than 2 MiB; is it a config file?", name)
 	}
 	return data, err
 }
@@ -170,7 +171,8 @@ func formatCollectorName(number uint32) string {
 func rejectWildcardExporters(flag string, exporters []netip.Prefix) error {
 	for _, p := range exporters {
 		if p.Bits() == 0 {
-			return &client.UsageError{Text: fmt.Sprintf("%s %s admits forged flows from anywhere; list the routers' addresses", flag, p)}
+			return &client.UsageError{Text: fmt.Sprintf("%s %s would accept forged flows from anywhere; list the routers' addresses",
+				flag, p)}
 		}
 	}
 	return nil
@@ -196,9 +198,9 @@ func (a *app) setUpDetection(
 		name, err := loadOrCreateCollectorName(cfg.Dir)
 		if collector.IsDiskFull(err) {
 			name = derivedCollectorName(cfg)
-			log.Error("cannot keep the collector's name in --data; keep it with --name", "name", name, "error", err)
+			log.Error("cannot save the collector's name in --data; set it with --name", "name", name, "error", err)
 		} else if err != nil {
-			return nil, fmt.Errorf("cannot keep the collector's name in --data: %w", err)
+			return nil, fmt.Errorf("cannot save the collector's name in --data: %w", err)
 		}
 		o.name = name
 	}
@@ -218,7 +220,8 @@ func (a *app) setUpDetection(
 	for _, retired := range o.mergeFiles {
 		customers, err := d.Merge(retired)
 		if err != nil {
-			text := fmt.Sprintf("--merge-baselines: %v; name a copy of the file baselines in the retired shard's --data", err)
+			text := fmt.Sprintf("--merge-baselines: %v; specify a copy of the baselines file from the retired shard's --data directory",
+				err)
 			return nil, errors.Join(&client.UsageError{Text: text}, cluster.Close())
 		}
 		log.Info("merged the baselines of a retired shard", "file", retired, "customers", customers)
@@ -232,14 +235,14 @@ func (a *app) setUpDetection(
 		return impact.SamplesOf(d.Baseline(targets), time.Now())
 	}
 	return func(ctx context.Context, c *collector.Collector) error {
-		fmt.Fprintf(a.stdout, "Detects attacks and reports them to %s.\n", strings.Join(a.servers, ", "))
+		fmt.Fprintf(a.stdout, "Detecting attacks and reporting them to %s.\n", strings.Join(a.servers, ", "))
 		if o.settings.Observe {
 			fmt.Fprintln(a.stdout, "Observe mode: attacks are listed, not mitigated.")
 		} else if o.observe {
-			fmt.Fprintln(a.stdout, "Observe mode: attacks are listed, not mitigated, except for customers that were taken live.")
+			fmt.Fprintln(a.stdout, "Observe mode: attacks are listed, not mitigated, except for customers switched to live mode.")
 		}
 		if !o.shard.Whole() {
-			fmt.Fprintf(a.stdout, "Watches the customers of shard %s.\n", o.shard)
+			fmt.Fprintf(a.stdout, "Monitoring the customers of shard %s.\n", o.shard)
 		}
 		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Ports: meter, Sharer: d, Defer: d.Defer, Send: cluster.ReportCollector, Logger: log}
 		if topic != nil {

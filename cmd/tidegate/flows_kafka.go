@@ -15,13 +15,13 @@ const defaultSASLMechanism = "scram-sha-512"
 
 func (o *kafkaFlags) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.Brokers, "kafka", nil, "read akvorado's topic of raw flows from these Kafka brokers, host:port")
-	f.StringVar(&o.Topic, "kafka-topic", kafka.DefaultTopic, "that topic, with its version")
+	f.StringVar(&o.Topic, "kafka-topic", kafka.DefaultTopic, "Kafka topic name, including its version suffix")
 	f.BoolVar(&o.TLS, "kafka-tls", false, "connect with TLS; implied by --kafka-ca and --kafka-cert")
-	f.StringVar(&o.CAFile, "kafka-ca", "", "PEM file with the brokers' CA (default: the system's)")
+	f.StringVar(&o.CAFile, "kafka-ca", "", "PEM file with the brokers' CA (default: system CAs)")
 	f.StringVar(&o.CertFile, "kafka-cert", "", "PEM file with a client certificate")
-	f.StringVar(&o.KeyFile, "kafka-key", "", "PEM file with its key")
+	f.StringVar(&o.KeyFile, "kafka-key", "", "PEM file with the client certificate's private key")
 	f.StringVar(&o.User, "kafka-user", "", "SASL user")
-	f.StringVar(&o.PasswordFile, "kafka-password-file", "", "file with that user's password")
+	f.StringVar(&o.PasswordFile, "kafka-password-file", "", "file with the SASL password")
 	f.StringVar(&o.Mechanism, "kafka-sasl", defaultSASLMechanism, "SASL mechanism: plain, scram-sha-256 or scram-sha-512")
 }
 

@@ -26,12 +26,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const flowsReplayLong = `Runs past flows through detection and your policies, and lists each attack with its rules and their estimated effect.
-It also lists the pages that the traffic would have raised without probes, and their rate per week.
-It announces nothing. It reads pcap or pcapng captures of flow datagrams, files of nfcapd and sfcapd, directories of
-these, or akvorado's ClickHouse or Kafka topic. Damaged input is named, and the rest is used.
+const flowsReplayLong = `Runs past flows through detection and your policies, and lists each attack with its rules and their
+estimated effect. It also lists the pages (on-call alerts) that the traffic would have raised without
+probes, and their rate per week. Nothing is announced.
 
-The inventory and the policies come from --inventory, or else from the cluster. Without any policy the defaults apply.`
+It reads pcap or pcapng captures of flow datagrams, nfcapd and sfcapd files, directories of such
+files, or akvorado's ClickHouse database or Kafka topic. Corrupt input is reported and skipped.
+
+The inventory and policies come from --inventory, or otherwise from the cluster. If there are no
+policies, the default policies are used.`
 
 // maxReplayedExporters limits the number of exporters in a replay. As in a collector, this bounds
 // the decoder's memory.
@@ -75,18 +78,20 @@ func (a *app) flowsReplayCommand() *cobra.Command {
 		})
 	f := c.Flags()
 	o.kafka.addFlags(f)
-	f.StringArrayVar(&o.inventory.files, "inventory", nil, "documents: a file, a directory, or -; repeat it for several (default: the cluster's)")
+	f.StringArrayVar(&o.inventory.files, "inventory", nil,
+		"file or directory with documents, or - for standard input; repeatable (default: the cluster's documents)")
 	f.StringVar(&o.since, "since", "", "skip flows before this time, or this long ago, such as 24h")
 	f.StringVar(&o.until, "until", "", "stop at this time, or this long ago")
 	f.StringVar(&o.store.URL, "clickhouse", "", "URL of akvorado's ClickHouse, such as http://127.0.0.1:8123; needs --since")
-	f.StringVar(&o.store.User, "clickhouse-user", "", "its user")
-	f.StringVar(&o.passwordFile, "clickhouse-password-file", "", "file with that user's password")
-	f.StringVar(&o.store.Database, "clickhouse-database", "default", "its database")
-	f.StringVar(&o.store.Table, "clickhouse-table", "flows", "its table")
-	f.StringSliceVar(&o.collector.sampling, "sampling", nil, "ADDRESS=1000: use the sampling rate 1:1000, whatever these routers export")
+	f.StringVar(&o.store.User, "clickhouse-user", "", "ClickHouse user")
+	f.StringVar(&o.passwordFile, "clickhouse-password-file", "", "file with the ClickHouse password")
+	f.StringVar(&o.store.Database, "clickhouse-database", "default", "ClickHouse database")
+	f.StringVar(&o.store.Table, "clickhouse-table", "flows", "ClickHouse table")
+	f.StringSliceVar(&o.collector.sampling, "sampling", nil, "override the sampling rate that routers export: ADDRESS=1000 means 1:1000")
 	f.StringVar(&o.collector.detection.configFile, "detect-config", "", "YAML file with trusted sources and per-customer thresholds")
 	f.Int64Var(&o.collector.memory, "memory", o.collector.memory, "memory limit in MiB")
-	f.StringVar(&o.baselines, "save-baselines", "", "write the baselines to this new file; a collector loads the file baselines in its --data")
+	f.StringVar(&o.baselines, "save-baselines", "",
+		"write the learned baselines to this new file; to use it, copy it to baselines in a collector's --data directory")
 	return c
 }
 
@@ -95,7 +100,7 @@ func (o *replayFlags) buildOptions(a *app, paths []string) (options replay.Optio
 	inputs := slices.DeleteFunc([]bool{len(paths) > 0, o.store.URL != "", o.kafka.isEnabled()}, func(named bool) bool { return !named })
 	switch {
 	case len(inputs) != 1:
-		return options, errors.New("name either files and directories, or --clickhouse, or --kafka")
+		return options, errors.New("specify exactly one input: files and directories, --clickhouse, or --kafka")
 	case o.kafka.isEnabled() && o.since == "":
 		return options, errors.New("--kafka needs --since, such as --since 1h")
 	case o.store.URL != "" && o.since == "":
@@ -152,7 +157,7 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 	case len(o.inventory.files) > 0:
 		documents, err = o.inventory.loadDocuments(a)
 	case len(a.servers) == 0:
-		err = &client.UsageError{Text: "the customers are missing; name their files with --inventory, or a cluster with --server"}
+		err = &client.UsageError{Text: "the customers are missing; specify their files with --inventory, or a cluster with --server"}
 	default:
 		err = a.withClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
 			documents, err = a.fetchAllDocuments(ctx, c)
@@ -163,7 +168,7 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 		return nil, err
 	}
 	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetCustomer() != nil }) {
-		return nil, &client.UsageError{Text: "the inventory has no customers, so there is nothing to watch"}
+		return nil, &client.UsageError{Text: "the inventory has no customers, so there is nothing to monitor"}
 	}
 	var assumed []string
 	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetPolicy() != nil }) {
@@ -171,7 +176,7 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 		assumed = append(assumed, defaultPolicies)
 	}
 	if !slices.ContainsFunc(documents, func(d *pb.Document) bool { return d.GetRouter() != nil }) {
-		note("the inventory has no routers, so one with the profile bird was assumed; yours may take fewer rules or matches")
+		note("the inventory has no routers, so one with the profile bird was assumed; your routers may support fewer rules or matches")
 		assumed = append(assumed, assumedRouter)
 	}
 	for _, text := range assumed {
@@ -195,7 +200,7 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 // the ClickHouse table.
 func (a *app) openReplaySources(ctx context.Context, o *replayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
 	if len(paths) > 0 {
-		defer a.startProgress("surveying the files")()
+		defer a.startProgress("scanning the files")()
 		sources, err := replay.Files(ctx, paths, options.Since, options.Until, note)
 		if err != nil && ctx.Err() == nil {
 			return nil, &client.UsageError{Text: err.Error()}
@@ -208,7 +213,7 @@ func (a *app) openReplaySources(ctx context.Context, o *replayFlags, paths []str
 	address, err := url.Parse(o.store.URL)
 	if err != nil || address.User != nil || address.Host == "" {
 		// The error omits the URL, because it may contain a password.
-		return nil, &client.UsageError{Text: "--clickhouse is not an address such as http://127.0.0.1:8123, without a user"}
+		return nil, &client.UsageError{Text: "--clickhouse must be a URL without credentials, such as http://127.0.0.1:8123"}
 	}
 	if o.passwordFile != "" {
 		password, err := os.ReadFile(o.passwordFile)

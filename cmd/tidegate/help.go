@@ -20,42 +20,42 @@ It never acts on protected addresses, such as the point-to-point links of custom
 To try it without any configuration, run: tidegate demo
 
 Set up
-  init                     write the files of a new node
-  import table             read the customers from a spreadsheet
+  init                     create the config file and certificates for a new node
+  import table             import customers from a spreadsheet
   apply                    store routers, policies and other documents
-  router setup             print a router's side of its BGP sessions
-  detector live            end observe mode for some customers, or all
+  router setup             print a router's configuration for its BGP sessions
+  detector live            enable automatic mitigation for some or all customers
 
 Check
   cluster status           are the nodes up?
-  detector status          would an attack be seen?
-  peers                    do the routers get the rules?
+  detector status          would an attack be detected?
+  peers                    are the routers receiving the rules?
 
 On call
-  attack list              who is attacked, and who needs a person?
-  attack show              the traffic, the effect of the rules, and what to do next
-  customer traffic         why is a customer slow?
-  customer lookup          whose address is this?
+  attack list              list attacks, and those that need operator action
+  attack show              show the traffic, the effect of the rules, and the next steps
+  customer traffic         find out why a customer's connection is slow
+  customer lookup          find the customer that owns an address
   desk                     sign in to the web UI
   mitigation start         announce a rule
-  mitigation withdraw      take one back
-  mitigation withdraw-all  take all back
+  mitigation withdraw      withdraw a mitigation
+  mitigation withdraw-all  withdraw all mitigations
 
 Afterwards
-  report                   write up a mitigation or a period`
+  report                   generate a report on a mitigation or a period`
 
 const rootFooter = `
 To connect, set TIDEGATE_SERVER=host:port and TIDEGATE_TLS_DIR=DIRECTORY, or use --server and
---tls-dir. Root on the machine of a node needs neither.
+--tls-dir. Neither is needed if you are root on a node.
 
 tidegate COMMAND --help explains a command, and tidegate help all lists every one.
-Other topics of tidegate help: match, exit-codes, reason-codes.
+Other help topics: match, exit-codes, reason-codes.
 `
 
 // setUpHelp installs the root command's short help and the help topic "all", and groups the flags
 // in the help of commands that have many.
 func setUpHelp(root *cobra.Command) {
-	all := &cobra.Command{Use: "all", Short: "every command", Long: "Run tidegate help all."}
+	all := &cobra.Command{Use: "all", Short: "list every command", Long: "Run tidegate help all."}
 	root.AddCommand(all)
 	standard := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {

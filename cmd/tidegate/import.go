@@ -27,17 +27,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const importLong = `Prints documents for the customers and links in a table, NetBox or router configurations. Nothing is changed until you apply them.
+const importLong = `Generates documents for the customers and links in a table, NetBox or router configurations.
+Nothing is changed until you apply the documents.
 
   tidegate import table customers.xlsx > customers.yaml
   tidegate plan -f customers.yaml
   tidegate apply -f customers.yaml
 
---apply does that in one step, without the review. With --server, the import is merged with the cluster's documents: it replaces only
-customers from the same --source, and keeps fields that the source lacks, such as services. Customers that left the source are reported and kept.`
+--apply imports and applies in one step, without a review.
+
+With --server, the import is merged with the cluster's documents. It replaces only customers from the
+same --source, and keeps fields that the source lacks, such as services. Customers that are no longer
+in the source are reported, but not deleted.`
 
 func (a *app) importCommand() *cobra.Command {
-	return a.newCommandGroup("import", "turn a table, a NetBox or router configurations into documents", importLong,
+	return a.newCommandGroup("import", "generate documents from a table, NetBox or router configurations", importLong,
 		a.importTableCommand(), a.importNetBoxCommand(), a.importRoutersCommand())
 }
 
@@ -51,28 +55,32 @@ type importFlags struct {
 
 // addProtectFlag adds the --protect flag, which is meant for unattended imports.
 func (f *importFlags) addProtectFlag(c *cobra.Command) {
-	c.Flags().BoolVar(&f.protect, "protect", false, "print no documents: protect at once what is not protected yet, and name what waits for a review")
+	c.Flags().BoolVar(&f.protect, "protect", false,
+		"instead of printing documents, protect new links immediately and list the other changes for review")
 }
 
 func (f *importFlags) addFlags(c *cobra.Command, source string) {
-	c.Flags().StringVar(&f.source, "source", source, "name of the source: a later import replaces what one of the same name wrote")
+	c.Flags().StringVar(&f.source, "source", source,
+		"name of the import source; a later import with the same name replaces this one's documents")
 	c.Flags().StringVar(&f.dir, "dir", "", "write a file for each document into this directory")
 	addVRPsFlag(c, &f.vrps)
 	f.addProtectFlag(c)
-	c.Flags().BoolVar(&f.apply, "apply", false, "print no documents: apply them, as tidegate apply would")
-	f.noServerWarning = "the documents are not compared with those of the cluster: what was added to customers by hand would be lost, and customers that are gone are not named; set --server to compare"
+	c.Flags().BoolVar(&f.apply, "apply", false, "apply the documents to the cluster instead of printing them")
+	f.noServerWarning = "the import is not merged with the cluster's documents: " +
+		"applying it would overwrite manual additions to customers, and removed customers are not reported; set --server to merge"
 }
 
 func (a *app) importTableCommand() *cobra.Command {
 	var f importFlags
 	var columns []string
 	var long strings.Builder
-	long.WriteString("Reads a workbook (.xlsx) or separated values (CSV, TSV), - for standard input. Each row is a customer, or one more prefix or link of one. Links\n" +
-		"may have a sheet of their own. Columns are found by their titles:\n\n")
+	long.WriteString("Reads an Excel workbook (.xlsx), a CSV or TSV file, or standard input (-). Each row is a customer,\n" +
+		"or an additional prefix or link of a customer. Links may be on a separate sheet. Columns are\n" +
+		"recognised by their titles:\n\n")
 	for _, one := range table.Fields() {
 		fmt.Fprintf(&long, "  %-10s %s\n", one.Field, cmp.Or(strings.Join(one.Names[:min(len(one.Names), 6)], ", "), "(only with --column)"))
 	}
-	long.WriteString("\nFor other titles: --column TITLE=FIELD, or the letter of the column, such as --column F=link.")
+	long.WriteString("\nMap other titles with --column TITLE=FIELD, or use the column letter, as in --column F=link.")
 	c := a.newCommand("table FILE", "print documents for the customers in a table", long.String(), exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			mapped := map[string]table.Field{}
@@ -99,7 +107,7 @@ func (a *app) importTableCommand() *cobra.Command {
 			})
 		})
 	f.addFlags(c, "table")
-	c.Flags().StringArrayVar(&columns, "column", nil, "TITLE=FIELD: what a column says; repeat it for several")
+	c.Flags().StringArrayVar(&columns, "column", nil, "map a column to a field, as TITLE=FIELD; repeatable")
 	return c
 }
 
@@ -118,25 +126,28 @@ func (a *app) readTable(name string) ([]byte, error) {
 		return nil, &client.UsageError{Text: fmt.Sprintf("cannot read the table: %v", err)}
 	}
 	if len(data) > table.MaxSize {
-		return nil, &client.UsageError{Text: fmt.Sprintf("%s is longer than %d MiB; save the table with the customers alone", name, table.MaxSize>>20)}
+		return nil, &client.UsageError{Text: fmt.Sprintf("%s is larger than %d MiB; save a copy that contains only the customer table",
+			name, table.MaxSize>>20)}
 	}
 	return data, nil
 }
 
-const netboxLong = `Reads tenants, prefixes, IP addresses and AS numbers from a NetBox 4. A tenant is a customer, its prefixes are official prefixes. Links are the
-prefixes with a role for links, and the subnets of router interfaces.
+const netboxLong = `Reads tenants, prefixes, IP addresses and AS numbers from NetBox 4. Each tenant becomes a customer,
+and its prefixes become official prefixes. Prefixes with a link role, and the subnets of router
+interfaces, become links.
 
   export NETBOX_TOKEN=…                           or --token-file FILE
   tidegate import netbox https://netbox.example.net > customers.yaml
 
-A selector is KEY=VALUE, with role, tag, status, vrf, group or tenant, or cf.NAME for a custom field. Of KEY=VALUE,KEY=VALUE both must hold; a flag that
-is repeated takes what one of them takes. Requests go to the named host only, without a proxy.`
+A selector is KEY=VALUE, where KEY is role, tag, status, vrf, group, tenant, or cf.NAME for a custom
+field. Comma-separated conditions must all match (AND). If a flag is repeated, any of its selectors
+may match (OR). Requests go only to the host in the URL, without a proxy.`
 
 func (a *app) importNetBoxCommand() *cobra.Command {
 	var f importFlags
 	var tokenFile, capacity string
 	var customers, official, links []string
-	c := a.newCommand("netbox URL", "print documents for the tenants of a NetBox", netboxLong, exactArgs("URL"),
+	c := a.newCommand("netbox URL", "print documents for the tenants in NetBox", netboxLong, exactArgs("URL"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			token := a.env("NETBOX_TOKEN")
 			if tokenFile != "" {
@@ -176,10 +187,13 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 			})
 		})
 	f.addFlags(c, "netbox")
-	c.Flags().StringVar(&capacity, "capacity", "", "custom field of tenants with their capacity: cf.NAME, or cf.NAME:Mbps for bare numbers (default: cf.capacity)")
+	c.Flags().StringVar(&capacity, "capacity", "",
+		"tenant custom field that holds the capacity: cf.NAME, or cf.NAME:Mbps for numbers without a unit (default: cf.capacity)")
 	c.Flags().StringVar(&tokenFile, "token-file", "", "file with the API token (default: NETBOX_TOKEN in the environment)")
-	c.Flags().StringArrayVar(&customers, "customers", nil, "selector of the tenants that are customers (default: all with prefixes)")
-	c.Flags().StringArrayVar(&official, "official", nil, "selector of the prefixes that are official prefixes (default: all of tenants that are no links, outside of VRFs)")
+	c.Flags().StringArrayVar(&customers, "customers", nil,
+		"selector of the tenants that are customers (default: all tenants with prefixes)")
+	c.Flags().StringArrayVar(&official, "official", nil,
+		"selector of the official prefixes (default: all tenant prefixes that are not links and not in a VRF)")
 	c.Flags().StringArrayVar(&links, "links", nil, "selector of the prefixes that are links (default: "+strings.Join(netbox.DefaultLinks(), " or ")+")")
 	return c
 }
@@ -189,14 +203,15 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 // standard error.
 func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
 	if !importer.IsName(f.source) {
-		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a name; write letters, digits, dots, dashes and underscores, a letter or digit first", f.source)}
+		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a valid name; "+
+			"use letters, digits, dots, dashes and underscores, starting with a letter or digit", f.source)}
 	}
 	if f.protect && (len(a.servers) == 0 || f.dir != "") {
-		return &client.UsageError{Text: "--protect changes the documents of a cluster: set --server, and leave out --dir"}
+		return &client.UsageError{Text: "--protect changes the documents of a cluster: set --server, and omit --dir"}
 	}
 	hasConflictingFlag := f.dir != "" || f.protect
 	if f.apply && (len(a.servers) == 0 || hasConflictingFlag) {
-		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and leave out --dir and --protect"}
+		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and omit --dir and --protect"}
 	}
 	known, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, f.apply || f.protect)
 	if err != nil {
@@ -212,7 +227,7 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 	}
 	if len(found.Wrong) > 0 {
 		a.printFindingsUpTo(found.Doubts, importer.MaxWrong, found.MoreDoubts)
-		lines := []string{"no documents, since " + format.Plural(len(found.Wrong), "thing") + " must be corrected first:"}
+		lines := []string{"no documents were generated; " + format.Plural(len(found.Wrong), "error") + " must be corrected first:"}
 		for _, w := range found.Wrong {
 			lines = append(lines, w.String())
 		}
@@ -233,9 +248,9 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 	case len(result.Documents) > 0:
 		return a.outputImport(ctx, p, f, result, known)
 	case !found.LinksOnly:
-		return &client.UsageError{Text: "there are no customers in it"}
+		return &client.UsageError{Text: "the import source contains no customers"}
 	case !found.Incomplete:
-		a.printNotice("the documents have all of it already")
+		a.printNotice("nothing to import: the documents are already up to date")
 	}
 	return nil
 }
@@ -257,7 +272,8 @@ func (a *app) outputImport(ctx context.Context, p *output.Printer, f *importFlag
 		if f.dir != "" {
 			files = "delete the files in " + f.dir + ", and "
 		}
-		a.printNotice(fmt.Sprintf("%s of an earlier import %s not in the source any more, and %s in the cluster. To remove: %sadd to plan and apply --delete %s", format.Plural(len(refs), "document"),
+		a.printNotice(fmt.Sprintf("%s from an earlier import %s no longer in the source, but %s in the cluster. "+
+			"To remove: %srun plan and apply with --delete %s", format.Plural(len(refs), "document"),
 			reason.Choose(len(refs), "is", "are"), reason.Choose(len(refs), "stays", "stay"), files, strings.Join(refs, ",")))
 	}
 	if err := a.printRPKIFindings(f.vrps, result.Documents, known); err != nil {
@@ -309,7 +325,7 @@ func (a *app) fetchCurrentDocuments(ctx context.Context, c *client.Client, write
 	}
 	documents, err = a.fetchAllDocuments(ctx, c)
 	if err == nil {
-		a.printNotice("no leader answers, so the import is merged with documents that may be outdated: check it with tidegate plan")
+		a.printNotice("no leader is reachable, so the import is merged with documents that may be outdated: check it with tidegate plan")
 	}
 	return documents, err
 }
@@ -327,7 +343,7 @@ func (a *app) loadExistingDocuments(ctx context.Context, dir, noServerWarning st
 			return nil, err
 		}
 	} else if noServerWarning != "" {
-		a.printNotice("no server is named, so " + noServerWarning)
+		a.printNotice("no server is specified, so " + noServerWarning)
 	}
 	if files, _ := filepath.Glob(filepath.Join(dir, "*.yaml")); dir == "" || len(files) == 0 {
 		// Glob fails only for a malformed pattern.
@@ -352,7 +368,7 @@ func (a *app) loadExistingDocuments(ctx context.Context, dir, noServerWarning st
 // file contains other documents, or if a document is already defined in another file.
 func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("cannot make the directory: %w", err)
+		return fmt.Errorf("cannot create the directory: %w", err)
 	}
 	texts, files := map[string][]byte{}, map[string]string{}
 	// Load fails for an empty directory, and loadExistingDocuments has already reported other
@@ -372,7 +388,8 @@ func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 		case err != nil && !errors.Is(err, os.ErrNotExist):
 			return &client.UsageError{Text: err.Error()}
 		case err == nil && (len(old) != 1 || old[0].Ref() != kind+"/"+name):
-			return &client.UsageError{Text: fmt.Sprintf("%s has other documents than %s/%s and is not replaced; move them, or write into another directory", file, kind, name)}
+			return &client.UsageError{Text: fmt.Sprintf("%s contains documents other than %s/%s and was not overwritten; "+
+				"move them, or write into another directory", file, kind, name)}
 		}
 		var b strings.Builder
 		if err := manifest.Write(&b, d); err != nil {
@@ -385,6 +402,6 @@ func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 			return fmt.Errorf("cannot write a document: %w", err)
 		}
 	}
-	a.printNotice(fmt.Sprintf("%s in %s", format.Plural(len(texts), "file"), dir))
+	a.printNotice(fmt.Sprintf("wrote %s in %s", format.Plural(len(texts), "file"), dir))
 	return nil
 }

@@ -73,7 +73,8 @@ func (a *app) readRouterBackups(args, ignore []string) (routerBackups, error) {
 		out.problems = append(out.problems, findings...)
 		for _, r := range all {
 			if other := files[r.Name]; other != "" && other != name {
-				duplicates = append(duplicates, importer.Finding{Place: name, Text: fmt.Sprintf("%s is in %s, too, and both are read; remove the older one", r.Name, other)})
+				duplicates = append(duplicates, importer.Finding{Place: name,
+					Text: fmt.Sprintf("%s is also defined in %s, and both files are read; remove the older file", r.Name, other)})
 			}
 			files[r.Name] = name
 			interfaces += len(r.Interfaces)
@@ -140,7 +141,7 @@ func (a *app) readRouterBackup(name string) ([]*routers.Router, []importer.Findi
 		return nil, nil, fmt.Errorf("cannot read %s: %w", name, err)
 	}
 	if len(data) > routers.MaxSize {
-		return nil, nil, fmt.Errorf("%s is longer than %d MiB; save a file for each router", name, routers.MaxSize>>20)
+		return nil, nil, fmt.Errorf("%s is larger than %d MiB; save a file for each router", name, routers.MaxSize>>20)
 	}
 	// Convert the text to UTF-8, because descriptions may contain accented letters.
 	text, _ := strict.Text(data)

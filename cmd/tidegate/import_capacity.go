@@ -35,7 +35,8 @@ func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, docume
 	for _, customer := range imported {
 		customer.Capacity = ""
 	}
-	a.printNotice(fmt.Sprintf("the capacity of %s is left out until the upgrade is finalized: run tidegate cluster finalize, then apply again",
+	a.printNotice(fmt.Sprintf("the capacity of %s is skipped until the upgrade is finalized: "+
+		"run tidegate cluster finalize, then apply again",
 		format.Plural(len(imported), "imported customer")))
 	return nil
 }

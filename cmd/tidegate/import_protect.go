@@ -25,7 +25,8 @@ func (a *app) applyNewProtection(ctx context.Context, p *output.Printer, source 
 	}
 	var unprotectedErr error
 	if len(needReview) > 0 {
-		unprotectedErr = a.reportUnprotected(fmt.Sprintf("not protected, since an official prefix is inside: %s; apply the import manually if no rule may act there", reason.List(needReview, netip.Prefix.String)))
+		unprotectedErr = a.reportUnprotected(fmt.Sprintf("not protected because an official prefix is inside: %s; "+
+			"to exempt these addresses from all rules, apply the import manually", reason.List(needReview, netip.Prefix.String)))
 	}
 	if len(blocks) == 0 {
 		if unprotectedErr == nil && !found.Incomplete && len(found.Wrong) == 0 {
@@ -71,7 +72,8 @@ func (a *app) printPendingReview(ctx context.Context, result *importer.Result) e
 			names = append(names, ref.GetKind()+"/"+ref.GetName())
 		}
 		if n := len(names); n > 0 {
-			a.printNotice(fmt.Sprintf("%s %s for a review: %s; import without --protect, plan and apply", format.Plural(n, "document"), reason.Choose(n, "waits", "wait"), strings.Join(names, ", ")))
+			a.printNotice(fmt.Sprintf("%s %s for review: %s; import without --protect, then run plan and apply",
+				format.Plural(n, "document"), reason.Choose(n, "waits", "wait"), strings.Join(names, ", ")))
 		}
 		return nil
 	})

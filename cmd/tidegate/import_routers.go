@@ -17,20 +17,23 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const importRoutersLong = `Reads saved configurations of Junos (braces or set), IOS XR, EOS, SR OS (classic or MD-CLI) and FRR: files, packed or not, directories with all
-files below them, or - for standard input. Read those of all routers at once, so that links between them are told from links of customers.
+const importRoutersLong = `Reads saved configurations of Junos (brace or set format), IOS XR, EOS, SR OS (classic or MD-CLI)
+and FRR from plain or gzipped files, directories (recursively), or standard input (-). Pass all
+routers at once, so that links between your routers can be distinguished from customer links.
 
   tidegate import routers /var/backups/routers > links.yaml
-  tidegate import routers --list /var/backups/routers          every subnet, with what it is taken for, and why
-  tidegate import routers --check /var/backups/routers         name the subnets that the inventory does not protect
-  tidegate plan -f links.yaml --routers /var/backups/routers   name those that it would not protect with the new documents
+  tidegate import routers --list /var/backups/routers          list and classify every subnet
+  tidegate import routers --check /var/backups/routers         list unprotected subnets
+  tidegate plan -f links.yaml --routers /var/backups/routers   check again with the new documents
 
-Customers must exist: import or apply them first. A link is theirs if a static route to their official prefixes, their AS number (a tag such as
-as65010) or a description with their id or name says so, and nothing says otherwise. Links that exist stay. All others are listed, and protected by
-a block; so are loopbacks, management and links between the routers.
+Import or apply the customers first. A link is assigned to a customer based on a static route to its
+official prefixes, its AS number (a tag such as as65010), or a description with its ID or name,
+unless the evidence conflicts. Existing links are kept. All other links are listed and added to a
+protected block, as are loopbacks, management subnets and links between your routers.
 
---check compares with --server or --dir, and exits with 3 if a subnet is unprotected. A truncated or empty backup, or a line that is not
-understood, gives exit code 2; the rest is still read. A README or a script among the backups is skipped with a warning.`
+--check compares the subnets with the documents in --server or --dir, and exits with 3 if a subnet is
+unprotected. A truncated or empty backup, or a line that cannot be parsed, results in exit code 2;
+the rest is still read. A README or a script among the backups is skipped with a warning.`
 
 func (a *app) importRoutersCommand() *cobra.Command {
 	var f importFlags
@@ -41,7 +44,8 @@ func (a *app) importRoutersCommand() *cobra.Command {
 			listAndCheck := list && check
 			protectAndList := f.protect && (list || check)
 			if listAndCheck || protectAndList {
-				return &client.UsageError{Text: "--list, --check and --protect exclude each other: --check lists what is not protected"}
+				return &client.UsageError{Text: "--list, --check and --protect are mutually exclusive; " +
+					"use --check to list unprotected subnets"}
 			}
 			if f.dir == "" {
 				f.noServerWarning = "no customers are known, and nothing counts as protected; set --server, or --dir with the documents"
@@ -70,12 +74,13 @@ func (a *app) importRoutersCommand() *cobra.Command {
 			}
 			return cmp.Or(a.reportUnprotectedSubnets(p, saved, subnets), saved.incompleteError())
 		})
-	c.Flags().StringArrayVar(&ignore, "ignore", nil, "accept a problem that you have checked, by a part of its message such as a file name; repeatable")
-	c.Flags().StringVar(&f.source, "source", "routers", "name of the source: a later import replaces the blocks that one of the same name wrote")
+	c.Flags().StringArrayVar(&ignore, "ignore", nil, "ignore problems whose message contains this text, such as a file name; repeatable")
+	c.Flags().StringVar(&f.source, "source", "routers",
+		"name of the import source; a later import with the same name replaces this one's protected blocks")
 	c.Flags().StringVar(&f.dir, "dir", "", "write a file for each document into this directory")
 	f.addProtectFlag(c)
-	c.Flags().BoolVar(&list, "list", false, "list the subnets instead")
-	c.Flags().BoolVar(&check, "check", false, "list the subnets that the documents do not protect instead")
+	c.Flags().BoolVar(&list, "list", false, "list the subnets instead of printing documents")
+	c.Flags().BoolVar(&check, "check", false, "list the unprotected subnets instead of printing documents")
 	return c
 }
 
@@ -90,7 +95,8 @@ func (a *app) reportUnprotectedSubnets(p *output.Printer, saved routerBackups, s
 		}
 	}
 	if inside > 0 {
-		a.printNotice(fmt.Sprintf("%s with room for hosts %s in official prefixes and not protected, so that attacks on hosts there can be mitigated; --list shows them",
+		a.printNotice(fmt.Sprintf("%s large enough for hosts %s inside official prefixes and left unprotected, "+
+			"so that attacks on those hosts can be mitigated; --list shows them",
 			format.Plural(inside, "subnet"), reason.Choose(inside, "is", "are")))
 	}
 	if err := saved.printSubnets(p, unresolved); err != nil || len(unresolved) == 0 {
@@ -103,7 +109,7 @@ func (a *app) reportUnprotectedSubnets(p *output.Printer, saved routerBackups, s
 // check that the inventory is complete.
 func (a *app) addRoutersFlag(c *cobra.Command, paths *[]string) {
 	c.Flags().StringSliceVar(paths, "routers", splitCommaList(a.env("TIDEGATE_ROUTERS")),
-		"name connected subnets that would not be protected: files or directories with saved router configurations (TIDEGATE_ROUTERS)")
+		"files or directories with saved router configurations; lists connected subnets that would not be protected (TIDEGATE_ROUTERS)")
 }
 
 // warnOfUnprotectedSubnets prints the router subnets that would be unprotected after the changes in
@@ -135,7 +141,7 @@ func (a *app) warnOfUnprotectedSubnets(ctx context.Context, c *client.Client, sa
 	subnets := routers.Find(saved.routers, after)
 	unresolved := routers.Open(subnets)
 	if len(unresolved) == 0 && len(saved.problems) > 0 {
-		a.printNotice("not all of the router configurations was understood, so a link may be unprotected")
+		a.printNotice("parts of the router configurations could not be parsed, so a link may be unprotected")
 		return nil
 	}
 	if len(unresolved) == 0 {

@@ -23,15 +23,19 @@ func (a *app) initCommand() *cobra.Command {
 	plan := &newnode.ClusterSpec{}
 	var c *cobra.Command
 	var exporters []string
-	c = a.newCommand("init", "write the files of a new node, or of three", `Writes what a new node needs: its config file, its certificate, and one for you. It asks for what no flag says, and prints what to run next.
+	c = a.newCommand("init", "create the config files and certificates for new nodes",
+		`Creates a new node's config file and certificate, and an admin certificate for you. It prompts for
+values that are not given as flags, and prints the commands to run next.
 
-For three nodes run it on one machine, with the addresses of the others. They get a directory each, to be copied there. In the directory
-of a node that exists, it makes more nodes, which join that one:
+For a three-node cluster, run it on one machine and give the addresses of the other two. It creates a
+directory for each of them, which you copy to that machine. In the directory of an existing node, it
+creates additional nodes that join that node's cluster:
 
   tidegate init --name n1 --asn 65001 --address 192.0.2.1
   tidegate init --member 192.0.2.2 --member 192.0.2.3
 
-With --exporter it also sets up attack detection from these routers' flows, for a new node or an existing one. It overwrites nothing.`, exactArgs(),
+With --exporter, it also sets up attack detection from those routers' flows, for a new or an existing
+node. It never overwrites a file.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) (err error) {
 			if plan.Exporters, err = parseExporterPrefixes("--exporter", exporters); err == nil {
 				err = rejectWildcardExporters("--exporter", plan.Exporters)
@@ -42,16 +46,17 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 			return a.initNodes(c, p, plan)
 		})
 	f := c.Flags()
-	f.StringVar(&plan.Dir, "dir", "", "where to write (default: "+newnode.SystemDir+" for root, else the current directory)")
+	f.StringVar(&plan.Dir, "dir", "", "output directory (default: "+newnode.SystemDir+" for root, else the current directory)")
 	f.String("name", "", "name of this node")
-	f.String("asn", "", "AS from which it speaks BGP")
+	f.String("asn", "", "local AS number for this node's BGP sessions")
 	f.String("address", "", "address of this machine, at which routers, detectors and other nodes reach it")
-	f.StringSlice("member", nil, "address of another node, or NAME=ADDRESS; repeat it or separate by commas")
+	f.StringSlice("member", nil, "address of another node, or NAME=ADDRESS; repeatable or comma-separated")
 	f.StringSliceVar(&exporters, "exporter", nil, "addresses or prefixes of routers that send sFlow, NetFlow or IPFIX")
-	f.BoolVar(&plan.Observe, "observe", false, "with --exporter: only list attacks, until tidegate detector live")
-	f.BoolVar(&plan.Probes, "probes", false, "measure customers' lines with ICMP echo requests to their links")
+	f.BoolVar(&plan.Observe, "observe", false,
+		"with --exporter: list attacks without mitigating them, until you run tidegate detector live")
+	f.BoolVar(&plan.Probes, "probes", false, "measure loss and delay on customers' lines with ICMP echo requests to their link addresses")
 	f.StringVar(&plan.Cluster, "cluster", node.DefaultCluster, "name of the cluster")
-	f.Uint16Var(&plan.Port, "port", newnode.DefaultPort, "port of the API; metrics have the next one, and raft the hundredth after it")
+	f.Uint16Var(&plan.Port, "port", newnode.DefaultPort, "API port; metrics use this port + 1, and raft this port + 100")
 	return c
 }
 
@@ -63,7 +68,7 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 	}
 	var err error
 	if plan.Dir, err = filepath.Abs(plan.Dir); err != nil {
-		return fmt.Errorf("cannot tell where %q is: %w", plan.Dir, err)
+		return fmt.Errorf("cannot resolve the path %q: %w", plan.Dir, err)
 	}
 	var existing *node.Config
 	if _, err := os.Lstat(plan.File()); err == nil {
@@ -74,7 +79,8 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 		existing = &cfg
 	}
 	if existing != nil && plan.Probes {
-		p.Sentence("Unless they have it, add this line to %s and to the files of the other existing nodes, and restart them:\n\n  %s\n", plan.File(), newnode.ProbesLine)
+		p.Sentence("If it is missing, add this line to %s and to the config files of the other existing nodes, "+
+			"then restart them:\n\n  %s\n", plan.File(), newnode.ProbesLine)
 		if len(plan.Exporters) == 0 && !cmd.Flags().Changed("member") {
 			return nil
 		}
@@ -83,9 +89,11 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 		if err := plan.AddDetection(existing); err != nil {
 			return &client.UsageError{Text: err.Error()}
 		}
-		p.Sentence("Unless %s names a flow store, add this line and restart the node:\n\n  %s", plan.File(), plan.FlowsLine(plan.Self))
+		p.Sentence("Unless %s already configures a flow store, add this line and restart the node:\n\n  %s",
+			plan.File(), plan.FlowsLine(plan.Self))
 		if plan.PlainQueries {
-			p.Sentence("Every user of this machine can query the collector. To prevent that, give it --answer-tls, and the node an https URL.")
+			p.Sentence("Every user of this machine can query the collector. To prevent that, start it with --answer-tls, " +
+				"and use an https URL in the node's config file.")
 		}
 		printDetectionSteps(p, plan)
 		return nil
@@ -154,7 +162,8 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 	clusterConflicts := cmd.Flags().Changed("cluster") && plan.Cluster != cluster
 	portConflicts := cmd.Flags().Changed("port") && plan.Port != port
 	if clusterConflicts || portConflicts {
-		return &client.UsageError{Text: fmt.Sprintf("node %s exists, of cluster %s with port %d: %s; leave out --cluster and --port to add nodes to it, or write another --dir",
+		return &client.UsageError{Text: fmt.Sprintf("node %s exists in cluster %s with port %d: %s; "+
+			"omit --cluster and --port to add nodes to its cluster, or use another --dir",
 			existing.Node, plan.Cluster, plan.Port, plan.File())}
 	}
 	for _, q := range questions {
@@ -181,15 +190,17 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 	case len(missing) == 0:
 		return nil
 	case interactive && existing != nil:
-		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to it.\n\n", existing.Node, plan.File())
+		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to its cluster.\n\n", existing.Node, plan.File())
 		fallthrough
 	case interactive:
 		return newnode.Ask(cmd.Context(), in, a.stdout, unanswered)
 	case existing != nil:
-		return &client.UsageError{Text: fmt.Sprintf("node %s exists: %s. To add nodes to it, write %s; for a new one write another --dir",
+		return &client.UsageError{Text: fmt.Sprintf("node %s exists: %s. To add nodes to its cluster, pass %s; "+
+			"to create a new cluster, use another --dir",
 			existing.Node, plan.File(), strings.Join(example, " "))}
 	default:
-		return &client.UsageError{Text: fmt.Sprintf("missing: %s. There is no terminal to ask; write, for example, tidegate init %s",
+		return &client.UsageError{Text: fmt.Sprintf("missing: %s. Cannot prompt without a terminal; "+
+			"pass the flags, for example: tidegate init %s",
 			strings.Join(missing, ", "), strings.Join(example, " "))}
 	}
 }
@@ -197,10 +208,10 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 // printNewClusterSteps prints the paths of a new cluster's files, and the commands to run next.
 func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.File())
-	p.Sentence("Your certificate, admin/%s, to copy to where you work: %s", plan.Person, plan.Admin())
-	p.Sentence("The authority, which can issue others, to keep secret: %s\n", plan.Authority())
+	p.Sentence("Your certificate, admin/%s (copy it to your workstation): %s", plan.Person, plan.Admin())
+	p.Sentence("The certificate authority (keep it secret): %s\n", plan.Authority())
 	if n := 1 + len(plan.Others); n%2 == 0 {
-		p.Sentence("Caution: %d nodes tolerate the loss of no more nodes than %d do. Add one more.\n", n, n-1)
+		p.Sentence("Caution: %d nodes tolerate no more node failures than %d do. Add one more node.\n", n, n-1)
 	}
 	printCopySteps(p, plan)
 	servers := []string{plan.API(plan.Self)}
@@ -219,7 +230,7 @@ func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 		p.Sentence("The web UI listens on loopback only. From another machine, open an SSH tunnel first:\n\n  ssh -N -L %s:%[1]s %s", web, plan.Self.Address)
 	}
 	if plan.Dir == newnode.SystemDir {
-		p.Sentence("\nWhere you are not root on this machine, add %sDIRECTORY, with your certificate.", connectFlags)
+		p.Sentence("\nUnless you are root on this machine, add %sDIRECTORY, where DIRECTORY contains your certificate.", connectFlags)
 	}
 }
 
@@ -232,7 +243,8 @@ func printDetectionSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	if isPackagedNode(plan.File()) {
 		where, command = "On each node", "systemctl enable --now tidegate-flows"
 	}
-	p.Sentence("\n%s, start attack detection:\n\n  %s\n\nHave the routers export to each node: sFlow to UDP port 6343, IPFIX to 4739, NetFlow to 2055.", where, command)
+	p.Sentence("\n%s, start attack detection:\n\n  %s\n\nConfigure the routers to export flows to each node: "+
+		"sFlow to UDP port 6343, IPFIX to 4739, NetFlow to 2055.", where, command)
 	p.Sentence("Check that their flows arrive: tidegate detector status")
 	if plan.Observe {
 		p.Sentence("Observe mode announces nothing, except for customers that a command or a document has set to mitigate.")
@@ -244,18 +256,20 @@ func printDetectionSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 // argument admin is the certificate directory to use as --tls-dir in the join commands.
 func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, admin string) {
 	if lacks.Text != "" {
-		p.Sentence("\nNo other node can reach %s yet. Write this into its file, in place of what it says there:\n\n%s", plan.Self.Name, lacks.Text)
+		p.Sentence("\nNo other node can reach %s yet. Put these settings into its config file, replacing the existing ones:\n\n%s",
+			plan.Self.Name, lacks.Text)
 	}
 	switch {
 	case lacks.Speaker && isPackagedNode(plan.File()):
-		p.Sentence("Then restart the node and its speaker, which reached no router from where it was:\n\n  systemctl restart tidegate-speaker tidegate\n")
+		p.Sentence("Then restart the node and its speaker, which could not reach any router with the old settings:\n\n" +
+			"  systemctl restart tidegate-speaker tidegate\n")
 	case lacks.Speaker:
-		p.Sentence("Then end the node with Ctrl-C or SIGTERM, and start it again:\n\n  %s\n", nodeStartCommandLine(plan.File()))
+		p.Sentence("Then stop the node with Ctrl-C or SIGTERM, and start it again:\n\n  %s\n", nodeStartCommandLine(plan.File()))
 	case lacks.Text != "":
 		p.Sentence("Then restart the node without its speaker, so that routers keep the rules:\n\n  %s\n", nodeRestartCommandLine(plan.File()))
 	}
 	printCopySteps(p, plan)
-	p.Sentence("When they run, make them members:\n")
+	p.Sentence("Once the new nodes are running, add them to the cluster:\n")
 	where := ""
 	if plan.Dir != newnode.SystemDir {
 		where = fmt.Sprintf(" --server %s --tls-dir %s", plan.API(plan.Self), shellQuote(admin))

@@ -13,14 +13,15 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-const labDetectLong = `Counts what comes in at an interface, before any firewall, and reports every address and vector above the threshold to the
-cluster: when it begins, while it lasts, and when it is over. The certificate, of role detector, names the source. Each
-line of the output is a JSON object: a signal, and the verdict on it.
+const labDetectLong = `Counts the packets that arrive on an interface, before any firewall. For each address and vector
+above the threshold, it reports the start, updates and end of an attack to the cluster. The name in
+the detector certificate is the source of the signals. Each output line is a JSON object with a signal
+and its verdict.
 
   tidegate lab detect --interface upstream --inside 203.0.113.0/24 --threshold 1000
 
-It is a tool for labs: it knows no normal traffic, so that a busy server looks like one under attack. It needs root, or
-the capability NET_RAW.`
+Use it in labs only: it has no baseline of normal traffic, so a busy server looks like one under
+attack. It requires root or CAP_NET_RAW.`
 
 func (a *app) labDetectCommand() *cobra.Command {
 	var cfg detector.Config
@@ -38,7 +39,7 @@ func (a *app) labDetectCommand() *cobra.Command {
 				return &usage.UsageError{Text: err.Error()}
 			}
 			if len(a.servers) == 0 {
-				return &usage.UsageError{Text: "--server is missing; write the addresses of the cluster, host:port"}
+				return &usage.UsageError{Text: "--server is missing; give the addresses of the cluster's nodes as host:port"}
 			}
 			c, err := client.New(client.Config{Servers: a.servers, TLSDir: a.tlsDir})
 			if err != nil {
@@ -48,13 +49,13 @@ func (a *app) labDetectCommand() *cobra.Command {
 			return detector.Run(ctx, cfg, c, p.W)
 		})
 	f := c.Flags()
-	f.StringSliceVar(&cfg.Interfaces, "interface", nil, "interfaces to look at; default all but the loopback")
-	f.StringSliceVar(&inside, "inside", nil, "destinations to look at, as prefixes; default all")
-	f.Float64Var(&cfg.Threshold, "threshold", 1000, "packets per second, of one vector to one address, that are an attack")
+	f.StringSliceVar(&cfg.Interfaces, "interface", nil, "interfaces to monitor (default: all except loopback)")
+	f.StringSliceVar(&inside, "inside", nil, "destination prefixes to monitor (default: all)")
+	f.Float64Var(&cfg.Threshold, "threshold", 1000, "attack threshold in packets per second, per vector and destination address")
 	durationVar(f, &cfg.Window, "window", 0, "time over which rates are averaged (default 200ms)")
 	durationVar(f, &cfg.Update, "update", 0, "how often an attack is reported again while it lasts (default 10s)")
-	durationVar(f, &cfg.Quiet, "quiet", 0, "an attack is over after this long below the threshold (default 5s)")
+	durationVar(f, &cfg.Quiet, "quiet", 0, "end an attack after this long below the threshold (default 5s)")
 	f.Float64Var(&cfg.Confidence, "confidence", 0, "confidence of every signal, up to 1 (default 0.9)")
-	f.BoolVar(&cfg.Drill, "drill", false, "drills: judged, never announced")
+	f.BoolVar(&cfg.Drill, "drill", false, "mark the signals as drills: they are evaluated, but no rules are announced")
 	return c
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-const labEdgeLong = `Runs an edge router: it waits for the BGP sessions of the controllers and has this machine's kernel enforce the rules that they
-announce, in an nftables table of its own, which it removes when it ends (SIGTERM or SIGINT).
+const labEdgeLong = `Runs a lab edge router. It accepts BGP sessions from the nodes, and enforces the announced rules in a
+dedicated nftables table on this machine. It removes the table when it exits (SIGTERM or SIGINT).
 
   listen: 0.0.0.0:179              # the default
   asn: 65010
   router_id: 10.250.0.11
-  interfaces: [upstream]           # rules act on what comes in here; left out: everywhere
-  report:                          # left out: nobody is told what became of the rules
+  interfaces: [upstream]           # rules apply to inbound traffic here (default: all interfaces)
+  report:                          # optional: report the state of the rules to the cluster
     servers: ["10.250.0.1:7400"]
     tls_dir: edge1                 # tidegate pki issue router/edge1 --out edge1
 
-It needs root, or the capability NET_ADMIN. In production use "tidegate router enforce".`
+It requires root or CAP_NET_ADMIN. In production, use "tidegate router enforce".`
 
 func (a *app) labEdgeCommand() *cobra.Command {
 	var file string
@@ -34,15 +34,15 @@ func (a *app) labEdgeCommand() *cobra.Command {
 			}
 			return a.runEnforcer(ctx, cfg)
 		})
-	c.PersistentFlags().StringVarP(&file, "config", "c", "", "the router's file"+mandatorySuffix)
+	c.PersistentFlags().StringVarP(&file, "config", "c", "", "the router's config file"+mandatorySuffix)
 	c.MarkPersistentFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
 	c.AddCommand(a.labEdgeStatusCommand(&file))
 	return c
 }
 
 func (a *app) labEdgeStatusCommand(file *string) *cobra.Command {
-	return a.newCommand("status --config FILE", "print what a running edge router knows, as JSON",
-		"Prints the sessions, and of each rule its state, its counters and when it last matched a packet.", exactArgs(),
+	return a.newCommand("status --config FILE", "print the status of a running edge router as JSON",
+		"Prints the BGP sessions, and each rule's state, counters and time of the last matched packet.", exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			cfg, err := enforcer.Load(*file)
 			if err != nil {

@@ -26,7 +26,7 @@ func newEvidenceReporter(cfg enforcer.ReportingConfig) (*evidenceReporter, error
 	for _, dir := range append([]string{cfg.TLSDir}, cfg.Further...) {
 		c, err := client.New(client.Config{Servers: cfg.Servers, TLSDir: dir})
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("cannot report evidence: %w", err), r.Close())
+			return nil, errors.Join(fmt.Errorf("cannot set up rule status reporting: %w", err), r.Close())
 		}
 		r.clients = append(r.clients, c)
 	}

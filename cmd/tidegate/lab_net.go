@@ -15,9 +15,9 @@ import (
 func (a *app) labNetCommand() *cobra.Command {
 	var routes, mirrors []string
 	var nat []string
-	c := a.newCommand("net INTERFACE=ADDRESS/LENGTH...", "give this node its addresses and routes",
-		`Sets up the network of the node that it runs on, in place of a shell and iproute2, which an image with nothing but tidegate
-does not have. It changes the machine that it runs on: call it on the nodes of a lab only.
+	c := a.newCommand("net INTERFACE=ADDRESS/LENGTH...", "configure a lab node's addresses and routes",
+		`Configures the network of a lab node whose image contains only tidegate, without a shell or iproute2.
+It changes the network configuration of the machine that it runs on, so use it only on lab nodes.
 
   tidegate lab net eth1=192.0.2.1/31 lo=203.0.113.10/24 --route 0.0.0.0/0=192.0.2.0 --nat eth1`, cobra.ArbitraryArgs,
 		func(_ context.Context, _ *output.Printer, args []string) error {
@@ -34,9 +34,10 @@ does not have. It changes the machine that it runs on: call it on the nodes of a
 			}
 			return set.Set()
 		})
-	c.Flags().StringSliceVar(&routes, "route", nil, "PREFIX=GATEWAY, or PREFIX=local to answer at every address of it; repeat it")
-	c.Flags().StringSliceVar(&nat, "nat", nil, "interface whose address private sources leave with")
-	c.Flags().StringSliceVar(&mirrors, "mirror", nil, "FROM=TO: copy what arrives at one interface out of another, before any rule acts on it")
+	c.Flags().StringSliceVar(&routes, "route", nil,
+		"add a route as PREFIX=GATEWAY, or PREFIX=local to respond on every address in the prefix; repeatable")
+	c.Flags().StringSliceVar(&nat, "nat", nil, "interface on which to masquerade private source addresses")
+	c.Flags().StringSliceVar(&mirrors, "mirror", nil, "mirror inbound packets to another interface before any rule applies, as FROM=TO")
 	return c
 }
 
@@ -55,12 +56,12 @@ func parseEach[T any](texts []string, parse func(string) (T, error)) ([]T, error
 
 func (a *app) labWaitCommand() *cobra.Command {
 	var health string
-	c := a.newCommand("wait", "do nothing until it is stopped", "Keeps a container running in which other commands are started.", exactArgs(),
+	c := a.newCommand("wait", "wait until stopped", "Keeps a container running so that other commands can be started in it.", exactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
 			if health != "" {
 				l, err := new(net.ListenConfig).Listen(ctx, "tcp", health)
 				if err != nil {
-					return fmt.Errorf("cannot answer health checks: %w", err)
+					return fmt.Errorf("cannot listen for health checks: %w", err)
 				}
 				context.AfterFunc(ctx, func() { _ = l.Close() })
 				for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {

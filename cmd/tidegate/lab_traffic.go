@@ -14,24 +14,26 @@ import (
 )
 
 func (a *app) labTrafficCommand() *cobra.Command {
-	return a.newCommandGroup("traffic", "send attacks and legitimate traffic, and count what arrives", "",
+	return a.newCommandGroup("traffic", "send attack and legitimate traffic, and count received packets", "",
 		a.labTrafficSendCommand(), a.labTrafficReceiveCommand(), a.labTrafficReplayCommand())
 }
 
-const labTrafficSendLong = `Sends the flows of a file, and makes its trips, which ask and want an answer. Each line of the output is a JSON object: what
-was sent of a class in 10 ms, and what became of the questions. The closing lines, marked total, are over the whole run.
+const labTrafficSendLong = `Sends the traffic defined in a file: flows (one-way packet streams) and trips (requests that expect a
+response). Each output line is a JSON object with the packets sent for one class in 10 ms, and the
+results of the requests. The final lines, marked total, cover the whole run.
 
   flows:
     - {class: attack, vector: dns_amplification, destinations: [203.0.113.10], pps: 5000, start: 2s, duration: 20s}
   trips:
     - {class: legitimate, kind: tcp, to: 203.0.113.10, port: 80, duration: 30s}
 
-Vectors are those of tidegate signal vectors. Trips are tcp, bgp, dns, ping, pmtud and traceroute. At most 20,000 packets
-leave each second, and for 30 minutes at the longest. It needs root, or the capability NET_RAW.`
+tidegate signal vectors lists the vectors. The kinds of trip are tcp, bgp, dns, ping, pmtud and
+traceroute. It sends at most 20,000 packets per second, for at most 30 minutes. It requires root or
+CAP_NET_RAW.`
 
 func (a *app) labTrafficSendCommand() *cobra.Command {
 	var totals bool
-	c := a.newCommand("send FILE", "send the flows of a file, and make its trips", labTrafficSendLong, exactArgs("FILE"),
+	c := a.newCommand("send FILE", "send the test traffic defined in a file", labTrafficSendLong, exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			s, err := a.readTrafficSpec(args[0])
 			if err != nil {
@@ -40,12 +42,13 @@ func (a *app) labTrafficSendCommand() *cobra.Command {
 			s.Totals = s.Totals || totals
 			return traffic.Send(ctx, s, p.W)
 		})
-	c.Flags().BoolVar(&totals, "totals", false, "print the closing summary only")
+	c.Flags().BoolVar(&totals, "totals", false, "print only the final summary")
 	return c
 }
 
-const labTrafficReceiveLong = `Counts the packets that come in, before any firewall, by the class whose mark they carry, and answers the trips of other nodes.
-Each line of the output is a JSON object: what came of a class in 10 ms. Ctrl-C, or the duration in the file, ends it.
+const labTrafficReceiveLong = `Counts inbound packets before any firewall, by the traffic class that they are marked with, and
+responds to the requests (trips) of other nodes. Each output line is a JSON object with the packets
+received for one class in 10 ms. It runs until Ctrl-C, or for the duration set in the file.
 
   duration: 30s
   classes: [attack]
@@ -54,12 +57,13 @@ Each line of the output is a JSON object: what came of a class in 10 ms. Ctrl-C,
   answers:
     - {kind: tcp, at: "203.0.113.10:80"}
 
-The file may be the one that send has; its flows say the classes. It needs root, or the capability NET_RAW.`
+You can use the same file as for send; its flows then define the classes. It requires root or
+CAP_NET_RAW.`
 
 func (a *app) labTrafficReceiveCommand() *cobra.Command {
 	var totals bool
 	var interfaces []string
-	c := a.newCommand("receive FILE", "count what comes in, and answer", labTrafficReceiveLong, exactArgs("FILE"),
+	c := a.newCommand("receive FILE", "count inbound packets and respond to test requests", labTrafficReceiveLong, exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			s, err := a.readTrafficSpec(args[0])
 			if err != nil {
@@ -69,17 +73,17 @@ func (a *app) labTrafficReceiveCommand() *cobra.Command {
 			s.Interfaces = append(s.Interfaces, interfaces...)
 			return traffic.Receive(ctx, s, p.W)
 		})
-	c.Flags().BoolVar(&totals, "totals", false, "print the closing summary only")
-	c.Flags().StringSliceVar(&interfaces, "interface", nil, "interfaces to look at; default all but the loopback")
+	c.Flags().BoolVar(&totals, "totals", false, "print only the final summary")
+	c.Flags().StringSliceVar(&interfaces, "interface", nil, "interfaces to monitor (default: all except loopback)")
 	return c
 }
 
 func (a *app) labTrafficReplayCommand() *cobra.Command {
 	var r traffic.Recording
 	var to, from string
-	c := a.newCommand("replay FILE --to PREFIX", "send a recording again, to another destination",
-		`Sends the IP packets of a capture in pcap format with their own timing, to the address or prefix of a lab in place of the
-recorded one. A recorded attack becomes a drill that way.
+	c := a.newCommand("replay FILE --to PREFIX", "replay a packet capture to another destination",
+		`Replays the IP packets of a pcap file with their original timing, and rewrites their destination to
+an address or prefix in the lab. Use it to turn a captured attack into a drill.
 
   tidegate lab traffic replay attack.pcap --to 203.0.113.10 --class attack`, exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
@@ -93,17 +97,17 @@ recorded one. A recorded attack becomes a drill that way.
 			}
 			file, err := os.Open(args[0])
 			if err != nil {
-				return &client.UsageError{Text: fmt.Sprintf("cannot read the recording: %s", err)}
+				return &client.UsageError{Text: fmt.Sprintf("cannot read the capture: %s", err)}
 			}
 			defer file.Close() //nolint:errcheck // it was read only
 			r.File = file
 			return traffic.Replay(ctx, r, p.W)
 		})
-	c.Flags().StringVar(&to, "to", "", "destination that takes the place of the recorded ones"+mandatorySuffix)
-	c.Flags().StringVar(&from, "from", "", "source that takes the place of the recorded ones; default: they stay")
-	c.Flags().StringVar(&r.Class, "class", "attack", "class under which it is counted")
-	c.Flags().Float64Var(&r.Speed, "speed", 1, "how many times faster than recorded")
-	c.Flags().BoolVar(&r.Totals, "totals", false, "print the closing summary only")
+	c.Flags().StringVar(&to, "to", "", "address or prefix that replaces the captured destinations"+mandatorySuffix)
+	c.Flags().StringVar(&from, "from", "", "address or prefix that replaces the captured sources (default: unchanged)")
+	c.Flags().StringVar(&r.Class, "class", "attack", "traffic class under which the packets are counted")
+	c.Flags().Float64Var(&r.Speed, "speed", 1, "replay speed, as a multiple of the original speed")
+	c.Flags().BoolVar(&r.Totals, "totals", false, "print only the final summary")
 	c.MarkFlagRequired("to") //nolint:errcheck // fails only for a flag that does not exist
 	return c
 }
@@ -117,7 +121,7 @@ func (a *app) readTrafficSpec(name string) (traffic.Spec, error) {
 	}
 	text, err := read()
 	if err != nil {
-		return traffic.Spec{}, &client.UsageError{Text: fmt.Sprintf("cannot read the traffic: %s", err)}
+		return traffic.Spec{}, &client.UsageError{Text: fmt.Sprintf("cannot read the traffic file: %s", err)}
 	}
 	s, err := traffic.Load(name, text)
 	if err != nil {

@@ -14,10 +14,13 @@ import (
 
 func (a *app) labUpCommand() *cobra.Command {
 	var o topology.Options
-	c := a.newCommand("up TOPOLOGY", "run a topology in network namespaces until Ctrl-C", `Starts every node of a containerlab topology in a network namespace of this machine, says how to talk to the cluster, and
-removes all of it at the end. What a killed run has left behind is removed by the next one, or by tidegate lab down.
+	c := a.newCommand("up TOPOLOGY", "run a topology in network namespaces until Ctrl-C",
+		`Starts every node of a containerlab topology in a network namespace on this machine, prints how to
+connect to the cluster, and cleans up on exit. If a run is killed, the next run or tidegate lab down
+removes its leftovers.
 
-It needs Linux, root, iproute2 and nftables. The file may use what tidegate lab check accepts.`, exactArgs("TOPOLOGY"),
+It requires Linux, root, iproute2 and nftables. tidegate lab check --help lists the supported
+topology features.`, exactArgs("TOPOLOGY"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			t, err := readTopology(topology.Load, args[0])
 			if err != nil {
@@ -33,15 +36,17 @@ It needs Linux, root, iproute2 and nftables. The file may use what tidegate lab 
 			n.Wait(ctx)
 			return n.Close()
 		})
-	c.Flags().StringVar(&o.Dir, "dir", "", "keep certificates, data and logs there, and go on with what is there (default: a temporary directory)")
-	c.Flags().StringSliceVar(&o.Without, "without", nil, "nodes whose programs are not started, such as witness where there is no BIRD")
+	c.Flags().StringVar(&o.Dir, "dir", "",
+		"directory for certificates, data and logs; existing contents are reused (default: a temporary directory)")
+	c.Flags().StringSliceVar(&o.Without, "without", nil,
+		"lab nodes whose programs are not started, e.g. the node witness if BIRD is not installed")
 	return c
 }
 
 func (a *app) labDownCommand() *cobra.Command {
-	return a.newCommand("down", "remove what killed labs left behind on this machine",
-		`Removes namespaces, processes and directories of labs whose tidegate was killed. A lab that is at work is not touched: it
-ends with Ctrl-C where it was started.`, exactArgs(),
+	return a.newCommand("down", "clean up after killed labs on this machine",
+		`Removes the namespaces, processes and directories of labs whose tidegate process was killed. Running
+labs are not affected; stop them with Ctrl-C in their terminal.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			if err := topology.Clean(); err != nil {
 				return err
@@ -53,7 +58,8 @@ ends with Ctrl-C where it was started.`, exactArgs(),
 }
 
 func (a *app) labCheckCommand() *cobra.Command {
-	return a.newCommand("check TOPOLOGY", "check a topology without starting anything", `Reads a containerlab topology and says what is wrong with it, with line, key and fix, and what this machine lacks to run it.
+	return a.newCommand("check TOPOLOGY", "check a topology without starting anything", `Validates a containerlab topology.
+It reports each error with its line, key and fix, and any prerequisite that this machine lacks.
 
 `+topology.Subset(), exactArgs("TOPOLOGY"), func(_ context.Context, p *output.Printer, args []string) error {
 		t, err := readTopology(topology.Load, args[0])
@@ -62,16 +68,17 @@ func (a *app) labCheckCommand() *cobra.Command {
 		}
 		p.Sentence("%s: %d nodes and %d links; it can run in namespaces and in containerlab.", args[0], len(t.Nodes), len(t.Links))
 		if err := topology.Possible(); err != nil {
-			p.Sentence("Not on this machine as it is: %s.", err)
+			p.Sentence("The lab cannot currently run on this machine: %s.", err)
 		}
 		return nil
 	})
 }
 
 func (a *app) labPrepareCommand() *cobra.Command {
-	return a.newCommand("prepare TOPOLOGY", "make certificates and directories for containerlab",
-		`Makes, in the directory that containerlab uses for the lab, what its nodes find bound when they start: certificates of an
-authority of the lab's own and empty data directories. Nodes may be of any kind. tidegate lab up does this by itself.`, exactArgs("TOPOLOGY"),
+	return a.newCommand("prepare TOPOLOGY", "create certificates and directories for containerlab",
+		`Creates the files that the lab's nodes bind-mount at startup, in containerlab's lab directory:
+certificates from the lab's own CA, and empty data directories. Nodes may be of any kind.
+tidegate lab up does this automatically.`, exactArgs("TOPOLOGY"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			t, err := readTopology(topology.LoadAny, args[0])
 			if err != nil {

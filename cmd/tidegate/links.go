@@ -12,22 +12,23 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const linksLong = `Customers that send from the address of their own link cannot be defended there: a discard would cut them off. These
-commands say who still does, and help to move them (docs/guide/customers.md#move-customers-off-link-addresses).
+const linksLong = `A customer that sends traffic from its point-to-point link address cannot be defended at that address,
+because a discard rule would disconnect it. These commands show which customers still do so, and help
+to migrate them (docs/guide/customers.md#move-customers-off-link-addresses).
 
-  tidegate links status                                            how many still send, and which block is due
-  tidegate links notify                                            whom to write to, and what; --send sends it
-  tidegate links plan uni-a --due YYYY-MM-DD --reason "call"       what a customer agreed to
-  tidegate links filter lb-7 --format iosxr                        the access list for the edge, once a block is free`
+  tidegate links status                                        show progress and deadlines
+  tidegate links notify                                        preview the emails; --send sends them
+  tidegate links plan uni-a --due YYYY-MM-DD --reason "call"   record an agreed migration date
+  tidegate links filter lb-7 --format iosxr                    print an edge access list for a block`
 
 func (a *app) linksCommand() *cobra.Command {
-	return a.newCommandGroup("links", "show which links still send from their own address, and write to their customers", linksLong,
+	return a.newCommandGroup("links", "track traffic sent from link addresses, and help customers migrate off them", linksLong,
 		a.linksStatusCommand(), a.linksListCommand(), a.linksShowCommand(), a.linksPlanCommand(),
 		a.linksNotifyCommand(), a.linksFilterCommand())
 }
 
 func (a *app) linksStatusCommand() *cobra.Command {
-	return a.newLongRunningCommand("status", "count the links that still send, and show which block is due and who holds it back",
+	return a.newLongRunningCommand("status", "show how many link addresses are still in use, block deadlines, and blocking customers",
 		"  tidegate links status", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Links.GetLinkSummary(ctx, &pb.GetLinkSummaryRequest{})
@@ -43,9 +44,9 @@ func (a *app) linksListCommand() *cobra.Command {
 	var uses []string
 	var csv bool
 	separator := ","
-	c := a.newCommand("list", "list links, those that send the most first",
-		`--csv, or -o csv, writes a file for a spreadsheet: one line for each link, in UTF-8. Excel takes it at a double click only if its
-separator is that of your country, which is ";" wherever decimals have a comma.
+	c := a.newCommand("list", "list links, sorted by the traffic sent from their addresses",
+		`--csv or -o csv writes UTF-8 CSV with one row per link. Excel opens the file correctly on a double
+click only if the separator matches your locale: use ";" where the decimal separator is a comma.
 
   tidegate links list --use sending --csv --separator ";" > links.csv`, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
@@ -75,11 +76,11 @@ separator is that of your country, which is ";" wherever decimals have a comma.
 		}
 	}
 	f := c.Flags()
-	f.StringVar(&req.Customer, "customer", "", "only links of this customer")
-	f.StringVar(&req.Block, "block", "", "only links in this protected block")
-	f.StringSliceVar(&uses, "use", nil, "only links that are unknown, sending, agreed, clean or filtered; several: sending,agreed")
-	f.BoolVar(&csv, "csv", false, "write a file for a spreadsheet")
-	f.StringVar(&separator, "separator", separator, "between the columns of --csv")
+	f.StringVar(&req.Customer, "customer", "", "list only links of this customer")
+	f.StringVar(&req.Block, "block", "", "list only links in this protected block")
+	f.StringSliceVar(&uses, "use", nil, "list only links in these states (comma-separated): unknown, sending, agreed, clean, filtered")
+	f.BoolVar(&csv, "csv", false, "write CSV for a spreadsheet")
+	f.StringVar(&separator, "separator", separator, "column separator for --csv")
 	markSelectorFlags(c, "customer", "block", "use")
 	return c
 }
@@ -90,7 +91,8 @@ func parseLinkUses(words []string) ([]pb.LinkUse, error) {
 	for _, w := range words {
 		n := pb.LinkUse_value["LINK_USE_"+strings.ToUpper(strings.TrimSpace(w))]
 		if n == 0 {
-			return nil, &client.UsageError{Text: fmt.Sprintf("--use: there is no state %q; write unknown, sending, agreed, clean or filtered", w)}
+			return nil, &client.UsageError{Text: fmt.Sprintf("--use: %q is not a valid state; "+
+				"use unknown, sending, agreed, clean or filtered", w)}
 		}
 		out = append(out, pb.LinkUse(n))
 	}
@@ -98,7 +100,7 @@ func parseLinkUses(words []string) ([]pb.LinkUse, error) {
 }
 
 func (a *app) linksShowCommand() *cobra.Command {
-	return a.newLongRunningCommand("show LINK", "show what a link sent on which day, what was agreed, and what changed",
+	return a.newLongRunningCommand("show LINK", "show a link's daily traffic, migration plan and history",
 		"LINK is the link's prefix, or an address in it.\n\n  tidegate links show 203.0.113.4/30", exactArgs("LINK"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Links.GetLink(ctx, &pb.GetLinkRequest{Link: args[0]})
@@ -114,8 +116,9 @@ func (a *app) linksPlanCommand() *cobra.Command {
 	var block, due string
 	var plan pb.LinkPlan
 	var cmd *cobra.Command
-	cmd = a.newClientCommand("plan CUSTOMER|--block BLOCK --due DATE --reason TEXT", "record when a customer means to be done, or when a block has to be free",
-		`What is not given stays as it is; --due "" takes a date back.
+	cmd = a.newClientCommand("plan CUSTOMER|--block BLOCK --due DATE --reason TEXT",
+		"record a customer's migration plan, or the deadline for a link block",
+		`Fields that you do not specify are unchanged. --due "" clears the date.
 
   tidegate links plan uni-a --due YYYY-MM-DD --owner ann --moves-to 203.0.113.64/28 --reason "call with its technician"
   tidegate links plan --block links-4 --due YYYY-MM-DD --reason "project plan"`, cobra.MaximumNArgs(1),
@@ -126,13 +129,13 @@ func (a *app) linksPlanCommand() *cobra.Command {
 			}
 			given := cmd.Flags().Changed
 			if (len(args) == 1) == given("block") {
-				return &client.UsageError{Text: "name a customer, or a block with --block, and not both"}
+				return &client.UsageError{Text: "specify either a customer or --block, but not both"}
 			}
 			req := &pb.PlanLinksRequest{Reason: reason}
 			if given("block") {
 				hasCustomerFlags := given("owner") || given("notes") || given("moves-to")
 				if !given("due") || hasCustomerFlags {
-					return &client.UsageError{Text: "a block has --due, and nothing else"}
+					return &client.UsageError{Text: "--block requires --due, and cannot be combined with --owner, --notes or --moves-to"}
 				}
 				req.Block, req.Due = block, due
 			} else {
@@ -158,11 +161,12 @@ func (a *app) linksPlanCommand() *cobra.Command {
 			return p.Done(r)
 		})
 	f := cmd.Flags()
-	f.StringVar(&block, "block", "", "the protected block that has to be free")
-	f.StringVar(&due, "due", "", "the day, as YYYY-MM-DD")
-	f.StringVar(&plan.Owner, "owner", "", "who of you looks after the customer")
-	f.StringVar(&plan.Notes, "notes", "", "what else was agreed")
-	f.StringSliceVar(&plan.MovesTo, "moves-to", nil, "where it sends from then on, such as the pool of its NAT: no policy discards all traffic to it")
+	f.StringVar(&block, "block", "", "protected block whose deadline to set")
+	f.StringVar(&due, "due", "", "date by which the link addresses must be out of use, as YYYY-MM-DD")
+	f.StringVar(&plan.Owner, "owner", "", "staff member responsible for the customer")
+	f.StringVar(&plan.Notes, "notes", "", "notes on the agreement with the customer")
+	f.StringSliceVar(&plan.MovesTo, "moves-to", nil,
+		"the customer's new source prefixes, such as its NAT pool; policies never discard all traffic to them")
 	markSelectorFlags(cmd, "block")
 	w.addFlags(cmd)
 	return cmd
@@ -194,13 +198,16 @@ func (a *app) linksNotifyCommand() *cobra.Command {
 	var w writeFlags
 	var req pb.NotifyLinksRequest
 	var send bool
-	cmd := a.newLongRunningCommand("notify", "show which emails customers would get, and with --send send them",
-		`Customers that send from the address of a link get a first email with their own figures, and later reminders; those that were
-written to and stopped get a confirmation. First emails and reminders leave out customers that had an email in the last two
-weeks, or agreed on a date to come, unless --again is given.
+	cmd := a.newLongRunningCommand("notify", "preview emails to customers about link addresses, or send them with --send",
+		`Customers that send traffic from a link address get an initial email with their traffic statistics,
+and later reminders. Notified customers that have stopped get a confirmation. Unless --again is set,
+initial emails and reminders skip customers that were emailed in the last two weeks or have agreed on
+a future date.
 
-  tidegate links notify --block links-4                                       show who would get one, and the first one whole
-  tidegate links notify --block links-4 --limit 20 --send --reason "batch 1"  send them`, exactArgs(),
+Without --send, the command lists the recipients and shows the first email in full.
+
+  tidegate links notify --block links-4
+  tidegate links notify --block links-4 --limit 20 --send --reason "batch 1"`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if req.Preview = !send; send {
 				var err error
@@ -216,13 +223,13 @@ weeks, or agreed on a date to come, unless --again is given.
 			return p.LinkLetters(r, req.GetPreview())
 		})
 	f := cmd.Flags()
-	f.StringSliceVar(&req.Customers, "customer", nil, "only to these customers")
-	f.StringVar(&req.Block, "block", "", "only to customers with links in this protected block")
-	f.Uint32Var(&req.Limit, "limit", 0, "at most this many emails, to those that send the most (default: all)")
-	f.BoolVar(&req.Again, "again", false, "also to customers that had an email in the last two weeks, or agreed on a date to come")
-	f.BoolVar(&send, "send", false, "send them; without it nothing is sent")
+	f.StringSliceVar(&req.Customers, "customer", nil, "email only these customers")
+	f.StringVar(&req.Block, "block", "", "email only customers with links in this protected block")
+	f.Uint32Var(&req.Limit, "limit", 0, "maximum number of emails, starting with the customers that send the most traffic (default: all)")
+	f.BoolVar(&req.Again, "again", false, "include customers that were emailed in the last two weeks or have agreed on a future date")
+	f.BoolVar(&send, "send", false, "send the emails instead of previewing them")
 	markSelectorFlags(cmd, "customer", "block")
 	w.addFlags(cmd)
-	f.Lookup("reason").Usage = "why, in your words; it is recorded with the emails (mandatory with --send)"
+	f.Lookup("reason").Usage = "reason, recorded with the emails (mandatory with --send)"
 	return cmd
 }

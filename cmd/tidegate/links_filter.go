@@ -17,12 +17,14 @@ import (
 )
 
 const linksFilterLong = `Prints an access list for link blocks, to apply inbound on the edge interfaces to transit providers and peers.
-Its header says how to apply it, read its counters and remove it.
+Its header explains how to apply it, read its counters and remove it.
 
-The first filter only counts. --denying requires 14 days of counting, counters that show no use (--hits 0), and no customer known
-to send. If flows cover all links of the block, they must have been clean for 14 days; otherwise the counters alone decide.
+By default, the filter only counts packets. --denying requires 14 days of counting, counters that show
+no use (--hits 0), and no customer known to send from a link address. If flow data covers all links in
+the block, it must also show no such traffic for 14 days; otherwise only the counters are considered.
 
---all prints one filter for all blocks. It denies for those recorded as denying or named with --denying, and counts for the rest.
+--all prints one filter for all blocks. It discards traffic to the blocks that are recorded as denying
+or named with --denying, and only counts traffic to the others.
 
   tidegate links filter --all --format iosxr > links.txt
   tidegate links filter lb-7 --record counting --reason "change 1012"
@@ -55,7 +57,8 @@ type filterFlags struct {
 
 func (a *app) linksFilterCommand() *cobra.Command {
 	var f filterFlags
-	c := a.newLongRunningCommand("filter BLOCK... --format FORMAT", "print the access list that counts or discards what is sent to links", linksFilterLong, cobra.ArbitraryArgs,
+	c := a.newLongRunningCommand("filter BLOCK... --format FORMAT",
+		"print an access list that counts or discards traffic to link addresses", linksFilterLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if f.record != "" {
 				return f.recordFilter(ctx, a, c, p, args[0])
@@ -95,13 +98,15 @@ func (a *app) linksFilterCommand() *cobra.Command {
 	flags := c.Flags()
 	flags.StringVar(&f.format, "format", "", filterFormatNames())
 	flags.BoolVar(&f.all, "all", false, "print one filter for all link blocks")
-	flags.BoolVar(&f.denying, "denying", false, "print the filter that discards what a link does not need")
-	flags.Uint64Var(&f.hits, "hits", 0, "with --denying: packets that the counting filter did not explain in the last 14 days, scans and backscatter aside")
+	flags.BoolVar(&f.denying, "denying", false, "print a filter that discards all traffic to the links except essential protocols")
+	flags.Uint64Var(&f.hits, "hits", 0,
+		"with --denying: number of unexplained packets that the filter counted in the last 14 days, excluding scans and backscatter")
 	flags.StringSliceVar(&f.neighbours, "neighbour", nil, "addresses of transit providers and peers that speak BGP with an address in the block")
 	flags.StringSliceVar(&f.outside, "outside", nil, "interfaces to transit providers and peers (nftables)")
-	flags.StringVar(&f.record, "record", "", "print nothing, and record what stands at the edge: counting, denying or none")
+	flags.StringVar(&f.record, "record", "",
+		"instead of printing a filter, record which one is applied at the edge: counting, denying or none")
 	f.write.addFlags(c)
-	flags.Lookup("reason").Usage = "with --record: why, in your words; it is recorded with the change"
+	flags.Lookup("reason").Usage = "with --record: reason for the change, recorded in the audit log"
 	return c
 }
 
@@ -119,7 +124,8 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 	hasFilterFlags := f.all || f.denying || f.hitsGiven
 	hasEdgeFlags := len(f.neighbours)+len(f.outside) > 0
 	if f.format != "" || hasFilterFlags || hasEdgeFlags {
-		return &client.UsageError{Text: "--record only records what is in place; leave out --format, --all, --denying, --hits, --neighbour and --outside"}
+		return &client.UsageError{Text: "--record only records which filter is applied; " +
+			"omit --format, --all, --denying, --hits, --neighbour and --outside"}
 	}
 	reason, err := f.write.requireReason()
 	if err != nil {
@@ -144,13 +150,13 @@ func (f *filterFlags) buildConfig() (filter.Config, error) {
 	case f.format == "":
 		return usage("--format is missing; write %s", filterFormatNames())
 	case !slices.Contains(filter.Formats(), filter.Format(f.format)):
-		return usage("--format: there is no %q; write %s", f.format, filterFormatNames())
+		return usage("--format: %q is not a supported format; use %s", f.format, filterFormatNames())
 	case f.hitsGiven && !f.denying:
-		return usage("--hits: the counting filter needs none; it is for --denying")
+		return usage("--hits applies only to a denying filter; add --denying or omit --hits")
 	case linux && len(f.outside) == 0:
 		return usage("--outside is missing: the interfaces to transit providers and peers, e.g. --outside eth0,eth1")
 	case !linux && len(f.outside) > 0:
-		return usage("--outside: %s filters are applied manually, as their first lines say; leave it out", f.format)
+		return usage("--outside: %s filters are applied manually, as described in their header; omit --outside", f.format)
 	}
 	for _, name := range f.outside {
 		if err := validateInterfaceName("outside", name); err != nil {
@@ -160,7 +166,7 @@ func (f *filterFlags) buildConfig() (filter.Config, error) {
 	for _, text := range f.neighbours {
 		n, err := netip.ParseAddr(text)
 		if err != nil || n.Zone() != "" || !n.IsGlobalUnicast() {
-			return usage("--neighbour: %q is not the address of a router, e.g. 192.0.2.21", text)
+			return usage("--neighbour: %q is not a valid router address, e.g. 192.0.2.21", text)
 		}
 		config.Neighbours = append(config.Neighbours, n)
 	}
@@ -196,7 +202,8 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 			block.Denying = true
 			config.Checked = append(config.Checked, checked...)
 		case block.Denying && b.GetHeldBack() > 0:
-			return tooEarlyError(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+" would be cut off; record it as counting, and print again")
+			return tooEarlyError(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+
+				" would be cut off; record it with --record counting, then print the filter again")
 		}
 		config.Blocks = append(config.Blocks, block)
 	}
@@ -211,7 +218,8 @@ func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.
 	}
 	for _, name := range named {
 		if !slices.Contains(config.Known, name) {
-			return &client.NotFoundError{Text: fmt.Sprintf("there is no protected block of links named %q; there is %s", name, strings.Join(config.Known, ", "))}
+			return &client.NotFoundError{Text: fmt.Sprintf("there is no protected block of links named %q; available blocks: %s",
+				name, strings.Join(config.Known, ", "))}
 		}
 	}
 	for _, b := range config.Blocks {
@@ -220,7 +228,7 @@ func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.
 		}
 		for _, other := range inUse {
 			if b.Denying && slices.ContainsFunc(other.Prefixes, contains) {
-				return tooEarlyError(b.Name, "it contains block "+other.Name+", which is still in use; add --all to exempt that")
+				return tooEarlyError(b.Name, "it contains block "+other.Name+", which is still in use; add --all to exempt that block")
 			}
 		}
 	}
@@ -249,36 +257,41 @@ func (f *filterFlags) checkReadyToDeny(b *pb.LinkBlock, lastFlowDay string, now 
 			customers += fmt.Sprintf(" and %d more", more)
 		}
 		return refuse("these customers still send from link addresses, and would be cut off: %s (tidegate links list --block %s --use sending,agreed); "+
-			"it can be printed %d days after the last of them has stopped", customers, b.GetName(), output.CountingDays)
+			"the denying filter can be printed %d days after the last of them has stopped", customers, b.GetName(), output.CountingDays)
 	}
 	switch b.GetFilter() {
 	case "counting":
 	case "denying":
 		// The counters of a denying filter give the same evidence as those of a counting filter.
 	default:
-		return refuse("it comes after a counting one. Print that without --denying, apply it, and record it with --record counting; "+
-			"the denying one can be printed %d days later", output.CountingDays)
+		return refuse("a counting filter must come first. Print it without --denying, apply it, and record it with --record counting; "+
+			"the denying filter can be printed %d days later", output.CountingDays)
 	}
 	today := now.UTC().Format(time.DateOnly)
 	if from := output.DenyingFrom(b.GetFilterSince()); b.GetFilter() == "counting" && today < from {
-		return refuse("the counting filter has stood only since %s; the denying one can be printed from %s on", b.GetFilterSince(), from)
+		return refuse("the counting filter has been in place only since %s; the denying filter can be printed from %s on",
+			b.GetFilterSince(), from)
 	}
 	checked = []string{"a " + b.GetFilter() + " filter is recorded for this block since " + b.GetFilterSince() + "."}
 	if !f.hitsGiven {
-		return refuse("read the counters of the %s filter on all edge routers; if they explain all packets of the last %d days but scans, add --hits 0",
+		return refuse("read the counters of the %s filter on all edge routers; "+
+			"if they show no unexplained packets in the last %d days other than scans, add --hits 0",
 			b.GetFilter(), output.CountingDays)
 	}
 	if f.hits > 0 {
 		return refuse("%d packets are unexplained. Find out which links they go to, and who uses them (tidegate links list --block %s); "+
-			"it can be printed %d days after the last of them", f.hits, b.GetName(), output.CountingDays)
+			"the denying filter can be printed %d days after the last such packet", f.hits, b.GetName(), output.CountingDays)
 	}
-	checked = append(checked, fmt.Sprintf("its counters explain all packets of the last %d days but scans, as stated with --hits 0.", output.CountingDays))
+	checked = append(checked, fmt.Sprintf("its counters show no unexplained packets in the last %d days other than scans, "+
+		"as stated with --hits 0.", output.CountingDays))
 	clean := b.GetCleanSince()
 	if clean != "" && today < output.DenyingFrom(clean) {
-		return refuse("its links have been free only since %s; it can be printed from %s on", clean, output.DenyingFrom(clean))
+		return refuse("its link addresses have been unused only since %s; the denying filter can be printed from %s on",
+			clean, output.DenyingFrom(clean))
 	}
 	if clean != "" && lastFlowDay >= now.UTC().AddDate(0, 0, -maxFlowDataAgeDays).Format(time.DateOnly) {
-		checked = append(checked, fmt.Sprintf("no link in the block was seen sending from its own address since %s, by flows up to %s.", clean, lastFlowDay))
+		checked = append(checked, fmt.Sprintf("no link in the block was seen sending from its own address since %s, "+
+			"according to flow data up to %s.", clean, lastFlowDay))
 	}
 	return checked, nil
 }

@@ -4,18 +4,18 @@ import "github.com/spf13/cobra"
 
 // matchLong is the text of `tidegate help match`. It describes the syntax that flowspec.ParseMatch
 // accepts.
-const matchLong = `A match says which packets a rule acts on. It is a list of conditions in any order, each at most once; a packet must meet
-all of them. The destination is not part of it: that is --target.
+const matchLong = `A match selects the packets that a rule applies to. It is a list of conditions in any order, each used
+at most once. A packet must meet all of them. Set the destination with --target, not in the match.
 
   --match "proto udp sport 53|123 len 1000-1500"
   --match "proto tcp dport 80|443 tcp-flags syn&!ack"
 
-  condition             takes      is
-  src PREFIX            prefix     source; needs no host bits, a bare address is one address
+  condition             value      meaning
+  src PREFIX            prefix     source prefix without host bits, or a single address
   proto                 numbers    IP protocol: 17, or a name such as icmp tcp udp gre esp ah icmpv6 ospf sctp
   port                  numbers    source or destination port
   sport, dport          numbers    source port, destination port
-  icmp-type, icmp-code  numbers    of ICMP or ICMPv6; also by name, such as echo-request
+  icmp-type, icmp-code  numbers    ICMP or ICMPv6 type and code, or a name such as echo-request
   len                   numbers    length of the whole packet in bytes, at most 65535
   dscp                  numbers    0 to 63
   label                 numbers    IPv6 flow label
@@ -23,18 +23,20 @@ all of them. The destination is not part of it: that is --target.
   frag                  bits       dont-fragment (IPv4) is-fragment first-fragment last-fragment
 
 Numbers: 53, a range 1000-1500, >=1024, >1023, <=512, <513.
-Bits: syn is set; syn+ack: both are set; any:syn+ack: one of them is; !ack: not set.
-Lists: items are joined by | (or) and & (and, binds closer): sport 53|123, len >=100&<=200, tcp-flags syn&!ack.
-A comma is not a list. The address family is that of the targets.
+Bits: syn (set), syn+ack (both set), any:syn+ack (at least one set), !ack (not set).
+Lists: join items with | (OR) or & (AND, binds tighter): sport 53|123, len >=100&<=200, tcp-flags syn&!ack.
+Commas are not list separators. The targets determine the address family.
 
-A semicolon means OR, unlike in BIRD, ExaBGP and Junos. Only start and preview take several matches:
+A semicolon means OR, unlike in BIRD, ExaBGP and Junos. Only start and preview accept several matches:
 
   --match "proto udp sport 123"          one rule: UDP from port 123
-  --match "proto gre; or sport 123"      two rules: all GRE, and all from port 123
+  --match "proto gre; or sport 123"      two rules: all GRE, and all traffic from port 123
 
-Their names for conditions work too, such as destination-port, packet-length or icmp type, and so do =53, 1..5, 0x2/0x12 and [ 53 123 ].
+The condition names of BIRD, ExaBGP and Junos also work, such as destination-port, packet-length or
+icmp type, and so do the forms =53, 1..5, 0x2/0x12 and [ 53 123 ].
 
-What makes some routers fail is refused, with what to write instead: more than 5 values in one condition, and "not equal" (!=).`
+Two constructs make some routers fail, and are refused with a suggested alternative: more than 5
+values in one condition, and "not equal" (!=).`
 
 func matchTopic() *cobra.Command {
 	return &cobra.Command{Use: "match", Short: "how to write --match", Long: matchLong}

@@ -29,10 +29,10 @@ func (a *app) mitigationListCommand() *cobra.Command {
 			a.printCaution(p, unreachedWarning(ctx, c, all...))
 			return nil
 		})
-	c.Flags().StringVar(&req.Customer, "customer", "", "only those of this customer")
-	c.Flags().BoolVar(&req.IncludeOver, "all", false, "also those that are over")
-	c.Flags().Uint32Var(&req.Limit, "limit", 0, "list at most this many (default 1000)")
-	c.Flags().Uint32Var(&req.Page, "page", 0, "which so many, counted from 1 (default 1)")
+	c.Flags().StringVar(&req.Customer, "customer", "", "list only this customer's mitigations")
+	c.Flags().BoolVar(&req.IncludeOver, "all", false, "include mitigations that have ended")
+	c.Flags().Uint32Var(&req.Limit, "limit", 0, "maximum number of mitigations to list (default 1000)")
+	c.Flags().Uint32Var(&req.Page, "page", 0, "page of results to show, with --limit mitigations per page (default 1)")
 	return c
 }
 
@@ -52,6 +52,6 @@ func (a *app) mitigationShowCommand() *cobra.Command {
 				return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return show(r) })
 			})
 		})
-	c.Flags().BoolVar(&why, "why", false, "show its history, with the reason for each event")
+	c.Flags().BoolVar(&why, "why", false, "show the mitigation's history, with the reason for each event")
 	return c
 }

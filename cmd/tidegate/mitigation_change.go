@@ -12,16 +12,18 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const changeLong = `A new mitigation takes the place of the running one. Routers get its rules before those of the other one are withdrawn, so the
-attack is not let through; the answer names routers that do not take the new rules. What no flag names stays as it is: match,
-action, targets, router groups, end. A new action takes the place of the whole old one, sampling included.
+const changeLong = `Replaces a running mitigation with a new one. Routers receive the new rules before the old ones are
+withdrawn, so no attack traffic passes in between. The output lists any routers that do not accept the
+new rules. Settings that you do not specify are kept: match, action, targets, router groups and expiry
+time. A new action replaces the entire old action, including sampling.
 
-  tidegate mitigation change M17 --rate 20Mbps --reason "the shop must work"     discard no more, limit
+  tidegate mitigation change M17 --rate 20Mbps --reason "the shop must work"     switch to a rate limit
   tidegate mitigation change M17 --target 203.0.113.0/28 --reason "it spreads"
-  tidegate mitigation change M17 --discard --preview                            what it would do
+  tidegate mitigation change M17 --discard --preview                             preview the change
 
-It is judged like a start, with the same approvals; until it is approved the other one stays. Flags are those of start. A
-mitigation of a policy is then yours: further reports of its attack neither change nor renew it.`
+A change has the same flags, checks and approvals as mitigation start. The old mitigation stays active
+until the change is approved. Changing a policy's mitigation makes it a manual one: further reports of
+the attack no longer update or renew it.`
 
 func (a *app) mitigationChangeCommand() *cobra.Command {
 	var f startFlags
@@ -56,9 +58,9 @@ func (a *app) mitigationChangeCommand() *cobra.Command {
 			})
 		})
 	f.addRuleFlags(cmd)
-	cmd.Flags().Lookup("target").Usage = "other prefixes or addresses; repeat it or separate by commas"
+	cmd.Flags().Lookup("target").Usage = "new target prefixes or addresses; repeatable or comma-separated"
 	cmd.Flags().Lookup("lifetime").Usage = "remaining lifetime, e.g. 10m"
-	cmd.Flags().BoolVar(&preview, "preview", false, "show what it would do, and change nothing")
+	cmd.Flags().BoolVar(&preview, "preview", false, "preview the change without applying it")
 	f.addWriteFlags(cmd)
 	return cmd
 }

@@ -56,7 +56,7 @@ func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *start
 // promptYesNo asks the user whether to continue, and reports whether the answer is "y" or "yes". It
 // returns false if ctx is done first.
 func promptYesNo(ctx context.Context, in io.Reader, out io.Writer) bool {
-	fmt.Fprint(out, "Go on? [y/N] ")
+	fmt.Fprint(out, "Continue? [y/N] ")
 	answer := make(chan string, 1)
 	// A read from a terminal cannot be cancelled, so this goroutine may last until the process
 	// exits.

@@ -19,16 +19,19 @@ func (a *app) mitigationExtendCommand() *cobra.Command {
 	var w writeFlags
 	var lifetime, by time.Duration
 	var shorten bool
-	cmd := a.newClientCommand("extend ID... --by 30m --reason TEXT", "have mitigations end later, or set what remains of their lifetime",
-		"--by 30m has them end half an hour later than now, --lifetime 30m half an hour from now.", oneOrMoreArgs("ID"),
+	cmd := a.newClientCommand("extend ID... --by 30m --reason TEXT", "extend mitigations, or set their remaining lifetime",
+		"--by 30m adds 30 minutes to the current expiry time.\n--lifetime 30m sets the expiry time to 30 minutes from now.",
+		oneOrMoreArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			switch {
 			case lifetime == 0 && by == 0:
-				return &client.UsageError{Text: "--by is missing: how much later to end, e.g. 30m; or give --lifetime, the remaining lifetime counted from now"}
+				return &client.UsageError{Text: "--by is missing: give the time to add, e.g. --by 30m, " +
+					"or set the remaining lifetime with --lifetime"}
 			case lifetime < 0 || by < 0:
-				return &client.UsageError{Text: "a negative duration extends nothing; to end one sooner, give --lifetime, the remaining lifetime"}
+				return &client.UsageError{Text: "the duration must not be negative; " +
+					"to end a mitigation sooner, set its remaining lifetime with --lifetime"}
 			case lifetime != 0 && by != 0:
-				return &client.UsageError{Text: "--by and --lifetime exclude each other: give one of the two"}
+				return &client.UsageError{Text: "--by and --lifetime are mutually exclusive; use only one"}
 			}
 			reason, err := w.requireReason()
 			if err != nil {
@@ -56,11 +59,11 @@ func (a *app) mitigationExtendCommand() *cobra.Command {
 				return alreadyPrinted(client.Await(r.GetVerdict()))
 			})
 		})
-	durationVar(cmd.Flags(), &by, "by", 0, "how much later to end, e.g. 30m")
+	durationVar(cmd.Flags(), &by, "by", 0, "time to add to the current expiry time, e.g. 30m")
 	durationVar(cmd.Flags(), &lifetime, "lifetime", 0, "remaining lifetime, counted from now, e.g. 30m")
-	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: do not warn about an earlier end")
+	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: do not warn if this shortens the mitigation")
 	w.addFlags(cmd)
-	cmd.Flags().Lookup("reason").Usage = "why, in your words; it is recorded in the audit, and not shown with the mitigation" + mandatorySuffix
+	cmd.Flags().Lookup("reason").Usage = "reason, recorded in the audit log but not shown with the mitigation" + mandatorySuffix
 	return cmd
 }
 
@@ -97,13 +100,16 @@ func (a *app) mitigationWithdrawCommand() *cobra.Command {
 					a.printNotice(fmt.Sprintf("the traffic of %s counts as legitimate until %s (%s)", id, x.GetExpires().AsTime().Format(time.RFC3339),
 						format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())))
 				} else if legitimate {
-					a.printNotice("warning: no exception is confirmed; check tidegate mitigation exception list, and upgrade older nodes")
+					a.printNotice("warning: the cluster did not confirm an exception for this traffic; " +
+						"check tidegate mitigation exception list, and upgrade older nodes")
 				}
 				return p.Withdrawn(r)
 			})
 		})
-	cmd.Flags().BoolVar(&legitimate, "legitimate", false, "it was not an attack: policies leave this traffic alone, also in later reports")
-	durationVar(cmd.Flags(), &lifetime, "legitimate-for", 0, "with --legitimate: for how long, at most 90 days (default 7 days)")
+	cmd.Flags().BoolVar(&legitimate, "legitimate", false,
+		"declare the traffic legitimate: adds an exception, so that policies do not mitigate it again")
+	durationVar(cmd.Flags(), &lifetime, "legitimate-for", 0,
+		"with --legitimate: duration of the exception, at most 90 days (default 7 days)")
 	w.addFlags(cmd)
 	return cmd
 }
@@ -114,14 +120,14 @@ func (a *app) mitigationWithdrawAllCommand() *cobra.Command {
 	var freeze bool
 	var limit time.Duration
 	var breakGlass bool
-	cmd := a.newClientCommand("withdraw-all --reason TEXT", "end every mitigation, or every one of a customer", "", exactArgs(),
+	cmd := a.newClientCommand("withdraw-all --reason TEXT", "withdraw all mitigations, or all of one customer's", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			reason, err := w.requireReason()
 			if err != nil {
 				return err
 			}
 			if limit != 0 && !freeze {
-				return &client.UsageError{Text: "--freeze-for limits a freeze, and --freeze is missing"}
+				return &client.UsageError{Text: "--freeze-for requires --freeze"}
 			}
 			r, err := c.Mitigations.WithdrawAll(ctx, &pb.WithdrawAllRequest{
 				RequestId: w.ensureRequestID(a), Reason: reason, Customer: customer, Freeze: freeze, FreezeFor: optionalDuration(limit), BreakGlass: breakGlass,
@@ -134,10 +140,11 @@ func (a *app) mitigationWithdrawAllCommand() *cobra.Command {
 			}
 			return alreadyPrinted(client.Await(r.GetVerdict()))
 		})
-	cmd.Flags().StringVar(&customer, "customer", "", "only those of this customer")
+	cmd.Flags().StringVar(&customer, "customer", "", "withdraw only this customer's mitigations")
 	markSelectorFlags(cmd, "customer")
-	cmd.Flags().BoolVar(&freeze, "freeze", false, "freeze the cluster in the same log entry, so that nothing starts again by itself")
-	durationVar(cmd.Flags(), &limit, "freeze-for", 0, "how long, e.g. 2h (default: until it is unfrozen)")
+	cmd.Flags().BoolVar(&freeze, "freeze", false,
+		"also freeze the cluster in the same step, so that policies cannot restart the mitigations")
+	durationVar(cmd.Flags(), &limit, "freeze-for", 0, "duration of the freeze, e.g. 2h (default: until tidegate cluster unfreeze)")
 	addBreakGlassFlag(cmd, &breakGlass)
 	w.addFlags(cmd)
 	return cmd

@@ -24,7 +24,8 @@ func (a *app) mitigationExceptionCommand() *cobra.Command {
 			return p.Exceptions(r)
 		})
 	var w writeFlags
-	remove := a.newClientCommand("remove ID --reason TEXT", "let policies act on the traffic of an exception again", "", exactArgs("ID"),
+	remove := a.newClientCommand("remove ID --reason TEXT", "remove an exception, so that policies can mitigate its traffic again",
+		"", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.requireReason()
 			if err != nil {
@@ -40,9 +41,9 @@ func (a *app) mitigationExceptionCommand() *cobra.Command {
 	return a.newCommandGroup("exception", "add, list and remove exceptions for legitimate traffic", "", a.exceptionAddCommand(), list, remove)
 }
 
-const exceptionAddLong = `Declares traffic legitimate in advance, so that it gets no automatic rule. Name
-the senders, the packets, or both. Traffic above --max-rate is treated like any
-other. A time without a zone is local.
+const exceptionAddLong = `Declares traffic legitimate in advance, so that it is not mitigated automatically.
+Specify --source, --match or both. The exception does not apply to traffic above
+--max-rate. Times without a time zone are local.
 
   tidegate mitigation exception add --target 203.0.113.9 --source 192.0.2.0/28 \
     --match "proto udp dport 33001" --max-rate 8Gbps \
@@ -72,13 +73,13 @@ func (a *app) exceptionAddCommand() *cobra.Command {
 			return p.ExceptionAdded(r)
 		})
 	f := cmd.Flags()
-	f.StringSliceVar(&req.Targets, "target", nil, "receiving addresses or prefixes of one customer"+mandatorySuffix)
-	f.StringSliceVar(&req.Sources, "source", nil, "sending addresses or prefixes (default: any)")
-	f.StringVar(&req.Match, "match", "", "which packets; see tidegate help match (default: all)")
+	f.StringSliceVar(&req.Targets, "target", nil, "destination addresses or prefixes of one customer"+mandatorySuffix)
+	f.StringSliceVar(&req.Sources, "source", nil, "source addresses or prefixes (default: any)")
+	f.StringVar(&req.Match, "match", "", "packets to match; see tidegate help match (default: all)")
 	measuredRateVar(f, &req.MaxBitsPerSecond, "max-rate", spelling.Bits, "the highest legitimate rate, e.g. 8Gbps"+mandatorySuffix)
-	f.Uint32Var(&req.MaxSources, "max-sources", 0, "the most senders that are legitimate (default: any number)")
+	f.Uint32Var(&req.MaxSources, "max-sources", 0, "maximum number of legitimate sources (default: unlimited)")
 	f.StringVar(&start, "start", "", "when the exception starts (default: now)")
-	f.StringVar(&end, "end", "", "when it ends, or how long after its start, e.g. 6h"+mandatorySuffix)
+	f.StringVar(&end, "end", "", "end time of the exception, or its duration, e.g. 6h"+mandatorySuffix)
 	markSelectorFlags(cmd, "source", "match", "start")
 	w.addFlags(cmd)
 	return cmd

@@ -74,7 +74,7 @@ func parseMitigationRules(m *pb.Mitigation) ([]flowspec.Rule, error) {
 			out[i], err = flowspec.ParseRule(text)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot read rule %q of the answer: %w", text, err)
+			return nil, fmt.Errorf("cannot read rule %q in the server's response: %w", text, err)
 		}
 	}
 	return out, nil
@@ -86,7 +86,7 @@ func parseResponsePrefixes(texts []string) ([]netip.Prefix, error) {
 	for i, text := range texts {
 		var err error
 		if out[i], err = spelling.Prefix(text); err != nil {
-			return nil, fmt.Errorf("cannot read prefix %q of the answer: %w", text, err)
+			return nil, fmt.Errorf("cannot read prefix %q in the server's response: %w", text, err)
 		}
 	}
 	return out, nil

@@ -16,7 +16,8 @@ import (
 func (f *startFlags) loadPreparedRules(ctx context.Context, c *client.Client) error {
 	hasMatch := f.vector != "" || f.match != ""
 	if len(f.targets) > 0 || hasMatch || len(f.givenActionFlags()) > 0 {
-		return &client.UsageError{Text: "--prepared brings its own targets, matches and action; leave those flags out"}
+		return &client.UsageError{Text: "--prepared sets the targets, matches and action; " +
+			"omit --target, --vector, --match and the action flags"}
 	}
 	list, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: api.MaxListed})
 	if err != nil {
@@ -26,7 +27,8 @@ func (f *startFlags) loadPreparedRules(ctx context.Context, c *client.Client) er
 		return !incident.HasID(a, f.preparedID) || a.GetPrepared() == nil
 	})
 	if len(found) != 1 {
-		text := fmt.Sprintf("no single attack %q has prepared rules now: it may be over or mitigated; see tidegate attack list", f.preparedID)
+		text := fmt.Sprintf("%q does not identify exactly one attack with prepared rules: "+
+			"the attack may have ended or already be mitigated; see tidegate attack list", f.preparedID)
 		return &client.RefusedError{Verdict: &pb.Verdict{Code: "unknown_attack", Text: text}}
 	}
 	f.preparedAttack = found[0]

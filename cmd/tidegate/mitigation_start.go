@@ -15,38 +15,45 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const startLong = `Routers, all or those of --group, act on matching packets to the targets until the lifetime ends.
-Protected addresses and nested customers are left out of the targets; preview shows what remains.
+const startLong = `A mitigation makes all routers, or those in --group, apply an action to matching packets sent to the
+targets, until its lifetime expires. Protected addresses and nested customers are excluded from the
+targets; mitigation preview shows the remaining prefixes.
 
   tidegate mitigation %[1]s --target 203.0.113.7 --vector syn_flood%[2]s
   tidegate mitigation %[1]s --target 203.0.113.0/24 --match "proto udp sport 53" \
       --discard --lifetime 10m%[2]s
 
-With --vector it does what the policy for this kind of attack does first for this customer: same match, action, router
-groups and lifetime. An action, --group or --lifetime take their place, and conditions of --match those of the vector:
---vector syn_flood --match "dport 443" takes SYN packets to port 443. tidegate signal vectors lists the vectors.
+--vector uses the match, first action, router groups and lifetime of the policy that applies to this
+attack type and customer. An action flag, --group or --lifetime overrides the policy's value, and
+conditions in --match override those of the vector: --vector syn_flood --match "dport 443" matches
+SYN packets to port 443. tidegate signal vectors lists the vectors.
 
-The match is written like a rule without its destination, see tidegate help match. Without --match and --vector every packet
-to the targets matches. Write "; or" between several matches. --prepared takes targets, matches and action from the
-rules that tidegate attack list offers.
+A match is written like a rule without its destination; see tidegate help match. Without --match or
+--vector, all packets to the targets match. Separate several matches with "; or". --prepared uses the
+targets, matches and action of the prepared rules shown by tidegate attack list.
 
-Give exactly one action, or a vector:
+Specify exactly one action, or a vector:
 
   --discard                   discard the packets
-  --rate 10Mbps, --rate 5kpps let this much pass per second: bits, bytes (MBps) or packets. On each router the rules of
-                              a mitigation share its rate
-  --redirect 65001:666        forward in the VRF that imports this route target; 192.0.2.1:666 and, for IPv6,
-                              [2001:db8::1]:666 are route targets as well
-  --redirect-ip 192.0.2.1     forward to this address; with --copy send a copy there, and forward the packet as usual
-  --scrubber dc1              redirect to this scrubber, declared services included; falls back while it is down or full
+  --rate 10Mbps, --rate 5kpps rate-limit in bits, bytes (MBps) or packets per second. The limit applies
+                              per router, and is shared by the mitigation's rules
+  --redirect 65001:666        redirect to the VRF that imports this route target. 192.0.2.1:666 and,
+                              for IPv6, [2001:db8::1]:666 are also valid route targets
+  --redirect-ip 192.0.2.1     redirect to this address. With --copy, mirror the packets there and
+                              forward the originals as usual
+  --scrubber dc1              redirect to this scrubber, including declared services. The mitigation
+                              falls back while the scrubber is down or full
   --mark 46                   set this DSCP, a number or a name such as ef, cs1, af31
-  --rtbh                      announce blackhole routes: routers with carries: rtbh discard everything to the targets.
-                              Targets are single addresses, without --match, a few at a time
-  --upstream transit-a        have the provider discard everything to the targets, before it fills the transit: for single
-                              addresses, as --rtbh. transit-a,transit-b asks two, transit-a/ntp for a class of packets
+  --rtbh                      announce blackhole routes: routers with carries: rtbh discard all traffic
+                              to the targets. Use a few single addresses at a time, without --match
+  --upstream transit-a        have the provider discard all traffic to the targets before it congests
+                              the transit link. Use single addresses, as with --rtbh.
+                              transit-a,transit-b selects two providers, and transit-a/ntp one class
+                              of packets
 
-With --sample routers also sample and log matching packets. With --continue they also apply later rules. Where
-mitigations overlap, the action that lets less through wins, whoever started it: use mitigation change to relax one.`
+With --sample, routers also sample and log matching packets. With --continue, they also evaluate later
+rules. Where mitigations overlap, the most restrictive action wins, regardless of who started it. To
+relax a mitigation, use mitigation change.`
 
 // startFlags holds the flags that the mitigation commands start, preview and change share.
 type startFlags struct {
@@ -66,29 +73,30 @@ type startFlags struct {
 func (f *startFlags) addFlags(c *cobra.Command) {
 	f.addRuleFlags(c)
 	c.Flags().StringSliceVar(&f.groups, "group", nil, "router groups that receive the rules (default: all)")
-	c.Flags().StringVar(&f.preparedID, "prepared", "", "the prepared rules of the attack with this ID, see tidegate attack list")
+	c.Flags().StringVar(&f.preparedID, "prepared", "", "use the prepared rules of the attack with this ID; see tidegate attack list")
 	markSelectorFlags(c, "group", "prepared")
 }
 
 // addRuleFlags adds the flags that define a mitigation's targets, match, action and lifetime.
 func (f *startFlags) addRuleFlags(c *cobra.Command) {
-	c.Flags().StringSliceVar(&f.targets, "target", nil, "attacked prefix or address; repeat it or separate by commas"+mandatorySuffix)
-	c.Flags().StringVar(&f.vector, "vector", "", "kind of attack: do what the policy for it does, see tidegate signal vectors")
-	c.Flags().StringVar(&f.match, "match", "", `which packets, e.g. "proto udp sport 53|123", see tidegate help match`)
+	c.Flags().StringSliceVar(&f.targets, "target", nil, "attacked prefix or address; repeatable or comma-separated"+mandatorySuffix)
+	c.Flags().StringVar(&f.vector, "vector", "", "attack type; uses the match and action of its policy; see tidegate signal vectors")
+	c.Flags().StringVar(&f.match, "match", "", `packets to match, e.g. "proto udp sport 53|123"; see tidegate help match`)
 	a := &f.action
 	c.Flags().BoolVar(&a.Discard, "discard", false, "discard the packets")
-	c.Flags().StringVar(&a.Rate, "rate", "", "let this much pass, e.g. 10Mbps, 1MBps or 5kpps")
-	c.Flags().StringVar(&a.Redirect, "redirect", "", "forward the packets in the VRF of this route target, e.g. 65001:666")
-	c.Flags().StringVar(&a.RedirectIp, "redirect-ip", "", "forward the packets to this address")
+	c.Flags().StringVar(&a.Rate, "rate", "", "rate limit, e.g. 10Mbps, 1MBps or 5kpps")
+	c.Flags().StringVar(&a.Redirect, "redirect", "", "redirect the packets to the VRF of this route target, e.g. 65001:666")
+	c.Flags().StringVar(&a.RedirectIp, "redirect-ip", "", "redirect the packets to this address")
 	c.Flags().StringVar(&a.Scrubber, "scrubber", "", "redirect the packets to this scrubber, see tidegate scrubber list")
-	c.Flags().BoolVar(&a.Copy, "copy", false, "with --redirect-ip: send a copy there, and forward the packet as usual")
+	c.Flags().BoolVar(&a.Copy, "copy", false, "with --redirect-ip: mirror the packets to that address, and forward the originals as usual")
 	c.Flags().StringVar(&a.Mark, "mark", "", "set this DSCP, e.g. 46 or af31")
 	c.Flags().BoolVar(&a.Rtbh, "rtbh", false, "blackhole the targets, which are single addresses (RFC 7999)")
-	c.Flags().StringVar(&a.Upstream, "upstream", "", "have these providers discard everything to the targets, see tidegate upstream list")
+	c.Flags().StringVar(&a.Upstream, "upstream", "", "have these providers discard all traffic to the targets, see tidegate upstream list")
 	c.Flags().BoolVar(&a.Sample, "sample", false, "also sample and log the packets")
 	c.Flags().BoolVar(&a.Continue, "continue", false, "also apply later rules; without it, evaluation stops at this one")
-	durationVar(c.Flags(), &f.lifetime, "lifetime", 0, "how long, e.g. 10m (default: that of the policy with --vector, else of the safeguards)")
-	c.Flags().BoolVar(&f.atOnce, "at-once", false, "send an unusual match to all routers at once, without a canary")
+	durationVar(c.Flags(), &f.lifetime, "lifetime", 0,
+		"lifetime of the mitigation, e.g. 10m (default: from the policy with --vector, otherwise from the safeguards)")
+	c.Flags().BoolVar(&f.atOnce, "at-once", false, "skip the canary router: send a rule with an unusual match to all routers immediately")
 	markSelectorFlags(c, "target", "vector", "match")
 }
 
@@ -101,7 +109,8 @@ func (f *startFlags) validate() error {
 	case f.validateActionFlags() != nil:
 		return f.validateActionFlags()
 	case len(f.givenActionFlags()) == 0 && f.vector == "":
-		return &client.UsageError{Text: "the action is missing; give exactly one of --discard, --rate, --redirect, --redirect-ip, --scrubber, --mark, --rtbh and --upstream, e.g. --rate 10Mbps, or --vector to do what the policy for it does"}
+		return &client.UsageError{Text: "the action is missing; give exactly one of --discard, --rate, --redirect, --redirect-ip, " +
+			"--scrubber, --mark, --rtbh and --upstream, e.g. --rate 10Mbps, or --vector to use the policy's action"}
 	}
 	return nil
 }
@@ -113,7 +122,7 @@ func (f *startFlags) validateActionFlags() error {
 	case f.action.GetCopy() && f.action.GetRedirectIp() == "":
 		return &client.UsageError{Text: "--copy needs an address to copy to; add --redirect-ip, e.g. --redirect-ip 192.0.2.1"}
 	case len(given) > 1:
-		return &client.UsageError{Text: strings.Join(given, " and ") + " exclude each other: give exactly one action"}
+		return &client.UsageError{Text: strings.Join(given, " and ") + " are mutually exclusive: give exactly one action"}
 	}
 	return nil
 }
@@ -201,7 +210,8 @@ func (a *app) mitigationStartCommand() *cobra.Command {
 // addWriteFlags adds --yes, --break-glass, --reason and --request-id, which "mitigation preview"
 // does not need.
 func (f *startFlags) addWriteFlags(c *cobra.Command) {
-	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal about an ambiguous match, or a discard of every new connection")
+	c.Flags().BoolVar(&f.yes, "yes", false,
+		"skip the confirmation prompt for an ambiguous match, or for a rule that discards every new connection")
 	addBreakGlassFlag(c, &f.breakGlass)
 	f.write.addFlags(c)
 }
@@ -257,7 +267,8 @@ func (a *app) mitigationPreviewCommand() *cobra.Command {
 	var f startFlags
 	var pcap string
 	var cmd *cobra.Command
-	cmd = a.newClientCommand("preview", "show what start would do, and change nothing", fmt.Sprintf(startLong, "preview", ""), exactArgs(),
+	cmd = a.newClientCommand("preview", "preview a manual mitigation without starting it",
+		fmt.Sprintf(startLong, "preview", ""), exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if f.preparedID != "" {
 				if err := f.loadPreparedRules(ctx, c); err != nil {

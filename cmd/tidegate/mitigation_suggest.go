@@ -19,10 +19,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const suggestLong = `Compares the traffic to an address or prefix with that before the attack, and
-derives rules that stop the attack and spare legitimate traffic. It shows what
-each would match, and the commands that start them. Nothing is changed.
-For link addresses it prints one access list, to be applied by hand.
+const suggestLong = `Compares the traffic to an address or prefix with its traffic before the attack, and
+derives rules that stop the attack without matching legitimate traffic. It shows the
+traffic that each rule would match, and the commands to start them. Nothing is changed.
+For link addresses, it prints one access list to apply manually.
 
   tidegate mitigation suggest 203.0.113.9
   tidegate mitigation suggest 203.0.113.9 --pcap now.pcap --baseline usual.pcap`
@@ -63,12 +63,12 @@ func (a *app) mitigationSuggestCommand() *cobra.Command {
 	cmd.Flags().StringVar(&pcap, "pcap", "", "use this capture (pcap or pcapng) instead of the flow store; it stays on this machine")
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")
 	cmd.Flags().StringVar(&format, "format", "", accessListFormatUsage)
-	cmd.Flags().BoolVar(&allLinks, "all-links", false, "for a link: the access list also covers every other attacked link")
+	cmd.Flags().BoolVar(&allLinks, "all-links", false, "for an attacked link: include all other attacked links in the access list")
 	cmd.Flags().StringVar(&began, "since", "", "when the attack began, e.g. 5m or 22:00 (default: found from reports and flows)")
 	return cmd
 }
 
-const accessListFormatUsage = "for a link's access list: junos, iosxr, eos, sros or nftables (default: by the routers' profiles)"
+const accessListFormatUsage = "format of the access list for an attacked link: junos, iosxr, eos, sros or nftables (default: from the routers' profiles)"
 
 func validateAccessListFormat(format string) error {
 	if format != "" && !slices.Contains(filter.Formats(), filter.Format(format)) {

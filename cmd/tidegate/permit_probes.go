@@ -16,7 +16,8 @@ import (
 // packaged service runs it as root, so that the node itself needs no capability.
 func (a *app) permitProbesCommand() *cobra.Command {
 	var file string
-	c := a.newCommand("permit-probes USER --config FILE", "let a user's group open ICMP sockets, if the node has probes", "", exactArgs("USER"),
+	c := a.newCommand("permit-probes USER --config FILE", "allow a user's group to open ICMP sockets, if probes are enabled",
+		"", exactArgs("USER"),
 		func(_ context.Context, _ *output.Printer, args []string) error {
 			// The error is ignored, because "tidegate serve" reports an invalid config file.
 			cfg, _ := node.ReadConfig(file)

@@ -26,8 +26,8 @@ import (
 func (a *app) pkiCommand() *cobra.Command {
 	return a.newCommandGroup("pki", "issue, renew and revoke certificates",
 		`Nodes, detectors and people identify themselves by a URI in their certificate: tidegate://CLUSTER/ROLE/NAME.
-init, issue, renew and list work on the files of the built-in certificate authority (CA). status and revoke ask the
-cluster, and work with any CA.`,
+init, issue, renew and list work on the files of the built-in certificate authority (CA). status and
+revoke contact the cluster, and work with any CA.`,
 		a.pkiInitCommand(), a.pkiIssueCommand(), a.pkiRenewCommand(), a.pkiListCommand(),
 		a.pkiStatusCommand(), a.pkiRevokeCommand())
 }
@@ -59,8 +59,10 @@ func (a *app) pkiIssueCommand() *cobra.Command {
 	for _, r := range auth.AllRoles() {
 		roles = append(roles, string(r))
 	}
-	c := a.newCommand("issue ROLE/NAME --out DIR", "issue a certificate", fmt.Sprintf(`Issues a certificate and writes ca.pem, cert.pem and key.pem, which is a --tls-dir. Roles: %s.
-A member needs the addresses at which others reach it:
+	c := a.newCommand("issue ROLE/NAME --out DIR", "issue a certificate",
+		fmt.Sprintf(`Issues a certificate, and writes ca.pem, cert.pem and key.pem to a directory for use as --tls-dir.
+Roles: %s.
+A member certificate must list the addresses at which the node is reached:
 
   tidegate pki issue member/n1 --host 192.0.2.1 --host n1.example.net --out n1
   tidegate pki issue operator/alice --lifetime 90d --out alice
@@ -76,9 +78,10 @@ A member needs the addresses at which others reach it:
 			}
 			switch member := auth.Role(role) == auth.Member; {
 			case member && len(hosts) == 0:
-				return &client.UsageError{Text: "a member's certificate needs the addresses at which others reach it: add --host, e.g. --host 192.0.2.1"}
+				return &client.UsageError{Text: "a member's certificate must list the addresses at which the node is reached: " +
+					"add --host, e.g. --host 192.0.2.1"}
 			case !member && len(hosts) > 0:
-				return &client.UsageError{Text: "only a member's certificate has addresses: leave out --host"}
+				return &client.UsageError{Text: "--host is valid only for a member's certificate; omit --host"}
 			}
 			b, err := ca.IssueFor(lifetime, auth.Role(role), name, hosts...)
 			if err != nil {
@@ -97,17 +100,19 @@ A member needs the addresses at which others reach it:
 			return printExpiry(p, out)
 		})
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
-	durationVar(c.Flags(), &lifetime, "lifetime", pki.LeafLifetime, "how long it is valid, e.g. 12h or 90d")
+	durationVar(c.Flags(), &lifetime, "lifetime", pki.LeafLifetime, "validity period, e.g. 12h or 90d")
 	c.Flags().StringVar(&out, "out", "", "directory for the certificate (default: NAME)")
-	c.Flags().StringSliceVar(&hosts, "host", nil, "address or DNS name at which others reach a member; repeat it or separate by commas")
+	c.Flags().StringSliceVar(&hosts, "host", nil, "address or DNS name at which a member is reached; repeatable or comma-separated")
 	return c
 }
 
 func (a *app) pkiRenewCommand() *cobra.Command {
 	var dir string
 	var lifetime time.Duration
-	c := a.newCommand("renew DIR", "replace a certificate in place", `Replaces the certificate in DIR, and its key, by new ones for the same identity and hosts. A running node loads them
-within seconds. The files keep their owner and mode. The old certificate stays valid until it expires or is revoked.`, exactArgs("DIR"),
+	c := a.newCommand("renew DIR", "replace a certificate in place",
+		`Replaces the certificate and key in DIR with new ones for the same identity and hosts. A running node
+loads them within seconds. The files keep their owner and mode. The old certificate stays valid until
+it expires or is revoked.`, exactArgs("DIR"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			ca, err := a.readCA(&dir)
 			if err != nil {
@@ -127,19 +132,21 @@ within seconds. The files keep their owner and mode. The old certificate stays v
 			if err != nil {
 				return err
 			}
-			p.Sentence("Certificate of %s in cluster %s is new: %s", id, ca.Cluster, args[0])
+			p.Sentence("Certificate of %s in cluster %s was renewed: %s", id, ca.Cluster, args[0])
 			return printExpiry(p, args[0])
 		})
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
-	durationVar(c.Flags(), &lifetime, "lifetime", 0, "how long it is valid, e.g. 90d (default: as long as the old one was)")
+	durationVar(c.Flags(), &lifetime, "lifetime", 0, "validity period, e.g. 90d (default: same as the old certificate)")
 	return c
 }
 
 func (a *app) pkiListCommand() *cobra.Command {
 	var dir string
 	var all bool
-	c := a.newCommand("list", "list the certificates that the CA has issued", `Shows the certificates that the CA has issued, until when they are valid, and where they were written. It reads the list that
-issue and renew keep beside the CA's key; certificates that an older version issued are not in it. It asks the cluster which are revoked.`, exactArgs(),
+	c := a.newCommand("list", "list the certificates that the CA has issued",
+		`Lists the certificates that the CA has issued, with their expiry and the directory they were written
+to. It reads the index that issue and renew keep next to the CA's key, which lacks certificates issued
+by older versions. It queries the cluster for revocations.`, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			ca, err := a.readCA(&dir)
 			if err != nil {
@@ -151,12 +158,12 @@ issue and renew keep beside the CA's key; certificates that an older version iss
 			}
 			known, err := a.fetchClusterCertificates(ctx, ca.Cluster)
 			if err != nil {
-				a.printNotice("cannot tell which certificates are revoked: " + status.Convert(err).Message())
+				a.printNotice("cannot determine which certificates are revoked: " + status.Convert(err).Message())
 			}
 			return p.Issued(list, known, all, time.Now())
 		})
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
-	c.Flags().BoolVar(&all, "all", false, "also the certificates that were renewed since")
+	c.Flags().BoolVar(&all, "all", false, "include certificates that have been replaced by a renewal")
 	return c
 }
 
@@ -168,7 +175,7 @@ const revocationTimeout = 2 * time.Second
 // if --tls-dir belongs to a cluster with a different name.
 func (a *app) fetchClusterCertificates(ctx context.Context, cluster string) (known *pb.ListCertificatesResponse, err error) {
 	if len(a.servers) == 0 {
-		return nil, errors.New("set --server")
+		return nil, errors.New("no server is specified; set --server")
 	}
 	if !a.timeoutGiven {
 		a.timeout = revocationTimeout
@@ -179,7 +186,7 @@ func (a *app) fetchClusterCertificates(ctx context.Context, cluster string) (kno
 			return err
 		}
 		if name != cluster {
-			return fmt.Errorf("this is the CA of cluster %q, and --tls-dir is for %q", cluster, name)
+			return fmt.Errorf("the CA belongs to cluster %q, but --tls-dir is for cluster %q", cluster, name)
 		}
 		known, err = c.Certs.ListCertificates(ctx, &pb.ListCertificatesRequest{})
 		return err
@@ -196,7 +203,7 @@ func usageErrorIfExists(err error) error {
 	return err
 }
 
-const caDirUsage = "directory of the CA (default: ./pki, else that of this machine's node)"
+const caDirUsage = "directory of the CA (default: ./pki, otherwise the local node's CA)"
 
 // readCA reads the CA in *dir. If *dir is empty, it first sets *dir to ./pki or, if that contains
 // no CA and the local node has one, to the local node's CA directory.
@@ -218,9 +225,9 @@ func (a *app) readCA(dir *string) (*pki.CA, error) {
 	ca, err := pki.ReadCA(*dir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return nil, fmt.Errorf("%w; run this as its owner, or with sudo", err)
+		return nil, fmt.Errorf("%w; run this as the owner of the CA's files, or with sudo", err)
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w; give --dir, the directory pki that tidegate init created for this cluster", err)
+		return nil, fmt.Errorf("%w; set --dir to the pki directory that tidegate init created for this cluster", err)
 	}
 	return ca, err
 }

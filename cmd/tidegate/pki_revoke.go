@@ -33,8 +33,9 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 	var dir string
 	var serials []string
 	c := a.newClientCommand("revoke ROLE/NAME|PATH", "revoke certificates on all nodes",
-		`Makes every node refuse certificates, and ends their connections, streams and web sign-ins. It cannot be undone.
-ROLE/NAME means all its certificates that the CA lists or a node has seen. One issued afterwards is valid.
+		`Makes every node reject the certificates, and closes their connections, streams and web UI sessions.
+This cannot be undone. ROLE/NAME selects all certificates of that identity that the CA has listed or a
+node has seen. Certificates issued afterwards are valid.
 
   tidegate pki revoke operator/dave --reason "left the team"
   tidegate pki revoke detector/fnm --serial 5f3a9c --reason "renewed"
@@ -58,7 +59,8 @@ ROLE/NAME means all its certificates that the CA lists or a node has seen. One i
 		})
 	w.addFlags(c)
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
-	c.Flags().StringSliceVar(&serials, "serial", nil, "revoke only this hexadecimal serial number of ROLE/NAME; repeat it or separate by commas")
+	c.Flags().StringSliceVar(&serials, "serial", nil,
+		"revoke only this hexadecimal serial number of ROLE/NAME; repeatable or comma-separated")
 	return c
 }
 

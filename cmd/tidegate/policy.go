@@ -32,7 +32,7 @@ func (a *app) policyListCommand() *cobra.Command {
 }
 
 func (a *app) policyShowCommand() *cobra.Command {
-	return a.newClientCommand("show NAME", "print one policy as apply reads it", "", exactArgs("NAME"),
+	return a.newClientCommand("show NAME", "print one policy in a form that apply accepts", "", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: args[0]}})
 			if err != nil {
@@ -50,13 +50,14 @@ func (a *app) policyVariablesCommand() *cobra.Command {
 func (a *app) policyTestCommand() *cobra.Command {
 	var cases, inventory []string
 	var why bool
-	c := a.newCommand("test -f CASES --inventory FILE|DIR", "test policies with the cases of a file",
-		"Judges the signals of each case with the documents of --inventory, and compares verdicts and rules with what the case\n"+
-			"expects. It runs on this machine, without a cluster, with the code that the cluster runs. If a case differs, the exit\n"+
-			"code is not 0: run it in your own CI before you apply a changed policy.", exactArgs(),
+	c := a.newCommand("test -f CASES --inventory FILE|DIR", "test policies against the test cases in a file",
+		"Evaluates the signals of each test case against the documents in --inventory, and compares the\n"+
+			"verdicts and rules with the expected ones. It runs locally, without a cluster, using the same code as\n"+
+			"the cluster. The exit code is non-zero if a case fails, so you can run it in CI before you apply a\n"+
+			"changed policy.", exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			if why && p.Format != output.Table {
-				return &client.UsageError{Text: "--why prints text only: leave out -o"}
+				return &client.UsageError{Text: "--why prints text only: omit -o"}
 			}
 			list, err := a.readPolicyCases(cases)
 			if err != nil {
@@ -70,7 +71,7 @@ func (a *app) policyTestCommand() *cobra.Command {
 			if _, violations, _ := api.NewRehearsal(protos); len(violations) > 0 {
 				return client.LocateAll(violations, docs.loaded)
 			}
-			done := a.startProgress(fmt.Sprintf("judging %d cases", len(list)))
+			done := a.startProgress(fmt.Sprintf("evaluating %d cases", len(list)))
 			results, err := policycheck.Run(list, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(protos) })
 			done()
 			if err != nil {
@@ -84,8 +85,10 @@ func (a *app) policyTestCommand() *cobra.Command {
 			}
 			return nil
 		})
-	c.Flags().StringArrayVarP(&cases, "file", "f", nil, "cases: a file, a directory, or - (mandatory); repeat it for several")
-	c.Flags().StringArrayVar(&inventory, "inventory", nil, "documents: a file, a directory, or - (mandatory); repeat it for several")
+	c.Flags().StringArrayVarP(&cases, "file", "f", nil,
+		"file or directory with test cases, or - for standard input; repeatable (mandatory)")
+	c.Flags().StringArrayVar(&inventory, "inventory", nil,
+		"file or directory with documents, or - for standard input; repeatable (mandatory)")
 	c.Flags().BoolVar(&why, "why", false, "print the history of each case's mitigation, as mitigation show --why does")
 	for _, f := range []string{"file", "inventory"} {
 		c.MarkFlagRequired(f) //nolint:errcheck // fails only for a flag that does not exist

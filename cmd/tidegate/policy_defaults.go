@@ -26,15 +26,16 @@ var defaultExample string
 //go:embed defaults/scrubber.yaml
 var defaultScrubber string
 
-const policyDefaultsLong = `Prints default policies: documents with an answer to every vector and the reason for each choice. Your own policies have
-a higher priority. Apply the defaults yourself: without a policy every signal is only observed.
+const policyDefaultsLong = `Prints default policies that cover every vector, with comments that explain each choice. Your own
+policies take priority over them. The defaults are not active until you apply them; without any
+policy, signals are only observed.
 
   tidegate policy defaults > defaults.yaml
   tidegate apply -f defaults.yaml
 
-With --scrubber NAME a further policy diverts floods that no rule can tell from legitimate traffic.
+--scrubber NAME adds a policy that diverts floods that no rule can separate from legitimate traffic.
 
-Cases for an example inventory show what they do:
+Test cases for an example inventory demonstrate the policies:
 
   tidegate policy defaults --cases > cases.yaml
   tidegate policy defaults --example > example.yaml
@@ -43,18 +44,19 @@ Cases for an example inventory show what they do:
 func (a *app) policyDefaultsCommand() *cobra.Command {
 	var cases, example bool
 	var scrubber string
-	c := a.newCommand("defaults", "print default policies, with the reasons", policyDefaultsLong, exactArgs(),
+	c := a.newCommand("defaults", "print the default policies, with explanatory comments", policyDefaultsLong, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			if p.Format != output.Table {
-				return &client.UsageError{Text: "the default policies are printed as YAML with comments only: leave out -o"}
+				return &client.UsageError{Text: "the default policies can be printed only as commented YAML; omit -o"}
 			}
 			text := defaultPolicies
 			printsTestFile := cases || example
 			switch {
 			case cases && example:
-				return &client.UsageError{Text: "--cases and --example are two files: print one after the other"}
+				return &client.UsageError{Text: "--cases and --example print different files; run the command once for each"}
 			case scrubber != "" && (printsTestFile || !inv.IsName(scrubber)):
-				return &client.UsageError{Text: "--scrubber takes the name of a Scrubber document, and goes with neither --cases nor --example"}
+				return &client.UsageError{Text: "--scrubber requires the name of a Scrubber document, and cannot be combined with " +
+					"--cases or --example"}
 			case scrubber != "":
 				text += strings.Replace(defaultScrubber, "NAME", strconv.Quote(scrubber), 1)
 			case cases:
@@ -66,7 +68,7 @@ func (a *app) policyDefaultsCommand() *cobra.Command {
 			return err
 		})
 	c.Flags().StringVar(&scrubber, "scrubber", "", "add a policy that diverts inseparable floods to this scrubber")
-	c.Flags().BoolVar(&cases, "cases", false, "print the cases that show what they do, for policy test")
-	c.Flags().BoolVar(&example, "example", false, "print the inventory that the cases use")
+	c.Flags().BoolVar(&cases, "cases", false, "print test cases for the default policies, for use with policy test")
+	c.Flags().BoolVar(&example, "example", false, "print the example inventory that the test cases use")
 	return c
 }

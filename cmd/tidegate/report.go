@@ -18,13 +18,13 @@ import (
 	"github.com/tidegate/tidegate/internal/report"
 )
 
-const reportLong = `A report on a period opens with an overview of one page: incidents by customer and
+const reportLong = `A report on a period starts with a one-page overview: incidents by customer and
 vector, peaks, time to mitigate, false alarms and a chart. The list of incidents
-and the details of recent mitigations follow. With --customer it is the version for
-that customer, which names nobody else. A time without a zone is local.
+and the details of recent mitigations follow. With --customer, the report is for
+that customer and names no other customer or person. Times without a zone are local.
 
-CSV has a row for each recent mitigation, and for each attack that got no rule.
-With --overview it has a row for each incident, as far back as the history goes.
+CSV output has a row for each recent mitigation, and for each attack without a rule.
+With --overview, it has a row for each incident, as far back as the history goes.
 
   tidegate report --since 2026-11-01 --until 2026-12-01 --overview -f november.html
   tidegate report --since 365d --overview -f year.csv
@@ -34,7 +34,7 @@ With --overview it has a row for each incident, as far back as the history goes.
 func (a *app) reportCommand() *cobra.Command {
 	var since, until, format, file string
 	var q report.Question
-	c := a.newLongRunningCommand("report [ID...]", "write what happened, why and who decided, as a document", reportLong,
+	c := a.newLongRunningCommand("report [ID...]", "generate a report on attacks, mitigations and decisions", reportLong,
 		cobra.ArbitraryArgs, func(ctx context.Context, c *client.Client, _ *output.Printer, ids []string) error {
 			q.IDs = ids
 			if err := a.setReportPeriod(&q, since, until); err != nil {
@@ -64,10 +64,10 @@ func (a *app) reportCommand() *cobra.Command {
 		})
 	f := c.Flags()
 	f.StringVar(&since, "since", "", "the start of the period: how long ago, e.g. 24h, or a time, e.g. 22:00, yesterday or 2026-12")
-	f.StringVar(&until, "until", "", "the end of the period, which is not part of it (default: now)")
-	f.BoolVar(&q.OverviewOnly, "overview", false, "only the overview of the period; as CSV, its incidents")
-	f.StringVar(&q.Customer, "customer", "", "the version for this customer, with its mitigations only")
-	f.StringVar(&format, "format", "", "html, markdown, csv or json (default: as the file's name ends, else markdown)")
+	f.StringVar(&until, "until", "", "end of the period, exclusive (default: now)")
+	f.BoolVar(&q.OverviewOnly, "overview", false, "include only the overview of the period; in CSV, list its incidents")
+	f.StringVar(&q.Customer, "customer", "", "generate the report for this customer, with only its mitigations")
+	f.StringVar(&format, "format", "", "output format: html, markdown, csv or json (default: from the file extension, otherwise markdown)")
 	f.StringVarP(&file, "file", "f", "", "write to this file (default: standard output)")
 	markSelectorFlags(c, "customer", "since", "until")
 	return c
@@ -78,9 +78,9 @@ func (a *app) reportCommand() *cobra.Command {
 func (a *app) setReportPeriod(q *report.Question, since, until string) (err error) {
 	switch {
 	case len(q.IDs) == 0 && since == "":
-		return &client.UsageError{Text: "name mitigations, such as M17, or a time with --since, such as 24h"}
+		return &client.UsageError{Text: "specify mitigation IDs, such as M17, or a period, such as --since 24h"}
 	case len(q.IDs) > 0 && (until != "" || q.OverviewOnly):
-		return &client.UsageError{Text: "--until and --overview are for a period: leave out the mitigations, and give --since"}
+		return &client.UsageError{Text: "--until and --overview apply to a period; omit the mitigation IDs and use --since"}
 	case since == "":
 		return nil
 	}
@@ -95,7 +95,7 @@ func (a *app) setReportPeriod(q *report.Question, since, until string) (err erro
 		return err
 	}
 	if !cmp.Or(q.Until, a.now()).After(q.Since) {
-		return &client.UsageError{Text: fmt.Sprintf("--until %q is not a time after --since; write one such as 2026-12-01", until)}
+		return &client.UsageError{Text: fmt.Sprintf("--until %q is not after --since; use a later time, such as 2026-12-01", until)}
 	}
 	return nil
 }

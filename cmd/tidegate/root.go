@@ -46,9 +46,10 @@ func (a *app) rootCommand() *cobra.Command {
 	f := root.PersistentFlags()
 	f.StringSliceVar(&a.servers, "server", splitCommaList(a.env("TIDEGATE_SERVER")), "servers, host:port, tried in this order (TIDEGATE_SERVER)")
 	f.StringVar(&a.tlsDir, "tls-dir", a.env("TIDEGATE_TLS_DIR"), "directory with ca.pem, cert.pem, key.pem (TIDEGATE_TLS_DIR)")
-	f.StringVarP(&a.format, "output", "o", "table", "table, wide (all columns and details), json or yaml")
-	durationVar(f, &a.timeout, "timeout", 15*time.Second, "give up on an answer after this long; 1m by default for documents of a large network")
-	f.BoolVar(&a.consistent, "consistent", false, "read from the leader, once a majority has confirmed it: the answer includes every write so far")
+	f.StringVarP(&a.format, "output", "o", "table", "output format: table, wide (all columns and details), json or yaml")
+	durationVar(f, &a.timeout, "timeout", 15*time.Second, "timeout for a response; the default rises to 1m for a large inventory")
+	f.BoolVar(&a.consistent, "consistent", false,
+		"use linearizable reads: query the leader, so that the response reflects all completed writes")
 	root.AddGroup(
 		&cobra.Group{ID: "operate", Title: "Operate:"},
 		&cobra.Group{ID: "configure", Title: "Configure:"},
@@ -110,7 +111,7 @@ func splitCommaList(s string) []string {
 // a run function as a help topic.
 func exitCodesTopic() *cobra.Command {
 	var b strings.Builder
-	b.WriteString("The exit code says how a command ended:\n\n")
+	b.WriteString("Commands exit with one of these codes:\n\n")
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, c := range client.ExitCodes() {
 		fmt.Fprintf(w, "  %d\t%s\n", c.Code, c.Meaning)
@@ -130,12 +131,13 @@ func reasonCodesTopic() *cobra.Command {
 		}
 	}
 	var b strings.Builder
-	b.WriteString("Every answer has a code and a sentence that explains it. Later versions add codes, and never change what one means.\n")
+	b.WriteString("Every verdict and refusal has a reason code and an explanation.\n" +
+		"Later versions may add codes, but never change the meaning of existing ones.\n")
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, group := range []struct {
 		title string
 		codes []reason.Info
-	}{{"Refusals:", refusals}, {"Other verdicts:", verdicts}, {"From the node that was asked:", api.Reasons()}} {
+	}{{"Refusals:", refusals}, {"Other verdicts:", verdicts}, {"Errors from the contacted node:", api.Reasons()}} {
 		fmt.Fprintf(w, "\n%s\n\n", group.title)
 		for _, r := range group.codes {
 			fmt.Fprintf(w, "  %s\t%s\n", r.Code, r.Meaning)

@@ -20,12 +20,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const routerSetupLong = `Prints the router's own side of its BGP sessions with the nodes, from its Router document and the addresses of the nodes:
-neighbours, families, limits, validation, and on which interfaces rules act. Comments give the reasons. What cannot be known
-is a placeholder such as <PASSWORD>; the last lines list what to do manually. Secrets are never printed.
+const routerSetupLong = `Prints the router's configuration for its BGP sessions with the nodes, based on its Router document
+and the nodes' addresses: neighbours, address families, limits, validation, and the interfaces on which
+rules apply. Comments explain the settings. Unknown values appear as placeholders such as <PASSWORD>,
+and the last lines list the manual steps. Secrets are never printed.
 
-For a router that carries upstream it also prints the policies that pass blackholes on to providers: which routes it takes from the
-nodes, what each provider hears, and what keeps them from all other neighbours.
+For a router with carries: upstream, it also prints the routing policies that pass blackhole routes to
+providers: the import policy for the nodes, the export policy for each provider, and the filter that
+blocks these routes toward all other neighbours.
 
   tidegate router setup edge1 --format junos --inside ae10.0,ae11.0 > edge1.txt
   tidegate router setup edge1 --format frr -f routers.yaml --asn 65001 --node n1=192.0.2.1   without a cluster`
@@ -60,7 +62,8 @@ type setupFlags struct {
 
 func (a *app) routerSetupCommand() *cobra.Command {
 	var f setupFlags
-	c := a.newCommand("setup NAME --format FORMAT", "print the router's side of its BGP sessions with the nodes", routerSetupLong, exactArgs("NAME"),
+	c := a.newCommand("setup NAME --format FORMAT", "print a router's configuration for its BGP sessions with the nodes",
+		routerSetupLong, exactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			format, err := f.validate()
 			if err != nil {
@@ -101,13 +104,18 @@ func (a *app) routerSetupCommand() *cobra.Command {
 			return err
 		})
 	c.Flags().StringVar(&f.format, "format", "", setupFormatNames()+mandatorySuffix)
-	c.Flags().StringSliceVar(&f.outside, "outside", nil, "interfaces to transit and peers, on which rules act (junos, eos, sros, enforce)")
-	c.Flags().StringSliceVar(&f.inside, "inside", nil, "interfaces to customers and to the core, on which rules do not act (junos, iosxr)")
-	c.Flags().StringSliceVar(&f.nodes, "node", nil, "NAME=ADDRESS: where the node's sessions come from (default: as the nodes say)")
+	c.Flags().StringSliceVar(&f.outside, "outside", nil,
+		"interfaces to transit and peers, on which rules apply (junos, eos, sros, enforce)")
+	c.Flags().StringSliceVar(&f.inside, "inside", nil,
+		"interfaces to customers and to the core, on which rules do not apply (junos, iosxr)")
+	c.Flags().StringSliceVar(&f.nodes, "node", nil,
+		"source address of a node's BGP sessions, as NAME=ADDRESS (default: as reported by the nodes)")
 	c.Flags().StringSliceVar(&f.clients, "client", nil, "addresses of the clients of a route reflector")
-	c.Flags().StringArrayVarP(&f.docs.files, "file", "f", nil, "read the documents from a file, directory or standard input, and ask no cluster; needs --asn and --node")
-	c.Flags().BoolVar(&f.again, "again", false, "the router has an earlier print and all its export policies: leave its session for upstreams up")
-	c.Flags().Uint32Var(&f.asn, "asn", 0, "the AS of the nodes (default: as the nodes say)")
+	c.Flags().StringArrayVarP(&f.docs.files, "file", "f", nil,
+		"read the documents from a file, directory or standard input instead of the cluster; requires --asn and --node")
+	c.Flags().BoolVar(&f.again, "again", false,
+		"the router already runs earlier output with all its export policies, so do not shut down its upstream sessions")
+	c.Flags().Uint32Var(&f.asn, "asn", 0, "AS number of the nodes (default: as reported by the nodes)")
 	return c
 }
 
@@ -133,11 +141,11 @@ func setupFormatNames() string {
 func (f *setupFlags) validate() (setup.Format, error) {
 	format := setup.Format(strings.ToLower(f.format))
 	if !slices.Contains(setup.Formats(), format) && format != enforceFormat {
-		problem := fmt.Sprintf("--format: there is no %q", f.format)
+		problem := fmt.Sprintf("--format: %q is not a supported format", f.format)
 		if f.format == "" {
 			problem = "--format is missing"
 		}
-		return "", &client.UsageError{Text: problem + "; write " + setupFormatNames()}
+		return "", &client.UsageError{Text: problem + "; use" + setupFormatNames()}
 	}
 	outside, inside := format.Lists()
 	outside = outside || format == enforceFormat
@@ -149,10 +157,12 @@ func (f *setupFlags) validate() (setup.Format, error) {
 		switch {
 		case len(list.names) == 0:
 		case !outside && !inside:
-			return "", &client.UsageError{Text: fmt.Sprintf("--%s: %s enforces no rules, on no interface; leave it out", list.flag, format)}
+			return "", &client.UsageError{Text: fmt.Sprintf("--%s: format %s does not enforce rules on any interface; omit the flag",
+				list.flag, format)}
 		case !list.taken:
 			other := map[string]string{"outside": "inside", "inside": "outside"}[list.flag]
-			return "", &client.UsageError{Text: fmt.Sprintf("--%s: %s takes the other interfaces; name them with --%s", list.flag, format, other)}
+			return "", &client.UsageError{Text: fmt.Sprintf("--%s: format %s expects the opposite set of interfaces; list them with --%s",
+				list.flag, format, other)}
 		}
 		for _, name := range list.names {
 			if err := validateInterfaceName(list.flag, name); err != nil {
@@ -161,7 +171,7 @@ func (f *setupFlags) validate() (setup.Format, error) {
 		}
 	}
 	if len(f.outside) > 0 && len(f.inside) > 0 {
-		return "", &client.UsageError{Text: "--outside and --inside: one of them says it all; leave the other out"}
+		return "", &client.UsageError{Text: "--outside and --inside are mutually exclusive; use only one"}
 	}
 	return format, nil
 }
@@ -171,7 +181,7 @@ func (f *setupFlags) validate() (setup.Format, error) {
 func validateInterfaceName(flag, name string) error {
 	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("\"'`;{}<>#!\\", r) }
 	if name == "" || strings.ContainsFunc(name, isForbidden) {
-		return &client.UsageError{Text: fmt.Sprintf("--%s: %q is not the name of an interface", flag, name)}
+		return &client.UsageError{Text: fmt.Sprintf("--%s: %q is not a valid interface name", flag, name)}
 	}
 	return nil
 }
@@ -180,7 +190,8 @@ func validateInterfaceName(flag, name string) error {
 // files, without contacting a cluster.
 func (f *setupFlags) configFromFiles(a *app, name string) (setup.Config, error) {
 	if f.asn == 0 || len(f.nodes) == 0 {
-		return setup.Config{}, &client.UsageError{Text: "-f asks no cluster: name the nodes and their AS, e.g. --asn 65001 --node n1=192.0.2.1,n2=192.0.2.2"}
+		return setup.Config{}, &client.UsageError{Text: "-f does not contact the cluster, so specify the nodes and their AS number, " +
+			"e.g. --asn 65001 --node n1=192.0.2.1,n2=192.0.2.2"}
 	}
 	docs, err := f.docs.loadDocuments(a)
 	if err != nil {
@@ -208,7 +219,7 @@ func (f *setupFlags) configFromFiles(a *app, name string) (setup.Config, error) 
 	}
 	text := fmt.Sprintf("there is no Router document named %q in %s", name, strings.Join(f.docs.files, ", "))
 	if len(others) > 0 {
-		text += "; there is " + strings.Join(others, ", ")
+		text += "; available routers: " + strings.Join(others, ", ")
 	}
 	return setup.Config{}, &client.UsageError{Text: text}
 }
@@ -278,8 +289,9 @@ func rejectDiscardNextHop(r *wanted.Router, a netip.Addr, owner string) error {
 	if !a.IsValid() || !isDiscardNextHop {
 		return nil
 	}
-	return &client.UsageError{Text: fmt.Sprintf("%s would discard everything to %s: %s is its address, and the next hop of blackholes in the document of %[1]s; "+
-		"write an address there that nobody has", r.Name, owner, a)}
+	return &client.UsageError{Text: fmt.Sprintf("%s would discard all traffic to %s: "+
+		"its address %s is also the blackhole next hop in the Router document of %[1]s; "+
+		"set the next hop to an unused address", r.Name, owner, a)}
 }
 
 // applyTo adds the values of the flags to c, and validates the resulting configuration.
@@ -291,17 +303,21 @@ func (f *setupFlags) applyTo(c *setup.Config) error {
 		c.NodeASN = flowspec.ASN(f.asn)
 	}
 	if c.NodeASN == 0 {
-		return &client.UsageError{Text: "no node says which AS it is in; add --asn, as bgp.asn in the nodes' files"}
+		return &client.UsageError{Text: "no node reports its AS number; add --asn with the value of bgp.asn in the nodes' config files"}
 	}
 	if c.Router.Carries == wanted.Upstream && c.NodeASN != c.Router.ASN {
-		return &client.UsageError{Text: fmt.Sprintf("%s is in AS %d and the nodes are in AS %d, and a session that carries upstream has to be iBGP: over eBGP NO_EXPORT does not "+
-			"keep its routes from the router's iBGP neighbours; put the nodes into AS %[2]d (bgp.asn)", c.Router.Name, c.Router.ASN, c.NodeASN)}
+		return &client.UsageError{Text: fmt.Sprintf("%s is in AS %d and the nodes are in AS %d, "+
+			"but a session with carries: upstream must be iBGP: over eBGP, NO_EXPORT does not "+
+			"stop the routes from reaching the router's iBGP neighbours; put the nodes into AS %[2]d (bgp.asn)",
+			c.Router.Name, c.Router.ASN, c.NodeASN)}
 	}
 	if c.Router.Carries != wanted.FlowSpec && len(f.outside)+len(f.inside) > 0 {
-		return &client.UsageError{Text: fmt.Sprintf("--outside and --inside are for rules, and %s carries blackholes, which act on all interfaces; leave them out", c.Router.Name)}
+		return &client.UsageError{Text: fmt.Sprintf("--outside and --inside apply only to FlowSpec rules, "+
+			"but %s carries blackhole routes, which affect all interfaces; omit these flags", c.Router.Name)}
 	}
 	if f.again && c.Router.Carries != wanted.Upstream {
-		return &client.UsageError{Text: fmt.Sprintf("--again is for sessions that carry upstream, and that of %s is never printed shut down; leave it out", c.Router.Name)}
+		return &client.UsageError{Text: fmt.Sprintf("--again applies only to routers with carries: upstream; "+
+			"the sessions of %s are never generated as shut down, so omit --again", c.Router.Name)}
 	}
 	given := make(map[string]bool)
 	for _, text := range f.nodes {
@@ -311,7 +327,8 @@ func (f *setupFlags) applyTo(c *setup.Config) error {
 			return &client.UsageError{Text: fmt.Sprintf("--node: %q is not NAME=ADDRESS, e.g. n1=192.0.2.1", text)}
 		}
 		if given[name] {
-			return &client.UsageError{Text: fmt.Sprintf("--node: %s is there twice; name the address that its sessions with %s come from", name, c.Router.Name)}
+			return &client.UsageError{Text: fmt.Sprintf("--node: %s is given twice; give only the source address of its sessions with %s",
+				name, c.Router.Name)}
 		}
 		given[name] = true
 		if to := c.Router.Address; a.Is4() != to.Is4() {
@@ -333,12 +350,13 @@ func (f *setupFlags) applyTo(c *setup.Config) error {
 // addClients parses the values of --client and adds them to c as route reflector clients.
 func (f *setupFlags) addClients(c *setup.Config) error {
 	if len(f.clients) > 0 && c.Reflects == 0 {
-		return &client.UsageError{Text: fmt.Sprintf("--client: %s is no route reflector; write clients: %d and client_profile in its document", c.Router.Name, len(f.clients))}
+		return &client.UsageError{Text: fmt.Sprintf("--client: %s is not a route reflector; "+
+			"set clients: %d and client_profile in its Router document", c.Router.Name, len(f.clients))}
 	}
 	for _, text := range f.clients {
 		a, err := netip.ParseAddr(text)
 		if err != nil || !isPeerAddress(a) {
-			return &client.UsageError{Text: fmt.Sprintf("--client: %q is not the address of a router, e.g. 192.0.2.21", text)}
+			return &client.UsageError{Text: fmt.Sprintf("--client: %q is not a valid router address, e.g. 192.0.2.21", text)}
 		}
 		c.Clients = append(c.Clients, a)
 	}
@@ -358,13 +376,14 @@ func validatePeerAddresses(c *setup.Config) error {
 	owners := map[netip.Addr]string{c.Router.Address: c.Router.Name}
 	for _, a := range c.Clients {
 		if other, taken := owners[a]; taken {
-			return &client.UsageError{Text: fmt.Sprintf("--client: %s is there already, as %s", a, other)}
+			return &client.UsageError{Text: fmt.Sprintf("--client: %s is already the address of %s", a, other)}
 		}
 		owners[a] = "a client"
 	}
 	for _, n := range c.Nodes {
 		if other, taken := owners[n.Address]; taken {
-			return &client.UsageError{Text: fmt.Sprintf("%s and %s have one address, %s; name that of the node with --node %[2]s=ADDRESS", other, n.Name, n.Address)}
+			return &client.UsageError{Text: fmt.Sprintf("%s and %s have the same address, %s; "+
+				"set the node's address with --node %[2]s=ADDRESS", other, n.Name, n.Address)}
 		}
 		if n.Address.IsValid() {
 			owners[n.Address] = n.Name

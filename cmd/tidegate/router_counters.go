@@ -16,11 +16,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const routerCountersLong = `Shows which routers report FlowSpec counters, and why a poll fails or leaves rules unknown. The leader polls the routers
-under counters in its config file: Junos by SNMP, IOS XR by gNMI. Both readers are untested on hardware.`
+const routerCountersLong = `Shows which routers report FlowSpec counters, and why a poll fails or returns no counters for some
+rules. The leader polls the routers in the counters section of its config file: Junos by SNMP, IOS XR
+by gNMI. Neither method has been tested on hardware.`
 
-const routerRecordLong = `Polls a router under counters in the config file, and prints its raw answers and how they were parsed. It needs no running node.
-Both readers are untested on hardware, so attach this output to a bug report. It contains the addresses in the router's rules, and no secrets.
+const routerRecordLong = `Polls a router from the counters section of the config file, and prints its raw responses and how they
+were parsed. No running node is needed. SNMP and gNMI polling are untested on hardware, so attach this
+output to bug reports. It contains the addresses in the router's rules, but no secrets.
 
   tidegate router record edge1 --config n1.yaml > edge1.txt`
 
@@ -38,10 +40,12 @@ func (a *app) routerCountersCommand() *cobra.Command {
 func (a *app) routerRecordCommand() *cobra.Command {
 	var file string
 	var polls uint8
-	c := a.newCommand("record NAME --config FILE", "print a router's raw counter answers for a bug report", routerRecordLong, exactArgs("NAME"),
+	c := a.newCommand("record NAME --config FILE", "print a router's raw counter responses for a bug report",
+		routerRecordLong, exactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			if p.Format != output.Table || polls == 0 {
-				return &client.UsageError{Text: "a recording is text of at least one poll; leave out --output and --polls"}
+				return &client.UsageError{Text: "router record prints text only, and needs at least one poll; " +
+					"omit --output, and omit --polls or set it above 0"}
 			}
 			cfg, err := readNodeConfig(file)
 			if err != nil {
@@ -68,6 +72,7 @@ func (a *app) routerRecordCommand() *cobra.Command {
 			}
 		})
 	addConfigFlag(c, &file)
-	c.Flags().Uint8Var(&polls, "polls", 1, "how many polls to record, one interval apart; several show how the router caches")
+	c.Flags().Uint8Var(&polls, "polls", 1,
+		"number of polls to record, one interval apart; several polls reveal how the router caches counters")
 	return c
 }

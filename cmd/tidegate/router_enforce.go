@@ -19,16 +19,16 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-const routerEnforceLong = `Enforces the cluster's rules on this Linux router, in an nftables table of its own. The nodes connect to it by BGP.
-It needs root or CAP_NET_ADMIN; the package has it as tidegate-enforce.service.
+const routerEnforceLong = `Enforces the cluster's rules on this Linux router, in a dedicated nftables table. The nodes connect to
+it by BGP. It requires root or CAP_NET_ADMIN. The package installs it as tidegate-enforce.service.
 
   listen: 192.0.2.11:1179          # address and port of the Router document
   asn: 65010
   router_id: 192.0.2.11
-  neighbours: [192.0.2.1]          # the nodes; nobody else may connect
-  interfaces: [transit]            # rules act on what comes in here
+  neighbours: [192.0.2.1]          # the nodes; other peers are rejected
+  interfaces: [transit]            # rules apply to inbound traffic on these interfaces
   expire_after: 1m                 # how long rules outlive this process (the default)
-  metrics: 127.0.0.1:7495          # left out: none
+  metrics: 127.0.0.1:7495          # omit to disable metrics
 
 "tidegate router setup NAME --format enforce --outside IFACE" prints this file.`
 
@@ -47,7 +47,7 @@ func (a *app) routerEnforceCommand() *cobra.Command {
 			}
 			return a.runEnforcer(ctx, cfg)
 		})
-	c.PersistentFlags().StringVarP(&file, "config", "c", enforcer.DefaultServiceFile, "the service's file")
+	c.PersistentFlags().StringVarP(&file, "config", "c", enforcer.DefaultServiceFile, "the service's config file")
 	c.AddCommand(a.routerEnforceStatusCommand(&file))
 	return c
 }
@@ -75,7 +75,7 @@ func (a *app) runEnforcer(ctx context.Context, cfg enforcer.Config) (err error) 
 }
 
 func (a *app) routerEnforceStatusCommand(file *string) *cobra.Command {
-	return a.newCommand("status", "show the sessions of the running service, and what each rule has dropped", "", exactArgs(),
+	return a.newCommand("status", "show the running service's BGP sessions and each rule's drop counters", "", exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			cfg, err := enforcer.LoadService(*file)
 			if err != nil {
@@ -101,16 +101,19 @@ func renderEnforcerConfig(c *setup.Config) (text string, manualSteps []string, e
 	r := &c.Router
 	switch {
 	case r.Carries != wanted.FlowSpec || c.Reflects > 0 || c.Provider:
-		return "", nil, &client.UsageError{Text: "--format enforce is for a router of your own that carries flowspec and reflects nothing"}
+		return "", nil, &client.UsageError{Text: "--format enforce requires one of your own routers " +
+			"that has carries: flowspec and is not a route reflector"}
 	case r.TTLSecurity:
-		return "", nil, &client.UsageError{Text: "router enforce has no TTL security; replace ttl_security by password_secret in the Router document"}
+		return "", nil, &client.UsageError{Text: "router enforce does not support TTL security; " +
+			"replace ttl_security with password_secret in the Router document"}
 	case len(c.Outside) == 0:
 		return "", nil, &client.UsageError{Text: "--outside is missing; name the interfaces to transit and peers, e.g. --outside eth1"}
 	}
 	var neighbours, interfaces []string
 	for _, n := range c.Nodes {
 		if !n.Address.IsValid() {
-			return "", nil, &client.UsageError{Text: fmt.Sprintf("node %s does not say from which address it connects; add --node %[1]s=ADDRESS", n.Name)}
+			return "", nil, &client.UsageError{Text: fmt.Sprintf("node %s does not report its BGP source address; add --node %[1]s=ADDRESS",
+				n.Name)}
 		}
 		neighbours = append(neighbours, strconv.Quote(n.Address.String()))
 	}
@@ -129,7 +132,8 @@ func renderEnforcerConfig(c *setup.Config) (text string, manualSteps []string, e
 	fmt.Fprintf(&b, "asn: %d\nrouter_id: %s\n", r.ASN, routerID)
 	fmt.Fprintf(&b, "neighbours: [%s]\ninterfaces: [%s]\n", strings.Join(neighbours, ", "), strings.Join(interfaces, ", "))
 	fmt.Fprintln(&b, "metrics: 127.0.0.1:7495")
-	fmt.Fprintln(&b, "# Tells the nodes when rules do not act here. The certificate is from: tidegate pki issue router/"+r.Name)
+	fmt.Fprintln(&b,
+		"# Reports to the nodes when rules are not enforced here. Create the certificate with: tidegate pki issue router/"+r.Name)
 	fmt.Fprintln(&b, `# report: {servers: ["NODE:7400"], tls_dir: DIRECTORY}`)
 	if r.HoldTime > 0 {
 		fmt.Fprintf(&b, "hold_time: %s\n", r.HoldTime)

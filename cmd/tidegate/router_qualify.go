@@ -27,21 +27,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const routerQualifyLong = `Measures what a router does with each form of rule, and prints a profile that
-excludes what it gets wrong. Run it as root on a Linux host in front of the
-router, with tidegate router receiver behind it. The Router document needs
-test_prefixes. It takes at most ten minutes.
+const routerQualifyLong = `Tests how a router enforces each type of rule, and prints a profile that excludes
+the types that it handles incorrectly. Run it as root on a Linux host in front of the
+router, with tidegate router receiver behind the router. The Router document must set
+test_prefixes. The test takes at most ten minutes.
 
-A test rule may reset the router's BGP sessions with the nodes, so the router
-must carry no mitigation. Test rules go to this router only, and expire after a
-minute. The exit code is 0 if the router is qualified with its current profile.
+A test rule may reset the router's BGP sessions with the nodes, so the router must
+have no active mitigations. Test rules are sent only to this router, and expire after
+a minute. The exit code is 0 if the router is qualified with its current profile.
 
   tidegate router qualify edge1 --receiver 192.0.2.50 --out edge1.yaml \
     --reason "after the software upgrade"`
 
-const routerReceiverLong = `Captures the probes of tidegate router qualify, and tells the sender which ones
-arrived. Run it as root on a Linux host behind the router, and route the test
-prefixes to that host. It needs no address in them, and no certificate.
+const routerReceiverLong = `Captures the probe packets of tidegate router qualify, and reports to the sender which
+ones arrived. Run it as root on a Linux host behind the router, and route the test
+prefixes to that host. The host needs no address in these prefixes, and no certificate.
 
   tidegate router receiver --listen 192.0.2.50 \
     --prefix 203.0.113.240/28,2001:db8:ffff::/64`
@@ -56,10 +56,12 @@ type qualifyFlags struct {
 
 func (a *app) routerQualifyCommand() *cobra.Command {
 	var f qualifyFlags
-	cmd := a.newCommand("qualify NAME --receiver HOST --reason TEXT", "measure which rules a router enforces exactly", routerQualifyLong, exactArgs("NAME"),
+	cmd := a.newCommand("qualify NAME --receiver HOST --reason TEXT", "test which types of rule a router enforces correctly",
+		routerQualifyLong, exactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			if f.receiver == "" {
-				return &client.UsageError{Text: "--receiver is missing: start tidegate router receiver behind the router, and write its address"}
+				return &client.UsageError{Text: "--receiver is missing: start tidegate router receiver behind the router, " +
+					"and pass its address"}
 			}
 			reason, err := f.write.requireReason()
 			if err != nil {
@@ -81,10 +83,10 @@ func (a *app) routerQualifyCommand() *cobra.Command {
 			})
 		})
 	cmd.Flags().StringVar(&f.receiver, "receiver", "", "HOST or HOST:PORT of tidegate router receiver"+mandatorySuffix)
-	cmd.Flags().StringVar(&f.write.reason, "reason", "", "why, for the audit log"+mandatorySuffix)
-	cmd.Flags().StringVar(&f.out, "out", "", "also write the documents to apply to this file")
-	cmd.Flags().BoolVar(&f.all, "all", false, "also try forms of rule that the router is known to get wrong; for lab routers only")
-	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal before the first test rule")
+	cmd.Flags().StringVar(&f.write.reason, "reason", "", "reason, recorded in the audit log"+mandatorySuffix)
+	cmd.Flags().StringVar(&f.out, "out", "", "also write the resulting documents to this file, for tidegate apply")
+	cmd.Flags().BoolVar(&f.all, "all", false, "also test rule types that the router is known to handle incorrectly; for lab routers only")
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "skip the confirmation prompt before the first test rule")
 	return cmd
 }
 
@@ -93,7 +95,7 @@ func (a *app) routerQualifyCommand() *cobra.Command {
 // otherwise expire on their own.
 func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *qualify.Remote, target *qualify.Target) (*qualify.Result, error) {
 	if len(target.Prefixes) == 0 {
-		return nil, &client.UsageError{Text: fmt.Sprintf("router %s has no test prefix of a family that it takes: "+
+		return nil, &client.UsageError{Text: fmt.Sprintf("router %s has no test prefix in any of its address families: "+
 			"add test_prefixes to its document, see docs/guide/routers.md#qualify-a-router", cluster.Router)}
 	}
 	sender, err := probe.Dial(ctx, withProbePort(f.receiver), target.Prefixes)
@@ -178,7 +180,8 @@ func (a *app) routerReceiverCommand() *cobra.Command {
 	cmd := a.newCommand("receiver --listen ADDRESS --prefix PREFIX", "receive the probes of router qualify", routerReceiverLong, exactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
 			if listen == "" || len(texts) == 0 {
-				return &client.UsageError{Text: "--listen or --prefix is missing: write an address of this host that the sender reaches, and the router's test prefixes"}
+				return &client.UsageError{Text: "--listen or --prefix is missing: " +
+					"set --listen to an address of this host that the sender can reach, and --prefix to the router's test prefixes"}
 			}
 			var prefixes []netip.Prefix
 			for _, text := range texts {
@@ -201,7 +204,7 @@ func (a *app) routerReceiverCommand() *cobra.Command {
 }
 
 func (a *app) routerStatusCommand() *cobra.Command {
-	const long = "Says for each router whether and when it was qualified. With a name it prints\nthe results of that router's last qualification."
+	const long = "Shows whether and when each router was qualified. With NAME, it prints the\nresults of that router's last qualification."
 	return a.newLongRunningCommand("status [NAME]", "show whether and when routers were qualified", long, cobra.MaximumNArgs(1),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if len(args) == 0 {

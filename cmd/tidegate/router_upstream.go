@@ -43,10 +43,12 @@ func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 		}
 	}
 	if len(c.Upstreams) == 0 && !c.Provider {
-		return &client.UsageError{Text: fmt.Sprintf("no Upstream document names router %s, so it has nobody to pass blackholes on to; write its name into routers of the provider's document", c.Router.Name)}
+		return &client.UsageError{Text: fmt.Sprintf("no Upstream document names router %s, so it has no provider to send blackhole "+
+			"routes to; add it to routers in the provider's Upstream document", c.Router.Name)}
 	}
 	if len(official) == 0 {
-		return &client.UsageError{Text: fmt.Sprintf("no Customer document has official prefixes, and %s takes blackholes for nothing else; with -f, name the files of the customers and protected blocks, too", c.Router.Name)}
+		return &client.UsageError{Text: fmt.Sprintf("no Customer document has official prefixes, and %s accepts blackhole routes only "+
+			"within official prefixes; with -f, also pass the files of the customers and protected blocks", c.Router.Name)}
 	}
 	slices.SortFunc(c.Upstreams, func(a, b setup.Upstream) int { return strings.Compare(a.Name, b.Name) })
 	c.Official = space.Fewest(official)
@@ -63,7 +65,7 @@ func appendPrefixes(to []netip.Prefix, owner string, list []string) ([]netip.Pre
 			p, err = netip.PrefixFrom(a, a.BitLen()), nil
 		}
 		if err != nil {
-			return nil, &client.UsageError{Text: fmt.Sprintf("%s: %q is not a prefix, e.g. 203.0.113.0/24", owner, text)}
+			return nil, &client.UsageError{Text: fmt.Sprintf("%s: %q is not a valid prefix, e.g. 203.0.113.0/24", owner, text)}
 		}
 		to = append(to, p.Masked())
 	}

@@ -11,19 +11,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const rulesLong = `Shows each rule and its state on each session. A state is shown only with evidence:
+const rulesLong = `Shows each rule and its state on each BGP session. Only confirmed states are shown:
 
   committed    in the replicated state, not yet written to the session
   sent         written to the session
-  refused, over budget, no session     not sent, and why
-  unknown      the node does not answer
+  refused, over budget, no session     not sent, for this reason
+  unknown      the node is not responding
 
-"rate 800Mbps (shared)" is one limit that several rules share; -o wide prints the share of each.
+"rate 800Mbps (shared)" is one limit that several rules share; -o wide prints each rule's share.
 
-Of a rule for more than 8 routers those in the same state are counted together; --router shows one of them, -o json all.
+If a rule goes to more than 8 routers, routers in the same state are summarised. --router shows one
+router, and -o json shows all.
 
-Whether a router accepted a rule, installed it and matched traffic with it is unknown, unless the router itself reports
-it: refused, accepted, installed, hitting, or that it does not have the rule.`
+tidegate knows whether a router accepted, installed or matched a rule only if the router reports it.
+It can report refused, accepted, installed or hitting, or that it does not have the rule.`
 
 func (a *app) rulesCommand() *cobra.Command {
 	var req pb.ListRulesRequest
@@ -35,9 +36,9 @@ func (a *app) rulesCommand() *cobra.Command {
 			}
 			return p.RulePages(a.rulePages(ctx, c, &req))
 		})
-	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "only the rules of this mitigation")
-	c.Flags().StringVar(&req.Customer, "customer", "", "only the rules of this customer's mitigations")
-	c.Flags().StringVar(&req.Router, "router", "", "only the sessions with this router")
+	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "show only the rules of this mitigation")
+	c.Flags().StringVar(&req.Customer, "customer", "", "show only the rules of this customer's mitigations")
+	c.Flags().StringVar(&req.Router, "router", "", "show only the sessions with this router")
 	c.AddCommand(a.rulesRenderCommand(), a.rulesReleaseCommand())
 	return c
 }
@@ -96,8 +97,9 @@ func (a *app) rulesReleaseCommand() *cobra.Command {
 	var w writeFlags
 	var key string
 	c := a.newClientCommand("release ROUTER --reason TEXT", "release quarantined rules of a router",
-		`If a router ends its session after a rule, and again when the rule is tried alone, all nodes quarantine the rule at that router
-for a day. Release it once the router is fixed. If the router ends its session again, the rule is quarantined again.`, exactArgs("ROUTER"),
+		`If a router closes its BGP session after receiving a rule, and again when that rule is retried alone,
+all nodes quarantine the rule for that router for a day. Release the rule once the router is fixed. If
+the router closes its session again, the rule is quarantined again.`, exactArgs("ROUTER"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.requireReason()
 			if err != nil {
@@ -109,7 +111,7 @@ for a day. Release it once the router is fixed. If the router ends its session a
 			}
 			return p.RulesReleased(r)
 		})
-	c.Flags().StringVar(&key, "key", "", "only the rule with this key, as rules -o json shows it")
+	c.Flags().StringVar(&key, "key", "", "release only the rule with this key, as shown by tidegate rules -o json")
 	w.addFlags(c)
 	return c
 }

@@ -20,13 +20,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const renderLong = `Prints the rules as configuration to paste while BGP is down: for Junos and IOS XR as local configuration
-of the router, for BIRD, ExaBGP and GoBGP as announcements of a speaker that still works. Any node answers, with or
-without a leader. The first lines say where the configuration goes.
+const renderLong = `Prints the rules as configuration to paste while BGP is down. For Junos and IOS XR, this is local
+router configuration. For BIRD, ExaBGP and GoBGP, it announces the rules from a BGP speaker that still
+works. Any node can respond, even without a leader. The first lines explain where to paste the output.
 
-Rules that a format cannot express exactly, and blackholes at providers, are left out and listed with the reason; the exit code
-is then 3. Ask the provider yourself. Print the --undo at the same time and keep it: a later one lacks the rules that have
-ended since.
+Provider blackholes, and rules that the format cannot express exactly, are omitted and listed with the
+reason; the exit code is then 3. Request such blackholes from the provider directly.
+
+Generate and save the --undo configuration at the same time: a later one would lack the rules that have
+ended in the meantime.
 
   tidegate rules render --format junos --router edge1 > edge1.txt
   tidegate rules render --format junos --router edge1 --undo > edge1-undo.txt`
@@ -71,7 +73,7 @@ func (a *app) rulesRenderCommand() *cobra.Command {
 			return a.printRenderedRules(p, f, text, problems)
 		})
 	c.Flags().StringVar(&format, "format", "", "junos, iosxr, bird, exabgp or gobgp"+mandatorySuffix)
-	c.Flags().StringSliceVar(&routers, "router", nil, "only the rules for these routers (default: for all)")
+	c.Flags().StringSliceVar(&routers, "router", nil, "print only the rules for these routers (default: all routers)")
 	c.Flags().BoolVar(&undo, "undo", false, "print the configuration that removes the same rules")
 	return c
 }
@@ -128,7 +130,8 @@ func (a *app) fetchRenderItems(ctx context.Context, c *client.Client, routers []
 			rules = append(rules, r.GetRules()...)
 			if age := r.GetRead().GetAge().AsDuration(); !old && (r.GetRead().GetNoLeaderSinceStart() || age >= staleRulesAge) {
 				old = true
-				a.printNotice(fmt.Sprintf("node %s last had contact with a leader %s ago; the rules may be old", r.GetRead().GetNode(), output.Short(age)))
+				a.printNotice(fmt.Sprintf("node %s last had contact with a leader %s ago; the rules may be outdated",
+					r.GetRead().GetNode(), output.Short(age)))
 			}
 		}
 		for _, rule := range rules {

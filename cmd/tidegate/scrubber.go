@@ -12,15 +12,15 @@ import (
 
 func (a *app) scrubberCommand() *cobra.Command {
 	return a.newCommandGroup("scrubber", "show the health and load of scrubbers",
-		`A scrubber is declared by a Scrubber document. Divert all traffic of a target to it:
+		`A scrubber is defined by a Scrubber document. To divert all traffic for a target to it:
 
   tidegate mitigation start --target ADDRESS --scrubber NAME --reason TEXT`, a.scrubberListCommand())
 }
 
 func (a *app) scrubberListCommand() *cobra.Command {
 	return a.newClientCommand("list", "show the health and load of scrubbers, and the mitigations that use them",
-		`The load is the sum of the rates that detectors report for the diverted attacks. While a scrubber is down, full, disabled or of
-unknown health, mitigations fall back.`, exactArgs(),
+		`The load is the sum of the rates that detectors report for the diverted attacks. Mitigations fall back
+while their scrubber is down, full or disabled, or its health is unknown.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Scrubbers.ListScrubbers(ctx, &pb.ListScrubbersRequest{})
 			if err != nil {

@@ -23,11 +23,13 @@ import (
 func (a *app) serveCommand() *cobra.Command {
 	var file string
 	var external bool
-	c := a.newCommand("serve --config FILE", "run a node", `Runs one node until it gets SIGTERM or SIGINT; a second signal ends it at once.
+	c := a.newCommand("serve --config FILE", "run a node", `Runs one node until it receives SIGTERM or SIGINT.
+A second signal stops it immediately.
 
-The file holds what belongs to this node alone: its name, addresses, data directory, certificates, secrets and who else
-is in the cluster. Without a cluster section it is a single node; without a tls section that node makes its own
-certificates at its first start and prints how to use them. "tidegate check" looks at the file without starting.`,
+The config file contains this node's own settings: its name, addresses, data directory, certificates,
+secrets and the cluster's members. Without a cluster section, it runs as a single node. If it also has
+no tls section, it creates its own certificates on first start and prints how to use them.
+"tidegate check" validates the file without starting the node.`,
 		exactArgs(), func(ctx context.Context, _ *output.Printer, _ []string) error {
 			cfg, err := readNodeConfig(file)
 			if err != nil {
@@ -53,7 +55,7 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 					a.printFirstStartHelp(cfg, at)
 				}
 				if err := a.notifyServiceManager("READY=1"); err != nil {
-					deps.Logger.Warn("cannot tell the service manager that the node runs", "err", err)
+					deps.Logger.Warn("cannot notify the service manager that the node is ready", "err", err)
 				}
 			}
 			n, err := node.New(cfg, deps)
@@ -67,7 +69,8 @@ certificates at its first start and prints how to use them. "tidegate check" loo
 			return err
 		})
 	addConfigFlag(c, &file)
-	c.Flags().BoolVar(&external, "external-speaker", false, "the speaker is a service of its own, as with speaker: {process: external}")
+	c.Flags().BoolVar(&external, "external-speaker", false,
+		"do not start the BGP speaker, because it runs as a separate service; same as speaker: {process: external}")
 	return c
 }
 
@@ -96,7 +99,7 @@ func (a *app) printFirstStartHelp(cfg node.Config, at node.Addresses) {
 		}
 	}
 	dirs := cfg.OwnPKI()
-	fmt.Fprintf(a.stdout, `This node made its own certificates. To talk to it, in another shell:
+	fmt.Fprintf(a.stdout, `This node created its own certificates. To connect to it, run in another shell:
 
   export TIDEGATE_SERVER=%s
   export TIDEGATE_TLS_DIR=%s

@@ -34,24 +34,26 @@ type signalFlags struct {
 
 func (f *signalFlags) addFlags(c *cobra.Command) {
 	s := &f.signal
-	c.Flags().StringVar(&s.AttackId, "attack", "", "your id of the attack"+mandatorySuffix)
-	c.Flags().Uint64Var(&s.Seq, "seq", 1, "number of this report about the attack, higher than that of the last one (mandatory for the end)")
-	c.Flags().StringSliceVar(&s.Targets, "target", nil, "attacked prefix or address; repeat it or separate by commas")
+	c.Flags().StringVar(&s.AttackId, "attack", "", "ID that you choose for the attack"+mandatorySuffix)
+	c.Flags().Uint64Var(&s.Seq, "seq", 1,
+		"sequence number of this report, higher than the previous one for the attack (mandatory for signal end)")
+	c.Flags().StringSliceVar(&s.Targets, "target", nil, "attacked prefix or address; repeatable or comma-separated")
 	c.Flags().StringVar(&s.Vector, "vector", "", "kind of attack, see tidegate signal vectors")
-	c.Flags().StringSliceVar(&f.protocols, "protocol", nil, "IP protocols, by name as in matches or by number")
+	c.Flags().StringSliceVar(&f.protocols, "protocol", nil, "IP protocols, by name or number")
 	c.Flags().StringSliceVar(&f.sports, "sport", nil, "source ports, e.g. 53 or 1024-65535")
 	c.Flags().StringSliceVar(&f.dports, "dport", nil, "destination ports")
 	c.Flags().StringSliceVar(&f.packetLens, "length", nil, "packet lengths in bytes")
 	c.Flags().StringSliceVar(&s.SourcePrefixes, "source", nil, "source prefixes")
 	measuredRateVar(c.Flags(), &s.BitsPerSecond, "bps", spelling.Bits, "measured bits per second, e.g. 4.2G")
 	measuredRateVar(c.Flags(), &s.PacketsPerSecond, "pps", spelling.Packets, "measured packets per second, e.g. 350k")
-	c.Flags().Float64Var(&s.Confidence, "confidence", 0, "0 to 1; 0 means not stated")
-	c.Flags().StringArrayVar(&f.signatures, "signature", nil, `match for a part of the attack, up to 8 times: "MATCH[; attack=98%][; legitimate=0%]"`)
-	measuredRateVar(c.Flags(), &s.BaselineBitsPerSecond, "baseline-bps", spelling.Bits, "usual bits per second to the targets")
-	measuredRateVar(c.Flags(), &s.BaselinePacketsPerSecond, "baseline-pps", spelling.Packets, "usual packets per second to the targets")
-	c.Flags().BoolVar(&s.Inseparable, "inseparable", false, "no match separates the attack from legitimate traffic")
-	c.Flags().StringVar(&s.Explanation, "explanation", "", "one line for the operator")
-	c.Flags().BoolVar(&s.Drill, "drill", false, "a drill: judged, never announced")
+	c.Flags().Float64Var(&s.Confidence, "confidence", 0, "confidence that this is an attack, from 0 to 1; 0 means not stated")
+	c.Flags().StringArrayVar(&f.signatures, "signature", nil,
+		`signature of part of the attack, repeatable up to 8 times: "MATCH[; attack=98%][; legitimate=0%]"`)
+	measuredRateVar(c.Flags(), &s.BaselineBitsPerSecond, "baseline-bps", spelling.Bits, "normal bits per second to the targets")
+	measuredRateVar(c.Flags(), &s.BaselinePacketsPerSecond, "baseline-pps", spelling.Packets, "normal packets per second to the targets")
+	c.Flags().BoolVar(&s.Inseparable, "inseparable", false, "report that no match can separate the attack from legitimate traffic")
+	c.Flags().StringVar(&s.Explanation, "explanation", "", "one-line explanation shown to operators")
+	c.Flags().BoolVar(&s.Drill, "drill", false, "mark the signal as a drill: it is evaluated, but no rules are announced")
 	c.MarkFlagRequired("attack") //nolint:errcheck // fails only for a flag that does not exist
 }
 
@@ -106,7 +108,8 @@ func parseSignature(text string) (*pb.Signature, error) {
 		case "legitimate-bps":
 			out.LegitimateBitsPerSecond, err = spelling.Measured(value, spelling.Bits)
 		default:
-			err = fmt.Errorf("has the unknown figure %q; use attack, legitimate or legitimate-bps, and one flag for each match", spelling.Short(strings.TrimSpace(key)))
+			err = fmt.Errorf("has the unknown key %q; use attack, legitimate or legitimate-bps, and one flag for each match",
+				spelling.Short(strings.TrimSpace(key)))
 		}
 		if err != nil {
 			return nil, err
@@ -119,14 +122,16 @@ func (a *app) signalSendCommand() *cobra.Command {
 	var f signalFlags
 	var update bool
 	cmd := a.newClientCommand("send", "report the start, or an update, of an attack",
-		`Reports an attack and prints the verdict. The detector is the name in the certificate (role detector).
+		`Reports an attack and prints the verdict. It requires a certificate with the detector role, whose name
+identifies the detector.
 
   tidegate signal send --attack a-1 --target 203.0.113.10 --vector dns_amplification --bps 4e9
   tidegate signal send --attack a-2 --target 203.0.113.10 --vector ntp_amplification \
     --signature "proto udp sport 123 len 400-500; attack=98%; legitimate=0%"
 
-A signature is a match without a destination. Optional figures follow it: attack (its share of the attack), legitimate (the
-matched share of the worst-hit service) and legitimate-bps.`, exactArgs(),
+A signature is a match without a destination, followed by optional values: attack (the share of the
+attack that it matches), legitimate (the share of the most affected legitimate service that it matches)
+and legitimate-bps.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
 			if update {
@@ -143,10 +148,12 @@ func (a *app) signalEndCommand() *cobra.Command {
 	var f signalFlags
 	var cmd *cobra.Command
 	cmd = a.newClientCommand("end --attack ID --seq N", "report the end of an attack",
-		"Reports that an attack is over. Its --seq must be higher than in every report before, or nothing ends.", exactArgs(),
+		"Reports that an attack has ended. The report is ignored unless --seq is higher than in all previous\nreports of the attack.",
+		exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if !cmd.Flags().Changed("seq") {
-				return &client.UsageError{Text: "--seq is missing; write a number above that of the last report about the attack, e.g. --seq 2"}
+				return &client.UsageError{Text: "--seq is missing; " +
+					"give a sequence number higher than that of the attack's last report, e.g. --seq 2"}
 			}
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_END
 			return a.sendSignal(ctx, c, p, &f)
@@ -174,7 +181,7 @@ func (a *app) sendSignal(ctx context.Context, c *client.Client, p *output.Printe
 			return alreadyPrinted(err)
 		}
 		if s.GetKind() == pb.SignalKind_SIGNAL_KIND_END && v.GetCode() == string(reason.Stale) {
-			a.printNotice("nothing was ended: an earlier report had a higher number; repeat it with a higher --seq")
+			a.printNotice("the attack was not ended: an earlier report had a higher sequence number; retry with a higher --seq")
 			return alreadyPrinted(&client.RefusedError{Verdict: v})
 		}
 	}
@@ -184,7 +191,7 @@ func (a *app) sendSignal(ctx context.Context, c *client.Client, p *output.Printe
 func (a *app) signalPreviewCommand() *cobra.Command {
 	var f signalFlags
 	var source string
-	cmd := a.newClientCommand("preview", "show what send would do, and change nothing", "", exactArgs(),
+	cmd := a.newClientCommand("preview", "preview the verdict on a signal without sending it", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
 			s, err := f.buildSignal(a)

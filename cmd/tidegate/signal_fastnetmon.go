@@ -21,17 +21,20 @@ func (a *app) signalFastNetMonCommand() *cobra.Command {
 	var renamed map[string]string
 	c := a.newClientCommand("fastnetmon --state-dir DIR VICTIM incoming|outgoing PPS ban|attack_details|unban",
 		"report attacks as FastNetMon's notify_script",
-		`FastNetMon runs it as its notify_script. FastNetMon Community 1.2.x passes the arguments above and a text on standard
-input, FastNetMon Advanced passes JSON on standard input:
+		`Use this command as FastNetMon's notify_script. FastNetMon Community 1.2.x passes the four arguments
+shown under Usage, and a text report on standard input. FastNetMon Advanced passes JSON on standard
+input. Example script:
 
   #!/bin/sh
   exec tidegate signal fastnetmon --state-dir /var/lib/tidegate-fastnetmon "$@"
 
-A ban starts an attack, attack_details update it, an unban ends it. The detector is the name in the certificate. The
-current attack of each victim is kept in --state-dir. The signal is repeated until it is answered or --timeout is over.
+A ban starts an attack, attack_details updates it, and an unban ends it. The name in the certificate
+identifies the detector. Each victim's current attack is stored in --state-dir. The signal is retried
+until the cluster responds or --timeout expires.
 
-Attacks that FastNetMon calls outgoing come from the victim: a rule toward it would not help, so they are ignored. With
---outgoing they are reported by their incoming traffic: FastNetMon also says outgoing when a victim answers an attack.`,
+Attacks that FastNetMon classifies as outgoing are ignored, because a rule for traffic to their source
+would not help. However, FastNetMon also reports outgoing when a victim responds to an attack. With
+--outgoing, such attacks are reported based on their incoming traffic.`,
 		nil,
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			var text []byte
@@ -50,7 +53,8 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 				return &client.UsageError{Text: err.Error()}
 			}
 			if call.Outgoing && !outgoing {
-				return printIgnored(p, fmt.Sprintf("%s is the source of the attack, not its target; --outgoing reports it all the same", call.Victim))
+				return printIgnored(p, fmt.Sprintf("%s is the source of the attack, not its target; use --outgoing to report it anyway",
+					call.Victim))
 			}
 			store, err := fastnetmon.OpenStore(dir)
 			if err != nil {
@@ -59,10 +63,10 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 			n := &fastnetmon.Notifier{Store: store, Reporter: c.SignalServiceClient, Now: a.now, Renamed: renamed, Drill: drill}
 			return a.outcomePrinter(p)(n.Notify(ctx, call, report))
 		})
-	c.Flags().StringVar(&dir, "state-dir", "", "directory for the current attack of each victim"+mandatorySuffix)
+	c.Flags().StringVar(&dir, "state-dir", "", "directory that stores each victim's current attack"+mandatorySuffix)
 	c.Flags().BoolVar(&outgoing, "outgoing", false, "also report attacks that FastNetMon calls outgoing")
-	c.Flags().BoolVar(&drill, "drill", false, "a drill: judged, never announced")
-	c.Flags().StringToStringVar(&renamed, "vector", nil, "vector for an attack type of FastNetMon, e.g. ip_fragmentation=udp_flood")
+	c.Flags().BoolVar(&drill, "drill", false, "mark the signal as a drill: it is evaluated, but no rules are announced")
+	c.Flags().StringToStringVar(&renamed, "vector", nil, "map a FastNetMon attack type to a vector, e.g. ip_fragmentation=udp_flood")
 	c.MarkFlagRequired("state-dir") //nolint:errcheck // fails only for a flag that does not exist
 	return c
 }
@@ -127,6 +131,6 @@ func readAndDrain(ctx context.Context, r io.Reader, limit int64) ([]byte, error)
 		}
 		return []byte(r.text), nil
 	case <-ctx.Done():
-		return nil, errors.New("cannot read standard input: it does not end")
+		return nil, errors.New("cannot read standard input: timed out waiting for end of input")
 	}
 }

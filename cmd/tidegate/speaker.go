@@ -35,13 +35,13 @@ const defaultDataDir = "/var/lib/tidegate"
 func (a *app) speakerCommand() *cobra.Command {
 	var at speakerFlags
 	c := a.newCommandGroup("speaker", "control the BGP speaker of this machine, without the cluster",
-		`Controls the BGP speaker of the node on this machine over a unix socket: without a leader, without the other nodes,
-without certificates. Only root and the user that the node runs as may do so.`,
+		`Controls the BGP speaker of the local node over a Unix socket. This works without a leader, other nodes
+or certificates. Only root and the user that runs the node have access.`,
 		a.speakerWithdrawAllCommand(&at), a.speakerResumeCommand(&at), a.speakerUnquarantineCommand(&at),
 		a.speakerStatusCommand(&at), a.speakerRunCommand(&at))
 	f := c.PersistentFlags()
-	f.StringVarP(&at.config, "config", "c", "", "the config file, which says where its socket is")
-	f.StringVar(&at.socket, "socket", "", "the socket itself (default: that of --config, else "+defaultSpeakerSocket()+")")
+	f.StringVarP(&at.config, "config", "c", "", "the node's config file, used to locate the speaker's socket")
+	f.StringVar(&at.socket, "socket", "", "path of the speaker's socket (default: from --config, otherwise "+defaultSpeakerSocket()+")")
 	c.MarkFlagsMutuallyExclusive("config", "socket")
 	return c
 }
@@ -51,10 +51,11 @@ func defaultSpeakerSocket() string { return filepath.Join(defaultDataDir, remote
 func (a *app) speakerWithdrawAllCommand(at *speakerFlags) *cobra.Command {
 	var w writeFlags
 	var wait bool
-	c := a.newSpeakerCommand(at, "withdraw-all --reason TEXT", "withdraw everything from this node's BGP sessions, and stay drained",
-		`Withdraws every rule and every blackhole from all BGP sessions of the node on this machine, at once and unpaced. The node
-announces nothing, even after a restart, until "tidegate speaker resume". Sessions stay up. Mitigations stay active: the
-other nodes go on announcing them, and the output says what to run there.`,
+	c := a.newSpeakerCommand(at, "withdraw-all --reason TEXT", "drain this node: withdraw all its routes until speaker resume",
+		`Immediately withdraws all rules and blackhole routes from the local node's BGP sessions, without rate
+limiting. The node then announces nothing, even after a restart, until "tidegate speaker resume".
+Sessions stay up. Mitigations stay active and the other nodes keep announcing them; the output shows the
+command to run on those nodes.`,
 		func(ctx context.Context, c *remote.Client, p *output.Printer) error {
 			reason, err := w.requireReason()
 			if err != nil {
@@ -77,18 +78,19 @@ other nodes go on announcing them, and the output says what to run there.`,
 				return err
 			}
 			if wait && !r.GetComplete() {
-				return alreadyPrinted(errors.New("not everything is withdrawn yet"))
+				return alreadyPrinted(errors.New("not all routes have been withdrawn yet"))
 			}
 			return nil
 		})
-	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is kept and shown until the node resumes"+mandatorySuffix)
-	c.Flags().BoolVar(&wait, "wait", false, "wait until nothing is announced any more, at most for --timeout; exit code 1 if something is")
+	c.Flags().StringVar(&w.reason, "reason", "", "reason for the drain, shown until the node resumes"+mandatorySuffix)
+	c.Flags().BoolVar(&wait, "wait", false, "wait up to --timeout until all routes are withdrawn; exit with code 1 if any remain")
 	return c
 }
 
 func (a *app) speakerResumeCommand(at *speakerFlags) *cobra.Command {
-	return a.newSpeakerCommand(at, "resume", "announce again after withdraw-all",
-		"Ends withdraw-all: the present rules and blackholes are announced again on this node's sessions, at the routers' pace.",
+	return a.newSpeakerCommand(at, "resume", "resume announcing routes after withdraw-all",
+		"Ends the drain that withdraw-all started. The current rules and blackhole routes are announced again\n"+
+			"on this node's sessions, at each router's normal update rate.",
 		func(ctx context.Context, c *remote.Client, p *output.Printer) error {
 			r, err := c.Resume(ctx, &speakerv1.ResumeRequest{OnBehalfOf: a.env("SUDO_USER")})
 			if err != nil {
@@ -100,9 +102,11 @@ func (a *app) speakerResumeCommand(at *speakerFlags) *cobra.Command {
 
 func (a *app) speakerUnquarantineCommand(at *speakerFlags) *cobra.Command {
 	return a.newSpeakerCommandWithArgs(at, "unquarantine ROUTER", "end the quarantine of a router and of its rules",
-		`Ends the quarantine of a router, given by its name or address, on the node on this machine, and dials it again at once. Two more
-crashes of the speaker by its messages quarantine it again. Rules that are quarantined at the router, because it ended its session
-after them, are announced to it again. The other nodes have quarantines of their own.`,
+		`Ends the quarantine of a router on the local node, and reconnects to it immediately. ROUTER is a name or
+an address. If the router's messages crash the speaker twice more, it is quarantined again.
+
+Rules that were quarantined because the router closed its session after receiving them are announced to
+it again. Each of the other nodes keeps its own quarantine.`,
 		[]string{"ROUTER"}, func(ctx context.Context, c *remote.Client, p *output.Printer, args []string) error {
 			r, err := c.Unquarantine(ctx, &speakerv1.UnquarantineRequest{Router: args[0], OnBehalfOf: a.env("SUDO_USER")})
 			if err != nil {
@@ -128,13 +132,13 @@ func (a *app) speakerStatusCommand(at *speakerFlags) *cobra.Command {
 
 // speakerRunCommand returns the command that runs the BGP speaker process itself.
 func (a *app) speakerRunCommand(at *speakerFlags) *cobra.Command {
-	return a.newCommand("run --config FILE", "run a node's speaker in a process of its own",
-		`Runs only the BGP speaker of a node, until it gets SIGTERM or SIGINT. "tidegate serve" starts it, and starts it again when
-it ends, unless the config file has "speaker: {process: external}": then it is a service of its own, which keeps running
-while the node is restarted or upgraded.`,
+	return a.newCommand("run --config FILE", "run a node's BGP speaker as a separate process",
+		`Runs only the BGP speaker of a node, until it receives SIGTERM or SIGINT. By default, "tidegate serve"
+starts the speaker and restarts it if it exits. With "speaker: {process: external}" in the config file,
+run it as a separate service, which keeps running while the node is restarted or upgraded.`,
 		exactArgs(), func(ctx context.Context, _ *output.Printer, _ []string) error {
 			if at.config == "" {
-				return &client.UsageError{Text: "--config is missing; write --config FILE, the node's own file"}
+				return &client.UsageError{Text: "--config is missing; specify the node's config file with --config FILE"}
 			}
 			cfg, err := readNodeConfig(at.config)
 			if err != nil {
@@ -154,10 +158,10 @@ while the node is restarted or upgraded.`,
 func speakerCommandLine(file string) ([]string, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("cannot tell where this program is: %w", err)
+		return nil, fmt.Errorf("cannot locate the tidegate executable: %w", err)
 	}
 	if file, err = filepath.Abs(file); err != nil {
-		return nil, fmt.Errorf("cannot tell where the config file is: %w", err)
+		return nil, fmt.Errorf("cannot resolve the path of the config file: %w", err)
 	}
 	return []string{self, "speaker", "run", "--config", file}, nil
 }
@@ -177,7 +181,7 @@ func (a *app) newSpeakerCommandWithArgs(at *speakerFlags, use, short, long strin
 ) *cobra.Command {
 	return a.newCommand(use, short, long, exactArgs(names...), func(ctx context.Context, p *output.Printer, args []string) error {
 		if a.timeout <= 0 {
-			return &client.UsageError{Text: fmt.Sprintf("--timeout %s leaves no time for an answer; write a duration such as 15s", a.timeout)}
+			return &client.UsageError{Text: fmt.Sprintf("--timeout %s must be positive; use a duration such as 15s", a.timeout)}
 		}
 		path, err := at.socketPath(a)
 		if err != nil {
@@ -225,13 +229,13 @@ func explainSocketError(err error) error {
 	case errors.Is(err, remote.ErrNotAllowed):
 		return status.Errorf(codes.PermissionDenied, "%v; run this with sudo, or as that user", err)
 	case errors.Is(err, remote.ErrNobody):
-		return status.Errorf(codes.Unavailable, "%v, so the node does not run: it has no BGP session and announces nothing. "+
+		return status.Errorf(codes.Unavailable, "%v, so the node is not running: it has no BGP session and announces nothing. "+
 			"Start it, then run this again", err)
 	case errors.Is(err, remote.ErrNoSocket):
 		return status.Errorf(codes.Unavailable, "%v: either the node has never run here, or its socket is somewhere else; "+
-			"write --config FILE, the node's own file, or --socket PATH", err)
+			"specify the node's config file with --config FILE, or use --socket PATH", err)
 	case errors.Is(err, remote.ErrNoSpeaker):
-		return &client.UsageError{Text: fmt.Sprintf("%v; write --config FILE, the node's own file, or --socket PATH", err)}
+		return &client.UsageError{Text: fmt.Sprintf("%v; specify the node's config file with --config FILE, or use --socket PATH", err)}
 	default:
 		return err
 	}

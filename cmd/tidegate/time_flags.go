@@ -68,7 +68,7 @@ func (a *app) meansNoLimit(flag, text string) bool {
 	case err != nil || d > 0:
 		return false
 	case d < 0:
-		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for that long ago, leave out the minus sign", text))
+		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for a time in the past, omit the minus sign", text))
 	case text == "00:00:00":
 		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for midnight, write today", text))
 	}

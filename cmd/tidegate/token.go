@@ -32,8 +32,8 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	var lifetime time.Duration
 	var out string
 	c := a.newClientCommand("create NAME --role ROLE --lifetime DURATION", "create a token, which is shown once",
-		`Makes the token on this machine and sends only its hash to the cluster. With --out it writes a new --tls-dir with ca.pem and
-token; without it the token is printed, and cannot be shown again.
+		`Generates the token locally, and sends only its hash to the cluster. With --out, it creates a directory
+with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, which cannot be shown again.
 
   tidegate token create ticket-bot --role operator --lifetime 2160h --out bot --reason "ticket 4711"
   tidegate token create portal --role customer --customer uni-a --lifetime 720h --reason "their portal"`, exactArgs("NAME"),
@@ -73,13 +73,14 @@ token; without it the token is printed, and cannot be shown again.
 			return p.TokenMade(r, token, out)
 		})
 	f := c.Flags()
-	f.StringVar(&req.Role, "role", "", "viewer, operator, detector or customer"+mandatorySuffix)
-	f.StringVar(&req.Customer, "customer", "", "the customer, with role customer")
-	f.StringVar(&req.Source, "source", "", "the detector that it reports as, with role detector (default: NAME)")
-	f.StringVar(&req.Person, "person", "", "name of the person who uses it, if not you: neither of you can approve its requests")
-	durationVar(f, &lifetime, "lifetime", 0, "how long it is valid, at most 8784h"+mandatorySuffix)
-	f.Uint32Var(&req.PerSecond, "per-second", 0, "requests per second on each node (default: that of the role)")
-	f.StringVar(&out, "out", "", "directory to make, with ca.pem and token")
+	f.StringVar(&req.Role, "role", "", "role of the token: viewer, operator, detector or customer"+mandatorySuffix)
+	f.StringVar(&req.Customer, "customer", "", "with --role customer: the customer that the token belongs to")
+	f.StringVar(&req.Source, "source", "", "with --role detector: detector name under which the token reports (default: NAME)")
+	f.StringVar(&req.Person, "person", "",
+		"name of the token's user, if not you; neither you nor that user can approve requests made with the token")
+	durationVar(f, &lifetime, "lifetime", 0, "validity period, at most 8784h"+mandatorySuffix)
+	f.Uint32Var(&req.PerSecond, "per-second", 0, "rate limit in requests per second on each node (default: the role's limit)")
+	f.StringVar(&out, "out", "", "directory to create, with ca.pem and token")
 	w.addFlags(c)
 	return c
 }
@@ -94,14 +95,14 @@ func (a *app) writeTokenDir(dir, token string) error {
 	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
 		return &client.UsageError{Text: fmt.Sprintf("%q exists; name a new directory", dir)}
 	} else if err != nil {
-		return fmt.Errorf("cannot make directory: %w", err)
+		return fmt.Errorf("cannot create directory: %w", err)
 	}
 	return errors.Join(os.WriteFile(filepath.Join(dir, auth.CAFile), ca, 0o644),
 		os.WriteFile(filepath.Join(dir, auth.TokenFile), []byte(token+"\n"), 0o600))
 }
 
 func (a *app) tokenListCommand() *cobra.Command {
-	return a.newClientCommand("list", "show the tokens, and those that ended in the last 30 days", "", exactArgs(),
+	return a.newClientCommand("list", "list tokens, including those that expired or were revoked in the last 30 days", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Tokens.ListTokens(ctx, &pb.ListTokensRequest{})
 			if err != nil {
@@ -113,7 +114,8 @@ func (a *app) tokenListCommand() *cobra.Command {
 
 func (a *app) tokenRevokeCommand() *cobra.Command {
 	var w writeFlags
-	c := a.newClientCommand("revoke NAME", "revoke a token at once", "From now on requests with it are refused, and its open streams end.", exactArgs("NAME"),
+	c := a.newClientCommand("revoke NAME", "revoke a token immediately",
+		"Further requests with the token are refused, and its open streams are closed.", exactArgs("NAME"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.requireReason()
 			if err != nil {

@@ -13,16 +13,17 @@ import (
 
 func (a *app) upstreamCommand() *cobra.Command {
 	return a.newCommandGroup("upstream", "show and report transit utilisation",
-		`A provider is asked to discard all traffic to one address, so that the others recover:
+		`To relieve a congested transit link, have the provider discard all traffic to one address:
 
   tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`,
 		a.upstreamListCommand(), a.upstreamLoadCommand())
 }
 
 func (a *app) upstreamListCommand() *cobra.Command {
-	return a.newClientCommand("list", "show transit utilisation, and what the providers discard",
-		`Links are full when 90 % of their capacity arrives. Only then does a policy ask the provider to discard. An operator can ask at
-any time: tidegate mitigation start --upstream NAME.`, exactArgs(),
+	return a.newClientCommand("list", "show transit utilisation and the traffic that providers discard",
+		`A provider's transit links count as full when inbound traffic reaches 90 % of their capacity. Policies
+request a discard from the provider only then. Operators can request one at any time with
+tidegate mitigation start --upstream NAME.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			r, err := c.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
 			if err != nil {
@@ -35,12 +36,13 @@ any time: tidegate mitigation start --upstream NAME.`, exactArgs(),
 func (a *app) upstreamLoadCommand() *cobra.Command {
 	var over time.Duration
 	c := a.newClientCommand("load NAME RATE", "report the inbound rate over all transit circuits of a provider",
-		`For scripts that read the counters of interfaces. Report every few seconds: a report counts for 30 seconds.
+		`Use this command in scripts that poll interface counters. Report every few seconds, because each report
+is valid for 30 seconds.
 
   tidegate upstream load transit-a 97Gbps --over 10s
 
-Interface counters leave out 20 bytes per packet (preamble and gap), so a flood of small packets fills a circuit when they show
-76 %. Report 8 × (bytes + 20 × packets) per second.`, exactArgs("NAME", "RATE"),
+Interface counters omit 20 bytes per packet (preamble and inter-frame gap), so a flood of small packets
+saturates a circuit when the counters show 76 %. Report 8 × (bytes + 20 × packets) per second.`, exactArgs("NAME", "RATE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			r, err := c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: optionalDuration(over)})
 			if err != nil {
@@ -48,6 +50,6 @@ Interface counters leave out 20 bytes per packet (preamble and gap), so a flood 
 			}
 			return p.LoadReported(r)
 		})
-	durationVar(c.Flags(), &over, "over", 0, "averaging time of the rate, e.g. 10s (default: a momentary value)")
+	durationVar(c.Flags(), &over, "over", 0, "averaging time of the rate, e.g. 10s (default: an instantaneous value)")
 	return c
 }

@@ -15,7 +15,8 @@ import (
 // addVRPsFlag adds the --vrps flag, which names a file of validated ROA payloads (VRPs). The client
 // reads the file itself, so no node needs it or waits for it.
 func addVRPsFlag(c *cobra.Command, file *string) {
-	c.Flags().StringVar(file, "vrps", "", "warn of official prefixes that the RPKI does not confirm: JSON of rpki-client -j, or of routinator vrps --format json")
+	c.Flags().StringVar(file, "vrps", "",
+		"warn about official prefixes that RPKI does not confirm, using this JSON file from rpki-client -j or routinator vrps --format json")
 }
 
 // printRPKIFindings warns about official prefixes in docs that the VRPs in file do not confirm. It
