@@ -1,12 +1,12 @@
-# What the default policies do, vector by vector, in both families:
+# Test cases for the default policies, for each vector in IPv4 and IPv6. To run them:
 #
 #   tidegate policy defaults --example > example.yaml
 #   tidegate policy defaults --cases > cases.yaml
 #   tidegate policy test -f cases.yaml --inventory example.yaml --inventory defaults.yaml
 #
-# Add cases of your own, and run them before you apply a changed policy.
+# Add your own cases, and run them before you apply a changed policy.
 
-# Reflection: from the port of the service, and the later fragments.
+# Reflection attacks: the rules match the service's source port and non-initial fragments.
 
 - name: memcached_amplification, IPv4
   signals:
@@ -668,7 +668,7 @@
     - {vector: unknown, targets: ['2001:db8:a::10/128'], confidence: 0.9}
   expect: {verdict: refused, code: too_vague}
 
-# What of a signal is used.
+# Signal hints that narrow the match.
 
 - name: the ports of a UDP flood spare other UDP
   signals:
@@ -704,7 +704,7 @@
     - {vector: udp_flood, targets: [203.0.113.10/32], destination_ports: [{low: 1000}, {low: 1002}, {low: 1004}, {low: 1006}, {low: 1008}, {low: 1010}, {low: 1012}, {low: 1014}, {low: 1016}, {low: 1018}, {low: 1020}, {low: 1022}, {low: 1024}, {low: 1026}, {low: 1028}, {low: 1030}, {low: 1032}, {low: 1034}, {low: 1036}, {low: 1038}, {low: 1040}, {low: 1042}, {low: 1044}, {low: 1046}, {low: 1048}, {low: 1050}, {low: 1052}, {low: 1054}, {low: 1056}, {low: 1058}, {low: 1060}, {low: 1062}, {low: 1064}, {low: 1066}, {low: 1068}, {low: 1070}, {low: 1072}, {low: 1074}, {low: 1076}, {low: 1078}, {low: 1080}, {low: 1082}, {low: 1084}, {low: 1086}, {low: 1088}]}
   expect: {verdict: refused, code: too_many_variants}
 
-# What is exempt.
+# Addresses that are exempt from mitigation.
 
 - name: a link is never acted on
   signals:
@@ -722,7 +722,8 @@
     - {vector: dns_amplification, targets: [192.0.2.1/32]}
   expect: {verdict: refused, code: target_not_official}
 
-# Ladders, pulses and ends. A step is taken when a signal comes after its time, within 90 seconds.
+# Escalation, pulsing attacks and attack ends. A step that is due also needs a signal from the last
+# 90 seconds.
 
 - name: an attack that outlasts the rate is discarded
   signals:
@@ -880,7 +881,7 @@
     verdict: observed
     code: doubtful
 
-# Hints of a confident detector: right, wrong and stale.
+# Correct, wrong and stale hints from a confident detector.
 
 - name: SYNs without options are discarded
   signals:

@@ -1,4 +1,5 @@
-# The inventory that the cases of the default policies are about: a customer with a link in its own space, one with a capacity, one router.
+# Example inventory for the test cases of the default policies: a customer with a link inside its
+# official prefixes, a customer with a capacity, and one router.
 kind: Customer
 id: example
 name: Example customer

@@ -1,52 +1,63 @@
-# Default policies of tidegate: an answer for every vector, mild first, to begin with and to change.
+# tidegate's default policies. They cover every vector and start with the mildest action.
+# Use them as a starting point, and adapt them to your network:
 #
 #   tidegate policy defaults > defaults.yaml
 #   tidegate apply -f defaults.yaml
 #
-# They are documents like any others: applied they are yours, and no later version changes them.
+# They are ordinary documents. Once you have applied them, upgrades do not change them.
 #
-# What holds for all of them
+# Settings that these policies share
 #
-# priority   Below 0, so that each policy of your own, whose priority is 0 if it states none, is asked first.
-# precision  The first three policies follow what a detector has measured, whatever the vector. To only observe a vector, write a
-#            policy of your own for it. The others answer coarser signals.
-# rates      Give each customer a capacity. With capacity_share the limit then follows capacity, baseline, packet size and the number
-#            of routers, and later limits and discards are skipped (docs/reference/policies.md). Without one the rates below apply, on each
-#            router; they suit 1Gbps. The rules of a mitigation share its rate. Not every router can limit packets, so bytes are limited.
-# ladder     Escalation steps. The next one is taken only while the attack is still reported. A signal without a confidence has 0,
-#            and never reaches a step with min_confidence.
-# match_on   The hints that attacks seldom change and detectors seldom get wrong. From a confidence of trust_hints on, all are used.
-# quiet      Five minutes: attacks that pulse have pauses of a minute or two, and a rule costs nothing while nobody attacks.
-#            Each pulse doubles it, up to forty minutes.
-# relax      Down the ladder step by step, each step for another hold-down time.
-# lifetime   One hour after the last report at the latest, also if the detector has died. A detector that reports an attack once
-#            only (FastNetMon) needs a lifetime as long as attacks last.
-# max_…      2,000 mitigations of a policy at once. From half of them on, or of the rules that a router may have, neighbours are
-#            answered by the prefix around them. max_mitigations of the safeguards and of a customer bound all policies together,
-#            and source_share what one detector may fill.
+# priority   Negative, so that your own policies (priority 0 by default) are evaluated first.
+# precision  The first three policies use the detector's measurements, regardless of the vector.
+#            The others handle less precise signals. To only observe a vector, write your own
+#            policy for it.
+# rates      Set a capacity for each customer. With capacity_share, the rate limit is then computed
+#            from the capacity, baseline, packet size and number of routers, and later rate limits
+#            and discards are skipped (docs/reference/policies.md). Without a capacity, the rates
+#            below apply on each router; they suit a 1Gbps line. A mitigation's rules share its
+#            rate. The limits are byte rates, because not every router supports packet rates.
+# ladder     Escalation steps. A mitigation escalates only while the attack is still reported. A
+#            signal without a confidence counts as 0, and never reaches a step with min_confidence.
+# match_on   The hints that attacks rarely change and detectors rarely get wrong. If the confidence
+#            is at least trust_hints, all hints are used.
+# quiet      The hold-down time is five minutes, because pulsing attacks pause for a minute or two,
+#            and an idle rule does no harm. Each pulse doubles it, up to forty minutes.
+# relax      De-escalate one step at a time, and keep each step for another hold-down time.
+# lifetime   A mitigation ends at most one hour after the last report, even if the detector has
+#            failed. If a detector reports an attack only once (FastNetMon), set a lifetime that
+#            covers the whole attack.
+# max_…      Each policy may have 2,000 active mitigations. Once half of this limit, or of a
+#            router's rule limit, is used, adjacent targets are aggregated into a covering prefix.
+#            max_mitigations in the safeguards and in a customer's document limits all policies
+#            together, and source_share limits the share that one detector may use.
 #
-# What is not in them, because it is yours to say
+# Options that depend on your network, and are not included
 #
-# - a scrubber: it needs a Scrubber document (docs/guide/providers.md#divert-traffic-to-a-scrubber). `tidegate policy defaults --scrubber dc1` adds a policy
-#   for floods that no rule can tell from legitimate traffic. It can also be a later step of a ladder:
+# - Scrubber: requires a Scrubber document (docs/guide/providers.md#divert-traffic-to-a-scrubber).
+#   `tidegate policy defaults --scrubber dc1` adds a policy for floods that no rule can separate
+#   from legitimate traffic. A scrubber can also be a later step of a ladder:
 #       - action: {scrubber: dc1}
 #         after: 15m
 #         min_confidence: 0.8
-# - a blackhole: it needs a router with carries: rtbh, and it gives the attacker what he wanted, for one address. Where
-#   your transit circuits fill up it is the lesser evil, as the last step of a ladder:
+# - Blackhole: requires a router with carries: rtbh. It takes the attacked address offline, so use
+#   it only as the last step of a ladder, if attacks saturate your transit circuits:
 #       - action: {rtbh: true}
 #         after: 30m
 #         min_confidence: 0.9
-#         mode: approve            # a second person approves it
-# - help from a provider: only it can keep a flood off your transit circuit. With an Upstream document (docs/reference/configuration.md)
-#   the last step of a ladder asks it, and only while that circuit is full:
+#         mode: approve            # requires approval by a second person
+# - Provider blackhole: only the provider can drop a flood before it reaches your transit circuit.
+#   With an Upstream document (docs/reference/configuration.md), the last step of a ladder can
+#   request this. The step applies only while that circuit is saturated:
 #       - action: {upstream: transit-a}
 #         after: 10s
-# - min_rate and min_packets: your detector has thresholds already. With them small attacks are left to the customer:
+# - min_rate and min_packets: not set, because your detector already has thresholds. Set them to
+#   leave small attacks to the customer:
 #       min_rate: 500Mbps
-# - groups: without them every router receives the rules.
+# - groups: not set, so every router receives the rules.
 
-# The detector measured that its signatures match at most 5 % of every legitimate service. `tidegate flows --detect` sends these.
+# Discards signatures that, according to the detector's measurements, match at most 5 % of every
+# legitimate service. `tidegate flows --detect` sends such signatures.
 kind: Policy
 name: default-signature
 priority: -30
@@ -57,18 +68,20 @@ quiet: 5m
 lifetime: 1h
 max_mitigations: 2000
 ---
-# No clean signature exists and the customer is overloaded. The detector proposes a discard or a rate limit that costs some
-# legitimate traffic, and less than the congestion does. With `mode: approve` a person decides.
+# Applies if the customer's line is congested and no clean signature exists. The detector proposes a
+# discard or a rate limit that drops some legitimate traffic, but less than the congestion does. Set
+# `mode: approve` to require an operator's approval.
 kind: Policy
 name: default-proposal
 priority: -35
 require: proposal
 min_confidence: 0.6
-quiet: 5m                   # of a limit; a proposed discard ends 15 seconds after its attack
+quiet: 5m                   # for rate limits; a proposed discard ends 15 seconds after the attack
 lifetime: 1h
 max_mitigations: 2000
 ---
-# A confident detector names lengths, source ports or a few sources that common services do not have: SYNs without options, say.
+# Discards traffic if a confident detector reports packet lengths, source ports or a few sources
+# that common services do not use, such as SYN packets without options.
 kind: Policy
 name: default-hints
 priority: -45
@@ -79,12 +92,13 @@ quiet: 5m
 lifetime: 1h
 max_mitigations: 2000
 ---
-# Answers from services that nobody uses over the Internet. Neither the customer nor its resolvers have asked for them, so
-# they are discarded at once. The second rule of each takes UDP fragments after the first, which have no ports: they are
-# most of the bytes, since the answers are long. Fragments of wanted UDP to the target go with them.
+# Responses from services that are not normally used over the Internet. Neither the customer nor its
+# resolvers requested them, so they are discarded immediately. A second rule matches non-initial UDP
+# fragments, which have no ports but carry most of the bytes, because the responses are large. That
+# rule also drops legitimate UDP fragments to the target.
 kind: Policy
 name: default-reflection
-priority: -40                # before default-hints, so that a wrong hint cannot make it miss
+priority: -40                # before default-hints, so that a wrong hint cannot narrow the match
 vectors:
   - memcached_amplification
   - ssdp_amplification
@@ -92,7 +106,7 @@ vectors:
   - chargen_amplification
   - snmp_amplification
   - qotd_amplification
-  - tftp_amplification      # leaks: data comes from any port, errors from 69 (RFC 1350 section 4)
+  - tftp_amplification      # partial: errors come from port 69, data from any port (RFC 1350 section 4)
   - portmap_amplification
   - netbios_amplification
   - slp_amplification
@@ -105,16 +119,17 @@ vectors:
   - ubiquiti_amplification
   - plex_amplification
   - dhcpdiscover_amplification
-match_on: [none]            # the port of the service says enough, and attacks change the rest
+match_on: [none]            # the source port identifies the attack, and the other fields vary
 action: {discard: true}
 quiet: 5m
 lifetime: 1h
 max_matches: 4
 max_mitigations: 2000
 ---
-# Answers that the target may have asked for: of name servers to a resolver or a NAT, of time servers to anybody, of remote
-# desktops to those who work there. A rate first; what wanted answers there are suffer with it. The discard spares the
-# customer's link when the attack goes on, and by then its resolvers should ask from elsewhere.
+# Responses that the target may have requested: DNS for a resolver or a NAT, NTP for any host, and
+# RDP for remote workers. The first step is a rate limit, which also affects legitimate responses.
+# If the attack continues, a discard protects the customer's line. By then, the customer should have
+# moved its resolvers to other addresses.
 kind: Policy
 name: default-reflection-of-wanted
 priority: -50
@@ -133,8 +148,9 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# UDP without a service to blame. The destination ports of the signal spare everything else over UDP (QUIC, DNS, VPNs); a
-# signal without them limits all UDP to the target. Never a discard, which would cut the target off from its name servers.
+# UDP floods that are not tied to a known service. If the signal has destination ports, other UDP
+# traffic (QUIC, DNS, VPNs) is unaffected. Otherwise all UDP to the target is rate-limited. It is
+# never discarded, because that would cut the target off from its name servers.
 kind: Policy
 name: default-udp
 priority: -50
@@ -152,9 +168,10 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# SYNs, and SYN-ACKs that servers send to a spoofed address. Both are small: 10Mbps are 20,000 a second. They are never
-# discarded, as nobody could open a connection to the target, or from it: SYN cookies on the target do the rest. What is
-# established goes on.
+# SYN floods, and SYN-ACKs that servers reflect to a spoofed address. Both are small packets: 10Mbps
+# is 20,000 packets per second. They are never discarded, because that would block all new
+# connections to or from the target. SYN cookies on the target handle the remaining traffic.
+# Established connections are unaffected.
 kind: Policy
 name: default-handshake
 priority: -50
@@ -172,8 +189,9 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# ACKs, and TCP of which the detector cannot say more. Every packet of an open connection looks the same, so that only a rate
-# makes sense: a discard would cut all connections to the target, which is what the attacker wants.
+# ACK floods, and TCP floods that the detector cannot classify further. These packets look like
+# those of established connections, so they are only rate-limited. A discard would break all
+# connections to the target.
 kind: Policy
 name: default-tcp
 priority: -50
@@ -191,7 +209,8 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# Resets. The customer's connections end with a few of them; without any it learns by time-outs that a connection is gone.
+# TCP RST floods. The customer needs few legitimate resets. If they are discarded, it detects closed
+# connections by timeout instead.
 kind: Policy
 name: default-rst
 priority: -50
@@ -210,8 +229,8 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# ICMP. Path MTU discovery and neighbour discovery pass whatever is done: type 3 in IPv4, types 1-4 and 133-137 in IPv6. Ping
-# and traceroute to the target suffer.
+# ICMP floods. Path MTU discovery and neighbour discovery are always exempt: type 3 in IPv4, and
+# types 1-4 and 133-137 in IPv6. Ping and traceroute to the target are affected.
 kind: Policy
 name: default-icmp
 priority: -50
@@ -230,8 +249,8 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# Fragments, of the protocol of the signal if it names one. Long answers of DNS and tunnels over a smaller MTU are fragmented
-# as well.
+# Fragment floods, restricted to the signal's protocol if it has one. The rules also affect
+# legitimate fragments, such as those of large DNS responses and of tunnels with a smaller MTU.
 kind: Policy
 name: default-fragments
 priority: -50
@@ -250,8 +269,9 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# GRE and ESP carry the customer's own tunnels. Declare their ends as a ProtectedBlock with purpose customer-edge: then no rule
-# touches them. For other addresses a rate is enough, and a discard if the detector is sure.
+# GRE and ESP also carry the customer's own tunnels. To exempt the tunnel endpoints from all rules,
+# declare them as a ProtectedBlock with purpose customer-edge. Other addresses get a rate limit, and
+# later a discard if the detector is confident.
 kind: Policy
 name: default-tunnels
 priority: -50
@@ -269,8 +289,9 @@ relax: auto
 lifetime: 1h
 max_mitigations: 2000
 ---
-# Many addresses at once. The rate is for all of them together, of the protocols and source ports of the signal. Never a
-# discard: it would take a whole network off, of which the most is not attacked at this moment.
+# Carpet bombing: attacks on many addresses at once. The rate limit is shared by all targets, and
+# applies to the signal's protocols and source ports. There is no discard, because it would take a
+# whole network offline, most of which is not under attack at any given moment.
 kind: Policy
 name: default-carpet
 priority: -50
@@ -289,7 +310,8 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# A carpet of which the detector says no protocol: the rule would match every packet to a network. Look, and act manually.
+# Carpet bombing without a protocol in the signal is only observed, because the rule would match
+# every packet to the network. Investigate, and mitigate manually.
 kind: Policy
 name: default-carpet-of-anything
 priority: -60
@@ -297,7 +319,8 @@ mode: observe
 vectors: [carpet_bombing]
 action: {rate: 500Mbps}
 ---
-# An attack that the detector has no name for, but a protocol and a fair confidence.
+# Attacks that the detector cannot classify, but reports with a protocol and a confidence of at
+# least 0.7.
 kind: Policy
 name: default-unknown
 priority: -50
@@ -312,7 +335,8 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# What is left of it is only said: `tidegate mitigation preview` shows what a rule would do.
+# All other unclassified attacks are only observed. `tidegate mitigation preview` shows the effect
+# that a rule would have.
 kind: Policy
 name: default-unknown-and-unsure
 priority: -60

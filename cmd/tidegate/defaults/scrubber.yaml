@@ -1,6 +1,7 @@
 ---
-# A flood that no rule can tell from legitimate traffic: everything to the target goes to the scrubber. While that is down or full
-# this policy is skipped, and the others answer as they would without it.
+# For floods that no rule can separate from legitimate traffic, all traffic to the target is
+# diverted to the scrubber. While the scrubber is down or full, this policy is skipped and the other
+# policies apply as usual.
 kind: Policy
 name: default-scrubber
 priority: -20
