@@ -52,7 +52,7 @@ func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
 	}
 	w.waitOutput(operator, "detector live lab typo --reason pilot", `no customer "typo"`)
 	w.waitOutput(operator, "detector observe school typo --reason pilot", "no mode was changed")
-	w.waitOutput(operator, "detector live lab --all --reason pilot", "name the customers")
+	w.waitOutput(operator, "detector live lab --all --reason pilot", "specify either customer IDs or --all")
 	w.waitOutput(w.as("viewer"), "detector live --all --reason pilot", "tidegate:", "operator")
 	floodWithoutRules("observe mode", campusHost, labHost)
 	w.send("link", schoolLink, amplificationFlood(389))

@@ -166,8 +166,8 @@ func TestSpeakerWithdrawAllExplainsErrors(t *testing.T) {
 	// A node that was killed leaves its socket behind.
 	s.process.Kill()
 	r := nobody.run("speaker", "withdraw-all", "--reason", "x", "--config", s.file)
-	if r.Code != 5 || !strings.Contains(oneLine(r), "the node does not run") {
-		t.Errorf("with the node killed: exit code %d, output %q; want 5 and \"the node does not run\"", r.Code, oneLine(r))
+	if r.Code != 5 || !strings.Contains(oneLine(r), "the node is not running") {
+		t.Errorf("with the node killed: exit code %d, output %q; want 5 and \"the node is not running\"", r.Code, oneLine(r))
 	}
 	s.start("n1-again")
 	s.waitTable(rules...)

@@ -42,7 +42,7 @@ func TestDetectionSetupAndFlagErrors(t *testing.T) {
 		"flows --detect --listen :0":                                  "needs --from",
 		"flows --detect --listen :0 --from 0.0.0.0/0":                 "forged flows",
 		"flows --detect --detect-config DIR/node.yaml":                "node.yaml:",
-		"flows --detect --detect-config /dev/zero":                    "longer than 2 MiB",
+		"flows --detect --detect-config /dev/zero":                    "larger than 2 MiB",
 		"flows --detect":                                              "needs --server",
 		"flows --detect --server 127.98.1.1:7400 --tls-dir DIR/admin": "cannot report attacks",
 	} {

@@ -45,11 +45,11 @@ func TestImportCommands(t *testing.T) {
 		{"any source", "", []string{"mitigation", "start", "--target", "203.0.113.19", "--match", "src 0.0.0.0/0 proto udp", "--discard", "--reason", "flood"}, 0, "dst 203.0.113.19/32 proto udp", ""},
 		{"a reason in Latin-1", "", []string{"mitigation", "start", "--target", "203.0.113.18", "--discard", "--reason", "Gr\xf6\xdfe"}, 0, "Größe", ""},
 		{"a file name in Latin-1", "", []string{"apply", "-f", file("Z\xfcrich.yaml", "{kind: Detector, name: d9}")}, 0, "1 document added", ""},
-		{"--protect adds only a protected block", table, []string{"import", "table", "-", "--protect"}, 0, "add ProtectedBlock table-links", "1 document waits for a review: Customer/new"},
+		{"--protect adds only a protected block", table, []string{"import", "table", "-", "--protect"}, 0, "add ProtectedBlock table-links", "1 document waits for review: Customer/new"},
 		{"--protect again changes nothing", table, []string{"import", "table", "-", "--protect"}, 0, "", "all links are protected already"},
 		{"the protected block is listed", "", []string{"document", "list"}, 0, "ProtectedBlock table-links", ""},
-		{"--protect with --dir", table, []string{"import", "table", "-", "--protect", "--dir", documents}, 2, "", "leave out --dir"},
-		{"a file with other documents", table, []string{"import", "table", "-", "--dir", documents}, 2, "", "new.yaml has other documents than Customer/new"},
+		{"--protect with --dir", table, []string{"import", "table", "-", "--protect", "--dir", documents}, 2, "", "omit --dir"},
+		{"a file with other documents", table, []string{"import", "table", "-", "--dir", documents}, 2, "", "new.yaml contains documents other than Customer/new"},
 		{"a document in another file", "id;prefix\nnew;198.18.0.0/24\n", []string{"import", "table", "-", "--dir", renamed}, 2, "", "all.yaml and would be defined twice"},
 		{"--protect from routers", routerText, []string{"import", "routers", "-", "--protect"}, 0, "add ProtectedBlock routers-links", ""},
 		{"plan finds all subnets protected", inventory, []string{"plan", "-f", "-", "--routers", routers}, 0, "", "all 3 subnets of the routers would be protected"},
@@ -67,7 +67,7 @@ func TestImportCommands(t *testing.T) {
 		{"--apply", "id;prefix\nquick;198.18.20.0/24\n", []string{"import", "table", "-", "--source", "quick", "--apply"}, 0, "add Customer quick", ""},
 		{"the applied customer is in the cluster", "", []string{"customer", "lookup", "198.18.20.1"}, 0, "customer quick", ""},
 		{"--apply with an invalid table", "id;prefix\nwrong;198.18.21.0/33\n", []string{"import", "table", "-", "--apply"}, 2, "", "must be corrected first"},
-		{"--apply with --dir", table, []string{"import", "table", "-", "--apply", "--dir", documents}, 2, "", "leave out --dir"},
+		{"--apply with --dir", table, []string{"import", "table", "-", "--apply", "--dir", documents}, 2, "", "omit --dir"},
 		{"--protect is refused for an official prefix", "id;link\nnew;203.0.113.0/24\n", []string{"import", "table", "-", "--protect"}, 3, "", "an official prefix is inside"},
 	} {
 		t.Run(r.name, func(t *testing.T) {

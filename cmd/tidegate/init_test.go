@@ -31,7 +31,7 @@ func TestInitFlags(t *testing.T) {
 		args []string
 		says string
 	}{
-		{"no flags", nil, "missing: --name, --asn, --address. There is no terminal to ask; write, for example, tidegate init --name n1 --asn 65001 --address "},
+		{"no flags", nil, "missing: --name, --asn, --address. Cannot prompt without a terminal; pass the flags, for example: tidegate init --name n1 --asn 65001 --address "},
 		{"no --asn", []string{"--name", "n1", "--address", address}, "missing: --asn."},
 		{"an AS number out of range", with("--asn", "4294967296"), "--asn: "},
 		{"AS 0", with("--asn", "0"), "AS 0 is reserved; write a number from 1"},
@@ -71,7 +71,7 @@ func TestInitFlags(t *testing.T) {
 		if code, _, stderr := runInit(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" is not what`) {
 			t.Errorf("init with another AS: exit code %d, stderr %q; want 2 and an error about 65002", code, stderr)
 		}
-		if code, _, stderr := runInit(t, "--dir", dir, "--member", "127.98.0.3", "--port", "8000"); code != 2 || !strings.Contains(stderr, "leave out --cluster and --port") {
+		if code, _, stderr := runInit(t, "--dir", dir, "--member", "127.98.0.3", "--port", "8000"); code != 2 || !strings.Contains(stderr, "omit --cluster and --port") {
 			t.Errorf("init with another port: exit code %d, stderr %q; want 2 and advice to leave out --port", code, stderr)
 		}
 		if after, err := os.ReadFile(filepath.Join(dir, "node.yaml")); err != nil || string(after) != string(before) {

@@ -27,7 +27,7 @@ func TestCheckReadyToDeny(t *testing.T) {
 		want   string // substring of the passed checks, or of the refusal
 		denied bool
 	}{
-		{name: "unused for 14 days", change: func(*pb.LinkBlock) {}, want: "since 2026-12-07, by flows up to 2026-12-20"},
+		{name: "unused for 14 days", change: func(*pb.LinkBlock) {}, want: "since 2026-12-07, according to flow data up to 2026-12-20"},
 		{name: "a customer sends", change: func(b *pb.LinkBlock) { b.HeldBack, b.HeldBackBy = 3, []string{"uni-a", "lab-b"} }, want: "cut off: uni-a, lab-b and 1 more", denied: true},
 		{name: "no counting filter", change: func(b *pb.LinkBlock) { b.Filter, b.FilterSince = "", "" }, want: "--record counting", denied: true},
 		{name: "the filter counts for 13 days", change: func(b *pb.LinkBlock) { b.FilterSince = "2026-12-08" }, want: "from 2026-12-22 on", denied: true},
@@ -38,7 +38,7 @@ func TestCheckReadyToDeny(t *testing.T) {
 		{name: "--hits 0 suffices for links of unknown use", change: addUnknownLinks, want: "as stated with --hits 0"},
 		{name: "a denying filter is already recorded", change: func(b *pb.LinkBlock) { b.Filter, b.CleanSince = "denying", "" }, want: "a denying filter is recorded for this block since 2026-12-07"},
 		{name: "a denying filter is recorded and a customer sends", change: func(b *pb.LinkBlock) { b.Filter, b.HeldBack, b.HeldBackBy = "denying", 1, []string{"uni-a"} }, want: "cut off: uni-a", denied: true},
-		{name: "the filter has no date", change: func(b *pb.LinkBlock) { b.FilterSince = "" }, want: "has stood only since", denied: true},
+		{name: "the filter has no date", change: func(b *pb.LinkBlock) { b.FilterSince = "" }, want: "has been in place only since", denied: true},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -78,20 +78,20 @@ func TestLinksFilterFromCountingToDenying(t *testing.T) {
 		want string // substring of stdout or stderr
 	}{
 		{"lb-7", 2, "--format is missing; write junos, iosxr, eos, sros or nftables"},
-		{"lb-7 --format ios", 2, `there is no "ios"`},
-		{"dns --format eos", 4, "there is lb-7"},
+		{"lb-7 --format ios", 2, `"ios" is not a supported format`},
+		{"dns --format eos", 4, "available blocks: lb-7"},
 		{"lb-7 --format nftables", 2, "--outside is missing"},
-		{"lb-7 --format nftables --outside eth0;drop", 2, "is not the name of an interface"},
+		{"lb-7 --format nftables --outside eth0;drop", 2, "is not a valid interface name"},
 		{"lb-7 --format eos --outside et1", 2, "applied manually"},
-		{"lb-7 --format eos --neighbour 192.0.2", 2, "is not the address of a router"},
-		{"lb-7 --format eos --hits 0", 2, "it is for --denying"},
+		{"lb-7 --format eos --neighbour 192.0.2", 2, "is not a valid router address"},
+		{"lb-7 --format eos --hits 0", 2, "--hits applies only to a denying filter"},
 		{"lb-7 --format nftables --outside eth0", 0, `elements = { "eth0" }`},
 		{"lb-7 --format iosxr --neighbour 203.0.113.1", 0, "permit tcp host 203.0.113.1 203.0.113.0/29 eq 179"},
-		{"lb-7 --format iosxr --denying", 3, "it comes after a counting one"},
+		{"lb-7 --format iosxr --denying", 3, "a counting filter must come first"},
 		{"lb-7 --record counting", 2, "--reason is missing"},
-		{"lb-7 --record counting --format eos --reason x", 2, "leave out --format"},
+		{"lb-7 --record counting --format eos --reason x", 2, "omit --format"},
 		{"lb-7 --record counting --reason x", 0, "counting filter"},
-		{"lb-7 --format iosxr --denying --hits 0", 3, "has stood only since"},
+		{"lb-7 --format iosxr --denying --hits 0", 3, "has been in place only since"},
 		{"lb-7 --record denying --reason x", 0, "denying filter"},
 		{"lb-7 --format iosxr --denying", 3, "read the counters of the denying filter"},
 		{"lb-7 --format iosxr --denying --hits 0", 0, "deny ipv4 any 203.0.113.0/29"},

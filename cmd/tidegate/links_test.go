@@ -111,8 +111,8 @@ func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 		{"list", "list|--use|sending,Agreed|--block|links-4", 0, "203.0.113.4/30  uni-a", &pb.ListLinksRequest{
 			Block: "links-4", Uses: []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING, pb.LinkUse_LINK_USE_AGREED}, PageSize: listPageSize,
 		}},
-		{"an unknown --use", "list|--use|dirty", 2, "write unknown, sending, agreed, clean or filtered", nil},
-		{"an empty --customer", "list|--customer|", 2, "it is empty", nil},
+		{"an unknown --use", "list|--use|dirty", 2, "use unknown, sending, agreed, clean or filtered", nil},
+		{"an empty --customer", "list|--customer|", 2, "an empty value would select everything", nil},
 		{"--csv with a separator", "list|--csv|--separator|;", 0, "\ufefflink;customer;", &pb.ListLinksRequest{PageSize: listPageSize}},
 		{"-o csv", "list|-o|csv", 0, "\ufefflink,customer,", &pb.ListLinksRequest{PageSize: listPageSize}},
 		{"status does not support csv", "status|-o|csv", 2, "write table, wide, json or yaml", nil},
@@ -125,8 +125,8 @@ func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 		{"plan a block", "plan|--block|links-4|--due|2027-03-31|--reason|project|--request-id|r", 0, "The plan is recorded.", &pb.PlanLinksRequest{
 			RequestId: "r", Reason: "project", Block: "links-4", Due: "2027-03-31",
 		}},
-		{"plan with a customer and a block", "plan|uni-a|--block|links-4|--due|2027-03-31|--reason|x", 2, "and not both", nil},
-		{"plan without a customer or a block", "plan|--due|2027-03-31|--reason|x", 2, "name a customer, or a block", nil},
+		{"plan with a customer and a block", "plan|uni-a|--block|links-4|--due|2027-03-31|--reason|x", 2, "but not both", nil},
+		{"plan without a customer or a block", "plan|--due|2027-03-31|--reason|x", 2, "specify either a customer or --block", nil},
 		{"plan without a reason", "plan|uni-a|--due|2027-03-31", 2, "--reason is missing", nil},
 		{"plan for a customer without links", "plan|nobody|--due|2027-03-31|--reason|x", 4, "has no links", nil},
 		{"notify previews by default", "notify|--customer|uni-a,lab-c|--limit|5", 0, "Nothing was sent.", &pb.NotifyLinksRequest{

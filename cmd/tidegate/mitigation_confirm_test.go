@@ -30,7 +30,7 @@ func TestPromptYesNo(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			var out strings.Builder
-			if got := promptYesNo(row.ctx, row.in, &out); got != row.want || !strings.HasPrefix(out.String(), "Go on? [y/N] ") {
+			if got := promptYesNo(row.ctx, row.in, &out); got != row.want || !strings.HasPrefix(out.String(), "Continue? [y/N] ") {
 				t.Errorf("promptYesNo() = %t with prompt %q, want %t with the y/N prompt", got, out.String(), row.want)
 			}
 		})

@@ -83,7 +83,7 @@ func TestAddUpstreamsRejectsBadDocuments(t *testing.T) {
 		{"no provider", "edge3", all, "no Upstream document names router edge3"},
 		{"no official prefixes", "edge1", all[3:], "no Customer document has official prefixes"},
 		{"an invalid community", "edge1", append(all[:3:3], bad), `Upstream/bad: "9001" is no community`},
-		{"an invalid prefix", "edge1", append(all[:3:3], space), `Customer/uni-c: "203.0.113" is not a prefix`},
+		{"an invalid prefix", "edge1", append(all[:3:3], space), `Customer/uni-c: "203.0.113" is not a valid prefix`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			err := addUpstreams(&setup.Config{Router: wanted.Router{Name: tt.router}}, tt.docs)

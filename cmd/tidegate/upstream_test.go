@@ -50,7 +50,7 @@ func TestUpstreamLoadAndBlackholeCommands(t *testing.T) {
 		{"preview", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "upstream transit-a", ""},
 		{"preview explains the effect on edge routers", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a", 0, "and so do our edge routers that pass it on, from every side", ""},
 		{"preview with an unknown upstream", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit", 3, `there is no upstream "transit"`, ""},
-		{"--upstream with --discard", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a --discard", 2, "", "--discard and --upstream exclude each other"},
+		{"--upstream with --discard", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a --discard", 2, "", "--discard and --upstream are mutually exclusive"},
 		{"start an upstream blackhole", operator, "", "mitigation start --target 203.0.113.17 --upstream transit-a --reason full", 0, "M1", ""},
 		{"list shows the requested blackhole", operator, "", "upstream list", 0, "transit-a is asked to discard all traffic to 203.0.113.17/32 of uni-a (M1) until", ""},
 	} {
