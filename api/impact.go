@@ -44,7 +44,8 @@ type cachedImpact struct {
 }
 
 // estimateImpact estimates the effect of the rules of m on recent traffic. It returns nil if m is
-// nil, has ended or has no rules, or if the flow store is missing or provides no samples.
+// nil, has ended or has no rules, or if there is no flow store that implements flow.Sampler. If the
+// query fails, the result's Unknown field states why.
 func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok || m == nil {

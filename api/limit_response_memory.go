@@ -120,8 +120,8 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(&data, releasingPool(left))}, nil
 }
 
-// releasingPool is a mem.BufferPool that reuses no buffers. It calls the function when gRPC frees a
-// buffer.
+// releasingPool is a function that implements mem.BufferPool. It reuses no buffers, and is called
+// when gRPC frees a buffer.
 type releasingPool func()
 
 // Get implements mem.BufferPool.

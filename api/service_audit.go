@@ -31,8 +31,8 @@ const (
 
 // AuditFiles reports the progress of writing the audit chain to files on this node.
 type AuditFiles interface {
-	// Written returns the sequence number of the last record in the files, and the error that
-	// prevents further writes, if any.
+	// Written returns the sequence number of the last record in the files, and a description of
+	// the current write error or of detected tampering. failure is empty if there is neither.
 	Written() (seq uint64, failure string)
 }
 

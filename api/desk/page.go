@@ -81,11 +81,13 @@ type frame struct {
 	User          signin.User
 	Tab           string
 	// Live is the URL of the page's event stream. It is empty if the page has no live updates.
-	Live      string
-	At        time.Time
-	Age       time.Duration // age of this node's cluster state
-	Leader    string        // empty if there is no leader
-	Approvals uint32        // number of pending approvals
+	Live string
+	At   time.Time
+	Age  time.Duration // age of this node's cluster state
+	// Leader is the name of the leader. It is empty if there is no leader, and "unknown" if the
+	// cluster status was not read, as for customers and on error pages.
+	Leader    string
+	Approvals uint32 // number of pending approvals
 	Alarm     alarm
 	// Detection is nil if there is no collector, or if the user may not read the cluster status.
 	Detection *pb.DetectionSummary

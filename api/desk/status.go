@@ -91,7 +91,8 @@ func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton
 }
 
 // startButton returns the button that opens the preview of a rule against an attack. It returns nil
-// if the user cannot start one, or if the attack has no prepared rule and is already mitigated or
+// if the user may not start mitigations, or if the attack has ended, targets a link or has no
+// customer. It also returns nil if the attack has no prepared rule and is already mitigated or
 // awaits approval.
 func startButton(api *API, a *pb.Attack) *actionButton {
 	takesRules := a.GetCustomer() != "" && a.GetLink() == "" && a.GetStatus() != incident.Over

@@ -120,7 +120,8 @@ func withTLS(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), tlsKey{}, r.TLS))
 }
 
-// admitList waits for one of the client's slots for list responses, and holds it until ctx ends.
+// admitList authorizes a call of a list method, waits for one of the principal's slots for list
+// responses, and holds it until ctx ends. All connections of a principal share these slots.
 func admitList(ctx context.Context, method string) error {
 	one, _ := ctx.Value(httpClientKey{}).(*httpClient)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
