@@ -105,7 +105,8 @@ func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 }
 
 // metricsSnapshot returns the session's state with its route counts, and the router's counters. To
-// keep scrapes cheap, it does not iterate over the routes that are sent, queued or over the budget.
+// keep scrapes cheap, it does not iterate over the whole table, toAnnounce or the routes that are
+// over the budget.
 func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()

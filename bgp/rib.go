@@ -65,8 +65,9 @@ type ribOut struct {
 type ribEntry struct {
 	announcement announcement
 	checked      *checkedRoute
-	// wantedInSweep is the value of ribOut.sweep when the entry was last selected. It is 0 if the
-	// entry has been dropped or replaced since.
+	// wantedInSweep is the value of ribOut.sweep when the entry was last selected. The entry is
+	// wanted only while the two are equal. The field is reset to 0 if the entry is dropped or
+	// replaced between two sweeps.
 	wantedInSweep uint64
 	// inPendingDsts is true if the entry's destination is counted in ribOut.pendingDsts.
 	inPendingDsts bool

@@ -27,8 +27,9 @@ const (
 	forcedWithdrawalDivisor = 10
 )
 
-// pruneCompletedUpdates polls the TCP acknowledgements, and removes the updates that have been
-// written or acknowledged from inflight, unacked and withdrawing.
+// pruneCompletedUpdates polls the TCP acknowledgements. It then removes announcements that are no
+// longer queued from the head of inflight, acknowledged announcements from the head of unacked, and
+// completed withdrawals from withdrawing.
 func (rib *ribOut) pruneCompletedUpdates(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
@@ -313,7 +314,8 @@ func (rib *ribOut) recordRemoval(e *ribEntry) {
 }
 
 // updateSettledRevision updates the confirmed revision, and sets settledRevision to the plan's
-// revision if no work remains for it.
+// revision if no work remains for it. Pending announcements count as work only while the session is
+// established.
 func (rib *ribOut) updateSettledRevision() {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()

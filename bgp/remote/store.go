@@ -182,8 +182,8 @@ func (st *Store) replaceFile(f *os.File, content *hashedSet) {
 	st.file, st.inFile = f, content
 }
 
-// appendLatest appends the difference between content, the set that f holds, and the latest set to
-// f. It returns the set that f then holds.
+// appendLatest appends to f the change from content to the latest set. content must be the set that
+// f currently holds. It returns the set that f holds afterwards.
 func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error) {
 	w := st.latest.Load()
 	if w == nil {
