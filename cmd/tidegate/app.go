@@ -79,7 +79,8 @@ func (a *app) run(ctx context.Context, args []string) int {
 }
 
 // printRetryHint prints the --request-id flag with which the user can safely retry a write. It
-// prints nothing unless a write was sent and the exit code leaves its outcome unknown.
+// prints nothing unless a write was attempted and the exit code allows for an unknown outcome. The
+// write need not have reached a node.
 func (a *app) printRetryHint(code int) {
 	if a.requestID != "" && (code == client.ExitUnavailable || code == client.ExitFailed) {
 		fmt.Fprintf(a.stderr, "To retry without applying the change twice, add --request-id %s\n", a.requestID)

@@ -63,7 +63,8 @@ func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 			DiscardedPackets: r.DiscardedPackets, DiscardedBytes: r.DiscardedBytes,
 		}
 		if s.Trouble != "" {
-			// The rule may be installed in the kernel, but it does not act on traffic.
+			// The table is not programmed correctly, or traffic bypasses it. The rule may still be
+			// in the kernel, but it cannot be relied on to act on traffic.
 			e.State = pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 		if !r.LastHit.IsZero() {

@@ -48,7 +48,7 @@ func impactOnCapture(ctx context.Context, c *client.Client, pcap string, m *pb.M
 		return nil, err
 	}
 	if capacity, err := spelling.Measured(owner.GetCapacity(), spelling.Bits); err == nil {
-		// Parsing fails if the customer has no stated capacity.
+		// If the customer has no stated capacity, parsing fails and q.Capacity stays unset.
 		q.Capacity = capacity
 	}
 	if q.Reported, err = firstReportTime(ctx, c, m.GetCustomer(), q.Targets); err != nil {

@@ -56,8 +56,8 @@ func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 	return nil
 }
 
-// appendPrefixes parses the prefixes and addresses in list and appends them to the slice to. The
-// argument owner names the document in errors.
+// appendPrefixes parses the prefixes and addresses in list, and returns the slice "to" with them
+// appended. The argument owner names the document in errors.
 func appendPrefixes(to []netip.Prefix, owner string, list []string) ([]netip.Prefix, error) {
 	for _, text := range list {
 		p, err := netip.ParsePrefix(text)

@@ -19,9 +19,9 @@ func addVRPsFlag(c *cobra.Command, file *string) {
 		"warn about official prefixes that RPKI does not confirm, using this JSON file from rpki-client -j or routinator vrps --format json")
 }
 
-// printRPKIFindings warns about official prefixes in docs that the VRPs in file do not confirm. It
-// does nothing if file is empty. The documents in known supply further AS numbers of the operator's
-// routers.
+// printRPKIFindings warns about official prefixes in docs that the VRPs in the named file do not
+// confirm. It does nothing if the name is "". The documents in known supply further AS numbers of
+// the operator's routers.
 func (a *app) printRPKIFindings(file string, docs, known []*pb.Document) error {
 	if file == "" {
 		return nil
