@@ -43,7 +43,8 @@ type Timing struct {
 	// LeaderLease is how long a leader continues without a quorum before it steps down. It must not
 	// exceed Heartbeat.
 	LeaderLease time.Duration
-	// CommitTimeout is the interval at which an idle leader informs followers of commits.
+	// CommitTimeout determines how often an idle leader informs followers of commits. Raft waits
+	// one to two times this duration.
 	CommitTimeout time.Duration
 }
 

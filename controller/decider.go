@@ -342,7 +342,9 @@ func (s *leaderSession) processBatch() error {
 		if !s.backlogFirst {
 			for _, cmd := range s.leaderCommands(st, now) {
 				if err := b.addLeaderCommand(cmd); err != nil {
-					break // The batch is full. The command is still due for the next one.
+					// The batch is full. The remaining commands are issued again if they are still
+					// due: periodic ones at their next check, and the others in the next batch.
+					break
 				}
 			}
 		}

@@ -62,7 +62,7 @@ func (c *Controller) awaitElectionTurn() bool {
 	voters := c.voters()
 	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
 		timedOut := minTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
-		// The wait is at most half an election timeout. It delays a shutdown.
+		// The wait is at most half an election timeout. A shutdown cannot interrupt it.
 		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))
 	}
 	return r.raft.State() == raft.Candidate

@@ -174,7 +174,7 @@ func (k *memberSync) isReadyToVote(id raft.ServerID, commit uint64) bool {
 // followerContact holds the leader's view of a follower's replication progress.
 type followerContact struct {
 	at          wanted.Instant // time of the last successful response
-	knownCommit uint64         // highest commit index that it knows
+	knownCommit uint64         // highest commit index that the follower has learned
 	// awaitingAck is true if the follower has not accepted the entries that were last sent to it.
 	awaitingAck bool
 }

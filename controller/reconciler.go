@@ -143,8 +143,8 @@ func (r *reconciler) desiredSet(s *policy.State, last syncPoint) (wanted.Set, wa
 	input := policy.WantedInput{Now: e + handoverLead, LeaseUntil: last.leaseUntil, Secret: r.secret, Last: r.last}
 	now := last.logTimeAt(s, e)
 	if s.Index() == last.index {
-		// The entry was just applied, so use the log time that was recorded then, however long it
-		// took to get here.
+		// s is the State of the last sync point, so use the log time that was recorded when its
+		// entry was applied, however long ago that was.
 		now, e = last.at, last.elapsed
 	}
 	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadlineFor(m, now, e) }

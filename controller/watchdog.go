@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// diskHangLimit is how long one disk write may take before a leader gives up its leadership.
-	// Including detection and the election, writes resume within 15 s after a leader's disk starts
-	// to hang.
+	// diskHangLimit is how long one disk write may take before a leader gives up its leadership,
+	// provided that the other voters have a quorum. Including detection and the election, writes
+	// then resume within 15 s after a leader's disk starts to hang.
 	diskHangLimit = 8 * time.Second
 	// probeAfter is how long a leader's disk may be idle before the watchdog tests it with a write.
 	probeAfter = 2 * time.Second
