@@ -267,8 +267,8 @@ func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t
 	return t
 }
 
-// window returns the customer's inbound samples of the given number of latest seconds. It caches
-// the result for the rest of the analysis.
+// window returns the customer's most recent inbound samples, covering the given number of seconds.
+// It caches the result for the rest of the analysis.
 func (a *analysis) window(seconds float64) sampleWindow {
 	if _, known := a.windows[seconds]; !known {
 		a.windows[seconds] = a.customer.anomaly.inboundWindow(seconds)

@@ -18,8 +18,8 @@ type Chart struct {
 	// Final is the time up to which the steps will no longer change. The next chart should begin
 	// there.
 	Final time.Time
-	// Unusual holds the records before Final that are neither baseline traffic nor from a source in
-	// the baseline. It is empty if there is no baseline.
+	// Unusual holds the records before Final whose traffic class is mostly new, except those from a
+	// source in the baseline. It is empty if there is no baseline.
 	Unusual []flow.Record
 }
 

@@ -37,7 +37,8 @@ type Bottleneck struct {
 	// Usual is the total load before the new traffic began. If it is zero in Input.Line, Derive
 	// uses the baseline plus Neighbours.
 	Usual Rate
-	// Elsewhere is the traffic to other destinations that passes the active rules, and Variance is
+	// Elsewhere is the traffic that passes the active rules and is not being analysed: that to
+	// other destinations, and that to the targets which another attack's rules match. Variance is
 	// its sampling variance.
 	Elsewhere, Variance Rate
 	// Neighbours is the baseline traffic to the other destinations.

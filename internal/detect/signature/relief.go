@@ -239,8 +239,8 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 }
 
 // withDominantLengths returns the search without the length ranges that carry less than floodShare
-// of its bits. Without a baseline, all traffic counts as excess, and the legitimate services are
-// likely to be in those minor ranges.
+// of its bits, or s itself if no range would remain. While the baseline is too short to show the
+// services, they count as excess, and are likely to be in those minor ranges.
 func (s matchSearch) withDominantLengths() matchSearch {
 	all := sumSamples(s.attack).rate.Bits
 	b := s.candidateMatch
