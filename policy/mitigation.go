@@ -139,7 +139,7 @@ type Mitigation struct {
 	Quiet time.Duration
 	Relax inventory.Relax
 
-	// The following fields are empty for most mitigations.
+	// Most of the following fields are usually empty.
 
 	// Matches preserves the Variants of the earlier steps while the current step is a blackhole or
 	// a scrubber, which has its own Variants. It is empty at other steps.

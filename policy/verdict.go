@@ -24,6 +24,7 @@ const (
 	// after RetryAfter.
 	Retry VerdictKind = 6
 	// AwaitsApproval means that the request was evaluated, but has no effect until it is approved.
+	// Only the freeze that accompanies a request to withdraw all mitigations applies at once.
 	AwaitsApproval VerdictKind = 7
 )
 

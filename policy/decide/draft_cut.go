@@ -13,9 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Limits on rounding. maxRoundedShare is the largest fraction of the addresses that a decision may
-// leave unprotected, so that the result is still the requested protection. maxUnprotected limits
-// the number of unprotected prefixes, because they are stored with the mitigation.
+// Limits on the destinations that CutTarget may drop to stay within MaxPieces. maxRoundedShare is
+// the largest fraction of the addresses that it may leave unprotected; beyond that, the mitigation
+// would no longer do what was requested. maxUnprotected limits the number of unprotected prefixes,
+// because they are stored with the mitigation.
 const (
 	maxRoundedShare = 0.25
 	maxUnprotected  = 1024
