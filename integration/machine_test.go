@@ -31,8 +31,9 @@ type machine struct {
 const buildTimeout = 10 * time.Minute
 
 // cleanDebian returns the root directory of a Debian system with only the required packages,
-// systemd, rpm and ca-certificates. The extra packages are preinstalled because a machine has no
-// network to fetch recommended packages. The root is created once, in the user's cache directory.
+// systemd, rpm and ca-certificates. The tidegate package recommends ca-certificates, which a
+// machine without a network could not fetch. The root is created once, in the user's cache
+// directory.
 func cleanDebian(t *testing.T) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()

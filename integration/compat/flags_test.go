@@ -34,7 +34,8 @@ func TestCommandsAndFlags(t *testing.T) {
 	}
 }
 
-// compareCommands reports the commands and flags of the program old that the program now lacks.
+// compareCommands fails the test for each command or flag that the old program offers and the
+// current one does not.
 func compareCommands(t *testing.T, old, now string) {
 	t.Helper()
 	all := [][]string{nil}

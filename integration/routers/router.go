@@ -31,7 +31,7 @@ type Seen struct {
 	From netip.Addr
 }
 
-// Entry is one path of one rule in a router's table, which may be only partly parsed.
+// Entry is one path of one rule in a router's table. The path may be only partly parsed.
 type Entry struct {
 	// Seen is the parsed path. If Err is not nil, it holds the parts that could be parsed, without
 	// validation.

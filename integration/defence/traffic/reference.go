@@ -75,8 +75,8 @@ func (c *Customer) splitAroundLink(prefix netip.Prefix) []netip.Prefix {
 	return append(c.splitAroundLink(lower), c.splitAroundLink(upper)...)
 }
 
-// unknownSourcePrefixes returns the public IPv4 space without the /8s that contain source networks
-// of the customer's normal traffic.
+// unknownSourcePrefixes returns the IPv4 /8s in which simulated peers may have addresses, except
+// those that contain source networks of the customer's normal traffic.
 func (c *Customer) unknownSourcePrefixes() ([]netip.Prefix, error) {
 	var builder netipx.IPSetBuilder
 	for octet := range byte(255) {
