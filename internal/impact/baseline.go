@@ -20,7 +20,7 @@ type Baseline struct {
 }
 
 // LearnedNote is the note that is shown to users when the baseline was learned by the detector.
-const LearnedNote = "the flow store has nothing from before the attack: the baseline is what the detector has learned"
+const LearnedNote = "the flow store has no flows from before the attack, so the detector's learned baseline is used"
 
 // newBaseline builds a baseline from the samples, without earlier floods, exporter outages and
 // dropped packets. The silent function, which may be nil, reports whether exporters were silent

@@ -18,7 +18,7 @@ const captureSamples = 2 * baselineSamples
 
 // ErrNoPackets indicates that a capture contains no packet to the victim or to the customer's other
 // addresses.
-var ErrNoPackets = errors.New("it has no packet to the target")
+var ErrNoPackets = errors.New("the capture has no packets to the target")
 
 // FromCapture reads the traffic to a victim and to the customer's other addresses from a capture
 // file. The baseline comes from the file at baselinePath. If that is empty, it comes from the part
@@ -108,7 +108,7 @@ func readCapture(v *Victim, path string, until time.Time) (*captureSample, error
 		return nil
 	})
 	if truncated > 0 {
-		notes = append(notes, fmt.Sprintf("%d packets were captured too short to be judged: capture at least 128 bytes of each", truncated))
+		notes = append(notes, fmt.Sprintf("%d packets are truncated too much to be evaluated: capture at least 128 bytes of each", truncated))
 	}
 	from, to := span.Period()
 	if !until.IsZero() {

@@ -279,19 +279,19 @@ func (e *estimator) notes() []string {
 		out = append(out, flow.DuplicatesNote(s.Duplicates))
 	}
 	if len(s.Silent) > 0 || s.Lost > flow.MaxLost {
-		out = append(out, "flows are missing, because an exporter is silent or datagrams were lost: more may arrive")
+		out = append(out, "flows are missing, because an exporter is silent or datagrams were lost: the real traffic may be higher")
 	}
 	if len(e.unknownComponents) > 0 {
 		var names []string
 		for _, t := range e.unknownComponents {
 			names = append(names, t.String())
 		}
-		out = append(out, fmt.Sprintf("the flows do not tell %s of each packet: the rules may take less", strings.Join(names, " and ")))
+		out = append(out, fmt.Sprintf("the flows lack %s for some packets: the rules may match less", strings.Join(names, " and ")))
 	}
 	if b := e.traffic.Baseline; b != nil && b.Learned {
 		out = append(out, LearnedNote)
 	} else if e.Reported.IsZero() && e.noBaselineReason() == "" {
-		out = append(out, "no attack on the targets is reported: what arrived before counts as legitimate")
+		out = append(out, "no attack on the targets is reported: the earlier traffic counts as legitimate")
 	}
 	return out
 }

@@ -116,7 +116,7 @@ func loadCaveats(s *flow.Samples) []string {
 	if len(s.Records) == 0 {
 		out = append(out, "no packet was sampled: there is little traffic, or no exporter sees it")
 	} else if len(s.Records) < fewSamples {
-		out = append(out, "the figures are rough, since they rest on only "+format.Plural(len(s.Records), "sample"))
+		out = append(out, "the estimates are rough, because they are based on only "+format.Plural(len(s.Records), "sample"))
 	}
 	return append(out, missingFlowNotes(s)...)
 }

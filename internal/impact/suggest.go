@@ -107,7 +107,7 @@ func deriveSuggestion(req *Request, baseline *Baseline, current *flow.Samples) (
 	}
 	r.limited = limitedSignatures(&r.Result, in)
 	if r.Verdict == signature.Separable && len(in.Baseline.Samples) == 0 {
-		r.Notes = append(r.Notes, "no traffic from before the attack was seen: common services are assumed and spared, others may be hit")
+		r.Notes = append(r.Notes, "no traffic from before the attack was seen: the rules exempt common services, but may drop others")
 	}
 	if r.Verdict == signature.Separable && r.Flooded {
 		r.Notes = append(r.Notes, fmt.Sprintf("%.0f %% of the attack cannot be separated from legitimate traffic", 100*(1-r.Coverage)))

@@ -34,9 +34,10 @@ func SuggestFromCapture(req *Request, path, baselinePath string) (*Suggestion, e
 		r.Signatures = slices.DeleteFunc(r.Signatures, func(s signature.Signature) bool { return s.Share < dominant })
 		if len(r.Signatures) == 0 && r.Verdict != signature.TooFewSamples {
 			r.Verdict = signature.NoBaseline
-			r.Explanation = "Without a baseline, this traffic cannot be told from legitimate traffic."
+			r.Explanation = "Without a baseline, this traffic cannot be distinguished from legitimate traffic."
 		}
-		r.Notes = append(r.Notes, "the capture shows no start of an attack, so rules can only match what dominates it, which may be legitimate: add a capture of normal traffic with --baseline")
+		r.Notes = append(r.Notes, "the capture shows no start of an attack, so rules can only match its dominant traffic, "+
+			"which may be legitimate: add a capture of normal traffic with --baseline")
 	}
 	return r, nil
 }

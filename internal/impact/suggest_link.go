@@ -57,7 +57,8 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 		services = append(services, fmt.Sprintf("%s (%s)", TakenName(s), format.Rate(s.GetBitsPerSecond())))
 	}
 	if len(services) > 0 {
-		attack.Checked = append(attack.Checked, "By flow samples it spares the traffic from before the attack: "+strings.Join(services, ", ")+".")
+		attack.Checked = append(attack.Checked,
+			"According to flow samples, the list does not match the traffic from before the attack: "+strings.Join(services, ", ")+".")
 	}
 	return out, attack
 }

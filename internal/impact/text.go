@@ -32,7 +32,7 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 	if len(targets) > 1 {
 		where += fmt.Sprintf(" and %d more", len(targets)-1)
 	}
-	first := fmt.Sprintf("takes %s toward %s", formatDroppedRate(i), where)
+	first := fmt.Sprintf("affects %s toward %s", formatDroppedRate(i), where)
 	if a := i.GetAttackPercent(); a != nil {
 		first += fmt.Sprintf(", %s of the attack", formatPercentInterval(a))
 	}
@@ -41,7 +41,7 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare().GetValue()), i.GetService()))
 	}
 	if i.GetDoubtfulBitsPerSecond() > 0 {
-		lines = append(lines, fmt.Sprintf("also takes %s of new traffic that may be legitimate", format.Rate(i.GetDoubtfulBitsPerSecond())))
+		lines = append(lines, fmt.Sprintf("also affects %s of new traffic that may be legitimate", format.Rate(i.GetDoubtfulBitsPerSecond())))
 	}
 	return slices.Concat(lines, deliveryLines(i), i.GetNotes())
 }

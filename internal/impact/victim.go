@@ -50,7 +50,7 @@ type Victim struct {
 // belong to several customers or address families.
 func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	if len(targets) == 0 {
-		return nil, errors.New("no target is given")
+		return nil, errors.New("no target specified")
 	}
 	v := &Victim{Targets: space.Fewest(targets)}
 	for _, t := range v.Targets {
@@ -60,7 +60,7 @@ func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	}
 	v.Exempt = space.Fewest(v.Exempt)
 	if space.Covered(v.Targets, v.Exempt) {
-		return nil, fmt.Errorf("%s is a link or another protected address, on which no rule acts", space.List(v.Targets))
+		return nil, fmt.Errorf("%s is a link or another protected address, which never gets a rule", space.List(v.Targets))
 	}
 	family := space.FamilyOf(targets[0])
 	var owner *inventory.Customer

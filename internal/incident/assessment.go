@@ -67,17 +67,17 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	case NoRuleCode, GetsThroughCode, UnreachedCode, TransitFullCode:
 		return "The attack is not stopped: " + explanation + lacking
 	case ReviewCode:
-		return "The detector cannot tell this traffic from real users: " + explanation
+		return "The detector cannot distinguish this traffic from real users: " + explanation
 	case HeldCode, CostlyCode:
 		return "The customer is online: " + explanation + lacking
 	case RecoveringCode:
-		return "The customer seems to be recovering, which the next checks must confirm"
+		return "The customer seems to be recovering; the next checks will confirm it"
 	case SettlingCode:
-		return "The next checks will show how the customer fares: " + explanation + lacking
+		return "Waiting for the next checks of the customer's state: " + explanation + lacking
 	case UnprovenCode:
-		return "Nothing shows that the customer is online: " + explanation + lacking
+		return "There is no evidence that the customer is online: " + explanation + lacking
 	case BusyCode:
-		return "The line is busy with what looks like transfers"
+		return "The line is busy, apparently with bulk transfers"
 	case QuietCode:
 		return formatQuietSince(row.Effect.QuietSince)
 	default:
@@ -96,7 +96,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
 	blamesRule := e.Harms || v.Reason == CostlyCode || harmedByRules
 	routersSuspect := row.mayLackRulesAtIngress() || e.Contradiction != "" || e.Stopped
-	checkLine := "Check the customer's port, or call them. Probes or port counters would tell: tidegate customer traffic " + string(row.Customer)
+	checkLine := "Check the customer's port, or call them. Probes or port counters would show the line's state: tidegate customer traffic " + string(row.Customer)
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
 	switch {
 	case v.Status == Checking && row.Prepared != nil && v.Reason != RecoveringCode:
@@ -120,7 +120,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	case v.Reason == UnverifiedCode || target == "":
 		return "check_line", checkLine
 	default:
-		return "suggest_rule", "Derive a rule for what gets through: tidegate mitigation suggest --target " + target
+		return "suggest_rule", "Derive a rule for the traffic that gets through: tidegate mitigation suggest --target " + target
 	}
 }
 
@@ -133,7 +133,7 @@ func describeLineEvidence(e *Effect) string {
 	var text string
 	switch {
 	case l == nil:
-		return "The line is not judged: " + cmp.Or(e.NoAttack, NotYet) + "."
+		return "The line's state is not assessed: " + cmp.Or(e.NoAttack, NotYet) + "."
 	case source.Measured():
 		text = fmt.Sprintf("The line is %s (measured by %s)", l.GetState(), sourceName)
 	case e.Health == Harmed:

@@ -84,7 +84,7 @@ const (
 )
 
 // UnmatchedExporter is the text of Effect.NoAttack when Effect.IngressUnknown is set.
-const UnmatchedExporter = "a router lacks the rules, and the address of the flow exporter is not that of a Router"
+const UnmatchedExporter = "a router lacks the rules, and the flow exporter's address matches no Router document"
 
 // MarkIngressUnknown clears the estimates that assume that the attack enters at a router that has
 // the rules. If a leak was found, its estimates remain, because it is a leak wherever the attack
@@ -127,7 +127,7 @@ func PendingEffect() *Effect {
 // that begins with the mitigation's ID.
 func (e *Effect) Leak() string {
 	if e.Leaks && e.PassedBits < 0 {
-		return "let too much through at the last estimate, and " + e.NoAttack
+		return "let too much traffic through at the last estimate, and " + e.NoAttack
 	}
 	amount := format.Rate(max(e.PassedBits, 0))
 	if e.Passed >= 0 {

@@ -242,7 +242,7 @@ func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 	badLink := err != nil && in.GetLink() != ""
 	badTarget := len(a.Targets)+len(a.Unlisted) < len(in.GetTargets())+len(in.GetPrepared().GetTargets())
 	if badLink || badTarget {
-		return nil, fmt.Errorf("cannot read the report %q: a target or its link is not a prefix", a.ID)
+		return nil, fmt.Errorf("cannot read the report %q: a target or its link is not a valid prefix", a.ID)
 	}
 	return a, nil
 }

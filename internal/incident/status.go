@@ -162,12 +162,12 @@ func (store *Store) statusFromCounters(s *policy.State, a *SignalRecord) Status 
 	if m, ok := s.Mitigation(out.Mitigation); ok && m.Action.Holds() == attack.HoldNothing {
 		out.State = Observed
 		out.Share = 1
-		out.Why = GetsThroughCode.Textf("M%d only marks or copies it", m.ID)
+		out.Why = GetsThroughCode.Textf("M%d only marks or copies the traffic", m.ID)
 		return out
 	}
 	if omitted := a.Verdict.Omitted; omitted != "" && !a.ReportedEnded {
 		out.State = Open
-		out.Why = reason.NoSafeRule.Textf("M%d covers only a part; %s", out.Mitigation, omitted)
+		out.Why = reason.NoSafeRule.Textf("M%d covers only part of the attack; %s", out.Mitigation, omitted)
 		return out
 	}
 	p, leaks := store.curves.latestCountedPoint(curveKeyFor(s, out.Mitigation, a.Customer))
@@ -207,11 +207,11 @@ func (a *SignalRecord) upstreamState(s *policy.State, m *policy.Mitigation) (Sta
 	}
 	switch {
 	case partialProvider != "":
-		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard it, and %s discards a part only", m.ID, names, partialProvider)}
+		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, but %s discards only part of it", m.ID, names, partialProvider)}
 	case !a.ReportedEnded && a.Last.After(requestedAt.Add(reconnectGrace)):
-		return Unproven, reason.Reason{Code: UnprovenCode, Text: fmt.Sprintf("M%d asks %s to discard it, and it is still reported", m.ID, names)}
+		return Unproven, reason.Reason{Code: UnprovenCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, but the attack is still reported", m.ID, names)}
 	}
-	return Held, reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d has %s discard it", m.ID, names)}
+	return Held, reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic", m.ID, names)}
 }
 
 // isDiscardedUpstream reports whether the attack's mitigation asks upstream providers to discard or
@@ -308,7 +308,7 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	case m.Announced() && m.Suspended():
 		return Status{State: Open, Mitigation: id, Why: m.Diversion.Standby.Code.Textf("M%d is %s", id, m.FallbackText()), Share: 1}
 	case m.Phase != policy.Over && !hasActiveRules(m):
-		why := reason.Probe.Textf("M%d does nothing during a probe until %s", id, m.Hold.Until.UTC().Format(time.RFC3339))
+		why := reason.Probe.Textf("M%d is lifted for a probe until %s", id, m.Hold.Until.UTC().Format(time.RFC3339))
 		return Status{State: Observed, Mitigation: id, Why: why, Share: 1}
 	case m.Phase != policy.Over:
 		why := UnprovenCode.Textf("M%d is announced, and router counters do not prove its effect", id)
@@ -318,7 +318,7 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	if sameTraffic && s.HasException(id) {
 		return Status{State: Observed, Share: 1, Why: reason.Excepted.Textf("M%d was a false alarm: this traffic is legitimate", id)}
 	}
-	out := Status{State: Observed, Share: 1, Why: reason.Reason{Code: reason.MitigationOver, Text: fmt.Sprintf("M%d ended (%s) while the attack lasts", id, m.End)}}
+	out := Status{State: Observed, Share: 1, Why: reason.Reason{Code: reason.MitigationOver, Text: fmt.Sprintf("M%d ended (%s) but the attack continues", id, m.End)}}
 	switch m.End {
 	case policy.EndExpired:
 		out.State = Open

@@ -117,7 +117,7 @@ func (r *incidentRecord) findOrAddAttack(row *MergedAttack, targets []netip.Pref
 }
 
 func (a *attackRecord) reset(began time.Time) {
-	a.summary = &pb.AttackSummary{Missing: []string{"no flow samples of it have been read"}}
+	a.summary = &pb.AttackSummary{Missing: []string{"no flow samples of the attack have been read"}}
 	a.chart = series{keepsPeaks: true, firstStep: stepAt(began.Add(-ChartBefore)), stepsPerPoint: 1}
 	a.chartedUntil = time.Time{}
 }

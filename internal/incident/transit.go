@@ -96,7 +96,8 @@ func (out *Status) applyTransitState(s *policy.State, a *SignalRecord, now time.
 		out.Why.Text += "; the provider is asked to filter it too"
 	case providers == "":
 		out.State = Open
-		out.Why = TransitFullCode.Textf("it fills the transit circuit from %s; M%d acts only behind that, so ask the provider", circuits, m.ID)
+		out.Why = TransitFullCode.Textf("it fills the transit circuit from %s; "+
+			"M%d filters only downstream of that circuit, so ask the provider", circuits, m.ID)
 	case settling:
 		out.State = Unproven
 		out.Why = UnprovenCode.Textf("M%d has just asked the provider to filter it", m.ID)

@@ -59,7 +59,7 @@ func (store *Store) Apply(s *policy.State, update Update) {
 	defer store.edits.Add(1)
 	if update.Whole {
 		store.curves.recordStep(s, lastCompletedStep(update.At), update.Sums, store.cfg.MaxThrough, unreachedSnapshot{update.At, update.Unreached})
-		update.Effects.Others = cmp.Or(update.Effects.Others, NoEffect("the leader is older than this node: upgrade it"))
+		update.Effects.Others = cmp.Or(update.Effects.Others, NoEffect("the leader runs an older version than this node: upgrade it"))
 		store.histories.recordStep(s, lastCompletedStep(update.At), update.Sums, update.Effects)
 		store.Publish(update.Effects)
 		store.missingRules.Store(&missingRulesSnapshot{update.Lacking, update.At})

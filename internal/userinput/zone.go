@@ -73,9 +73,9 @@ func daylightSavingAdvice(wall time.Time, name string, at time.Time) string {
 	_, local := localOffset(name, at)
 	switch {
 	case local && shifted:
-		return name + " is not in effect then, so leave it out for local time"
+		return name + " is not in effect at that time; omit it to use local time"
 	case name == "" && (shifted || occursTwice(at)):
-		return "the clocks change then, so add an offset such as " + at.Format("-07:00")
+		return "daylight saving time begins or ends at that time; add an offset such as " + at.Format("-07:00")
 	}
 	return ""
 }

@@ -82,10 +82,11 @@ type Client struct {
 // New validates cfg and returns a client. The client does not connect until the first call.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Servers) == 0 {
-		return nil, &UsageError{Text: "no server is named; give --server host:port or set TIDEGATE_SERVER"}
+		return nil, &UsageError{Text: "no server specified; use --server host:port or set TIDEGATE_SERVER"}
 	}
 	if cfg.TLSDir == "" {
-		return nil, &UsageError{Text: "no certificate is named; give --tls-dir or set TIDEGATE_TLS_DIR to a directory with ca.pem, cert.pem and key.pem"}
+		return nil, &UsageError{Text: "no certificate specified; use --tls-dir or set TIDEGATE_TLS_DIR " +
+			"to a directory with ca.pem, cert.pem and key.pem"}
 	}
 	for _, s := range cfg.Servers {
 		if err := validateServerAddress(s); err != nil {
@@ -270,7 +271,7 @@ func (p *serverPool) Invoke(ctx context.Context, method string, args, reply any,
 		}
 		err := callWithHeaderDeadline(ctx, attemptCtx, func(ctx context.Context) error { return api.Invoke(ctx, c, method, args, reply, opts...) })
 		if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil && callCtx.Err() == nil {
-			return status.Error(codes.Unavailable, "it accepts connections and does not answer")
+			return status.Error(codes.Unavailable, "the server accepts connections but does not answer")
 		}
 		return err
 	})

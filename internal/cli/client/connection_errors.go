@@ -20,7 +20,7 @@ func validateServerAddress(text string) error {
 	case err != nil || host == "":
 		return &UsageError{Text: fmt.Sprintf("server %q is not host:port; write host:port, e.g. 127.0.0.1:7400 or [::1]:7400", text)}
 	case perr != nil || n == 0:
-		return &UsageError{Text: fmt.Sprintf("server %q has no port from 1 to 65535; write host:port, e.g. %s", text, net.JoinHostPort(host, "7400"))}
+		return &UsageError{Text: fmt.Sprintf("server %q has an invalid port (must be 1 to 65535); write host:port, e.g. %s", text, net.JoinHostPort(host, "7400"))}
 	default:
 		return nil
 	}
@@ -68,8 +68,8 @@ func (r *roundErrors) combinedError(tlsDir string) error {
 		text = "the server does not answer"
 	}
 	if code == codes.Unauthenticated {
-		text = fmt.Sprintf("no connection with the certificate in %s", tlsDir)
-		lines = append(lines, "--tls-dir (TIDEGATE_TLS_DIR) must hold ca.pem, cert.pem and key.pem of the cluster that is called")
+		text = fmt.Sprintf("cannot connect with the certificate in %s", tlsDir)
+		lines = append(lines, "--tls-dir (TIDEGATE_TLS_DIR) must hold ca.pem, cert.pem and key.pem for this cluster")
 	}
 	return status.Error(code, text+":\n"+strings.Join(lines, "\n"))
 }
@@ -83,15 +83,15 @@ func describeTransportError(err error) string {
 	text := status.Convert(err).Message()
 	switch {
 	case strings.Contains(text, "connection refused"):
-		return "nobody listens there (connection refused)"
+		return "nothing is listening on this port (connection refused)"
 	case strings.Contains(text, "i/o timeout"), strings.Contains(text, "deadline exceeded"):
 		return "no answer in time"
 	case strings.Contains(text, "no such host"):
-		return "there is no host of that name"
+		return "cannot resolve the host name"
 	case strings.Contains(text, "no route to host"), strings.Contains(text, "network is unreachable"):
-		return "there is no route to it"
+		return "no route to host"
 	case strings.Contains(text, "first record does not look like a TLS handshake"):
-		return "it does not speak TLS: is this the api address?"
+		return "the server does not speak TLS; check that this is its api address"
 	default:
 		return text
 	}
@@ -103,20 +103,20 @@ func describeCertificateError(err error) string {
 	text := status.Convert(err).Message()
 	switch {
 	case strings.Contains(text, "signed by unknown authority"):
-		return "its certificate is not signed by the CA in ca.pem"
+		return "the server's certificate is not signed by the CA in ca.pem"
 	case strings.Contains(text, "remote error: tls: bad certificate"):
-		return "it did not accept the certificate in cert.pem (bad certificate): it may be revoked; the node's log says why"
+		return "the server did not accept the certificate in cert.pem (bad certificate): it may be revoked; see the node's log"
 	case strings.Contains(text, "remote error: tls:"):
 		_, why, _ := strings.Cut(text, "remote error: tls: ")
-		return "it did not accept the certificate in cert.pem (" + strings.TrimRight(why, `"`) + ")"
+		return "the server did not accept the certificate in cert.pem (" + strings.TrimRight(why, `"`) + ")"
 	case strings.Contains(text, "certificate has expired"):
-		return "its certificate has expired, or is not valid yet"
+		return "the server's certificate has expired or is not valid yet"
 	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "doesn't contain any IP SANs"),
 		strings.Contains(text, "is not valid for any names"):
 		return describeHostnameMismatch(text)
 	}
 	if why, ok := peerRejectionReason(text); ok {
-		return "its certificate is not that of a member of this cluster (" + why + ")"
+		return "the server's certificate does not belong to a member of this cluster (" + why + ")"
 	}
 	return ""
 }
@@ -127,8 +127,8 @@ func describeHostnameMismatch(text string) string {
 	_, names, _ := strings.Cut(text, "certificate is valid for ")
 	if names, called, ok := strings.Cut(names, ", not "); ok {
 		called = strings.TrimRight(called, `"`)
-		return fmt.Sprintf("its certificate is for another name than the one that was called: call it at %s, or issue it a certificate with --host %s (tidegate pki issue)",
-			names, called)
+		return fmt.Sprintf("the server's certificate is for another name: connect to %s, "+
+			"or issue a certificate with --host %s (tidegate pki issue)", names, called)
 	}
-	return "its certificate is for another name than the one that was called: issue it one with --host (tidegate pki issue)"
+	return "the server's certificate is for another name: issue one with --host (tidegate pki issue)"
 }

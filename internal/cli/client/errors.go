@@ -37,13 +37,13 @@ type ExitCode struct {
 func ExitCodes() []ExitCode {
 	return []ExitCode{
 		{ExitDone, "done"},
-		{ExitFailed, "failed: an internal error, or the outcome is not known"},
-		{ExitUsage, "malformed: a wrong flag, file, prefix, rate or document (gRPC INVALID_ARGUMENT); correct it, then try again"},
-		{ExitRefused, "refused: understood, and not done for the reason printed (gRPC FAILED_PRECONDITION); nothing changed"},
+		{ExitFailed, "failed: an internal error, or the outcome is unknown"},
+		{ExitUsage, "malformed: an invalid flag, file, prefix, rate or document (gRPC INVALID_ARGUMENT); correct it, then try again"},
+		{ExitRefused, "refused: the request is valid but was rejected for the reason printed (gRPC FAILED_PRECONDITION); nothing changed"},
 		{ExitNotFound, "not found: there is no such mitigation, customer or document (gRPC NOT_FOUND)"},
 		{ExitUnavailable, "unavailable: no server answers, no leader, or overloaded; try again, with the same --request-id if it was a write"},
-		{ExitDenied, "not permitted: the certificate's role may not do this, or one of the two certificates was not accepted"},
-		{ExitPending, "pending: recorded, and done only when a second person approves it"},
+		{ExitDenied, "not permitted: the client's role lacks permission, or the client or server certificate was not accepted"},
+		{ExitPending, "pending: the request was recorded and takes effect only after a second person approves it"},
 	}
 }
 
@@ -70,7 +70,7 @@ func (e *RefusedError) Error() string {
 type RetryError struct{ Verdict *pb.Verdict }
 
 func (e *RetryError) Error() string {
-	return fmt.Sprintf("not judged yet (%s): %s", e.Verdict.GetCode(), e.Verdict.GetText())
+	return fmt.Sprintf("not evaluated yet (%s): %s", e.Verdict.GetCode(), e.Verdict.GetText())
 }
 
 // PendingError wraps the verdict on a request that awaits approval.
@@ -171,11 +171,11 @@ func explain(err error, prefixFor func(codes.Code) string) Explanation {
 	case len(out.Fields) == 1: // The message already describes a single violation.
 		out.Fields = nil
 	case len(out.Fields) > 1:
-		out.Text = fmt.Sprintf("%s%d things are wrong:", prefixFor(st.Code()), len(out.Fields))
+		out.Text = fmt.Sprintf("%s%d problems found:", prefixFor(st.Code()), len(out.Fields))
 	case reasonCode != "":
 		out.Text += fmt.Sprintf(" (%s)", reasonCode)
 		if reason.Code(reasonCode) == reason.RemovalsNeedNumber {
-			out.Text += "; write --allow-removals and that number"
+			out.Text += "; to confirm, pass that number with --allow-removals"
 		}
 	}
 	return out
@@ -235,15 +235,15 @@ func messagePrefix(c codes.Code) string {
 	case codes.ResourceExhausted:
 		return "overloaded: "
 	case codes.DeadlineExceeded:
-		return "no answer in time (a write may have been done or not): "
+		return "no answer in time (a write may or may not have been applied): "
 	case codes.Aborted:
 		return "the outcome is not known; repeat the command with the same --request-id: "
 	case codes.PermissionDenied:
 		return "not permitted: "
 	case codes.Unauthenticated:
-		return "not recognised: "
+		return "not authenticated: "
 	case codes.Unimplemented:
-		return "this server is older than the command: "
+		return "the server is older than this client: "
 	default:
 		return "failed: "
 	}

@@ -54,7 +54,8 @@ func parseAdvancedPayload(text []byte) (Call, AttackDetails, error) {
 		}
 	}
 	if d.Scope != "" && d.Scope != "host" {
-		return Call{}, AttackDetails{}, fmt.Errorf("cannot report an attack on a %q: it names no victim; let FastNetMon call for hosts", truncateWord(d.Scope))
+		return Call{}, AttackDetails{}, fmt.Errorf("cannot report an attack with alert_scope %q: it has no victim address; "+
+			"configure FastNetMon to run the script for hosts", truncateWord(d.Scope))
 	}
 	a := d.Details
 	c, err := newCall(d.IP, d.Action)
@@ -101,7 +102,7 @@ func parseAdvancedPayload(text []byte) (Call, AttackDetails, error) {
 func newCall(victim, action string) (Call, error) {
 	a, err := netip.ParseAddr(victim)
 	if err != nil || a.Zone() != "" || a.IsUnspecified() {
-		return Call{}, fmt.Errorf("cannot read victim %q: it is not the address of a host", victim)
+		return Call{}, fmt.Errorf("cannot read victim %q: not a valid host address", victim)
 	}
 	c := Call{Victim: a.Unmap(), Action: Action(action)}
 	switch action {

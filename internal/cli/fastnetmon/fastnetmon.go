@@ -66,6 +66,7 @@ func Parse(args []string, text []byte) (Call, AttackDetails, error) {
 		}
 		return c, ParseReport(text, c.Victim), err
 	default:
-		return Call{}, AttackDetails{}, fmt.Errorf("cannot read %d arguments: want VICTIM incoming|outgoing PPS ban|attack_details|unban, or JSON on standard input", len(args))
+		return Call{}, AttackDetails{}, fmt.Errorf("got %d arguments: "+
+			"want VICTIM incoming|outgoing PPS ban|attack_details|unban, or JSON on standard input", len(args))
 	}
 }

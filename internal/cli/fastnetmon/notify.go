@@ -21,7 +21,7 @@ type Reporter interface {
 
 // ErrUnknownAttack is returned for an unban if no attack is stored for the victim. No end signal
 // can be sent without an attack ID, so a mitigation stays until it expires.
-var ErrUnknownAttack = errors.New("no attack of this victim is remembered")
+var ErrUnknownAttack = errors.New("no attack is stored for this victim")
 
 // Outcome is the result of Notifier.Notify.
 type Outcome struct {
@@ -56,11 +56,11 @@ func (n *Notifier) Notify(ctx context.Context, c Call, r AttackDetails) (Outcome
 	}
 	defer e.close() //nolint:errcheck // the lock ends with the file, and the file with the process
 	if e.readErr != nil {
-		out.Notices = append(out.Notices, e.readErr.Error()+"; it is as if there were none")
+		out.Notices = append(out.Notices, e.readErr.Error()+"; continuing without the stored state")
 	}
 	batch := n.applyCall(&e.victimState, c, r)
 	if len(batch) == 0 && len(e.Ending) == 0 {
-		return out, fmt.Errorf("cannot end the attack on %s: %w; a mitigation ends with its lifetime", c.Victim, ErrUnknownAttack)
+		return out, fmt.Errorf("cannot end the attack on %s: %w; any mitigation stays until it expires", c.Victim, ErrUnknownAttack)
 	}
 	if err := e.save(); err != nil {
 		return out, err
@@ -104,7 +104,7 @@ func (n *Notifier) sendWithRetries(ctx context.Context, batch []*pb.Signal) ([]*
 			return nil, err
 		}
 		if len(resp.GetVerdicts()) != len(pending) {
-			return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(pending))
+			return nil, fmt.Errorf("the server returned %d verdicts for %d signals", len(resp.GetVerdicts()), len(pending))
 		}
 		var again []int
 		wait := time.Second

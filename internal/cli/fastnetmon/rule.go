@@ -49,7 +49,7 @@ func parseRule(raw json.RawMessage, victim netip.Addr) (flowspec.Match, error) {
 	case err != nil:
 		return flowspec.Match{}, err
 	case r.Action == "accept" || r.Destination.IsValid() && !r.Destination.Contains(victim):
-		return flowspec.Match{}, errors.New("it does not filter traffic to the victim")
+		return flowspec.Match{}, errors.New("the rule does not filter traffic to the victim")
 	case len(r.TTLs)+len(r.VLANs) > 0:
 		return flowspec.Match{}, errors.New("FlowSpec cannot match TTLs or VLANs")
 	}
@@ -82,7 +82,7 @@ func parseRule(raw json.RawMessage, victim netip.Addr) (flowspec.Match, error) {
 		}
 	}
 	if len(text) > maxRuleText {
-		return flowspec.Match{}, fmt.Errorf("its match is longer than %d bytes", maxRuleText)
+		return flowspec.Match{}, fmt.Errorf("the rule's match is longer than %d bytes", maxRuleText)
 	}
 	return flowspec.ParseMatch(text)
 }

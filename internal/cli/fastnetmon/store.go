@@ -62,7 +62,7 @@ const (
 // OpenStore returns a Store in dir, and creates the directory if necessary.
 func OpenStore(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, storeMode); err != nil {
-		return nil, fmt.Errorf("cannot make state directory %q: %w", dir, err)
+		return nil, fmt.Errorf("cannot create state directory %q: %w", dir, err)
 	}
 	return &Store{dir: dir}, nil
 }
@@ -104,7 +104,7 @@ func waitLock(ctx context.Context, f *os.File) error {
 		}
 		select {
 		case <-ctx.Done():
-			return errors.New("another call for the same victim takes too long")
+			return errors.New("timed out waiting for another call for the same victim")
 		case <-t.C:
 		}
 	}
@@ -124,7 +124,7 @@ func readVictimState(path string, victim netip.Addr) (victimState, error) {
 	defer f.Close() //nolint:errcheck // it was only read
 	info, err := f.Stat()
 	if err != nil || info.Size() > maxStateFileSize {
-		return m, fmt.Errorf("cannot read %q: it is not one of our files", path)
+		return m, fmt.Errorf("cannot read %q: not a tidegate state file", path)
 	}
 	var got victimState
 	d := json.NewDecoder(f)
@@ -139,7 +139,7 @@ func readVictimState(path string, victim netip.Addr) (victimState, error) {
 		}
 	}
 	if got.Victim != victim || got.Current != nil && got.Current.ID == "" {
-		return m, fmt.Errorf("cannot read %q: it is about %s", path, got.Victim)
+		return m, fmt.Errorf("cannot read %q: the file holds the state of %s", path, got.Victim)
 	}
 	if got.Current != nil {
 		got.Active = append(got.Active, *got.Current)
@@ -153,7 +153,7 @@ func readVictimState(path string, victim netip.Addr) (victimState, error) {
 func (e *lockedState) save() error {
 	if len(e.Active) == 0 && len(e.Ending) == 0 {
 		if err := os.Remove(e.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("cannot forget an attack: %w", err)
+			return fmt.Errorf("cannot remove the attack state file: %w", err)
 		}
 		return atomicfile.SyncDir(filepath.Dir(e.path))
 	}
@@ -166,7 +166,7 @@ func (e *lockedState) save() error {
 		err = atomicfile.Write(e.path, file.Bytes())
 	}
 	if err != nil {
-		return fmt.Errorf("cannot remember an attack: %w", err)
+		return fmt.Errorf("cannot save the attack state: %w", err)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func (p *ClusterSpec) writeCollectorFiles(own fileOwner, authority, dir string, 
 	if old, err := os.ReadFile(file); err != nil {
 		return own.writeNewFile(file, text)
 	} else if string(old) != text && string(old) != earlier {
-		return fmt.Errorf("%q exists with other options; move it away, or merge these into it: %s", file, p.FlowsOptions(n))
+		return fmt.Errorf("%q already exists with different options; move it away, or add these options to it: %s", file, p.FlowsOptions(n))
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	if !p.Self.Address.IsValid() {
 		api, err := netip.ParseAddrPort(cfg.API)
 		if p.Self.Address = api.Addr(); err != nil || api.Addr().IsUnspecified() {
-			return errors.New("the config file names no IP address of this node; set up the collector by hand (tidegate flows --help)")
+			return errors.New("the config file has no IP address for this node; set up the collector by hand (tidegate flows --help)")
 		}
 	}
 	p.PlainQueries = !p.canAuthenticateQueries(cfg)
@@ -124,7 +124,8 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 		authority = cfg.OwnPKI().Authority
 	}
 	if _, err := pki.ReadCA(authority); err != nil {
-		return fmt.Errorf("%w; run this on the machine with the certificate authority, or issue detector/flows there (tidegate pki issue)", err)
+		return fmt.Errorf("%w; run this command on the machine with the certificate authority, "+
+			"or issue the certificate detector/flows there (tidegate pki issue)", err)
 	}
 	own, err := lookupFileOwner()
 	if err != nil {

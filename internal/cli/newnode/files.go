@@ -50,7 +50,7 @@ func (p *ClusterSpec) configText(n Node, members []node.Member, join bool) strin
 	}
 	// Metrics are served without authentication, so they listen on loopback.
 	local := localAddress(n)
-	text := fmt.Sprintf(`# Written by tidegate init. "tidegate check" looks at it, docs/reference/configuration.md lists what else it may have.
+	text := fmt.Sprintf(`# Written by tidegate init. Validate it with "tidegate check". All settings are in docs/reference/configuration.md.
 node: %s
 data_dir: %s
 api: %q # for people, detectors and the other nodes
@@ -130,7 +130,7 @@ func (o fileOwner) chownAll(dir string) error {
 			err = os.Lchown(path, o.uid, o.gid)
 		}
 		if err != nil {
-			return fmt.Errorf("cannot give %q to the node: %w", path, err)
+			return fmt.Errorf("cannot change the owner of %q to the node's user: %w", path, err)
 		}
 		return nil
 	})
@@ -151,7 +151,7 @@ func (o fileOwner) mkdir(dir string) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("cannot write to %q: %w; write another --dir, or run this as root", dir, err)
+		return fmt.Errorf("cannot write to %q: %w; choose another --dir, or run this as root", dir, err)
 	}
 	return nil
 }

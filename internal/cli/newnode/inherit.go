@@ -37,7 +37,7 @@ func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 			for text := range strings.SplitSeq(strings.Trim(value, `'"`), ",") {
 				exporter, err := spelling.Prefix(text)
 				if err != nil {
-					return nil, fmt.Errorf("cannot read --from in %q: %w; name the routers with --exporter", file, err)
+					return nil, fmt.Errorf("cannot read --from in %q: %w; specify the routers with --exporter", file, err)
 				}
 				p.Exporters = append(p.Exporters, exporter)
 			}

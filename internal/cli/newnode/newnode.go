@@ -109,7 +109,7 @@ func (p *ClusterSpec) Make() error {
 	text := p.configText(p.Self, members, false)
 	cfg, err := node.ParseConfig(p.File(), p.Dir, []byte(text))
 	if err != nil {
-		return fmt.Errorf("cannot make a node of this: %w", err)
+		return fmt.Errorf("the resulting node configuration is invalid: %w", err)
 	}
 	own, err := lookupFileOwner()
 	if err != nil {
@@ -165,7 +165,8 @@ func (p *ClusterSpec) Add(cfg *node.Config) (required Lack, err error) {
 		authority = cfg.OwnPKI().Authority
 	}
 	if _, err := pki.ReadCA(authority); err != nil {
-		return Lack{}, fmt.Errorf("%w; have the authority that issued the certificate of %s issue those of the new nodes, and write their files manually", err, cfg.Node)
+		return Lack{}, fmt.Errorf("%w; issue the new nodes' certificates from the CA that issued the certificate of %s, "+
+			"and write their files manually", err, cfg.Node)
 	}
 	own, err := lookupFileOwner()
 	if err != nil {
@@ -250,7 +251,7 @@ func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, m
 // nil.
 func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 	if p.Port == 0 || p.Port > math.MaxUint16-raftPortOffset {
-		return fmt.Errorf("--port %d leaves no room for the other ports; write one from 1 to %d", p.Port, math.MaxUint16-raftPortOffset)
+		return fmt.Errorf("--port %d leaves no room for the other ports; use a port from 1 to %d", p.Port, math.MaxUint16-raftPortOffset)
 	}
 	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.API(p.Self): p.Self.Name}
 	if cfg != nil {
@@ -269,14 +270,16 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		dir, api := filepath.Join(p.Dir, n.Name), p.API(n)
 		switch _, err := os.Lstat(filepath.Join(dir, FileName)); {
 		case names[n.Name]:
-			return fmt.Errorf("the name %s is in use: write another one, as in n9=%s", n.Name, n.Address)
+			return fmt.Errorf("the name %s is in use: choose another name, as in n9=%s", n.Name, n.Address)
 		case addresses[api] != "":
-			return fmt.Errorf("%s is the address of %s: each node has its own, by which routers tell them apart", n.Address, addresses[api])
+			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it", n.Address, addresses[api])
 		case err == nil, slices.Contains([]string{p.File(), p.Admin(), p.Authority(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
-			return fmt.Errorf("the name %s is in use: the files of that node would be in %q, which has others; write another name, as in n9=%s, or move the directory away",
+			return fmt.Errorf("the name %s is in use: its directory %q already holds other files; "+
+				"choose another name, as in n9=%s, or move the directory away",
 				n.Name, dir, n.Address)
 		case p.Self.Address.IsLoopback() != n.Address.IsLoopback():
-			return fmt.Errorf("%s is at %s and %s at %s: they cannot reach each other; write addresses of this network (--address, --member)",
+			return fmt.Errorf("%s is at %s and %s at %s: they cannot reach each other, because only one is a loopback address; "+
+				"use routable addresses (--address, --member)",
 				p.Self.Name, p.Self.Address, n.Name, n.Address)
 		}
 		names[n.Name], addresses[api] = true, n.Name
@@ -288,13 +291,13 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 // that the data directory holds no data of an earlier node.
 func checkLocalMachine(cfg node.Config) error {
 	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
-		return fmt.Errorf("%q has the data of an earlier node: start that one with its own file, or move the directory away", cfg.DataDir)
+		return fmt.Errorf("%q has the data of an earlier node: start that node with its own config file, or move the directory away", cfg.DataDir)
 	}
 	for _, f := range node.CheckMachine(cfg) {
 		switch f.Grade {
 		case node.Good:
 		case node.Caution:
-			return fmt.Errorf("%s End what listens there, or write another --port", f.Text)
+			return fmt.Errorf("%s Stop the process that listens there, or choose another --port", f.Text)
 		default:
 			return errors.New(f.Text)
 		}

@@ -54,7 +54,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 	}
 	name := Question{
 		Flag: "name", Prompt: "Name of this node", Default: "n1",
-		Why: "Logs and answers call a node by its name.",
+		Why: "The name identifies the node in logs and command output.",
 		Set: func(answer string) error {
 			p.Self.Name = answer
 			return auth.CheckName(answer)
@@ -62,12 +62,12 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 	}
 	asn := Question{
 		Flag: "asn", Prompt: "AS number", Default: "65001",
-		Why: "The node speaks BGP from this AS: a private one, or that of your routers for iBGP.",
+		Why: "The node's local AS for BGP: a private AS number, or your routers' AS number for iBGP.",
 		Set: func(answer string) error {
 			n, err := spelling.ASN(answer)
 			if err == nil && slices.Contains([]uint32{0, asTrans, math.MaxUint16, math.MaxUint32}, uint32(n)) {
 				// These AS numbers are reserved by RFC 7607, RFC 6793 and RFC 7300.
-				err = fmt.Errorf("AS %d is reserved; write a number from 1 to 4294967294 that is yours, or a private one such as 65001", n)
+				err = fmt.Errorf("AS %d is reserved; use your own AS number (1 to 4294967294), or a private one such as 65001", n)
 			}
 			p.ASN = flowspec.ASN(n)
 			return err
@@ -85,7 +85,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 	}
 	members := Question{
 		Flag: "member", Need: Offer, Prompt: "Addresses of two more machines",
-		Why: "Three nodes go on deciding when one fails. You can add them later.",
+		Why: "A cluster of three nodes keeps working when one fails. You can add nodes later.",
 		Set: func(answer string) error { return p.setOthers(answer, cfg) },
 	}
 	if cfg != nil {
@@ -128,7 +128,7 @@ func (p *ClusterSpec) exporterQuestion() Question {
 					return err
 				}
 				if exporter.Bits() == 0 {
-					return fmt.Errorf("%s admits forged flows from anywhere; list the routers' addresses", exporter)
+					return fmt.Errorf("%s would accept forged flows from anywhere; list the routers' addresses", exporter)
 				}
 				p.Exporters = append(p.Exporters, exporter)
 			}
@@ -155,7 +155,7 @@ func (p *ClusterSpec) observeQuestion() Question {
 			case "no", "n", "false":
 				p.Observe = false
 			default:
-				return fmt.Errorf("%q is no answer; write yes or no", answer)
+				return fmt.Errorf("%q is not a valid answer; enter yes or no", answer)
 			}
 			return nil
 		},
@@ -172,7 +172,8 @@ func (p *ClusterSpec) requireUnchanged(set func(string) error, unchanged func() 
 		if err := set(answer); err != nil || unchanged() {
 			return err
 		}
-		return fmt.Errorf("%q is not what %s has, the file of node %s; leave it out to add members to that one, correct the file if the node never ran, or write another --dir for a new one",
+		return fmt.Errorf("%q differs from the value in %s, the config file of node %s; omit it to add members to that node, "+
+			"correct the file if the node never ran, or choose another --dir for a new node",
 			answer, p.File(), cfg.Node)
 	}
 }
@@ -271,7 +272,7 @@ func Ask(ctx context.Context, in io.Reader, out io.Writer, questions []Question)
 			}
 			if !more {
 				fmt.Fprintln(out)
-				return errors.New("cannot go on without an answer: nothing was written")
+				return errors.New("cannot continue without an answer: nothing was written")
 			}
 			if answer == "" {
 				answer = q.Default

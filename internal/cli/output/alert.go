@@ -16,6 +16,6 @@ func (p *Printer) AlertDeliveries(r *pb.TestAlertResponse) error {
 			p.printField("FAILED", d.GetKind()+" "+d.GetReceiver()+": "+d.GetError())
 		}
 	}
-	p.Sentence("Sent by %s. Check that it arrives: Alertmanager first waits for its group_wait.", r.GetNode())
+	p.Sentence("Sent by %s. Check that the alert arrives; Alertmanager delays it by its group_wait.", r.GetNode())
 	return nil
 }

@@ -43,7 +43,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		emptyText: "No attack is reported.", wideOnly: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, truncatable: []string{"VECTOR", "CUSTOMER", "STATUS"},
 	}
 	if r.GetAsOf() == nil {
-		t.emptyText = "Node " + r.GetRead().GetNode() + " has not heard of attacks from the leader yet."
+		t.emptyText = "Node " + r.GetRead().GetNode() + " has not received the attack list from the leader yet."
 	}
 	estimates := false
 	anyDoubtful := false
@@ -94,12 +94,12 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	case len(r.GetAttacks()) > 0 && r.GetAttacks()[0].GetAssessment() != nil:
 		// printAttackAssessments has already explained the attacks.
 	case r.GetTotalHit() > 0 || r.GetTotalOpen() > 0:
-		p.printWrapped(red, "%s the customer: -o wide says why.", attacksAffectPhrase(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
+		p.printWrapped(red, "%s the customer: use -o wide for details.", attacksAffectPhrase(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
 	}
 	p.printPreparedRules(r.GetAttacks())
 	p.printFullTransitHint(r.GetAttacks())
 	if estimates {
-		p.Sentence("~ estimated from flow samples. LOSS: of the worst-hit legitimate service.")
+		p.Sentence("~ estimated from flow samples. LOSS: loss of the worst-hit legitimate service.")
 	}
 	p.printAttackNotes(r, anyDoubtful)
 	p.printPastAttacks(r)
@@ -132,7 +132,7 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 		p.Sentence("%s not listed: --all shows them.", format.Plural(n, "harmless surge"))
 	}
 	if i := slices.IndexFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetLink() != "" && len(a.GetTargets()) > 0 }); i >= 0 {
-		p.Sentence("A link gets no rule. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
+		p.Sentence("Link addresses get no rules. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
 	}
 	if anyDoubtful {
 		p.Sentence("doubtful: the rules drop new traffic that may be legitimate.")
@@ -143,7 +143,7 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 	if r.GetAsOf() != nil && r.GetRead().GetAge().AsDuration() < 2*time.Second {
 		// If the node itself is out of date, warnIfStale prints a more useful warning.
 		if age := p.Now.Sub(r.GetAsOf().AsTime()); age >= staleAttackListAge {
-			p.Caution(fmt.Sprintf("node %s last heard of attacks %s ago; this may be old.", r.GetRead().GetNode(), Short(age)))
+			p.Caution(fmt.Sprintf("node %s last received the attack list %s ago; this output may be stale.", r.GetRead().GetNode(), Short(age)))
 		}
 	}
 }

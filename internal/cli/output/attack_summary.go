@@ -102,7 +102,7 @@ func (p *Printer) printAttackChart(s *pb.AttackSummary) {
 	p.printField("Offered", string(offered))
 	p.printField("Passed", string(passed))
 	p.printField("Actions", string(marks))
-	p.printField(" ", fmt.Sprintf("%s a column; full height is %s; ? is unknown", Short(step), format.Rate(top)))
+	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means unknown", Short(step), format.Rate(top)))
 }
 
 // rateBar returns the block character whose height represents rate relative to top, or '?' if rate
@@ -140,7 +140,7 @@ func (p *Printer) printComposition(s *pb.AttackSummary) {
 		return
 	}
 	p.printBreakdowns("DURING THE ATTACK", s.GetComposition())
-	p.Sentence("Estimated from flow samples at %s. Shares are of all packets to the targets.", p.formatTime(s.GetSampled()))
+	p.Sentence("Estimated from flow samples at %s. Percentages refer to all packets to the targets.", p.formatTime(s.GetSampled()))
 }
 
 // printBreakdowns prints the composition of the traffic beside that of the baseline. The argument

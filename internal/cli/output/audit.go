@@ -48,12 +48,13 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 	}
 	switch {
 	case r.GetNewest() == 0:
-		p.printWrapped(yellow, `This cluster is older than the audit records and has none: "tidegate cluster finalize" begins them when every node runs this version.`)
+		p.printWrapped(yellow, "This cluster has no audit records, because it predates audit logging. "+
+			`To enable it, upgrade every node to this version and run "tidegate cluster finalize".`)
 	case r.GetMore():
-		p.Sentence("There is more: --limit, --since and --by say what is shown.")
+		p.Sentence("More records exist: select them with --limit, --since and --by.")
 	}
 	if r.GetOldest() > 1 {
-		p.Sentence("The state holds records from %d on; older ones are in the nodes' files.", r.GetOldest())
+		p.Sentence("The cluster holds records from %d on; older ones are in the nodes' audit files.", r.GetOldest())
 	}
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -72,7 +73,7 @@ func (p *Printer) AuditVerified(r *pb.VerifyResponse, seq uint64) (ok bool, err 
 		p.Sentence("The cluster has no audit records yet.")
 		return ok, nil
 	}
-	p.printField("cluster", fmt.Sprintf("%s of %d checked, from %d on; the newest was made at %s", format.Plural(int(r.GetChecked()), "record"), r.GetHead().GetSeq(), r.GetOldest(), p.formatTime(r.GetHead().GetAt())))
+	p.printField("cluster", fmt.Sprintf("%s of %d checked, starting at record %d; the newest was written at %s", format.Plural(int(r.GetChecked()), "record"), r.GetHead().GetSeq(), r.GetOldest(), p.formatTime(r.GetHead().GetAt())))
 	p.printField("hash", r.GetHead().GetHash())
 	if r.GetProblem() != "" {
 		p.printStyledField("problem", cell{r.GetProblem(), red})
@@ -100,13 +101,15 @@ func describeAuditMatch(r *pb.VerifyResponse, seq uint64) (text string, ok bool)
 	switch r.GetMatch() {
 	case pb.AuditMatch_AUDIT_MATCH_SAME:
 		if head > seq {
-			return fmt.Sprintf("record %d is the cluster's; %s newer: copied before those, or cut off", seq, format.Plural(int(head-seq), "record")+" of the cluster are"), true
+			return fmt.Sprintf("record %d matches the cluster's, but the cluster has %s: the file was copied earlier or truncated",
+				seq, format.Plural(int(head-seq), "newer record")), true
 		}
-		return fmt.Sprintf("record %d is the cluster's newest", seq), true
+		return fmt.Sprintf("record %d matches the cluster's newest record", seq), true
 	case pb.AuditMatch_AUDIT_MATCH_OTHER:
-		return fmt.Sprintf("record %d is NOT the cluster's: the file was rewritten", seq), false
+		return fmt.Sprintf("record %d does NOT match the cluster's: the file was rewritten", seq), false
 	case pb.AuditMatch_AUDIT_MATCH_TOO_OLD:
-		return fmt.Sprintf("record %d is older than what the cluster holds (from %d on): compare with another node's audit file, or lines were cut off", seq, r.GetOldest()), false
+		return fmt.Sprintf("record %d is older than the cluster's oldest record (%d), so the file is old or was truncated: "+
+			"compare it with another node's audit file", seq, r.GetOldest()), false
 	case pb.AuditMatch_AUDIT_MATCH_AHEAD:
 		return fmt.Sprintf("the cluster has no record %d: its newest is %d", seq, head), false
 	default:
@@ -143,7 +146,7 @@ func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err erro
 		p.printStyledField("missing", cell{fmt.Sprintf("records %d to %d: %s", g.From, g.To, g.Why), yellow})
 	}
 	if r.Torn {
-		p.printStyledField("cut off", cell{"the last line has no end: the node was stopped while it wrote it, or somebody cut the file", red})
+		p.printStyledField("cut off", cell{"the last line is incomplete: the node stopped while writing it, or the file was truncated", red})
 	}
 	if ok {
 		p.printStyledField("order", cell{"no line was changed, removed, added or moved", green})

@@ -24,12 +24,12 @@ func (p *Printer) printConfidence(m *pb.Mitigation) {
 	if c := m.GetConfidence(); c > 0 {
 		text = fmt.Sprint(c)
 	}
-	p.printField("confidence", fmt.Sprintf("%s, of %s", text, strings.Join(sources, ", ")))
+	p.printField("confidence", fmt.Sprintf("%s, reported by %s", text, strings.Join(sources, ", ")))
 }
 
 // printCollateral prints how many addresses m affects that were not reported as attacked.
 func (p *Printer) printCollateral(m *pb.Mitigation) {
 	if c := m.GetCollateral(); c != nil {
-		p.printStyledField("collateral", cell{fmt.Sprintf("%.10g addresses that were not reported (%.1f %% of all that are acted on)", c.GetAddresses(), c.GetPercent()), yellow})
+		p.printStyledField("collateral", cell{fmt.Sprintf("%.10g addresses not reported as attacked (%.1f %% of all affected addresses)", c.GetAddresses(), c.GetPercent()), yellow})
 	}
 }

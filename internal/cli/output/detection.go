@@ -45,7 +45,7 @@ func (p *Printer) printDetectionSummary(s *pb.DetectionSummary) {
 	case collectorhealth.None:
 		line = cell{text: "no collector has reported"}
 	case collectorhealth.Unknown:
-		line.text = "unknown: the node has just started, and waits for its collectors"
+		line.text = "unknown: the node has just started and is waiting for collector reports"
 	}
 	if live := collectorhealth.LiveText(s); live != "" {
 		line.text += ", " + live

@@ -19,7 +19,7 @@ func (p *Printer) Enforcement(s *enforcer.Status) error {
 			up = append(up, session.RouterID.String())
 		}
 	}
-	p.printField("Sessions", cmp.Or(strings.Join(up, ", "), "none; tidegate peers on a node says why"))
+	p.printField("Sessions", cmp.Or(strings.Join(up, ", "), "none; run tidegate peers on a node to see why"))
 	t := &table{head: []string{"STATE", "PACKETS", "DROPPED", "RULE"}, emptyText: "No rules."}
 	for _, r := range s.Rules {
 		t.add(cell{text: string(r.State)}, cell{text: fmt.Sprint(r.Packets)}, cell{text: fmt.Sprint(r.DiscardedPackets)}, cell{text: r.Rule})
@@ -36,7 +36,7 @@ func (p *Printer) Enforcement(s *enforcer.Status) error {
 		}
 	}
 	if s.ReportTrouble != "" {
-		p.Caution("no node takes the counters: " + s.ReportTrouble + ".")
+		p.Caution("cannot report the counters to any node: " + s.ReportTrouble + ".")
 	}
 	return nil
 }

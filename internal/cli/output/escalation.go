@@ -35,16 +35,17 @@ func describePolicyAction(q *pb.Policy) string {
 func (p *Printer) printEscalation(m *pb.Mitigation) {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		p.printStyledField("probe", cell{fmt.Sprintf("it does nothing until %s, to see whether the transit circuit fills again; if not, it ends then", p.formatTime(m.GetHeldUntil())), yellow})
+		p.printStyledField("probe", cell{fmt.Sprintf("lifted until %s to test whether the transit circuit fills again; "+
+			"if not, the mitigation ends then", p.formatTime(m.GetHeldUntil())), yellow})
 	case m.GetHeldUntil() != nil:
-		p.printField("holds", fmt.Sprintf("until %s; then it is lifted for 5 minutes to see whether the transit circuit fills again", p.formatTime(m.GetHeldUntil())))
+		p.printField("holds", fmt.Sprintf("until %s; then lifted for 5 minutes to test whether the transit circuit fills again", p.formatTime(m.GetHeldUntil())))
 	case m.GetPhase() == "ending":
-		p.printStyledField("quiet", cell{fmt.Sprintf("the attack is over; announced until %s, in case that it comes back", p.formatTime(m.GetEndsAt())), yellow})
+		p.printStyledField("quiet", cell{fmt.Sprintf("the attack has ended; announced until %s in case it resumes", p.formatTime(m.GetEndsAt())), yellow})
 	case m.GetQuietTime() != nil && m.GetPhase() == "active":
-		p.printField("quiet", "after the attack it stays announced for "+Short(m.GetQuietTime().AsDuration()))
+		p.printField("quiet", "after the attack ends, the rules stay announced for "+Short(m.GetQuietTime().AsDuration()))
 	}
 	if n := m.GetPulses(); n > 0 {
-		p.printField("pulses", fmt.Sprintf("%d: each of the first three has doubled the hold-down time", n))
+		p.printField("pulses", fmt.Sprintf("%d (the attack resumed); each of the first three doubled the hold-down time", n))
 	}
 	if len(m.GetLadder()) == 0 {
 		return
@@ -61,14 +62,14 @@ func (p *Printer) printEscalation(m *pb.Mitigation) {
 			text = fmt.Sprintf("%s, from %s on, while the transit circuit is full and the attack is reported", DescribeAction(step.GetAction()), p.formatTime(m.GetNextStep()))
 		}
 		if c := step.GetMinConfidence(); c > 0 {
-			text += fmt.Sprintf(" with a confidence of %v", c)
+			text += fmt.Sprintf(" with a confidence of at least %v", c)
 		}
 		p.printField("next step", text)
 	}
 	switch m.GetBlockedCode() {
 	case "":
 	case string(reason.LinkNotFull):
-		p.printField("waits", fmt.Sprintf("%s (%s); tidegate upstream list shows how full it is", m.GetBlocked(), m.GetBlockedCode()))
+		p.printField("waits", fmt.Sprintf("%s (%s); tidegate upstream list shows the load", m.GetBlocked(), m.GetBlockedCode()))
 	default:
 		p.printStyledField("refused", cell{fmt.Sprintf("%s (%s)", m.GetBlocked(), m.GetBlockedCode()), yellow})
 	}

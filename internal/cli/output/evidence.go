@@ -33,7 +33,7 @@ func evidenceStyle(s pb.EvidenceState) cellStyle {
 func (p *Printer) describeEvidence(e *pb.RouterEvidence) string {
 	word := strings.ToLower(strings.TrimPrefix(e.GetState().String(), "EVIDENCE_STATE_"))
 	if e.GetState() == pb.EvidenceState_EVIDENCE_STATE_ABSENT {
-		word = "it does not have the rule"
+		word = "the rule is missing"
 	}
 	text := p.colourize(cell{word, evidenceStyle(e.GetState())})
 	if e.GetDetail() != "" {
@@ -50,11 +50,11 @@ func (p *Printer) describeEvidence(e *pb.RouterEvidence) string {
 
 // describeHits formats the packet and byte counters of a rule and the age of its last hit.
 func (p *Printer) describeHits(packets, bytes, discarded uint64, last *timestamppb.Timestamp) string {
-	text := fmt.Sprintf("%d packets of %d bytes in all, %d discarded", packets, bytes, discarded)
+	text := fmt.Sprintf("%d packets (%d bytes) in total, %d discarded", packets, bytes, discarded)
 	if last == nil { // The packets were counted before the first poll, so their time is unknown.
 		return text
 	}
-	return text + ", the last " + p.formatAge(last) + " ago"
+	return text + ", last hit " + p.formatAge(last) + " ago"
 }
 
 // printRouterEvidence prints one line per router that summarises how it enforces the rules of a

@@ -19,14 +19,15 @@ func (p *Printer) warnFrozen(f *pb.Freeze) {
 	if f.GetReason() != "" {
 		why = ": " + f.GetReason()
 	}
-	p.printWrapped(red, "FROZEN by %s since %s, %s%s. Policies start, escalate and revive no mitigation; active ones stay until they end.",
+	p.printWrapped(red, "FROZEN by %s since %s, %s%s. Policies cannot start, escalate or reactivate mitigations; "+
+		"active ones stay until they end.",
 		f.GetBy(), p.formatTime(f.GetSince()), until, why)
 }
 
 // warnQuarantined prints a warning for each quarantined detector.
 func (p *Printer) warnQuarantined(list []*pb.Quarantine) {
 	for _, q := range list {
-		p.printWrapped(yellow, "Quarantine: signals of %s are observed only, %s.", q.GetDetector(), p.describeQuarantine(q))
+		p.printWrapped(yellow, "Quarantine: signals from %s are observed only, %s.", q.GetDetector(), p.describeQuarantine(q))
 	}
 }
 
@@ -137,7 +138,7 @@ func (p *Printer) printMitigationSettings(c *pb.Customer) {
 	case "manual":
 		p.printStyledField("mitigation", cell{"manual: by operators only; signals are observed", yellow})
 	default:
-		p.printStyledField("mitigation", cell{c.GetMitigation() + ": nobody mitigates for it", yellow})
+		p.printStyledField("mitigation", cell{c.GetMitigation() + ": no mitigations are allowed for this customer", yellow})
 	}
 	p.printListField("manual only", c.GetManualVectors(), 0)
 	if capacity := c.GetCapacity(); capacity != "" {

@@ -47,7 +47,7 @@ func (p *Printer) Why(r *pb.GetResponse) error {
 func (p *Printer) describeLifetime(m *pb.Mitigation) string {
 	began := m.GetCreated()
 	if m.GetPhase() != "over" {
-		return fmt.Sprintf("%s; it began %s", m.GetPhase(), p.formatTimeAndDistance(began))
+		return fmt.Sprintf("%s; started %s", m.GetPhase(), p.formatTimeAndDistance(began))
 	}
 	lasted := m.GetEndedAt().AsTime().Sub(began.AsTime())
 	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), Short(lasted), p.formatTimeAndDistance(m.GetEndedAt()))

@@ -21,7 +21,7 @@ func (p *Printer) printIncidents(all []*pb.Incident) {
 		optional: []string{"VECTOR", "TARGET"}, truncatable: []string{"VECTOR", "CUSTOMER"},
 	}
 	for _, in := range all {
-		lasted := "goes on"
+		lasted := "ongoing"
 		outcome := incident.Outcome(in)
 		if in.GetEnded() != nil {
 			lasted = Short(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime()))

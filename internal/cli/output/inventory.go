@@ -58,9 +58,9 @@ func (p *Printer) printPlan(pl *pb.Plan, dryRun bool, carriers ...*pb.Carrier) {
 	if n := pl.GetRemovalsToAllow(); n > 0 && dryRun {
 		p.Sentence("%s", p.colourize(cell{fmt.Sprintf("This removes protection: apply needs --allow-removals %d.", n), yellow}))
 	}
-	narrowed, ended := "Narrowed, since protection was added", "Ended, since none of their targets was left to act on"
+	narrowed, ended := "Narrowed, because protection was added", "Ended, because no target is left to mitigate"
 	if dryRun {
-		narrowed, ended = "Would be narrowed, since protection is added", "Would end, since none of their targets is left to act on"
+		narrowed, ended = "Would be narrowed, because protection is added", "Would end, because no target is left to mitigate"
 	}
 	if m := pl.GetNarrowed(); len(m) > 0 {
 		p.printWrapped(yellow, "%s: %s.", narrowed, strings.Join(m, ", "))
@@ -70,25 +70,25 @@ func (p *Printer) printPlan(pl *pb.Plan, dryRun bool, carriers ...*pb.Carrier) {
 	}
 	for i, text := range pl.GetGivesUp() {
 		if i == maxShownRules {
-			p.Caution(fmt.Sprintf("%d more mitigations let more through than before (-o json prints all).", len(pl.GetGivesUp())-i))
+			p.Caution(fmt.Sprintf("%d more mitigations let more traffic through than before (-o json prints all).", len(pl.GetGivesUp())-i))
 			break
 		}
-		p.Caution("more passes than before: " + text + ".")
+		p.Caution("more traffic passes than before: " + text + ".")
 	}
 	if m := pl.GetUnenforced(); len(m) > 0 {
 		p.Caution(fmt.Sprintf("after this change no router receives the rules of %s, and nothing enforces them.", strings.Join(m, ", ")))
 	}
 	if r := pl.GetResets(); len(r) > 0 {
-		p.Caution(fmt.Sprintf("this resets the BGP sessions of every node with %s. Until they are up again no rule is in place there.", strings.Join(r, "; ")))
+		p.Caution(fmt.Sprintf("this resets the BGP sessions of every node with %s. Those routers have no rules until the sessions are up again.", strings.Join(r, "; ")))
 	}
 	for _, c := range pl.GetCautions() {
 		p.Caution(c + ".")
 	}
 	if g := pl.GetGroupsGone(); len(g) > 0 {
-		p.Caution(fmt.Sprintf("this removes the last router of %s: mitigations for that group alone reach no router.", strings.Join(g, ", ")))
+		p.Caution(fmt.Sprintf("this removes the last router of %s: mitigations that apply only to that group reach no router.", strings.Join(g, ", ")))
 	}
 	if dryRun {
-		p.warnCarriers(carriers, "would go on announcing what this narrows or ends")
+		p.warnCarriers(carriers, "would keep announcing the rules that this change narrows or ends")
 	} else {
 		p.warnCarriers(carriers, "may carry the old rules")
 	}
@@ -248,7 +248,8 @@ func (p *Printer) Lookup(r *pb.LookupResponse) error {
 		if at != "" {
 			at = "The link is at " + at + ". "
 		}
-		p.printWrapped(normal, "%sIf it is attacked, call the contacts of tidegate customer show %s; docs/guide/on-call.md#a-link-is-attacked says what can be done.", at, r.GetLinkCustomer())
+		p.printWrapped(normal, "%sIf it is attacked, call the contacts listed by tidegate customer show %s; "+
+			"see docs/guide/on-call.md#a-link-is-attacked for the options.", at, r.GetLinkCustomer())
 	}
 	p.warnCarriers(r.GetStillCarried(), "may carry such a rule")
 	p.warnIfStale(r.GetRead())

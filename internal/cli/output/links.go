@@ -34,10 +34,10 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 			text += "; a denying filter cuts off " + formatThousands(int(n.GetCutOff()))
 		}
 		if n.GetAgreed() > 0 {
-			text += fmt.Sprintf("; for %s a date is agreed", formatThousands(int(n.GetAgreed())))
+			text += fmt.Sprintf("; %s with an agreed date", formatThousands(int(n.GetAgreed())))
 		}
 		if n.GetUnknown() > 0 {
-			text += fmt.Sprintf("; of %s nothing is known", formatThousands(int(n.GetUnknown())))
+			text += fmt.Sprintf("; %s with unknown usage", formatThousands(int(n.GetUnknown())))
 		}
 		p.printWrapped(bold, "%s.", text)
 	}
@@ -66,7 +66,7 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 	}
 	p.printTable(t)
 	if r.GetJudged() != "" {
-		p.Sentence("Flows are judged up to %s.", r.GetJudged())
+		p.Sentence("Flows are evaluated up to %s.", r.GetJudged())
 	}
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -348,7 +348,7 @@ func (p *Printer) LinkLetters(r *pb.NotifyLinksResponse, preview bool) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	t := &table{head: []string{"CUSTOMER", "EMAIL", "TO"}, emptyText: "No customer is to be written to."}
+	t := &table{head: []string{"CUSTOMER", "EMAIL", "TO"}, emptyText: "No customers to email."}
 	for _, l := range r.GetLetters() {
 		t.add(cell{l.GetCustomer(), bold}, cell{text: l.GetKind()}, cell{text: firstAndCount(l.GetTo())})
 	}

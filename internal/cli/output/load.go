@@ -34,8 +34,8 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	if len(r.GetComposition()) > 0 {
 		p.printBreakdowns("NOW", r.GetComposition())
 	}
-	p.Sentence("Estimated from flow samples at %s. Shares are of the bytes.", p.formatTime(r.GetSampled()))
-	p.Sentence("Most routers sample before they filter, so Offered includes what rules drop.")
+	p.Sentence("Estimated from flow samples at %s. Percentages refer to bytes.", p.formatTime(r.GetSampled()))
+	p.Sentence("Most routers sample before they filter, so Offered includes traffic that rules drop.")
 	p.warnIfStale(r.GetRead())
 	return nil
 }
@@ -49,7 +49,7 @@ func (p *Printer) printLineAssessment(r *pb.GetLoadResponse) {
 	words := collectorhealth.DescribeLine(r.GetLine())
 	p.printField("Carries", words.Capacity)
 	if words.Adoptable {
-		p.printField(" ", "To store that: tidegate customer adopt-capacity "+r.GetCustomer())
+		p.printField(" ", "To save this capacity: tidegate customer adopt-capacity "+r.GetCustomer())
 	}
 	p.printField("Line", cmp.Or(words.State, "unknown"))
 	p.printField("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
@@ -69,7 +69,7 @@ func (p *Printer) printLoadChart(chart *pb.GetTrafficResponse) {
 	}
 	p.Sentence("")
 	p.printField("Chart", string(bars))
-	p.printField(" ", fmt.Sprintf("%s a column; full height is %s; ? has no samples", Short(chart.GetStep().AsDuration()), format.Rate(top)))
+	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means no samples", Short(chart.GetStep().AsDuration()), format.Rate(top)))
 }
 
 // FullestLines prints the load of customer lines and shared circuits.

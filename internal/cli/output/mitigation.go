@@ -188,7 +188,7 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 		return err
 	}
 	m := r.GetMitigation()
-	p.Sentence("%s for %s is over (%s): %s removed.", m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
+	p.Sentence("%s for %s has ended (%s): %s removed.", m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
 	p.warnCarriers(r.GetStillCarried(), "may carry the rules")
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())
@@ -197,7 +197,7 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 
 func (p *Printer) printWithdrawalDeadline(t *timestamppb.Timestamp) {
 	if t != nil {
-		p.printWrapped(normal, "Nodes withdraw now; a node that is cut off stops at %s at the latest.", p.formatTimeAndDistance(t))
+		p.printWrapped(normal, "Nodes are withdrawing the rules now; a disconnected node stops announcing them by %s.", p.formatTimeAndDistance(t))
 	}
 }
 
@@ -238,7 +238,7 @@ func (p *Printer) printEndedIDs(ids []string) {
 	if n > maxShownIDs && !p.Wide {
 		ids = append(slices.Clone(ids[:maxShownIDs]), fmt.Sprintf("and %s more (-o wide prints all)", formatThousands(n-maxShownIDs)))
 	}
-	p.printWrapped(normal, "%s over: %s.", format.Plural(n, "mitigation")+isAre(n), strings.Join(ids, ", "))
+	p.printWrapped(normal, "%s ended: %s.", format.Plural(n, "mitigation"), strings.Join(ids, ", "))
 }
 
 // maxShownIDs is the number of mitigations that are listed before the rest are summarised as a
@@ -388,7 +388,7 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	case len(missing) == 0:
 		return ""
 	case len(missing) < len(m.GetRouters()):
-		return fmt.Sprintf("%s does not reach %s: no session there carries %s rules now; see tidegate peers.", m.GetId(), strings.Join(missing, ", "), family)
+		return fmt.Sprintf("%s does not reach %s: no BGP session carries %s rules there; see tidegate peers.", m.GetId(), strings.Join(missing, ", "), family)
 	}
 	var sessions, out, up int
 	for _, s := range peers {
@@ -408,7 +408,7 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	case len(m.GetRouters()) == 0:
 		return fmt.Sprintf("%s is committed, but there is no router to receive it.", m.GetId())
 	case sessions > 0 && out == sessions:
-		return fmt.Sprintf("%s is committed, but no router receives it: every node that has a session with %s is out; see tidegate peers.", m.GetId(), routers)
+		return fmt.Sprintf("%s is committed, but no router receives it: every node that has a session with %s is OUT (drained); see tidegate peers.", m.GetId(), routers)
 	case up > 0:
 		return fmt.Sprintf("%s is committed, but no router receives it: no session with %s carries %s rules; see tidegate peers.", m.GetId(), routers, family)
 	default:
@@ -502,7 +502,7 @@ func (p *Printer) printEndTime(m *pb.Mitigation) {
 		p.printField("ends", p.formatTimeAndDistance(expectedEnd(m)))
 		return
 	}
-	text := fmt.Sprintf("over since %s: %s", p.formatTimeAndDistance(m.GetEndedAt()), m.GetEnd())
+	text := fmt.Sprintf("ended at %s: %s", p.formatTimeAndDistance(m.GetEndedAt()), m.GetEnd())
 	if m.GetEndedBy() != "" {
 		text += " by " + m.GetEndedBy()
 	}
@@ -541,7 +541,7 @@ func reflectorClientsSuffix(m *pb.Mitigation) string {
 	if m.GetRouterCount() == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (%s with the clients of reflectors)", format.Plural(int(m.GetRouterCount()), "router"))
+	return fmt.Sprintf(" (%s including route reflector clients)", format.Plural(int(m.GetRouterCount()), "router"))
 }
 
 // tableUsageLines returns one line per router with the table entries that m's rules need there, and
@@ -597,7 +597,7 @@ func (p *Printer) printWriteInfo(w *pb.WriteInfo) {
 	switch {
 	case w == nil:
 	case w.GetRepeatedRequest():
-		p.Sentence("This request was done before (log entry %d); this is the answer given then.", w.GetIndex())
+		p.Sentence("This request was already processed (log entry %d); showing the original result.", w.GetIndex())
 	case w.GetIndex() == 0:
 		p.Sentence("Nothing to change.")
 	default:
@@ -610,11 +610,12 @@ func (p *Printer) printWriteInfo(w *pb.WriteInfo) {
 func (p *Printer) warnIfStale(r *pb.ReadInfo) {
 	age := r.GetAge().AsDuration()
 	if r.GetNoLeaderSinceStart() {
-		p.Caution(fmt.Sprintf("node %s had no contact with a leader since it started %s ago; the last entries of the log may be missing here.", r.GetNode(), Short(age)))
+		p.Caution(fmt.Sprintf("node %s has had no contact with a leader since it started %s ago; recent changes may be missing.",
+			r.GetNode(), Short(age)))
 		return
 	}
 	if age.Seconds() >= 2 {
-		p.Caution(fmt.Sprintf("node %s last had contact with a leader %s ago; this may be old.", r.GetNode(), Short(age)))
+		p.Caution(fmt.Sprintf("node %s last had contact with a leader %s ago; this output may be stale.", r.GetNode(), Short(age)))
 	}
 }
 

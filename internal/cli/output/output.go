@@ -119,7 +119,7 @@ func (p *Printer) Value(v any) (bool, error) {
 	}
 	raw, err := json.Marshal(v)
 	if err != nil {
-		return true, fmt.Errorf("cannot print answer as %s: %w", p.Format, err)
+		return true, fmt.Errorf("cannot print the response as %s: %w", p.Format, err)
 	}
 	return true, p.writeEncoded(raw)
 }
@@ -138,20 +138,20 @@ func formatJSONAs(raw []byte, f Format) ([]byte, error) {
 	if f == JSON {
 		var out bytes.Buffer
 		if err := json.Indent(&out, raw, "", "  "); err != nil {
-			return nil, fmt.Errorf("cannot print answer as json: %w", err)
+			return nil, fmt.Errorf("cannot print the response as json: %w", err)
 		}
 		out.WriteByte('\n')
 		return out.Bytes(), nil
 	}
 	var n yaml.Node // JSON is valid YAML, and a yaml.Node preserves the order of the fields.
 	if err := yaml.Load(raw, &n); err != nil {
-		return nil, fmt.Errorf("cannot print answer as yaml: %w", err)
+		return nil, fmt.Errorf("cannot print the response as yaml: %w", err)
 	}
 	useBlockStyle(&n)
 	manifest.Portable(&n)
 	out, err := yaml.Dump(&n, yaml.WithV4Defaults(), yaml.WithLineWidth(-1))
 	if err != nil {
-		return nil, fmt.Errorf("cannot print answer as yaml: %w", err)
+		return nil, fmt.Errorf("cannot print the response as yaml: %w", err)
 	}
 	return out, nil
 }

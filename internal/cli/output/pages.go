@@ -83,7 +83,7 @@ func (p *Printer) printJSONElement(separator string, one proto.Message) error {
 	var b bytes.Buffer
 	b.WriteString(separator + "\n    ")
 	if err := json.Indent(&b, raw, "    ", "  "); err != nil {
-		return fmt.Errorf("cannot print answer as json: %w", err)
+		return fmt.Errorf("cannot print the response as json: %w", err)
 	}
 	_, err = p.W.Write(b.Bytes())
 	return err

@@ -60,13 +60,13 @@ func describeSignalFilter(q *pb.Policy) string {
 	add("tag", q.GetTags())
 	add("from", q.GetSources())
 	if s := q.GetMinRate(); s != "" {
-		parts = append(parts, "from "+s)
+		parts = append(parts, "at least "+s)
 	}
 	if s := q.GetMinPackets(); s != "" {
-		parts = append(parts, "from "+s)
+		parts = append(parts, "at least "+s)
 	}
 	if c := q.GetMinConfidence(); c > 0 {
-		parts = append(parts, fmt.Sprintf("confidence from %v", c))
+		parts = append(parts, fmt.Sprintf("confidence at least %v", c))
 	}
 	if s := q.GetWhen(); s != "" {
 		parts = append(parts, "when "+s)

@@ -44,7 +44,7 @@ func (p *Printer) QualifyReport(r *QualifyReport) error {
 	if len(r.Documents) == 0 {
 		return nil
 	}
-	p.Sentence("\nThis profile excludes the forms of rule that the router got wrong:\n")
+	p.Sentence("\nThis profile excludes the rule types that the router handled incorrectly:\n")
 	if err := manifest.Write(p.W, r.Documents...); err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (p *Printer) printClusterRouters(all []*pb.Qualification) {
 }
 
 func (p *Printer) printQualificationTable(all []*pb.Qualification) {
-	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router takes FlowSpec rules.", truncatable: []string{"PROFILE"}}
+	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router receives FlowSpec rules.", truncatable: []string{"PROFILE"}}
 	for _, q := range all {
 		t.add(cell{q.GetRouter(), bold}, cell{text: orDash(q.GetProfile())}, cell{text: p.formatShortTime(q.GetMeasured())}, qualificationCell(q))
 	}
@@ -155,10 +155,10 @@ func (p *Printer) printQualification(q *pb.Qualification, checks []*pb.Qualifica
 		}
 	}
 	if int(q.GetDifferences()) > countFailedChecks(checks) {
-		p.printWrapped(red, "Differences from an earlier run still count, since this run did not measure them: tidegate router status %s", q.GetRouter())
+		p.printWrapped(red, "Failures from an earlier run still count, because this run did not repeat those checks: tidegate router status %s", q.GetRouter())
 	}
 	if q.GetState() == "incomplete" {
-		p.printWrapped(yellow, "The profile permits rules that were not measured. Each family needs a test prefix, and a path that lets all probes pass.")
+		p.printWrapped(yellow, "The profile permits rules that were not measured. Each address family needs a test prefix and a path that lets all probes pass.")
 	}
 }
 
@@ -211,7 +211,7 @@ func (p *Printer) printChecks(checks []*pb.QualificationCheck) {
 	if measured {
 		p.printTable(t)
 		if slices.ContainsFunc(checks, func(c *pb.QualificationCheck) bool { return !c.GetPermitted() }) {
-			p.Sentence("(...): the router's current profile excludes this form of rule.")
+			p.Sentence("(...): the router's current profile excludes this rule type.")
 		}
 		p.Sentence("")
 	}

@@ -57,9 +57,9 @@ func (p *Printer) Replay(r *replay.Result) error {
 func (p *Printer) printReplayedPages(r *replay.Paging) {
 	period := Short(time.Duration(r.Seconds) * time.Second)
 	if r.PageCount == 0 {
-		p.Sentence("\nNobody would have been paged for this traffic in %s.", period)
+		p.Sentence("\nThis traffic would have caused no pages in %s.", period)
 	} else {
-		p.Sentence("\nStaff would have got %s in %s, which extrapolates to %s a week:", format.Plural(r.PageCount, "page"), period,
+		p.Sentence("\nStaff would have received %s in %s, which extrapolates to %s a week:", format.Plural(r.PageCount, "page"), period,
 			strings.TrimSuffix(fmt.Sprintf("%.1f", r.PagesPerWeek), ".0"))
 	}
 	for _, page := range r.Pages {
@@ -71,10 +71,10 @@ func (p *Printer) printReplayedPages(r *replay.Paging) {
 		p.Sentence("   %s", page.Summary)
 	}
 	if r.UncertainPages > 0 {
-		p.Sentence("Uncertain: %s began under rules. Recorded traffic does not react to them; live, the customer may recover.",
+		p.Sentence("Uncertain: %s began while rules were active. A replay cannot show whether the customer recovers.",
 			format.Plural(r.UncertainPages, "page"))
 	}
-	p.Sentence("A replay has no probes. With them, tidegate measures the lines, and its pages may differ.")
+	p.Sentence("A replay has no probes. In live operation, probes measure the lines, so pages may differ.")
 }
 
 func (p *Printer) dateTime(t time.Time) string {
@@ -100,7 +100,7 @@ func estimateText(e replay.Estimate) string {
 		parts = append(parts, "matches "+format.Percent(*e.AttackMatched)+" of the attack")
 	}
 	if e.LegitimateMatched != nil {
-		parts = append(parts, "takes "+format.Percent(*e.LegitimateMatched)+" of the worst-hit known service")
+		parts = append(parts, "matches "+format.Percent(*e.LegitimateMatched)+" of the worst-hit known service")
 	}
 	if e.DeliveredWith != nil && e.DeliveredWithout != nil {
 		parts = append(parts, format.ProposalOutcome(*e.DeliveredWith, *e.DeliveredWithout))

@@ -74,7 +74,7 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 	if !anyRules && len(last.GetStillCarried()) > 0 {
 		p.Sentence("No rules are active, but routers may still hold withdrawn ones.")
 	} else if !anyRules {
-		p.Sentence("%s", emptyResultText(last.GetRead(), "No rules are announced.", "No rules are known here."))
+		p.Sentence("%s", emptyResultText(last.GetRead(), "No rules are announced.", "This node knows of no rules."))
 	}
 	printSharedEvidence()
 	p.printRuleProblems(list)
@@ -128,7 +128,7 @@ func (p *Printer) printRuleDetails(rule *pb.Rule, routerLabel func(router string
 	}
 	for _, e := range rule.GetEvidence() {
 		if hasEvidence(e) {
-			p.Sentence("    %s says: %s", e.GetRouter(), p.describeEvidence(e))
+			p.Sentence("    %s reports: %s", e.GetRouter(), p.describeEvidence(e))
 		}
 	}
 	if e := rule.GetRouterEvidence(); e != "" && withEvidenceSummary && !slices.ContainsFunc(rule.GetEvidence(), hasEvidence) {
@@ -206,7 +206,7 @@ func sessionGroupsFor(rule *pb.Rule, routerLabel func(router string) string) []s
 }
 
 func (p *Printer) describeRuleQuarantine(k *pb.KeptOff) string {
-	return fmt.Sprintf("%s does not accept it: quarantined by all nodes since %s, until %s or tidegate rules release %s",
+	return fmt.Sprintf("%s does not accept the rule: quarantined by all nodes since %s, until %s or until you run tidegate rules release %s",
 		k.GetRouter(), p.formatTimeAndDistance(k.GetSince()), p.formatTime(k.GetUntil()), k.GetRouter())
 }
 
@@ -233,7 +233,7 @@ func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 		return err
 	}
 	t := &table{
-		head: []string{"NODE", "ROUTER", "ADDRESS", "AS", "STATE", "SINCE", "CARRIES", "FAMILIES", "SENT"}, emptyText: emptyResultText(r.GetRead(), "No routers are configured.", "No routers are known here."),
+		head: []string{"NODE", "ROUTER", "ADDRESS", "AS", "STATE", "SINCE", "CARRIES", "FAMILIES", "SENT"}, emptyText: emptyResultText(r.GetRead(), "No routers are configured.", "This node knows of no routers."),
 		optional: []string{"AS", "FAMILIES", "CARRIES", "ADDRESS"},
 	}
 	p.warnDrainedNodes(r.GetOut())
@@ -295,7 +295,7 @@ func describePeerProblems(s *pb.Peer) string {
 		out = append(out, fmt.Sprintf("%d over budget", n))
 	}
 	if n := s.GetRefused(); n > 0 {
-		out = append(out, fmt.Sprintf("%d refused (tidegate rules says why)", n))
+		out = append(out, fmt.Sprintf("%d refused (see tidegate rules)", n))
 	}
 	if s.GetCaution() != "" {
 		out = append(out, s.GetCaution())
@@ -325,7 +325,7 @@ func (p *Printer) warnSilentNodes(nodes []*pb.SilentNode) {
 		if n.GetSince() != nil {
 			text += "; it last answered at " + p.formatTime(n.GetSince())
 		} else {
-			text += ", and has not answered since the node that was asked started"
+			text += ", and has not answered since the queried node started"
 		}
 		p.printWrapped(yellow, "%s: its sessions are unknown.", text)
 	}
@@ -339,7 +339,7 @@ func (p *Printer) Cluster(r *pb.StatusResponse) error {
 	}
 	leader := cell{r.GetLeader(), green}
 	if leader.text == "" {
-		leader = cell{"none: nothing can be changed until a majority of the nodes agrees on one", red}
+		leader = cell{"none: nothing can be changed until a majority of the nodes elects a leader", red}
 	}
 	p.printField("cluster", r.GetCluster())
 	p.printStyledField("leader", leader)
@@ -377,7 +377,8 @@ func (p *Printer) Cluster(r *pb.StatusResponse) error {
 		p.warnNodeProblems(n)
 	}
 	if r.GetLeader() == "" {
-		p.printWrapped(red, "Rules stay on the routers, until they expire. If this lasts, tidegate speaker withdraw-all takes them off, on each node.")
+		p.printWrapped(red, "Rules stay on the routers until they expire. "+
+			"To remove them without a leader, run tidegate speaker withdraw-all on each node.")
 	}
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -393,7 +394,7 @@ func (p *Printer) printClusterLevel(r *pb.StatusResponse) {
 	var others []string
 	for _, n := range r.GetNodes() {
 		if n.GetAnswered() && n.GetLevel() != r.GetLevel() {
-			others = append(others, fmt.Sprintf("%s knows %d", n.GetId(), n.GetLevel()))
+			others = append(others, fmt.Sprintf("%s supports %d", n.GetId(), n.GetLevel()))
 		}
 		higher = higher && n.GetAnswered() && n.GetLevel() > r.GetLevel()
 	}
@@ -437,7 +438,7 @@ func (p *Printer) warnCertificateProblems(n *pb.Node) {
 		p.printWrapped(red, "%s: the certificate files cannot be used, and the node keeps its old certificate: %s.", n.GetId(), n.GetCertificateProblem())
 	}
 	if ends := n.GetCertificateEnds(); ends != nil && ends.AsTime().Sub(p.Now) < auth.RenewalWarning {
-		p.printWrapped(red, "%s: the certificate expires %s; put a new one into its files; the node loads it without a restart.", n.GetId(), p.formatTimeAndDistance(ends))
+		p.printWrapped(red, "%s: the certificate expires %s; replace the certificate files; the node loads them without a restart.", n.GetId(), p.formatTimeAndDistance(ends))
 	}
 }
 

@@ -17,20 +17,21 @@ func (p *Printer) SpeakerWithdrawn(r *speakerv1.WithdrawAllResponse) error {
 	}
 	s := r.GetSpeaker()
 	if r.GetAlready() {
-		p.printWrapped(yellow, "%s was already out before this request.", s.GetNode())
+		p.printWrapped(yellow, "%s was already OUT (drained) before this request.", s.GetNode())
 	}
 	switch n := len(r.GetWithdrawn()); {
 	case r.GetComplete() && n == 0:
-		p.printWrapped(green, "%s announces nothing, and announced nothing before the request.", s.GetNode())
+		p.printWrapped(green, "%s announces nothing; there were no routes to withdraw.", s.GetNode())
 	case r.GetComplete():
 		p.printWrapped(green, "%s has withdrawn everything: %s.", s.GetNode(), format.Plural(n, "route"))
 	default:
-		p.printWrapped(red, "%s is withdrawing everything, %s, and some is still announced:", s.GetNode(), format.Plural(n, "route"))
+		p.printWrapped(red, "%s is withdrawing everything (%s), but some routes are still announced:", s.GetNode(), format.Plural(n, "route"))
 	}
 	p.printListField("withdrawn", r.GetWithdrawn(), maxShownRoutes)
 	p.printSpeaker(s)
 	if !r.GetComplete() {
-		p.printWrapped(red, "Look again with tidegate speaker status. What a session still announces after a minute goes when the session ends: shut it down on the router.")
+		p.printWrapped(red, "Check again with tidegate speaker status. "+
+			"If a session still announces routes after a minute, shut it down on the router to remove them.")
 	}
 	p.warnOtherNodes(s)
 	return nil
@@ -43,7 +44,7 @@ func (p *Printer) SpeakerResumed(r *speakerv1.ResumeResponse) error {
 	}
 	s := r.GetSpeaker()
 	if o := r.GetEnded(); o == nil {
-		p.Sentence("%s was not out: nothing was changed.", s.GetNode())
+		p.Sentence("%s was not OUT (drained): nothing was changed.", s.GetNode())
 	} else {
 		p.printWrapped(green, "%s advertises the active rules again.", s.GetNode())
 		p.printField("was out", p.describeDrainRequest(o))
@@ -61,7 +62,7 @@ func (p *Printer) SpeakerUnquarantined(router string, r *speakerv1.UnquarantineR
 	if r.GetKnown() == "" {
 		p.Sentence("%s is not quarantined on %s, has no quarantined rules there, and its messages caused no crash: nothing was changed.", router, r.GetSpeaker().GetNode())
 	} else {
-		p.printWrapped(green, "%s is dialled again by %s, and receives all of its rules.", router, r.GetSpeaker().GetNode())
+		p.printWrapped(green, "%s is released: %s connects to it again and sends it all of its rules.", router, r.GetSpeaker().GetNode())
 		p.printField("forgotten", r.GetKnown())
 	}
 	p.printSpeaker(r.GetSpeaker())
@@ -94,11 +95,11 @@ func (p *Printer) printSpeaker(s *speakerv1.Speaker) {
 		}
 		p.printField("until", until)
 	case s.GetRevision() == 0:
-		p.printStyledField("state", cell{"had no contact with a leader since it started, so it opens no session", yellow})
+		p.printStyledField("state", cell{"no contact with a leader since startup, so no BGP sessions are opened", yellow})
 	case s.GetLeaseRemaining().AsDuration() <= 0:
-		p.printStyledField("state", cell{"the lease is over: nothing is announced until the node has contact with a leader again", red})
+		p.printStyledField("state", cell{"the lease has expired: nothing is announced until the node has contact with a leader again", red})
 	default:
-		p.printField("state", "advertises the active rules, for "+formatProtoDuration(s.GetLeaseRemaining())+" more without contact with a leader")
+		p.printField("state", "advertises the active rules; without contact with a leader, it stops in "+formatProtoDuration(s.GetLeaseRemaining()))
 	}
 	p.Sentence("")
 	t := &table{
@@ -142,7 +143,8 @@ func (p *Printer) warnOtherNodes(s *speakerv1.Speaker) {
 		return
 	}
 	p.Sentence("")
-	p.printWrapped(red, "The other nodes did not get this request, and still announce unless they are OUT too. A router drops a rule only when every node has withdrawn it. Run there, with each node's own file or socket:")
+	p.printWrapped(red, "The other nodes did not get this request, and still announce unless they are OUT too. "+
+		"A router removes a rule only when every node has withdrawn it. Run this on each node, with its own config file or socket:")
 	for _, o := range s.GetOthers() {
 		p.Sentence("  %s (%s)", o.GetNode(), o.GetApiAddress())
 		if c := o.GetCommand(); c != "" {

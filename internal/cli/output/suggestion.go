@@ -64,7 +64,7 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 		p.Sentence("\nNo rule is suggested.")
 	}
 	if len(optional) > 0 {
-		p.Sentence("\nThe options cost legitimate traffic, and each router passes the rate of a limit. To start them:\n  %s", strings.Join(optional, "\n  "))
+		p.Sentence("\nThe options drop some legitimate traffic. A rate limit applies per router. To start them:\n  %s", strings.Join(optional, "\n  "))
 	}
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -87,7 +87,7 @@ func (p *Printer) AttackedLink(r *pb.SuggestResponse) {
 		signature = append(signature, rule.GetMatches()...)
 	}
 	if len(signature) == 0 {
-		signature = []string{"none that an access list can match without legitimate traffic"}
+		signature = []string{"none that an access list can match without dropping legitimate traffic"}
 	}
 	used := servicesInUse(s)
 	switch {
@@ -101,7 +101,7 @@ func (p *Printer) AttackedLink(r *pb.SuggestResponse) {
 	p.printListField("In use", used, 0)
 	p.printListField("Note", s.GetNotes(), 0)
 	if len(r.GetAccessLists()) == 0 {
-		p.Sentence("\nThere is no access list for this attack. Limit it by hand: docs/guide/on-call.md#a-link-is-attacked")
+		p.Sentence("\nThere is no access list for this attack. Rate-limit it manually: docs/guide/on-call.md#a-link-is-attacked")
 		return
 	}
 	p.printAccessLists(r)
@@ -150,5 +150,5 @@ func (p *Printer) printCoveredLinks(all []*pb.LinkSuggestion) {
 		p.printListField("in use", servicesInUse(l.GetSuggestion()), 0)
 		p.printListField("note", l.GetSuggestion().GetNotes(), 0)
 	}
-	p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all by hand.")
+	p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all of them manually.")
 }

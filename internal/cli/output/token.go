@@ -13,12 +13,12 @@ func (p *Printer) TokenMade(r *pb.CreateTokenResponse, token, dir string) error 
 	} else if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.Sentence("Token %s is valid until %s; its requests count as those of %s.", t.GetName(), p.formatTime(t.GetExpires()), t.GetPrincipal())
+	p.Sentence("Token %s is valid until %s; it authenticates as %s.", t.GetName(), p.formatTime(t.GetExpires()), t.GetPrincipal())
 	if token == "" {
-		p.Sentence("It is in %s, a --tls-dir, and nowhere else.", dir)
+		p.Sentence("The token is stored only in %s; use that directory as --tls-dir.", dir)
 		return nil
 	}
-	p.Sentence("It is shown this once:")
+	p.Sentence("The token is shown only once:")
 	p.Sentence("%s", token)
 	return nil
 }

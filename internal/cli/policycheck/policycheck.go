@@ -101,9 +101,9 @@ func Parse(name string, text []byte) ([]Case, error) {
 	switch {
 	case p.Err() != nil:
 	case len(out) == 0:
-		p.Problem(nil, "", "there is no case in it; write a list of name, signals and expect")
+		p.Problem(nil, "", "the file has no test cases; write a list of cases with name, signals and expect")
 	case len(out) > maxCases:
-		p.Problem(nil, "", "it has more than %d cases; split it", maxCases)
+		p.Problem(nil, "", "the file has more than %d cases; split it", maxCases)
 	}
 	if err := p.Err(); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ type parser struct {
 func (p *parser) parseCase(s *strict.Section) Case {
 	c := Case{Name: s.Text("name"), Place: s.Place()}
 	if c.Name == "" || p.names[c.Name] {
-		s.Bad("name", "give each case a name of its own")
+		s.Bad("name", "give each case a unique name")
 	}
 	p.names[c.Name] = true
 	for i, step := range s.List("signals") {
@@ -127,16 +127,16 @@ func (p *parser) parseCase(s *strict.Section) Case {
 	}
 	switch {
 	case len(c.Steps) == 0:
-		s.Bad("signals", "it has no signals; write one at least")
+		s.Bad("signals", "the case has no signals; add at least one")
 	case c.Steps[0].Signal == nil:
-		s.Bad("signals", "it says only how much time passes or which transit circuits are full: begin with a signal")
+		s.Bad("signals", "the first step has only after or full; begin with a signal")
 	}
 	if e, ok := s.Sub("expect"); ok {
 		c.Expects = parseExpectation(e)
 		e.Done()
 	}
 	if e := c.Expects; e.Verdict == "" && e.Code == "" && e.Text == "" && e.Policy == "" && e.Step == 0 && !e.hasRules {
-		s.Bad("expect", "it expects nothing: write at least a verdict")
+		s.Bad("expect", "the case has no expectation; specify at least a verdict")
 	}
 	return c
 }
@@ -147,7 +147,7 @@ func parseExpectation(s *strict.Section) Expectation {
 	s.Into("rules", &e.Rules)
 	e.hasRules = e.Rules != nil
 	if e.Verdict != "" && !slices.Contains(verdictNames(), e.Verdict) {
-		s.Bad("verdict", "%q is not a verdict: write one of %s", e.Verdict, strings.Join(verdictNames(), ", "))
+		s.Bad("verdict", "%q is not a valid verdict: write one of %s", e.Verdict, strings.Join(verdictNames(), ", "))
 	}
 	for _, rule := range s.Texts("rules") {
 		// Reject texts that are neither a rule nor a blackhole route, because no mitigation could
@@ -157,7 +157,7 @@ func parseExpectation(s *strict.Section) Expectation {
 			text = match + " => discard"
 		}
 		if _, err := flowspec.ParseRule(text); err != nil {
-			rule.Bad("%q is not a rule: %v", rule.Value, err)
+			rule.Bad("%q is not a valid rule: %v", rule.Value, err)
 		}
 	}
 	return e
@@ -170,12 +170,12 @@ func (p *parser) parseStep(s *strict.Section, n int) Step {
 	out := Step{Source: cmp.Or(s.Text("source"), "detector")}
 	s.Into("after", &out.After)
 	if out.After < 0 {
-		s.Bad("after", "it is negative")
+		s.Bad("after", "must not be negative")
 	}
 	if text := s.Text("collateral"); text != "" {
 		v, err := spelling.Number(strings.TrimSuffix(text, "%"))
 		if err != nil || v < 0 || v > 100 {
-			s.Bad("collateral", "%q is no percentage; write what the rules take of legitimate traffic, such as 0.4%%", text)
+			s.Bad("collateral", "%q is not a valid percentage; write the share of legitimate traffic that the rules match, such as 0.4%%", text)
 		}
 		out.Collateral = &v
 	}
@@ -281,7 +281,7 @@ func describeUpstreamStep(m *pb.Mitigation) string {
 		return ""
 	}
 	after := m.GetNextStep().AsTime().Sub(m.GetCreated().AsTime())
-	return fmt.Sprintf("%s, from %s after the start on", m.GetBlocked(), reason.Span(after))
+	return fmt.Sprintf("%s, at the earliest %s after the start", m.GetBlocked(), reason.Span(after))
 }
 
 // compareRules returns a message for each rule that is in only one of the two lists. It treats

@@ -31,7 +31,7 @@ func Unmarshal(data []byte, m proto.Message) error {
 	proto.Reset(m)
 	r := strict.NewReader("")
 	if !json.Valid(strict.Decode(data)) {
-		r.Problem(nil, "", "this is not JSON; send one object")
+		r.Problem(nil, "", "this is not valid JSON; send one object")
 		return r.Err()
 	}
 	for _, n := range r.Documents(data) {
@@ -64,10 +64,10 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 			}
 			continue
 		case m.Has(f):
-			r.Problem(p.Key, p.Path, "stands twice, in two spellings; remove one of the two")
+			r.Problem(p.Key, p.Path, "is set twice, in two spellings; remove one of them")
 			continue
 		case f.IsMap():
-			r.Problem(p.Value, p.Path, "this version cannot read it from a file")
+			r.Problem(p.Value, p.Path, "this version cannot read this field from a file")
 			continue
 		}
 		p.Key.Value = string(f.Name()) // server errors use the proto name
@@ -101,7 +101,7 @@ func decodeValue(r *strict.Reader, n *yaml.Node, empty protoreflect.Value, f pro
 		var names []string
 		for i, name := range n.Content {
 			if name.Kind != yaml.ScalarNode {
-				r.Problem(name, fmt.Sprintf("%s[%d]", path, i), "must be a single value, this is %s", strict.Describe(name))
+				r.Problem(name, fmt.Sprintf("%s[%d]", path, i), "must be a single value, but is %s", strict.Describe(name))
 				return empty, false
 			}
 			names = append(names, name.Value)
@@ -109,7 +109,7 @@ func decodeValue(r *strict.Reader, n *yaml.Node, empty protoreflect.Value, f pro
 		return protoreflect.ValueOfString(strings.Join(names, ",")), true
 	}
 	if n.Kind != yaml.ScalarNode {
-		r.Problem(n, path, "must be a single value, this is %s", strict.Describe(n))
+		r.Problem(n, path, "must be a single value, but is %s", strict.Describe(n))
 		return empty, false
 	}
 	v, err := parseScalar(n.Value, f)
@@ -132,7 +132,8 @@ func decodeMessage(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path 
 		return
 	}
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "keys and values are needed, this is %s; write one or more of these as KEY: VALUE in { }: %s", strict.Describe(n), strings.Join(fieldNames(m.Descriptor()), ", "))
+		r.Problem(n, path, "must be a mapping, but is %s; write one or more of these as KEY: VALUE in { }: %s",
+			strict.Describe(n), strings.Join(fieldNames(m.Descriptor()), ", "))
 		return
 	}
 	pairs, _ := r.Pairs(n, path)
@@ -147,7 +148,7 @@ func decodeMessage(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path 
 // the node are nil if n is not a document of a known kind.
 func decodeDocument(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) (string, protoreflect.FieldDescriptor, *yaml.Node) {
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "a document is made of keys and values, this is %s; begin it with kind: Customer, for example", strict.Describe(n))
+		r.Problem(n, path, "a document must be a mapping, but this is %s; begin it with kind: Customer, for example", strict.Describe(n))
 		return "", nil, nil
 	}
 	pairs, _ := r.Pairs(n, path)
@@ -180,7 +181,7 @@ func decodeDocument(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path
 		r.Problem(n, kindKey, "is missing; write kind: with one of %s", strings.Join(names, ", "))
 		return "", nil, nil
 	case field == nil:
-		fix := "known are " + strings.Join(names, ", ")
+		fix := "valid kinds are " + strings.Join(names, ", ")
 		if near := spelling.Nearest(kind.Value, names); near != "" {
 			fix = "did you mean " + near + "?"
 		}
@@ -188,7 +189,7 @@ func decodeDocument(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path
 		if kind.Value != "" {
 			what = strconv.Quote(spelling.Short(kind.Value))
 		}
-		r.Problem(kind, kindKey, "%s is not a kind of document; %s", what, fix)
+		r.Problem(kind, kindKey, "%s is not a valid document kind; %s", what, fix)
 		return "", nil, nil
 	}
 	inner := m.Mutable(field).Message()
@@ -242,9 +243,9 @@ func parseScalar(text string, f protoreflect.FieldDescriptor) (protoreflect.Valu
 			}
 			known = append(known, strings.ToLower(word))
 		}
-		return protoreflect.Value{}, fmt.Errorf("%q is not known; write one of %s", spelling.Short(text), strings.Join(known[1:], ", "))
+		return protoreflect.Value{}, fmt.Errorf("%q is not a valid value; write one of %s", spelling.Short(text), strings.Join(known[1:], ", "))
 	}
-	return protoreflect.Value{}, errors.New("this version cannot read it from a file")
+	return protoreflect.Value{}, errors.New("this version cannot read this field from a file")
 }
 
 // parseNumber parses a floating-point value. Depending on the field, the text may have a unit or a

@@ -93,7 +93,7 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 		for _, d := range parseFile(r, f) {
 			if same, twice := first[d.Ref()]; twice && d.Name != "" {
 				// The server reports missing names.
-				r.Problem(d.part.trees()[d.index], "", "%s stands twice, first at %s; remove one of the two", d.Ref(), same.problemAt("", "").Place())
+				r.Problem(d.part.trees()[d.index], "", "%s is defined twice, first at %s; remove one of them", d.Ref(), same.problemAt("", "").Place())
 			} else {
 				first[d.Ref()] = d
 			}
@@ -155,7 +155,7 @@ func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 // long file concurrently.
 func parseFile(r *strict.Reader, f strict.File) []*Document {
 	if isTable(f.Data) {
-		r.Problem(nil, "", "this is a table, as spreadsheets save them (CSV), and documents are YAML or JSON; turn it into documents with tidegate import table")
+		r.Problem(nil, "", "this looks like a CSV table, but documents must be YAML or JSON; convert it with tidegate import table")
 		return nil
 	}
 	files := f.Parts()

@@ -12,7 +12,7 @@ import (
 
 // ErrTooLong is the error for a file, or for all files of a directory together, that exceed MaxSize
 // octets.
-var ErrTooLong = fmt.Errorf("this is longer than %d MiB; split it, and give one part after the other", MaxSize>>20)
+var ErrTooLong = fmt.Errorf("the input is larger than %d MiB; split it and pass one part at a time", MaxSize>>20)
 
 // IsFile reports whether a file name has a YAML or JSON extension.
 func IsFile(name string) bool {
@@ -47,7 +47,7 @@ func Read(path string, stdin io.Reader) (files []File, skipped []string, err err
 		}
 		slices.Sort(t.skipped)
 		if names, skipped = t.files, t.skipped; len(names) == 0 {
-			return nil, nil, &Error{[]Problem{{File: path, Text: "there is no file in the directory that ends in .yaml, .yml or .json"}}}
+			return nil, nil, &Error{[]Problem{{File: path, Text: "the directory has no .yaml, .yml or .json file"}}}
 		}
 	}
 	slices.Sort(names)

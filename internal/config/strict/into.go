@@ -52,7 +52,7 @@ func (r *Reader) decodeInto(n *yaml.Node, path string, v reflect.Value) {
 		return
 	}
 	if n.Kind != yaml.ScalarNode {
-		r.Problem(n, path, "must be a single value, this is %s", Describe(n))
+		r.Problem(n, path, "must be a single value, but is %s", Describe(n))
 		return
 	}
 	var err error
@@ -60,7 +60,7 @@ func (r *Reader) decodeInto(n *yaml.Node, path string, v reflect.Value) {
 	case isUnmarshaler:
 		err = unmarshaler.UnmarshalText([]byte(strings.TrimSpace(n.Value)))
 		if err != nil && v.Type().PkgPath() == "net/netip" { // netip's errors are too technical
-			err = fmt.Errorf("%q is not an address of the form that is needed; write %s", spelling.Short(n.Value),
+			err = fmt.Errorf("%q is not a valid address; use the form %s", spelling.Short(n.Value),
 				map[string]string{"Addr": "203.0.113.10", "AddrPort": "203.0.113.10:80", "Prefix": "203.0.113.0/24"}[v.Type().Name()])
 		}
 	case v.Type() == reflect.TypeFor[time.Duration]():

@@ -70,7 +70,7 @@ func isControl(c rune) bool {
 // documents. It expands aliases and merge keys.
 func (r *Reader) Documents(data []byte) []*yaml.Node {
 	if len(data) > MaxSize {
-		r.Problem(nil, "", "the file has %d octets, the most is %d MiB; split it", len(data), MaxSize>>20)
+		r.Problem(nil, "", "the file has %d bytes, but the limit is %d MiB; split it", len(data), MaxSize>>20)
 		return nil
 	}
 	data = removeInnerBOMs(Decode(data))
@@ -79,10 +79,10 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 		switch {
 		case c == utf8.RuneError && (size == 1 || i+size == len(data)):
 			// Invalid UTF-8, or truncated UTF-16.
-			r.Problem(r.positionAt(data, i), "", "this is not UTF-8 text, but perhaps Windows-1252 or a file of another program; save it as UTF-8")
+			r.Problem(r.positionAt(data, i), "", "this is not UTF-8 text (it may be Windows-1252 or a binary format); save it as UTF-8")
 			return nil
 		case isControl(c):
-			r.Problem(r.positionAt(data, i), "", "there is a control character (%U), as in no text; remove it, or save the file as text", c)
+			r.Problem(r.positionAt(data, i), "", "unexpected control character (%U); remove it, or save the file as plain text", c)
 			return nil
 		}
 		i += size
@@ -154,12 +154,12 @@ func (r *Reader) addSyntaxProblem(data []byte, err error) {
 	if at.Line > 0 {
 		at.Line += r.lineOffset
 	}
-	fix := "is the file complete, and the indentation right?"
+	fix := "check the indentation, and that the file is complete"
 	for _, known := range []struct{ message, fix string }{
-		{"mapping values are not allowed", "put a text with a colon in quotes, and check the indentation"},
-		{"cannot start any token", "put a text that begins with this character in quotes"},
+		{"mapping values are not allowed", "quote values that contain a colon, and check the indentation"},
+		{"cannot start any token", "quote values that begin with this character"},
 		{"escape", `write \\ for a backslash, or put the text in single quotes`},
-		{"expected ':'", "write KEY: VALUE, with a space behind the colon"},
+		{"expected ':'", "write KEY: VALUE, with a space after the colon"},
 	} {
 		if strings.Contains(problem, known.message) {
 			fix = known.fix
@@ -168,8 +168,8 @@ func (r *Reader) addSyntaxProblem(data []byte, err error) {
 	if all := badWhitespacePattern().FindAllIndex(before, -1); len(all) > 0 {
 		last := all[len(all)-1]
 		at = r.positionAt(data, last[0])
-		if fix = "there is a no-break space or the like in this line: write an ordinary space"; bytes.HasSuffix(before[last[0]:last[1]], []byte("\t")) {
-			fix = "there is a tab at the begin of this line: indent by spaces"
+		if fix = "this line has a no-break space or similar character: use an ordinary space"; bytes.HasSuffix(before[last[0]:last[1]], []byte("\t")) {
+			fix = "this line begins with a tab: indent with spaces"
 		}
 	}
 	r.Problem(at, "", "this is not valid YAML: %s; %s", problem, fix)
@@ -189,7 +189,7 @@ func (r *Reader) normalize(top *yaml.Node) *yaml.Node {
 			size, done := sizes[n.Alias]
 			if before := added; !done || added+size > most {
 				if added = most; before < most { // report the problem only once
-					r.Problem(n, "", "this alias stands for too much, or for itself; write the value out")
+					r.Problem(n, "", "this alias is recursive or expands to too many values; write the value out")
 				}
 				return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Line: n.Line, Column: n.Column}, 1
 			}
@@ -197,7 +197,7 @@ func (r *Reader) normalize(top *yaml.Node) *yaml.Node {
 			return n.Alias, size
 		}
 		if n.Style&yaml.TaggedStyle != 0 && !slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq", "!!timestamp"}, n.Tag) {
-			r.Problem(n, "", "the tag %s has no meaning here; remove it", n.Tag)
+			r.Problem(n, "", "the tag %s is not supported; remove it", n.Tag)
 		}
 		size := 1
 		for i, c := range n.Content {

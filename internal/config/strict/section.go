@@ -26,10 +26,10 @@ func (r *Reader) Top(data []byte) (*Section, bool) {
 	case len(r.problems) > 0:
 		return nil, false
 	case len(docs) == 0:
-		r.Problem(nil, "", "there is nothing in the file")
+		r.Problem(nil, "", "the file is empty")
 		return nil, false
 	case len(docs) > 1:
-		r.Problem(docs[1], "", "a second document begins here; write all keys in one, without the line of three hyphens")
+		r.Problem(docs[1], "", "a second document begins here; put all keys in one document, without the --- separator")
 		return nil, false
 	}
 	return r.Section(docs[0], "")
@@ -57,7 +57,7 @@ func (s *Section) consume(key string) (Pair, bool) {
 func (s *Section) Text(key string) string {
 	p, ok := s.consume(key)
 	if ok && p.Value.Kind != yaml.ScalarNode {
-		s.r.Problem(p.Value, p.Path, "must be a single value, this is %s", Describe(p.Value))
+		s.r.Problem(p.Value, p.Path, "must be a single value, but is %s", Describe(p.Value))
 		return ""
 	}
 	if !ok {
@@ -109,7 +109,7 @@ func (s *Section) Texts(key string) []Item {
 	for i, n := range Items(p.Value) {
 		path := fmt.Sprintf("%s[%d]", p.Path, i)
 		if n.Kind != yaml.ScalarNode {
-			s.r.Problem(n, path, "must be a single value, this is %s", Describe(n))
+			s.r.Problem(n, path, "must be a single value, but is %s", Describe(n))
 			continue
 		}
 		out = append(out, Item{Value: n.Value, r: s.r, node: n, path: path})

@@ -128,7 +128,7 @@ type Pair struct {
 // and returns false.
 func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "keys and values are needed, this is %s; write KEY: VALUE", Describe(n))
+		r.Problem(n, path, "must be a mapping, but is %s; write KEY: VALUE", Describe(n))
 		return nil, false
 	}
 	out := make([]Pair, 0, len(n.Content)/2)
@@ -139,9 +139,9 @@ func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 		line, twice := first[k.Value]
 		switch {
 		case k.Kind != yaml.ScalarNode:
-			r.Problem(k, path, "a key is a word, this is %s", Describe(k))
+			r.Problem(k, path, "a key must be a single word, but this is %s", Describe(k))
 		case twice:
-			r.Problem(k, p.Path, "stands twice, first in line %d; remove one of the two; a line of three hyphens separates documents", line)
+			r.Problem(k, p.Path, "duplicate key, first on line %d; remove one of them, or separate documents with ---", line)
 		default:
 			first[k.Value] = k.Line
 			out = append(out, p)
@@ -161,11 +161,11 @@ func (r *Reader) Unknown(p Pair, known []string) {
 	near := spelling.Nearest(p.Key.Value, known)
 	switch {
 	case badWhitespacePattern().MatchString(p.Key.Value):
-		r.Problem(p.Key, p.Path, "unknown key: there is a no-break space or the like in it; write an ordinary space")
+		r.Problem(p.Key, p.Path, "unknown key: it contains a no-break space or similar character; use an ordinary space")
 	case near != "":
 		r.Problem(p.Key, p.Path, "unknown key; did you mean %q?", near)
 	default:
-		r.Problem(p.Key, p.Path, "unknown key; known here: %s", strings.Join(known, ", "))
+		r.Problem(p.Key, p.Path, "unknown key; valid keys: %s", strings.Join(known, ", "))
 	}
 }
 
@@ -185,13 +185,13 @@ func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!
 func Describe(n *yaml.Node) string {
 	switch {
 	case n.Kind == yaml.MappingNode:
-		return "a group of keys and values"
+		return "a mapping"
 	case n.Kind == yaml.SequenceNode:
 		return "a list"
 	case IsNull(n):
-		return "nothing"
+		return "an empty value"
 	case badWhitespacePattern().MatchString(n.Value):
-		return "a single value with a no-break space or the like in it, where an ordinary space belongs"
+		return "a single value that contains a no-break space or similar character instead of an ordinary space"
 	}
 	return "a single value"
 }

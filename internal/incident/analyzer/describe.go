@@ -67,7 +67,8 @@ func (v *victim) updateDescription(s *policy.State, m *measurement, failure stri
 		d.withRules = hasRules
 	case hasRules && !d.withRules:
 		d.summary.Services = nil
-		d.recordFailure("the attack left the flows as the rules began, so their effect is unknown: it has paused, or routers sample after filtering")
+		d.recordFailure("the attack disappeared from the flows when the rules started, so their effect is unknown: " +
+			"it has paused, or routers sample after filtering")
 	}
 	v.clearUnsupportedChartRates(m)
 	d.chartedUntil = m.chart.Final
@@ -112,9 +113,9 @@ func (v *victim) clearUnsupportedChartRates(m *measurement) {
 func (v *victim) unknownEffectReason(m *measurement) string {
 	switch {
 	case m.rules.Upstream != 0:
-		return "what a provider discards is not sampled"
+		return "traffic that a provider discards is not sampled"
 	case m.Redirected > 0:
-		return "what the scrubber returns is not measured"
+		return "traffic that the scrubber returns is not measured"
 	case m.MayBypass:
 		return incident.UnmatchedExporter
 	case len(v.Rows) > 0:
@@ -141,7 +142,7 @@ func (m *measurement) buildSummary(s *policy.State, unknownEffectReason string) 
 		note(true, "the effect of the rules is unknown: "+unknownEffectReason)
 	}
 	note(!m.Baseline, "the flow store has no flows from before the attack, so the usual traffic and the services are unknown")
-	note(m.Baseline && m.Thin, "there are too few samples from before the attack to tell its services")
+	note(m.Baseline && m.Thin, "there are too few samples from before the attack to identify the services")
 	note(len(m.Silent) > 0, "an exporter is silent, so some traffic is missing")
 	note(m.Gaps > flow.MaxLost, describeLostDatagrams(m.Measurement))
 	if len(out.GetServices()) > 0 && m.victim.Capacity == 0 {
@@ -149,9 +150,9 @@ func (m *measurement) buildSummary(s *policy.State, unknownEffectReason string) 
 			// Without rules or a capacity, every service would show 100 % delivered.
 			out.Services = nil
 		}
-		note(true, "no capacity is stated for the targets, so what congestion costs the services is unknown")
+		note(true, "no capacity is stated for the targets, so the services' loss from congestion is unknown")
 	}
-	note(!replaceExportersWithRouterNames(s, out.GetComposition()), "the flow store does not say where the traffic enters")
+	note(!replaceExportersWithRouterNames(s, out.GetComposition()), "the flow store does not record where the traffic enters")
 	return out
 }
 

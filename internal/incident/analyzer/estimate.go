@@ -121,7 +121,7 @@ func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Meas
 	leaks = len(r.Rules.Rules) > 0 && matters && passesTooMuch
 	switch {
 	case r.Upstream != 0:
-		out.NoAttack = "what a provider discards is not sampled"
+		out.NoAttack = "traffic that a provider discards is not sampled"
 		return false
 	case m.Gaps > flow.MaxLost:
 		// Datagrams were lost, but a leak that the remaining samples show is real.
@@ -139,7 +139,7 @@ func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Meas
 		out.NoAttack = "too few samples of attack traffic"
 	case m.Redirected > cfg.MaxThrough:
 		out.Matched = m.Matched
-		out.NoAttack = "what the scrubber returns is not measured"
+		out.NoAttack = "traffic that the scrubber returns is not measured"
 	default:
 		out.Matched = m.Matched
 		out.Passed = m.PassedShare
@@ -159,11 +159,11 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 		out.HarmedBy = r.Upstream
 		out.Service = "traffic through the provider"
 	case r.Upstream != 0:
-		out.NoLegitimate = "what a provider discards is not sampled"
+		out.NoLegitimate = "traffic that a provider discards is not sampled"
 	case m.Thin && len(r.Rules.Rules) > 0:
 		out.NoLegitimate = "too few samples from before the attack"
 	case mayHide && m.AtLimit:
-		out.NoLegitimate = "a rate limit is full, and the routers may sample after filtering"
+		out.NoLegitimate = "a rate limit is reached, and the routers may sample after filtering"
 	case !v.sawAttack && v.reported.Bits > 0 && m.Lost.Bits > v.reported.Bits/2:
 		out.NoLegitimate = "the flows from before the report may already contain the attack"
 	default:
@@ -186,9 +186,9 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 			out.ServiceLost = m.Worst.Share
 		}
 		if out.Lost < 0 || out.ServiceLost < 0 {
-			out.NoLegitimate = "the samples of a service are too few, or lack packet lengths"
+			out.NoLegitimate = "a service has too few samples, or they lack packet lengths"
 			if slices.ContainsFunc(r.Rules.Rules, func(r signature.Rule) bool { return r.Redirect }) {
-				out.NoLegitimate = "what the scrubber returns is not measured"
+				out.NoLegitimate = "traffic that the scrubber returns is not measured"
 			} else if skewed {
 				out.NoLegitimate = describeLostDatagrams(m)
 			}

@@ -208,7 +208,7 @@ func (e *harmEvidence) baselineSeemsLow() bool {
 	return e.Left.Samples > 0 && e.Left.Share < min(impairedShare, e.Left.Lull)
 }
 
-const downUnderAttackText = "its line is down, or answers no probe, during an attack"
+const downUnderAttackText = "its line is down or not answering probes during an attack"
 
 func (e *harmEvidence) isDownUnderAttack(assessment *congestion.Assessment) bool {
 	attacked := e.defended || (e.Unusual.Wire() > max(e.Usual.Wire(), minDangerousLoad) && !e.isBulkTransfer())
@@ -237,18 +237,18 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
 			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.describeCongestion(), format.Rate(e.Filtered.Wire()))
 	case e.isOverloaded():
-		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overload the line: it is offered %.1f times its capacity (estimate)", unusual, load)
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overloads the line: the offered load is %.1f times its capacity (estimate)", unusual, load)
 	case assessment.Measures(congestion.Congested) && blamed && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire():
-		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.describeCongestion() + " beside " + unusual
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.describeCongestion() + " under " + unusual
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
-			fmt.Sprintf("only %s of the usual TCP traffic is left beside %s (estimate)", format.Percent(e.Left.Share), unusual)
+			fmt.Sprintf("only %s of the usual TCP traffic is left under %s (estimate)", format.Percent(e.Left.Share), unusual)
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))
 	case stalls:
 		return pb.HarmCause_HARM_CAUSE_RULES,
-			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left under the rules (estimate)", format.Percent(e.LeftUnderRules.AtMost()))
+			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left with the rules active (estimate)", format.Percent(e.LeftUnderRules.AtMost()))
 	default:
 		return pb.HarmCause_HARM_CAUSE_UNSPECIFIED, ""
 	}

@@ -230,11 +230,11 @@ func (h *harmCheck) unconfirmedReason(v *victim, m *impact.Measurement) string {
 	case measuredClear && !c.seemsLow:
 		return ""
 	case needsProof && !checkedUnderLimit:
-		return "it is not yet known whether the usual traffic is back"
+		return "it is not yet known whether the usual traffic has recovered"
 	case c.seemsHarmed && aboutTheseRules:
 		return "the customer still seems to be harmed"
 	case c.seemsLow && limited:
-		return "the usual traffic does not seem to be back"
+		return "the usual traffic does not seem to have recovered"
 	case c.verification.listed.on, c.verification.lineFull && aboutTheseRules, needsProof && !verifiedUnderLimit:
 		return "no measurement shows that the customer is online"
 	default:

@@ -72,7 +72,7 @@ func (f *failureLog) logAndDescribe(err error, purpose string, now time.Time) st
 	why, broken := describeQueryError(err)
 	if broken && now.Sub(f.lastWarning) > time.Minute {
 		f.lastWarning = now
-		f.log.Warn("a query of the flow store failed", "purpose", purpose, "error", err)
+		f.log.Warn("flow store query failed", "purpose", purpose, "error", err)
 	}
 	return why
 }
@@ -134,7 +134,7 @@ func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, erro
 	why, broken := describeQueryError(got.err)
 	if broken {
 		l.startBackoff()
-		l.log.Warn("a query of the flow store failed", "error", got.err)
+		l.log.Warn("flow store query failed", "error", got.err)
 	}
 	return nil, classifyQueryError(got.err), why
 }

@@ -231,7 +231,7 @@ func (r *Refiner) newAnalysisJob(v *victimAnalysis, start time.Time) *job {
 			v.recordResult(before, result)
 		} else {
 			v.failingSince = cmp.Or(v.failingSince, start)
-			r.failures.logAndDescribe(err, "refining signals, which are used as reported meanwhile", now)
+			r.failures.logAndDescribe(err, "refining signals, which are used unrefined until the store recovers", now)
 		}
 		if v.due.IsZero() {
 			close(v.analysed)

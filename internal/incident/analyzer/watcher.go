@@ -225,7 +225,7 @@ func (w *watcher) isDescriptionDue(v *victim, now time.Time) bool {
 
 func (m *measurement) query(ctx context.Context) (err error) {
 	if len(m.rules.Rules.Rules) > maxRules {
-		return unmeasurableError(fmt.Sprintf("more than %d rules act on the target", maxRules))
+		return unmeasurableError(fmt.Sprintf("more than %d rules apply to the target", maxRules))
 	}
 	if m.chartFrom.IsZero() {
 		m.Description = &impact.Description{}

@@ -65,7 +65,7 @@ func (h *History) Export(w io.Writer, limit int) error {
 	}
 	missing := h.currentProblems(unreadable)
 	if counter.written > limit {
-		missing = append(missing, fmt.Sprintf("it exceeds %d MiB", limit>>20))
+		missing = append(missing, fmt.Sprintf("the history exceeds %d MiB", limit>>20))
 	}
 	if len(missing) > 0 {
 		if _, err := protodelim.MarshalTo(out, &pb.HistoryEntry{Missing: missing}); err != nil {
@@ -116,7 +116,7 @@ func Count(export io.Reader) (incidents int, missing []string, err error) {
 		}
 		missing = append(missing, e.GetMissing()...)
 		if e.GetEntry() == nil && len(missing) == 0 { // An older version gives no reason.
-			missing = []string{"it is too large, or the node did not have all of it"}
+			missing = []string{"the history is too large, or the node did not have all of it"}
 		}
 		return nil
 	})
@@ -146,7 +146,7 @@ func (h *History) pendingRestoreFiles() (paths []string) {
 func (h *History) importRestores(ctx context.Context) {
 	for _, path := range h.pendingRestoreFiles() {
 		for err := h.importFile(ctx, path); err != nil && ctx.Err() == nil; err = h.importFile(ctx, path) {
-			h.deps.Logger.WarnContext(ctx, "cannot import the incidents of a backup yet", "file", path, "error", err)
+			h.deps.Logger.WarnContext(ctx, "cannot import the incidents of a backup; will retry", "file", path, "error", err)
 			_ = sleep.For(ctx, checkpointInterval) // The loop checks ctx.
 		}
 	}

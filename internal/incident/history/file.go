@@ -51,7 +51,7 @@ const (
 const formatVersion = "1"
 
 var (
-	errNewerFormat = errors.New("a newer version of tidegate has written it")
+	errNewerFormat = errors.New("a newer version of tidegate wrote the file")
 	errClosed      = errors.New("the history is not open")
 	errDamaged     = errors.New("the history is damaged")
 	errNotFound    = errors.New("there is no such entry")
@@ -180,7 +180,7 @@ func checkFormat(path string) error {
 		}
 		version, err := verifyChecksum(meta.Get([]byte(formatKey)))
 		if err == nil && string(version) != formatVersion {
-			return fmt.Errorf("%w in format %s, and this one reads format %s: upgrade the node", errNewerFormat, version, formatVersion)
+			return fmt.Errorf("%w in format %s, but this version reads format %s: upgrade the node", errNewerFormat, version, formatVersion)
 		}
 		return err
 	})

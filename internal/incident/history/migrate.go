@@ -76,7 +76,7 @@ func (h *History) migrate() {
 			continue
 		}
 		if err := h.migrateFile(info, read); err != nil {
-			h.deps.Logger.Warn("cannot migrate the history of an older version; the next start tries again", "file", name, "error", err)
+			h.deps.Logger.Warn("cannot migrate the history of an older version; will retry at the next start", "file", name, "error", err)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func Send(ctx context.Context, send func(*pb.ShareTrafficRequest) error, request
 // Decode adds the content of one message to u. It also accepts the messages of older leaders.
 func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	if len(u.Attacks)+len(r.GetAttacks()) > incident.MaxAttacks {
-		return fmt.Errorf("cannot take more than %d attacks", incident.MaxAttacks)
+		return fmt.Errorf("cannot accept more than %d attacks", incident.MaxAttacks)
 	}
 	u.At = r.GetAt().AsTime()
 	u.Whole = r.GetWhole()

@@ -24,10 +24,10 @@ func NewMetrics(r *Registry, current func() *policy.State) *Metrics {
 	return &Metrics{
 		registry:  r,
 		current:   current,
-		problems:  desc("problems", "Problems of detection; severity page means that it is lost.", "kind", "severity"),
+		problems:  desc("problems", "Number of detection problems; severity page means that detection is lost.", "kind", "severity"),
 		customers: desc("customers", "Customers that are watched, learning or unseen.", "state"),
 		up:        desc("collector_up", "1 while a collector reports and examines flows.", "detector", "collector"),
-		load:      desc("collector_load_ratio", "Share of the time in which a collector's busiest part works.", "detector", "collector"),
+		load:      desc("collector_load_ratio", "Fraction of time that a collector's busiest component is busy.", "detector", "collector"),
 		lost:      desc("collector_loss_ratio", "Share of datagrams that a collector's kernel drops.", "detector", "collector"),
 		flows:     desc("flows_per_second", "Flows that a collector receives from an exporter.", "detector", "collector", "exporter"),
 	}

@@ -184,9 +184,9 @@ func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Ad
 			unused = append(unused, d.Ref().String())
 		}
 	}
-	fix := "A Detector document needs the name in the collectors' certificate: " + format.Some(detectors, maxNamesInText) + "."
+	fix := "A Detector document must have the name that is in the collectors' certificate: " + format.Some(detectors, maxNamesInText) + "."
 	if len(detectors) == 0 {
-		fix = "None has reported yet; those that tidegate init sets up use the Detector document named flows."
+		fix = "No collector has reported yet; collectors from tidegate init use the Detector document named flows."
 	}
-	return NewAdvice("unused_settings", unused, "The detection settings of %s reach no collector. %s", fix)
+	return NewAdvice("unused_settings", unused, "The detection settings of %s apply to no collector. %s", fix)
 }

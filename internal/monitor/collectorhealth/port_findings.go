@@ -99,7 +99,7 @@ func resetLineForPoll(l customerLine, c *inventory.Customer) customerLine {
 		}
 	}
 	l.customer = c
-	l.lineReading = lineReading{missingReason: "no working collector reports its counter samples"}
+	l.lineReading = lineReading{missingReason: "no working collector reports counter samples for its ports"}
 	return l
 }
 
@@ -179,9 +179,9 @@ func (j *evaluation) checkPorts() {
 	j.addLineWarning(PortCounters, func(l customerLine) string { return l.counters.text },
 		"Check the customer's ports, and that the router exports their counters at least every 60 s. Until then, detection uses flows alone.")
 	j.addLineWarning(Capacity, func(l customerLine) string { return l.capacity.text },
-		"Correct capacity or ports in the customer's document: detection and rate limits follow them.")
+		"Correct capacity or ports in the customer's document: detection and rate limits depend on them.")
 	j.addLineWarning(SamplingRate, func(l customerLine) string { return l.sampling.text },
-		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports are those of this customer alone.")
+		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports carry only this customer's traffic.")
 }
 
 // addLineWarning adds one warning for all lines for which textOf returns a problem. The warning

@@ -119,24 +119,24 @@ func (j *evaluation) checkCollector(c *evaluatedCollector) {
 	case c.GetState() == hung:
 		j.addProblem(CollectorHung, j.isCollectorCovered(c), c, nil,
 			name+" runs, but has not examined flows for "+formatSeconds(ageAtLastReport(c.Collector, c.GetLastTick())),
-			"Restart it. SIGQUIT first writes its stack traces to the log.")
+			"Restart the collector. To log its stack traces, send SIGQUIT first.")
 	case c.GetKafkaProblem() != "":
 		j.addProblem(Kafka, j.isCollectorCovered(c), c, nil, name+" misses flows from Kafka: "+c.GetKafkaProblem(),
-			"Reading resumes by itself. Check the brokers and the --kafka flags; for old messages, the clocks and the collector's load.")
+			"Reading resumes automatically. Check the brokers and the --kafka flags; if messages are old, check the clocks and the collector's load.")
 	case len(c.GetExporters()) == 0 && ageAtLastReport(c.Collector, nil) >= silentAfter:
 		j.addProblem(NoFlows, j.isCollectorCovered(c), c, nil, name+" receives no flows",
 			"Check that the routers export to its --listen address or to akvorado, and that --from lists them.")
 	case len(c.customers) == 0 && ageAtLastReport(c.Collector, nil) >= silentAfter:
 		nothingToDefend := j.state != nil && !j.hasCustomers(ShardOf(c.Collector))
 		j.addProblem(NoCustomers, nothingToDefend || j.isCollectorCovered(c), c, nil, name+" knows no customers",
-			"Import the customers. If there are some, its log says why it cannot fetch them.")
+			"Import the customers. If they exist, see the collector's log for why it cannot fetch them.")
 	case c.isOverloaded():
 		j.addProblem(Loss, j.isCollectorCovered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
 			"Give it more CPU, raise net.core.rmem_max, or sample fewer packets.")
 	case hasLasted(c.Collector, c.GetInventoryConfirmed(), staleAfter):
 		// This does not page, because the collector still defends the prefixes that it knows.
 		j.addProblem(StaleInventory, true, c, nil,
-			name+" has had no current inventory for "+formatSeconds(ageAtLastReport(c.Collector, c.GetInventoryConfirmed()))+", and misses changes",
+			name+" has had no current inventory for "+formatSeconds(ageAtLastReport(c.Collector, c.GetInventoryConfirmed()))+", so it misses inventory changes",
 			"List all nodes in its --server, and check them with tidegate cluster status.")
 	}
 }
@@ -145,7 +145,7 @@ func (j *evaluation) addCollectorDown(c *evaluatedCollector) {
 	text := "collector " + c.GetName() + " has not reported for " + formatSeconds(j.now.Sub(c.GetLastContact().AsTime()))
 	retire := "tidegate detector forget " + c.GetName()
 	if n := j.countLostBaselines(c); n > 0 {
-		text += ", and other shards have taken over " + format.Plural(n, "customer") + " without its baselines and running attacks"
+		text += ", and other shards have taken over " + format.Plural(n, "customer") + " without its baselines and attack state"
 		retire = "restart the others with --merge-baselines and its baselines file, then " + retire
 	}
 	j.addProblem(CollectorDown, j.isCollectorCovered(c), c, nil, text, "Start it, or check its certificate and its connection to the nodes. If it is retired: "+retire)
@@ -174,7 +174,7 @@ func (j *evaluation) checkExporter(c *evaluatedCollector, e *pb.Exporter) {
 			"If the router carries traffic, check that its interfaces are sampled and that it sends templates.")
 	case unused:
 		if len(c.customers) > 0 { // Without customers, checkCollector reports the root cause.
-			j.addProblem(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s reach a customer", name, at),
+			j.addProblem(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s are addressed to a customer", name, at),
 				strings.Join(e.GetAdvice(), " "))
 		}
 	case lossy:
@@ -182,7 +182,7 @@ func (j *evaluation) checkExporter(c *evaluatedCollector, e *pb.Exporter) {
 			// If the collector is overloaded, checkCollector reports the root cause.
 			bearable := e.GetLossCorrected() && e.GetLostShare() < tolerableLoss
 			j.addProblem(Loss, covered || bearable, c, e,
-				fmt.Sprintf("%s of what %s sends to %s is lost", format.Percent(e.GetLostShare()), name, at),
+				fmt.Sprintf("%s of the flow data that %s sends to %s is lost", format.Percent(e.GetLostShare()), name, at),
 				"Check the path to the collector, and the router's export rate limit.")
 		}
 	}
@@ -201,7 +201,7 @@ func (j *evaluation) checkQuarantines() {
 		covered := len(own) > 0 && !slices.ContainsFunc(own, func(c *evaluatedCollector) bool { return !j.isCollectorCovered(c) })
 		j.addProblem(Quarantine, covered, &evaluatedCollector{Collector: &pb.Collector{Detector: q.Source}}, nil,
 			"detector "+q.Source+" is quarantined",
-			fmt.Sprintf("Its signals start nothing (%s). When it is fixed: tidegate detector release %s --reason TEXT", q.Reason, q.Source))
+			fmt.Sprintf("Its signals start no mitigations (%s). When it is fixed: tidegate detector release %s --reason TEXT", q.Reason, q.Source))
 	}
 }
 

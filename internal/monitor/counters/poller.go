@@ -75,7 +75,7 @@ func NewPoller(targets []Target, interval time.Duration, deps Deps) *Poller {
 	return p
 }
 
-const notLeaderProblem = "only the leader polls: there is none, or its config file lacks this router"
+const notLeaderProblem = "only the leader polls counters: there is no leader, or its config file lacks this router"
 
 func (t *Target) source(state, problem string) *pb.CounterSource {
 	return &pb.CounterSource{Router: t.Router, Via: t.Via, Reader: t.Kind, Address: t.Address, State: state, Problem: problem}
@@ -151,7 +151,7 @@ func (p *Poller) pollLoop(ctx context.Context, t *Target, pause time.Duration) {
 			}
 		} else {
 			if failures > 0 {
-				p.deps.Logger.InfoContext(ctx, "polling counters again", "router", t.Router)
+				p.deps.Logger.InfoContext(ctx, "counter polling recovered", "router", t.Router)
 			}
 			failures = 0
 			answered = new(r.at)
@@ -199,7 +199,7 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *routerC
 
 // routerOf returns the Router document that determines which rules a target receives.
 func routerOf(st *policy.State, t *Target) (*inventory.Router, error) {
-	name, fix := t.Router, "correct the name in the config file, or name its route reflector in via"
+	name, fix := t.Router, "correct the name in the config file, or set via to its route reflector"
 	if t.Via != "" {
 		name, fix = t.Via, "correct via in the config file"
 	}

@@ -108,7 +108,7 @@ func (k *tracker) update(r *routerCounters, x *ruleIndex, router *inventory.Rout
 		case !listed:
 			e.Detail = l.unlistedReason(t, route.match)
 		case row == nil:
-			e.Detail = "several rules match the same packets, so their counters cannot be told apart"
+			e.Detail = "several rules match the same packets, so their counters cannot be distinguished"
 		default:
 			e.Detail = cmp.Or(row.Problem, policerMismatch(row, rule))
 			if e.GetDetail() == "" {

@@ -81,7 +81,7 @@ func (a *hourlyQuerier) fillDay(ctx context.Context, n *network, d *dayStats, no
 		}
 	}
 	if d.isComplete() && len(d.entered) == 0 {
-		err := fmt.Errorf("cannot judge %s: %w", d.day, cmp.Or(d.damage, flow.ErrNoFlows))
+		err := fmt.Errorf("cannot evaluate link usage for %s: %w", d.day, cmp.Or(d.damage, flow.ErrNoFlows))
 		// The day is reset so that it is queried again if the whole store turns out to be empty.
 		*d = *newDayStats(d.day)
 		return a.attributeFailure(ctx, failureKey{day: d.day}, now, err)
@@ -189,11 +189,11 @@ var errPending = errors.New("waiting for the flow store")
 type dayError struct{ error }
 
 // errMissingField indicates that the store does not record a field that the classification needs.
-var errMissingField = errors.New("without them nothing can be said of links")
+var errMissingField = errors.New("link usage cannot be determined")
 
 // errPartialResult is returned together with the rows if the store does not yet have all flows of
 // the queried period.
-var errPartialResult = errors.New("the store does not have all flows of that time yet")
+var errPartialResult = errors.New("the store does not have all flows of that period yet")
 
 // runQuery runs one query, and records in h whether flows were missing or uncounted. It returns
 // errMissingField if the store cannot filter or group by a required field.

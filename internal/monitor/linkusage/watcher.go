@@ -93,7 +93,7 @@ func New(deps Deps) (*Watcher, error) {
 // a missing store.
 func (w *Watcher) Problem() string {
 	if w.deps.Store == nil {
-		return "no flow store is configured: add a section flows to the file of each node"
+		return "no flow store is configured: add a flows section to each node's config file"
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,13 +148,13 @@ func (w *Watcher) check(ctx context.Context) {
 		// The store is new, and may have flows in a minute.
 		w.metrics.errors.Inc()
 		w.pausedUntil = time.Now().Add(initialBackoff)
-		w.setProblem("the flow store has no flows of a whole minute yet; if this lasts, run tidegate check. Once flows arrive, " + FirstVerdict(began))
+		w.setProblem("the flow store does not have a full minute of flows yet; if this persists, run tidegate check. Once flows arrive, " + FirstVerdict(began))
 	case err != nil:
 		w.metrics.errors.Inc()
 		w.backoff = min(max(2*w.backoff, initialBackoff), maxBackoff)
 		w.pausedUntil = time.Now().Add(w.backoff)
 		w.setProblem(err.Error())
-		w.deps.Logger.Warn("cannot find out which links send", "error", err, "again_in", w.backoff)
+		w.deps.Logger.Warn("cannot determine link usage", "error", err, "again_in", w.backoff)
 	default:
 		if worked {
 			w.metrics.seconds.Set(time.Since(began).Seconds())
@@ -168,7 +168,7 @@ func (w *Watcher) check(ctx context.Context) {
 // without history.
 func FirstVerdict(now time.Time) string {
 	tomorrow := ledger.DayOf(now.Add(-exportDelay)) + 1
-	return fmt.Sprintf("links that send are listed after the first full hour. The first daily verdict is due on %s UTC, and the first clean link on %s at the earliest",
+	return fmt.Sprintf("links that send traffic are listed after the first full hour. The first daily result is due on %s UTC, and the first clean link on %s at the earliest",
 		tomorrow.Time().Add(exportDelay).Format("2006-01-02 at 15:04"), tomorrow+minHistoryDays+ledger.CleanDays)
 }
 
@@ -180,7 +180,7 @@ func (w *Watcher) processDueDays(ctx context.Context, now time.Time) (bool, erro
 		return false, nil
 	}
 	if st.Level() < policy.LevelRelease {
-		return false, errors.New("the ledger of links begins when the upgrade is finished: run tidegate cluster finalize")
+		return false, errors.New("link usage is not recorded until the upgrade is finished: run tidegate cluster finalize")
 	}
 	linksUpToDate := w.network != nil && w.linkCount == st.LinkCount() && w.backfilled
 	if len(w.dueDays(st, now)) == 0 && linksUpToDate {
@@ -237,7 +237,7 @@ func (w *Watcher) processDay(ctx context.Context, n *network, of ledger.Day, now
 	intact := d.damage == nil
 	err := w.querier.fillDay(ctx, n, d, now)
 	if intact && d.damage != nil {
-		w.damage = fmt.Sprintf("%s counts as clean for no link: %v", of, d.damage)
+		w.damage = fmt.Sprintf("no link can count as clean on %s: %v", of, d.damage)
 		w.damageUntil = now.Add(24 * time.Hour)
 		w.deps.Logger.Warn("skipped an hour of flows", "error", d.damage)
 	}
@@ -358,10 +358,10 @@ func (w *Watcher) writeReport(ctx context.Context, r ledger.Report) error {
 		By: policy.Principal("member/" + w.deps.Node), Reason: "flows of " + r.Day.String(), Request: &decide.ReportLinksRequest{Report: r},
 	})
 	if err != nil {
-		return fmt.Errorf("cannot record which links sent: %w", err)
+		return fmt.Errorf("cannot record link usage: %w", err)
 	}
 	if v := out.Decision.Verdict; v.Kind == policy.Refused {
-		return fmt.Errorf("cannot record which links sent: %s", v.Reason.Text)
+		return fmt.Errorf("cannot record link usage: %s", v.Reason.Text)
 	}
 	return nil
 }

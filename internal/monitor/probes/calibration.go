@@ -115,7 +115,7 @@ func (l *link) addCalibrationRound(r *round, now time.Time) {
 	case !identified && !t.small:
 		l.calibrationRun = &calibrationRun{probePace: probePace{small: true, slow: t.slow}}
 	case !identified && r.err != nil:
-		l.failCalibration("the leader cannot send to the link: "+r.err.Error(), now)
+		l.failCalibration("the leader cannot send probes to the link: "+r.err.Error(), now)
 	case !identified && l.named:
 		l.failCalibration(reasonNamedSilent, now)
 	case !identified && t.replies == [2]int{}:

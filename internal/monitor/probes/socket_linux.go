@@ -54,7 +54,7 @@ func (all sockets) Open(ipv6 bool) error {
 		fd, err = unix.Socket(domain, unix.SOCK_RAW|flags, protocol)
 	}
 	if errors.Is(err, os.ErrPermission) {
-		return fmt.Errorf("may not open an ICMP socket; allow its group with: %s", permitCommand(os.Getegid()))
+		return fmt.Errorf("is not permitted to open an ICMP socket; allow its group with: %s", permitCommand(os.Getegid()))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot open an ICMP socket: %w", err)

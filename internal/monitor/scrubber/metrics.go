@@ -23,7 +23,7 @@ func NewCollector(current func() *policy.State) *Collector {
 	return &Collector{
 		current:     current,
 		state:       desc("state", "1 for the current state of a scrubber: up, full, down, unknown or disabled.", "state"),
-		load:        desc("load_bits_per_second", "Reported rate of the attacks diverted to a scrubber; absent if none of them has one."),
+		load:        desc("load_bits_per_second", "Reported rate of the attacks diverted to a scrubber; absent if no rate is reported."),
 		capacity:    desc("capacity_bits_per_second", "Capacity of a scrubber."),
 		mitigations: desc("mitigations", "Mitigations that are diverted to a scrubber, or have fallen back.", "state"),
 	}

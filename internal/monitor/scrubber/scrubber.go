@@ -139,6 +139,6 @@ func (w *Watcher) runCheck(ctx context.Context, t *checkState, check inventory.H
 	c.Problem = problem
 	c.At = now
 	if c.Count++; problem != "" && c.Count == policy.FailedChecks {
-		w.deps.Logger.Warn("the health check of a scrubber fails", "scrubber", c.Name, "url", c.URL, "error", problem)
+		w.deps.Logger.Warn("scrubber health check failed", "scrubber", c.Name, "url", c.URL, "error", problem)
 	}
 }

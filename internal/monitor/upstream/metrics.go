@@ -21,8 +21,8 @@ func NewCollector(c Cluster) *Collector {
 	}
 	return &Collector{
 		cluster:  c,
-		load:     desc("load_bits_per_second", "What arrives over all transit circuits to an upstream: from the leader only, and only while somebody measures it."),
-		capacity: desc("capacity_bits_per_second", "What all transit circuits to an upstream can carry together; absent if the document states none."),
+		load:     desc("load_bits_per_second", "Inbound rate on all transit circuits from an upstream; from the leader only, and only while it is measured."),
+		capacity: desc("capacity_bits_per_second", "Total capacity of the transit circuits to an upstream; absent if not configured."),
 		routes:   desc("routes", "Addresses whose traffic an upstream is asked to discard."),
 	}
 }

@@ -34,7 +34,8 @@ func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 		all = append(all, ports...)
 		switch {
 		case Absurd(u, load.Rate):
-			problems[u.Name] = fmt.Sprintf("by the counters of its routers %s arrive, more than twice the capacity of %s; correct the capacity, or the interfaces", load.Rate, u.Capacity)
+			problems[u.Name] = fmt.Sprintf("router counters show %s inbound, more than twice the capacity of %s; "+
+				"correct the capacity or the interfaces", load.Rate, u.Capacity)
 		case problem == "" || st.Fills(load):
 			// An incomplete sum is a lower bound, so it is still usable if it fills the links.
 			w.deps.Cluster.ReportLoad(load)
@@ -60,7 +61,7 @@ func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]
 	var counted []snmp.Port // Ports are deduplicated by the interface name that the router reports.
 	for _, r := range u.Routers {
 		if r.Interface == "" {
-			incomplete = "the document names no interface of " + r.Router
+			incomplete = "the Upstream document specifies no interface for " + r.Router
 			continue
 		}
 		p := snmp.Port{Agent: agents[r.Router], Interface: r.Interface}

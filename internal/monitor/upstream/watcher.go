@@ -149,7 +149,7 @@ func (w *Watcher) pollFlowStore(ctx context.Context, now time.Time) {
 		return
 	}
 	if err != nil && !w.storeFailing {
-		w.deps.Logger.Warn("the flow store does not tell how full the transit circuits to upstreams are", "error", err)
+		w.deps.Logger.Warn("cannot read the load of the transit circuits from the flow store", "error", err)
 	}
 	w.storeFailing = err != nil
 	for _, u := range upstreams {
@@ -196,7 +196,7 @@ func (w *Watcher) queryIngress(ctx context.Context, st *policy.State, to time.Ti
 		return nil, errors.New("the flow store does not have the last minute yet; nfcapd writes a file each minute with -t 60")
 	}
 	if len(a.Unknown) > 0 {
-		return nil, errors.New("the flow store does not know by which interface of which router each packet came")
+		return nil, errors.New("the flow store does not record the ingress router and interface of each packet")
 	}
 	names := make(map[string]string) // This maps router addresses to router names.
 	for r := range st.Routers() {
@@ -207,7 +207,7 @@ func (w *Watcher) queryIngress(ctx context.Context, st *policy.State, to time.Ti
 		out.incompleteReason = fmt.Sprintf("the flow store lacks %s of the last minute", a.Missing)
 	}
 	if a.Spread > time.Minute {
-		out.incompleteReason = "the flow store does not have the last minute by itself: start nfcapd with -t 60; after a start, wait for its second file"
+		out.incompleteReason = "the flow store has no separate data for the last minute: start nfcapd with -t 60, and wait for its second file"
 	}
 	for _, row := range a.Rows {
 		if name, known := names[row.Exporter]; known {
@@ -231,13 +231,14 @@ func (e *ingressTraffic) upstreamRate(st *policy.State, u *inventory.Upstream) (
 		places := candidateInterfaces(r)
 		i := slices.IndexFunc(places, func(at flow.Place) bool { return e.byInterface[at] != volume{} })
 		if i < 0 {
-			problem = fmt.Sprintf("the flow store has nothing that came in by %s of %s: write the interface as the store names it, and the store's name of the router before it if that is another one",
+			problem = fmt.Sprintf("the flow store has no inbound flows on %s of %s: use the store's name for the interface, "+
+				"preceded by the store's name for the router if that differs",
 				r.Interface, r.Router)
 			continue
 		}
 		v := e.byInterface[places[i]]
 		if v.samplingRateUnknown {
-			problem = r.Router + " does not tell the flow store its sampling rate"
+			problem = r.Router + " does not export its sampling rate to the flow store"
 		}
 		if !counted[places[i]] {
 			rate += flowspec.BytesPerSecond(v.bytes) / 60
@@ -246,7 +247,8 @@ func (e *ingressTraffic) upstreamRate(st *policy.State, u *inventory.Upstream) (
 	}
 	switch {
 	case Absurd(u, rate):
-		return 0, fmt.Sprintf("by the flow store %s arrive, more than twice the capacity of %s; correct the capacity, or the sampling rate", rate, u.Capacity)
+		return 0, fmt.Sprintf("the flow store shows %s inbound, more than twice the capacity of %s; "+
+			"correct the capacity or the sampling rate", rate, u.Capacity)
 	case st.Fills(policy.LinkLoad{Upstream: u.Name, Rate: rate}):
 		return rate, ""
 	}
