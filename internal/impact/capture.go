@@ -108,7 +108,8 @@ func readCapture(v *Victim, path string, until time.Time) (*captureSample, error
 		return nil
 	})
 	if truncated > 0 {
-		notes = append(notes, fmt.Sprintf("%d packets are truncated too much to be evaluated: capture at least 128 bytes of each", truncated))
+		notes = append(notes, fmt.Sprintf("%d packets are truncated too much to be evaluated: capture at least 128 bytes of each",
+			truncated))
 	}
 	from, to := span.Period()
 	if !until.IsZero() {

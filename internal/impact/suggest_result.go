@@ -55,7 +55,8 @@ func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 		texts = append(texts, t.String())
 	}
 	if len(r.limited) > 0 {
-		out.Notes = append(slices.Clone(r.Notes), "the rules do not match the usual traffic, but the new senders may be legitimate: a rate limit is safer")
+		out.Notes = append(slices.Clone(r.Notes),
+			"the rules do not match the usual traffic, but the new senders may be legitimate: a rate limit is safer")
 	}
 	for _, s := range slices.Concat(r.Signatures, r.limited) {
 		matches, reason := attack.Signature{Match: s.Match}.Matches()

@@ -41,7 +41,8 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare().GetValue()), i.GetService()))
 	}
 	if i.GetDoubtfulBitsPerSecond() > 0 {
-		lines = append(lines, fmt.Sprintf("also affects %s of new traffic that may be legitimate", format.Rate(i.GetDoubtfulBitsPerSecond())))
+		lines = append(lines, fmt.Sprintf("also affects %s of new traffic that may be legitimate",
+			format.Rate(i.GetDoubtfulBitsPerSecond())))
 	}
 	return slices.Concat(lines, deliveryLines(i), i.GetNotes())
 }

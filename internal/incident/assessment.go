@@ -96,7 +96,8 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
 	blamesRule := e.Harms || v.Reason == CostlyCode || harmedByRules
 	routersSuspect := row.mayLackRulesAtIngress() || e.Contradiction != "" || e.Stopped
-	checkLine := "Check the customer's port, or call them. Probes or port counters would show the line's state: tidegate customer traffic " + string(row.Customer)
+	checkLine := "Check the customer's port, or call them. Probes or port counters would show the line's state: " +
+		"tidegate customer traffic " + string(row.Customer)
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
 	switch {
 	case v.Status == Checking && row.Prepared != nil && v.Reason != RecoveringCode:

@@ -207,9 +207,11 @@ func (a *SignalRecord) upstreamState(s *policy.State, m *policy.Mitigation) (Sta
 	}
 	switch {
 	case partialProvider != "":
-		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, but %s discards only part of it", m.ID, names, partialProvider)}
+		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, "+
+			"but %s discards only part of it", m.ID, names, partialProvider)}
 	case !a.ReportedEnded && a.Last.After(requestedAt.Add(reconnectGrace)):
-		return Unproven, reason.Reason{Code: UnprovenCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, but the attack is still reported", m.ID, names)}
+		return Unproven, reason.Reason{Code: UnprovenCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, "+
+			"but the attack is still reported", m.ID, names)}
 	}
 	return Held, reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic", m.ID, names)}
 }
@@ -318,7 +320,8 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	if sameTraffic && s.HasException(id) {
 		return Status{State: Observed, Share: 1, Why: reason.Excepted.Textf("M%d was a false alarm: this traffic is legitimate", id)}
 	}
-	out := Status{State: Observed, Share: 1, Why: reason.Reason{Code: reason.MitigationOver, Text: fmt.Sprintf("M%d ended (%s) but the attack continues", id, m.End)}}
+	out := Status{State: Observed, Share: 1, Why: reason.Reason{Code: reason.MitigationOver, Text: fmt.Sprintf("M%d ended (%s) but the "+
+		"attack continues", id, m.End)}}
 	switch m.End {
 	case policy.EndExpired:
 		out.State = Open

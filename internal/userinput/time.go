@@ -57,7 +57,8 @@ func (c Clock) Time(text string) (Time, error) {
 	s, zoneName := cutZone(s)
 	wall, ok := c.parseWallClock(s)
 	if !ok {
-		return Time{}, &spelling.Error{Problem: quoted + " is not a valid time", Fix: "write one such as 22:00, yesterday or 2026-12-21 04:03, or a duration such as 24h"}
+		return Time{}, &spelling.Error{Problem: quoted + " is not a valid time", Fix: "write one such as 22:00, " +
+			"yesterday or 2026-12-21 04:03, or a duration such as 24h"}
 	}
 	zone, ok := resolveZone(zoneName, sameWallClockIn(wall.At, c.Now.Location()))
 	if !ok {

@@ -20,7 +20,8 @@ func validateServerAddress(text string) error {
 	case err != nil || host == "":
 		return &UsageError{Text: fmt.Sprintf("server %q is not host:port; write host:port, e.g. 127.0.0.1:7400 or [::1]:7400", text)}
 	case perr != nil || n == 0:
-		return &UsageError{Text: fmt.Sprintf("server %q has an invalid port (must be 1 to 65535); write host:port, e.g. %s", text, net.JoinHostPort(host, "7400"))}
+		return &UsageError{Text: fmt.Sprintf("server %q has an invalid port (must be 1 to 65535); write host:port, e.g. %s",
+			text, net.JoinHostPort(host, "7400"))}
 	default:
 		return nil
 	}

@@ -272,7 +272,8 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		case names[n.Name]:
 			return fmt.Errorf("the name %s is in use: choose another name, as in n9=%s", n.Name, n.Address)
 		case addresses[api] != "":
-			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it", n.Address, addresses[api])
+			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it",
+				n.Address, addresses[api])
 		case err == nil, slices.Contains([]string{p.File(), p.Admin(), p.Authority(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
 			return fmt.Errorf("the name %s is in use: its directory %q already holds other files; "+
 				"choose another name, as in n9=%s, or move the directory away",
@@ -291,7 +292,8 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 // that the data directory holds no data of an earlier node.
 func checkLocalMachine(cfg node.Config) error {
 	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
-		return fmt.Errorf("%q has the data of an earlier node: start that node with its own config file, or move the directory away", cfg.DataDir)
+		return fmt.Errorf("%q has the data of an earlier node: start that node with its own config file, or move the directory away",
+			cfg.DataDir)
 	}
 	for _, f := range node.CheckMachine(cfg) {
 		switch f.Grade {

@@ -153,13 +153,15 @@ func (p *Printer) Rejected(r *pb.RejectResponse) error {
 // bypassed or is missing.
 func (p *Printer) printApprovalState(m *pb.Mitigation) {
 	if a := m.GetAwaits(); a != nil {
-		p.printStyledField("awaits", cell{fmt.Sprintf("approval of %s until %s, requested by %s: %s", a.GetWhat(), p.formatTime(a.GetUntil()), a.GetBy(), a.GetWhy()), yellow})
+		p.printStyledField("awaits", cell{fmt.Sprintf("approval of %s until %s, requested by %s: %s",
+			a.GetWhat(), p.formatTime(a.GetUntil()), a.GetBy(), a.GetWhy()), yellow})
 	}
 	if m.GetApprovedBy() != "" {
 		p.printField("approved", fmt.Sprintf("by %s at %s", m.GetApprovedBy(), p.formatTime(m.GetApprovedAt())))
 	}
 	if m.GetBreakGlass() {
-		p.printStyledField("break-glass", cell{fmt.Sprintf("approval was bypassed; ends at %s unless it is approved", p.formatTime(m.GetBreakGlassUntil())), red})
+		p.printStyledField("break-glass", cell{fmt.Sprintf("approval was bypassed; ends at %s unless it is approved",
+			p.formatTime(m.GetBreakGlassUntil())), red})
 	}
 	if m.GetCapped() != "" {
 		p.printField("not approved", m.GetCapped())
@@ -199,6 +201,7 @@ func (p *Printer) printApprovalCounts(r *pb.StatusResponse) {
 		p.printStyledField("awaits", cell{fmt.Sprintf("%s approval: tidegate approval list", requestsAwaitPhrase(int(n))), yellow})
 	}
 	if n := r.GetBreakGlassMitigations(); n > 0 {
-		p.printStyledField("break-glass", cell{fmt.Sprintf("%s active without approval", format.Plural(int(n), "mitigation")+isAre(int(n))), red})
+		p.printStyledField("break-glass", cell{fmt.Sprintf("%s active without approval",
+			format.Plural(int(n), "mitigation")+isAre(int(n))), red})
 	}
 }

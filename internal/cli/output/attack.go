@@ -143,7 +143,8 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 	if r.GetAsOf() != nil && r.GetRead().GetAge().AsDuration() < 2*time.Second {
 		// If the node itself is out of date, warnIfStale prints a more useful warning.
 		if age := p.Now.Sub(r.GetAsOf().AsTime()); age >= staleAttackListAge {
-			p.Caution(fmt.Sprintf("node %s last received the attack list %s ago; this output may be stale.", r.GetRead().GetNode(), Short(age)))
+			p.Caution(fmt.Sprintf("node %s last received the attack list %s ago; this output may be stale.",
+				r.GetRead().GetNode(), Short(age)))
 		}
 	}
 }

@@ -73,7 +73,8 @@ func (p *Printer) AuditVerified(r *pb.VerifyResponse, seq uint64) (ok bool, err 
 		p.Sentence("The cluster has no audit records yet.")
 		return ok, nil
 	}
-	p.printField("cluster", fmt.Sprintf("%s of %d checked, starting at record %d; the newest was written at %s", format.Plural(int(r.GetChecked()), "record"), r.GetHead().GetSeq(), r.GetOldest(), p.formatTime(r.GetHead().GetAt())))
+	p.printField("cluster", fmt.Sprintf("%s of %d checked, starting at record %d; the newest was written at %s",
+		format.Plural(int(r.GetChecked()), "record"), r.GetHead().GetSeq(), r.GetOldest(), p.formatTime(r.GetHead().GetAt())))
 	p.printField("hash", r.GetHead().GetHash())
 	if r.GetProblem() != "" {
 		p.printStyledField("problem", cell{r.GetProblem(), red})
@@ -146,7 +147,8 @@ func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err erro
 		p.printStyledField("missing", cell{fmt.Sprintf("records %d to %d: %s", g.From, g.To, g.Why), yellow})
 	}
 	if r.Torn {
-		p.printStyledField("cut off", cell{"the last line is incomplete: the node stopped while writing it, or the file was truncated", red})
+		p.printStyledField("cut off", cell{"the last line is incomplete: the node stopped while writing it, or the file was truncated",
+			red})
 	}
 	if ok {
 		p.printStyledField("order", cell{"no line was changed, removed, added or moved", green})

@@ -30,6 +30,7 @@ func (p *Printer) printConfidence(m *pb.Mitigation) {
 // printCollateral prints how many addresses m affects that were not reported as attacked.
 func (p *Printer) printCollateral(m *pb.Mitigation) {
 	if c := m.GetCollateral(); c != nil {
-		p.printStyledField("collateral", cell{fmt.Sprintf("%.10g addresses not reported as attacked (%.1f %% of all affected addresses)", c.GetAddresses(), c.GetPercent()), yellow})
+		p.printStyledField("collateral", cell{fmt.Sprintf("%.10g addresses not reported as attacked (%.1f %% of all affected addresses)",
+			c.GetAddresses(), c.GetPercent()), yellow})
 	}
 }

@@ -67,6 +67,7 @@ func (p *Printer) Unpolled(sources []*pb.CounterSource) {
 		}
 	}
 	if p.Format == Table && len(names) > 0 {
-		p.printWrapped(yellow, "Cannot poll the counters of %s (%s); see tidegate router counters.", format.Plural(len(names), "router"), firstAndCount(names))
+		p.printWrapped(yellow, "Cannot poll the counters of %s (%s); see tidegate router counters.",
+			format.Plural(len(names), "router"), firstAndCount(names))
 	}
 }

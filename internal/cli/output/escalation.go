@@ -38,9 +38,11 @@ func (p *Printer) printEscalation(m *pb.Mitigation) {
 		p.printStyledField("probe", cell{fmt.Sprintf("lifted until %s to test whether the transit circuit fills again; "+
 			"if not, the mitigation ends then", p.formatTime(m.GetHeldUntil())), yellow})
 	case m.GetHeldUntil() != nil:
-		p.printField("holds", fmt.Sprintf("until %s; then lifted for 5 minutes to test whether the transit circuit fills again", p.formatTime(m.GetHeldUntil())))
+		p.printField("holds", fmt.Sprintf("until %s; then lifted for 5 minutes to test whether the transit circuit fills again",
+			p.formatTime(m.GetHeldUntil())))
 	case m.GetPhase() == "ending":
-		p.printStyledField("quiet", cell{fmt.Sprintf("the attack has ended; announced until %s in case it resumes", p.formatTime(m.GetEndsAt())), yellow})
+		p.printStyledField("quiet", cell{fmt.Sprintf("the attack has ended; announced until %s in case it resumes",
+			p.formatTime(m.GetEndsAt())), yellow})
 	case m.GetQuietTime() != nil && m.GetPhase() == "active":
 		p.printField("quiet", "after the attack ends, the rules stay announced for "+Short(m.GetQuietTime().AsDuration()))
 	}

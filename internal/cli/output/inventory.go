@@ -79,13 +79,15 @@ func (p *Printer) printPlan(pl *pb.Plan, dryRun bool, carriers ...*pb.Carrier) {
 		p.Caution(fmt.Sprintf("after this change no router receives the rules of %s, and nothing enforces them.", strings.Join(m, ", ")))
 	}
 	if r := pl.GetResets(); len(r) > 0 {
-		p.Caution(fmt.Sprintf("this resets the BGP sessions of every node with %s. Those routers have no rules until the sessions are up again.", strings.Join(r, "; ")))
+		p.Caution(fmt.Sprintf("this resets the BGP sessions of every node with %s. "+
+			"Those routers have no rules until the sessions are up again.", strings.Join(r, "; ")))
 	}
 	for _, c := range pl.GetCautions() {
 		p.Caution(c + ".")
 	}
 	if g := pl.GetGroupsGone(); len(g) > 0 {
-		p.Caution(fmt.Sprintf("this removes the last router of %s: mitigations that apply only to that group reach no router.", strings.Join(g, ", ")))
+		p.Caution(fmt.Sprintf("this removes the last router of %s: mitigations that apply only to that group reach no router.",
+			strings.Join(g, ", ")))
 	}
 	if dryRun {
 		p.warnCarriers(carriers, "would keep announcing the rules that this change narrows or ends")

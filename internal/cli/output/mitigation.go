@@ -188,7 +188,8 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 		return err
 	}
 	m := r.GetMitigation()
-	p.Sentence("%s for %s has ended (%s): %s removed.", m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
+	p.Sentence("%s for %s has ended (%s): %s removed.",
+		m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
 	p.warnCarriers(r.GetStillCarried(), "may carry the rules")
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())
@@ -197,7 +198,8 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 
 func (p *Printer) printWithdrawalDeadline(t *timestamppb.Timestamp) {
 	if t != nil {
-		p.printWrapped(normal, "Nodes are withdrawing the rules now; a disconnected node stops announcing them by %s.", p.formatTimeAndDistance(t))
+		p.printWrapped(normal, "Nodes are withdrawing the rules now; a disconnected node stops announcing them by %s.",
+			p.formatTimeAndDistance(t))
 	}
 }
 
@@ -388,7 +390,8 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	case len(missing) == 0:
 		return ""
 	case len(missing) < len(m.GetRouters()):
-		return fmt.Sprintf("%s does not reach %s: no BGP session carries %s rules there; see tidegate peers.", m.GetId(), strings.Join(missing, ", "), family)
+		return fmt.Sprintf("%s does not reach %s: no BGP session carries %s rules there; see tidegate peers.",
+			m.GetId(), strings.Join(missing, ", "), family)
 	}
 	var sessions, out, up int
 	for _, s := range peers {
@@ -408,7 +411,8 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	case len(m.GetRouters()) == 0:
 		return fmt.Sprintf("%s is committed, but there is no router to receive it.", m.GetId())
 	case sessions > 0 && out == sessions:
-		return fmt.Sprintf("%s is committed, but no router receives it: every node that has a session with %s is OUT (drained); see tidegate peers.", m.GetId(), routers)
+		return fmt.Sprintf("%s is committed, but no router receives it: every node that has a session with %s is OUT (drained); "+
+			"see tidegate peers.", m.GetId(), routers)
 	case up > 0:
 		return fmt.Sprintf("%s is committed, but no router receives it: no session with %s carries %s rules; see tidegate peers.", m.GetId(), routers, family)
 	default:

@@ -25,7 +25,8 @@ func (p *Printer) Prepared(a *pb.Attack) {
 		action := format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
 		p.printWrapped(normal, "%s: prepared rule: %s. %s", about, action, cost)
 	} else if e := a.GetSignatureEffect(); e != nil {
-		p.printWrapped(normal, "%s: the detector suggests discarding this traffic. %s", about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
+		p.printWrapped(normal, "%s: the detector suggests discarding this traffic. %s",
+			about, format.SignatureCost(e.GetAttackShare(), e.LegitimateShare))
 	} else {
 		p.Sentence("%s: the detector suggests discarding this traffic:", about)
 	}

@@ -112,7 +112,8 @@ func (p *Printer) printClusterRouters(all []*pb.Qualification) {
 }
 
 func (p *Printer) printQualificationTable(all []*pb.Qualification) {
-	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router receives FlowSpec rules.", truncatable: []string{"PROFILE"}}
+	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router receives FlowSpec rules.",
+		truncatable: []string{"PROFILE"}}
 	for _, q := range all {
 		t.add(cell{q.GetRouter(), bold}, cell{text: orDash(q.GetProfile())}, cell{text: p.formatShortTime(q.GetMeasured())}, qualificationCell(q))
 	}
@@ -155,10 +156,12 @@ func (p *Printer) printQualification(q *pb.Qualification, checks []*pb.Qualifica
 		}
 	}
 	if int(q.GetDifferences()) > countFailedChecks(checks) {
-		p.printWrapped(red, "Failures from an earlier run still count, because this run did not repeat those checks: tidegate router status %s", q.GetRouter())
+		p.printWrapped(red, "Failures from an earlier run still count, because this run did not repeat those checks: "+
+			"tidegate router status %s", q.GetRouter())
 	}
 	if q.GetState() == "incomplete" {
-		p.printWrapped(yellow, "The profile permits rules that were not measured. Each address family needs a test prefix and a path that lets all probes pass.")
+		p.printWrapped(yellow, "The profile permits rules that were not measured. "+
+			"Each address family needs a test prefix and a path that lets all probes pass.")
 	}
 }
 

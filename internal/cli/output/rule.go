@@ -206,7 +206,8 @@ func sessionGroupsFor(rule *pb.Rule, routerLabel func(router string) string) []s
 }
 
 func (p *Printer) describeRuleQuarantine(k *pb.KeptOff) string {
-	return fmt.Sprintf("%s does not accept the rule: quarantined by all nodes since %s, until %s or until you run tidegate rules release %s",
+	return fmt.Sprintf("%s does not accept the rule: "+
+		"quarantined by all nodes since %s, until %s or until you run tidegate rules release %s",
 		k.GetRouter(), p.formatTimeAndDistance(k.GetSince()), p.formatTime(k.GetUntil()), k.GetRouter())
 }
 
@@ -438,7 +439,8 @@ func (p *Printer) warnCertificateProblems(n *pb.Node) {
 		p.printWrapped(red, "%s: the certificate files cannot be used, and the node keeps its old certificate: %s.", n.GetId(), n.GetCertificateProblem())
 	}
 	if ends := n.GetCertificateEnds(); ends != nil && ends.AsTime().Sub(p.Now) < auth.RenewalWarning {
-		p.printWrapped(red, "%s: the certificate expires %s; replace the certificate files; the node loads them without a restart.", n.GetId(), p.formatTimeAndDistance(ends))
+		p.printWrapped(red, "%s: the certificate expires %s; replace the certificate files; the node loads them without a restart.",
+			n.GetId(), p.formatTimeAndDistance(ends))
 	}
 }
 

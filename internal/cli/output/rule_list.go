@@ -63,7 +63,8 @@ func (p *Printer) addRuleRow(l *ruleList, rule *pb.Rule, routerLabel func(router
 			installed = append(installed, e.GetRouter())
 		case pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT:
 			rejected = cell{"missing on " + e.GetRouter(), red}
-			l.addProblem("%s reports: %s", e.GetRouter(), p.describeEvidence(&pb.RouterEvidence{State: e.GetState(), Detail: e.GetDetail()}))
+			l.addProblem("%s reports: %s",
+				e.GetRouter(), p.describeEvidence(&pb.RouterEvidence{State: e.GetState(), Detail: e.GetDetail()}))
 		default:
 		}
 	}

@@ -25,7 +25,8 @@ func (p *Printer) SpeakerWithdrawn(r *speakerv1.WithdrawAllResponse) error {
 	case r.GetComplete():
 		p.printWrapped(green, "%s has withdrawn everything: %s.", s.GetNode(), format.Plural(n, "route"))
 	default:
-		p.printWrapped(red, "%s is withdrawing everything (%s), but some routes are still announced:", s.GetNode(), format.Plural(n, "route"))
+		p.printWrapped(red, "%s is withdrawing everything (%s), but some routes are still announced:",
+			s.GetNode(), format.Plural(n, "route"))
 	}
 	p.printListField("withdrawn", r.GetWithdrawn(), maxShownRoutes)
 	p.printSpeaker(s)
@@ -99,7 +100,8 @@ func (p *Printer) printSpeaker(s *speakerv1.Speaker) {
 	case s.GetLeaseRemaining().AsDuration() <= 0:
 		p.printStyledField("state", cell{"the lease has expired: nothing is announced until the node has contact with a leader again", red})
 	default:
-		p.printField("state", "advertises the active rules; without contact with a leader, it stops in "+formatProtoDuration(s.GetLeaseRemaining()))
+		p.printField("state",
+			"advertises the active rules; without contact with a leader, it stops in "+formatProtoDuration(s.GetLeaseRemaining()))
 	}
 	p.Sentence("")
 	t := &table{

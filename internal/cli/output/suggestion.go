@@ -64,7 +64,8 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 		p.Sentence("\nNo rule is suggested.")
 	}
 	if len(optional) > 0 {
-		p.Sentence("\nThe options drop some legitimate traffic. A rate limit applies per router. To start them:\n  %s", strings.Join(optional, "\n  "))
+		p.Sentence("\nThe options drop some legitimate traffic. A rate limit applies per router. To start them:\n  %s",
+			strings.Join(optional, "\n  "))
 	}
 	p.warnIfStale(r.GetRead())
 	return nil

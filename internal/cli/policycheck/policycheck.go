@@ -175,7 +175,8 @@ func (p *parser) parseStep(s *strict.Section, n int) Step {
 	if text := s.Text("collateral"); text != "" {
 		v, err := spelling.Number(strings.TrimSuffix(text, "%"))
 		if err != nil || v < 0 || v > 100 {
-			s.Bad("collateral", "%q is not a valid percentage; write the share of legitimate traffic that the rules match, such as 0.4%%", text)
+			s.Bad("collateral", "%q is not a valid percentage; write the share of legitimate traffic that the rules match, such as 0.4%%",
+				text)
 		}
 		out.Collateral = &v
 	}

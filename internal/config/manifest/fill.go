@@ -243,7 +243,8 @@ func parseScalar(text string, f protoreflect.FieldDescriptor) (protoreflect.Valu
 			}
 			known = append(known, strings.ToLower(word))
 		}
-		return protoreflect.Value{}, fmt.Errorf("%q is not a valid value; write one of %s", spelling.Short(text), strings.Join(known[1:], ", "))
+		return protoreflect.Value{}, fmt.Errorf("%q is not a valid value; write one of %s",
+			spelling.Short(text), strings.Join(known[1:], ", "))
 	}
 	return protoreflect.Value{}, errors.New("this version cannot read this field from a file")
 }

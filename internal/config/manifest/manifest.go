@@ -93,7 +93,8 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 		for _, d := range parseFile(r, f) {
 			if same, twice := first[d.Ref()]; twice && d.Name != "" {
 				// The server reports missing names.
-				r.Problem(d.part.trees()[d.index], "", "%s is defined twice, first at %s; remove one of them", d.Ref(), same.problemAt("", "").Place())
+				r.Problem(d.part.trees()[d.index], "", "%s is defined twice, first at %s; remove one of them",
+					d.Ref(), same.problemAt("", "").Place())
 			} else {
 				first[d.Ref()] = d
 			}

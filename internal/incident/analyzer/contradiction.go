@@ -55,7 +55,8 @@ func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measur
 	}
 	switch {
 	case byCounters:
-		out.Contradiction = fmt.Sprintf("routers count %s matching the rules, but flow samples show %s", format.Rate(count.Met), format.Rate(matched))
+		out.Contradiction = fmt.Sprintf("routers count %s matching the rules, but flow samples show %s",
+			format.Rate(count.Met), format.Rate(matched))
 		out.Matched = count.Met / out.Bits
 		out.PassedBits = out.Bits - (count.Met - count.Passed)
 		out.Passed = out.PassedBits / out.Bits
@@ -102,7 +103,8 @@ func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *im
 		return
 	}
 	out := v.effect
-	out.Contradiction = fmt.Sprintf("routers drop %s, but the rules match only %s in the flow samples", format.Rate(dropped), format.Rate(v.matched))
+	out.Contradiction = fmt.Sprintf("routers drop %s, but the rules match only %s in the flow samples",
+		format.Rate(dropped), format.Rate(v.matched))
 	out.Overblocks = true
 	out.Harms = true
 	out.HarmedBy = by

@@ -237,7 +237,8 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
 			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.describeCongestion(), format.Rate(e.Filtered.Wire()))
 	case e.isOverloaded():
-		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overloads the line: the offered load is %.1f times its capacity (estimate)", unusual, load)
+		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overloads the line: "+
+			"the offered load is %.1f times its capacity (estimate)", unusual, load)
 	case assessment.Measures(congestion.Congested) && blamed && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.describeCongestion() + " under " + unusual
 	case e.isBaselineDisplaced():
@@ -248,7 +249,8 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))
 	case stalls:
 		return pb.HarmCause_HARM_CAUSE_RULES,
-			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left with the rules active (estimate)", format.Percent(e.LeftUnderRules.AtMost()))
+			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left with the rules active (estimate)",
+				format.Percent(e.LeftUnderRules.AtMost()))
 	default:
 		return pb.HarmCause_HARM_CAUSE_UNSPECIFIED, ""
 	}

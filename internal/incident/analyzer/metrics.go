@@ -30,21 +30,24 @@ type effectMetric struct {
 // NewCollector returns a Collector that reads from store.
 func NewCollector(c Cluster, store *incident.Store) *Collector {
 	desc := func(name, help string, more ...string) *prometheus.Desc {
-		return prometheus.NewDesc("tidegate_effect_"+name, help+" Estimated from flow samples.", append([]string{"customer", "target", "mitigation"}, more...), nil)
+		return prometheus.NewDesc("tidegate_effect_"+name, help+" Estimated from flow samples.",
+			append([]string{"customer", "target", "mitigation"}, more...), nil)
 	}
 	count := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_"+name, help+" From the leader only.", nil, nil)
 	}
 	return &Collector{
 		cluster: c, store: store,
-		needing:    count("incidents_needing_you", "Incidents with the status needs_you."),
-		hit:        count("customers_hit", "Customers that an attack or its mitigation affects."),
-		harmed:     count("customers_harmed", "Customers that the harm check finds persistently harmed by unusual traffic or by the rules."),
+		needing: count("incidents_needing_you", "Incidents with the status needs_you."),
+		hit:     count("customers_hit", "Customers that an attack or its mitigation affects."),
+		harmed: count("customers_harmed",
+			"Customers that the harm check finds persistently harmed by unusual traffic or by the rules."),
 		unverified: count("customers_unverified", "Customers with flood-like traffic that the harm check cannot confirm as online."),
 		failing:    count("harm_check_failing", "1 while the harm check fails or skips customers; else 0, also if no flow store is configured."),
-		leaking:    count("mitigations_leaking", "Mitigations known to pass too much of an attack, according to router counters or flow samples."),
-		harming:    count("mitigations_harming", "Attack mitigations that are estimated to drop too much of a legitimate service."),
-		service:    desc("service_lost_ratio", "Share of the worst-hit legitimate service that the rules drop.", "service"),
+		leaking: count("mitigations_leaking",
+			"Mitigations known to pass too much of an attack, according to router counters or flow samples."),
+		harming: count("mitigations_harming", "Attack mitigations that are estimated to drop too much of a legitimate service."),
+		service: desc("service_lost_ratio", "Share of the worst-hit legitimate service that the rules drop.", "service"),
 		effectMetrics: []effectMetric{
 			{desc("attack_bits_per_second", "Current rate of the attack."), func(e *incident.Effect) float64 { return e.Bits }},
 			{desc("matched_ratio", "Share of the attack that the rules match."), func(e *incident.Effect) float64 { return e.Matched }},

@@ -33,7 +33,8 @@ type File struct {
 // File that saves r to the same path.
 func OpenFile(r *Registry, path string, log *slog.Logger) *File {
 	if err := r.load(path); err != nil {
-		log.Warn("cannot read the list of collectors; a collector that is down now goes unnoticed unless another node knows it", "error", err)
+		log.Warn("cannot read the list of collectors; a collector that is down now goes unnoticed unless another node knows it",
+			"error", err)
 	}
 	return &File{registry: r, path: path, log: log, savedFingerprint: r.stateFingerprint()}
 }

@@ -181,7 +181,8 @@ func (j *evaluation) checkPorts() {
 	j.addLineWarning(Capacity, func(l customerLine) string { return l.capacity.text },
 		"Correct capacity or ports in the customer's document: detection and rate limits depend on them.")
 	j.addLineWarning(SamplingRate, func(l customerLine) string { return l.sampling.text },
-		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports carry only this customer's traffic.")
+		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, "+
+			"and that the ports carry only this customer's traffic.")
 }
 
 // addLineWarning adds one warning for all lines for which textOf returns a problem. The warning

@@ -122,7 +122,8 @@ func (j *evaluation) checkCollector(c *evaluatedCollector) {
 			"Restart the collector. To log its stack traces, send SIGQUIT first.")
 	case c.GetKafkaProblem() != "":
 		j.addProblem(Kafka, j.isCollectorCovered(c), c, nil, name+" misses flows from Kafka: "+c.GetKafkaProblem(),
-			"Reading resumes automatically. Check the brokers and the --kafka flags; if messages are old, check the clocks and the collector's load.")
+			"Reading resumes automatically. Check the brokers and the --kafka flags; "+
+				"if messages are old, check the clocks and the collector's load.")
 	case len(c.GetExporters()) == 0 && ageAtLastReport(c.Collector, nil) >= silentAfter:
 		j.addProblem(NoFlows, j.isCollectorCovered(c), c, nil, name+" receives no flows",
 			"Check that the routers export to its --listen address or to akvorado, and that --from lists them.")
@@ -136,7 +137,8 @@ func (j *evaluation) checkCollector(c *evaluatedCollector) {
 	case hasLasted(c.Collector, c.GetInventoryConfirmed(), staleAfter):
 		// This does not page, because the collector still defends the prefixes that it knows.
 		j.addProblem(StaleInventory, true, c, nil,
-			name+" has had no current inventory for "+formatSeconds(ageAtLastReport(c.Collector, c.GetInventoryConfirmed()))+", so it misses inventory changes",
+			name+" has had no current "+
+				"inventory for "+formatSeconds(ageAtLastReport(c.Collector, c.GetInventoryConfirmed()))+", so it misses inventory changes",
 			"List all nodes in its --server, and check them with tidegate cluster status.")
 	}
 }
@@ -174,7 +176,8 @@ func (j *evaluation) checkExporter(c *evaluatedCollector, e *pb.Exporter) {
 			"If the router carries traffic, check that its interfaces are sampled and that it sends templates.")
 	case unused:
 		if len(c.customers) > 0 { // Without customers, checkCollector reports the root cause.
-			j.addProblem(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s are addressed to a customer", name, at),
+			j.addProblem(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s are addressed to a customer",
+				name, at),
 				strings.Join(e.GetAdvice(), " "))
 		}
 	case lossy:
@@ -201,7 +204,8 @@ func (j *evaluation) checkQuarantines() {
 		covered := len(own) > 0 && !slices.ContainsFunc(own, func(c *evaluatedCollector) bool { return !j.isCollectorCovered(c) })
 		j.addProblem(Quarantine, covered, &evaluatedCollector{Collector: &pb.Collector{Detector: q.Source}}, nil,
 			"detector "+q.Source+" is quarantined",
-			fmt.Sprintf("Its signals start no mitigations (%s). When it is fixed: tidegate detector release %s --reason TEXT", q.Reason, q.Source))
+			fmt.Sprintf("Its signals start no mitigations (%s). When it is fixed: tidegate detector release %s --reason TEXT",
+				q.Reason, q.Source))
 	}
 }
 

@@ -118,7 +118,8 @@ func (j *evaluation) adviseFullExport(c *evaluatedCollector) {
 			if !advised[address] {
 				advised[address] = true
 				e := c.exporters[address]
-				e.Advice = append(e.Advice, "Export to collector "+other.GetName()+" too: with only part of the flows, it can miss an overload.")
+				e.Advice = append(e.Advice, "Export to collector "+other.GetName()+" too: with only part of the flows, "+
+					"it can miss an overload.")
 			}
 		}
 	}

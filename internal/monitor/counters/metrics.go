@@ -5,9 +5,11 @@ import (
 )
 
 func metricDescs() (up, duration, rules *prometheus.Desc) {
-	return prometheus.NewDesc("tidegate_counters_up", "1 if the last poll of a router's FlowSpec counters succeeded, else 0; from the leader only.", []string{"router", "reader"}, nil),
+	return prometheus.NewDesc("tidegate_counters_up",
+			"1 if the last poll of a router's FlowSpec counters succeeded, else 0; from the leader only.", []string{"router", "reader"}, nil),
 		prometheus.NewDesc("tidegate_counters_poll_seconds", "How long the last poll of a router took.", []string{"router"}, nil),
-		prometheus.NewDesc("tidegate_counters_rules", "Number of rules on a polled router, by state: listed, absent or unknown.", []string{"router", "state"}, nil)
+		prometheus.NewDesc("tidegate_counters_rules", "Number of rules on a polled router, by state: listed, absent or unknown.",
+			[]string{"router", "state"}, nil)
 }
 
 // Describe implements prometheus.Collector.

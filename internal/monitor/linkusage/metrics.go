@@ -20,7 +20,8 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 			Help: "Start of the last day for which links were classified, in Unix time.",
 		}),
 		seconds: prometheus.NewGauge(prometheus.GaugeOpts{
-			Namespace: "tidegate", Subsystem: "links", Name: "look_seconds", Help: "Duration of the last round of flow store queries for link usage.",
+			Namespace: "tidegate", Subsystem: "links", Name: "look_seconds", Help: "Duration of the last round of flow store queries for " +
+				"link usage.",
 		}),
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: "tidegate", Subsystem: "links", Name: "errors_total", Help: "Failed flow queries for link usage.",

@@ -148,7 +148,8 @@ func (w *Watcher) check(ctx context.Context) {
 		// The store is new, and may have flows in a minute.
 		w.metrics.errors.Inc()
 		w.pausedUntil = time.Now().Add(initialBackoff)
-		w.setProblem("the flow store does not have a full minute of flows yet; if this persists, run tidegate check. Once flows arrive, " + FirstVerdict(began))
+		w.setProblem("the flow store does not have a full minute of flows yet; if this persists, run tidegate check. " +
+			"Once flows arrive, " + FirstVerdict(began))
 	case err != nil:
 		w.metrics.errors.Inc()
 		w.backoff = min(max(2*w.backoff, initialBackoff), maxBackoff)
@@ -168,7 +169,8 @@ func (w *Watcher) check(ctx context.Context) {
 // without history.
 func FirstVerdict(now time.Time) string {
 	tomorrow := ledger.DayOf(now.Add(-exportDelay)) + 1
-	return fmt.Sprintf("links that send traffic are listed after the first full hour. The first daily result is due on %s UTC, and the first clean link on %s at the earliest",
+	return fmt.Sprintf("links that send traffic are listed after the first full hour. "+
+		"The first daily result is due on %s UTC, and the first clean link on %s at the earliest",
 		tomorrow.Time().Add(exportDelay).Format("2006-01-02 at 15:04"), tomorrow+minHistoryDays+ledger.CleanDays)
 }
 

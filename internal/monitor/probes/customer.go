@@ -22,15 +22,16 @@ const (
 
 // These messages explain why probes do not measure a line.
 const (
-	reasonOff            = "probes are off; set probes: {enabled: true} in every node.yaml"
-	reasonLeaderOff      = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
-	reasonNoLeader       = "no probe results have been received from a leader"
-	reasonOptedOut       = "the customer has opted out (probe: off)"
-	reasonNoLink         = "no link is a routable /30, /31, /126 or /127; add one, or set probe: ADDRESS"
-	reasonCalibrating    = "the link is not calibrated yet"
-	reasonSilent         = "neither end of the link answers; check the nodes' routes and the ICMP filters"
-	reasonNamedSilent    = "the probe address does not answer; check the nodes' routes and the ICMP filters"
-	reasonOneEnd         = "only one end of the link answers; allow echo requests on the other, or specify the customer's end with probe: ADDRESS"
+	reasonOff         = "probes are off; set probes: {enabled: true} in every node.yaml"
+	reasonLeaderOff   = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
+	reasonNoLeader    = "no probe results have been received from a leader"
+	reasonOptedOut    = "the customer has opted out (probe: off)"
+	reasonNoLink      = "no link is a routable /30, /31, /126 or /127; add one, or set probe: ADDRESS"
+	reasonCalibrating = "the link is not calibrated yet"
+	reasonSilent      = "neither end of the link answers; check the nodes' routes and the ICMP filters"
+	reasonNamedSilent = "the probe address does not answer; check the nodes' routes and the ICMP filters"
+	reasonOneEnd      = "only one end of the link answers; " +
+		"allow echo requests on the other, or specify the customer's end with probe: ADDRESS"
 	reasonLossy          = "the link lost too many echo requests during calibration; check it for errors and ICMP rate limits"
 	reasonLostBeforeLine = "echo requests may be lost before they reach the line; check the path to our router, and its ICMP rate limit"
 	reasonFiltered       = "a mitigation applies to the probe address"

@@ -20,8 +20,9 @@ func NewCollector(c Cluster) *Collector {
 		return prometheus.NewDesc("tidegate_upstream_"+name, help, []string{"upstream"}, nil)
 	}
 	return &Collector{
-		cluster:  c,
-		load:     desc("load_bits_per_second", "Inbound rate on all transit circuits from an upstream; from the leader only, and only while it is measured."),
+		cluster: c,
+		load: desc("load_bits_per_second",
+			"Inbound rate on all transit circuits from an upstream; from the leader only, and only while it is measured."),
 		capacity: desc("capacity_bits_per_second", "Total capacity of the transit circuits to an upstream; absent if not configured."),
 		routes:   desc("routes", "Addresses whose traffic an upstream is asked to discard."),
 	}

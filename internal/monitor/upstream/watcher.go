@@ -207,7 +207,8 @@ func (w *Watcher) queryIngress(ctx context.Context, st *policy.State, to time.Ti
 		out.incompleteReason = fmt.Sprintf("the flow store lacks %s of the last minute", a.Missing)
 	}
 	if a.Spread > time.Minute {
-		out.incompleteReason = "the flow store has no separate data for the last minute: start nfcapd with -t 60, and wait for its second file"
+		out.incompleteReason = "the flow store has no separate data for the last minute: " +
+			"start nfcapd with -t 60, and wait for its second file"
 	}
 	for _, row := range a.Rows {
 		if name, known := names[row.Exporter]; known {
