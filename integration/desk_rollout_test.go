@@ -35,7 +35,7 @@ func TestDeskSwitchesCustomerToLiveAndBack(t *testing.T) {
 	}
 	awaitLive("0")
 	b.checkLayout(checker, "detection-observing", at+"/detection")
-	b.wantText("main", "Detector/north reach no collector")
+	b.wantText("main", "Detector/north apply to no collector")
 	b.press("Go live", chromedp.WaitVisible(chromedp.CSS("#reason")))
 	b.wantText("main", "no receiver for alerts", "without a capacity", "not qualified")
 	b.fill("#reason", "pilot")

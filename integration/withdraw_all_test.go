@@ -68,7 +68,7 @@ func TestSpeakerWithdrawAllWithoutQuorum(t *testing.T) {
 	c.waitTables([]string{rule}, last) // the killed nodes' sessions and paths are gone
 	eventually(t, "cluster status reports the lost quorum", func(context.Context) error {
 		r := c.asOn([]*member{last}, "viewer").run("cluster", "status")
-		if r.Code != 5 || !strings.Contains(oneLine(r), "tidegate speaker withdraw-all takes them off") {
+		if r.Code != 5 || !strings.Contains(oneLine(r), "To remove them without a leader, run tidegate speaker withdraw-all") {
 			return fmt.Errorf("exit code %d, output %q; want 5 and a hint at speaker withdraw-all", r.Code, oneLine(r))
 		}
 		return nil

@@ -47,7 +47,7 @@ func TestAuditListExportAndVerify(t *testing.T) {
 		}
 		data, _ = os.ReadFile(name)
 	}
-	if got := must(0, "audit", "verify", dir); !strings.Contains(got, "no line was changed, removed, added or moved") || !strings.Contains(got, "is the cluster's") {
+	if got := must(0, "audit", "verify", dir); !strings.Contains(got, "no line was changed, removed, added or moved") || !strings.Contains(got, "matches the cluster's") {
 		t.Errorf("audit verify of the node's files = %q, want them reported as unchanged and matching the cluster", got)
 	}
 	export := filepath.Join(t.TempDir(), "export.jsonl")
@@ -76,7 +76,7 @@ func TestAuditListExportAndVerify(t *testing.T) {
 			t.Fatalf("tidegate %q on the other cluster: exit code %d, want 0: %s", args, code, stderr)
 		}
 	}
-	if got := must(3, "audit", "verify", foreign); !strings.Contains(got, "is NOT the cluster's") {
+	if got := must(3, "audit", "verify", foreign); !strings.Contains(got, "does NOT match the cluster's") {
 		t.Errorf("audit verify of another cluster's export = %q, want a mismatch with this cluster", got)
 	}
 	must(2, "audit", "verify", filepath.Join(dir, "nothing"))

@@ -157,7 +157,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"audit list since 0", admin, "", "audit|list|--since|0", 0, "Customer/uni-a", ""},
 		{"audit list since a negative duration", admin, "", "audit|list|--since=-1h", 0, "Customer/uni-a", ""},
 		{"a port with a space", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|udp_flood|--dport|53 123", 2, "", `--dport "53 123" is neither`},
-		{"neither a duration nor a time", admin, "", "audit|list|--since|lately", 2, "", `--since "lately" is not a time; write one such as 22:00`},
+		{"neither a duration nor a time", admin, "", "audit|list|--since|lately", 2, "", `--since "lately" is not a valid time; write one such as 22:00`},
 		{"an unknown key", admin, "kind: Customer\nid: x\noficial: []\n", "apply|-f|-", 2, "", `-:3:1: oficial: unknown key; did you mean "official"?`},
 		{"truncated YAML", admin, "kind: Customer\nofficial: [203.", "apply|-f|-", 2, "", "-:"},
 		{"overlap without nesting", admin, "kind: Customer\nid: x\nname: X\nofficial: [203.0.113.64/27]\ncontacts: [a@b.example]\n", "apply|-f|-", 2, "", `203.0.113.0/24 of customer "uni-a"`},
@@ -206,7 +206,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"preview of a link", operator, "", "mitigation|preview|--target|203.0.113.5|--discard", 3, "refused (target_protected)", ""},
 		{"start", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "Caution: M1 is committed, but no router receives it yet: 0 of 1 session with edge1 is established", ""},
 		{"start an identical mitigation", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood", 0, "Nothing to change.", ""},
-		{"start with a repeated request ID", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "This request was done before", ""},
+		{"start with a repeated request ID", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "This request was already processed", ""},
 		{"the same request ID for another request", operator, "", "mitigation|start|--target|203.0.113.8|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 3, "", "refused: "},
 		{"start without a reason", operator, "", "mitigation|start|--target|203.0.113.17|--discard", 2, "", "--reason is missing"},
 		{"start without a target", operator, "", "mitigation|start|--discard|--reason|x", 2, "", "--target is missing"},
@@ -260,18 +260,18 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"render that rule for Junos", operator, "", "rules|render|--format|junos", 3, "NOT RENDERED, 1:", "not rendered: M2: dst 203.0.113.33/32 proto tcp tcp-flags syn+ack => discard: "},
 		{"render that rule for BIRD", operator, "", "rules|render|--format|bird", 0, "tcp flags 0x12/0x12", ""},
 		{"extend both", operator, "", "mitigation|extend|M1|M2|--by|1m|--reason|still on|--request-id|r2", 0, "M2 now ends", ""},
-		{"repeat the extension for one of them", operator, "", "mitigation|extend|m2|--by|1m|--reason|still on|--request-id|r2", 0, "This request was done before", ""},
+		{"repeat the extension for one of them", operator, "", "mitigation|extend|m2|--by|1m|--reason|still on|--request-id|r2", 0, "This request was already processed", ""},
 		{"withdraw a known and an unknown mitigation", operator, "", "mitigation|withdraw|M2|M99|--reason|over|--request-id|r3", 4, "", "there is no mitigation M99"},
-		{"repeat the withdrawal for the known one", operator, "", "mitigation|withdraw|M2|--reason|over|--request-id|r3", 0, "This request was done before", ""},
+		{"repeat the withdrawal for the known one", operator, "", "mitigation|withdraw|M2|--reason|over|--request-id|r3", 0, "This request was already processed", ""},
 		{"peers", operator, "", "peers", 0, "solo  edge1   127.0.0.1  65010", ""},
 		{"cluster status", operator, "", "cluster|status", 0, "solo  leader", ""},
 		{"extend with a shorter lifetime", operator, "", "mitigation|extend|M1|--lifetime|6m|--reason|still on", 0, "M1 now ends", "--lifetime 6m shortened it"},
 		{"shorten", operator, "", "mitigation|extend|M1|--lifetime|5m|--shorten|--reason|nearly over", 0, "M1 now ends", ""},
 		{"extend", operator, "", "mitigation|extend|M1|--lifetime|30m|--reason|still on", 0, "M1 now ends", ""},
-		{"withdraw", operator, "", "mitigation|withdraw|M1|--reason|over", 0, "a node that is cut off stops at", ""},
+		{"withdraw", operator, "", "mitigation|withdraw|M1|--reason|over", 0, "a disconnected node stops announcing them by", ""},
 		{"withdraw again", operator, "", "mitigation|withdraw|M1|--reason|over", 3, "", "refused: "},
 		{"signal", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict      mitigated", ""},
-		{"show --why", operator, "", "mitigation|show|M3|--why", 0, "mitigation M3, active; it began", ""},
+		{"show --why", operator, "", "mitigation|show|M3|--why", 0, "mitigation M3, active; started", ""},
 		{"the same sequence number with another body", detector, "", "signal|send|--attack|a|--target|203.0.113.10|--vector|dns_amplification", 3, "seq_conflict", ""},
 		{"a protocol by name", detector, "", "signal|preview|--attack|n|--target|203.0.113.9|--vector|udp_flood|--protocol|udp", 0, "verdict", ""},
 		{"an unknown protocol", detector, "", "signal|send|--attack|n|--target|203.0.113.9|--vector|udp_flood|--protocol|upd", 2, "", `--protocol "upd" is not a protocol; write tcp, udp or another name`},
@@ -287,7 +287,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"freeze without a reason", operator, "", "cluster|freeze", 2, "", "--reason is missing"},
 		{"a detector may not freeze", detector, "", "cluster|freeze|--reason|x", 6, "", "not permitted"},
 		{"freeze", operator, "", "cluster|freeze|--reason|under review|--for|2h", 0, "FROZEN by operator/", ""},
-		{"status while frozen", operator, "", "cluster|status", 0, "under review. Policies start, escalate and revive no mitigation", ""},
+		{"status while frozen", operator, "", "cluster|status", 0, "under review. Policies cannot start, escalate or reactivate mitigations", ""},
 		{"list while frozen", operator, "", "mitigation|list", 0, "FROZEN by operator/", ""},
 		{"a signal while frozen", detector, "", "signal|send|--attack|f|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict observed (frozen) the cluster is frozen", ""},
 		{"a manual start while frozen", operator, "", "mitigation|start|--target|203.0.113.40|--discard|--reason|x", 0, "M4", ""},
@@ -302,19 +302,19 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"quarantine", operator, "", "detector|quarantine|detector|--reason|it lies", 0, "its signals start no new mitigations; 1 active mitigation", ""},
 		{"quarantine with an invalid name", operator, "", "detector|quarantine|a b|--reason|x", 2, "", "detector"},
 		{"a signal in quarantine", detector, "", "signal|send|--attack|g|--target|203.0.113.9|--vector|dns_amplification", 0, "detector is in quarantine by operator/", ""},
-		{"status with a quarantine", operator, "", "cluster|status", 0, "Quarantine: signals of detector are observed only", ""},
+		{"status with a quarantine", operator, "", "cluster|status", 0, "Quarantine: signals from detector are observed only", ""},
 		{"release", operator, "", "detector|release|detector|--reason|mended", 0, "its signals count again", ""},
 		{"end of that attack", detector, "", "signal|end|--attack|f|--seq|9", 0, "verdict      ended", ""},
 		{"withdraw-all without a reason", operator, "", "mitigation|withdraw-all", 2, "", "--reason is missing"},
 		{"withdraw-all", operator, "", "mitigation|withdraw-all|--reason|quiet", 0, "There was nothing to withdraw.", ""},
 		{"a wrong format", operator, "", "peers|-o|xml", 2, "", `"xml" is not an output format`},
 		{"a wrong range", detector, "", "signal|send|--attack|e|--sport|x-y", 2, "", `--sport "x-y" is neither a number`},
-		{"an unreachable server", operator, "", "peers|--server|127.0.0.1:1|--timeout|2s", 5, "", "unavailable: the server does not answer: 127.0.0.1:1: nobody listens there (connection refused)"},
-		{"two unreachable servers", operator, "", "peers|--server|127.0.0.1:1,127.0.0.1:2|--timeout|2s", 5, "", "no server answers: 127.0.0.1:1: nobody listens there (connection refused) 127.0.0.1:2: nobody"},
+		{"an unreachable server", operator, "", "peers|--server|127.0.0.1:1|--timeout|2s", 5, "", "unavailable: the server does not answer: 127.0.0.1:1: nothing is listening on this port (connection refused)"},
+		{"two unreachable servers", operator, "", "peers|--server|127.0.0.1:1,127.0.0.1:2|--timeout|2s", 5, "", "no server answers: 127.0.0.1:1: nothing is listening on this port (connection refused) 127.0.0.1:2: nothing is listening"},
 		{"a server without a port", operator, "", "peers|--server|localhost", 2, "", `server "localhost" is not host:port`},
-		{"a server with a port out of range", operator, "", "peers|--server|localhost:99999", 2, "", "has no port from 1 to 65535; write host:port, e.g. localhost:7400"},
+		{"a server with a port out of range", operator, "", "peers|--server|localhost:99999", 2, "", "has an invalid port (must be 1 to 65535); write host:port, e.g. localhost:7400"},
 		{"a zero timeout", operator, "", "peers|--timeout|0s", 2, "", "--timeout 0s must be positive"},
-		{"a preview with an unreachable server", operator, "", "mitigation|preview|--target|203.0.113.9|--discard|--server|127.0.0.1:1|--timeout|2s", 5, "", "nobody listens there"},
+		{"a preview with an unreachable server", operator, "", "mitigation|preview|--target|203.0.113.9|--discard|--server|127.0.0.1:1|--timeout|2s", 5, "", "nothing is listening on this port"},
 		{"a write with an unreachable server", operator, "", "mitigation|withdraw|M1|--reason|x|--request-id|r9|--server|127.0.0.1:1|--timeout|2s", 5, "", "add --request-id r9"},
 	}
 	for _, r := range rows {
@@ -346,7 +346,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 			}
 		}
 		code, _, stderr := s.run(filepath.Join(dir, "eve"), "", "peers")
-		if code != 6 || !strings.Contains(stderr, "its certificate is not signed by the CA in ca.pem") || !strings.Contains(stderr, s.server) || !strings.Contains(stderr, filepath.Base(dir)) {
+		if code != 6 || !strings.Contains(stderr, "the server's certificate is not signed by the CA in ca.pem") || !strings.Contains(stderr, s.server) || !strings.Contains(stderr, filepath.Base(dir)) {
 			t.Errorf("peers with another CA: exit code %d, stderr %q; want 6 and a CA error that names the server and the TLS directory", code, stderr)
 		}
 		ca, err := os.ReadFile(filepath.Join(operator, "ca.pem"))
@@ -357,7 +357,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		code, _, stderr = s.run(filepath.Join(dir, "eve"), "", "peers")
-		if code != 6 || !strings.Contains(stderr, "it did not accept the certificate in cert.pem") {
+		if code != 6 || !strings.Contains(stderr, "the server did not accept the certificate in cert.pem") {
 			t.Errorf("peers with a client certificate of another CA: exit code %d, stderr %q; want 6 and a rejected certificate", code, stderr)
 		}
 	})
@@ -436,9 +436,9 @@ func TestCommandsWithoutCluster(t *testing.T) {
 		{"an unknown flag", []string{"peers", "--frob"}, 2, "", "unknown flag: --frob; see tidegate peers --help"},
 		{"an argument too many", []string{"peers", "x"}, 2, "", `unexpected argument "x"`},
 		{"an argument too few", []string{"customer", "show"}, 2, "", "ID is missing; usage: tidegate customer show ID"},
-		{"no server", []string{"peers"}, 2, "", "no server is named"},
+		{"no server", []string{"peers"}, 2, "", "no server specified"},
 		{"serve without a file", []string{"serve"}, 2, "", "config"},
-		{"serve with an unknown key", []string{"serve", "--config", file}, 2, "", "n.yaml:4:1: foo: unknown key; known here:"},
+		{"serve with an unknown key", []string{"serve", "--config", file}, 2, "", "n.yaml:4:1: foo: unknown key; valid keys:"},
 		{"check with an unknown key", []string{"check", "--config", file}, 2, "", "n.yaml:4:1: foo: unknown key"},
 		{"check", []string{"check", "--config", good}, 0, "ok  data_dir", ""},
 		{"serve without the file", []string{"serve", "--config", filepath.Join(dir, "nope")}, 2, "", "there is no such file"},

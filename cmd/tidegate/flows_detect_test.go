@@ -29,7 +29,7 @@ func TestDetectionSetupAndFlagErrors(t *testing.T) {
 		t.Errorf("identity of n2's collector = %v, %v; want the role detector", id, err)
 	}
 	for line, want := range map[string]string{
-		"init --dir DIR --exporter 127.0.1.0/24":                      "exists with other options",
+		"init --dir DIR --exporter 127.0.1.0/24":                      "exists with different options",
 		"init --dir DIR --exporter ::/0":                              "forged flows",
 		"flows --shard 1/2":                                           "need --detect",
 		"flows --detect --shard 0/2":                                  "from 1 to N",

@@ -34,13 +34,13 @@ func TestInitFlags(t *testing.T) {
 		{"no flags", nil, "missing: --name, --asn, --address. Cannot prompt without a terminal; pass the flags, for example: tidegate init --name n1 --asn 65001 --address "},
 		{"no --asn", []string{"--name", "n1", "--address", address}, "missing: --asn."},
 		{"an AS number out of range", with("--asn", "4294967296"), "--asn: "},
-		{"AS 0", with("--asn", "0"), "AS 0 is reserved; write a number from 1"},
+		{"AS 0", with("--asn", "0"), "AS 0 is reserved; use your own AS number (1"},
 		{"a reserved AS", with("--asn", "23456"), "AS 23456 is reserved"},
 		{"a node named node.yaml", with("--member", "node.yaml=127.98.0.3"), "the name node.yaml is in use"},
 		{"an address of another machine", with("--address", "192.0.2.77"), "192.0.2.77 is not an address of this machine, which has 127.0.0.1"},
 		{"an invalid name", with("--name", "n 1"), "--name: character ' '"},
-		{"a name in use", with("--member", "n1=127.98.0.3"), "the name n1 is in use: write another one, as in n9=127.98.0.3"},
-		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: is this node already running? End what listens there, or write another --port"},
+		{"a name in use", with("--member", "n1=127.98.0.3"), "the name n1 is in use: choose another name, as in n9=127.98.0.3"},
+		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: is this node already running? Stop the process that listens there, or choose another --port"},
 		{"a directory below a file", with("--dir", "/dev/null/x"), `cannot write to "/dev/null/x"`},
 		{"a base port that is too high", with("--port", "65500"), "--port 65500 leaves no room"},
 	} {
@@ -68,7 +68,7 @@ func TestInitFlags(t *testing.T) {
 		if code, _, stderr := runInit(t, with("--dir", dir)...); code != 2 || !strings.Contains(stderr, "node n1 exists") || !strings.Contains(stderr, "--member ADDRESS") {
 			t.Errorf("second init: exit code %d, stderr %q; want 2 and an error that node n1 exists and suggests --member", code, stderr)
 		}
-		if code, _, stderr := runInit(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" is not what`) {
+		if code, _, stderr := runInit(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" differs from the value in`) {
 			t.Errorf("init with another AS: exit code %d, stderr %q; want 2 and an error about 65002", code, stderr)
 		}
 		if code, _, stderr := runInit(t, "--dir", dir, "--member", "127.98.0.3", "--port", "8000"); code != 2 || !strings.Contains(stderr, "omit --cluster and --port") {

@@ -34,7 +34,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"--prepared without a prepared rule", operator, "", "mitigation start --prepared a --reason x", 3, "", "see tidegate attack list"},
 		{"prepared and an action", operator, "", "mitigation start --prepared a --discard --reason x", 2, "", "omit --target, --vector, --match and the action flags"},
 		{"a link", operator, "", "mitigation start --discard --target 203.0.113.5 --reason x", 3, "", "at pe1 xe-0/0/1): links are never acted on; official prefixes of uni-a: 203.0.113.0/24; use an infrastructure ACL and call noc@uni-a.example"},
-		{"lookup of that link", operator, "", "customer lookup 203.0.113.5", 0, "The link is at pe1 xe-0/0/1. If it is attacked, call the contacts of tidegate customer show uni-a", ""},
+		{"lookup of that link", operator, "", "customer lookup 203.0.113.5", 0, "The link is at pe1 xe-0/0/1. If it is attacked, call the contacts listed by tidegate customer show uni-a", ""},
 
 		{"change --preview", operator, "", "mitigation change M1 --rate 8Mbps --preview", 0, "It replaces M1", ""},
 		{"a change", operator, "", "mitigation change M1 --rate 8Mbps --reason milder", 0, "It replaces M1, whose rules are withdrawn once the routers have the new ones", ""},
@@ -51,7 +51,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"extend beyond the maximum", operator, "", "mitigation extend M2 --by 100h --reason x", 3, "", "is above the maximum of 24h"},
 		{"start a second mitigation", operator, "", "mitigation start --discard --target 203.0.113.18 --reason x", 0, "M3", ""},
 		{"show several", operator, "", "mitigation show M2 M3", 0, "mitigation M3", ""},
-		{"withdraw several, one of them unknown", operator, "", "mitigation withdraw M99 M2 M3 --reason x", 4, "M3 for uni-a is over", "there is no mitigation M99"},
+		{"withdraw several, one of them unknown", operator, "", "mitigation withdraw M99 M2 M3 --reason x", 4, "M3 for uni-a has ended", "there is no mitigation M99"},
 		{"withdraw without an ID", operator, "", "mitigation withdraw --reason x", 2, "", "ID is missing"},
 		{"list with --limit", operator, "", "mitigation list --all --limit 2", 0, "2 of 3 shown: --page and --limit show others.", ""},
 		{"list --all shows the end times", operator, "", "mitigation list --all", 0, "STARTED ENDED", ""},

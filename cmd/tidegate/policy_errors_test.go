@@ -13,7 +13,7 @@ func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 		{"a misspelt vector", "vectors: [udpflood]\naction: {discard: true}", `-:3:11: vectors[0]: there is no vector "udpflood"; write udp_flood`},
 		{"a misspelt key", "vector: [udp_flood]\naction: {discard: true}", `did you mean "vectors"?`},
 		{"a word in place of an action", "action: discard", "write one or more of these as KEY: VALUE in { }: discard, rate"},
-		{"another word for discard", "action: {drop: true}", "action.drop: unknown key; known here: discard"},
+		{"another word for discard", "action: {drop: true}", "action.drop: unknown key; valid keys: discard"},
 		{"a rate without a unit", "action: {rate: 10M}", `"10M" has no unit; write 10Mbps for bits`},
 		{"a rate that is a number", "action: {rate: 10}", `action.rate: "10" has no unit; write 10bps`},
 		{"two actions", "action: {rate: 10Mbps, discard: true}", "discard and rate are mutually exclusive"},

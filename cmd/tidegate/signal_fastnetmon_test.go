@@ -33,7 +33,7 @@ func TestSignalFastNetMon(t *testing.T) {
 		{"a ban", text("dns-ban"), s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "ban"}, 0, []string{"mitigated", "M1"}},
 		{"details merge into the ban", text("dns-attack_details"), s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "attack_details"}, 0, []string{"merged", "M1"}},
 		{"an unban", "", s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "unban"}, 0, []string{"ended", "M1"}},
-		{"an unban without a ban", "", s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "unban"}, client.ExitNotFound, []string{"no attack of this victim is remembered"}},
+		{"an unban without a ban", "", s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "unban"}, client.ExitNotFound, []string{"no attack is stored for this victim"}},
 		{"a vector without a policy", text("gre-ban"), s.pki.Detector, []string{"203.0.113.14", "incoming", "443", "ban"}, 0, []string{"observed", "vector unknown"}},
 		{"a link", text("dns-ban"), s.pki.Detector, []string{"203.0.113.5", "incoming", "443", "ban"}, client.ExitRefused, []string{"refused", "203.0.113.4/30"}},
 		{"outgoing", text("dns-ban"), s.pki.Detector, []string{"203.0.113.20", "outgoing", "443", "ban"}, 0, []string{"Ignored", "--outgoing"}},

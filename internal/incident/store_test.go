@@ -376,14 +376,14 @@ func TestStatusOfAttackDiscardedUpstream(t *testing.T) {
 		why   string
 		curve string // the last point of the mitigation's curve
 	}{
-		{"a provider", []string{"transit-a"}, nil, incident.Held, "M1 has transit-a discard it", "97/-"},
-		{"a provider that discards nothing", []string{"transit-a"}, []string{again}, incident.Unproven, "M1 asks transit-a to discard it, and it is still reported", "97/-"},
-		{"a request that waited for approval", []string{"transit-a"}, []string{again, approved}, incident.Held, "M1 has transit-a discard it", "97/-"},
-		{"a probe", []string{"transit-a"}, []string{probed}, incident.Observed, "M1 does nothing during a probe until 2026-12-01T03:05:00Z", "97/97"},
-		{"no reports for two hours", []string{"transit-a"}, []string{silent}, incident.Held, "M1 has transit-a discard it", "-/-"},
-		{"an exchange that discards only a part", []string{"ix"}, nil, incident.Unproven, "M1 asks ix to discard it, and ix discards a part only", "97/-"},
-		{"a provider and an exchange", []string{"ix", "transit-a"}, nil, incident.Unproven, "M1 asks ix, transit-a to discard it, and ix discards a part only", "97/-"},
-		{"an end signal", []string{"transit-a"}, []string{ended}, incident.Held, "M1 has transit-a discard it", "-/-"},
+		{"a provider", []string{"transit-a"}, nil, incident.Held, "M1 asks transit-a to discard the traffic", "97/-"},
+		{"a provider that discards nothing", []string{"transit-a"}, []string{again}, incident.Unproven, "M1 asks transit-a to discard the traffic, but the attack is still reported", "97/-"},
+		{"a request that waited for approval", []string{"transit-a"}, []string{again, approved}, incident.Held, "M1 asks transit-a to discard the traffic", "97/-"},
+		{"a probe", []string{"transit-a"}, []string{probed}, incident.Observed, "M1 is lifted for a probe until 2026-12-01T03:05:00Z", "97/97"},
+		{"no reports for two hours", []string{"transit-a"}, []string{silent}, incident.Held, "M1 asks transit-a to discard the traffic", "-/-"},
+		{"an exchange that discards only a part", []string{"ix"}, nil, incident.Unproven, "M1 asks ix to discard the traffic, but ix discards only part of it", "97/-"},
+		{"a provider and an exchange", []string{"ix", "transit-a"}, nil, incident.Unproven, "M1 asks ix, transit-a to discard the traffic, but ix discards only part of it", "97/-"},
+		{"an end signal", []string{"transit-a"}, []string{ended}, incident.Held, "M1 asks transit-a to discard the traffic", "-/-"},
 		{"an end signal and a withdrawal", []string{"transit-a"}, []string{ended, withdrawn}, incident.Gone, "", "-/-"},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -107,13 +107,13 @@ func TestParseConfigRefuses(t *testing.T) {
 		want       []string // expected prefix of each line of the error
 	}{
 		{"an unknown key, with a guess", good + "data-dir: x\n", []string{`n.yaml:4: data-dir: unknown key; did you mean "data_dir"?`}},
-		{"an unknown key like nothing else", good + "zzzzzzzz: x\n", []string{"n.yaml:4: zzzzzzzz: unknown key; known here: node, data_dir, api"}},
+		{"an unknown key like nothing else", good + "zzzzzzzz: x\n", []string{"n.yaml:4: zzzzzzzz: unknown key; valid keys: node, data_dir, api"}},
 		{"an unknown key inside", "node: n1\ndata_dir: d\nbgp:\n  asn: 65001\n  router_id: 192.0.2.1\n  holdtime: 9\n", []string{"n.yaml:6: bgp.holdtime: unknown key"}},
 		{"an unknown key of a member", cluster("    - {id: n1, raft: 127.0.0.1:1, api: 127.0.0.1:2, port: 3}\n"), []string{"n.yaml:9: cluster.members[0].port: unknown key"}},
 		{"a key twice", good + "node: n2\n", []string{"n.yaml:4: node: stands twice"}},
 		{"two documents", good + "---\nlog: {level: info}\n", []string{"n.yaml:5: a second document begins here"}},
 		{"nothing", "", []string{"n.yaml"}},
-		{"a list", "- a\n", []string{"n.yaml:1: keys and values are needed, this is a list"}},
+		{"a list", "- a\n", []string{"n.yaml:1: must be a mapping, but is a list"}},
 		{"truncated", "node: n1\nbgp: {asn: 65", []string{"n.yaml:"}},
 		{"not YAML", "node: \x00\n", []string{"n.yaml"}},
 		{"too long", strings.Repeat("# 0123456789\n", 700_000), []string{"n.yaml: the file is longer than 1 MiB"}},
@@ -147,7 +147,7 @@ func TestParseConfigRefuses(t *testing.T) {
 		{"half of tls", good + "tls: {ca: x}\n", []string{"n.yaml:4: tls.cert: is missing", "n.yaml:4: tls.key: is missing"}},
 		{"a cluster without tls", good + "cluster:\n  name: demo\n  raft: 127.0.0.1:7500\n  members:\n    - {id: n1, raft: 127.0.0.1:1, api: 127.0.0.1:2}\n    - {id: n2, raft: 127.0.0.1:3, api: 127.0.0.1:4}\n", []string{"n.yaml:1: tls: is missing; a cluster section needs certificates"}},
 		{"a cluster of one without tls", good + "cluster: {name: demo, raft: \"127.0.0.1:7500\", members: [{id: n1, raft: \"127.0.0.1:1\", api: \"127.0.0.1:2\"}]}\n", []string{"n.yaml:1: tls: is missing; a cluster section needs certificates"}},
-		{"a short unknown key", good + "foo: 1\n", []string{"n.yaml:4: foo: unknown key; known here: "}},
+		{"a short unknown key", good + "foo: 1\n", []string{"n.yaml:4: foo: unknown key; valid keys: "}},
 		{"an unknown timing", good + "tls: {ca: a, cert: b, key: c}\ncluster:\n  name: demo\n  raft: 127.0.0.1:7500\n  timing: fast\n  members:\n    - {id: n1, raft: 127.0.0.1:1, api: 127.0.0.1:2}\n", []string{`n.yaml:8: cluster.timing: "fast" is not one of default, lan`}},
 		{"a cluster of others", cluster("    - {id: n2, raft: 127.0.0.1:1, api: 127.0.0.1:2}\n"), []string{`n.yaml:9: cluster.members: does not include this node, "n1"`}},
 		{"a member twice", cluster("    - {id: n1, raft: 127.0.0.1:1, api: 127.0.0.1:2}\n    - {id: n2, raft: 127.0.0.1:1, api: 127.0.0.1:3}\n"), []string{`n.yaml:10: cluster.members[1].raft: "127.0.0.1:1" is already used by cluster.members[0]`}},
@@ -162,7 +162,7 @@ func TestParseConfigRefuses(t *testing.T) {
 		{"a socket with a long name", good + "speaker: {socket: " + strings.Repeat("x", 100) + "}\n", []string{"n.yaml:4: speaker: the path "}},
 		{"a data directory with a long name", "node: n1\ndata_dir: " + strings.Repeat("x", 100) + "\nbgp: {asn: 65001, router_id: 192.0.2.1}\n", []string{"n.yaml:1: speaker: the path "}},
 		{"an unknown format", good + "log: {format: xml}\n", []string{`n.yaml:4: log.format: "xml" is not one of text, json`}},
-		{"a secret in place of the secrets", good + "secrets: hunter2\n", []string{"n.yaml:4: secrets: keys and values are needed, this is a single value; write KEY: VALUE"}},
+		{"a secret in place of the secrets", good + "secrets: hunter2\n", []string{"n.yaml:4: secrets: must be a mapping, but is a single value; write KEY: VALUE"}},
 		{"a secret in the file itself", good + "secrets: {edge1: [a]}\n", []string{"n.yaml:4: secrets.edge1: must be a single value", "n.yaml:4: secrets.edge1: must be the path"}},
 	}
 	for _, r := range rows {

@@ -64,7 +64,7 @@ func TestReplayCountsPagesToOperators(t *testing.T) {
 	}{
 		{"a rule would stop the flood", recording(server, server, false), 0, 0, "Nobody"},
 		{"no rule may act on a link", recording(server, link, true), 1, 0, "2016 a week"},
-		{"the recorded users do not return", recording(server, server, true), 1, 1, "does not react"},
+		{"the recorded users do not return", recording(server, server, true), 1, 1, "cannot show whether the customer recovers"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			o := options(t, 0)

@@ -100,11 +100,11 @@ func TestExplain(t *testing.T) {
 		{"a local error", errors.New("disk full"), Explanation{Text: "disk full"}},
 		{"a wrapped status", errors.Join(status.Error(codes.NotFound, "there is no mitigation M9")), Explanation{Text: "not found: there is no mitigation M9"}},
 		{"a refusal", withDetails(t, codes.FailedPrecondition, "a link", &errdetails.ErrorInfo{Reason: "target_protected", Domain: api.Domain}), Explanation{Text: "refused: a link (target_protected)"}},
-		{"too many removals", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: api.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); write --allow-removals and that number"}},
+		{"too many removals", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: api.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); to confirm, pass that number with --allow-removals"}},
 		{"one field", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits", one), Explanation{Text: "malformed: targets[0]: has host bits"}},
-		{"two fields", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits (and 1 more)", one, two), Explanation{Text: "malformed: 2 things are wrong:", Fields: []*pb.FieldViolation{one, two}}},
+		{"two fields", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits (and 1 more)", one, two), Explanation{Text: "malformed: 2 problems found:", Fields: []*pb.FieldViolation{one, two}}},
 		{"a verdict", Judge(&pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: "c", Text: "no", Violations: []*pb.FieldViolation{two}}), Explanation{Text: "refused (c): no", Fields: []*pb.FieldViolation{two}}},
-		{"an unknown outcome", status.Error(codes.DeadlineExceeded, "no answer in time"), Explanation{Text: "no answer in time (a write may have been done or not): no answer in time"}},
+		{"an unknown outcome", status.Error(codes.DeadlineExceeded, "no answer in time"), Explanation{Text: "no answer in time (a write may or may not have been applied): no answer in time"}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

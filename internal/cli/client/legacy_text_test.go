@@ -15,7 +15,7 @@ func TestPeerRejectionMatchesAuth(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = cfg.VerifyConnection(tls.ConnectionState{})
-	const want = "its certificate is not that of a member of this cluster ("
+	const want = "the server's certificate does not belong to a member of this cluster ("
 	if got := describeCertificateError(err); !strings.HasPrefix(got, want) {
 		t.Errorf("describeCertificateError(%q) = %q, want prefix %q", err, got, want)
 	}

@@ -50,13 +50,13 @@ func TestParse(t *testing.T) {
 		{"JSON with a text for a number", nil, `{"ip":"203.0.113.10","action":"ban","attack_details":{"total_incoming_pps":"many","initial_attack_power":-5}}`, Call{v4, false, 0, Ban}, ""},
 		{"truncated JSON with arguments", []string{"ban", "203.0.113.10"}, `{"ip":"203.0.113.10"`, Call{v4, false, 0, Ban}, ""},
 
-		{"JSON about a group", nil, `{"alert_scope":"hostgroup","hostgroup_name":"global","action":"ban"}`, Call{}, "names no victim"},
+		{"JSON about a group", nil, `{"alert_scope":"hostgroup","hostgroup_name":"global","action":"ban"}`, Call{}, "has no victim address"},
 		{"truncated JSON without arguments", nil, `{"ip":"203.0.113.10"`, Call{}, "as JSON"},
 		{"no input", nil, "", Call{}, "0 arguments"},
 		{"too few arguments", []string{"203.0.113.10", "incoming", "430"}, "", Call{}, "3 arguments"},
-		{"a prefix", []string{"203.0.113.0/24", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
-		{"a zone", []string{"fe80::1%eth0", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
-		{"the unspecified address", []string{"0.0.0.0", "incoming", "430", "ban"}, "", Call{}, "not the address of a host"},
+		{"a prefix", []string{"203.0.113.0/24", "incoming", "430", "ban"}, "", Call{}, "not a valid host address"},
+		{"a zone", []string{"fe80::1%eth0", "incoming", "430", "ban"}, "", Call{}, "not a valid host address"},
+		{"the unspecified address", []string{"0.0.0.0", "incoming", "430", "ban"}, "", Call{}, "not a valid host address"},
 		{"an unknown action", []string{"203.0.113.10", "incoming", "1", "block"}, "", Call{}, `action "block"`},
 	}
 	for _, r := range rows {
@@ -366,7 +366,7 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 	n := &Notifier{Store: store, Reporter: &fakeCluster{t: t}, Now: time.Now}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := n.Notify(ctx, Call{Victim: victim, Action: Ban}, AttackDetails{}); err == nil || !strings.Contains(err.Error(), "takes too long") {
+	if _, err := n.Notify(ctx, Call{Victim: victim, Action: Ban}, AttackDetails{}); err == nil || !strings.Contains(err.Error(), "timed out waiting for another call") {
 		t.Errorf("Notify() while the lock is held = %v, want an error that the other call takes too long", err)
 	}
 	done := make(chan error, 1)

@@ -50,7 +50,7 @@ func TestAsk(t *testing.T) {
 			},
 		},
 		{
-			name: "exporters", typed: "\n\n" + selfAddress + "\n\n192.0.2.9 0.0.0.0/0\n192.0.2.11\n\n", says: []string{"admits forged flows"},
+			name: "exporters", typed: "\n\n" + selfAddress + "\n\n192.0.2.9 0.0.0.0/0\n192.0.2.11\n\n", says: []string{"would accept forged flows"},
 			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(selfAddress)}, Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}, Observe: true},
 		},
 		{name: "the input ends early", typed: "n1\n", want: ClusterSpec{Self: Node{Name: "n1"}}, says: []string{"AS number [65001]: \n"}, fails: true},
@@ -188,7 +188,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 		says string
 	}{
 		{"the same member again", false, "n1", "127.99.0.2 is the address of n2, whose files are in "},
-		{"a new first node", true, "n1", "the name n2 is in use: the files of that node would be in "},
+		{"a new first node", true, "n1", "the name n2 is in use: its directory "},
 		{"a first node with another name", true, "first", `names member/n1, but this node is "first"; move "`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -36,9 +36,9 @@ func TestEvidence(t *testing.T) {
 		}
 	}
 	want := []string{
-		"edge1 says: hitting, 7 packets of 700 bytes in all, 7 discarded, the last 2s ago",
-		"edge2 says: refused (no VRFs)",
-		"router edge1 enforces 2 of 2 rules: 14 packets of 1400 bytes in all, 14 discarded, the last 2s ago",
+		"edge1 reports: hitting, 7 packets (700 bytes) in total, 7 discarded, last hit 2s ago",
+		"edge2 reports: refused (no VRFs)",
+		"router edge1 enforces 2 of 2 rules: 14 packets (1400 bytes) in total, 14 discarded, last hit 2s ago",
 		"router edge2 enforces 0 of 1 rule; refused: no VRFs",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {

@@ -650,13 +650,13 @@ func TestUnreachedWarning(t *testing.T) {
 		{
 			"established, but the node is drained", m,
 			[]*pb.Peer{{Node: "n1", Router: "edge1", State: "established", Out: true}},
-			"M17 is committed, but no router receives it: every node that has a session with edge1 is out; see tidegate peers.",
+			"M17 is committed, but no router receives it: every node that has a session with edge1 is OUT (drained); see tidegate peers.",
 		},
 		{"established without the family", six, []*pb.Peer{peer("edge1", "established")}, "M18 is committed, but no router receives it: no session with edge1 carries ipv6 rules; see tidegate peers."},
 		{
 			"one of two routers is established", &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}, Routers: []string{"edge1", "edge2"}},
 			[]*pb.Peer{peer("edge1", "established"), peer("edge2", "connecting")},
-			"M17 does not reach edge2: no session there carries ipv4 rules now; see tidegate peers.",
+			"M17 does not reach edge2: no BGP session carries ipv4 rules there; see tidegate peers.",
 		},
 		{"no router", &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}}, nil, "M17 is committed, but there is no router to receive it."},
 		{"not started", &pb.Mitigation{Rules: []string{"r"}}, nil, ""},

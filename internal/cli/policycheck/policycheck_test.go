@@ -107,22 +107,22 @@ func TestRunReportsDifferences(t *testing.T) {
 // no case silently checks less than its author intended.
 func TestParseRejectsInvalidCases(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
-		{"an empty file", "", "there is no case in it"},
-		{"no name", "- signals: [{vector: a}]\n  expect: {verdict: refused}", "give each case a name of its own"},
-		{"one name twice", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: refused}\n- name: x", ":4:9: name: give each case a name of its own"},
+		{"an empty file", "", "the file has no test cases"},
+		{"no name", "- signals: [{vector: a}]\n  expect: {verdict: refused}", "give each case a unique name"},
+		{"one name twice", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: refused}\n- name: x", ":4:9: name: give each case a unique name"},
 		{"unknown key", "- name: x\n  signal: []", `signal: unknown key; did you mean "signals"?`},
 		{"unknown field of a signal", "- name: x\n  signals: [{vektor: a}]\n  expect: {verdict: refused}", `vektor: unknown key; did you mean "vector"?`},
-		{"no signals", "- name: x\n  expect: {verdict: refused}", "it has no signals"},
-		{"nothing expected", "- name: x\n  signals: [{vector: a}]", "it expects nothing"},
-		{"an unknown verdict", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: maybe}", `"maybe" is not a verdict`},
+		{"no signals", "- name: x\n  expect: {verdict: refused}", "the case has no signals"},
+		{"nothing expected", "- name: x\n  signals: [{vector: a}]", "the case has no expectation"},
+		{"an unknown verdict", "- name: x\n  signals: [{vector: a}]\n  expect: {verdict: maybe}", `"maybe" is not a valid verdict`},
 		{"a duration without a unit", "- name: x\n  signals: [{vector: a, after: 9}]\n  expect: {verdict: refused}", `after: "9" has no unit; write 9s`},
 		{"time before any signal", "- name: x\n  signals: [{after: 5m}]\n  expect: {verdict: refused}", "begin with a signal"},
 		{"not YAML", "- name: [", "this is not valid YAML"},
 		{"position of a key in a signal", "- name: a\n  signals:\n    - {vector: dns_amplification,\n       vectr: x}\n  expect: {verdict: merged}\n", ":4:8: signals[0].vectr: "},
-		{"position of a verdict", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    verdict: great\n", `:4:14: expect.verdict: "great" is not a verdict`},
-		{"position of a rule", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    rules:\n      - dst 203.0.113.9/32 => rtbh\n      - dst 203.0.113.9/32 prto udp => discard\n", `:6:9: expect.rules[1]: "dst 203.0.113.9/32 prto udp => discard" is not a rule`},
-		{"a duplicate name in a second document", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: merged}\n---\n- name: a\n", ":5:9: name: give each case a name of its own"},
-		{"a list instead of a single value", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: [merged]}\n", ":3:21: expect.verdict: must be a single value, this is a list"},
+		{"position of a verdict", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    verdict: great\n", `:4:14: expect.verdict: "great" is not a valid verdict`},
+		{"position of a rule", "- name: a\n  signals: [{vector: udp_flood}]\n  expect:\n    rules:\n      - dst 203.0.113.9/32 => rtbh\n      - dst 203.0.113.9/32 prto udp => discard\n", `:6:9: expect.rules[1]: "dst 203.0.113.9/32 prto udp => discard" is not a valid rule`},
+		{"a duplicate name in a second document", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: merged}\n---\n- name: a\n", ":5:9: name: give each case a unique name"},
+		{"a list instead of a single value", "- name: a\n  signals: [{vector: udp_flood}]\n  expect: {verdict: [merged]}\n", ":3:21: expect.verdict: must be a single value, but is a list"},
 		{"position of a key in a case", "- name: a\n  signals: [{vector: udp_flood}]\n  expects: {}\n", ":3:"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

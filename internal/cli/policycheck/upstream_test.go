@@ -81,7 +81,7 @@ func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const next = "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a, from 1m after the start on"
+	const next = "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a, at the earliest 1m after the start"
 	type outcome struct {
 		Next        string
 		Differences []string

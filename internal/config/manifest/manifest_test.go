@@ -170,42 +170,42 @@ func TestParseRefuses(t *testing.T) {
 		{"comment only", "# nothing\n", []string{`f: there is no document in the file; begin one with kind: Customer, for example`}},
 		{"separators only", "---\n---\n", []string{`f: there is no document in the file; begin one with kind: Customer, for example`}},
 		{"no kind", "id: a\n", []string{`f:1:1: kind: is missing; write kind: with one of Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile`}},
-		{"unknown kind", "kind: Custmer\nid: a\n", []string{`f:1:7: kind: "Custmer" is not a kind of document; did you mean Customer?`}},
-		{"unknown kind far away", "kind: Zebra\n", []string{`f:1:7: kind: "Zebra" is not a kind of document; known are Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile`}},
+		{"unknown kind", "kind: Custmer\nid: a\n", []string{`f:1:7: kind: "Custmer" is not a valid document kind; did you mean Customer?`}},
+		{"unknown kind far away", "kind: Zebra\n", []string{`f:1:7: kind: "Zebra" is not a valid document kind; valid kinds are Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile`}},
 		{"unknown key", "kind: Customer\nid: a\noficial: [203.0.113.0/24]\n", []string{`f:3:1: oficial: unknown key; did you mean "official"?`}},
 		{
 			"unknown key below", "kind: Customer\nid: a\nlinks:\n  - prefix: 203.0.113.4/30\n    ifname: x\n",
-			[]string{`f:5:5: links[0].ifname: unknown key; known here: prefix, pe, interface, block, state`},
+			[]string{`f:5:5: links[0].ifname: unknown key; valid keys: prefix, pe, interface, block, state`},
 		},
-		{"duplicate key", "kind: Customer\nid: a\nid: b\n", []string{`f:3:1: id: stands twice, first in line 2; remove one of the two; a line of three hyphens separates documents`}},
-		{"two kinds", "kind: Customer\nid: a\nkind: Router\n", []string{`f:3:1: kind: stands twice, first in line 1; remove one of the two; a line of three hyphens separates documents`}},
-		{"two spellings of a key", "kind: Customer\nid: a\nmax_rules: 3\nmaxRules: 4\n", []string{`f:4:1: maxRules: stands twice, in two spellings; remove one of the two`}},
-		{"list for text", "kind: Customer\nid: [a]\n", []string{`f:2:5: id: must be a single value, this is a list`}},
+		{"duplicate key", "kind: Customer\nid: a\nid: b\n", []string{`f:3:1: id: duplicate key, first on line 2; remove one of them, or separate documents with ---`}},
+		{"two kinds", "kind: Customer\nid: a\nkind: Router\n", []string{`f:3:1: kind: duplicate key, first on line 1; remove one of them, or separate documents with ---`}},
+		{"two spellings of a key", "kind: Customer\nid: a\nmax_rules: 3\nmaxRules: 4\n", []string{`f:4:1: maxRules: is set twice, in two spellings; remove one of them`}},
+		{"list for text", "kind: Customer\nid: [a]\n", []string{`f:2:5: id: must be a single value, but is a list`}},
 		{"text for a number", "kind: Router\nname: r\nasn: AS65001x\n", []string{`f:3:6: asn: "65001x" is not a whole number from 0 to 4294967295; write digits only`}},
 		{"negative", "kind: Router\nname: r\nport: -1\n", []string{`f:3:7: port: "-1" is not a whole number from 0 to 4294967295; write digits only`}},
 		{"neither true nor false", "kind: Router\nname: r\nttl_security: maybe\n", []string{`f:3:15: ttl_security: "maybe" is neither true nor false; write true or false`}},
 		{"bare number as duration", "kind: Policy\nname: p\nlifetime: 60\n", []string{`f:3:11: lifetime: "60" has no unit; write 60s for seconds, 60m for minutes or 60h for hours`}},
-		{"list as duration", "kind: Policy\nname: p\nlifetime: [1h]\n", []string{`f:3:11: lifetime: keys and values are needed, this is a list; write one or more of these as KEY: VALUE in { }: seconds, nanos`}},
+		{"list as duration", "kind: Policy\nname: p\nlifetime: [1h]\n", []string{`f:3:11: lifetime: must be a mapping, but is a list; write one or more of these as KEY: VALUE in { }: seconds, nanos`}},
 		{"infinite number", "kind: Safeguards\nname: default\nmax_removed_links_percent: .inf\n", []string{`f:3:28: max_removed_links_percent: ".inf" is not a number; write a number such as 2 or 2.5`}},
 		{"no value", "kind: Customer\nid: a\nofficial:\n", []string{`f:3:10: official: has no value; write one or remove the key; is the file complete?`}},
 		{"no value in a list", "kind: Customer\nid: a\nofficial:\n  - 203.0.113.0/24\n  -\n", []string{`f:5:4: official[1]: has no value; write one or remove the entry`}},
-		{"truncated", "kind: Customer\nid: a\nofficial: [203.0.113.0/24,", []string{`f:4:1: this is not valid YAML: did not find expected node content; is the file complete, and the indentation right?`}},
-		{"truncated text", "kind: Customer\nid: a\nname: \"Univ", []string{`f:3:12: this is not valid YAML: found unexpected end of stream; is the file complete, and the indentation right?`}},
-		{"tab", "kind: Customer\n\tid: a\n", []string{`f:2:1: this is not valid YAML: found a tab character that violates indentation; there is a tab at the begin of this line: indent by spaces`}},
-		{"alias of itself", "kind: Customer\nid: a\nofficial: &x [*x]\n", []string{`f:3:15: this alias stands for too much, or for itself; write the value out`, `f:3:15: official[0]: has no value; write one or remove the entry`}},
-		{"tag", "kind: Customer\nid: !!binary YQ==\n", []string{`f:2:5: the tag !!binary has no meaning here; remove it`}},
+		{"truncated", "kind: Customer\nid: a\nofficial: [203.0.113.0/24,", []string{`f:4:1: this is not valid YAML: did not find expected node content; check the indentation, and that the file is complete`}},
+		{"truncated text", "kind: Customer\nid: a\nname: \"Univ", []string{`f:3:12: this is not valid YAML: found unexpected end of stream; check the indentation, and that the file is complete`}},
+		{"tab", "kind: Customer\n\tid: a\n", []string{`f:2:1: this is not valid YAML: found a tab character that violates indentation; this line begins with a tab: indent with spaces`}},
+		{"alias of itself", "kind: Customer\nid: a\nofficial: &x [*x]\n", []string{`f:3:15: this alias is recursive or expands to too many values; write the value out`, `f:3:15: official[0]: has no value; write one or remove the entry`}},
+		{"tag", "kind: Customer\nid: !!binary YQ==\n", []string{`f:2:5: the tag !!binary is not supported; remove it`}},
 		{"an AS number with a point", "kind: Router\nname: r\nasn: 64512.0\n", []string{`f:3:6: asn: "64512.0" has a point, and is 4227858432 in asdot notation; write the number without a point`}},
-		{"a no-break space behind a colon", "kind: Customer\nid: a\nservices:\n  - protocol:\u00a0tcp\n", []string{`f:4:5: services[0]: keys and values are needed, this is a single value with a no-break space or the like in it, where an ordinary space belongs; write one or more of these as KEY: VALUE in { }: prefixes, protocol, ports, note`}},
-		{"text as document", "hello\n", []string{`f:1:1: a document is made of keys and values, this is a single value; begin it with kind: Customer, for example`}},
-		{"complex key", "kind: Customer\n? [a, b]\n: c\n", []string{`f:2:3: a key is a word, this is a list`}},
+		{"a no-break space behind a colon", "kind: Customer\nid: a\nservices:\n  - protocol:\u00a0tcp\n", []string{`f:4:5: services[0]: must be a mapping, but is a single value that contains a no-break space or similar character instead of an ordinary space; write one or more of these as KEY: VALUE in { }: prefixes, protocol, ports, note`}},
+		{"text as document", "hello\n", []string{`f:1:1: a document must be a mapping, but this is a single value; begin it with kind: Customer, for example`}},
+		{"complex key", "kind: Customer\n? [a, b]\n: c\n", []string{`f:2:3: a key must be a single word, but this is a list`}},
 		{"empty mapping", "kind: Policy\nname: p\naction: {}\n", []string{`f:3:9: action: is empty; write discard, rate, redirect, redirect_ip, copy, mark, rtbh, sample, continue, upstream, scrubber, or remove the key`}},
-		{"stands twice", "kind: Customer\nid: a\n---\nkind: Customer\nid: a\n", []string{`f:4:1: Customer/a stands twice, first at f:1:1; remove one of the two`}},
+		{"defined twice", "kind: Customer\nid: a\n---\nkind: Customer\nid: a\n", []string{`f:4:1: Customer/a is defined twice, first at f:1:1; remove one of them`}},
 		{"several at once", "kind: Customer\nid: 1\nnaem: x\n---\nkind: Router\nport: x\n", []string{
 			`f:3:1: naem: unknown key; did you mean "name"?`,
 			`f:6:7: port: "x" is not a whole number from 0 to 4294967295; write digits only`,
 		}},
-		{"not UTF-8", "kind: Customer\nid: \xff\n", []string{`f:2:5: this is not UTF-8 text, but perhaps Windows-1252 or a file of another program; save it as UTF-8`}},
-		{"too long", strings.Repeat("x", strict.MaxSize+1), []string{`f: the file has 134217729 octets, the most is 128 MiB; split it`}},
+		{"not UTF-8", "kind: Customer\nid: \xff\n", []string{`f:2:5: this is not UTF-8 text (it may be Windows-1252 or a binary format); save it as UTF-8`}},
+		{"too long", strings.Repeat("x", strict.MaxSize+1), []string{`f: the file has 134217729 bytes, but the limit is 128 MiB; split it`}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			docs, err := Parse("f", []byte(row.in))
@@ -228,7 +228,7 @@ func TestParseRefusesAliasBomb(t *testing.T) {
 		fmt.Fprintf(&b, "  - &a%d [%s]\n", i, strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*a%d, ", i-1), 9), ", "))
 	}
 	_, err := Parse("f", []byte(b.String()))
-	if err == nil || !strings.Contains(err.Error(), "stands for too much") || len(err.Error()) > 10_000 {
+	if err == nil || !strings.Contains(err.Error(), "expands to too many values") || len(err.Error()) > 10_000 {
 		t.Errorf("Parse() error = %.2000v, want one of at most 10,000 bytes containing \"stands for too much\"", err)
 	}
 }
@@ -281,7 +281,7 @@ func TestLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "no file in the directory that ends in .yaml") {
+	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "the directory has no .yaml, .yml or .json file") {
 		t.Errorf("Load(empty directory) error = %v, want one about the lack of .yaml files", err)
 	}
 	write("b.yaml", "kind: Customer\nid: b\n")
@@ -302,14 +302,14 @@ func TestLoad(t *testing.T) {
 		t.Errorf("skipped files (-want +got):\n%s", diff)
 	}
 	write("z.yaml", "kind: Customer\nid: a\n")
-	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "z.yaml:1:1: Customer/a stands twice, first at "+filepath.Join(dir, "sub/a.yml")+":1:1") {
+	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "z.yaml:1:1: Customer/a is defined twice, first at "+filepath.Join(dir, "sub/a.yml")+":1:1") {
 		t.Errorf("Load(duplicate document) error = %v, want one that names both positions of Customer/a", err)
 	}
 	if err := os.Truncate(filepath.Join(dir, "z.yaml"), 1<<30); err != nil {
 		// Rejected by its size, without being read.
 		t.Fatal(err)
 	}
-	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "this is longer than 128 MiB; split it") {
+	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "the input is larger than 128 MiB; split it") {
 		t.Errorf("Load(1 GiB file) error = %.200v, want one about the limit of 128 MiB", err)
 	}
 	if _, _, err := Load(filepath.Join(dir, "missing"), nil); !errors.Is(err, os.ErrNotExist) {
@@ -452,8 +452,8 @@ func TestParseActions(t *testing.T) {
 		}
 	}
 	for in, want := range map[string]string{
-		"{mark: [46]}":                    "f:3:16: action.mark: must be a single value, this is a list",
-		"{upstream: [{name: transit-a}]}": "f:3:21: action.upstream[0]: must be a single value, this is a group",
+		"{mark: [46]}":                    "f:3:16: action.mark: must be a single value, but is a list",
+		"{upstream: [{name: transit-a}]}": "f:3:21: action.upstream[0]: must be a single value, but is a mapping",
 		"{rtbh: maybe}":                   `f:3:16: action.rtbh: "maybe" is neither true nor false`,
 	} {
 		if _, err := Parse("f", []byte("kind: Policy\nname: p\naction: "+in+"\n")); err == nil || !strings.Contains(err.Error(), want) {
@@ -521,12 +521,12 @@ func TestParseAcceptsEquivalentSyntaxes(t *testing.T) {
 // the cause or the remedy.
 func TestParseExplainsUnparsableText(t *testing.T) {
 	for _, row := range []struct{ name, in, want string }{
-		{"a table", "id;name;official\nuni-a;Uni A;203.0.113.0/24\n", "f: this is a table, as spreadsheets save them (CSV)"},
+		{"a table", "id;name;official\nuni-a;Uni A;203.0.113.0/24\n", "f: this looks like a CSV table"},
 		{"a no-break space behind a colon", "kind: Customer\nid:\u00a0a\nofficial: []\n", "f:2:3: this is not valid YAML: "},
-		{"the same in braces", "{kind: Customer, id:\u00a0a}\n", "there is a no-break space or the like in it; write an ordinary space"},
-		{"a colon in a text", "kind: Customer\nname: Uni: A\n", "put a text with a colon in quotes"},
-		{"a control character", "kind: Customer\nid: a\x01\n", "f:2:6: there is a control character (U+0001)"},
-		{"half of two JSON values", "{\"kind\": \"Customer\", \"id\": \"a\"}\n{\"kind\": \"Customer\", \"id\":", "is the file complete"},
+		{"the same in braces", "{kind: Customer, id:\u00a0a}\n", "it contains a no-break space or similar character; use an ordinary space"},
+		{"a colon in a text", "kind: Customer\nname: Uni: A\n", "quote values that contain a colon"},
+		{"a control character", "kind: Customer\nid: a\x01\n", "f:2:6: unexpected control character (U+0001)"},
+		{"half of two JSON values", "{\"kind\": \"Customer\", \"id\": \"a\"}\n{\"kind\": \"Customer\", \"id\":", "that the file is complete"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if docs, err := Parse("f", []byte(row.in)); err == nil || !strings.Contains(err.Error(), row.want) {
@@ -559,10 +559,10 @@ func TestParseLongFileKeepsOrderAndPositions(t *testing.T) {
 		}
 	}
 	for _, tt := range []struct{ name, text, want string }{
-		{"a document twice", "---\nkind: Customer\nid: uni-2000\n", "all.yaml:17502:1: Customer/uni-2000 stands twice, first at all.yaml:14002:1; remove one of the two"},
+		{"a document twice", "---\nkind: Customer\nid: uni-2000\n", "all.yaml:17502:1: Customer/uni-2000 is defined twice, first at all.yaml:14002:1; remove one of them"},
 		{"no YAML", "---\nkind: Customer\nid: [\n", "all.yaml:17504:1: this is not valid YAML: "},
 		{"an unknown key", "---\nkind: Customer\nidd: new\n", `all.yaml:17503:1: idd: unknown key; did you mean "id"?`},
-		{"no text", "---\nkind: Customer\nid: \x00\n", "all.yaml:17503:5: there is a control character (U+0000), as in no text; remove it, or save the file as text"},
+		{"no text", "---\nkind: Customer\nid: \x00\n", "all.yaml:17503:5: unexpected control character (U+0000); remove it, or save the file as plain text"},
 	} {
 		if _, err := Parse("all.yaml", []byte(text.String()+tt.text)); err == nil || !strings.HasPrefix(err.Error(), tt.want) {
 			t.Errorf("%s: Parse() error = %v, want prefix %q", tt.name, err, tt.want)

@@ -58,13 +58,13 @@ func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
 		}, ""},
 		"the baseline includes the flood": {func(w *testLeader) {
 			w.withLock(func() { w.changes = []trafficChange{{streams: []sim.Stream{spoofedFlood(2)}}} })
-		}, "of traffic overload the line"},
+		}, "of traffic overloads the line"},
 		"a neighbour shares the circuit": {func(w *testLeader) {
 			ring := inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}
 			w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Circuit: ring})
 			w.put(&inventory.Customer{ID: "uni-b", Official: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, Circuit: ring})
 			w.neighbourLoaded.Store(true)
-		}, "overload the line"},
+		}, "overloads the line"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -267,12 +267,12 @@ func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 func TestMissingReportsUnreachablePeers(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
-	checkMissing(t, h, "not heard from 1 since 2027-01-02T03:00:00Z or earlier")
+	checkMissing(t, h, "no contact with 1 since 2027-01-02T03:00:00Z or earlier")
 	c.syncAll()
 	checkMissing(t, h, "")
 	c.now = c.now.Add(time.Minute)
 	c.pull(0, 1)
-	checkMissing(t, h, "not heard from 2 since 2027-01-02T03:05:00Z,")
+	checkMissing(t, h, "no contact with 2 since 2027-01-02T03:05:00Z,")
 	var backup bytes.Buffer
 	must(t, h.Export(&backup, math.MaxInt))
 	if _, missing, err := Count(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {

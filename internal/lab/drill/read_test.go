@@ -85,7 +85,7 @@ func TestReadErrorsNameLineKeyAndRemedy(t *testing.T) {
 		{"vector", "dns_amplification", "dns_amplificaton", `write dns_amplification`},
 		{"target", "203.0.113.10", "203.0.113.300", `"203.0.113.300" is not an IP prefix`},
 		{"two things at once", "fault: {", "call: {}\n    fault: {", `2 things happen in this entry`},
-		{"fault", "cut: edge1 customer1", "burn: edge1", `unknown key; known here: `},
+		{"fault", "cut: edge1 customer1", "burn: edge1", `unknown key; valid keys: `},
 		{"nothing expected", "expect:\n  effect: 2s\n  loss: {office: 0%}\n", "", `bad.yaml:1: expect: nothing is expected`},
 		{"disk of the machine", "cut: edge1 customer1", "fill_disk: edge1", `"edge1" cannot be named here; known are n1, n2, n3`},
 		{"kill of a node that counts packets", "cut: edge1 customer1", "kill: customer1", `"customer1" cannot be named here; known are n1, n2, n3`},

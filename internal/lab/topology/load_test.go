@@ -105,7 +105,7 @@ func TestLoadExplainsInvalidTopology(t *testing.T) {
 	dir := filepath.Dir(shippedTopology)
 	for _, tt := range []struct{ name, old, now, want string }{
 		{"an unknown key", "restart-policy:", "restart-polcy:", `: topology.kinds.linux.restart-polcy: unknown key; did you mean "restart-policy"?`},
-		{"an unknown key of a node", "      mgmt-ipv4: 10.250.0.43\n", "      mgmt-ipv4: 10.250.0.43\n      network-mode: host\n", ": topology.nodes.office.network-mode: unknown key; known here: "},
+		{"an unknown key of a node", "      mgmt-ipv4: 10.250.0.43\n", "      mgmt-ipv4: 10.250.0.43\n      network-mode: host\n", ": topology.nodes.office.network-mode: unknown key; valid keys: "},
 		{"another kind", "kind: linux", "kind: nokia_srlinux", `: topology.defaults.kind: "nokia_srlinux" cannot run here; the only kind is linux`},
 		{"an unknown node", `"office:eth1"`, `"ofice:eth1"`, `: topology.links[8].endpoints[1]: there is no node "ofice"; the nodes are n1, n2, n3, edge1`},
 		{"an interface twice", `"customer1:eth2"`, `"customer1:eth1"`, `: topology.links[8].endpoints[0]: customer1:eth1 has a link already`},

@@ -95,7 +95,7 @@ func TestLoadRefuses(t *testing.T) {
 	}
 	trip := func(more string) string { return "trips: [{class: a, to: 203.0.113.10, duration: 1s, " + more + "}]" }
 	rows := []struct{ name, text, want string }{
-		{"nothing", "", "there is nothing in the file"},
+		{"nothing", "", "the file is empty"},
 		{"unknown key", "flow: []", "flow"},
 		{"unknown key of a flow", flow(", ppps: 3"), "ppps"},
 		{"unknown vector", strings.Replace(flow(""), "udp_flood", "upd_flood", 1), "flow 1: vector \"upd_flood\" is not known: write udp_flood"},

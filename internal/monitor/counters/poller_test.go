@@ -161,7 +161,7 @@ func TestPollDerivesRuleStateFromTable(t *testing.T) {
 		{"a truncated name", discard, tableOf(cut), "unknown", "truncated"},
 		{"a truncated name that still parses", discard, tableOf(w.rule("dst 2001:db8::7/128 proto udp sport 5", 5)), "unknown", "truncated"},
 		{"an unreadable name", discard, tableOf(telemetry.Named("?", flowspec.IPv6, nil, errors.New("no"))), "unknown", "cannot be parsed"},
-		{"listed twice", discard, tableOf(w.rule(ours, 5), w.rule(ours, 6)), "unknown", "told apart"},
+		{"listed twice", discard, tableOf(w.rule(ours, 5), w.rule(ours, 6)), "unknown", "cannot be distinguished"},
 		{"no policer", limit, tableOf(w.rule(ours, 5)), "unknown", "no policer"},
 		{"an old policer", discard, tableOf(with(w.rule(ours, 5), func(r *telemetry.Rule) { r.Policers, r.HasDropped = 1, true })), "unknown", "lists a policer"},
 	} {

@@ -148,7 +148,7 @@ func (w *Watcher) check(ctx context.Context) {
 		// The store is new, and may have flows in a minute.
 		w.metrics.errors.Inc()
 		w.pausedUntil = time.Now().Add(initialBackoff)
-		w.setProblem("the flow store does not have a full minute of flows yet; if this persists, run tidegate check. " +
+		w.setProblem("the flow store has no flows yet (it needs one full minute); if this persists, run tidegate check. " +
 			"Once flows arrive, " + FirstVerdict(began))
 	case err != nil:
 		w.metrics.errors.Inc()

@@ -223,7 +223,7 @@ func TestUnknownLoadHasNoMetric(t *testing.T) {
 	t.Parallel()
 	st := stateOf(t, putScrubber("a"), putScrubber("idle"), diversion(1, "203.0.113.1/32", ""))
 	const want = `
-# HELP tidegate_scrubber_load_bits_per_second Reported rate of the attacks diverted to a scrubber; absent if none of them has one.
+# HELP tidegate_scrubber_load_bits_per_second Reported rate of the attacks diverted to a scrubber; absent if no rate is reported.
 # TYPE tidegate_scrubber_load_bits_per_second gauge
 tidegate_scrubber_load_bits_per_second{scrubber="idle"} 0
 `

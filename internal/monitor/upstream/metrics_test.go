@@ -27,11 +27,11 @@ func TestUpstreamMetricsOmitUnknownValues(t *testing.T) {
 		c.Node("n1").ReportLoad(policy.LinkLoad{Upstream: name, Rate: 40e9 / 8, At: now, Source: "detector/flowmon"})
 	}
 	const capacity = `
-# HELP tidegate_upstream_capacity_bits_per_second What all transit circuits to an upstream can carry together; absent if the document states none.
+# HELP tidegate_upstream_capacity_bits_per_second Total capacity of the transit circuits to an upstream; absent if not configured.
 # TYPE tidegate_upstream_capacity_bits_per_second gauge
 tidegate_upstream_capacity_bits_per_second{upstream="transit-a"} 1e+11
 `
-	const load = `# HELP tidegate_upstream_load_bits_per_second What arrives over all transit circuits to an upstream: from the leader only, and only while somebody measures it.
+	const load = `# HELP tidegate_upstream_load_bits_per_second Inbound rate on all transit circuits from an upstream; from the leader only, and only while it is measured.
 # TYPE tidegate_upstream_load_bits_per_second gauge
 tidegate_upstream_load_bits_per_second{upstream="transit-a"} 4e+10
 tidegate_upstream_load_bits_per_second{upstream="transit-b"} 4e+10

@@ -56,7 +56,7 @@ func TestRouters(t *testing.T) {
 		{"one is silent", []inventory.UpstreamRouter{one, two}, map[string]float64{at1: 50}, "n1", "", "edge2 does not answer"},
 		{"one is silent, the other full", []inventory.UpstreamRouter{one, two}, map[string]float64{at1: 95}, "n1", "95Gbps", ""},
 		{"more than they carry", []inventory.UpstreamRouter{one}, map[string]float64{at1: 300}, "n1", "", "more than twice the capacity of 100Gbps"},
-		{"an interface is missing", []inventory.UpstreamRouter{one, {Router: "edge2"}}, map[string]float64{at1: 50}, "n1", "", "names no interface of edge2"},
+		{"an interface is missing", []inventory.UpstreamRouter{one, {Router: "edge2"}}, map[string]float64{at1: 50}, "n1", "", "specifies no interface for edge2"},
 		{"an interface is missing, the other link full", []inventory.UpstreamRouter{one, {Router: "edge2"}}, map[string]float64{at1: 95}, "n1", "95Gbps", ""},
 		{"another node leads", []inventory.UpstreamRouter{one}, map[string]float64{at1: 95}, "n2", "", ""},
 	} {
