@@ -37,10 +37,10 @@ func TestReceipt(t *testing.T) {
 				now := start.Add(l.after)
 				r.recordSendQueue(session.SendQueue{Acknowledged: l.acknowledged, Pending: l.waits}, now, wanted.Instant(l.after), l.late)
 				if got := r.blockedFor(now); got != l.blocked {
-					t.Errorf("after %s nothing is read for %s, want %s", l.after, got, l.blocked)
+					t.Errorf("after %s: blockedFor() = %s, want %s", l.after, got, l.blocked)
 				}
 				if got := time.Duration(r.ackedUntil); got != l.has {
-					t.Errorf("after %s the router has what was written by %s, want %s", l.after, got, l.has)
+					t.Errorf("after %s: ackedUntil = %s, want %s", l.after, got, l.has)
 				}
 			}
 		})

@@ -37,7 +37,7 @@ func wireRows() []wireRow {
 		{"packets", false, do(flowspec.RatePackets(1000)), []string{"800c 0000 447a0000"}, nil},
 		{"no packet", true, do(flowspec.RatePackets(0)), []string{"800c 0000 00000000"}, nil},
 		{"sample", false, do(flowspec.Sample()), []string{"8007 000000000002"}, nil},
-		{"sample and go on", true, do(flowspec.SampleAndContinue()), []string{"8007 000000000003"}, nil},
+		{"sample and continue", true, do(flowspec.SampleAndContinue()), []string{"8007 000000000003"}, nil},
 		{"redirect by AS", false, do(flowspec.Redirect(flowspec.RouteTargetAS(65001, 100_000))), []string{"8008 fde9 000186a0"}, nil},
 		{"redirect by AS of four octets", false, do(flowspec.Redirect(flowspec.RouteTargetAS(4_200_000_001, 666))), []string{"8208 fa56ea01 029a"}, nil},
 		{"redirect by IPv4 address", true, do(target("192.0.2.1")), []string{"8108 c0000201 029a"}, nil},
@@ -48,7 +48,7 @@ func wireRows() []wireRow {
 		{"redirect to IPv6", true, do(to("2001:db8::1", false)), nil, []string{"000c " + six + " 0000"}},
 		{"copy to IPv6", true, do(to("2001:db8::1", true)), nil, []string{"000c " + six + " 0001"}},
 		{
-			"all that can stand together", true,
+			"all compatible actions", true,
 			do(flowspec.RateLimit(125_000), flowspec.SampleAndContinue(), target("2001:db8::1"), flowspec.Mark(46)),
 			[]string{"8006 0000 47f42400", "8007 000000000003", "8009 00000000002e"},
 			[]string{"000d " + six + " 029a"},
@@ -78,7 +78,7 @@ func TestActionsOnTheWire(t *testing.T) {
 		for i, c := range rows {
 			got, _ := r.Table().Best(w.Routes[i].Key)
 			if !got.Rule.Equal(w.Routes[i].Rule) {
-				t.Errorf("%s arrives as %q", c.name, got.Rule)
+				t.Errorf("%s: router received %q, want %q", c.name, got.Rule, w.Routes[i].Rule)
 			}
 			if diff := cmp.Diff(octets[[8]byte](t, c.eight, 8), got.Extended); diff != "" {
 				t.Errorf("%s: attribute 16 (-want +got):\n%s", c.name, diff)
@@ -100,7 +100,7 @@ func TestActionsOnTheWire(t *testing.T) {
 		return ok && best.Rule.Equal(target.Rule) && len(best.Extended6) == 0
 	})
 	if gaps := ebgp.Absent(target.Key); len(gaps) > 0 {
-		t.Errorf("the key was absent: %v", gaps)
+		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 }
 
@@ -111,7 +111,7 @@ func octets[T [8]byte | [20]byte](t *testing.T, text []string, n int) []T {
 	for _, s := range text {
 		b, err := hex.DecodeString(strings.ReplaceAll(s, " ", ""))
 		if err != nil || len(b) != n {
-			t.Fatalf("%q: %d octets, %v", s, len(b), err)
+			t.Fatalf("decoding %q: got %d octets, error %v; want %d octets", s, len(b), err, n)
 		}
 		out = append(out, T(b))
 	}

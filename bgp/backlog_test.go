@@ -35,7 +35,7 @@ func TestBacklogLeavesInTurns(t *testing.T) {
 	b.set(w)
 	wait(t, r, "the urgent rule and the withdrawal", func(t bgprouter.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
 	if now, queued := r.Table().Len(), b.session("r1").Queued; len(before) != pace || now != pace || queued < all-pace {
-		t.Errorf("without a turn the router had %d rules; now it has %d, and %d are queued", len(before), now, queued)
+		t.Errorf("without a turn: router had %d rules and now has %d, %d are queued; want %d, %d and at least %d", len(before), now, queued, pace, pace, all-pace)
 	}
 	second()
 	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
@@ -59,13 +59,13 @@ func TestComplaintWaitsForATurn(t *testing.T) {
 	waitStatus(t, b, "the turn", func() bool { return b.WaitForTurns() == 0 })
 	w.Revision, w.Routes = 2, append(w.Routes, bad)
 	b.set(w)
-	waitStatus(t, b, "the end to wait for a turn", func() bool { return b.WaitForTurns() == 1 })
+	waitStatus(t, b, "the session's end to be queued for a turn", func() bool { return b.WaitForTurns() == 1 })
 	if s := b.session("r1"); s.State.Up() || s.Heard > 0 || s.Refused > 0 || s.LastError == "" || len(r.Sessions()) > 1 {
-		t.Errorf("after %d sessions: %s, %d rules heard, %d held back, last error %q", len(r.Sessions()), s.State, s.Heard, s.Refused, s.LastError)
+		t.Errorf("while waiting for a turn: %d sessions, state %s, Heard = %d, Refused = %d, LastError = %q; want 1 session that is down, 0, 0 and an error", len(r.Sessions()), s.State, s.Heard, s.Refused, s.LastError)
 	}
 	end()
 	waitStatus(t, b, "a session without the suspects", func() bool { s := b.session("r1"); return s.State.Up() && s.Refused > 0 })
 	if n := heard.Load(); n != 1 {
-		t.Errorf("the router heard the bad rule %d times", n)
+		t.Errorf("router received the bad rule %d times, want 1", n)
 	}
 }

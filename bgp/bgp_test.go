@@ -109,7 +109,7 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 				t.Errorf("Run: %v", err)
 			}
 		case <-time.After(patience):
-			t.Error("Run does not return")
+			t.Errorf("Run did not return within %s after cancellation", patience)
 		}
 	}
 	t.Cleanup(b.stop)
@@ -235,7 +235,7 @@ func timeout(t testing.TB, d time.Duration) context.Context {
 func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Table) bool) {
 	t.Helper()
 	if err := r.WaitRoutes(timeout(t, patience), cond); err != nil {
-		t.Fatalf("%s: %v; the router has %d keys", what, err, r.Table().Len())
+		t.Fatalf("waiting for %s: %v; the router has %d keys", what, err, r.Table().Len())
 	}
 }
 
@@ -243,7 +243,7 @@ func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Ta
 func lost(t testing.TB, r *bgprouter.Router, number int) {
 	t.Helper()
 	if err := r.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
-		t.Fatalf("the end of session %d: %v", number, err)
+		t.Fatalf("waiting for the end of session %d: %v", number, err)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestShortOfProcessor(t *testing.T) {
 		}
 	}
 	if !late {
-		t.Error("the speaker does not say that it is late")
+		t.Error("Status().Late was always empty, want a report of CPU starvation")
 	}
 	for i, r := range routers {
 		wait(t, r, "the newest action", func(table bgprouter.Table) bool {
@@ -62,7 +62,7 @@ func TestShortOfProcessor(t *testing.T) {
 			return best.MED == w.Routes[99].MED
 		})
 		if all := r.Sessions(); len(all) != 1 {
-			t.Errorf("router %d had %d sessions; the first ended with %q", i, len(all), all[0].Why)
+			t.Errorf("router %d had %d sessions, want 1; the first ended with %q", i, len(all), all[0].Why)
 		}
 	}
 }

@@ -32,15 +32,16 @@ func TestCoverage(t *testing.T) {
 			c.remove(want[i])
 			want = slices.Delete(want, i, i+1)
 		}
-		if p := pick(); c.overlaps(p) != slices.ContainsFunc(want, p.Overlaps) {
-			t.Fatalf("step %d: the answer for %s is wrong, with %s", step, p, want)
+		p := pick()
+		if got := c.overlaps(p); got != slices.ContainsFunc(want, p.Overlaps) {
+			t.Fatalf("step %d: overlaps(%s) = %t, want %t; destinations: %s", step, p, got, !got, want)
 		}
 		if len(c.unindexed) > 0 && c.table.Size() > 0 {
 			both++
 		}
 	}
 	if both == 0 {
-		t.Error("list and table were never used together")
+		t.Error("the unindexed list and the index were never non-empty together, want the test to cover that case")
 	}
 }
 
@@ -56,10 +57,10 @@ func TestCoverageOfANewSession(t *testing.T) {
 	c.remove(host(999))
 	for i := range 999 {
 		if c.remove(host(i)); c.table.Size() > 0 {
-			t.Fatalf("indexed after %d rules", i)
+			t.Fatalf("after removing host %d: index has %d entries, want 0", i, c.table.Size())
 		}
 	}
 	if c.overlaps(netip.MustParsePrefix("10.0.0.0/8")) {
-		t.Error("a destination is left")
+		t.Error("after removing all destinations: overlaps(10.0.0.0/8) = true, want false")
 	}
 }

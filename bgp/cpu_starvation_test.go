@@ -32,11 +32,11 @@ func TestLateness(t *testing.T) {
 		now := start.Add(c.at)
 		l.recordWait(c.by, now)
 		if got := l.recentLongestWait(); got != c.most || (l.statusText() != "") != (c.most > 0) {
-			t.Errorf("%s: late by %s, want %s; %q", c.name, got, c.most, l.statusText())
+			t.Errorf("%s: recentLongestWait() = %s, want %s; statusText() = %q, want text only for a non-zero wait", c.name, got, c.most, l.statusText())
 		}
 		lines := strings.Split(log.String(), "\n")
 		if n := len(lines) - 1; n != c.said || !strings.Contains(log.String(), c.mentions) {
-			t.Errorf("%s: %d records, want %d: %s", c.name, n, c.said, log.String())
+			t.Errorf("%s: got %d log records, want %d and the text %q; log:\n%s", c.name, n, c.said, c.mentions, log.String())
 		}
 	}
 }

@@ -184,13 +184,13 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 			work(m.rnd, quick.n, whole.n, now)
 			m.flap(quick.n, whole.n, now)
 			if t.Failed() {
-				t.Fatalf("seed %d, step %d", seed, step)
+				t.Fatalf("stopping after the failure at seed %d, step %d", seed, step)
 			}
 		}
 	}
 	for state := range hardStates(newIdleWorker(&routerEnv{})) {
 		if met[state] < 100 {
-			t.Errorf("%s: only %d plans were taken over by their difference", state, met[state])
+			t.Errorf("state %q: %d plans were applied incrementally, want at least 100", state, met[state])
 		}
 	}
 }
@@ -249,7 +249,7 @@ func compareCounts(t *testing.T, w *twin) {
 		inTable[e.checked.family()]++
 	}
 	if inTable != w.n.rib.tableSizes {
-		t.Errorf("the table has %v routes of each family, and %v are counted", inTable, w.n.rib.tableSizes)
+		t.Errorf("tableSizes = %v, want %v as counted in the table", w.n.rib.tableSizes, inTable)
 	}
 	v := reportView{checkedRoutes: w.b.checkedRoutes, plan: w.b.lastPlan, wallTime: func(at wanted.Instant) time.Time { return time.Time{}.Add(time.Duration(at)) }}
 	out := wanted.SessionStatus{Router: w.n.assigned.router}
@@ -260,13 +260,13 @@ func compareCounts(t *testing.T, w *twin) {
 			return
 		}
 		if !r.countIncrementally() {
-			t.Error("the routes had to be counted one by one")
+			t.Error("countIncrementally() = false, want true")
 		}
 		moving := out
 		out, w.n.countCache = start, nil
 		r.countAll()
 		if d := cmp.Diff(out, moving, cmpopts.EquateComparable(netip.Addr{})); d != "" {
-			t.Errorf("numbers (-all +moving):\n%s", d)
+			t.Errorf("route counts (-countAll +countIncrementally):\n%s", d)
 		}
 	})
 }
@@ -307,12 +307,12 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	same := func(what string, a, b any) {
 		t.Helper()
 		if !reflect.DeepEqual(a, b) { // much quicker than Diff
-			t.Errorf("%s (-whole +diff):\n%s", what, cmp.Diff(b, a))
+			t.Errorf("%s (-full +incremental):\n%s", what, cmp.Diff(b, a))
 		}
 	}
 	q, w := quick.b, whole.b
-	same("verdicts", said(q.checkedRoutes), said(w.checkedRoutes))
-	same("sorted", said(q.byUrgency), said(w.byUrgency))
+	same("checkedRoutes", said(q.checkedRoutes), said(w.checkedRoutes))
+	same("byUrgency", said(q.byUrgency), said(w.byUrgency))
 	same("plan", said(q.lastPlan.routes), said(w.lastPlan.routes))
 	same("deadline", q.deadline, w.deadline)
 	gone := func(p *routePlan) map[flowspec.Key][]string {
@@ -322,9 +322,9 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		}
 		return out
 	}
-	same("gone", gone(q.lastPlan), gone(w.lastPlan))
+	same("unusable", gone(q.lastPlan), gone(w.lastPlan))
 	x, y := quick.n, whole.n
-	same("todo", said(x.rib.toAnnounce.all()), said(y.rib.toAnnounce.all()))
+	same("toAnnounce", said(x.rib.toAnnounce.all()), said(y.rib.toAnnounce.all()))
 	for i, s := range x.rib.budget.shares {
 		same("over budget", said(s.excluded.all()), said(y.rib.budget.shares[i].excluded.all()))
 		same("admitted", s.admitted, y.rib.budget.shares[i].admitted)
@@ -362,7 +362,7 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		for _, p := range []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), sixth(i)} {
 			by, _ := x.rib.pendingDsts.table.Get(p)
 			if want, _ := y.rib.pendingDsts.table.Get(p); by != want {
-				t.Errorf("%s is covered %d times by diff, want %d", p, by, want)
+				t.Errorf("pendingDsts count of %s = %d after incremental updates, want %d", p, by, want)
 			}
 		}
 	}
@@ -391,18 +391,18 @@ func TestPlansKeepTheirSteps(t *testing.T) {
 	}
 	for i := 1; i < len(plans); i++ {
 		if d, known := plans[i].deltaSince(plans[i-1]); !known || !slices.Equal(d.added, added[i:i+1]) {
-			t.Fatalf("plan %d has lost its step", i)
+			t.Fatalf("plan %d: deltaSince(previous) = %d added routes, %t; want only the plan's own route, true", i, len(d.added), known)
 		}
 	}
 	last := plans[len(plans)-1]
 	if d, known := last.deltaSince(plans[2*maxDeltas]); !known || len(d.added) != maxDeltas {
-		t.Errorf("%d plans back: %d routes, known: %t", maxDeltas, len(d.added), known)
+		t.Errorf("deltaSince(%d plans earlier) = %d added routes, %t; want %d, true", maxDeltas, len(d.added), known, maxDeltas)
 	}
 	if _, known := last.deltaSince(plans[2*maxDeltas-1]); known {
-		t.Errorf("more than %d steps are kept", maxDeltas)
+		t.Errorf("deltaSince(more than %d plans earlier): known = true, want false", maxDeltas)
 	}
 	long := &routePlan{number: last.number + 1, routes: routes}
 	if long.recordDelta(last, planDelta{removed: added}); len(long.deltas) > 0 {
-		t.Errorf("%d steps are kept that are longer than the routes", len(long.deltas))
+		t.Errorf("after a delta that is larger than the plan: %d deltas are kept, want 0", len(long.deltas))
 	}
 }

@@ -79,20 +79,20 @@ func TestPropertyGoBGPAgreesOnActions(t *testing.T) {
 			}
 			theirs, err := want.Serialize()
 			if err != nil || !bytes.Equal(theirs, wire) {
-				t.Fatalf("%s: %x, GoBGP says %x, %v", a, wire, theirs, err)
+				t.Fatalf("%s: our encoding is %x, GoBGP's is %x, error %v; want equal encodings", a, wire, theirs, err)
 			}
 			attribute, got, err := gobgpReadsAction(a.Attribute(), wire)
 			if err != nil {
-				t.Fatalf("%s: GoBGP does not read %x: %v", a, wire, err)
+				t.Fatalf("%s: GoBGP cannot decode %x: %v", a, wire, err)
 			}
 			if diff := cmp.Diff(want, got, same); diff != "" {
-				t.Fatalf("%s: GoBGP reads %x (-want +got):\n%s", a, wire, diff)
+				t.Fatalf("%s: GoBGP's decoding of %x (-want +got):\n%s", a, wire, diff)
 			}
 			if again, err := attribute.Serialize(); err != nil || !bytes.HasSuffix(again, wire) || len(again) != 3+len(wire) {
-				t.Fatalf("%s: GoBGP makes %x of %x: %v", a, again, wire, err)
+				t.Fatalf("%s: GoBGP re-encodes the attribute as %x, want a 3-octet header followed by %x; error %v", a, again, wire, err)
 			}
 			if back, ok, err := decodeAction(theirs); err != nil || !ok || back != a {
-				t.Fatalf("%s: of GoBGP's %x we read %s, %t, %v", a, theirs, back, ok, err)
+				t.Fatalf("decodeAction(%x) = %s, %t, %v; want %s, true, nil", theirs, back, ok, err, a)
 			}
 		}
 	}
@@ -138,10 +138,10 @@ func TestGoBGPRedirectsOtherwise(t *testing.T) {
 		t.Fatal(err)
 	}
 	if bytes.Equal(got, want) {
-		t.Error("GoBGP agrees with us: take this test out")
+		t.Errorf("GoBGP encodes the redirect as %x like we do, want a difference; if GoBGP was fixed, delete this test", got)
 	}
 	if a, ok, err := decodeAction(got); ok || err != nil {
-		t.Errorf("we read it as %s, %v", a, err)
+		t.Errorf("decodeAction(%x) = %s, %t, %v; want no action and no error", got, a, ok, err)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestPropertyGoBGPAgreesOnForeignCommunities(t *testing.T) {
 		}
 	}
 	if actions < 2000 {
-		t.Errorf("only %d of the communities are actions", actions)
+		t.Errorf("%d of the random communities are actions, want at least 2000", actions)
 	}
 }
 

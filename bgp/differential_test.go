@@ -24,8 +24,8 @@ type step string
 const (
 	stepDecode  step = "GoBGP decodes our octets"
 	stepEncode  step = "GoBGP encodes what it decoded"
-	stepBuild   step = "GoBGP encodes what it was told to build"
-	stepString  step = "GoBGP tells two rules apart"
+	stepBuild   step = "GoBGP encodes a rule built with its constructors"
+	stepString  step = "GoBGP distinguishes two rules"
 	stepCompare step = "GoBGP orders two rules"
 )
 
@@ -128,7 +128,7 @@ func (d *differs) found(s step, detail string, rules ...flowspec.Match) {
 			return
 		}
 	}
-	d.t.Errorf("%s: a difference that nobody has explained\n  rules %v\n  %s", s, rules, detail)
+	d.t.Errorf("%s: got a difference that knownGoBGPDiscrepancies does not list, want agreement\n  rules %v\n  %s", s, rules, detail)
 }
 
 // gobgpReads decodes octets, length field included, with GoBGP.
@@ -256,7 +256,7 @@ func (d *differs) compareEncoders(m flowspec.Match) {
 		return
 	}
 	if got, n, err := flowspec.DecodeNLRI(m.Family, wire); err != nil || n != len(wire) || !got.Equal(m) {
-		d.t.Errorf("%s: of GoBGP's %x we read %q, %d octets, %v", m, wire, got, n, err)
+		d.t.Errorf("DecodeNLRI(%x) = %q, %d, %v; want %q, %d, nil", wire, got, n, err, m, len(wire))
 	}
 }
 
@@ -336,7 +336,7 @@ func TestPropertyGoBGPAgrees(t *testing.T) {
 		d.compareEncoders(m)
 		if !hasOffset(m) {
 			if d.count != before {
-				t.Fatalf("%s: a difference in an ordinary rule", m)
+				t.Fatalf("%s: GoBGP encodes or decodes this rule differently, want agreement for rules without an offset", m)
 			}
 			exact++
 		}
@@ -351,9 +351,9 @@ func TestPropertyGoBGPAgrees(t *testing.T) {
 			return
 		}
 	}
-	t.Logf("%d rules, %d of them without any room for a difference; differences %v", rules, exact, d.seen)
+	t.Logf("%d rules, %d of them without an offset; known differences %v", rules, exact, d.seen)
 	if exact < 2000 {
-		t.Errorf("only %d rules were compared without an excuse", exact)
+		t.Errorf("%d rules without an offset were compared, want at least 2000", exact)
 	}
 }
 
@@ -381,7 +381,7 @@ func TestGoBGPDiffers(t *testing.T) {
 				d.compareOrder(rules[0], rules[1])
 			}
 			if d.seen[k.name] == 0 {
-				t.Errorf("GoBGP agrees with us on %q: take the entry out", k.here)
+				t.Errorf("GoBGP agrees with us on %q, want the listed difference; if GoBGP was fixed, delete the entry", k.here)
 			}
 		})
 	}
@@ -408,12 +408,12 @@ func TestPropertyGoBGPAgreesOnForeignOctets(t *testing.T) {
 		case err == nil:
 			read++
 			if errTheirs != nil || !masked(theirs).Equal(ours) {
-				t.Errorf("%x: we read %q, GoBGP %q, %v", wire, ours, theirs, errTheirs)
+				t.Errorf("decoding %x: we got %q, GoBGP got %q, %v; want the same rule", wire, ours, theirs, errTheirs)
 			}
 		case errTheirs == nil:
 			why := uncheckedByGoBGP(err)
 			if why == nil {
-				t.Errorf("%x: GoBGP reads %q, we say %v", wire, theirs, err)
+				t.Errorf("decoding %x: GoBGP got %q, we got error %v; want success or an error that GoBGP does not check for", wire, theirs, err)
 			}
 			refused[why]++
 		}
@@ -423,7 +423,7 @@ func TestPropertyGoBGPAgreesOnForeignOctets(t *testing.T) {
 	}
 	t.Logf("read alike %d, refused by us alone %v", read, refused)
 	if read < 2000 || len(refused) < 5 {
-		t.Errorf("%d rules read alike, %d reasons: the changes show too little", read, len(refused))
+		t.Errorf("%d rules were decoded alike and %d kinds of error were ours alone, want at least 2000 and 5", read, len(refused))
 	}
 }
 

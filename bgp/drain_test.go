@@ -54,59 +54,59 @@ func TestStayOut(t *testing.T) {
 		w.Routes = append(w.Routes, discard(t, p))
 	}
 	b.set(w)
-	waitStatus(t, b, "the old rule waits", func() bool { return b.states("rules")[old.Key] == wanted.RouteSuperseded })
+	waitStatus(t, b, "the old rule to be superseded", func() bool { return b.states("rules")[old.Key] == wanted.RouteSuperseded })
 
 	asked := time.Now()
 	got, already := b.StayOut(order())
 	if diff := cmp.Diff(order(), got); diff != "" || already {
-		t.Errorf("order in force, already %t (-want +got):\n%s", already, diff)
+		t.Errorf("StayOut: already = %t, want false; request (-want +got):\n%s", already, diff)
 	}
 	if st := b.Status(); st.Out == nil || st.Out.Reason != "wrong rule" {
-		t.Errorf("right after the order: %+v", st.Out)
+		t.Errorf("after StayOut: Status().Out = %+v, want reason %q", st.Out, "wrong rule")
 	}
 	wait(t, rules, "no rule", has())
 	wait(t, holes, "no blackhole", has())
 	if took := time.Since(asked); took > 30*time.Second {
-		t.Errorf("withdrawn after %s: other withdrawals may wait for a minute, this one may not", took)
+		t.Errorf("drain took %s, want at most 30s: it must not wait a minute for replacements like other withdrawals", took)
 	}
 	waitStatus(t, b, "nothing is announced", func() bool { return quiet(b.Status()) })
 	for key, state := range b.states("rules") {
 		if state != wanted.RouteOut {
-			t.Errorf("%s is %s", key, state)
+			t.Errorf("while drained: route %s is %s, want %s", key, state, wanted.RouteOut)
 		}
 	}
 	if s := b.session("rules"); s.Out != 6 || s.Wanted != 6 || s.State != wanted.SessionEstablished {
-		t.Errorf("session: %+v", s)
+		t.Errorf("while drained: session = %+v, want established with Out = 6 and Wanted = 6", s)
 	}
 
 	second := order()
 	second.Reason = "once more"
 	if got, already := b.StayOut(second); !already || got.Reason != "wrong rule" {
-		t.Errorf("the second order: %+v, already %t", got, already)
+		t.Errorf("second StayOut = %+v, %t; want the first request, true", got, already)
 	}
 	announced, _ := rules.Counts()
 	w.Revision, w.Routes = 3, []*wanted.Route{discard(t, "203.0.113.128/25"), blackhole(t, "198.51.100.8/32")}
 	b.set(w)
-	waitStatus(t, b, "the set is taken", func() bool {
+	waitStatus(t, b, "the new Set to be applied", func() bool {
 		return b.states("rules")[w.Routes[0].Key] == wanted.RouteOut && b.Status().Settled == 3
 	})
 
 	ended, was, err := b.Resume()
 	if err != nil || !was || ended.Reason != "wrong rule" {
-		t.Errorf("resume: %+v, %t, %v", ended, was, err)
+		t.Errorf("Resume() = %+v, %t, %v; want the first request, true, nil", ended, was, err)
 	}
 	wait(t, rules, "the newest rule", has(w.Routes[0].Key))
 	wait(t, holes, "the newest blackhole", has(w.Routes[1].Key))
 	if now, _ := rules.Counts(); now != announced+1 {
-		t.Errorf("%d announcements since the order, want 1", now-announced)
+		t.Errorf("got %d announcements since the drain, want 1", now-announced)
 	}
 	for _, r := range []*bgprouter.Router{rules, holes} {
 		if all := r.Sessions(); len(all) != 1 {
-			t.Errorf("sessions: %+v", all)
+			t.Errorf("router had sessions %+v, want exactly one", all)
 		}
 	}
 	if _, was, err := b.Resume(); was || err != nil {
-		t.Errorf("a second resume: %t, %v", was, err)
+		t.Errorf("second Resume: was drained = %t, error %v; want false, nil", was, err)
 	}
 }
 
@@ -115,13 +115,13 @@ func TestStayOutOverRestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out.json")
 	before := inert(t, outFile(file))
 	if _, already := before.StayOut(order()); already {
-		t.Error("it was out before")
+		t.Error("first StayOut: already = true, want false")
 	}
 	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t, outFile(file))
 	got, out := b.Out()
 	if diff := cmp.Diff(order(), got); diff != "" || !out {
-		t.Errorf("order after the restart, out %t (-want +got):\n%s", out, diff)
+		t.Errorf("Out() after restart: drained = %t, want true; request (-want +got):\n%s", out, diff)
 	}
 	w := base(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
@@ -131,14 +131,14 @@ func TestStayOutOverRestart(t *testing.T) {
 		return s.State == wanted.SessionEstablished && s.Settled == 1 && s.Out == 1
 	})
 	if announced, _ := r.Counts(); announced > 0 {
-		t.Errorf("%d announcements", announced)
+		t.Errorf("got %d announcements while drained, want 0", announced)
 	}
 	if _, _, err := b.Resume(); err != nil {
 		t.Fatal(err)
 	}
 	wait(t, r, "the rule", has(w.Routes[0].Key))
 	if _, err := os.Stat(file); !os.IsNotExist(err) {
-		t.Errorf("the file is still there: %v", err)
+		t.Errorf("Stat(drain file) after Resume = %v, want a not-exist error", err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestStayOutDamaged(t *testing.T) {
 		name, content, want string
 	}{
 		{"empty", "", "damaged"},
-		{"cut short", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"ro`, "damaged"},
+		{"truncated", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"ro`, "damaged"},
 		{"of a later version", `{"version":2,"since":"2026-11-24T03:00:00Z","by":"root","reason":"x"}`, "version 2"},
 		{"of nobody", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"","reason":"x"}`, "who made the request"},
 		{"with more behind it", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"root","reason":"x"}{}`, "more in it"},
@@ -165,20 +165,20 @@ func TestStayOutDamaged(t *testing.T) {
 			b := inert(t, outFile(file))
 			got, out := b.Out()
 			if !out || !strings.Contains(got.Trouble, c.want) || got.By != "" {
-				t.Errorf("out %t: %+v, want trouble with %q", out, got, c.want)
+				t.Errorf("Out(): drained = %t, request %+v; want true, an empty By and Trouble containing %q", out, got, c.want)
 			}
 			// A new order takes the place of what cannot be read.
 			if got, already := b.StayOut(order()); !already || got.Trouble != "" || got.By != "root" {
-				t.Errorf("a new order: %+v, already %t", got, already)
+				t.Errorf("StayOut = %+v, %t; want the request by root without Trouble, true", got, already)
 			}
 			if got, _ := inert(t, outFile(file)).Out(); got.By != "root" || got.Trouble != "" {
-				t.Errorf("read again: %+v", got)
+				t.Errorf("Out() after restart = %+v, want the request by root without Trouble", got)
 			}
 			if _, _, err := b.Resume(); err != nil {
 				t.Error(err)
 			}
 			if _, out := inert(t, outFile(file)).Out(); out {
-				t.Error("still out after a resume and a restart")
+				t.Error("Out() after Resume and restart: drained = true, want false")
 			}
 		})
 	}
@@ -191,7 +191,7 @@ func TestStayOutWithoutDisk(t *testing.T) {
 	b := inert(t, outFile(filepath.Join(dir, "out.json")))
 	got, already := b.StayOut(order())
 	if already || !strings.Contains(got.Trouble, "lost at a restart") {
-		t.Errorf("got %+v, already %t", got, already)
+		t.Errorf("StayOut without the directory = %+v, %t; want Trouble containing %q, false", got, already, "lost at a restart")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -199,7 +199,7 @@ func TestStayOutWithoutDisk(t *testing.T) {
 	late := order()
 	late.Reason = "later"
 	if got, already := b.StayOut(late); !already || got.Trouble != "" || got.Reason != "wrong rule" {
-		t.Errorf("with the directory back: %+v, already %t", got, already)
+		t.Errorf("StayOut after creating the directory = %+v, %t; want the first request without Trouble, true", got, already)
 	}
 	// A directory with something in it cannot be removed as a file can.
 	file := filepath.Join(dir, "out.json")
@@ -210,10 +210,10 @@ func TestStayOutWithoutDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, was, err := b.Resume(); !was || err == nil || !strings.Contains(err.Error(), "everything stays withdrawn") {
-		t.Errorf("resume: %t, %v", was, err)
+		t.Errorf("Resume: was drained = %t, error %v; want true and an error containing %q", was, err, "everything stays withdrawn")
 	}
 	if _, out := b.Out(); !out {
-		t.Error("announces though the order will be there after the next restart")
+		t.Error("Out() after a failed Resume: drained = false, want true because the file still exists")
 	}
 }
 
@@ -238,7 +238,7 @@ func TestStayOutReminds(t *testing.T) {
 	}
 	remind(wanted.Instant(time.Hour))
 	if said != 3 {
-		t.Error("reminds of what is over")
+		t.Errorf("%d reminders after Resume, want still 3", said)
 	}
 }
 
@@ -263,7 +263,7 @@ func TestStayOutAtAnyMoment(t *testing.T) {
 		b.set(set)
 		waitStatus(t, b, "taken", func() bool { return b.Status().Settled == i })
 		if after, _ := r.Counts(); after != before {
-			t.Fatalf("%d announcements while out", after-before)
+			t.Fatalf("got %d announcements while drained, want 0", after-before)
 		}
 		if _, _, err := b.Resume(); err != nil {
 			t.Fatal(err)
@@ -304,7 +304,7 @@ func FuzzParseOut(f *testing.F) {
 		}
 		o, out := s.Out()
 		if !out || (o.Trouble == "") != (o.By != "") {
-			t.Fatalf("%q: out %t, %+v", data, out, o)
+			t.Fatalf("Out() for file %q: drained = %t, request %+v; want true and exactly one of Trouble and By", data, out, o)
 		}
 		if o.Trouble != "" {
 			return
@@ -316,7 +316,7 @@ func FuzzParseOut(f *testing.F) {
 		}
 		kept, _ := again.StayOut(o)
 		if kept.Trouble != "" || kept.By != o.By || kept.Reason != o.Reason || !kept.Since.Equal(o.Since) {
-			t.Fatalf("%+v was kept as %+v", o, kept)
+			t.Fatalf("StayOut(%+v) = %+v, want the same request without Trouble", o, kept)
 		}
 		if err := os.Remove(file + "2"); err != nil {
 			t.Fatal(err)

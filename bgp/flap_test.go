@@ -46,18 +46,18 @@ func TestManyFlap(t *testing.T) {
 		wait(t, r, "all rules in the end", all)
 	}
 	if n := len(calm.Sessions()); n != 1 {
-		t.Errorf("%d sessions with the router that does not flap", n)
+		t.Errorf("the stable router had %d sessions, want 1", n)
 	}
 	for _, s := range b.Status().Sessions {
 		if s.Resets > 0 || s.State != wanted.SessionEstablished {
-			t.Errorf("router %s: %s, reset %d times", s.Router.Name, s.State, s.Resets)
+			t.Errorf("router %s: state %s, Resets = %d; want established, 0", s.Router.Name, s.State, s.Resets)
 		}
 	}
 }
 
 // A router that waits for its turn hears nothing that was withdrawn meanwhile, and waits no longer once nothing is wanted.
 func TestPlanChangesWhileARouterWaits(t *testing.T) {
-	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all are": 0} {
+	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all rules are withdrawn": 0} {
 		t.Run(name, func(t *testing.T) {
 			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
@@ -88,7 +88,7 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 
 // A speaker whose routes may be incomplete sends End-of-RIB behind those of the next Set, or when its time is up.
 func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
-	for name, next := range map[string]bool{"a Set comes": true, "none does": false} {
+	for name, next := range map[string]bool{"the next Set arrives": true, "IncompleteUntil passes": false} {
 		t.Run(name, func(t *testing.T) {
 			var clock func() wanted.Instant
 			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
@@ -111,7 +111,7 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 				before += len(u.Announced)
 			}
 			if before != len(w.Routes) || clock() < w.IncompleteUntil {
-				t.Errorf("End-of-RIB came after %d of %d rules, %s before its time", before, len(w.Routes), time.Duration(w.IncompleteUntil-clock()))
+				t.Errorf("End-of-RIB came after %d of %d rules, with %s left until IncompleteUntil; want all rules first and no time left", before, len(w.Routes), time.Duration(w.IncompleteUntil-clock()))
 			}
 		})
 	}

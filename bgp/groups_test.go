@@ -89,7 +89,7 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteRefused})
 	if got := b.session("b").Routes[0].Refusal; got != wanted.RefusedNoAction {
-		t.Errorf("refused as %q", got)
+		t.Errorf("route without an action: Refusal = %q, want %q", got, wanted.RefusedNoAction)
 	}
 
 	// A route counts in the budget of those who hear it: one key is one rule at each router.
@@ -105,7 +105,7 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	isRecipient(t, ra, key, limited)
 	isRecipient(t, rb, key, discarded)
 	if gaps := rb.Absent(key); len(gaps) != 2 || len(ra.Absent(key)) != 2 {
-		t.Errorf("absent %v and %v, want two gaps each: those that were asked for", ra.Absent(key), gaps)
+		t.Errorf("the key was absent at router a during %v and at router b during %v, want only the two intended gaps each", ra.Absent(key), gaps)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestSupersededIsShown(t *testing.T) {
 	})
 	session := b.session("r1")
 	if session.Wanted != 6 || !slices.ContainsFunc(session.Routes, func(r wanted.RouteStatus) bool { return r.Key == old.Key && !r.Since.IsZero() }) {
-		t.Errorf("status %+v", session)
+		t.Errorf("session = %+v, want Wanted = 6 and the old rule with a non-zero Since", session)
 	}
 	waitStatus(t, b, "all sent", func() bool { return b.session("r1").Sent == 6 })
 	wait(t, r, "the pieces", has(keysOf(w.Routes...)...))

@@ -22,7 +22,7 @@ func prefixes(list ...string) []netip.Prefix {
 
 func TestSelfTestBites(t *testing.T) {
 	if err := selfTestGuard((*guard).check); err != nil {
-		t.Fatalf("the guard fails its own test: %v", err)
+		t.Fatalf("selfTestGuard(real guard) = %v, want nil", err)
 	}
 	forgets := func(code wanted.RefusalCode, about string) guardCheckFunc {
 		return func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
@@ -47,38 +47,38 @@ func TestSelfTestBites(t *testing.T) {
 			}
 			return g.check(k, m, ask)
 		},
-		"judges FlowSpec only": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+		"checks only the length of RTBH routes": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 			if k == wanted.RTBH && g != nil && g.hasOfficial && m.Components != nil {
 				return g.checkRTBHLength(m.Components[0].Prefix)
 			}
 			return g.check(k, m, ask)
 		},
-		"takes any kind": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+		"accepts any kind": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 			if k != wanted.RTBH && k != wanted.Upstream {
 				k = wanted.FlowSpec
 			}
 			return g.check(k, m, ask)
 		},
-		"opens without official space": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
+		"allows everything without official prefixes": func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 			if g == nil || !g.hasOfficial {
 				return nil
 			}
 			return g.check(k, m, ask)
 		},
-		"has providers discard a block":              forgets(wanted.RefusedUpstream, "more than one address"),
-		"has providers discard protected space":      forgetsFor(wanted.Upstream, wanted.RefusedProtected),
-		"has providers discard the space of others":  forgetsFor(wanted.Upstream, wanted.RefusedNotOfficial),
-		"takes a route without upstreams":            forgets(wanted.RefusedUpstream, "names no upstream"),
-		"takes upstreams that are not known":         forgets(wanted.RefusedUpstream, "there is no upstream"),
-		"takes any router for an edge of a provider": forgets(wanted.RefusedUpstream, "does not reach"),
-		"takes the tag of another upstream":          forgets(wanted.RefusedUpstream, "lacks the tag"),
-		"takes a well-known tag":                     forgets(wanted.RefusedUpstream, "is well known"),
-		"takes an extended tag":                      forgets(wanted.RefusedUpstream, "neither a standard nor a large"),
-		"asks other upstreams too":                   forgets(wanted.RefusedUpstream, "which was not asked"),
+		"allows an upstream request for more than a host": forgets(wanted.RefusedUpstream, "more than one address"),
+		"allows an upstream request for protected space":  forgetsFor(wanted.Upstream, wanted.RefusedProtected),
+		"allows an upstream request for foreign space":    forgetsFor(wanted.Upstream, wanted.RefusedNotOfficial),
+		"accepts a route without upstreams":               forgets(wanted.RefusedUpstream, "names no upstream"),
+		"accepts unknown upstreams":                       forgets(wanted.RefusedUpstream, "there is no upstream"),
+		"accepts a router without a link to the upstream": forgets(wanted.RefusedUpstream, "does not reach"),
+		"accepts the tag of another upstream":             forgets(wanted.RefusedUpstream, "lacks the tag"),
+		"accepts a well-known tag":                        forgets(wanted.RefusedUpstream, "is well known"),
+		"accepts an extended tag":                         forgets(wanted.RefusedUpstream, "neither a standard nor a large"),
+		"accepts tags of additional upstreams":            forgets(wanted.RefusedUpstream, "which was not asked"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := selfTestGuard(broken); !errors.Is(err, ErrGuardToothless) {
-				t.Errorf("selfTest = %v, want ErrGuardToothless", err)
+				t.Errorf("selfTestGuard = %v, want ErrGuardToothless", err)
 			}
 		})
 	}
@@ -175,7 +175,7 @@ func TestGuardAgreesWithStupidTwin(t *testing.T) {
 		}
 	}
 	if allowed[wanted.FlowSpec] < 100 || allowed[wanted.RTBH] < 100 || allowed[wanted.Upstream] < 100 {
-		t.Errorf("only %v destinations were allowed: the test proves little", allowed)
+		t.Errorf("allowed destinations by kind = %v, want at least 100 of each of the three kinds", allowed)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestJudge(t *testing.T) {
 		change func(*wanted.Route)
 		want   wanted.RefusalCode
 	}{
-		{"lawful", g, func(*wanted.Route) {}, ""},
+		{"valid", g, func(*wanted.Route) {}, ""},
 		{"no guard", nil, func(*wanted.Route) {}, wanted.RefusedNotOfficial},
 		{"no kind", g, func(r *wanted.Route) { r.Kind = 0 }, wanted.RefusedKind},
 		{"no key", g, func(r *wanted.Route) { r.Key = "" }, wanted.RefusedKey},
@@ -228,12 +228,12 @@ func TestJudge(t *testing.T) {
 		{"only stop", g, act(flowspec.Action{Type: flowspec.TrafficAction}), wanted.RefusedNoAction},
 		{"only continue", g, act(flowspec.Continue()), wanted.RefusedNoAction},
 		{"sample", g, act(flowspec.Sample()), ""},
-		{"sample and go on", g, act(flowspec.SampleAndContinue()), ""},
+		{"sample and continue", g, act(flowspec.SampleAndContinue()), ""},
 		{"sample on protected", g, func(r *wanted.Route) {
 			to(matchForDestination(netip.MustParsePrefix("203.0.113.65/32")))(r)
 			act(flowspec.Sample())(r)
 		}, wanted.RefusedProtected},
-		{"all that can stand together", g, act(flowspec.RateLimit(1000), flowspec.SampleAndContinue(), flowspec.Redirect(flowspec.RouteTargetAS(70000, 2)), flowspec.Mark(8)), ""},
+		{"all compatible actions", g, act(flowspec.RateLimit(1000), flowspec.SampleAndContinue(), flowspec.Redirect(flowspec.RouteTargetAS(70000, 2)), flowspec.Mark(8)), ""},
 		{"no component", g, to(flowspec.Match{Family: flowspec.IPv4}), wanted.RefusedEncoding},
 		{"host bits", g, to(matchForDestination(netip.MustParsePrefix("203.0.113.1/24"))), wanted.RefusedEncoding},
 		{"no destination", g, to(flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}}), wanted.RefusedNoDestination},
@@ -252,11 +252,11 @@ func TestJudge(t *testing.T) {
 			if j.refusal != nil {
 				got = j.refusal.code
 				if j.refusal.text == "" {
-					t.Error("the refusal has no sentence")
+					t.Error("refusal text is empty, want an explanation")
 				}
 			}
 			if got != c.want {
-				t.Errorf("judge = %q, want %q (%+v)", got, c.want, j.refusal)
+				t.Errorf("checkRoute: refusal code = %q, want %q (refusal %+v)", got, c.want, j.refusal)
 			}
 		})
 	}
@@ -303,12 +303,12 @@ func TestKeyForDisjointGroups(t *testing.T) {
 		claims("x a", "y a"), claims("x a", "x b c", "y a", "x d"), claims("x a a", "x b b"), claims("x", "x", "x a"),
 	} {
 		if err := checkSet(&wanted.Set{Routes: routes}); err != nil {
-			t.Errorf("%v: %v", routes, err)
+			t.Errorf("checkSet(%v) = %v, want nil", routes, err)
 		}
 	}
 	err := checkSet(&wanted.Set{Routes: claims("x a", "y b", "x c b", "x b")})
 	if want := `route 3: route 2 has the same key "78" for group "b"`; err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("error %v, want %q in it", err, want)
+		t.Errorf("checkSet(key twice for group b) = %v, want an error containing %q", err, want)
 	}
 }
 
@@ -345,8 +345,8 @@ func TestSetErrors(t *testing.T) {
 			s.TTLSecurity, s.Multihop = true, 2
 			w.Routers = []wanted.Router{s}
 		}, ErrInvalidSet},
-		{"router for nothing", func(w *wanted.Set) { s := r; s.Carries = 0; w.Routers = []wanted.Router{s} }, ErrInvalidSet},
-		{"router for what is unknown", func(w *wanted.Set) { s := r; s.Carries = 4; w.Routers = []wanted.Router{s} }, ErrInvalidSet},
+		{"router that carries nothing", func(w *wanted.Set) { s := r; s.Carries = 0; w.Routers = []wanted.Router{s} }, ErrInvalidSet},
+		{"router that carries an unknown kind", func(w *wanted.Set) { s := r; s.Carries = 4; w.Routers = []wanted.Router{s} }, ErrInvalidSet},
 		{"one address for FlowSpec and RTBH", func(w *wanted.Set) {
 			s := r
 			s.Name, s.Carries = "s", wanted.RTBH
@@ -361,8 +361,8 @@ func TestSetErrors(t *testing.T) {
 		{"link-local discard next hop", discardAt("", "fe80::1"), ErrInvalidSet},
 		{"mapped discard next hop", discardAt("", "::ffff:192.0.2.66"), ErrInvalidSet},
 		{"discard next hop with a zone", discardAt("", "2001:db8::1%eth0"), ErrInvalidSet},
-		{"RTBH longer than there is", func(w *wanted.Set) { w.ShortestRTBH.IPv4 = 33 }, ErrInvalidSet},
-		{"RTBH longer than there is in IPv6", func(w *wanted.Set) { w.ShortestRTBH.IPv6 = 129 }, ErrInvalidSet},
+		{"ShortestRTBH above 32 in IPv4", func(w *wanted.Set) { w.ShortestRTBH.IPv4 = 33 }, ErrInvalidSet},
+		{"ShortestRTBH above 128 in IPv6", func(w *wanted.Set) { w.ShortestRTBH.IPv6 = 129 }, ErrInvalidSet},
 		{"negative budget", func(w *wanted.Set) { s := r; s.MaxRoutes = -1; w.Routers = []wanted.Router{s} }, ErrInvalidSet},
 		{"key twice for a group", func(w *wanted.Set) { w.Routes = claims("x a", "y a", "x b c", "x c") }, ErrInvalidSet},
 		{"key twice for the first's group", func(w *wanted.Set) { w.Routes = claims("x a", "x b", "x a") }, ErrInvalidSet},
@@ -383,7 +383,7 @@ func TestSetErrors(t *testing.T) {
 				t.Errorf("Set = %v, want %v", err, c.want)
 			}
 			if got := s.Status().Revision; got != 5 {
-				t.Errorf("revision %d is in force, want 5", got)
+				t.Errorf("after the rejected Set: Status().Revision = %d, want 5", got)
 			}
 		})
 	}
@@ -401,10 +401,10 @@ func TestProveAsksLastAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := g.verifyRefusesProtected(row.parts); err != nil {
-			t.Errorf("prove(%v) = %v", row.parts, err)
+			t.Errorf("verifyRefusesProtected(%v) = %v, want nil", row.parts, err)
 		}
 		if err := g.verifyRefusesProtected(row.whole); !errors.Is(err, ErrGuardToothless) {
-			t.Errorf("prove(%v) = %v, want ErrGuardToothless", row.whole, err)
+			t.Errorf("verifyRefusesProtected(%v) = %v, want ErrGuardToothless", row.whole, err)
 		}
 	}
 }

@@ -44,11 +44,11 @@ func TestLongestSafeRule(t *testing.T) {
 	m := LongestSafe()
 	j := judgement(m)
 	if j.refusal != nil {
-		t.Fatal(j.refusal.text)
+		t.Fatalf("checkRoute(LongestSafe()) refused the rule: %s; want it accepted", j.refusal.text)
 	}
 	// Two prefixes with type, length and offset, four components of one octet a value, five of two, the label of four.
 	if want := 2*(3+16) + 5*(1+5*2) + 5*(1+5*3) + (1 + 5*5); len(j.nlri) != want || want >= 240 {
-		t.Errorf("%d octets, want %d", len(j.nlri), want)
+		t.Errorf("NLRI has %d octets, want %d, which must be below 240", len(j.nlri), want)
 	}
 	for i := range m.Components {
 		if len(m.Components[i].Ops) == 0 {
@@ -58,7 +58,7 @@ func TestLongestSafeRule(t *testing.T) {
 		ops := &more.Components[i].Ops
 		*ops = append(*ops, (*ops)[0])
 		if j := judgement(more); j.refusal == nil || j.refusal.code != wanted.RefusedUnsafe {
-			t.Errorf("one more value of %s: %+v", m.Components[i].Type, j.refusal)
+			t.Errorf("with one more value of %s: refusal = %+v, want RefusedUnsafe", m.Components[i].Type, j.refusal)
 		}
 	}
 }

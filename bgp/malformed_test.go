@@ -74,7 +74,7 @@ func badUpdates() []badUpdate {
 		{"MP_REACH_NLRI twice", with(discard, reach(rule...), reach(rule...))},
 		{"next hop longer than MP_REACH_NLRI", with(discard, attribute(0x80, 14, 0, 1, 133, 200, 0))},
 		{"family that was not negotiated", with(discard, attribute(0x80, 14, append([]byte{0, 1, 128, 0, 0}, rule...)...))},
-		{"family that nobody knows", with(discard, attribute(0x80, 14, append([]byte{0x99, 0x99, 133, 0, 0}, rule...)...))},
+		{"unknown family", with(discard, attribute(0x80, 14, append([]byte{0x99, 0x99, 133, 0, 0}, rule...)...))},
 		{"MP_UNREACH_NLRI of one octet", updateOf([][]byte{attribute(0x80, 15, 0)})},
 		{"MP_UNREACH_NLRI cut off", updateOf([][]byte{attribute(0x80, 15, 0, 1, 133, 200, 1)})},
 		{"withdrawal of a rule of ours", updateOf([][]byte{attribute(0x80, 15, 0, 1, 133, 5, 1, 24, 203, 0, 113)})},
@@ -166,7 +166,7 @@ func TestMalformedUpdates(t *testing.T) {
 
 	updates := badUpdates()
 	if len(updates) < 200 {
-		t.Fatalf("only %d UPDATEs", len(updates))
+		t.Fatalf("badUpdates() returned %d UPDATEs, want at least 200", len(updates))
 	}
 	var kept, lost atomic.Int64
 	var wg sync.WaitGroup
@@ -190,24 +190,24 @@ func TestMalformedUpdates(t *testing.T) {
 	wg.Wait()
 	t.Logf("%d UPDATEs, of which %d cost the router's own session", kept.Load()+lost.Load(), lost.Load())
 	if kept.Load() == 0 || lost.Load() == 0 {
-		t.Error("all or none of the UPDATEs cost a session: they are not of every kind")
+		t.Errorf("%d UPDATEs kept the session and %d ended it, want at least one of each", kept.Load(), lost.Load())
 	}
 	for i, h := range all {
 		wait(t, h.Router, fmt.Sprintf("hostile %d has our rules and no more", i), has(keysOf(ours...)...))
 	}
 	if s := honest.Sessions(); len(s) != 1 || !s[0].Down.IsZero() {
-		t.Errorf("the other session suffered: %+v", s)
+		t.Errorf("well-behaved router had sessions %+v, want one that is still up", s)
 	}
 	for _, u := range honest.Updates() {
 		if len(u.Withdrawn) > 0 || len(u.Announced) > 0 && !slices.Contains(keysOf(ours...), u.Announced[0].Key) {
-			t.Errorf("the other session heard %+v", u)
+			t.Errorf("well-behaved router received %+v, want only announcements of our rules", u)
 		}
 	}
 	if n, _ := honest.Counts(); n != uint64(len(ours)) {
-		t.Errorf("the other session heard %d announcements, want %d", n, len(ours))
+		t.Errorf("well-behaved router received %d announcements, want %d", n, len(ours))
 	}
 	if st := b.session("honest"); st.Sent != len(ours) || st.State != wanted.SessionEstablished {
-		t.Errorf("status of the other session: %+v", st)
+		t.Errorf("session of the well-behaved router = %+v, want established with Sent = %d", st, len(ours))
 	}
 }
 

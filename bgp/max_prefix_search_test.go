@@ -145,7 +145,7 @@ func TestLoweredLimitIsFoundSoon(t *testing.T) {
 			l.second()
 		}
 		if got := l.has()[flowspec.IPv4]; got != most {
-			t.Errorf("2 minutes after its limit went from 100 to %d the router has %d routes", most, got)
+			t.Errorf("2 minutes after lowering the limit from 100 to %d: router has %d routes, want %d", most, got, most)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestRouterLimit(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		told bool
-	}{{"the router tells its limit", true}, {"the router tells nothing", false}} {
+	}{{"the Cease includes the limit", true}, {"the Cease omits the limit", false}} {
 		t.Run(row.name, func(t *testing.T) {
 			var most atomic.Int32
 			most.Store(3)
@@ -32,8 +32,8 @@ func TestRouterLimit(t *testing.T) {
 			routes := append(hosts(5), discard(t, "2001:db8:1::/48"))
 			w.Routes = []*wanted.Route{routes[0], routes[1], routes[2], routes[5]}
 			b.set(w)
-			wait(t, r, "all that it takes", has(keysOf(w.Routes...)...))
-			waitStatus(t, b, "all borne", func() bool {
+			wait(t, r, "the 4 rules within the limit", has(keysOf(w.Routes...)...))
+			waitStatus(t, b, "4 proven rules", func() bool {
 				return b.session("r1").Sent == 4 && since(b, "r1") > proven
 			})
 
@@ -42,11 +42,11 @@ func TestRouterLimit(t *testing.T) {
 			waitStatus(t, b, "two over the limit", func() bool { s := b.session("r1"); return s.Sent == 4 && s.OverBudget == 2 })
 			s := b.session("r1")
 			if s.Refused != 0 || !strings.Contains(s.LastError, "max_prefix") || len(b.OwnQuarantined()) != 0 {
-				t.Errorf("a rule is blamed, or nobody is told what to change: %+v", s)
+				t.Errorf("session = %+v, want no refused or quarantined rule, and a LastError that mentions max_prefix", s)
 			}
 			for _, route := range s.Routes {
 				if route.State == wanted.RouteOverBudget && route.Detail != s.LastError {
-					t.Errorf("a rule that waits does not say for what: %+v", route)
+					t.Errorf("over-budget route = %+v, want Detail %q", route, s.LastError)
 				}
 			}
 			sessions := len(r.Sessions())
@@ -58,21 +58,21 @@ func TestRouterLimit(t *testing.T) {
 			b.set(w)
 			waitStatus(t, b, "two over the limit again", func() bool { s := b.session("r1"); return s.Sent == 4 && s.OverBudget == 2 })
 			if n := len(r.Sessions()); n != sessions {
-				t.Errorf("%d sessions ended although the limit was known", n-sessions)
+				t.Errorf("%d more sessions ended after the limit was learned, want 0", n-sessions)
 			}
 
 			most.Store(4)
 			w.Revision, w.Routers = 5, slices.Clone(w.Routers) // the speaker reads those of before
 			w.Routers[0].MaxRoutes = 4
 			b.set(w)
-			wait(t, r, "what the document says", func(t bgprouter.Table) bool { return t.Len() == 4 })
+			wait(t, r, "the configured 4 rules", func(t bgprouter.Table) bool { return t.Len() == 4 })
 			w.Revision, w.Routers = 6, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 100
 			b.set(w)
-			waitStatus(t, b, "the limit is learned anew", func() bool { s := b.session("r1"); return s.Sent == 5 && s.OverBudget == 1 })
+			waitStatus(t, b, "the limit to be learned again", func() bool { s := b.session("r1"); return s.Sent == 5 && s.OverBudget == 1 })
 			most.Store(100)
 			if n := b.ReleaseRules("r1"); n != 1 {
-				t.Errorf("%d rules are released, want 1", n)
+				t.Errorf("ReleaseRules(r1) = %d, want 1", n)
 			}
 			wait(t, r, "all", has(keysOf(routes...)...))
 		})

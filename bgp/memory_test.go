@@ -62,7 +62,7 @@ func TestMemory(t *testing.T) {
 	const rules = 2000
 	c := newCrowd(t, 3, rules)
 	if each := (-c.heap(1) + c.heap(3)) / 2 / rules; each > 250 {
-		t.Errorf("at another router a rule takes %.0f octets", each)
+		t.Errorf("a rule uses %.0f bytes at each additional router, want at most 250", each)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestPropertyMemoryOfARouter(t *testing.T) {
 		return float64(m.HeapAlloc)
 	}
 	if each := (-up(1) + up(1+more)) / more; each > 1.6e6 {
-		t.Errorf("a router without rules takes %.1f MB", each/1e6)
+		t.Errorf("a router without rules uses %.1f MB, want at most 1.6 MB", each/1e6)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestPropertyMemoryAtFullSize(t *testing.T) {
 	taken := float64(m.Sys - m.HeapReleased)
 	t.Logf("%.0f MB live, %.0f MB taken from the system", live/1e6, taken/1e6)
 	if taken > 1<<30 {
-		t.Errorf("%.0f MB, want a gigabyte at most", taken/1e6)
+		t.Errorf("20,000 rules at 50 routers use %.0f MB, want at most 1 GiB", taken/1e6)
 	}
 }
 
@@ -141,6 +141,6 @@ func TestPropertyMemoryOfRulesThatAreGone(t *testing.T) {
 		}
 	}
 	if each := (late - early) / (rounds - 1 - warm) / rules / routers; each > 50 {
-		t.Errorf("a rule that is gone takes %.0f octets at each router", each)
+		t.Errorf("a withdrawn rule retains %.0f bytes at each router, want at most 50", each)
 	}
 }

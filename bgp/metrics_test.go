@@ -28,7 +28,7 @@ func TestTally(t *testing.T) {
 		waitStatus(t, b, name, func() bool {
 			moving, all, ok := b.Counted(name)
 			if diff := cmp.Diff(all, moving, cmpopts.EquateComparable(netip.Addr{})); ok && diff != "" {
-				t.Errorf("%s: without those at rest (-all +moving)\n%s", name, diff)
+				t.Errorf("router %s: route counts (-countAll +countIncrementally):\n%s", name, diff)
 			}
 			return ok
 		})

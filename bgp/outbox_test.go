@@ -66,6 +66,6 @@ func TestOutboxLeavesOut(t *testing.T) {
 		t.Errorf("sent %v, want %v", c.sent, want)
 	}
 	if owed := o.progress.queued.Load(); owed != 0 || stays.state.Load() != announceSent || withdrawn.state.Load() != withdrawSent {
-		t.Errorf("%d updates are left; announcement in state %d, withdrawal in state %d", owed, stays.state.Load(), withdrawn.state.Load())
+		t.Errorf("after write: %d updates queued, announcement in state %d, withdrawal in state %d; want 0, announceSent, withdrawSent", owed, stays.state.Load(), withdrawn.state.Load())
 	}
 }

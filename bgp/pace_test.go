@@ -33,7 +33,7 @@ func TestPacedSessionBegins(t *testing.T) {
 			want = append(want, hostMatch(h).Key())
 		}
 		if got := slices.Sorted(maps.Keys(s.n.rib.table)); !slices.Equal(got, want) {
-			t.Errorf("%s: the table has %s, want the first %d", when, got, last)
+			t.Errorf("%s: table = %s, want the first %d hosts", when, got, last)
 		}
 	}
 	after := func(d time.Duration) {
@@ -54,10 +54,10 @@ func TestPaceMakesBatches(t *testing.T) {
 	p.consume(p.available(5000, now))
 	now = now.Add(pacedBatchInterval / 4)
 	if many, few, wait := p.available(4000, now), p.available(2, now), p.delayUntilAvailable(1, now); many != 0 || few != 2 || wait != pacedBatchInterval*3/4 {
-		t.Errorf("%d of many may leave, and %d of 2; the next batch is due in %v", many, few, wait)
+		t.Errorf("available(4000) = %d, available(2) = %d, delayUntilAvailable(1) = %v; want 0, 2, %v", many, few, wait, pacedBatchInterval*3/4)
 	}
 	if got := p.available(4000, now.Add(pacedBatchInterval*3/4)); got != 20 {
-		t.Errorf("the next batch has %d rules, want 20", got)
+		t.Errorf("available(4000) after a full interval = %d, want 20", got)
 	}
 }
 
@@ -71,6 +71,6 @@ func TestRenewalKeepsTheBacklog(t *testing.T) {
 	n.rib.toAnnounce, n.rib.backlog = rankedOf(a, b, c), 3
 	n.rib.requeue([]*checkedRoute{a, b, c}, []*checkedRoute{route("a", 0), route("c", 1), route("d", 0)})
 	if n.rib.toAnnounce.size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.first().route.Key != "c" {
-		t.Errorf("%d of %d routes are the backlog, and the first is %q", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))
+		t.Errorf("after requeue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))
 	}
 }

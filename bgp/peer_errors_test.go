@@ -40,7 +40,7 @@ func TestWhyNotUp(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			if got := explainFailedAttempt(r.ev, &wanted.Router{ASN: 65010}, &Config{ASN: 65001, HoldTime: 30 * time.Second}).text; !strings.Contains(got, r.want) {
-				t.Errorf("%q, want %q", got, r.want)
+				t.Errorf("explainFailedAttempt = %q, want it to contain %q", got, r.want)
 			}
 		})
 	}
@@ -53,12 +53,12 @@ func TestWhyCollision(t *testing.T) {
 	} {
 		f := session.Ended{Received: &session.Notification{Code: 6, Subcode: 7}}
 		if got := explainFailedAttempt(f, &wanted.Router{Carries: carries}, &Config{}).text; !strings.Contains(got, want) {
-			t.Errorf("kind %d: %q, want %q", carries, got, want)
+			t.Errorf("explainFailedAttempt for kind %d = %q, want it to contain %q", carries, got, want)
 		}
 	}
 	f := session.Ended{Received: &session.Notification{Code: 6, Subcode: 7}}
 	r := &wanted.Router{Carries: wanted.Upstream, Address: netip.MustParseAddr("2001:db8:1::31")}
 	if got, want := explainFailedAttempt(f, r, &Config{}).text, "bgp.upstream_address_ipv6 of its own"; !strings.Contains(got, want) {
-		t.Errorf("router with an IPv6 address: %q, want %q", got, want)
+		t.Errorf("explainFailedAttempt for an IPv6 router = %q, want it to contain %q", got, want)
 	}
 }

@@ -30,7 +30,7 @@ func TestClosedIsNotSilent(t *testing.T) {
 	n, begin := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	n.hear(begin, session.Connected{}, session.Ended{})
 	if n.peer.checkHandshakeTimeout(begin.Add(time.Minute)); !strings.Contains(n.peer.lastError, "closed the connection") {
-		t.Errorf("the last error is %q", n.peer.lastError)
+		t.Errorf("lastError = %q, want it to contain %q", n.peer.lastError, "closed the connection")
 	}
 }
 
@@ -40,7 +40,7 @@ func TestGoBGPFails(t *testing.T) {
 	n.assigned.plan, n.peer.established = &routePlan{}, true
 	n.hear(now, session.Ended{Failed: errors.New("no luck")})
 	if s := n.peer; s.established || n.peer.conn != nil || s.lastError != "GoBGP failed: no luck" || n.counters.engineFailures != 1 || s.connectAt.After(now) {
-		t.Errorf("%d failures counted; the session is %+v", n.counters.engineFailures, s)
+		t.Errorf("engineFailures = %d, peer = %+v; want 1, and a closed session that has the GoBGP error and is due to be redialled", n.counters.engineFailures, s)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestRetries(t *testing.T) {
 		n.hear(now, session.Ended{})
 		want := []time.Duration{250 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}[min(i, 3)]
 		if got := n.peer.connectAt.Sub(now); got != want {
-			t.Fatalf("attempt %d is followed by another after %s, want %s", i+1, got, want)
+			t.Fatalf("delay after attempt %d = %s, want %s", i+1, got, want)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestOurRefusalIsRemembered(t *testing.T) {
 	n := dialling(wanted.Router{ASN: 65010}, func() wanted.Instant { return 1 })
 	n.hear(time.Now(), session.Ended{Sent: &session.Notification{Code: 2, Subcode: 2}})
 	if n.hear(time.Now(), session.Ended{}); !strings.Contains(n.peer.lastError, "wrong AS") {
-		t.Errorf("after a closed connection the last error is %q", n.peer.lastError)
+		t.Errorf("after a closed connection: lastError = %q, want it to contain %q", n.peer.lastError, "wrong AS")
 	}
 }
 
@@ -93,12 +93,12 @@ func TestSilenceIsRemembered(t *testing.T) {
 			n.hear(begin, events...)
 			n.peer.checkHandshakeTimeout(begin.Add(handshakeWarnAfter))
 			if got := n.peer.lastError; !strings.Contains(got, silence) {
-				t.Fatalf("the silence is explained with %q", got)
+				t.Fatalf("after the handshake timeout: lastError = %q, want it to contain %q", got, silence)
 			}
 			now += wanted.Instant(c.before)
 			n.hear(begin.Add(handshakeWarnAfter+c.before), c.failure)
 			if got := n.peer.lastError; !strings.Contains(got, c.want) {
-				t.Errorf("the last error is %q, want %q", got, c.want)
+				t.Errorf("after the next failure: lastError = %q, want it to contain %q", got, c.want)
 			}
 		})
 	}

@@ -65,7 +65,7 @@ func (w *gapWitness) watch(u bgprouter.Update, t bgprouter.Table) {
 	for i := range 256 {
 		a := netip.AddrFrom4([4]byte{203, 0, 113, byte(i)})
 		if !w.spared[a] && !covered(a) {
-			w.problems = append(w.problems, fmt.Sprintf("update %d leaves %s uncovered", u.Seq, a))
+			w.problems = append(w.problems, fmt.Sprintf("update %d leaves %s uncovered, want a rule that covers it", u.Seq, a))
 		}
 	}
 	for _, k := range u.Withdrawn {
@@ -73,7 +73,7 @@ func (w *gapWitness) watch(u bgprouter.Update, t bgprouter.Table) {
 		gone, _ := m.Destination()
 		for _, p := range w.wanted {
 			if p.Overlaps(gone) && !t.Has(route(p, flowspec.Discard()).Key) {
-				w.problems = append(w.problems, fmt.Sprintf("update %d withdraws %s before %s is heard", u.Seq, gone, p))
+				w.problems = append(w.problems, fmt.Sprintf("update %d withdraws %s before %s has arrived, want the replacement first", u.Seq, gone, p))
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func testRecuts(t *testing.T, n uint64) {
 
 	w, _ := recutSet(10, randomHole(), to)
 	b.set(w)
-	wait(t, r, "the first cut", has(keysOf(w.Routes...)...))
+	wait(t, r, "the first Set", has(keysOf(w.Routes...)...))
 	last := randomHole()
 	for i := uint64(11); i < 11+n; i++ {
 		hole := randomHole()
@@ -130,7 +130,7 @@ func testRecuts(t *testing.T, n uint64) {
 		witness.spared = map[netip.Addr]bool{hole: true, last: true}
 		witness.mu.Unlock()
 		b.set(w)
-		wait(t, r, "a re-cut", has(keysOf(w.Routes...)...))
+		wait(t, r, "the Set with the moved hole", has(keysOf(w.Routes...)...))
 		last = hole
 	}
 	witness.check(t)
@@ -149,7 +149,7 @@ func testRecuts(t *testing.T, n uint64) {
 		w, _ = recutSet(i, holes[rng.IntN(len(holes))], to)
 		b.set(w)
 	}
-	wait(t, r, "the last re-cut", has(keysOf(w.Routes...)...))
+	wait(t, r, "the last Set", has(keysOf(w.Routes...)...))
 	witness.check(t)
 }
 
@@ -182,7 +182,7 @@ func TestBudget(t *testing.T) {
 		}
 	}
 	if got := session.OverBudget; over != 10 || got != 10 {
-		t.Errorf("status shows %d and %d routes over budget, want 10", over, got)
+		t.Errorf("status lists %d routes as over budget and OverBudget = %d, want 10 and 10", over, got)
 	}
 
 	// Other rules, none of which fits beside the old ones.
@@ -204,7 +204,7 @@ func TestBudget(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 	if most > budget {
-		t.Errorf("the router had %d rules, its budget is %d", most, budget)
+		t.Errorf("router had up to %d rules, want at most %d", most, budget)
 	}
 }
 
@@ -229,14 +229,14 @@ func TestImplicitReplace(t *testing.T) {
 	})
 	for _, u := range r.Updates()[before:] {
 		if len(u.Withdrawn) > 0 || len(u.Announced) != 1 {
-			t.Errorf("update %d announces %d and withdraws %d", u.Seq, len(u.Announced), len(u.Withdrawn))
+			t.Errorf("update %d announces %d routes and withdraws %d, want 1 and 0", u.Seq, len(u.Announced), len(u.Withdrawn))
 		}
 	}
 	if n := len(r.Updates()) - before; n != 1 {
-		t.Errorf("%d updates, want 1", n)
+		t.Errorf("changing the action sent %d updates, want 1", n)
 	}
 	if gaps := r.Absent(w.Routes[0].Key); len(gaps) > 0 {
-		t.Errorf("the key was absent: %v", gaps)
+		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 
 	// The same again tells the router nothing.
@@ -244,7 +244,7 @@ func TestImplicitReplace(t *testing.T) {
 	b.set(w)
 	waitReached(t, b, w.Revision)
 	if n := len(r.Updates()) - before; n != 1 {
-		t.Errorf("an unchanged set sent %d more updates", n-1)
+		t.Errorf("an unchanged Set sent %d more updates, want 0", n-1)
 	}
 }
 
@@ -263,7 +263,7 @@ func waitStatus(t testing.TB, b *bench, what string, cond func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("%s: status never says so: %+v", what, b.Status())
+			t.Fatalf("timed out waiting for %s; status: %+v", what, b.Status())
 		}
 	}
 }
@@ -292,7 +292,7 @@ func TestPacing(t *testing.T) {
 	b.set(w)
 	wait(t, r, "the urgent rule", func(t bgprouter.Table) bool { return t.Has(urgent.Key) })
 	if got := r.Table().Len(); got > before+busy {
-		t.Errorf("the urgent rule came after %d others", got-before)
+		t.Errorf("the urgent rule arrived after %d other rules, want at most %d", got-before, busy)
 	}
 
 	first := w.Routes[all-1] // the most urgent of them
@@ -301,7 +301,7 @@ func TestPacing(t *testing.T) {
 	b.set(w)
 	wait(t, r, "a withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
 	if got := r.Table().Len(); got > before+busy {
-		t.Errorf("the withdrawal waited for %d announcements", got-before)
+		t.Errorf("the withdrawal arrived after %d announcements, want at most %d", got-before, busy)
 	}
 
 	// What was loaded before the session and what the pace had saved up by then is a second's worth each. A router that is late to
@@ -311,7 +311,7 @@ func TestPacing(t *testing.T) {
 		heard += len(u.Announced)
 		since := u.At.Sub(began)
 		if most := (2 + since.Seconds()) * perSecond; float64(heard) > most {
-			t.Errorf("%d rules within %s, the pace is %d/s", heard, since, perSecond)
+			t.Errorf("router received %d rules within %s, want at most %.0f at %d/s", heard, since, most, perSecond)
 		}
 	}
 	if heard < perSecond {

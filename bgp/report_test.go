@@ -130,7 +130,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 	if w.Routers[0].Password == "" {
-		t.Error("the Set's own password was taken away")
+		t.Error("Status() cleared the password in the Set, want the Set unchanged")
 	}
 	var heard []flowspec.Key
 	for _, r := range want.Sessions[0].Routes {
@@ -148,7 +148,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		st := s.Report(p)
 		parts = append(parts, st.Sessions[0].Routes...)
 		if st.Sessions[0].Wanted != 10 || st.Sessions[0].Withdrawing != 4 {
-			t.Errorf("the part after %s has other numbers: %+v", p.After, st.Sessions[0])
+			t.Errorf("page after %s: session = %+v, want Wanted = 10 and Withdrawing = 4", p.After, st.Sessions[0])
 		}
 		if p.After = st.Cut; p.After == "" {
 			break
@@ -164,7 +164,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 	}
 	few.Router = "r2"
 	if got := s.Report(few).Sessions[0]; got.Routes != nil || got.Wanted != 10 {
-		t.Errorf("with the routes of another router: %+v", got)
+		t.Errorf("Report for the routes of r2: session r1 = %+v, want no Routes and Wanted = 10", got)
 	}
 
 	// Paced, and refused without being out.
@@ -196,7 +196,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		}
 	}
 	if len(got.Routes) != 10 || got.Wanted != 10 || got.Queued != 7 || got.Sent+got.Withdrawing != 0 {
-		t.Errorf("without a session: %+v", got)
+		t.Errorf("without a session: status = %+v, want 10 routes, Wanted = 10, Queued = 7, and none sent or being withdrawn", got)
 	}
 }
 
@@ -224,17 +224,17 @@ func TestNumbersAreKept(t *testing.T) {
 	load(1, announceSent)
 	second := load(2, announceQueued)
 	if got := numbers(); got != [3]int{2, 1, 1} || n.countCache != nil {
-		t.Errorf("with a route on its way: %v, kept: %t", got, n.countCache != nil)
+		t.Errorf("with a queued route: [Wanted Sent Queued] = %v, cached = %t; want [2 1 1], false", got, n.countCache != nil)
 	}
 	second.state.Store(announceSent)
 	for range 2 {
 		if got := numbers(); got != [3]int{2, 2, 0} || n.countCache == nil {
-			t.Errorf("when all is sent: %v, kept: %t", got, n.countCache != nil)
+			t.Errorf("with all routes sent: [Wanted Sent Queued] = %v, cached = %t; want [2 2 0], true", got, n.countCache != nil)
 		}
 	}
 	n.peer.state, n.peer.established, n.peer.since = wanted.SessionConnecting, false, 61
 	if got := numbers(); got != [3]int{2, 0, 2} {
-		t.Errorf("without a session: %v", got)
+		t.Errorf("without a session: [Wanted Sent Queued] = %v, want [2 0 2]", got)
 	}
 }
 
@@ -267,11 +267,11 @@ func TestGoneIsPerGroup(t *testing.T) {
 	_, n := hearing(t, w, 20)
 	p := n.assigned.plan
 	if len(p.routes) != 1 || p.routes[0].route.Groups[0] != "core" {
-		t.Errorf("%d routes in the plan", len(p.routes))
+		t.Errorf("plan has %d routes, want only the route of group core", len(p.routes))
 	}
 	for group, want := range map[string]bool{"edge": true, "core": false, "transit": false, "other": false} {
 		if got := p.mustWithdrawNow(edge.Key, group); got != want {
-			t.Errorf("gone for %q: %t, want %t", group, got, want)
+			t.Errorf("mustWithdrawNow(key, %q) = %t, want %t", group, got, want)
 		}
 	}
 }

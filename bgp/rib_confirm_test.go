@@ -39,7 +39,7 @@ func TestUnconfirmed(t *testing.T) {
 			s.wait(time.Duration(confirmationGracePeriod))
 			u, is := s.n.rib.unconfirmedStatus(s.revision, s.at)
 			if holds := is && u.Revision < s.revision; holds != row.holds || u.Overdue != holds || holds && u.Remaining < 88*time.Second {
-				t.Errorf("at revision %d: %+v, listed: %t", s.revision, u, is)
+				t.Errorf("unconfirmedStatus(%d) = %+v, %t; want unconfirmed and Overdue to be %t, and at least 88s remaining if unconfirmed", s.revision, u, is, row.holds)
 			}
 		})
 	}

@@ -27,7 +27,7 @@ func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 		return slices.ContainsFunc(r.Updates(), func(u bgprouter.Update) bool { return slices.Contains(u.Withdrawn, all[299].Key) })
 	})
 	if got := b.Status().Unconfirmed; len(got) != 1 || got[0].Revision != 0 {
-		t.Errorf("before End-of-RIB: %+v", got)
+		t.Errorf("before End-of-RIB: Unconfirmed = %+v, want one session at revision 0", got)
 	}
 	set(3, 1000, all[:299])
 	isEnd := func(u bgprouter.Update) bool { return u.EndOfRIB != 0 }
@@ -37,6 +37,6 @@ func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 		before += len(u.Announced)
 	}
 	if before != 299 {
-		t.Errorf("End-of-RIB came after %d of 299 rules", before)
+		t.Errorf("End-of-RIB came after %d rules, want 299", before)
 	}
 }

@@ -83,7 +83,7 @@ func TestRTBHAttributes(t *testing.T) {
 			}
 		}
 		if s := routers[i].Sessions()[0]; len(s.Families) > 0 || !slices.Equal(s.Unicast, bothFamilies()) {
-			t.Errorf("%s: the session carries FlowSpec %v and unicast %v", c.name, s.Families, s.Unicast)
+			t.Errorf("%s: session has FlowSpec families %v and unicast families %v, want none and both", c.name, s.Families, s.Unicast)
 		}
 		waitStatus(t, b, "the families", func() bool { return slices.Equal(b.session(c.name).Families, bothFamilies()) })
 	}
@@ -137,9 +137,9 @@ func TestRTBH(t *testing.T) {
 		}
 		return true
 	})
-	waitStatus(t, b, "what has left", func() bool { got := b.session("r1"); return got.Announced == 10 && got.Sent == 2 })
+	waitStatus(t, b, "10 announcements and 2 sent routes", func() bool { got := b.session("r1"); return got.Announced == 10 && got.Sent == 2 })
 	if got := b.session("r1"); got.Withdrawn != 5 || got.Resets != 0 || len(r.Sessions()) != 1 {
-		t.Errorf("%d sessions, status %+v", len(r.Sessions()), got)
+		t.Errorf("router had %d sessions, status %+v; want 1 session, Withdrawn = 5 and Resets = 0", len(r.Sessions()), got)
 	}
 	// What is loaded goes out with a new session.
 	if err := r.Cut(1); err != nil {
@@ -173,10 +173,10 @@ func TestKindsNeverShareASession(t *testing.T) {
 	} {
 		s := c.r.Sessions()[0]
 		if !slices.Equal(s.Families, c.want.Families) || !slices.Equal(s.Unicast, c.want.Unicast) {
-			t.Errorf("%s: the session carries FlowSpec %v and unicast %v", c.name, s.Families, s.Unicast)
+			t.Errorf("%s: session has FlowSpec families %v and unicast families %v, want %v and %v", c.name, s.Families, s.Unicast, c.want.Families, c.want.Unicast)
 		}
 		if got := b.session(c.name); got.Wanted != 2 || len(got.Routes) != 2 {
-			t.Errorf("%s: status %+v", c.name, got)
+			t.Errorf("%s: status = %+v, want Wanted = 2 and 2 routes", c.name, got)
 		}
 	}
 	w = base(2, w.Routers...)
@@ -193,7 +193,7 @@ func TestKindsNeverShareASession(t *testing.T) {
 	wait(t, holes, "the rule at the other router", has(rule.Key))
 	waitReached(t, b, 3)
 	if h := append(rules.History(six.Key), holes.History(hole.Key)...); len(h) != 4 {
-		t.Errorf("history %v", h)
+		t.Errorf("history of one rule and one RTBH route = %v, want 4 changes: an announcement and a withdrawal each", h)
 	}
 }
 
@@ -225,14 +225,14 @@ func TestRTBHEnds(t *testing.T) {
 	wait(t, r, "both", has(long.Key, wide.Key))
 	w.Revision, w.Protected = 3, []netip.Prefix{netip.MustParsePrefix("203.0.113.2/31")}
 	b.set(w)
-	wait(t, r, "what does not touch a link", has(wide.Key))
+	wait(t, r, "only the route outside protected space", has(wide.Key))
 	w.Revision, w.ShortestRTBH = 4, wanted.Lengths{}
 	b.set(w)
 	wait(t, r, "nothing shorter than a host", has())
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{long.Key: wanted.RouteRefused, wide.Key: wanted.RouteRefused})
 	for _, s := range b.session("r1").Routes {
 		if want := map[flowspec.Key]wanted.RefusalCode{long.Key: wanted.RefusedProtected, wide.Key: wanted.RefusedTooShort}[s.Key]; s.Refusal != want || s.Detail == "" {
-			t.Errorf("route %s is refused as %q (%s), want %q", s.Key, s.Refusal, s.Detail, want)
+			t.Errorf("route %s: Refusal = %q, Detail = %q; want %q and a non-empty detail", s.Key, s.Refusal, s.Detail, want)
 		}
 	}
 	w.Revision, w.Protected = 5, nil
@@ -257,7 +257,7 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 		w.Routes[0].Key: wanted.RouteOverBudget, w.Routes[1].Key: wanted.RouteSent, w.Routes[2].Key: wanted.RouteSent,
 	})
 	if h := r.History(w.Routes[0].Key); len(h) > 0 {
-		t.Errorf("a route beyond the budget was heard: %v", h)
+		t.Errorf("history of the over-budget route = %v, want it empty", h)
 	}
 	// Whoever waits is announced when there is room, and what takes the place of a route comes before it goes.
 	both := blackhole(t, "203.0.113.2/31")
@@ -270,12 +270,12 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 		h := r.History(k)
 		i := slices.IndexFunc(h, func(c bgprouter.Change) bool { return c.Announce == announce })
 		if i < 0 {
-			t.Fatalf("no such change in %v", h)
+			t.Fatalf("history of %s = %v, want a change with Announce = %t", k, h, announce)
 		}
 		return h[i].Seq
 	}
 	if came, went := at(both.Key, true), at(w.Routes[1].Key, false); came > went {
-		t.Errorf("the wider route came in UPDATE %d, the narrower went in UPDATE %d", came, went)
+		t.Errorf("the wider route was announced in UPDATE %d and the narrower one withdrawn in UPDATE %d, want the announcement first", came, went)
 	}
 }
 
@@ -315,7 +315,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 		wait(t, r, "our routes and one more", has(ours.Key, ours6.Key, more.Key))
 		for _, k := range []flowspec.Key{ours.Key, more.Key} {
 			if best, _ := r.Table().Best(k); best.NextHop != netip.MustParseAddr(discard4) {
-				t.Errorf("the route has next hop %s", best.NextHop)
+				t.Errorf("route %s has next hop %s, want %s", k, best.NextHop, discard4)
 			}
 		}
 	}
@@ -327,7 +327,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 		}
 		for _, k := range []flowspec.Key{ours.Key, ours6.Key} {
 			if h := r.History(k); len(h) != 2 || h[1].Seq <= r.History(more.Key)[0].Seq {
-				t.Errorf("a route was withdrawn before it should: %+v", h)
+				t.Errorf("history of %s = %+v, want one announcement, and one withdrawal after the third route was announced", k, h)
 			}
 		}
 	}
@@ -352,7 +352,7 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 	b.waitStates("none", map[flowspec.Key]wanted.RouteState{four.Key: wanted.RouteRefused, six.Key: wanted.RouteRefused})
 	got := b.session("half")
 	if r := got.Routes[0]; r.Refusal != wanted.RefusedNoNextHop || r.Detail != `router "half" has no discard next hop for 203.0.113.7/32` || got.Refused != 1 {
-		t.Errorf("refused as %q: %s", r.Refusal, r.Detail)
+		t.Errorf("IPv4 route at router half: Refusal = %q, Detail = %q, Refused = %d; want RefusedNoNextHop, a detail that names the router and prefix, 1", r.Refusal, r.Detail, got.Refused)
 	}
 	for name, want := range map[string]string{"none": "no discard next hop", "neither": "neither IPv4 nor IPv6"} {
 		waitStatus(t, b, name, func() bool {
@@ -361,10 +361,10 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 		})
 	}
 	if s := half.Sessions()[0]; !slices.Equal(s.Unicast, bothFamilies()[1:]) {
-		t.Errorf("the session carries %v", s.Unicast)
+		t.Errorf("session of router half has unicast families %v, want only IPv6", s.Unicast)
 	}
 	if len(none.Sessions()) > 0 {
-		t.Error("a router without next hops was dialled")
+		t.Errorf("router without next hops had %d sessions, want 0", len(none.Sessions()))
 	}
 	// With a next hop it is.
 	w = base(2, w.Routers...)

@@ -27,7 +27,7 @@ func TestFailuresInARow(t *testing.T) {
 					<-s.n.woken
 				}
 				if s.n.advanceTrial(s.now()); len(s.n.woken) == 0 {
-					t.Error("no step follows the start of a trial")
+					t.Error("advanceTrial did not wake the worker, want a wake-up when a trial starts")
 				}
 				s.want(1, 2, 10+i)
 				s.write()
@@ -39,10 +39,10 @@ func TestFailuresInARow(t *testing.T) {
 				s.want(1, 2)
 			}
 			if _, is := s.n.suspects.quarantined[hostMatch(2).Key()]; is == found || len(s.n.suspects.quarantined) > 1 {
-				t.Errorf("these are quarantined: %q", s.n.suspects.quarantined)
+				t.Errorf("quarantined = %q, want at most one rule, and host 2 quarantined = %t", s.n.suspects.quarantined, !found)
 			}
 			if old := s.n.rib.table[hostMatch(1).Key()]; s.n.suspects.isEntryProven(old) != found {
-				t.Errorf("the old rule is beyond suspicion: %t", !found)
+				t.Errorf("isEntryProven(rule of host 1) = %t, want %t", !found, found)
 			}
 		})
 	}
@@ -62,11 +62,11 @@ func TestReleaseForgetsProofs(t *testing.T) {
 		return slices.Contains(s.n.suspects.keys(), hostMatch(1).Key())
 	}
 	if suspectedWith(2) {
-		t.Error("an accepted rule is suspected")
+		t.Error("before the release: the proven rule is a suspect, want it exempt")
 	}
 	s.n.releaseRequested.Store(true)
 	s.n.applyReleaseRequest(s.now())
 	if s.up(); !suspectedWith(3) {
-		t.Error("the old rule is not suspected after a release")
+		t.Error("after the release: the old rule is not a suspect, want it to be one")
 	}
 }

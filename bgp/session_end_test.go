@@ -16,14 +16,14 @@ func TestSuspectsAfterABrokenSession(t *testing.T) {
 		meanwhile func(s *sessions)
 		suspects  []byte
 	}{
-		"nothing else happens":          {func(*sessions) {}, []byte{2}},
-		"the rules go and come back":    {func(s *sessions) { s.want(); s.want(1, 2) }, []byte{2}},
-		"the rules are replaced":        {func(s *sessions) { s.med++; s.want(1, 2) }, []byte{2}},
-		"a session breaks as it waits":  {func(s *sessions) { s.endWhileItWaits(lineBroke) }, []byte{2}},
-		"a session breaks before write": {func(s *sessions) { s.up(); s.wait(time.Minute); s.end(lineBroke) }, []byte{2}},
-		"a complaint as it waits":       {func(s *sessions) { s.endWhileItWaits(complaint) }, []byte{1, 2}},
-		"a session is reset":            {func(s *sessions) { s.up(); s.write(); s.wait(time.Minute); s.n.resetStuckSession(s.now()) }, []byte{2}},
-		"proofs are forgotten":          {func(s *sessions) { s.n.suspects.forgetProofs(s.n.rib) }, []byte{1, 2}},
+		"nothing else happens":                        {func(*sessions) {}, []byte{2}},
+		"the rules are withdrawn and announced again": {func(s *sessions) { s.want(); s.want(1, 2) }, []byte{2}},
+		"the rules are replaced":                      {func(s *sessions) { s.med++; s.want(1, 2) }, []byte{2}},
+		"a session breaks before its turn":            {func(s *sessions) { s.endWhileItWaits(lineBroke) }, []byte{2}},
+		"a session breaks before any write":           {func(s *sessions) { s.up(); s.wait(time.Minute); s.end(lineBroke) }, []byte{2}},
+		"a rejection before the session's turn":       {func(s *sessions) { s.endWhileItWaits(complaint) }, []byte{1, 2}},
+		"a session is reset":                          {func(s *sessions) { s.up(); s.write(); s.wait(time.Minute); s.n.resetStuckSession(s.now()) }, []byte{2}},
+		"proofs are forgotten":                        {func(s *sessions) { s.n.suspects.forgetProofs(s.n.rib) }, []byte{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessions(t)
@@ -59,16 +59,16 @@ func TestSessionThatWaitedSentNothing(t *testing.T) {
 	s.write()
 	s.end(lineBroke)
 	if s.endWhileItWaits(overLimit); len(s.n.limits.byFamily) > 0 {
-		t.Errorf("a limit of %d routes was learned", s.n.limits.byFamily[flowspec.IPv4].allowed)
+		t.Errorf("learned a limit of %d routes, want no limit", s.n.limits.byFamily[flowspec.IPv4].allowed)
 	}
 	if s.endWhileItWaits(complaint); s.n.suspects.hasSuspects() {
-		t.Errorf("suspects are %s", s.n.suspects.queue)
+		t.Errorf("suspects = %s, want none", s.n.suspects.queue)
 	}
 	s.med++
 	s.offer(1, 2, 3)
 	s.n.applyAssignment(s.now())
 	if got, want := s.n.rib.transitionalRoutes()[hostMatch(1).Key()], (routeProgress{state: wanted.RouteNoSession}); got != want {
-		t.Errorf("a rule that waits to be replaced stands at %+v, want %+v", got, want)
+		t.Errorf("progress of a rule that waits to be replaced = %+v, want %+v", got, want)
 	}
 }
 
@@ -83,10 +83,10 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 		s.want(1, 4)
 		s.upFor(family)
 		if owed := s.n.rib.progress.queued.Load(); owed != want {
-			t.Errorf("%s: %d announcements are owed, want %d", family, owed, want)
+			t.Errorf("%s session: %d updates are queued at the start, want %d", family, owed, want)
 		}
 		if s.write(); s.n.rib.progress.queued.Load() != 0 {
-			t.Errorf("%s: %d are owed after all were written", family, s.n.rib.progress.queued.Load())
+			t.Errorf("%s session: %d updates are queued after all were written, want 0", family, s.n.rib.progress.queued.Load())
 		}
 	}
 }
@@ -94,11 +94,11 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 // Neither a broken line nor a new plan makes a router go through its table, whatever keeps rules from it.
 func TestEndReadsNoEntry(t *testing.T) {
 	for name, prepare := range map[string]func(s *sessions){
-		"it hears all rules": func(*sessions) {},
-		"it is paced":        func(s *sessions) { s.pace = 2 },
-		"it is full":         func(s *sessions) { s.most = 2 },
-		"it has a limit":     func(s *sessions) { s.want(1, 3, 4, 5); s.up(); s.write(); s.end(overLimit) },
-		"it has suspects":    func(s *sessions) { s.want(4, 5); s.up(); s.write(); s.end(complaint) },
+		"router has all rules":       func(*sessions) {},
+		"router is paced":            func(s *sessions) { s.pace = 2 },
+		"router is at MaxRoutes":     func(s *sessions) { s.most = 2 },
+		"router has a learned limit": func(s *sessions) { s.want(1, 3, 4, 5); s.up(); s.write(); s.end(overLimit) },
+		"router has suspects":        func(s *sessions) { s.want(4, 5); s.up(); s.write(); s.end(complaint) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessions(t)
@@ -112,10 +112,10 @@ func TestEndReadsNoEntry(t *testing.T) {
 			s.n.peer.conn = &fakeSession{events: []session.Event{lineBroke}}
 			s.n.step(t.Context(), s.now())
 			if s.n.peer.established || s.n.rib.table[hostMatch(2).Key()] == nil {
-				t.Fatal("the step missed the end or the plan")
+				t.Fatalf("after step: established = %t, new rule loaded = %t; want false, true", s.n.peer.established, s.n.rib.table[hostMatch(2).Key()] != nil)
 			}
 			if s.n.rib.table[hostMatch(1).Key()] != nil {
-				t.Error("all rules were chosen again")
+				t.Error("step reloaded the entry of an unchanged rule, want it untouched")
 			}
 		})
 	}
@@ -131,7 +131,7 @@ func TestReleaseOutlastsAnEnd(t *testing.T) {
 	s.n.releaseRequested.Store(true)
 	s.n.step(t.Context(), s.now())
 	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.excludedCount() > 0 {
-		t.Errorf("%d routes are over a limit", s.n.rib.budget.excludedCount())
+		t.Errorf("after the release: %d learned limits and %d excluded routes, want 0 and 0", len(s.n.limits.byFamily), s.n.rib.budget.excludedCount())
 	}
 }
 
@@ -144,9 +144,9 @@ func TestSetChangesWhileAnEndWaits(t *testing.T) {
 		change func(*assignment)
 		holds  func(*peerWorker) bool
 	}{
-		"a complaint outlasts an edit": {complaint, paced, func(n *peerWorker) bool { return n.suspects.hasSuspects() }},
-		"a limit does not":             {overLimit, paced, func(n *peerWorker) bool { return len(n.limits.byFamily) == 0 }},
-		"another router has proven nothing": {complaint, func(a *assignment) { a.router.ASN++ }, func(n *peerWorker) bool {
+		"suspects survive a configuration change":         {complaint, paced, func(n *peerWorker) bool { return n.suspects.hasSuspects() }},
+		"a limit does not survive a configuration change": {overLimit, paced, func(n *peerWorker) bool { return len(n.limits.byFamily) == 0 }},
+		"a new ASN discards suspects and proofs": {complaint, func(a *assignment) { a.router.ASN++ }, func(n *peerWorker) bool {
 			return !n.suspects.hasSuspects() && !n.suspects.isEntryProven(n.rib.table[old])
 		}},
 		"a rule that another node found explains a failure": {complaint, func(a *assignment) {
@@ -169,7 +169,7 @@ func TestSetChangesWhileAnEndWaits(t *testing.T) {
 			s.n.assign(&a)
 			s.n.applyAssignment(s.now())
 			if s.n.learnFromSessionEnd(s.now()); !c.holds(s.n) {
-				t.Errorf("suspicion is %+v, and %d limits are known", s.n.suspects, len(s.n.limits.byFamily))
+				t.Errorf("suspects = %+v, %d learned limits; want the state that the subtest's name describes", s.n.suspects, len(s.n.limits.byFamily))
 			}
 		})
 	}

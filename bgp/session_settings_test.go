@@ -69,17 +69,17 @@ func TestSource(t *testing.T) {
 		{"the kernel chooses", bgp.Config{LocalAddress: four}, to6, wanted.FlowSpec, netip.Addr{}},
 		{"blackholes", all, to4, wanted.RTBH, holes},
 		{"blackholes over IPv6", all, to6, wanted.RTBH, holes6},
-		{"blackholes as rules", bgp.Config{LocalIPv6: six, RTBHAddress: holes}, to6, wanted.RTBH, six},
+		{"blackholes fall back to the FlowSpec address", bgp.Config{LocalIPv6: six, RTBHAddress: holes}, to6, wanted.RTBH, six},
 		{"upstreams", all, to4, wanted.Upstream, asks},
 		{"upstreams over IPv6", all, to6, wanted.Upstream, asks6},
 		{"upstreams over IPv6 alone", bgp.Config{RTBHAddress: holes6, UpstreamAddress: asks6}, to6, wanted.Upstream, asks6},
-		{"upstreams as blackholes", older, to4, wanted.Upstream, holes},
-		{"upstreams as blackholes over IPv6", older, to6, wanted.Upstream, holes6},
-		{"upstreams as rules", bgp.Config{LocalAddress: four, UpstreamIPv6: asks6}, to4, wanted.Upstream, four},
+		{"upstreams fall back to the RTBH address", older, to4, wanted.Upstream, holes},
+		{"upstreams fall back to the RTBH address over IPv6", older, to6, wanted.Upstream, holes6},
+		{"upstreams fall back to the FlowSpec address", bgp.Config{LocalAddress: four, UpstreamIPv6: asks6}, to4, wanted.Upstream, four},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := tt.config.Source(&wanted.Router{Address: tt.to, Carries: tt.carries}); got != tt.want {
-				t.Errorf("from %s, want %s", got, tt.want)
+				t.Errorf("Source(router %s) = %s, want %s", tt.to, got, tt.want)
 			}
 		})
 	}

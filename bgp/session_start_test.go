@@ -60,11 +60,11 @@ func TestStartOfASession(t *testing.T) {
 		for i, u := range r.Updates() {
 			switch {
 			case i == 0 && (len(u.Announced) == 0 || u.Announced[0].Key != urgent.Key):
-				t.Errorf("the first UPDATE does not begin with the urgent rule")
+				t.Errorf("first UPDATE has %d announcements and does not begin with the most urgent rule, want %s first", len(u.Announced), urgent.Key)
 			case u.EndOfRIB != 0:
 				markers = append(markers, u.EndOfRIB)
 			case len(u.Announced) > 0 && len(markers) > 0:
-				t.Errorf("UPDATE %d announces after End-of-RIB", u.Seq)
+				t.Errorf("UPDATE %d announces routes after End-of-RIB, want all announcements before it", u.Seq)
 			}
 		}
 		if !slices.Equal(markers, want) {

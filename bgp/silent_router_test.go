@@ -85,7 +85,7 @@ func TestSilentRouters(t *testing.T) {
 			select {
 			case <-dialled[row.name]:
 			case <-ctx.Done():
-				t.Fatalf("%s is not dialled anew: %+v", row.name, b.session(row.name))
+				t.Fatalf("router %q was dialled fewer than 2 times in a minute, want a second attempt; session: %+v", row.name, b.session(row.name))
 			}
 		}
 		waitStatus(t, b, row.want, func() bool { return strings.Contains(b.session(row.name).LastError, row.want) })

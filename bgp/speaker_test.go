@@ -75,15 +75,15 @@ func TestManyRulesOverExtendedMessages(t *testing.T) {
 	b.set(w)
 	wait(t, r, "3,001 rules", func(t bgprouter.Table) bool { return t.Len() == 3001 })
 	if best, ok := r.Table().Best(longest.Key); !ok || !best.Rule.Equal(longest.Rule) {
-		t.Errorf("the longest rule arrives as %q", best.Rule)
+		t.Errorf("longest rule arrived as %q, want %q", best.Rule, longest.Rule)
 	}
 	s := r.Sessions()[0]
 	if !s.Extended {
-		t.Fatal("extended messages were not negotiated")
+		t.Fatal("session.Extended = false, want extended messages to be negotiated")
 	}
 	for _, u := range r.Updates() {
 		if u.Length > 4096 {
-			t.Errorf("update %d has %d octets", u.Seq, u.Length)
+			t.Errorf("update %d has %d octets, want at most 4096", u.Seq, u.Length)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestLocalOnly(t *testing.T) {
 		wait(t, r, "our rules", has(ours.Key, more.Key))
 	}
 	if h := append(r1.History(theirs.Key), r2.History(theirs.Key)...); len(h) > 0 {
-		t.Errorf("a router's rule was passed on: %v", h)
+		t.Errorf("history of the router's own rule = %v, want it empty because the rule must not be propagated", h)
 	}
 	b.set(base(3, w.Routers...))
 	for _, r := range []*bgprouter.Router{r1, r2} {
@@ -159,7 +159,7 @@ func TestGroupsAndFamilies(t *testing.T) {
 	wait(t, r3, "peering after the change", has(a.Key))
 	waitReached(t, b, 2)
 	if h := append(r1.History(none.Key), r2.History(none.Key)...); len(h) > 0 {
-		t.Errorf("a route without groups was heard: %v", h)
+		t.Errorf("history of the route without groups = %v, want it empty", h)
 	}
 
 	// A router that leaves the Set is told goodbye; one that comes back hears everything.
@@ -203,7 +203,7 @@ func TestDeadlines(t *testing.T) {
 		t.Errorf("lease of %s left, want about 25 min", left)
 	}
 	if !r.Table().Has(long.Key) {
-		t.Error("the route is gone before its lease")
+		t.Error("route was withdrawn before the renewed lease expired, want it still announced")
 	}
 	b.clock.pass(30 * time.Minute)
 	wait(t, r, "nothing after the lease", has())
@@ -233,7 +233,7 @@ func TestRefusedIsWithdrawn(t *testing.T) {
 
 	w.Revision, w.Protected = 2, []netip.Prefix{netip.MustParsePrefix("203.0.113.200/31")}
 	b.set(w)
-	wait(t, r, "the lawful one", has(good.Key))
+	wait(t, r, "only the permitted rule", has(good.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{good.Key: wanted.RouteSent, bad.Key: wanted.RouteRefused})
 	session := b.session("r1")
 	for _, s := range session.Routes {
@@ -258,10 +258,10 @@ func TestRefusedIsWithdrawn(t *testing.T) {
 	b.set(w)
 	wait(t, r, "both again", has(good.Key, bad.Key))
 	if err := b.Set(context.Background(), wanted.Set{}); !errors.Is(err, bgp.ErrUnset) {
-		t.Errorf("Set of nothing = %v, want ErrUnset", err)
+		t.Errorf("Set(zero Set) = %v, want ErrUnset", err)
 	}
 	if r.Table().Len() != 2 {
-		t.Error("an unset Set changed something")
+		t.Errorf("after the zero Set: router has %d rules, want 2", r.Table().Len())
 	}
 }
 
@@ -301,7 +301,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	served := 0 // sets that reached the brisk router while the other one was stuck
 	for rev := uint64(2); b.session("lazy").Resets == 0; rev++ {
 		if ctx.Err() != nil {
-			t.Fatalf("the lazy router is not noticed: %+v", b.session("lazy"))
+			t.Fatalf("session of the router that stopped reading = %+v, want a reset before the timeout", b.session("lazy"))
 		}
 		w = set(rev, 1000)
 		b.set(w)
@@ -311,10 +311,10 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 		}
 	}
 	if served == 0 {
-		t.Error("the brisk router waited for the lazy one")
+		t.Error("0 Sets reached the healthy router while the other one was stuck, want at least 1")
 	}
 	if got := b.session("lazy").LastError; !strings.Contains(got, "stopped reading") {
-		t.Errorf("last error %q", got)
+		t.Errorf("LastError = %q, want it to contain %q", got, "stopped reading")
 	}
 	lazy.StartReading()
 	wait(t, lazy, "all rules after the reset", func(t bgprouter.Table) bool {
@@ -348,11 +348,11 @@ func TestSessionLoss(t *testing.T) {
 		wait(t, r, "100 rules again", all)
 		quickest = min(quickest, time.Since(begin))
 		if got := b.session("r1").LastError; !strings.Contains(got, c.want) {
-			t.Errorf("loss %d: last error %q, want %q", i, got, c.want)
+			t.Errorf("after session loss %d: LastError = %q, want it to contain %q", i, got, c.want)
 		}
 	}
 	if quickest > 5*time.Second {
-		t.Errorf("the rules were away for %s or longer", quickest)
+		t.Errorf("the quickest recovery of the rules took %s, want at most 5s", quickest)
 	}
 	// Changes still go out, in both directions.
 	w.Revision, w.Routes = 2, w.Routes[50:]
@@ -383,7 +383,7 @@ func TestBrokenSessionsKeepRules(t *testing.T) {
 	}
 	for _, route := range w.Routes {
 		if gaps := r.Absent(route.Key); len(gaps) > 0 {
-			t.Fatalf("%s was away: %v", route.Key, gaps)
+			t.Fatalf("rule %s was absent from the router during %v, want no gap", route.Key, gaps)
 		}
 	}
 }
@@ -426,17 +426,17 @@ func TestReasons(t *testing.T) {
 	}
 	st := b.Status()
 	if text := fmt.Sprintf("%+v", st); strings.Contains(text, "s3cret") {
-		t.Errorf("a password stands in %s", text)
+		t.Errorf("status contains the password, want it omitted: %s", text)
 	}
 	for _, p := range st.Sessions {
 		name := p.Router.Name
 		if up := name == "only-v6"; up != (p.State == wanted.SessionEstablished) || p.Since.IsZero() || up != p.LastErrorAt.IsZero() {
-			t.Errorf("router %q is %s since %s, last error at %s", name, p.State, p.Since, p.LastErrorAt)
+			t.Errorf("router %q: State = %s, Since = %s, LastErrorAt = %s; want established = %t, a non-zero Since, and an error time only if down", name, p.State, p.Since, p.LastErrorAt, up)
 		}
 	}
 	// What was agreed is shown, not what is configured.
 	if got := b.session("only-v6").Families; !slices.Equal(got, []flowspec.Family{flowspec.IPv6}) {
-		t.Errorf("families %v", got)
+		t.Errorf("Families of router only-v6 = %v, want only IPv6", got)
 	}
 	b.waitStates("only-v6", map[flowspec.Key]wanted.RouteState{
 		w.Routes[0].Key: wanted.RouteNoFamily, w.Routes[1].Key: wanted.RouteSent,
@@ -479,7 +479,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	b.set(w)
 	wait(t, r, "both nodes at the older action", both)
 	if best, _ := r.Table().Best(old.Key); best.From != netip.MustParseAddr("192.0.2.50") {
-		t.Fatalf("best path is from %s: the test would prove nothing", best.From)
+		t.Fatalf("at equal MED the best path is from %s, want the stale node 192.0.2.50, or the test proves nothing", best.From)
 	}
 	newer := route(p, flowspec.Discard())
 	newer.MED = 1<<32 - 1 - 101
@@ -490,7 +490,7 @@ func TestStaleNodeLoses(t *testing.T) {
 		return ok && best.Rule.Actions[0].Discards() && best.MED == newer.MED
 	})
 	if gaps := r.Absent(old.Key); len(gaps) > 0 {
-		t.Errorf("the key was absent: %v", gaps)
+		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 }
 
@@ -518,7 +518,7 @@ func TestStopsClean(t *testing.T) {
 		"tidegate_bgp_announcements_total": 10, "tidegate_bgp_guard_refusals_total": 0,
 	} {
 		if got, ok := seen[name]; !ok || got != want {
-			t.Errorf("metric %s = %v (%t), want %v", name, got, ok, want)
+			t.Errorf("metric %s = %v (present: %t), want %v", name, got, ok, want)
 		}
 	}
 
@@ -531,7 +531,7 @@ func TestStopsClean(t *testing.T) {
 		t.Errorf("second Run = %v, want ErrAlreadyRan", err)
 	}
 	if families, err := reg.Gather(); err != nil || len(families) > 0 {
-		t.Errorf("%d metrics are left, %v", len(families), err)
+		t.Errorf("after the stop: Gather() = %d metric families, %v; want 0, nil", len(families), err)
 	}
 	// The kernel and GoBGP let their last goroutines go a moment after they are done.
 	deadline := time.Now().Add(5 * time.Second)
@@ -540,6 +540,6 @@ func TestStopsClean(t *testing.T) {
 	}
 	if after := runtime.NumGoroutine(); after > before+2 {
 		buf := make([]byte, 1<<20)
-		t.Errorf("%d goroutines before, %d after\n%s", before, after, buf[:runtime.Stack(buf, true)])
+		t.Errorf("%d goroutines before the start and %d after the stop, want at most 2 more\n%s", before, after, buf[:runtime.Stack(buf, true)])
 	}
 }

@@ -13,7 +13,7 @@ func TestPeriodicClosesConvictNoRule(t *testing.T) {
 		var s suspectRules
 		for i := 1; i <= closesToSuspect; i++ {
 			if suspicious := s.recordSessionEnd(true, period, defaultProvenAfter); suspicious != (i == closesToSuspect) {
-				t.Fatalf("every %s: close %d is suspicious: %t", period, i, suspicious)
+				t.Fatalf("closes every %s: recordSessionEnd for close %d = %t, want %t", period, i, suspicious, !suspicious)
 			}
 		}
 		s.recordRejection([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
@@ -21,7 +21,7 @@ func TestPeriodicClosesConvictNoRule(t *testing.T) {
 			s.recordSessionEnd(true, period, defaultProvenAfter)
 		}
 		if !s.releaseIfUnrelated() || s.hasSuspects() {
-			t.Errorf("every %s: the rule stays suspect", period)
+			t.Errorf("closes every %s: the rule is still a suspect after maxFailedControls failed controls, want it released", period)
 		}
 	}
 }
@@ -43,7 +43,7 @@ func TestControlOutlastsRecentSessions(t *testing.T) {
 		s.startNextTrial()
 		s.recordSessionEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
 		if got := s.closes.controlPeriod(defaultProvenAfter); got != tt.want {
-			t.Errorf("%s: the control lasts %s, want %s", name, got, tt.want)
+			t.Errorf("%s: controlPeriod() = %s, want %s", name, got, tt.want)
 		}
 	}
 }

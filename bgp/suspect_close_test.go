@@ -24,12 +24,12 @@ func TestRuleThatClosesTheConnection(t *testing.T) {
 	w.Routes = routes
 	b.set(w)
 	if err := r.WaitRoutes(timeout(t, suspicionPatience), has(keysOf(routes[1:]...)...)); err != nil {
-		t.Fatalf("the router has %d of the other rules: %v", r.Table().Len(), err)
+		t.Fatalf("router has %d rules, want exactly the 3 good ones: %v", r.Table().Len(), err)
 	}
 	waitStatus(t, b, "a rule in quarantine", func() bool { return len(b.OwnQuarantined()) > 0 })
 	got := b.OwnQuarantined()
 	if len(got) != 1 || got[0].Key != bad || !strings.Contains(got[0].Why, "without a NOTIFICATION") {
-		t.Errorf("quarantined: %+v, want only %s", got, bad)
+		t.Errorf("OwnQuarantined() = %+v, want only %s, for a close without a NOTIFICATION", got, bad)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestClosesThatNoRuleCauses(t *testing.T) {
 			return slices.ContainsFunc(all, func(s bgprouter.Session) bool { return s.ID == id }) && table.Len() == rules
 		})
 		if err != nil {
-			t.Fatalf("session %d does not carry %d rules: %v", id, rules, err)
+			t.Fatalf("waiting for session %d to carry %d rules: %v", id, rules, err)
 		}
 		waitStatus(t, b, "the session is up", func() bool {
 			s := b.session("r1")
@@ -60,6 +60,6 @@ func TestClosesThatNoRuleCauses(t *testing.T) {
 		lost(t, r, i+1)
 	}
 	if refused := b.session("r1").Refused; refused > 0 || len(b.OwnQuarantined()) > 0 {
-		t.Errorf("%d rules are held back; quarantined: %v", refused, b.OwnQuarantined())
+		t.Errorf("Refused = %d, OwnQuarantined() = %v; want 0 and none", refused, b.OwnQuarantined())
 	}
 }

@@ -35,17 +35,17 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	wait(t, sane, "all rules", has(keysOf(routes...)...))
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return slices.Contains(bad, r.Key) })...)
 	if err := choking.WaitRoutes(timeout(t, suspicionPatience), has(good...)); err != nil {
-		t.Fatalf("all that it bears: %v; it has %d", err, choking.Table().Len())
+		t.Fatalf("waiting for the 10 good rules: %v; the router has %d", err, choking.Table().Len())
 	}
 	waitStatus(t, b, "two in quarantine", func() bool { return b.session("choking").Refused == 2 })
 	for _, r := range b.session("choking").Routes {
 		quarantined := r.State == wanted.RouteRefused && r.Refusal == wanted.RefusedQuarantined && strings.Contains(r.Detail, "ended the session after this rule")
 		if quarantined != slices.Contains(bad, r.Key) {
-			t.Errorf("route %s: %+v", r.Key, r)
+			t.Errorf("route %s = %+v, want quarantined = %t", r.Key, r, !quarantined)
 		}
 	}
 	if s := b.session("sane"); s.Refused != 0 || s.Sent != len(routes) {
-		t.Errorf("the other router: %+v", s)
+		t.Errorf("session of the healthy router = %+v, want Refused = 0 and Sent = %d", s, len(routes))
 	}
 	sessions := len(choking.Sessions())
 	t.Logf("%d sessions to find 2 rules of %d", sessions, len(routes))
@@ -57,15 +57,15 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	wait(t, choking, "the new rule", has(good...))
 	waitStatus(t, b, "one in quarantine", func() bool { return b.session("choking").Refused == 1 })
 	if now := len(choking.Sessions()); now != sessions {
-		t.Errorf("%d sessions more", now-sessions)
+		t.Errorf("the new Set caused %d more sessions, want 0", now-sessions)
 	}
 	// Somebody has mended the router, and says so.
 	mended.Store(true)
 	if n := b.ReleaseRules("sane"); n != 0 {
-		t.Errorf("%d rules were kept off the other router", n)
+		t.Errorf("ReleaseRules(sane) = %d, want 0", n)
 	}
 	if n := b.ReleaseRules("choking"); n != 1 {
-		t.Errorf("%d rules were kept off, want 1", n)
+		t.Errorf("ReleaseRules(choking) = %d, want 1", n)
 	}
 	wait(t, choking, "everything", has(keysOf(w.Routes...)...))
 }
@@ -88,12 +88,12 @@ func TestEndsThatBlameNoRule(t *testing.T) {
 			t.Fatal(err)
 		}
 		lost(t, r, i+1)
-		waitStatus(t, b, "up again, and whether it ended in order", func() bool {
+		waitStatus(t, b, "a new session, with EndedInOrder only after the Cease", func() bool {
 			s := b.session("r1")
 			return s.State == wanted.SessionEstablished && s.EndedInOrder == (i == 0)
 		})
 		if got := b.session("r1").Refused; got != 0 {
-			t.Errorf("end %d: %d rules are kept back", i, got)
+			t.Errorf("after session end %d: Refused = %d, want 0", i, got)
 		}
 	}
 }
@@ -118,15 +118,15 @@ func TestKeptOff(t *testing.T) {
 	wait(t, choking, "all but the one", has(good...))
 	wait(t, sane, "all", has(keysOf(routes...)...))
 	if n := len(choking.Sessions()); n != 1 {
-		t.Errorf("%d sessions: the rule was tried", n)
+		t.Errorf("router had %d sessions, want 1 because a withheld rule gets no trial", n)
 	}
-	waitStatus(t, b, "it is shown", func() bool {
+	waitStatus(t, b, "the withheld rule in the status", func() bool {
 		return slices.ContainsFunc(b.session("choking").Routes, func(r wanted.RouteStatus) bool {
 			return r.Key == bad && r.State == wanted.RouteRefused && r.Refusal == wanted.RefusedQuarantined && strings.Contains(r.Detail, "code 3(")
 		})
 	})
 	if got := b.OwnQuarantined(); len(got) != 0 {
-		t.Errorf("the Set knows it, and the speaker says %v", got)
+		t.Errorf("OwnQuarantined() = %v, want none because the Set already withholds the rule", got)
 	}
 	if got := total(t, metrics, "tidegate_bgp_routes"); got != 3+1+4 {
 		t.Errorf("the metrics have %v routes, want 3 sent and 1 quarantined at one router, 4 sent at the other", got)
@@ -138,15 +138,15 @@ func TestKeptOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := b.OwnQuarantined()[0]; got.Router != "choking" || got.Key != bad || !strings.Contains(got.Why, "code 3(") {
-		t.Errorf("convicted: %+v", got)
+		t.Errorf("OwnQuarantined()[0] = %+v, want rule %s at router choking, for NOTIFICATION code 3", got, bad)
 	}
 	if n := len(choking.Sessions()); n < 3 {
-		t.Errorf("%d sessions: a rule was convicted without being tried again", n)
+		t.Errorf("router had %d sessions, want at least 3 because a rule gets a trial before it is quarantined", n)
 	}
 	// The cluster takes it over, and lets go when the router is mended.
 	w.Revision, w.Withheld = 3, []wanted.Withheld{{Router: "choking", Key: bad, Code: wanted.RefusedQuarantined, Why: "so it said"}}
 	b.set(w)
-	waitStatus(t, b, "taken over", func() bool { return len(b.OwnQuarantined()) == 0 })
+	waitStatus(t, b, "an empty OwnQuarantined", func() bool { return len(b.OwnQuarantined()) == 0 })
 	mended.Store(true)
 	w.Revision, w.Withheld = 4, nil
 	b.set(w)

@@ -17,12 +17,12 @@ func TestSuspect(t *testing.T) {
 	var s suspectRules
 	for i, want := range []bool{false, true} {
 		if _, is := s.recordRejection([]flowspec.Key{"a"}, suspectReason{text: "code 3"}, time.Time{}); is != want {
-			t.Fatalf("after end %d of the session it is kept off: %t, want %t", i+1, is, want)
+			t.Fatalf("after rejection %d: quarantined = %t, want %t", i+1, is, want)
 		}
 		s.startNextTrial()
 	}
 	if s.recordRejection([]flowspec.Key{"b", "c", "d"}, suspectReason{text: "code 3"}, time.Time{}); len(s.queue) != 2 || len(s.queue[0]) != 2 {
-		t.Errorf("three suspects are tried in parts %v", s.queue)
+		t.Errorf("queue for three suspects = %v, want 2 groups with 2 rules in the first", s.queue)
 	}
 }
 
@@ -33,7 +33,7 @@ func TestProven(t *testing.T) {
 	n.suspects.saveProof(n.rib, &ribEntry{checked: had, proven: true})
 	for actions, want := range map[string]bool{"discard": true, "rate": false} {
 		if got := n.suspects.hasSavedProof(&checkedRoute{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
-			t.Errorf("%s: %t, want %t", actions, got, want)
+			t.Errorf("hasSavedProof(rule with action %s) = %t, want %t", actions, got, want)
 		}
 	}
 }
@@ -72,13 +72,13 @@ func TestAcceptedStaysAccepted(t *testing.T) {
 	} {
 		n.rib.addToTable(nil, j)
 		if suspected(1) {
-			t.Errorf("%s: a rule is suspected after a minute", name)
+			t.Errorf("%s: the rule is a suspect a minute after it was sent, want it proven", name)
 		}
 		if again(); suspected(now) {
-			t.Errorf("%s: an accepted rule is suspected", name)
+			t.Errorf("%s: the rule is a suspect after it was sent again, want it still proven", name)
 		}
 		if n.suspects.forgetProofs(n.rib); !suspected(now) {
-			t.Errorf("%s: a proof is not forgotten", name)
+			t.Errorf("%s: the rule is still proven after forgetProofs, want it to be a suspect", name)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestProofsOutlastTheTable(t *testing.T) {
 		n.rib.removeEntry(n.rib.table[j.route.Key])
 	}
 	if lost := slices.DeleteFunc(slices.Clone(p.checkedRoutes), n.suspects.hasSavedProof); len(lost) > 0 || len(n.suspects.proven) > 2*wants+1 {
-		t.Errorf("%d wanted rules have lost their proofs, and %d proofs are kept", len(lost), len(n.suspects.proven))
+		t.Errorf("%d desired rules lost their proofs and %d proofs are kept, want 0 and at most %d", len(lost), len(n.suspects.proven), 2*wants+1)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestSearchAmongNewRules(t *testing.T) {
 		}
 	}
 	if want := 8 + maxTrialFailures; ends != want || len(s.quarantined) != 1 || s.quarantined[bad] == "" {
-		t.Errorf("after %d sessions, want %d, these are quarantined: %q", ends, want, s.quarantined)
+		t.Errorf("search took %d session ends and quarantined %q, want %d and only %q", ends, s.quarantined, want, string(bad))
 	}
 }
 
@@ -139,6 +139,6 @@ func TestBadNewRulesBlameNoOther(t *testing.T) {
 		s.recordRejection(keys, suspectReason{text: "code 3"}, time.Time{})
 	}
 	if s.quarantined["good"] != "" || len(s.quarantined) < maxTrialFailures {
-		t.Errorf("these are quarantined: %q", s.quarantined)
+		t.Errorf("quarantined = %q, want at least %d bad rules and not the good one", s.quarantined, maxTrialFailures)
 	}
 }

@@ -59,7 +59,7 @@ func TestReuseEqualsJudging(t *testing.T) {
 		second.Protected = protect
 		b.loadFullSet(second)
 		if len(b.checkedRoutes) != len(second.Routes) {
-			t.Errorf("%d verdicts for %d routes", len(b.checkedRoutes), len(second.Routes))
+			t.Errorf("planner has %d checked routes, want %d", len(b.checkedRoutes), len(second.Routes))
 		}
 		for i, r := range second.Routes {
 			got, want := verdictOf(b, r), checkRoute(b.guard, r)
@@ -105,7 +105,7 @@ func TestReuseUpstream(t *testing.T) {
 			b.loadFullSet(&next)
 			j := b.checkedRoutes[0]
 			if j.refusal != nil || (j == before) != c.reused {
-				t.Errorf("refused %+v, the verdict before %t, want %t", j.refusal, j == before, c.reused)
+				t.Errorf("refusal = %+v, reused = %t; want nil, %t", j.refusal, j == before, c.reused)
 			}
 			var got []string
 			for _, name := range []string{"edge1", "edge2", "edge3"} {
@@ -115,10 +115,10 @@ func TestReuseUpstream(t *testing.T) {
 				}
 			}
 			if !slices.Equal(got, c.want) {
-				t.Errorf("%v hear it, want %v", got, c.want)
+				t.Errorf("recipients = %v, want %v", got, c.want)
 			}
 			if want := checkRoute(b.guard, &route); !j.sameAttributes(want) || j.path == nil {
-				t.Errorf("tags %v, want %v", j.tags, want.tags)
+				t.Errorf("tags = %v, has path = %t; want the attributes of a fresh check, with tags %v, and a path", j.tags, j.path != nil, want.tags)
 			}
 		})
 	}
@@ -129,7 +129,7 @@ func TestUpstreamRouterIsItsOwnGroup(t *testing.T) {
 	j := &checkedRoute{route: wanted.Route{Kind: wanted.Upstream, Groups: []string{"edge1"}, Rule: flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv4}}}}
 	r := wanted.Router{Name: "edge2", Group: "edge1", Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
 	if no := refusalForRouter(&r, j); no == nil || no.code != wanted.RefusedUpstream {
-		t.Errorf("refused as %+v", no)
+		t.Errorf("refusalForRouter(edge2 in group edge1) = %+v, want RefusedUpstream", no)
 	}
 }
 
@@ -160,7 +160,7 @@ func BenchmarkSetDiff(b *testing.B) {
 				bo.loadSet(w, d)
 				last = d
 				if p := bo.buildPlan(1); len(p.routes) != 10_000 {
-					b.Fatal("routes are missing")
+					b.Fatalf("plan has %d routes, want 10000", len(p.routes))
 				}
 			}
 		})

@@ -23,7 +23,7 @@ func TestTurnRests(t *testing.T) {
 				<-next.woken
 			}
 			if got := time.Since(ended); got != want {
-				t.Errorf("after %s of waiting the next turn came after %s, want %s", waits, got, want)
+				t.Errorf("after a CPU wait of %s: the next turn came after %s, want %s", waits, got, want)
 			}
 		}
 	})
@@ -36,7 +36,7 @@ func TestTurnsAreInOrder(t *testing.T) {
 	for i := range 5 {
 		ns = append(ns, newIdleWorker(&routerEnv{woken: make(chan struct{}, 1)}))
 		if got := one.acquireOrEnqueue(ns[i]); got != (i == 0) {
-			t.Fatalf("router %d has a turn: %t", i, got)
+			t.Fatalf("acquireOrEnqueue(worker %d) = %t, want %t", i, got, i == 0)
 		}
 	}
 	one.acquireOrEnqueue(ns[1])
@@ -44,11 +44,11 @@ func TestTurnsAreInOrder(t *testing.T) {
 	one.grantNext()
 	one.leave(ns[1])
 	if one.acquireOrEnqueue(ns[4]) || len(ns[3].woken) == 0 || !one.acquireOrEnqueue(ns[3]) {
-		t.Error("the fourth router is not next after the second and the third have left")
+		t.Error("after workers 1 and 2 left: the turn did not pass to worker 3, want it woken and served before worker 4")
 	}
 	one.grantNext()
 	one.leave(ns[4])
 	if one.free != 1 || len(one.waiting)+len(one.granted) > 0 {
-		t.Errorf("in the end %d turns are free, %d routers wait and %d are called", one.free, len(one.waiting), len(one.granted))
+		t.Errorf("at the end: %d free turns, %d waiting workers, %d granted; want 1, 0, 0", one.free, len(one.waiting), len(one.granted))
 	}
 }

@@ -25,20 +25,20 @@ func TestUnicastNLRI(t *testing.T) {
 		p := netip.MustParsePrefix(c.prefix)
 		got, err := appendUnicast([]byte{9}, p)
 		if err != nil || !bytes.Equal(got, append([]byte{9}, c.want...)) {
-			t.Errorf("%s = %x, %v; want %x after 09", p, got, err, c.want)
+			t.Errorf("appendUnicast(09, %s) = %x, %v; want 09 followed by %x", p, got, err, c.want)
 		}
 		f := matchForDestination(p).Family
 		if back, err := decodeUnicast(f, got[1:]); err != nil || back != p {
-			t.Errorf("%s comes back as %s, %v", p, back, err)
+			t.Errorf("decodeUnicast(%x) = %s, %v; want %s", got[1:], back, err, p)
 		}
 		// The border's key is these octets too.
 		if key := wanted.RTBHKey(p); string(key[2:]) != string(got[1:]) || key[0] != byte(f) || key[1] != 0 {
-			t.Errorf("key of %s is %s", p, key)
+			t.Errorf("RTBHKey(%s) = %x, want %02x00%x", p, string(key), byte(f), got[1:])
 		}
 	}
 	for _, p := range []netip.Prefix{{}, netip.MustParsePrefix("203.0.113.7/24"), netip.MustParsePrefix("::ffff:10.0.0.0/104")} {
 		if b, err := appendUnicast(nil, p); err == nil || len(b) > 0 {
-			t.Errorf("%s is encoded as %x", p, b)
+			t.Errorf("appendUnicast(nil, %s) = %x, %v; want no octets and an error", p, b, err)
 		}
 	}
 }
@@ -54,7 +54,7 @@ func FuzzUnicastNLRI(f *testing.F) {
 			return
 		}
 		if got, err := appendUnicast(nil, p); err != nil || !bytes.Equal(got, b) || p.Addr().Is4() == six {
-			t.Errorf("%x is %s, which is %x, %v", b, p, got, err)
+			t.Errorf("decodeUnicast(%x) = %s, which encodes as %x, %v; want the same octets and the requested family", b, p, got, err)
 		}
 	})
 }
@@ -131,11 +131,11 @@ func TestJudgeRTBH(t *testing.T) {
 			if j.refusal != nil {
 				got = j.refusal.code
 				if j.refusal.text == "" {
-					t.Error("the refusal has no sentence")
+					t.Error("refusal text is empty, want an explanation")
 				}
 			}
 			if got != c.want {
-				t.Errorf("judge = %q, want %q (%+v)", got, c.want, j.refusal)
+				t.Errorf("checkRoute: refusal code = %q, want %q (refusal %+v)", got, c.want, j.refusal)
 			}
 		})
 	}

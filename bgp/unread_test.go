@@ -25,10 +25,10 @@ func TestUnread(t *testing.T) {
 	b.set(w)
 	waitStatus(t, b, "stuck", func() bool { return b.session("r1").State == wanted.SessionStuck })
 	b.StayOut(wanted.Out{Reason: "drill"})
-	waitStatus(t, b, "all on its way out", func() bool { s := b.session("r1"); return s.Sent == 0 && s.Withdrawing == more })
+	waitStatus(t, b, "all routes being withdrawn", func() bool { s := b.session("r1"); return s.Sent == 0 && s.Withdrawing == more })
 	r.StartReading()
 	waitStatus(t, b, "nothing announced", func() bool { s := b.session("r1"); return s.Withdrawing == 0 && s.State == wanted.SessionEstablished })
 	if n := r.Table().Len(); n != 0 {
-		t.Errorf("the router still has %d rules", n)
+		t.Errorf("router has %d rules after the withdrawals were acknowledged, want 0", n)
 	}
 }

@@ -31,13 +31,13 @@ func TestUnusableRouterIsNotDialled(t *testing.T) {
 	b.set(w)
 	waitReached(t, b, 2)
 	if s := b.session("r1"); s.State != wanted.SessionInvalid || s.LastError != why {
-		t.Errorf("session %+v", s)
+		t.Errorf("after a renewed Set: session = %+v, want SessionInvalid with LastError %q", s, why)
 	}
 	if got := total(t, registry, "tidegate_bgp_unusable_total"); got != 1 {
-		t.Errorf("counted %v times, want 1", got)
+		t.Errorf("tidegate_bgp_unusable_total = %v, want 1", got)
 	}
 	if n := len(r.Sessions()); n != 0 {
-		t.Fatalf("%d sessions with a router that must not be dialled", n)
+		t.Fatalf("unusable router had %d sessions, want 0", n)
 	}
 
 	w.Revision, w.Routers = 3, []wanted.Router{to, w.Routers[1]}

@@ -149,11 +149,11 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 	got := b.session("edge2")
 	if i := slices.IndexFunc(got.Routes, func(r wanted.RouteStatus) bool { return r.Key == first.Key }); got.Refused != 1 ||
 		got.Routes[i].Refusal != wanted.RefusedUpstream || !strings.Contains(got.Routes[i].Detail, `router "edge2" does not reach upstream "transit-b"`) {
-		t.Errorf("status %+v", got)
+		t.Errorf("session of edge2 = %+v, want only the transit-b route refused, with RefusedUpstream because edge2 does not reach it", got)
 	}
 	for name, r := range map[string]*bgprouter.Router{"edge2": r2, "holes": holes} {
 		if announced, _ := r.Counts(); announced != 1 {
-			t.Errorf("%s heard %d routes, want 1", name, announced)
+			t.Errorf("router %s received %d routes, want 1", name, announced)
 		}
 	}
 
@@ -164,7 +164,7 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 	wait(t, r2, "nothing at a router without the link", has())
 	waitReached(t, b, 2)
 	if _, withdrawn := r1.Counts(); withdrawn != 0 {
-		t.Errorf("the other router lost %d routes", withdrawn)
+		t.Errorf("edge1 received %d withdrawals, want 0", withdrawn)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestUpstreamRefused(t *testing.T) {
 		w.Routes, want[route.Key] = append(w.Routes, route), row.code
 	}
 	b.set(w)
-	wait(t, r, "the lawful route", has(heardAs(lawful)))
+	wait(t, r, "the permitted route", has(heardAs(lawful)))
 	waitReached(t, b, 1)
 	got := map[flowspec.Key]wanted.RefusalCode{}
 	for _, s := range b.session("edge1").Routes {
@@ -207,7 +207,7 @@ func TestUpstreamRefused(t *testing.T) {
 		t.Errorf("refused (-want +got):\n%s", diff)
 	}
 	if announced, _ := r.Counts(); announced != 1 {
-		t.Errorf("the router heard %d routes", announced)
+		t.Errorf("router received %d routes, want only the 1 permitted route", announced)
 	}
 }
 
@@ -231,5 +231,5 @@ func TestUpstreamEnds(t *testing.T) {
 	b.set(w)
 	wait(t, r, "the longer one with a new lease", has(heardAs(long)))
 	b.StayOut(wanted.Out{By: "alice", Reason: "a test"})
-	wait(t, r, "nothing at an order to stay out", has())
+	wait(t, r, "nothing after the drain", has())
 }

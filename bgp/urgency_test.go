@@ -38,20 +38,20 @@ func TestRankedIsASortedList(t *testing.T) {
 		at, has := slices.BinarySearchFunc(list, j, compareMostUrgentFirst)
 		switch {
 		case r.contains(j) != has:
-			t.Fatalf("step %d: has: %t", step, !has)
+			t.Fatalf("step %d: contains = %t, want %t", step, !has, has)
 		case grows && !has:
 			r.insert(j)
 			list = slices.Insert(list, at, j)
 		case (!grows || step%4 == 0) && r.remove(j):
 			list = slices.Delete(list, at, at+1)
 		case !grows && len(list) > 0:
-			if r.pop() != list[0] {
-				t.Fatalf("step %d: another route was first", step)
+			if got := r.pop(); got != list[0] {
+				t.Fatalf("step %d: pop() = %+v, want %+v", step, got, list[0])
 			}
 			list = list[1:]
 		}
 		if r.size != len(list) || !slices.Equal(r.all(), list) || slices.ContainsFunc(r.blocks, func(b []*checkedRoute) bool { return len(b) == 0 || len(b) > blockSize }) {
-			t.Fatalf("step %d: %d routes in %d blocks are not the %d of the list", step, r.size, len(r.blocks), len(list))
+			t.Fatalf("step %d: queue has %d routes in %d blocks, want the %d routes of the sorted slice, in blocks of 1 to blockSize routes", step, r.size, len(r.blocks), len(list))
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestClaim(t *testing.T) {
 	feed := NewFeed(FeedDeps{Announcer: &fakeAnnouncer{}, Log: log, Shutdown: cancel})
 	first, ended, err := Claim(ctx, "n1", name, log)
 	if err != nil || ended != 0 {
-		t.Fatalf("the first one: %v, ended %d", err, ended)
+		t.Fatalf("first Claim: error %v, ended PID %d; want nil, 0", err, ended)
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -37,7 +37,7 @@ func TestClaim(t *testing.T) {
 		t.Helper()
 		_, _, err := Claim(t.Context(), node, name, log)
 		if !errors.Is(err, ErrClaimed) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), fmt.Sprintf("process %d (", os.Getpid())) {
-			t.Errorf("%s: %v, want %q", when, err, want)
+			t.Errorf("%s: Claim = %v, want ErrClaimed with %q and this process's ID", when, err, want)
 		}
 	}
 	refused("while a controller feeds the first one", "n1", "the node runs with it; stop that one first")
@@ -46,7 +46,7 @@ func TestClaim(t *testing.T) {
 	refused("another node", "n2", "is the speaker of n1, which has the same BGP address")
 	second, ended, err := Claim(t.Context(), "n1", name, log)
 	if err != nil || int(ended) != os.Getpid() {
-		t.Fatalf("after the controller has gone: %v, ended %d", err, ended)
+		t.Fatalf("Claim from an orphaned speaker: error %v, ended PID %d; want nil, %d", err, ended, os.Getpid())
 	}
 	if err := second.Close(); err != nil {
 		t.Error(err)
@@ -104,13 +104,13 @@ func TestClaimTakenByAStranger(t *testing.T) {
 			var said strings.Builder
 			l, ended, err := Claim(t.Context(), "n1", name, slog.New(slog.NewTextHandler(&said, nil)))
 			if err != nil || ended != 0 {
-				t.Fatalf("it does not start: %v, ended %d", err, ended)
+				t.Fatalf("Claim: error %v, ended PID %d; want nil, 0", err, ended)
 			}
 			if err := l.Close(); err != nil {
 				t.Error(err)
 			}
 			if !strings.Contains(said.String(), tt.want) {
-				t.Errorf("the log says %q, want %q", said.String(), tt.want)
+				t.Errorf("log = %q, want it to contain %q", said.String(), tt.want)
 			}
 		})
 	}

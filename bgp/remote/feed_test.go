@@ -53,14 +53,14 @@ func TestReportsDoNotPileUp(t *testing.T) {
 		go func() { first <- ask(wanted.AllRoutes()) }()
 		synctest.Wait()
 		if err := ask(wanted.AllRoutes()); err == nil {
-			t.Error("a second list was made beside the first")
+			t.Error("second request for a route list succeeded while the first was running, want a timeout")
 		}
 		if err := ask(wanted.Part{}); err != nil {
-			t.Errorf("a summary: %v", err)
+			t.Errorf("request for a summary = %v, want nil", err)
 		}
 		close(a.let)
 		if err := <-first; err != nil || a.lists.Load() != 1 {
-			t.Errorf("%d lists were made; the first: %v", a.lists.Load(), err)
+			t.Errorf("%d route lists were built and the first request returned %v, want 1 and nil", a.lists.Load(), err)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func until(t *testing.T, what string, cond func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("%s: not in time", what)
+			t.Fatalf("timed out after a minute waiting until %s", what)
 		}
 	}
 }
@@ -200,7 +200,7 @@ func TestProxy(t *testing.T) {
 	one := startFar(t, path)
 	p := newProxy(t, path)
 	if err := p.Set(t.Context(), wanted.Set{}); err == nil || one.count() > 0 {
-		t.Errorf("a set that nobody filled in: %v", err)
+		t.Errorf("Set(zero Set) = %v and the speaker has %d sets, want an error and 0", err, one.count())
 	}
 	set := wanted.Set{Revision: 1, LeaseUntil: 1 << 40, Routers: []wanted.Router{{Name: "r", Password: "s3cret"}}, Protected: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 	for i := range 2500 {
@@ -220,7 +220,7 @@ func TestProxy(t *testing.T) {
 	set.Revision, set.Routes = 2, append(slices.Clone(set.Routes), host(9001, 1))
 	tell(one)
 	if one.newest().Routes[0] != first {
-		t.Error("a change of one route made all of them again")
+		t.Error("after adding one route, the speaker has a new copy of an unchanged route, want the same pointer")
 	}
 	// Another controller, which knows nothing of what was told before, tells the whole set.
 	q := newProxy(t, path)
@@ -233,7 +233,7 @@ func TestProxy(t *testing.T) {
 	old := set
 	old.Revision = 2
 	if err := p.Set(t.Context(), old); err == nil || !strings.Contains(err.Error(), "older than the one in force") {
-		t.Errorf("an old set: %v", err)
+		t.Errorf("Set(older revision) = %v, want an error containing %q", err, "older than the one in force")
 	}
 	tell(one)
 
@@ -244,31 +244,31 @@ func TestProxy(t *testing.T) {
 	one.mu.Lock()
 	one.out = &wanted.Out{By: "root", Reason: "x"}
 	one.mu.Unlock()
-	until(t, "it is out", func() bool { o, out := p.Out(); return out && o.Reason == "x" })
+	until(t, "the proxy reports the drain", func() bool { o, out := p.Out(); return out && o.Reason == "x" })
 	if st := p.Report(wanted.Part{}); st.Revision != 4 || st.Lost != "" || st.Out == nil {
-		t.Errorf("status: %+v", st)
+		t.Errorf("Report() = %+v, want revision 4, an empty Lost and a drain request", st)
 	}
 	if m, err := p.Metrics(t.Context()); err != nil || len(m) != 1 {
-		t.Errorf("metrics: %q, %v", m, err)
+		t.Errorf("Metrics() = %q, %v; want one entry, nil", m, err)
 	}
 	one.stop()
-	until(t, "it is lost", func() bool { return strings.Contains(p.Lost(), "does not answer") })
+	until(t, "the proxy reports the speaker as lost", func() bool { return strings.Contains(p.Lost(), "does not answer") })
 	if st := p.Report(wanted.Part{}); !strings.Contains(st.Lost, "does not answer") {
-		t.Errorf("status of nobody: %+v", st)
+		t.Errorf("Report() after the speaker stopped = %+v, want Lost to contain %q", st, "does not answer")
 	}
 	two := startFar(t, path, set)
 	set.Revision, set.Routes = 5, set.Routes[1:]
 	tell(two)
 	two.stop()
 	three := startFar(t, path)
-	until(t, "a speaker that has lost everything is told", func() bool { return three.newest().Revision == 5 })
+	until(t, "the empty speaker has received the set", func() bool { return three.newest().Revision == 5 })
 	if diff := cmp.Diff(set, three.newest(), comparing()...); diff != "" {
-		t.Errorf("told again (-want +got):\n%s", diff)
+		t.Errorf("set after the speaker's restart (-want +got):\n%s", diff)
 	}
 	if err := p.Shutdown(t.Context()); err != nil {
 		t.Logf("the answer to a shutdown may get lost: %v", err)
 	}
-	until(t, "it has ended", func() bool { return p.Lost() != "" })
+	until(t, "the speaker has shut down", func() bool { return p.Lost() != "" })
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -346,9 +346,9 @@ func TestComplaint(t *testing.T) {
 		fail func(second int) error
 		want []int // the seconds in which it is logged
 	}{
-		{"it starts", func(s int) error { return map[bool]error{s < 2: gone}[true] }, nil},
-		{"it stays away", func(int) error { return gone }, []int{2, 12, 22}},
-		{"it comes and goes", func(s int) error { return map[bool]error{s%5 != 0: gone}[true] }, []int{3, 13, 23}},
+		{"speaker is starting", func(s int) error { return map[bool]error{s < 2: gone}[true] }, nil},
+		{"speaker stays down", func(int) error { return gone }, []int{2, 12, 22}},
+		{"speaker responds every fifth second", func(s int) error { return map[bool]error{s%5 != 0: gone}[true] }, []int{3, 13, 23}},
 	} {
 		var c failureLogThrottle
 		var got []int
@@ -370,16 +370,16 @@ func TestStaleSetIsNotSentAgain(t *testing.T) {
 	p.isCurrent = func(uint64) bool { return current }
 	set := wanted.Set{Revision: 5, Routes: []*wanted.Route{host(1, 1)}}
 	if err := errors.Join(p.Set(t.Context(), set), p.Ping(t.Context())); err != nil || one.count() != 1 {
-		t.Fatalf("%d sets arrived: %v", one.count(), err)
+		t.Fatalf("first speaker received %d sets, error %v; want 1, nil", one.count(), err)
 	}
 	one.stop()
 	two := startFar(t, path)
 	until(t, "the new speaker answers", func() bool { return p.syncSpeaker(t.Context()) == nil })
 	if err := p.Set(t.Context(), set); err != nil || two.count() != 0 {
-		t.Errorf("%d stale sets arrived: %v", two.count(), err)
+		t.Errorf("while the set is stale: speaker received %d sets, error %v; want 0, nil", two.count(), err)
 	}
 	current = true
 	if err := p.syncSpeaker(t.Context()); err != nil || two.count() != 1 {
-		t.Errorf("%d current sets arrived: %v", two.count(), err)
+		t.Errorf("once the set is current: speaker received %d sets, error %v; want 1, nil", two.count(), err)
 	}
 }

@@ -25,10 +25,10 @@ func TestOlderSpeaker(t *testing.T) {
 	}
 	there, err := a.finish()
 	if err != nil {
-		t.Fatalf("the whole set: %v", err)
+		t.Fatalf("assembling the full set: %v", err)
 	}
 	if diff := cmp.Diff([]string{"Action.dscp", "RouteTarget.local", "Router.multihop"}, here.unsupportedFieldsInUse()); diff != "" {
-		t.Errorf("fields that wait (-want +got):\n%s", diff)
+		t.Errorf("unsupportedFieldsInUse() (-want +got):\n%s", diff)
 	}
 	next := set
 	next.Revision++
@@ -36,14 +36,14 @@ func TestOlderSpeaker(t *testing.T) {
 	next.Routes = next.Routes[:len(next.Routes)-1]
 	here, change := here.diffTo(&next)
 	if there, err = there.apply(wire(t, change, &speakerv1.ChangeRequest{})); err != nil {
-		t.Fatalf("a change: %v", err)
+		t.Fatalf("applying a change: %v", err)
 	}
 	// What a speaker understands that has no place for these fields.
 	want, u := next, &unpacker{}
 	u.unpackFrame(stripFields(packFrame(&next), unknown), &want)
 	want.Routes = mapSlice(next.Routes, func(r *wanted.Route) *wanted.Route { return u.unpackRoute(stripFields(packRoute(r), unknown)) })
 	if diff := cmp.Diff(want, there.set, comparing()...); diff != "" || !bytes.Equal(there.digest, here.digest) {
-		t.Errorf("the speaker has (-want +got):\n%s", diff)
+		t.Errorf("speaker's digest = %x, want %x; set (-want +got):\n%s", there.digest, here.digest, diff)
 	}
 }
 
@@ -74,10 +74,10 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := len(there.set.Routers); got != tt.wantRouters {
-				t.Errorf("it has %d routers, want %d", got, tt.wantRouters)
+				t.Errorf("speaker's set has %d routers, want %d", got, tt.wantRouters)
 			}
 			if diff := cmp.Diff(tt.wantWaiting, here.unsupportedFieldsInUse()); diff != "" {
-				t.Errorf("what waits (-want +got):\n%s", diff)
+				t.Errorf("unsupportedFieldsInUse() (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -86,9 +86,9 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 // TestUnderstands: a speaker that says nothing understands the first fields, one of this version all.
 func TestUnderstands(t *testing.T) {
 	if unknown := unsupportedFields(supportedExtensionFields()); len(unknown) > 0 {
-		t.Errorf("a speaker of this version does not understand %v", unknown)
+		t.Errorf("unsupportedFields(supportedExtensionFields()) = %v, want none", unknown)
 	}
 	if diff := cmp.Diff(extensionFields(), unsupportedFields(nil)); diff != "" {
-		t.Errorf("unknown to the first speakers (-want +got):\n%s", diff)
+		t.Errorf("unsupportedFields(nil) (-want +got):\n%s", diff)
 	}
 }

@@ -139,7 +139,7 @@ func TestStatusRoundTrip(t *testing.T) {
 		}
 	}
 	if _, err := unpackStatus([]byte("nonsense")); err == nil {
-		t.Error("nonsense is taken for a status")
+		t.Error("unpackStatus(\"nonsense\") succeeded, want an error")
 	}
 	want := filled[wanted.Out](t, r)
 	b, err := packDrainRequest(&want)
@@ -151,10 +151,10 @@ func TestStatusRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(&want, got); diff != "" {
-		t.Errorf("order (-want +got):\n%s", diff)
+		t.Errorf("drain request (-want +got):\n%s", diff)
 	}
 	if o, err := unpackDrainRequest(nil); o != nil || err != nil {
-		t.Errorf("no order: %v, %v", o, err)
+		t.Errorf("unpackDrainRequest(nil) = %v, %v; want nil, nil", o, err)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestPropertyChange(t *testing.T) {
 		}
 		after, req := here.diffTo(&next)
 		if req == nil {
-			t.Fatal("a small change is none")
+			t.Fatalf("step %d: diffTo returned no request, want one for a small change", step)
 		}
 		got, err := there.apply(wire(t, req, &speakerv1.ChangeRequest{}))
 		if err != nil {
@@ -206,7 +206,7 @@ func TestPropertyChange(t *testing.T) {
 			t.Fatalf("step %d (-want +got):\n%s", step, diff)
 		}
 		if whole := newHashedSet(&next); !bytes.Equal(whole.digest, after.digest) || !bytes.Equal(whole.digest, got.digest) {
-			t.Fatalf("step %d: digests %x here, %x there, %x of the whole", step, after.digest, got.digest, whole.digest)
+			t.Fatalf("step %d: sender's digest = %x, receiver's digest = %x, want both to be %x", step, after.digest, got.digest, whole.digest)
 		}
 		shared := 0
 		for _, a := range there.set.Routes {
@@ -247,8 +247,8 @@ func TestChangeRefused(t *testing.T) {
 		req  *speakerv1.ChangeRequest
 		want error
 	}{
-		{"as it is", change(func(*speakerv1.ChangeRequest) {}), nil},
-		{"of another set", change(func(r *speakerv1.ChangeRequest) { r.Base = []byte("x") }), errBaseMismatch},
+		{"unmodified", change(func(*speakerv1.ChangeRequest) {}), nil},
+		{"wrong base", change(func(r *speakerv1.ChangeRequest) { r.Base = []byte("x") }), errBaseMismatch},
 		{"another route", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Med++ }), errMalformed},
 		{"another place", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].From, r.Splices[0].To = 0, 1 }), errMalformed},
 		{"beyond the end", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].To = 4 }), errMalformed},
@@ -257,15 +257,15 @@ func TestChangeRefused(t *testing.T) {
 		{"another revision", change(func(r *speakerv1.ChangeRequest) { r.Head.Revision = 3 }), errMalformed},
 		{"another lease", change(func(r *speakerv1.ChangeRequest) { r.Head.LeaseUntil = 3 }), errMalformed},
 		{"another frame", change(func(r *speakerv1.ChangeRequest) { r.Frame = &speakerv1.Frame{ShortestIpv4: 7} }), errMalformed},
-		{"a strange tag", change(func(r *speakerv1.ChangeRequest) {
+		{"invalid tag", change(func(r *speakerv1.ChangeRequest) {
 			r.Frame = &speakerv1.Frame{Upstreams: []*speakerv1.Upstream{{Name: "transit-a", Tag: "64500"}}}
 		}), errMalformed},
-		{"a strange family", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Family = 300 }), errMalformed},
-		{"a strange prefix", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Components[0].Prefix = []byte{1} }), errMalformed},
+		{"invalid family", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Family = 300 }), errMalformed},
+		{"invalid prefix", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Components[0].Prefix = []byte{1} }), errMalformed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if _, err := base.apply(c.req); !errors.Is(err, c.want) {
-				t.Errorf("got %v, want %v", err, c.want)
+				t.Errorf("apply = %v, want %v", err, c.want)
 			}
 		})
 	}
@@ -274,7 +274,7 @@ func TestChangeRefused(t *testing.T) {
 		many.Routes = append(many.Routes, host(i, 1))
 	}
 	if _, req := base.diffTo(&many); req != nil {
-		t.Error("a great change is sent as one")
+		t.Error("diffTo(more than maxChanges new routes) returned a request, want nil")
 	}
 	for _, cut := range []func([]*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest{
 		func(p []*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest { return p[:len(p)-1] },
@@ -286,7 +286,7 @@ func TestChangeRefused(t *testing.T) {
 			a.add(p)
 		}
 		if _, err := a.finish(); !errors.Is(err, errMalformed) {
-			t.Errorf("a set without a part: %v", err)
+			t.Errorf("finish() with a missing part = %v, want errMalformed", err)
 		}
 	}
 }
@@ -302,7 +302,7 @@ func BenchmarkStep(b *testing.B) {
 	next.Routes = append(slices.Clone(set.Routes), host(10_000, 1))
 	for b.Loop() {
 		if _, req := h.diffTo(&next); req == nil {
-			b.Fatal("no change")
+			b.Fatal("diffTo returned no request, want one")
 		}
 	}
 }
@@ -323,7 +323,7 @@ func TestStatusOfOldSpeaker(t *testing.T) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&want); err != nil {
-		t.Fatalf("a field that old speakers send is gone: %v", err)
+		t.Fatalf("decoding the old status as JSON: %v; want wanted.Status to keep every field that older speakers send", err)
 	}
 	got, err := unpackStatus(sent)
 	if err != nil {

@@ -47,12 +47,12 @@ func TestNarrowed(t *testing.T) {
 		view []*wanted.Route
 		want heard
 	}{
-		{"nothing is over", heard{host: 50, other: 60}, []*wanted.Route{rule(other), rule(host)}, heard{host: 50, other: 60}},
-		{"one is over, and another one is new", heard{host: 50}, []*wanted.Route{rule(other)}, heard{}},
-		{"one is over for a group", heard{host: 50}, []*wanted.Route{rule(host, "edge")}, heard{host + " edge": 50}},
+		{"no rule has ended", heard{host: 50, other: 60}, []*wanted.Route{rule(other), rule(host)}, heard{host: 50, other: 60}},
+		{"one rule has ended and another is new", heard{host: 50}, []*wanted.Route{rule(other)}, heard{}},
+		{"a rule has ended for one group", heard{host: 50}, []*wanted.Route{rule(host, "edge")}, heard{host + " edge": 50}},
 		{"the node was removed", heard{host: 50}, nil, heard{}},
-		{"only a milder owner is left", heard{host: 50}, []*wanted.Route{rule(limit)}, heard{limit: 50}},
-		{"a milder owner is left for one group", heard{host: 50}, []*wanted.Route{rule(limit, "core"), rule(host, "edge")}, heard{limit + " core": 50, host + " edge": 50}},
+		{"a discard becomes a rate limit", heard{host: 50}, []*wanted.Route{rule(limit)}, heard{limit: 50}},
+		{"a discard becomes a rate limit for one group", heard{host: 50}, []*wanted.Route{rule(limit, "core"), rule(host, "edge")}, heard{limit + " core": 50, host + " edge": 50}},
 		{"a rule is cut around a link", heard{block: 50}, []*wanted.Route{rule(left), rule("dst 203.0.113.128/26 => discard")}, heard{left: 50, "dst 203.0.113.128/26 => discard": 50}},
 		{"a rule is cut to one port", heard{block: 50}, []*wanted.Route{rule(dns)}, heard{dns: 50}},
 		{"one of two pieces was there", heard{block: 50, left: 40}, []*wanted.Route{rule(left), rule("dst 203.0.113.128/26 => discard")}, heard{left: 40, "dst 203.0.113.128/26 => discard": 50}},
@@ -60,12 +60,12 @@ func TestNarrowed(t *testing.T) {
 		{"hosts become a block that is there", heard{host: 50, block: 60}, []*wanted.Route{rule(block)}, heard{block: 60}},
 		{"hosts become a limited block", heard{host: 50}, []*wanted.Route{rule("dst 203.0.113.0/24 => rate 10Mbps")}, heard{limit: 50}},
 		{"a host stays beside a new block", heard{host: 50}, []*wanted.Route{rule("dst 203.0.113.0/24 => rate 10Mbps"), rule(host)}, heard{host: 50}},
-		{"a piece ends before the rule that it was cut from", heard{block: 50}, []*wanted.Route{until(20, left)}, heard{left: 20}},
-		{"the milder owner ends first", heard{host: 50}, []*wanted.Route{until(20, limit)}, heard{limit: 20}},
-		{"a block ends before the host that it took in", heard{host: 50}, []*wanted.Route{until(20, block)}, heard{host: 20}},
-		{"nobody says when a block ends", heard{host: 50}, []*wanted.Route{until(0, block)}, heard{host: 50}},
-		{"nobody says when a piece ends", heard{block: 50}, []*wanted.Route{until(0, left)}, heard{}},
-		{"nobody says when the milder owner ends", heard{host: 50, other: 60}, []*wanted.Route{until(0, limit), until(0, other)}, heard{other: 60}},
+		{"a narrower rule expires before the rule that it replaces", heard{block: 50}, []*wanted.Route{until(20, left)}, heard{left: 20}},
+		{"the replacing rate limit expires first", heard{host: 50}, []*wanted.Route{until(20, limit)}, heard{limit: 20}},
+		{"a block expires before the host that it replaces", heard{host: 50}, []*wanted.Route{until(20, block)}, heard{host: 20}},
+		{"the expiry of a wider rule is unknown", heard{host: 50}, []*wanted.Route{until(0, block)}, heard{host: 50}},
+		{"the expiry of a narrower rule is unknown", heard{block: 50}, []*wanted.Route{until(0, left)}, heard{}},
+		{"the expiry of a replacing rate limit is unknown", heard{host: 50, other: 60}, []*wanted.Route{until(0, limit), until(0, other)}, heard{other: 60}},
 		{"a piece that some router must not receive", heard{block: 50}, []*wanted.Route{keyOnly(left, "core", "edge")}, heard{}},
 		{"a rule that some router must not receive any more", heard{host: 50}, []*wanted.Route{keyOnly(host, "core", "edge")}, heard{host: 50}},
 		{"one group has a wider rule, the other one a narrower", heard{block + " core": 50, host + " edge": 60}, []*wanted.Route{rule(left)}, heard{left + " core": 50, host + " edge": 60}},
@@ -100,14 +100,14 @@ func TestNarrowed(t *testing.T) {
 				}
 				got[text] = r.NotAfter
 				if r.Rule.Match.Key() != r.Key {
-					t.Errorf("%s has the key %s", text, r.Key)
+					t.Errorf("route %s has key %s, want %s", text, r.Key, r.Rule.Match.Key())
 				}
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("announced (-want +got):\n%s", diff)
 			}
 			if got, want := n.Standing(), (Standing{10, 12, len(a.newest().Routes)}); got != want {
-				t.Errorf("stands at %+v, want %+v", got, want)
+				t.Errorf("Standing() = %+v, want %+v", got, want)
 			}
 		})
 	}
@@ -123,13 +123,13 @@ func TestNarrowedInTurn(t *testing.T) {
 		want Standing
 	}{
 		{"an older view", func(n *Narrowed) error { return n.Follow(t.Context(), View{Revision: 9}) }, Standing{10, 10, 1}},
-		{"the controller tells the same again", func(n *Narrowed) error {
+		{"the controller resends its old set", func(n *Narrowed) error {
 			if err := n.Follow(t.Context(), none); err != nil {
 				return err
 			}
 			return n.Set(t.Context(), told)
 		}, Standing{10, 12, 0}},
-		{"the controller follows again", func(n *Narrowed) error {
+		{"the controller sends a newer set", func(n *Narrowed) error {
 			if err := n.Follow(t.Context(), none); err != nil {
 				return err
 			}
@@ -140,7 +140,7 @@ func TestNarrowedInTurn(t *testing.T) {
 			a := &fakeAnnouncer{}
 			n := &Narrowed{Announcer: a}
 			if err := n.Follow(t.Context(), View{Revision: 5}); err != nil || a.count() != 0 || n.Standing() != (Standing{}) {
-				t.Errorf("before the first set: %v, %d sets, %+v", err, a.count(), n.Standing())
+				t.Errorf("Follow before the first set: error %v, %d sets announced, Standing() = %+v; want nil, 0 and the zero value", err, a.count(), n.Standing())
 			}
 			if err := n.Set(t.Context(), told); err != nil {
 				t.Fatal(err)
@@ -149,7 +149,7 @@ func TestNarrowedInTurn(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := n.Standing(); got != tt.want || len(a.newest().Routes) != tt.want.Routes {
-				t.Errorf("stands at %+v with %d routes, want %+v", got, len(a.newest().Routes), tt.want)
+				t.Errorf("Standing() = %+v with %d routes announced, want %+v", got, len(a.newest().Routes), tt.want)
 			}
 		})
 	}
@@ -187,7 +187,7 @@ func TestNarrowedWithheld(t *testing.T) {
 			}
 			got := a.newest()
 			if len(got.Routes) != 1 || got.Routes[0].Rule.String() != tt.expects.Rule.String() {
-				t.Errorf("announces %v, want %s", got.Routes, tt.expects.Rule)
+				t.Errorf("announced %v, want only %s", got.Routes, tt.expects.Rule)
 			}
 			if diff := cmp.Diff(tt.withheld, got.Withheld); diff != "" {
 				t.Errorf("withheld (-want +got):\n%s", diff)

@@ -21,7 +21,7 @@ func TestOldMatchShieldsNoWantedDiscard(t *testing.T) {
 		v := View{Revision: 2, Routes: []*wanted.Route{routeOf("proto udp => rate 100Mbps"), routeOf(discard)}}
 		got := v.narrow(wanted.Set{Revision: 1, Routes: []*wanted.Route{old}})
 		if kept := slices.ContainsFunc(got.Routes, func(r *wanted.Route) bool { return r.Key == old.Key }); kept != wantKept {
-			t.Errorf("beside %q, the old match is announced: %t", discard, kept)
+			t.Errorf("view with %q: old match is announced = %t, want %t", discard, kept, wantKept)
 		}
 	}
 }

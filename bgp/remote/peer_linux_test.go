@@ -65,10 +65,10 @@ func TestAnotherUser(t *testing.T) {
 	defer cc.Close()
 	_, err = speakerv1.NewSpeakerServiceClient(cc).WithdrawAll(t.Context(), &speakerv1.WithdrawAllRequest{Reason: "x"})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "run the command as root") {
-		t.Errorf("got %v", err)
+		t.Errorf("WithdrawAll as another user = %v, want PermissionDenied with %q", err, "run the command as root")
 	}
 	if f.st.Out != nil {
-		t.Error("the order of another user was obeyed")
+		t.Errorf("drain request after the denied call = %+v, want none", f.st.Out)
 	}
 }
 

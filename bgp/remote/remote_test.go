@@ -189,7 +189,7 @@ func TestWithdrawAllAndResume(t *testing.T) {
 	f.goneAfter = 3
 	c, path := serve(t, f)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("socket: %v, %v", info, err)
+		t.Errorf("Stat(socket) = %v, %v; want mode 0600", info, err)
 	}
 	first, err := c.WithdrawAll(t.Context(), &speakerv1.WithdrawAllRequest{Reason: " wrong rule ", OnBehalfOf: "alice"})
 	if err != nil {
@@ -215,30 +215,30 @@ func TestWithdrawAllAndResume(t *testing.T) {
 		},
 	}
 	if diff := cmp.Diff(want, first, protocmp.Transform()); diff != "" {
-		t.Errorf("answer (-want +got):\n%s", diff)
+		t.Errorf("WithdrawAll response (-want +got):\n%s", diff)
 	}
 	if by := first.GetSpeaker().GetOut().GetBy(); !strings.HasSuffix(by, " (alice by sudo)") {
-		t.Errorf("ordered by %q", by)
+		t.Errorf("Out.By = %q, want suffix %q", by, " (alice by sudo)")
 	}
 	again, err := c.WithdrawAll(t.Context(), &speakerv1.WithdrawAllRequest{Reason: "again", Wait: durationpb.New(time.Minute)})
 	if err != nil || !again.GetAlready() || !again.GetComplete() || again.GetSpeaker().GetOut().GetReason() != "wrong rule" {
-		t.Errorf("again, waiting: %v, %v", again, err)
+		t.Errorf("second WithdrawAll with Wait = %v, %v; want Already, Complete and the first reason", again, err)
 	}
 	f.keeps = errors.New("cannot resume, everything stays withdrawn: disk on fire")
 	if _, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "disk on fire") {
-		t.Errorf("resume with a disk on fire: %v", err)
+		t.Errorf("Resume with a failing disk = %v, want FailedPrecondition with the speaker's error", err)
 	}
 	f.keeps = nil
 	r, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{})
 	if err != nil || r.GetEnded().GetReason() != "wrong rule" || r.GetSpeaker().GetOut() != nil {
-		t.Errorf("resume: %v, %v", r, err)
+		t.Errorf("Resume = %v, %v; want the first request as Ended, and a speaker that is not drained", r, err)
 	}
 	if r, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); err != nil || r.GetEnded() != nil {
-		t.Errorf("resume of what is not out: %v, %v", r, err)
+		t.Errorf("Resume when not drained = %v, %v; want no Ended and no error", r, err)
 	}
 	st, err := c.Status(t.Context(), &speakerv1.StatusRequest{})
 	if err != nil || st.GetSpeaker().GetSessions()[0].GetAnnounced() != 3 {
-		t.Errorf("status: %v, %v", st, err)
+		t.Errorf("Status after Resume = %v, %v; want 3 announced routes in the first session", st, err)
 	}
 }
 
@@ -259,7 +259,7 @@ func TestDamagedOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(c.want, st.GetSpeaker().GetOut(), protocmp.Transform()); diff != "" {
-			t.Errorf("order (-want +got):\n%s", diff)
+			t.Errorf("drain request (-want +got):\n%s", diff)
 		}
 	}
 }
@@ -283,12 +283,12 @@ func TestRefuses(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			_, err := c.WithdrawAll(t.Context(), row.req)
 			if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), row.want) {
-				t.Errorf("got %v, want %q", err, row.want)
+				t.Errorf("WithdrawAll = %v, want InvalidArgument with %q", err, row.want)
 			}
 		})
 	}
 	if f.st.Out != nil {
-		t.Errorf("withdrawn nevertheless: %+v", f.st.Out)
+		t.Errorf("drain request after the invalid calls = %+v, want none", f.st.Out)
 	}
 }
 
@@ -298,7 +298,7 @@ func TestPanic(t *testing.T) {
 	f.panics = true
 	c, _ := serve(t, f)
 	if _, err := c.Status(t.Context(), &speakerv1.StatusRequest{}); status.Code(err) != codes.Internal {
-		t.Errorf("got %v", err)
+		t.Errorf("Status with a panicking speaker = %v, want code Internal", err)
 	}
 	f.mu.Lock()
 	f.panics = false
@@ -332,16 +332,16 @@ func TestPaths(t *testing.T) {
 		dial, listen error
 	}{
 		{"nothing", at("nothing"), remote.ErrNoSocket, nil},
-		{"a directory that is none", at("file/socket"), remote.ErrNoSocket, os.ErrInvalid},
+		{"the parent is a regular file", at("file/socket"), remote.ErrNoSocket, os.ErrInvalid},
 		{"a file", at("file"), remote.ErrNoSpeaker, remote.ErrNoSpeaker},
-		{"a socket that was left", at("left"), remote.ErrNobody, nil},
+		{"a stale socket", at("left"), remote.ErrNobody, nil},
 		{"a socket in use", used, nil, remote.ErrInUse},
 		{"a path too long", at(strings.Repeat("x", remote.MaxPath)), remote.ErrNoSocket, os.ErrInvalid},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cl, err := remote.Dial(t.Context(), c.path)
 			if !errors.Is(err, c.dial) || (err == nil) != (c.dial == nil) {
-				t.Errorf("dial: %v, want %v", err, c.dial)
+				t.Errorf("Dial(%q) = %v, want %v", c.path, err, c.dial)
 			}
 			if err == nil {
 				cl.Close()
@@ -349,9 +349,9 @@ func TestPaths(t *testing.T) {
 			l, err := remote.Listen(c.path)
 			switch {
 			case c.listen == nil && err != nil, c.listen != nil && err == nil:
-				t.Errorf("listen: %v, want %v", err, c.listen)
+				t.Errorf("Listen(%q) = %v, want %v", c.path, err, c.listen)
 			case c.listen != nil && !errors.Is(c.listen, os.ErrInvalid) && !errors.Is(err, c.listen):
-				t.Errorf("listen: %v, want %v", err, c.listen)
+				t.Errorf("Listen(%q) = %v, want %v", c.path, err, c.listen)
 			}
 			if err == nil {
 				l.Close()
@@ -359,6 +359,6 @@ func TestPaths(t *testing.T) {
 		})
 	}
 	if b, err := os.ReadFile(at("file")); err != nil || string(b) != "precious" {
-		t.Errorf("the file is now %q, %v", b, err)
+		t.Errorf("regular file after Listen = %q, %v; want its content unchanged", b, err)
 	}
 }

@@ -14,6 +14,6 @@ func TestLostSessionHasADeadline(t *testing.T) {
 		Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: wanted.SessionConnecting, Remaining: 85 * time.Second}},
 	}).GetSessions()[0].GetDetail()
 	if want := "the router may hold this node's routes for another 1m25s; no answer"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("session detail = %q, want %q", got, want)
 	}
 }

@@ -59,7 +59,7 @@ func TestRestore(t *testing.T) {
 			got := h.set
 			times := []wanted.Instant{got.LeaseUntil, got.Routes[0].NotAfter, got.Routes[1].NotAfter}
 			if diff := cmp.Diff(r.want, times); diff != "" {
-				t.Errorf("lease and ends (-want +got):\n%s", diff)
+				t.Errorf("LeaseUntil and NotAfter of each route (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -70,13 +70,13 @@ func TestRestore(t *testing.T) {
 		if h, _, err := f.decodeFile(bad); err == nil {
 			// What is not of the set itself, such as the time of writing, is outside of its digest.
 			if !sameRules(h.set, set) {
-				t.Errorf("octet %d changed: announces %+v", i, h.set)
+				t.Errorf("decodeFile with octet %d corrupted = %+v, want an error or the original rules", i, h.set)
 			}
 		}
 	}
 	for _, n := range []int{0, 1, len(data) / 2, len(data) - 40} {
 		if _, _, err := store("a", 300*second, 5200).decodeFile(data[:n]); err == nil {
-			t.Errorf("%d octets of %d are taken for a set", n, len(data))
+			t.Errorf("decodeFile(first %d of %d octets) succeeded, want an error", n, len(data))
 		}
 	}
 }
@@ -123,7 +123,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if h, _, err := storeAt("", nil).decodeFile(data); err == nil && slices.Contains(h.set.Routes, nil) {
-			t.Fatal("a nil route was restored")
+			t.Fatalf("decodeFile(%x) restored a nil route, want an error or only non-nil routes", data)
 		}
 	})
 }
@@ -165,12 +165,12 @@ func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 					t.Fatal(err)
 				case row.diskFails:
 					if !errors.Is(loading, fs.ErrNotExist) {
-						t.Errorf("restored %+v, %v; want no file", got, loading)
+						t.Errorf("Load() = %+v, %v; want fs.ErrNotExist", got, loading)
 					}
 				case loading != nil || !sameRules(got, narrow) || got.IncompleteUntil == 0:
-					t.Errorf("restored %+v, %v; want the narrow rule", got, loading)
+					t.Errorf("Load() = %+v, %v; want the narrow rule and a non-zero IncompleteUntil", got, loading)
 				case next.Set(t.Context(), got) != nil || next.Set(t.Context(), wide) == nil:
-					t.Error("a lagging controller brings the wide rule back")
+					t.Error("after the restart: Set rejected the restored set or accepted the older wide one, want only the restored set accepted")
 				}
 				next.appends.Wait()
 			})
@@ -189,7 +189,7 @@ func TestHungDiskStopsNoWithdrawal(t *testing.T) {
 	st.appends.Wait()
 	got, loading := storeAt(path, nil).Load()
 	if err := errors.Join(err, loading); err != nil || a.count() != 3 || got.Revision != 3 || len(got.Routes) != 0 {
-		t.Errorf("%d sets took effect, and %+v is saved: %v", a.count(), got, err)
+		t.Errorf("%d sets took effect, saved set = %+v, error %v; want 3, revision 3 without routes, nil", a.count(), got, err)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestSetIsKeptSoon(t *testing.T) {
 			err := st.Set(ctx, set)
 			synctest.Wait()
 			if got, loading := storeAt(path, nil).Load(); err != nil || loading != nil || !sameRules(got, set) {
-				t.Errorf("revision %d: saved %+v: %v, %v", set.Revision, got, err, loading)
+				t.Errorf("revision %d: saved set = %+v, Set error %v, Load error %v; want the rules of that revision and no errors", set.Revision, got, err, loading)
 			}
 		}
 		cancel()

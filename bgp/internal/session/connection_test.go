@@ -49,7 +49,7 @@ func FuzzScanner(f *testing.F) {
 			})
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("(-want +got):\n%s", diff)
+			t.Errorf("scanned messages (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -89,8 +89,8 @@ func TestWhatIsWritten(t *testing.T) {
 		end  func(*connection)
 		last []byte
 	}{
-		"our NOTIFICATION": {func(c *connection) { _, _ = c.Write(cease) }, cease},
-		"the router's":     {func(c *connection) { c.scanner.scan(cease, c.inspectMessage) }, nil},
+		"our NOTIFICATION":          {func(c *connection) { _, _ = c.Write(cease) }, cease},
+		"the router's NOTIFICATION": {func(c *connection) { c.scanner.scan(cease, c.inspectMessage) }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, written := overLoopback(t)
@@ -101,10 +101,10 @@ func TestWhatIsWritten(t *testing.T) {
 			}
 			row.end(c)
 			if err := c.send(ours, false); !errors.Is(err, errClosed) {
-				t.Errorf("an UPDATE after the end: %v", err)
+				t.Errorf("send after the NOTIFICATION = %v, want errClosed", err)
 			}
 			if diff := cmp.Diff(slices.Concat(keepalive, ours, row.last), written()); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("written bytes (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -131,7 +131,7 @@ func TestEngineStopsAtAnyMoment(t *testing.T) {
 		e.Close()
 		for _, ev := range e.Events() {
 			if end, is := ev.(Ended); is && end.Failed != nil {
-				t.Fatal(end.Failed)
+				t.Fatalf("Close after %d yields: Ended.Failed = %v, want nil", i, end.Failed)
 			}
 		}
 		other, err := l.Accept()
@@ -150,6 +150,6 @@ func TestEndOfRIB(t *testing.T) {
 	s := &Session{conn: c, encoder: encoder{endOfRIBFamilies: []gobgp.Family{gobgp.RF_FS_IPv4_UC}}}
 	err := s.SendEndOfRIB()
 	if diff := cmp.Diff(message(2, 0, 0, 0, 6, 0x80, 15, 3, 0, 1, 133), written()); diff != "" || err != nil { // MP_UNREACH_NLRI without routes
-		t.Errorf("error %v (-want +got):\n%s", err, diff)
+		t.Errorf("SendEndOfRIB() = %v, want nil; written bytes (-want +got):\n%s", err, diff)
 	}
 }

@@ -28,7 +28,7 @@ func TestNotification(t *testing.T) {
 		{"state machine", 5, 3, nil, meaning{}},
 		{"limit without its bound", 6, 1, nil, meaning{OverLimit: true}},
 		{"limit with its bound", 6, 1, []byte{0, 2, 133, 0, 0, 1, 44}, meaning{OverLimit: true, Family: flowspec.IPv6, Most: 300}},
-		{"limit of a family that is none of ours", 6, 1, []byte{0, 25, 70, 0, 0, 1, 44}, meaning{OverLimit: true}},
+		{"limit of an unsupported family", 6, 1, []byte{0, 25, 70, 0, 0, 1, 44}, meaning{OverLimit: true}},
 		{"limit in a hard reset", 6, 9, []byte{6, 1, 0, 1, 133, 0, 0, 0, 7}, meaning{OverLimit: true, Family: flowspec.IPv4, Most: 7}},
 		{"administrative shutdown", 6, 2, []byte("\x04late"), meaning{ByOperator: true}},
 		{"neighbour removed", 6, 3, nil, meaning{ByOperator: true}},
@@ -48,11 +48,11 @@ func TestNotification(t *testing.T) {
 				got.Family, got.Most = f, most
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("classification (-want +got):\n%s", diff)
 			}
 		})
 	}
 	if n := parseNotification([]byte{3}); n != nil || n.RejectsMessage() || n.MaxPrefix() {
-		t.Errorf("one octet is taken for a NOTIFICATION: %+v", n)
+		t.Errorf("parseNotification(one octet) = %+v, want nil, which is neither a rejection nor a max-prefix Cease", n)
 	}
 }

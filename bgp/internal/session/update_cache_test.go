@@ -33,11 +33,11 @@ func TestCachedUpdatesAreThoseOfTheSession(t *testing.T) {
 		}
 		got, err := sharing.encode(changes)
 		if err != nil || !bytes.Equal(got, want) {
-			t.Fatalf("to AS %d with %+v: %x, %v\nwant %x", r.ASN, o, got, err, want)
+			t.Fatalf("cached encode for AS %d with capabilities %+v = %x, %v\nwant %x", r.ASN, o, got, err, want)
 		}
 	}
 	if found < 100 {
-		t.Errorf("only %d writes were found in the cache", found)
+		t.Errorf("got %d cache hits, want at least 100", found)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestTableIsNotCached(t *testing.T) {
 		}
 		cache.put(sessionForm{}, changes, []byte{1})
 		if _, found := cache.get(sessionForm{}, changes); found != want {
-			t.Errorf("%d changes: found is %t", size, found)
+			t.Errorf("get after put of %d changes: found = %t, want %t", size, found, want)
 		}
 	}
 }

@@ -55,15 +55,15 @@ func TestLengthField(t *testing.T) {
 				t.Fatal(err)
 			}
 			if want := append(c.length, octets...); !bytes.Equal(got, want) {
-				t.Errorf("%x\nwant %x", got, want)
+				t.Errorf("Serialize() = %x\nwant %x", got, want)
 			}
 			if a.Len() != len(got) {
-				t.Errorf("Len = %d for %d octets", a.Len(), len(got))
+				t.Errorf("Len() = %d, want %d", a.Len(), len(got))
 			}
 			// The codec reads back what went out.
 			back, n, err := flowspec.DecodeNLRI(flowspec.IPv4, got)
 			if err != nil || n != len(got) || !back.Equal(m) {
-				t.Errorf("decoded %d of %d octets to %q: %v", n, len(got), back, err)
+				t.Errorf("DecodeNLRI = %q, %d, %v; want %q, %d, nil", back, n, err, m, len(got))
 			}
 		})
 	}
@@ -117,7 +117,7 @@ func TestUpdateOctets(t *testing.T) {
 		{"eBGP", 65001, true, flow, "", origin + own + med + noExport + rule + discard + large, ""},
 		{"iBGP", 65010, true, flow, "", origin + "400200 " + med + "400504 00000064 " + noExport + rule + discard + large, ""},
 		{"a router without 4-octet AS numbers", 65001, false, flow, "", origin + "400204 0201 fde9 " + med + noExport + rule + discard + large, ""},
-		{"and ours has four", 65536, false, flow, "", origin + "400204 0201 5ba0 " + med + noExport + rule + discard + "c01106 0201 00010000 " + large, ""},
+		{"a 4-octet local AS toward such a router", 65536, false, flow, "", origin + "400204 0201 5ba0 " + med + noExport + rule + discard + "c01106 0201 00010000 " + large, ""},
 		{"a test rule has NO_ADVERTISE", 65001, true, testRule, "", origin + own + med + "c00808 ffffff01 ffffff02 " + rule + discard + large, ""},
 		{"a rule is withdrawn", 65001, true, withdrawal(flow), "", "800f0a 0001 85 06 01200a000001", ""},
 		{"IPv4 blackhole", 65001, true, four, "", origin + own + "400304 c0000242 " + med + blackhole + large, "200a000001"},
@@ -136,7 +136,7 @@ func TestUpdateOctets(t *testing.T) {
 			body := fmt.Sprintf("%04x%s%04x%s%s", len(withdrawn)/2, withdrawn, len(attrs)/2, attrs, row.routes)
 			want := fmt.Sprintf("%s%04x02%s", strings.Repeat("ff", 16), gobgp.BGP_HEADER_LENGTH+len(body)/2, body)
 			if diff := cmp.Diff(want, hex.EncodeToString(got)); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("encoded UPDATE (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -160,7 +160,7 @@ func TestUpdatesArePacked(t *testing.T) {
 		{"by family", []Update{host(1, 1), routeTo(wanted.FlowSpec, "2001:db8::/48", 1)}, []int{1, 1}},
 		{"withdrawals of any attributes", []Update{withdrawal(host(1, 1)), withdrawal(host(2, 2))}, []int{-2}},
 		{"in order", []Update{host(1, 1), withdrawal(host(2, 1)), host(3, 1), withdrawal(host(1, 1))}, []int{1, -1, 1, -1}},
-		{"more than one takes", many, []int{570, 430}},
+		{"too many for one UPDATE", many, []int{570, 430}},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestUpdatesArePacked(t *testing.T) {
 				length := binary.BigEndian.Uint16(messages[16:])
 				m, err := gobgp.ParseBGPMessage(messages[:length])
 				if err != nil || length > 4096 {
-					t.Fatalf("an UPDATE of %d octets: %v", length, err)
+					t.Fatalf("parsing an UPDATE of %d octets: error %v; want at most 4096 octets and no error", length, err)
 				}
 				for _, a := range m.Body.(*gobgp.BGPUpdate).PathAttributes {
 					switch a := a.(type) {
@@ -187,7 +187,7 @@ func TestUpdatesArePacked(t *testing.T) {
 				messages = messages[length:]
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("routes per UPDATE (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -198,6 +198,6 @@ func TestMostTagsFit(t *testing.T) {
 	c := routeTo(wanted.Upstream, "2001:db8::1/128", 1, slices.Repeat([]community.Community{community.Tidegate(2)}, MaxTags)...)
 	e := newEncoder(&Config{ASN: 65536, Router: wanted.Router{ASN: 65010}}, peerCapabilities{})
 	if _, err := e.encode([]Update{c}); err != nil {
-		t.Error(err)
+		t.Errorf("encode(route with %d tags) = %v, want nil", MaxTags, err)
 	}
 }

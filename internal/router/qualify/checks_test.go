@@ -20,7 +20,7 @@ func TestBlameExcludesTheRules(t *testing.T) {
 			}
 			restricted := base.Restrict("test", profile.Restrictions{Without: []profile.Feature{c.feature}})
 			if !base.Permits(placed.Rules) || c.feature != "" && restricted.Permits(placed.Rules) {
-				t.Errorf("%s: %q does not decide about %v", placed.Name, c.feature, placed.Rules)
+				t.Errorf("check %s with feature %q: rules %v are forbidden by the base profile or permitted without the feature, want the feature to decide", placed.Name, c.feature, placed.Rules)
 			}
 		}
 	}

@@ -140,7 +140,7 @@ func TestLongRulesWithoutLists(t *testing.T) {
 		fails := slices.ContainsFunc(result.Checks(), func(c policy.CheckResult) bool { return c.TooLong && c.Outcome.Differs() && c.PermittedBy(current) })
 		got, _ := result.Restrict(current, have)
 		if !fails || got.MaxRuleOctets != 55 {
-			t.Errorf("%s: the router fails: %t; max_rule_octets is %d, want 55", m.name, fails, got.MaxRuleOctets)
+			t.Errorf("%s: a permitted rule failed as too long = %t, MaxRuleOctets = %d; want true, 55", m.name, fails, got.MaxRuleOctets)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestOneSessionFlapIsNoDifference(t *testing.T) {
 			}
 			misreadings[0].verify(t, simulate(t, &plantedRouter{misreading: misreading{resets: once}}, &simulatedPath{}))
 			if !flapped {
-				t.Error("the session did not flap")
+				t.Error("the run never triggered the session reset, want exactly one")
 			}
 		})
 	}
@@ -180,7 +180,7 @@ func TestResettingFamilyLeavesTheOtherMeasured(t *testing.T) {
 				want = policy.CheckResets
 			}
 			if c.Outcome != want {
-				t.Errorf("%s resets: %s, %s is %s: %s", broken, c.Family, c.Name, c.Outcome, c.Detail)
+				t.Errorf("router resets on %s rules: %s check %q = %s, want %s; detail: %s", broken, c.Family, c.Name, c.Outcome, want, c.Detail)
 			}
 		}
 	}

@@ -99,7 +99,7 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 	front, _ := kernelPath(t)
 	_, err := dial(t, front, netip.MustParsePrefix("203.0.113.0/24"))
 	if err == nil || !strings.Contains(err.Error(), "the receiver listens for") {
-		t.Errorf("a prefix wider than the receiver's: %v", err)
+		t.Errorf("Dial with a prefix wider than the receiver's = %v, want an error containing %q", err, "the receiver listens for")
 	}
 	sender, err := dial(t, front, prefixes...)
 	must(t, err)
@@ -111,7 +111,7 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 		"a long packet":       {Src: own, Dst: inside, Length: probe.MaxLength + 1},
 	} {
 		if _, err := sender.Exchange(t.Context(), []probe.Burst{{p}}); err == nil {
-			t.Errorf("%s was sent", name)
+			t.Errorf("Exchange(%s) succeeded, want an error", name)
 		}
 	}
 	for _, prefix := range prefixes {
@@ -123,7 +123,7 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 			arrived = fates[0].Arrived && fates[0].DSCP == p.DSCP
 		}
 		if !arrived {
-			t.Errorf("no probe reached %s", p.Dst)
+			t.Errorf("no probe reached %s with DSCP %d in 30 tries, want at least one", p.Dst, p.DSCP)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestProductionFaults(t *testing.T) {
 	}
 	for _, c := range result.Checks() {
 		if want := cmp.Or(differences[c.Name], policy.CheckExact); c.Outcome != want {
-			t.Errorf("%s, %s is %s, want %s: %s", c.Family, c.Name, c.Outcome, want, c.Detail)
+			t.Errorf("%s check %q = %s, want %s; detail: %s", c.Family, c.Name, c.Outcome, want, c.Detail)
 		}
 	}
 }
@@ -192,10 +192,10 @@ func TestTrackedTestPrefixes(t *testing.T) {
 		if strings.Contains(c.Detail, "under untracked") {
 			advised = true
 		} else if c.Outcome != policy.CheckExact {
-			t.Errorf("%s, %s is %s without advice: %s", c.Family, c.Name, c.Outcome, c.Detail)
+			t.Errorf("%s check %q = %s with detail %q, want an exact result or advice about untracked", c.Family, c.Name, c.Outcome, c.Detail)
 		}
 	}
 	if !advised {
-		t.Error("no check names the missing setting")
+		t.Error("no check's detail contains \"under untracked\", want at least one")
 	}
 }

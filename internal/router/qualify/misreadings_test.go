@@ -267,10 +267,10 @@ func (m *misreading) verify(t *testing.T, result *qualify.Result) {
 		t.Logf("%s, %s: %s: %s", c.Family, c.Name, c.Outcome, c.Detail)
 		mended := c.Caveat || !c.PermittedBy(measured)
 		if m.outcome == policy.CheckExact || !mended && !m.remains {
-			t.Errorf("%s, %s is %s, and the measured profile permits it", c.Family, c.Name, c.Outcome)
+			t.Errorf("%s check %q = %s, want it exact, or for a faulty router excluded by the measured profile", c.Family, c.Name, c.Outcome)
 		}
 	}
 	if !found {
-		t.Errorf("the check %q is not %s", m.check, m.outcome)
+		t.Errorf("no result has check %q with outcome %s, want at least one", m.check, m.outcome)
 	}
 }

@@ -24,7 +24,7 @@ func simulate(t *testing.T, router *plantedRouter, path *simulatedPath) (result 
 		var err error
 		result, err = router.qualify(t.Context(), path)
 		if err != nil || time.Since(began) > qualify.TimeLimit {
-			t.Fatalf("after %s: %v", time.Since(began), err)
+			t.Fatalf("Run returned error %v after %s, want nil within %s", err, time.Since(began), qualify.TimeLimit)
 		}
 	})
 	return result
@@ -73,7 +73,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 	nothing := skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return !isMarker(r, all) })
 	for _, c := range simulate(t, &plantedRouter{misreading: misreading{reads: nothing}, all: true}, &simulatedPath{}).Checks() {
 		if c.Outcome != policy.CheckTooLittle || c.Caveat {
-			t.Errorf("without its rules %s, %s is %s", c.Family, c.Name, c.Outcome)
+			t.Errorf("router ignores the rules: %s check %q = %s, Caveat = %t; want %s, false", c.Family, c.Name, c.Outcome, c.Caveat, policy.CheckTooLittle)
 		}
 	}
 	everything := func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
@@ -83,7 +83,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 	for _, c := range simulate(t, &plantedRouter{misreading: misreading{reads: everything}, all: true}, &simulatedPath{}).Checks() {
 		if c.Outcome != policy.CheckTooMuch && len(c.Rules[0].Match.Components) > 1 {
-			t.Errorf("without its conditions %s, %s is %s", c.Family, c.Name, c.Outcome)
+			t.Errorf("router ignores the conditions: %s check %q = %s, want %s", c.Family, c.Name, c.Outcome, policy.CheckTooMuch)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestFailedMatchIsNotSentAgain(t *testing.T) {
 	router := &plantedRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
 		for _, r := range rules {
 			if c, ok := r.Match.Component(flowspec.Fragment); ok && !c.Equal(flowspec.Fragments(flowspec.IsFragment)) {
-				t.Errorf("%s was announced", r)
+				t.Errorf("Run announced %s, want no fragment condition other than is-fragment", r)
 			}
 		}
 		return nil
@@ -109,7 +109,7 @@ func TestEveryFeatureIsChecked(t *testing.T) {
 		p := base.Restrict("test", without(feature))
 		checked := slices.ContainsFunc(checks, func(c policy.CheckResult) bool { return !p.Permits(c.Rules) })
 		if checked == slices.Contains(invisible, feature) {
-			t.Errorf("%s: checked is %t", feature, checked)
+			t.Errorf("feature %s: used by a check = %t, want %t", feature, checked, !checked)
 		}
 	}
 }
@@ -158,11 +158,11 @@ func TestNotMeasured(t *testing.T) {
 				case policy.CheckNotMeasured:
 					explained = explained || strings.Contains(c.Detail, tt.detail)
 				default:
-					t.Errorf("%s, %s is %s: %s", c.Family, c.Name, c.Outcome, c.Detail)
+					t.Errorf("%s check %q = %s, want exact or not measured; detail: %s", c.Family, c.Name, c.Outcome, c.Detail)
 				}
 			}
 			if exact < tt.minExact || !explained {
-				t.Errorf("%d checks are exact, want %d; one names %q: %t", exact, tt.minExact, tt.detail, explained)
+				t.Errorf("%d checks are exact, want at least %d; a detail contains %q = %t, want true", exact, tt.minExact, tt.detail, explained)
 			}
 		})
 	}
@@ -211,7 +211,7 @@ func TestSlowRouter(t *testing.T) {
 	result := simulate(t, &plantedRouter{}, &simulatedPath{delay: delay})
 	misreadings[0].verify(t, result)
 	if (result.InstallTime - delay).Abs() > 50*time.Millisecond {
-		t.Errorf("the time to install is %s, want %s", result.InstallTime, delay)
+		t.Errorf("InstallTime = %s, want %s ± 50ms", result.InstallTime, delay)
 	}
 }
 
@@ -227,7 +227,7 @@ func TestEndedRunHasNoResult(t *testing.T) {
 			return nil
 		}}
 		if result, err := router.qualify(t.Context(), path); result != nil || !errors.Is(err, ended) {
-			t.Errorf("got a result: %t, and the error %v", result != nil, err)
+			t.Errorf("Run: has result = %t, error %v; want false, %v", result != nil, err, ended)
 		}
 	})
 }

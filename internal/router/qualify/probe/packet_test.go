@@ -41,7 +41,7 @@ func TestChecksums(t *testing.T) {
 			}
 		}
 		if err, wrong := decoded.VerifyChecksums(); err != nil || len(wrong) > 0 || decoded.ErrorLayer() != nil {
-			t.Errorf("%v, %+v in\n%s", err, wrong, decoded)
+			t.Errorf("VerifyChecksums() = %v, %+v; want no error, no mismatch and no undecodable layer in\n%s", err, wrong, decoded)
 		}
 	}
 }
@@ -52,13 +52,13 @@ func TestFingerprint(t *testing.T) {
 		p.DSCP = 8
 		dst, marked, _ := parsePacket(append(encodePacket(&p, 1, 2), 0, 0, 0))
 		if dst != p.Dst || marked != (arrivalMessage{sent.Fingerprint, 8}) {
-			t.Errorf("%+v is not recognised after marking and padding", p)
+			t.Errorf("parsePacket(re-marked and padded %+v) = %s, %+v; want %s, %+v", p, dst, marked, p.Dst, arrivalMessage{sent.Fingerprint, 8})
 		}
 		_, next, _ := parsePacket(encodePacket(&p, 1, 3))
 		p.Src = p.Src.Next()
 		_, translated, _ := parsePacket(encodePacket(&p, 1, 2))
 		if next.Fingerprint == sent.Fingerprint || translated.Fingerprint == sent.Fingerprint {
-			t.Errorf("%+v is mistaken for another packet", p)
+			t.Errorf("%+v: fingerprints of the next and the translated probe = %v and %v, want both to differ from %v", p, next.Fingerprint, translated.Fingerprint, sent.Fingerprint)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func FuzzInspect(f *testing.F) {
 		dst, seen, ok := parsePacket(b)
 		paddedDst, padded, _ := parsePacket(append(b[:len(b):len(b)], 0))
 		if ok && (paddedDst != dst || padded != seen) {
-			t.Error("padding changes the report")
+			t.Errorf("parsePacket(%x with padding) = %s, %+v; want %s, %+v", b, paddedDst, padded, dst, seen)
 		}
 	})
 }
