@@ -8,8 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestReceipt: only what a router leaves unacknowledged while this process runs makes it one that does not read, and it has what
-// was written before the octets that it acknowledged.
+// TestAckTrackerRecordSendQueue checks that a router counts as blocked only while data stays
+// unacknowledged and this process runs on time, and that ackedUntil advances to the time by which
+// all acknowledged octets had been written.
 func TestReceipt(t *testing.T) {
 	type look struct {
 		after        time.Duration
@@ -17,7 +18,7 @@ func TestReceipt(t *testing.T) {
 		waits        uint64
 		late         bool
 		blocked      time.Duration
-		has          time.Duration // all that was written by then
+		has          time.Duration // expected ackedUntil
 	}
 	const s = time.Second
 	rows := []struct {

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// wireRow is the actions of a rule and their octets, in hexadecimal with blanks between the fields.
+// actionCase holds the actions of a rule and their expected encoding, in hexadecimal with spaces
+// between the fields.
 type wireRow struct {
 	name    string
 	six     bool
@@ -56,8 +57,9 @@ func wireRows() []wireRow {
 	}
 }
 
-// Every action leaves in the octets of its RFC, in the path attribute that is its own, and the router reads it back; over
-// eBGP as over iBGP, alone and with others.
+// TestActionsOnTheWire checks that every action is encoded as its RFC specifies and in the correct
+// path attribute, and that the router decodes it to the same action. It covers eBGP and iBGP, and
+// single and combined actions.
 func TestActionsOnTheWire(t *testing.T) {
 	rows := wireRows()
 	ebgp, ibgp := router(t), router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
@@ -89,7 +91,7 @@ func TestActionsOnTheWire(t *testing.T) {
 		}
 	}
 
-	// Other actions take the place of the ones before, from one attribute to the other too.
+	// New actions replace the old ones without a withdrawal, even if they use the other attribute.
 	target := *w.Routes[9]
 	target.Rule.Actions = rows[10].actions
 	next := base(2, w.Routers...)
@@ -104,7 +106,8 @@ func TestActionsOnTheWire(t *testing.T) {
 	}
 }
 
-// octets reads hexadecimal digits with blanks between.
+// decodeCommunities decodes each string, hexadecimal digits with optional spaces, into a community
+// of n octets.
 func octets[T [8]byte | [20]byte](t *testing.T, text []string, n int) []T {
 	t.Helper()
 	var out []T

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// The backlog of a paced router waits for turns. An urgent rule and a withdrawal do not.
+// TestBacklogLeavesInTurns checks that the backlog of a paced router is sent only while its worker
+// holds a turn (see turnQueue), and that an urgent rule and a withdrawal are sent without a turn.
 func TestBacklogLeavesInTurns(t *testing.T) {
 	const pace, all = 1500, 6000
 	r := router(t)
@@ -41,7 +42,9 @@ func TestBacklogLeavesInTurns(t *testing.T) {
 	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
 }
 
-// A router that rejected a rule is not dialled before it has had its turn to find the suspects. It would hear the rule again.
+// TestNoRedialBeforeSuspectsAreFound checks that a router that rejected a rule is not dialled again
+// until its worker has had a turn to determine the suspect rules. Otherwise the router would
+// receive the bad rule again.
 func TestComplaintWaitsForATurn(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	var heard atomic.Int32

@@ -19,7 +19,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// bareGoBGP is GoBGP as its own documentation uses it, with its own FlowSpec type: what the speaker is measured against.
+// bareGoBGP is the baseline for the benchmarks: GoBGP used as its documentation describes, with its
+// own FlowSpec type.
 type bareGoBGP struct{ *server.BgpServer }
 
 func startBare(t testing.TB, r *bgprouter.Router) bareGoBGP {
@@ -48,7 +49,7 @@ func startBare(t testing.TB, r *bgprouter.Router) bareGoBGP {
 	return bareGoBGP{s}
 }
 
-// paths makes what routes say in GoBGP's own types, with the attributes that the speaker sends.
+// paths converts routes to GoBGP paths with the attributes that the speaker sends.
 func (b bareGoBGP) paths(t testing.TB, routes []*wanted.Route) []*apiutil.Path {
 	t.Helper()
 	out := make([]*apiutil.Path, 0, len(routes))
@@ -94,8 +95,8 @@ func (b bareGoBGP) delete(t testing.TB, paths []*apiutil.Path) {
 	}
 }
 
-// BenchmarkAll measures, in one run, how long it takes until a router has n rules: from Set, and from bare GoBGP's
-// batched AddPath with paths that are ready made. The metric x-bare is the ratio of the medians.
+// BenchmarkAll measures the time until a router has n rules, both from Speaker.Set and from bare
+// GoBGP's batched AddPath with prebuilt paths. The metric x-bare is the ratio of the two medians.
 func BenchmarkAll(b *testing.B) {
 	for _, n := range []int{1000, 10_000} {
 		b.Run(fmt.Sprintf("rules=%d", n), func(b *testing.B) {
@@ -149,7 +150,8 @@ func median(d []time.Duration) time.Duration {
 	return d[len(d)/2]
 }
 
-// BenchmarkOneRule measures from Set to the router for one more rule while others are announced, against bare GoBGP.
+// BenchmarkOneRule measures the time from Set until the router has one additional rule, while n
+// others are announced. It reports the same time for bare GoBGP.
 func BenchmarkOneRule(b *testing.B) {
 	for _, n := range []int{0, 1000, 10_000} {
 		b.Run(fmt.Sprintf("active=%d", n), func(b *testing.B) {
@@ -222,7 +224,7 @@ func BenchmarkMemory(b *testing.B) {
 		w := base(s.Status().Revision+1, to)
 		w.Routes = routes
 		s.set(w)
-		// The witness is in this process too: its own share is measured after the speaker has gone quiet.
+		// The test router runs in this process too, so the result includes its memory.
 		wait(b, r, "all", func(t bgprouter.Table) bool { return t.Len() == n })
 		b.ReportMetric((heap()-before)/n, "B/rule-with-witness")
 		s.set(base(w.Revision+1, to))

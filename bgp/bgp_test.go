@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// clock is an elapsed clock that goes on by itself and can be moved forward.
+// clock is a monotonic clock that runs in real time and can also be moved forward.
 type clock struct {
 	start time.Time
 	skip  atomic.Int64
@@ -33,24 +33,25 @@ func (c *clock) now() wanted.Instant {
 
 func (c *clock) in(d time.Duration) wanted.Instant { return c.now() + wanted.Instant(d) }
 
-// pass makes the clock jump.
+// advance moves the clock forward by d.
 func (c *clock) pass(d time.Duration) { c.skip.Add(int64(d)) }
 
 const ourASN = 65001
 
-// patience ends tests that hang. Nothing that works takes nearly as long, on a busy machine either.
+// waitTimeout ends tests that hang. It is far longer than a passing test needs, even on a busy
+// machine.
 const patience = 2 * time.Minute
 
-// bench is a speaker at work with the routers that it talks to.
+// testSpeaker is a Speaker under test, with its clock and the functions that start and stop it.
 type bench struct {
 	*bgp.Speaker
 	t     testing.TB
 	clock *clock
 	begin func() // starts the speaker
-	stop  func() // ends the speaker and waits
+	stop  func() // stops the speaker and waits for Run to return
 }
 
-// start runs a speaker, alone.
+// startSpeaker creates and runs a speaker. It does not mark the test as parallel.
 func start(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	t.Helper()
 	b := inert(t, change...)
@@ -58,7 +59,8 @@ func start(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	return b
 }
 
-// TestMain lets all tests that wait for routers do so at the same time: they use little of the processor.
+// TestMain lets up to 32 tests run in parallel, because they mostly wait for routers and use little
+// CPU.
 func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "32"); err != nil {
 		panic(err)
@@ -66,14 +68,14 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// join makes t run side by side with the others that do, with a speaker at work.
+// startParallelSpeaker marks t as parallel, and then creates and runs a speaker.
 func join(t *testing.T, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	t.Helper()
 	t.Parallel()
 	return start(t, change...)
 }
 
-// inert makes a speaker that does not run yet.
+// newSpeaker creates a speaker without running it.
 func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	t.Helper()
 	c := newClock()
@@ -116,7 +118,7 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	return b
 }
 
-// session is the status of the session with the router of that name.
+// session returns the status of the session with the named router.
 func (b *bench) session(name string) wanted.SessionStatus {
 	b.t.Helper()
 	st := b.Status()
@@ -127,7 +129,7 @@ func (b *bench) session(name string) wanted.SessionStatus {
 	return st.Sessions[i]
 }
 
-// states are the states of the routes on the session with the router of that name.
+// states returns the state of each route at the named router.
 func (b *bench) states(name string) map[flowspec.Key]wanted.RouteState {
 	b.t.Helper()
 	out := make(map[flowspec.Key]wanted.RouteState)
@@ -137,7 +139,7 @@ func (b *bench) states(name string) map[flowspec.Key]wanted.RouteState {
 	return out
 }
 
-// waitStates waits until the status says that of the routes on the session with the router of that name.
+// waitStates waits until the states of the routes at the named router equal want.
 func (b *bench) waitStates(name string, want map[flowspec.Key]wanted.RouteState) {
 	b.t.Helper()
 	waitStatus(b.t, b, fmt.Sprintf("routes at %s: %v", name, want), func() bool { return maps.Equal(b.states(name), want) })
@@ -150,7 +152,7 @@ func (b *bench) set(w wanted.Set) {
 	}
 }
 
-// router starts a witness.
+// startRouter starts an in-process BGP router that records the routes that it receives.
 func router(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
 	t.Helper()
 	cfg := bgprouter.Config{ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.1")}
@@ -173,7 +175,7 @@ func router(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
 	return r
 }
 
-// peerWorker describes r for a Set.
+// peerWorker returns the entry for r in a Set.
 func peerWorker(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
 	w := wanted.Router{
 		Name: name, Address: r.Addr().Addr(), Port: r.Addr().Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec,
@@ -185,7 +187,7 @@ func peerWorker(name string, r *bgprouter.Router, change ...func(*wanted.Router)
 	return w
 }
 
-// discard is the route that discards all traffic to dst.
+// discard returns a FlowSpec route that discards all traffic to dst.
 func discard(t testing.TB, dst string) *wanted.Route {
 	t.Helper()
 	return route(netip.MustParsePrefix(dst), flowspec.Discard())
@@ -203,7 +205,7 @@ func route(p netip.Prefix, a flowspec.Action) *wanted.Route {
 	}
 }
 
-// hosts makes n host routes from 10.0.0.0 on.
+// hosts returns n discard routes for consecutive host addresses, starting at 10.0.0.0.
 func hosts(n int) []*wanted.Route {
 	out := make([]*wanted.Route, n)
 	for i := range out {
@@ -213,7 +215,8 @@ func hosts(n int) []*wanted.Route {
 	return out
 }
 
-// base is a Set without routes for those routers.
+// baseSet returns a Set with the given routers, the official prefixes of these tests, and no
+// routes.
 func base(revision uint64, routers ...wanted.Router) wanted.Set {
 	return wanted.Set{
 		Revision: revision, LeaseUntil: 1 << 62, Routers: routers,
@@ -231,7 +234,7 @@ func timeout(t testing.TB, d time.Duration) context.Context {
 	return ctx
 }
 
-// wait fails the test unless cond holds at r in the end.
+// waitRoutes waits until the table of r satisfies cond, and fails the test after waitTimeout.
 func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Table) bool) {
 	t.Helper()
 	if err := r.WaitRoutes(timeout(t, patience), cond); err != nil {
@@ -239,7 +242,9 @@ func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Ta
 	}
 }
 
-// lost waits until the session of that number has ended. By the time that a test looks the router may have all rules again.
+// waitSessionDown waits until the router's session with the given number, counted from 1, has
+// ended. Waiting for an empty table would be racy, because the next session may already have
+// restored the rules.
 func lost(t testing.TB, r *bgprouter.Router, number int) {
 	t.Helper()
 	if err := r.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
@@ -247,6 +252,7 @@ func lost(t testing.TB, r *bgprouter.Router, number int) {
 	}
 }
 
+// has returns a condition that is true if a table contains exactly the given keys.
 func has(keys ...flowspec.Key) func(bgprouter.Table) bool {
 	return func(t bgprouter.Table) bool {
 		for _, k := range keys {

@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// A speaker that gets a small part of one processor is late and says so. It takes no router for one that has stopped reading.
+// TestShortOfProcessor checks that a speaker that gets only a small share of one CPU reports that
+// it is starved, and does not reset any session on the assumption that the router has stopped
+// reading.
 //
 //suite:slow
 func TestShortOfProcessor(t *testing.T) {
@@ -29,7 +31,7 @@ func TestShortOfProcessor(t *testing.T) {
 
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	over := time.Now().Add(20 * time.Second)
-	for range 200 { // each has the processor for 10 ms, whatever else the machine does
+	for range 200 { // each goroutine holds the CPU for 10 ms at a time, whatever the machine's load
 		go func() {
 			for time.Now().Before(over) {
 				for turn := time.Now(); time.Since(turn) < 10*time.Millisecond; {

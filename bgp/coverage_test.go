@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Listed or indexed, a coverage answers as a plain list of its destinations does.
+// TestPendingDestinationsAgreesWithPlainList checks overlaps against a linear search over random
+// additions and removals, with destinations in both the unindexed list and the index.
 func TestCoverage(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func() netip.Prefix {
@@ -45,7 +46,8 @@ func TestCoverage(t *testing.T) {
 	}
 }
 
-// The rules of a new session are not indexed, although some of them end before they are written.
+// TestPendingDestinationsSkipsIndexForNewSession checks that no index is built for the initial
+// rules of a session, which are removed in order, even if one is removed early.
 func TestCoverageOfANewSession(t *testing.T) {
 	var c pendingDestinations
 	host := func(i int) netip.Prefix {

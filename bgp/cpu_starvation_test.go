@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Being CPU-starved is said once, for as long as it lasts.
+// TestStarvationMonitorLogsOnlyTransitions checks that CPU starvation is logged once when it begins
+// and once when it ends, and that the longest wait is reported in between.
 func TestLateness(t *testing.T) {
 	var log bytes.Buffer
 	l := &starvationMonitor{log: slog.New(slog.NewTextHandler(&log, nil))}
@@ -17,7 +18,7 @@ func TestLateness(t *testing.T) {
 		name     string
 		at, by   time.Duration
 		most     time.Duration
-		said     int // records so far
+		said     int // log records so far
 		mentions string
 	}{
 		{"in time", 0, 0, 0, 0, ""},

@@ -20,13 +20,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// mutation makes Sets out of Sets, as the controller does: most routes are shared with the Set before.
+// setMutator generates random sequences of Sets. Like the controller's Sets, each one shares most
+// of its routes with the previous one.
 type mutation struct {
 	rnd *rand.Rand
 	now wanted.Instant
 }
 
-// sixth is an IPv6 host.
+// ipv6Host returns the host prefix 2001:db8::n/128.
 func sixth(n int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(n)}), 128)
 }
@@ -34,7 +35,8 @@ func sixth(n int) netip.Prefix {
 func (m *mutation) route(n int) *wanted.Route {
 	p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 32)
 	if n%16 == 15 {
-		p = netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 255, 0, byte(n)}), 32) // protected: refused
+		// Protected, so the guard refuses it.
+		p = netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 255, 0, byte(n)}), 32)
 	}
 	if n%4 == 2 {
 		p = sixth(n)
@@ -57,7 +59,7 @@ func (m *mutation) route(n int) *wanted.Route {
 	return r
 }
 
-// next is a Set that comes after w.
+// next returns a random successor of w.
 func (m *mutation) next(w *wanted.Set) *wanted.Set {
 	n := *w
 	n.Revision++
@@ -74,7 +76,7 @@ func (m *mutation) next(w *wanted.Set) *wanted.Set {
 		}
 		switch m.rnd.IntN(8) {
 		case 0, 1: // removed
-		case 2: // for each group another
+		case 2: // a different route for each group
 			other := *r
 			r.Groups, other.Groups, other.MED = []string{"edge"}, []string{"core"}, 9
 			n.Routes = slices.Insert(n.Routes, i, r, &other)
@@ -95,7 +97,7 @@ func (m *mutation) next(w *wanted.Set) *wanted.Set {
 	return &n
 }
 
-// said is what a judged route says, without its place in memory.
+// describeRoutes formats the contents of each route, so that routes can be compared by value.
 func said(js []*checkedRoute) []string {
 	var out []string
 	for _, j := range js {
@@ -115,7 +117,7 @@ func saidOne(j *checkedRoute) string {
 	return s + " " + time.Duration(j.route.MED).String() + " " + time.Duration(j.route.NotAfter).String() + " " + time.Duration(j.route.Urgency).String()
 }
 
-// twin is a board and a neighbour, without GoBGP.
+// workerFixture is a planner and one peerWorker, without GoBGP.
 type twin struct {
 	b *planner
 	n *peerWorker
@@ -126,13 +128,14 @@ func newTwin(t *testing.T) *twin {
 	return &twin{b: b, n: newPeerWorker("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
 }
 
-// written does what the outbox does when it has written what a owes.
+// markWritten records that the queued update of a has been written, as the outbox would.
 func (n *peerWorker) written(a *announcement) {
 	n.rib.progress.markSent(queuedUpdate{a, a.state.Load()}, n.elapsed())
 }
 
-// TestPropertyDiffEqualsWhole shows that a speaker that follows differences stands where one stands that looks at every Set as if it were
-// the first. The router may be paced, full or behind, and may end its sessions for any reason.
+// TestPropertyIncrementalUpdateEqualsFullReload checks that a planner and worker that apply only
+// the differences between Sets reach the same state as ones that process every Set from scratch.
+// The router may be paced, full or behind, and may end its sessions for any reason.
 func TestPropertyDiffEqualsWhole(t *testing.T) {
 	met := map[string]int{}
 	for seed := range uint64(40) {
@@ -148,16 +151,17 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 		var last *setDiff
 		for step := range 400 {
 			m.now += wanted.Instant(m.rnd.IntN(5))
-			if m.rnd.IntN(10) > 0 { // else only time passes
+			if m.rnd.IntN(10) > 0 { // otherwise only time passes
 				set = m.next(set)
 			}
-			skip := step > 0 && m.rnd.IntN(12) == 0 // the router's goroutine is busy and misses the plan
+			skip := step > 0 && m.rnd.IntN(12) == 0 // the worker is busy and misses the plan
 			now := time.Unix(0, 0).Add(time.Duration(m.now) * 50 * time.Millisecond)
 			d, err := validateAndDiffSet(last, set)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if quick.b.set == nil || set != quick.b.set && m.rnd.IntN(8) > 0 { // else the next Set comes before this one is taken over
+			if quick.b.set == nil || set != quick.b.set && m.rnd.IntN(8) > 0 {
+				// Otherwise the next Set arrives before this one is loaded.
 				quick.b.loadSet(set, d)
 				whole.b.loadFullSet(set)
 			}
@@ -195,7 +199,7 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 	}
 }
 
-// hardStates says in which ways the table of n is not just what the plan wants.
+// specialStates reports, by name, each condition under which the table of n differs from the plan.
 func hardStates(n *peerWorker) map[string]bool {
 	return map[string]bool{
 		"paced and behind": n.rib.pace.rate > 0 && n.rib.toAnnounce.size > 0, "paced without a session": n.rib.pace.rate > 0 && !n.peer.established,
@@ -205,7 +209,8 @@ func hardStates(n *peerWorker) map[string]bool {
 	}
 }
 
-// changeRouter changes the router's document or what the Set keeps off it, now and then.
+// changeRouter occasionally changes the router's configuration, or the rule that is withheld from
+// it.
 func (m *mutation) changeRouter(a *assignment, established bool) {
 	switch m.rnd.IntN(60) {
 	case 0:
@@ -217,7 +222,9 @@ func (m *mutation) changeRouter(a *assignment, established bool) {
 	}
 }
 
-// flap begins or ends the session of both routers, now and then, and goes on with trials and probes. whole then chooses all rules again.
+// flap occasionally establishes or ends the session of both workers, and otherwise advances their
+// trials and max-prefix probes. When a session starts or ends, whole is forced to select all routes
+// again.
 func (m *mutation) flap(quick, whole *peerWorker, now time.Time) {
 	event, families := m.rnd.IntN(40), []flowspec.Family{flowspec.IPv4, flowspec.IPv6}[:1+min(1, m.rnd.IntN(4))]
 	ends := []session.Ended{lineBroke, complaint, complaint, overLimit, {Received: &session.Notification{Code: 6, Subcode: 4}}}
@@ -241,7 +248,7 @@ func (m *mutation) flap(quick, whole *peerWorker, now time.Time) {
 	}
 }
 
-// compareCounts compares the numbers that are kept with those of all routes one by one.
+// compareCounts checks the incrementally maintained route counts against a full recount.
 func compareCounts(t *testing.T, w *twin) {
 	t.Helper()
 	var inTable [flowspec.IPv6 + 1]int
@@ -271,7 +278,8 @@ func compareCounts(t *testing.T, w *twin) {
 	})
 }
 
-// work lets both routers' goroutines hand over a part of what is to do, and some of it leave.
+// sendRandomUpdates makes the same random progress in both workers: it may queue a batch, mark some
+// updates as written, and remove the obsolete routes that can be withdrawn.
 func work(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
 	all, pay, leave, part := rnd.IntN(3) > 0, rnd.IntN(3) > 0, rnd.IntN(3) > 0, byte(rnd.IntN(4))
 	for _, n := range []*peerWorker{a, b} {
@@ -345,7 +353,7 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		}
 		return out
 	}
-	if !x.peer.established { // then they are in no order
+	if !x.peer.established { // without a session, obsolete is unordered
 		slices.SortFunc(x.rib.obsolete, compareLeastUrgentFirst)
 		slices.SortFunc(y.rib.obsolete, compareLeastUrgentFirst)
 	}
@@ -379,7 +387,8 @@ func saidEntry(n *peerWorker, e *ribEntry) string {
 	return s
 }
 
-// Plans share the array of their steps, and each keeps its own view of it.
+// TestPlansKeepTheirDeltas checks that each plan keeps its own deltas although plans share the
+// backing array, and that the deltas are limited in number and size.
 func TestPlansKeepTheirSteps(t *testing.T) {
 	routes := make([]*checkedRoute, 10)
 	plans, added := []*routePlan{{}}, []*checkedRoute{nil}

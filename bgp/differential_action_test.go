@@ -13,16 +13,17 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// gobgpAction is an action in GoBGP's words: its type, and the fields of it. Of two actions GoBGP has no words:
-// traffic-rate-packets is unknown to it, and the redirect to a route target of attribute 25 it takes for any other
-// address specific community, from the constructors as from the wire.
+// gobgpAction converts a to the corresponding GoBGP type. GoBGP has no specific type for two
+// actions. It does not know traffic-rate-packets, and both its constructors and its decoder treat
+// the redirect to a route target in attribute 25 as a generic address-specific community.
 func gobgpAction(a flowspec.Action) (gobgp.ExtendedCommunityInterface, error) {
 	local := uint16(a.Target.Local)
 	switch a.Type {
 	case flowspec.TrafficRateBytes:
 		return gobgp.NewTrafficRateExtended(uint16(a.ASN), a.Rate), nil
 	case flowspec.TrafficAction:
-		// What GoBGP calls terminal is the bit T, which set means: go on (RFC 8955 section 7.3).
+		// GoBGP's "terminal" is the T bit, which means "continue evaluation" when set (RFC 8955
+		// section 7.3).
 		return gobgp.NewTrafficActionExtended(a.Continue, a.Sample), nil
 	case flowspec.TrafficMarking:
 		return gobgp.NewTrafficRemarkExtended(a.DSCP), nil
@@ -60,8 +61,9 @@ func decodeAction(b []byte) (flowspec.Action, bool, error) {
 	return flowspec.DecodeCommunity([8]byte(b))
 }
 
-// TestPropertyGoBGPAgreesOnActions holds all actions of both attributes against GoBGP: our octets are what GoBGP's
-// constructors encode, and GoBGP decodes them to the same value, inside of the attribute that carries them.
+// TestPropertyGoBGPAgreesOnActions checks random actions of both attributes against GoBGP. Our
+// encoding must equal that of GoBGP's constructors, and GoBGP must decode it, inside its path
+// attribute, to the same value.
 func TestPropertyGoBGPAgreesOnActions(t *testing.T) {
 	const each = 2000
 	r := flowspectest.New(8955)
@@ -98,7 +100,7 @@ func TestPropertyGoBGPAgreesOnActions(t *testing.T) {
 	}
 }
 
-// gobgpReadsAction decodes a path attribute of one community.
+// gobgpDecodeAction uses GoBGP to decode a path attribute that contains one community.
 func gobgpReadsAction(kind uint8, wire []byte) (gobgp.PathAttributeInterface, gobgp.ExtendedCommunityInterface, error) {
 	b := append([]byte{0xc0, kind, byte(len(wire))}, wire...)
 	attribute, err := gobgp.GetPathAttribute(b)
@@ -121,8 +123,9 @@ func gobgpReadsAction(kind uint8, wire []byte) (gobgp.PathAttributeInterface, go
 	return attribute, list[0], nil
 }
 
-// TestGoBGPRedirectsOtherwise: GoBGP's own redirect to IPv6 is a type that no document assigns in attribute 25, where
-// RFC 8956 section 6.1 has 0x000d. It is not used; when it is mended, gobgpAction can use it.
+// TestGoBGPEncodesIPv6RedirectDifferently documents that GoBGP's constructor for an IPv6 redirect
+// uses an unassigned type in attribute 25, whereas RFC 8956 section 6.1 specifies 0x000d. Once
+// GoBGP is fixed, gobgpAction can use that constructor.
 func TestGoBGPRedirectsOtherwise(t *testing.T) {
 	address := netip.MustParseAddr("2001:db8::1")
 	theirs, err := gobgp.NewRedirectIPv6AddressSpecificExtended(address, 7)
@@ -145,8 +148,9 @@ func TestGoBGPRedirectsOtherwise(t *testing.T) {
 	}
 }
 
-// TestPropertyGoBGPAgreesOnForeignCommunities draws communities of any octets, mostly near the types that are actions.
-// What we take for an action GoBGP must take for the same; what we do not, GoBGP must not take for one.
+// TestPropertyGoBGPAgreesOnRandomCommunities decodes random communities, most of them with a type
+// close to that of an action. Our codec and GoBGP must agree on whether each one is an action, and
+// on which action it is.
 func TestPropertyGoBGPAgreesOnForeignCommunities(t *testing.T) {
 	r := flowspectest.New(4360)
 	actions := 0
@@ -171,18 +175,18 @@ func TestPropertyGoBGPAgreesOnForeignCommunities(t *testing.T) {
 	}
 }
 
-// compareCommunity reports whether both take b for the same action; that one of them takes it for another one, or for
-// none, is an error.
+// compareCommunity reports whether our codec and GoBGP both decode b as the same action. It returns
+// an error if they disagree, apart from the known differences.
 func compareCommunity(b [8]byte) (action bool, err error) {
 	ours, ok, refused := flowspec.DecodeCommunity(b)
 	switch kind := [2]byte(b[:]); {
-	case kind == [2]byte{0x80, 0x0c}: // traffic-rate-packets: GoBGP has no word for it
+	case kind == [2]byte{0x80, 0x0c}: // traffic-rate-packets, for which GoBGP has no type
 		return false, nil
 	case kind == [2]byte{0x01, 0x0c} && (b[6] != 0 || b[7] > 1): // redirect-to-ip with reserved bits, which we ignore
 		return false, nil
 	}
 	theirs, err := gobgp.ParseExtended(b[:])
-	if err != nil { // of other types, as of MUP, where that is GoBGP's business
+	if err != nil { // GoBGP also validates other community types, such as MUP
 		if ok {
 			return false, fmt.Errorf("we say %s, GoBGP %w", ours, err)
 		}
@@ -197,7 +201,7 @@ func compareCommunity(b [8]byte) (action bool, err error) {
 	}
 	switch {
 	case b[0] != 0x80 && b[1] != 0x08 && known:
-		// 0x8106 and the like, which no document assigns: GoBGP takes them for those of 0x80.
+		// GoBGP treats unassigned types such as 0x8106 like those that begin with 0x80.
 		if ok {
 			return false, fmt.Errorf("we say %s", ours)
 		}
@@ -219,8 +223,9 @@ func compareCommunity(b [8]byte) (action bool, err error) {
 	return true, nil
 }
 
-// sameAction reports whether GoBGP's got is want, but for a negative rate, which is 0 (RFC 8955 section 7.1), and the
-// bits of a traffic-marking above the DSCP, which are reserved (section 7.5); GoBGP keeps both.
+// sameAction reports whether GoBGP's decoded action got equals want. It allows for two values that
+// GoBGP does not normalize: a negative rate means 0 (RFC 8955 section 7.1), and the bits of a
+// traffic-marking above the DSCP are reserved (section 7.5).
 func sameAction(want, got gobgp.ExtendedCommunityInterface) bool {
 	switch g := got.(type) {
 	case *gobgp.TrafficRateExtended:

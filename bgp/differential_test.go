@@ -14,11 +14,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// The codec of package flowspec against that of GoBGP, which somebody else wrote. Both must agree on every rule, or the
-// difference stands in gobgpDiffers with its reason. That GoBGP is wrong there is why none of its NLRI code is used on
-// the wire (see announcement).
+// These tests compare the codec of package flowspec with GoBGP's independent implementation. The
+// two must agree on every rule, unless knownGoBGPDiscrepancies lists and explains the difference.
+// Because of those GoBGP bugs, the speaker does not use GoBGP's NLRI code for the routes that it
+// sends.
 
-// step is what was compared when a difference showed.
+// step names the comparison that revealed a difference.
 type step string
 
 const (
@@ -29,18 +30,19 @@ const (
 	stepCompare step = "GoBGP orders two rules"
 )
 
-// discrepancy is a difference that is known and explained.
+// discrepancy is a known and explained difference between GoBGP and our codec.
 type discrepancy struct {
 	name, why string
 	step      step
-	// can reports whether the difference may show in m; of stepString and stepCompare m is either of the two.
+	// appliesTo reports whether the difference can occur for m. For stepString and stepCompare, m
+	// may be either of the two rules.
 	can func(m flowspec.Match) bool
-	// here are rules in which it does show: one, or two for stepString and stepCompare. When it does not any more, the
-	// entry must go.
+	// examples holds a rule that shows the difference, or two rules for stepString and stepCompare.
+	// The entry must be deleted once they no longer show it.
 	here []string
 }
 
-// gobgpDiffers is the whole list, for GoBGP v4.12.0.
+// knownGoBGPDiscrepancies returns all known differences, as of GoBGP v4.12.0.
 func gobgpDiffers() []discrepancy {
 	return []discrepancy{
 		{
@@ -100,13 +102,15 @@ func hasOffset(m flowspec.Match) bool {
 	return slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return c.Offset != 0 })
 }
 
-// hasBits reports whether a value of component t has any of the bits, or, if bits is 0, has none at all.
+// hasBits reports whether a value of component t has any of the given bits set. If bits is 0, it
+// reports whether the low octet of a value is zero.
 func hasBits(m flowspec.Match, t flowspec.ComponentType, bits uint64) bool {
 	c, _ := m.Component(t)
 	return slices.ContainsFunc(c.Ops, func(o flowspec.Op) bool { return o.Value&bits != 0 || bits == 0 && o.Value&0xff == 0 })
 }
 
-// differs tells the test about a difference, and finds out whether it is known.
+// discrepancyChecker compares our codec with GoBGP, counts the known differences, and fails the
+// test for any other.
 type differs struct {
 	t     *testing.T
 	known []discrepancy
@@ -118,7 +122,7 @@ func newDiffers(t *testing.T) *differs {
 	return &differs{t: t, known: gobgpDiffers(), seen: map[string]int{}}
 }
 
-// found fails the test unless one of the known differences explains this one.
+// report counts a difference that a known discrepancy explains, and otherwise fails the test.
 func (d *differs) found(s step, detail string, rules ...flowspec.Match) {
 	d.t.Helper()
 	for _, k := range d.known {
@@ -131,7 +135,7 @@ func (d *differs) found(s step, detail string, rules ...flowspec.Match) {
 	d.t.Errorf("%s: got a difference that knownGoBGPDiscrepancies does not list, want agreement\n  rules %v\n  %s", s, rules, detail)
 }
 
-// gobgpReads decodes octets, length field included, with GoBGP.
+// gobgpDecode decodes an NLRI, including its length field, with GoBGP.
 func gobgpReads(f flowspec.Family, wire []byte) (*gobgp.FlowSpecNLRI, flowspec.Match, error) {
 	n, err := gobgp.NLRIFromSlice(gobgp.NewFamily(uint16(f), gobgp.SAFI_FLOW_SPEC_UNICAST), wire)
 	if err != nil {
@@ -166,8 +170,8 @@ func gobgpReads(f flowspec.Family, wire []byte) (*gobgp.FlowSpecNLRI, flowspec.M
 	return nlri, m, nil
 }
 
-// gobgpBuilds makes GoBGP's value of m through GoBGP's constructors. With lengths, its values are as long as ours;
-// without, as GoBGP likes.
+// gobgpEncode encodes m with GoBGP's constructors. If lengths is true, values have the same lengths
+// as in our encoding. Otherwise GoBGP chooses the lengths.
 func gobgpBuilds(m flowspec.Match, lengths bool) ([]byte, error) {
 	var list []gobgp.FlowSpecComponentInterface
 	for _, c := range m.Components {
@@ -209,7 +213,8 @@ func gobgpPrefix(f flowspec.Family, c flowspec.Component, p *gobgp.IPAddrPrefix)
 	}
 }
 
-// valueLength is the logarithm of the length that tidegate gives to values of type t.
+// valueLength returns the base-2 logarithm of the length in octets with which tidegate encodes
+// values of type t.
 func valueLength(t flowspec.ComponentType) byte {
 	switch t {
 	case flowspec.FlowLabel:
@@ -221,7 +226,8 @@ func valueLength(t flowspec.ComponentType) byte {
 	}
 }
 
-// compareDecoders leads m through our encoder, GoBGP's decoder and its encoder.
+// compareDecoders checks that GoBGP decodes our encoding of m to the same rule, and encodes that to
+// the same octets.
 func (d *differs) compareDecoders(m flowspec.Match) {
 	wire, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
@@ -239,7 +245,8 @@ func (d *differs) compareDecoders(m flowspec.Match) {
 	}
 }
 
-// compareEncoders leads m through GoBGP's constructors and encoder, and our decoder.
+// compareEncoders checks that GoBGP's constructors encode m as we do, and that our decoder accepts
+// GoBGP's shortest encoding.
 func (d *differs) compareEncoders(m flowspec.Match) {
 	want, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
@@ -250,7 +257,8 @@ func (d *differs) compareEncoders(m flowspec.Match) {
 		d.found(stepBuild, fmt.Sprintf("%x, want %x: %v", wire, want, err), m)
 		return
 	}
-	// GoBGP's own lengths, as short as the value allows, are another encoding of the same rule.
+	// By default GoBGP encodes each value as short as possible, which is another valid encoding of
+	// the same rule.
 	if wire, err = gobgpBuilds(m, false); err != nil {
 		d.t.Errorf("%s: %v", m, err)
 		return
@@ -260,7 +268,8 @@ func (d *differs) compareEncoders(m flowspec.Match) {
 	}
 }
 
-// compareKeys asks whether GoBGP's string, the key of its table, tells a and b apart as our key does.
+// compareKeys checks that GoBGP's String, which is the key of its table, distinguishes a and b
+// exactly when our Key does.
 func (d *differs) compareKeys(a, b flowspec.Match) {
 	x, _, errX := gobgpReads(a.Family, mustNLRI(d.t, a))
 	y, _, errY := gobgpReads(b.Family, mustNLRI(d.t, b))
@@ -273,7 +282,8 @@ func (d *differs) compareKeys(a, b flowspec.Match) {
 	}
 }
 
-// compareOrder asks both for the order of a and b (RFC 8955 section 5.1, RFC 8956 section 4).
+// compareOrder checks that GoBGP and our codec order a and b in the same way (RFC 8955 section 5.1,
+// RFC 8956 section 4).
 func (d *differs) compareOrder(a, b flowspec.Match) {
 	x, _, errX := gobgpReads(a.Family, mustNLRI(d.t, a))
 	y, _, errY := gobgpReads(b.Family, mustNLRI(d.t, b))
@@ -282,7 +292,8 @@ func (d *differs) compareOrder(a, b flowspec.Match) {
 		return
 	}
 	got, err := gobgp.CompareFlowSpecNLRI(x, y)
-	if want := -flowspec.Compare(a, b); err != nil || got != want { // GoBGP says 1 where a comes first
+	if want := -flowspec.Compare(a, b); err != nil || got != want {
+		// GoBGP returns 1 if a comes first.
 		d.found(stepCompare, fmt.Sprintf("%d, want %d: %v", got, want, err), a, b)
 	}
 }
@@ -296,7 +307,8 @@ func mustNLRI(t *testing.T, m flowspec.Match) []byte {
 	return wire
 }
 
-// neighbourOf is a rule close to m: one value or operator bit of one component is another.
+// similarMatch returns a valid rule that differs from m in one prefix length, value bit or operator
+// bit. It returns m if it finds none.
 func neighbourOf(t *testing.T, r interface{ IntN(int) int }, m flowspec.Match) flowspec.Match {
 	t.Helper()
 	for range 100 {
@@ -322,7 +334,8 @@ func neighbourOf(t *testing.T, r interface{ IntN(int) int }, m flowspec.Match) f
 	return m
 }
 
-// TestPropertyGoBGPAgrees holds encoder, decoder, key and order against GoBGP's on random rules of every shape.
+// TestPropertyGoBGPAgrees compares our encoder, decoder, key and ordering with GoBGP's on random
+// rules of every form.
 func TestPropertyGoBGPAgrees(t *testing.T) {
 	const rules = 20_000
 	r := flowspectest.New(3596)
@@ -357,7 +370,8 @@ func TestPropertyGoBGPAgrees(t *testing.T) {
 	}
 }
 
-// TestGoBGPDiffers: each known difference still is one. When it is not, GoBGP has been mended and the entry must go.
+// TestKnownGoBGPDiscrepanciesStillExist checks that each known difference still occurs. If one does
+// not, GoBGP has been fixed and the entry must be deleted.
 func TestGoBGPDiffers(t *testing.T) {
 	for _, k := range gobgpDiffers() {
 		t.Run(k.name, func(t *testing.T) {
@@ -387,8 +401,9 @@ func TestGoBGPDiffers(t *testing.T) {
 	}
 }
 
-// TestPropertyGoBGPAgreesOnForeignOctets changes octets of good rules. Where we still read a rule, GoBGP must read the
-// same one; where only GoBGP reads one, we must have refused it for a reason that GoBGP does not check.
+// TestPropertyGoBGPAgreesOnMutatedNLRI flips bits in valid NLRI. If our decoder accepts the result,
+// GoBGP must decode the same rule. If only GoBGP accepts it, we must have rejected it for a reason
+// that GoBGP does not check.
 func TestPropertyGoBGPAgreesOnForeignOctets(t *testing.T) {
 	r := flowspectest.New(7606)
 	read, refused := 0, map[error]int{}
@@ -427,8 +442,10 @@ func TestPropertyGoBGPAgreesOnForeignOctets(t *testing.T) {
 	}
 }
 
-// uncheckedByGoBGP returns the reason of err, if it is one of those that GoBGP lets pass: it sorts what is out of order
-// (RFC 8955 section 4.2 calls it malformed), and looks at neither values nor their lengths nor types beyond its family.
+// uncheckedByGoBGP returns the sentinel error that err wraps if GoBGP does not check for that
+// fault, and nil otherwise. GoBGP sorts components that are out of order, which RFC 8955 section
+// 4.2 calls malformed. It also does not validate values, their lengths, or whether a type belongs
+// to the family.
 func uncheckedByGoBGP(err error) error {
 	for _, known := range []error{
 		flowspec.ErrOrder, flowspec.ErrValue, flowspec.ErrWidth, flowspec.ErrUnknownType, flowspec.ErrOffset, flowspec.ErrPrefix,
@@ -440,8 +457,9 @@ func uncheckedByGoBGP(err error) error {
 	return nil
 }
 
-// masked is m without the bits that the RFCs say to ignore, and that GoBGP keeps: reserved bits of operators, AND on the
-// first value, bits of a bitmask or DSCP that the field does not have.
+// masked returns m without the bits that GoBGP keeps although the RFCs require them to be ignored:
+// reserved operator bits, AND on the first value, and bits beyond the width of a bitmask or DSCP
+// field.
 func masked(m flowspec.Match) flowspec.Match {
 	out := flowspec.Match{Family: m.Family}
 	for _, c := range m.Components {

@@ -20,12 +20,12 @@ func outFile(path string) func(*bgp.Config, *bgp.Deps) {
 	return func(c *bgp.Config, _ *bgp.Deps) { c.OutFile = path }
 }
 
-// order is what an operator ordered.
+// testDrainRequest returns an operator's request to withdraw all routes.
 func order() wanted.Out {
 	return wanted.Out{Since: time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC), By: "root", Reason: "wrong rule"}
 }
 
-// quiet reports whether the status says that nothing is announced on any session.
+// nothingAnnounced reports whether no session in st has routes that are sent or being withdrawn.
 func quiet(st wanted.Status) bool {
 	for _, s := range st.Sessions {
 		if s.Sent+s.Withdrawing > 0 {
@@ -35,8 +35,9 @@ func quiet(st wanted.Status) bool {
 	return true
 }
 
-// All rules and blackholes are withdrawn, those that wait for a paced replacement too; the sessions stay up, whatever is
-// set meanwhile stays off the wire, and Resume brings what is wanted by then.
+// TestDrainWithdrawsAllUntilResume checks that StayOut withdraws all rules and blackholes,
+// including rules that wait for a paced replacement. The sessions stay up, later Sets are not
+// announced, and Resume announces the latest Set.
 func TestStayOut(t *testing.T) {
 	rules, holes := router(t), router(t, offersUnicast)
 	b := join(t, outFile(filepath.Join(t.TempDir(), "out.json")), waiting(time.Minute))
@@ -48,7 +49,8 @@ func TestStayOut(t *testing.T) {
 	b.set(w)
 	wait(t, rules, "a rule", has(old.Key))
 	wait(t, holes, "a blackhole", has(w.Routes[1].Key))
-	// The pieces that replace it leave one a second: it would be withdrawn in some seconds only.
+	// The narrower rules that replace the old one are sent at one per second, so it would normally
+	// stay for several seconds.
 	w.Revision, w.Routes = 2, []*wanted.Route{w.Routes[1]}
 	for _, p := range []string{"203.0.113.0/28", "203.0.113.16/28", "203.0.113.32/28", "203.0.113.48/28", "203.0.113.64/28", "203.0.113.80/28"} {
 		w.Routes = append(w.Routes, discard(t, p))
@@ -110,7 +112,8 @@ func TestStayOut(t *testing.T) {
 	}
 }
 
-// The order outlasts the process: the next one opens its sessions and announces nothing, until it is told to.
+// TestDrainSurvivesRestart checks that a new speaker with the same drain file establishes its
+// sessions but announces nothing until Resume.
 func TestStayOutOverRestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out.json")
 	before := inert(t, outFile(file))
@@ -142,7 +145,8 @@ func TestStayOutOverRestart(t *testing.T) {
 	}
 }
 
-// What was an order once is one, however damaged: the speaker stays out, says why, and can be told to resume.
+// TestDamagedDrainFileKeepsSpeakerDrained checks that a drain file that cannot be parsed still
+// drains the speaker, that the problem is reported, and that StayOut and Resume still work.
 func TestStayOutDamaged(t *testing.T) {
 	dir := t.TempDir()
 	rows := []struct {
@@ -167,7 +171,7 @@ func TestStayOutDamaged(t *testing.T) {
 			if !out || !strings.Contains(got.Trouble, c.want) || got.By != "" {
 				t.Errorf("Out(): drained = %t, request %+v; want true, an empty By and Trouble containing %q", out, got, c.want)
 			}
-			// A new order takes the place of what cannot be read.
+			// A new request replaces the unreadable one.
 			if got, already := b.StayOut(order()); !already || got.Trouble != "" || got.By != "root" {
 				t.Errorf("StayOut = %+v, %t; want the request by root without Trouble, true", got, already)
 			}
@@ -184,8 +188,9 @@ func TestStayOutDamaged(t *testing.T) {
 	}
 }
 
-// When the order cannot be written down everything is withdrawn all the same, and the order says that it is not kept. When
-// its record cannot be removed, the speaker stays out.
+// TestDrainWhenFileCannotBeWrittenOrRemoved checks that StayOut drains the speaker even if the file
+// cannot be written, and reports that the request will be lost at a restart. If the file cannot be
+// removed, Resume fails and the speaker stays drained.
 func TestStayOutWithoutDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "gone")
 	b := inert(t, outFile(filepath.Join(dir, "out.json")))
@@ -201,7 +206,7 @@ func TestStayOutWithoutDisk(t *testing.T) {
 	if got, already := b.StayOut(late); !already || got.Trouble != "" || got.Reason != "wrong rule" {
 		t.Errorf("StayOut after creating the directory = %+v, %t; want the first request without Trouble, true", got, already)
 	}
-	// A directory with something in it cannot be removed as a file can.
+	// Replace the file with a non-empty directory, so that removing it fails.
 	file := filepath.Join(dir, "out.json")
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
@@ -217,7 +222,8 @@ func TestStayOutWithoutDisk(t *testing.T) {
 	}
 }
 
-// The log is told at once, and then every minute.
+// TestDrainLogsReminderEveryMinute checks that a drain is logged at once, and then every minute
+// until Resume.
 func TestStayOutReminds(t *testing.T) {
 	b := inert(t)
 	var said int
@@ -242,8 +248,9 @@ func TestStayOutReminds(t *testing.T) {
 	}
 }
 
-// The order comes in the middle of everything: while a session opens, re-cuts overtake each other and the lease ends.
-// Once the router has nothing it hears nothing until Resume.
+// TestDrainDuringSessionStartAndRuleChanges drains the speaker repeatedly, while the session is
+// being established and while rules are being replaced. Once the router's table is empty, it must
+// receive no announcement until Resume.
 func TestStayOutAtAnyMoment(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -252,14 +259,14 @@ func TestStayOutAtAnyMoment(t *testing.T) {
 		hole := netip.AddrFrom4([4]byte{203, 0, 113, byte(i * 11)})
 		set, _ := recutSet(i, hole, w.Routers...)
 		b.set(set)
-		if i > 3 { // the first ones find no session
+		if i > 3 { // the first iterations do not wait for a session
 			wait(t, r, "some of it", func(t bgprouter.Table) bool { return t.Len() > 0 })
 		}
 		b.StayOut(order())
 		wait(t, r, "nothing", has())
 		waitStatus(t, b, "quiet", func() bool { return quiet(b.Status()) })
 		before, _ := r.Counts()
-		set.Revision = i // the same again, as for a longer lease
+		set.Revision = i // the same Set again, as for a lease renewal
 		b.set(set)
 		waitStatus(t, b, "taken", func() bool { return b.Status().Settled == i })
 		if after, _ := r.Counts(); after != before {
@@ -274,7 +281,8 @@ func TestStayOutAtAnyMoment(t *testing.T) {
 	wait(t, r, "all of it", has(keysOf(set.Routes...)...))
 }
 
-// Ten thousand rules are gone at a router within the time that withdrawing them takes.
+// TestDrainWithdrawsTenThousandRules checks that a drain empties a table of 10,000 rules, and logs
+// how long that takes.
 func TestStayOutMany(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -288,6 +296,8 @@ func TestStayOutMany(t *testing.T) {
 	t.Logf("10,000 rules withdrawn in %s", time.Since(asked).Round(time.Millisecond))
 }
 
+// FuzzDrainFile checks that a drain file with any content drains the speaker, and that a request
+// that was parsed can be saved again.
 func FuzzParseOut(f *testing.F) {
 	f.Add([]byte(`{"version":1,"since":"2026-11-24T03:00:00Z","by":"root (alice by sudo)","reason":"wrong rule"}`))
 	f.Add([]byte(`{"version":1}`))
@@ -309,7 +319,7 @@ func FuzzParseOut(f *testing.F) {
 		if o.Trouble != "" {
 			return
 		}
-		// What can be read is written in a form that reads the same.
+		// Another speaker must accept and save the parsed request unchanged.
 		again, err := bgp.New(bgp.Config{ASN: flowspec.ASN(ourASN), RouterID: netip.MustParseAddr("192.0.2.101"), OutFile: file + "2"}, bgp.Deps{Elapsed: func() wanted.Instant { return 1 }})
 		if err != nil {
 			t.Fatal(err)

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TakeTurn takes a turn after the routers that wait for one now, and keeps it until end is called. See OneTurn.
+// TakeTurn acquires a turn, or queues for one behind the workers that are already waiting, and
+// holds it until end is called. See LimitToOneTurn.
 func (s *Speaker) TakeTurn() (end func()) {
 	n := newIdleWorker(&routerEnv{woken: make(chan struct{}, 1)})
 	if s.turns.acquireOrEnqueue(n) {
@@ -25,21 +26,22 @@ func (s *Speaker) TakeTurn() (end func()) {
 	return func() { s.turns.leave(n) }
 }
 
-// OneTurn makes a speaker that has not begun to work one that has a single turn, however many processors there are.
+// LimitToOneTurn allows only one turn at a time, regardless of the number of CPUs. It must be
+// called before any turn is taken.
 func (s *Speaker) OneTurn() {
 	s.turns.mu.Lock()
 	defer s.turns.mu.Unlock()
 	s.turns.free = 1
 }
 
-// WaitForTurns is how many routers wait for a turn.
+// WorkersWaitingForTurn returns the number of workers that are waiting for a turn.
 func (s *Speaker) WaitForTurns() int {
 	s.turns.mu.Lock()
 	defer s.turns.mu.Unlock()
 	return len(s.turns.waiting)
 }
 
-// Follows is the revision that a router's goroutine has taken over.
+// WorkerRevision returns the revision of the plan that the router's worker has applied.
 func (s *Speaker) Follows(router string) uint64 {
 	n := s.workerSnapshot()[router]
 	n.mu.Lock()
@@ -47,14 +49,16 @@ func (s *Speaker) Follows(router string) uint64 {
 	return n.assigned.plan.revision
 }
 
-// Reminder makes a function that does what Run does at that instant for the reminders in the log, and tells said.
+// Reminder returns a function that runs the planner's drain handling for a given instant, as Run
+// does. onReminder is called for each drain reminder that is logged.
 func Reminder(s *Speaker, said func(string)) func(wanted.Instant) {
 	s.log = slog.New(tellingHandler{said})
 	b := &planner{speaker: s}
 	return func(now wanted.Instant) { b.applyDrainRequest(s.drainRequest(), now) }
 }
 
-// tellingHandler passes on messages that begin like a reminder.
+// reminderHandler is a slog.Handler that passes drain reminders to onReminder and discards other
+// records.
 type tellingHandler struct{ said func(string) }
 
 func (tellingHandler) Enabled(context.Context, slog.Level) bool { return true }
@@ -69,20 +73,22 @@ func (h tellingHandler) Handle(_ context.Context, r slog.Record) error {
 func (h tellingHandler) WithAttrs([]slog.Attr) slog.Handler { return h }
 func (h tellingHandler) WithGroup(string) slog.Handler      { return h }
 
-// ProvenAfter is how long a router must accept a rule for the rule to be beyond suspicion.
+// ProvenAfter sets how long a router must hold a rule before the rule is exempt from suspicion.
 func (c *Config) ProvenAfter(d time.Duration) { c.provenAfter = d }
 
-// SupersededWait is how long a withdrawal waits at most for what replaces the rule.
+// SupersededWait sets the longest time that a withdrawal waits for the rule's replacements.
 func (c *Config) SupersededWait(d time.Duration) { c.supersededWait = d }
 
-// Numbers are those of the routes at a router: sent, queued, withdrawing, over budget.
+// RouteCounts holds the numbers of routes at a router that are sent, queued, being withdrawn and
+// over budget, in that order.
 type Numbers [4]int
 
 func numbers(st *wanted.SessionStatus) Numbers {
 	return Numbers{st.Sent, st.Queued, st.Withdrawing, st.OverBudget}
 }
 
-// Tally is what the metrics say of the routes at a router, and what they come to when they are counted one by one.
+// MetricCounts returns the route counts that the metrics report for a router, and the result of
+// counting its routes one by one.
 func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 	n := s.workerSnapshot()[router]
 	if n == nil {
@@ -107,8 +113,9 @@ func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 	return numbers(&st), numbers(&all)
 }
 
-// Counted are the numbers of the routes at a router, without those at rest being looked at, and of all one by one. Not ok: the first way
-// has to wait for the router's goroutine.
+// ReportCounts returns the route counts of a router as computed by countIncrementally (moving) and
+// by countAll (all). ok is false if countIncrementally cannot be used until the router's worker has
+// caught up.
 func (s *Speaker) Counted(router string) (moving, all wanted.SessionStatus, ok bool) {
 	s.mu.Lock()
 	set, v := s.latestSet, reportView{checkedRoutes: s.checkedRoutes, plan: s.currentPlan, wallTime: func(wanted.Instant) time.Time { return time.Time{} }}

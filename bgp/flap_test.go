@@ -14,12 +14,13 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// Many routers that lose their sessions at once all have their rules again soon, and the one that does not notices nothing.
+// TestManyFlap checks that twelve routers that lose their sessions together all get their rules
+// back, and that the session of another router is not affected.
 func TestManyFlap(t *testing.T) {
 	calm := router(t)
 	var flapping []*bgprouter.Router
 	w := base(1, peerWorker("calm", calm))
-	w.Routes = hosts(1100) // so that they take turns
+	w.Routes = hosts(1100) // enough routes that the workers need turns
 	for i := range 12 {
 		r := router(t)
 		flapping = append(flapping, r)
@@ -55,7 +56,9 @@ func TestManyFlap(t *testing.T) {
 	}
 }
 
-// A router that waits for its turn hears nothing that was withdrawn meanwhile, and waits no longer once nothing is wanted.
+// TestRulesWithdrawnWhileAwaitingTurnAreNotSent checks that a router whose worker waits for a turn
+// does not receive rules that were withdrawn in the meantime, and that the worker needs no turn
+// once no rules are left.
 func TestPlanChangesWhileARouterWaits(t *testing.T) {
 	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all rules are withdrawn": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -86,7 +89,8 @@ func TestPlanChangesWhileARouterWaits(t *testing.T) {
 	}
 }
 
-// A speaker whose routes may be incomplete sends End-of-RIB behind those of the next Set, or when its time is up.
+// TestEndOfRIBAwaitsTheNextSet checks that a speaker whose Set may be incomplete sends End-of-RIB
+// only after the routes of the next Set, or once IncompleteUntil has passed.
 func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 	for name, next := range map[string]bool{"the next Set arrives": true, "IncompleteUntil passes": false} {
 		t.Run(name, func(t *testing.T) {
@@ -117,7 +121,8 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 	}
 }
 
-// A session that has broken is shown so, whatever the turns do.
+// TestBrokenSessionIsReportedWithoutTurn checks that the status shows a broken session even while
+// no turn is available.
 func TestEndIsShownAtOnce(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -137,15 +142,16 @@ func TestEndIsShownAtOnce(t *testing.T) {
 	wait(t, r, "all rules again", has(keysOf(w.Routes...)...))
 }
 
-// A router that reads nothing of its table keeps no other router from getting its own.
+// TestRouterThatDoesNotReadKeepsNoTurn checks that routers that never read their initial table do
+// not prevent another router from getting a turn and its rules.
 func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ResetAfter = time.Hour })
 	w := base(1)
-	w.Routes = hosts(60_000) // with an UPDATE each they are more than the kernel takes
+	w.Routes = hosts(60_000) // at one UPDATE each, they overflow the kernel's socket buffers
 	for i, r := range w.Routes {
 		r.MED = uint32(i)
 	}
-	for i := range max(1, runtime.GOMAXPROCS(0)/2) { // as many as have a turn at once
+	for i := range max(1, runtime.GOMAXPROCS(0)/2) { // one router for each concurrent turn
 		at, _ := silentRouter(t, slices.Concat(openWithFlowSpec(), keepalive()))
 		w.Routers = append(w.Routers, wanted.Router{
 			Name: fmt.Sprint("deaf", i), Address: at.Addr(), Port: at.Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec, IPv4: true,
@@ -163,7 +169,8 @@ func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
 	wait(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
 }
 
-// openWithFlowSpec is the OPEN of AS 65010 with a hold time of an hour that offers IPv4 FlowSpec (RFC 4271 section 4.2, RFC 4760 section 8).
+// openWithFlowSpec returns an OPEN from AS 65010 that has a hold time of one hour and offers IPv4
+// FlowSpec (RFC 4271 section 4.2, RFC 4760 section 8).
 func openWithFlowSpec() []byte {
 	return append(bytes.Repeat([]byte{0xff}, 16), 0, 37, 1, 4, 0xfd, 0xf2, 0x0e, 0x10, 192, 0, 2, 9, 8, 2, 6, 1, 4, 0, 1, 0, 133)
 }

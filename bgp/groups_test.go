@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// isRecipient waits until the router hears k with that action, in words, or not at all when action is empty.
+// isRecipient waits until the router's best path for k has the given action, in text form. If
+// action is empty, it waits until the router has no path for k.
 func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
 	t.Helper()
 	wait(t, r, "action "+action, func(t bgprouter.Table) bool {
@@ -26,8 +27,9 @@ func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action strin
 	})
 }
 
-// The same match with one action for one group and another for the other: each router hears its own group's, through
-// changes of the actions, of the groups, of deadlines and of the verdict.
+// TestSameKeyWithDifferentActionPerGroup announces one match with a different action for each of
+// two groups. Each router must have only the route of its own group, as actions, groups and expiry
+// times change, and when one of the routes is refused.
 func TestSameKeyForTwoGroups(t *testing.T) {
 	ra, rb := router(t), router(t)
 	to := []wanted.Router{
@@ -56,13 +58,13 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	isRecipient(t, ra, key, discarded)
 	isRecipient(t, rb, key, limited)
 
-	// The other way round, in the other order: each is told once, and the key is never absent.
+	// Swap the actions and the order of the routes. The key must not be withdrawn in between.
 	set(version(8, flowspec.Discard(), "b", "c"), version(8, limit, "a"))
 	isRecipient(t, ra, key, limited)
 	isRecipient(t, rb, key, discarded)
 	waitReached(t, b, revision)
 
-	// One group's route ends by its deadline; the other's stays.
+	// One group's route expires, and the other group's route stays.
 	ends := version(8, limit, "a")
 	ends.NotAfter = b.clock.in(200 * time.Millisecond)
 	set(ends, version(8, flowspec.Discard(), "b"))
@@ -92,7 +94,8 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 		t.Errorf("route without an action: Refusal = %q, want %q", got, wanted.RefusedNoAction)
 	}
 
-	// A route counts in the budget of those who hear it: one key is one rule at each router.
+	// A route counts only toward the budget of its recipients, so the shared key uses one slot at
+	// each router.
 	more := discard(t, "203.0.113.128/25")
 	more.Groups = []string{"a", "b"}
 	first := []*wanted.Route{version(4, limit, "a"), version(4, flowspec.Discard(), "b")}
@@ -109,7 +112,8 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	}
 }
 
-// What is announced though no longer wanted stays in the status until it is gone.
+// TestStatusShowsSupersededRuleUntilWithdrawn checks that the status lists a rule that is no longer
+// desired for as long as it is still announced.
 func TestSupersededIsShown(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -121,7 +125,8 @@ func TestSupersededIsShown(t *testing.T) {
 	wait(t, r, "the rule", has(old.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{old.Key: wanted.RouteSent})
 
-	// Six pieces take its place, at one a second: for seconds it is announced beside the first of them.
+	// Six narrower rules replace it at one per second, so for some seconds it is announced together
+	// with the first of them.
 	w = base(2, to)
 	for i := range 6 {
 		w.Routes = append(w.Routes, discard(t, fmt.Sprintf("203.0.113.%d/27", 32*i)))

@@ -20,6 +20,8 @@ func prefixes(list ...string) []netip.Prefix {
 	return out
 }
 
+// TestSelfTestBites checks that selfTestGuard accepts the real guard, and detects each of several
+// deliberately broken guards.
 func TestSelfTestBites(t *testing.T) {
 	if err := selfTestGuard((*guard).check); err != nil {
 		t.Fatalf("selfTestGuard(real guard) = %v, want nil", err)
@@ -84,7 +86,8 @@ func TestSelfTestBites(t *testing.T) {
 	}
 }
 
-// forgetsFor is a guard that does not refuse routes of one kind for one reason.
+// guardMissingRefusal returns a broken guard check that omits refusals with the given code for
+// routes of the given kind.
 func forgetsFor(kind wanted.Kind, code wanted.RefusalCode) guardCheckFunc {
 	return func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 		if r := g.check(k, m, ask); r == nil || k != kind || r.code != code {
@@ -105,7 +108,8 @@ func TestRunRefusesToothlessGuard(t *testing.T) {
 	}
 }
 
-// stupidGuard says the same as guard by looking at every prefix.
+// naiveGuardAllows is a reference implementation of the guard's destination check that scans every
+// prefix.
 func stupidGuard(official, protected []netip.Prefix, dst netip.Prefix) bool {
 	for _, list := range [][]netip.Prefix{builtInProtected(), protected} {
 		for _, p := range list {
@@ -146,7 +150,7 @@ func TestGuardAgreesWithStupidTwin(t *testing.T) {
 		shortest := wanted.Lengths{IPv4: uint8(1 + rng.IntN(32)), IPv6: uint8(1 + rng.IntN(128))}
 		g, err := newGuard(official, protected, shortest, selfTestServices()...)
 		if err != nil {
-			continue // an IPv4-mapped prefix came up
+			continue // newGuard rejects IPv4-mapped prefixes
 		}
 		if err := g.verifyRefusesProtected(protected); err != nil {
 			t.Fatal(err)
@@ -179,6 +183,7 @@ func TestGuardAgreesWithStupidTwin(t *testing.T) {
 	}
 }
 
+// TestJudge checks the refusal code that checkRoute returns for valid and invalid FlowSpec routes.
 func TestJudge(t *testing.T) {
 	g, err := newGuard(prefixes("203.0.113.0/24", "2001:db8::/32"), prefixes("203.0.113.64/31"), wanted.Lengths{})
 	if err != nil {
@@ -287,7 +292,8 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// claims makes routes of which only the keys and groups, in words, are filled in.
+// routesWithGroups returns routes that have only a key and groups. Each argument is a key followed
+// by its groups, separated by spaces.
 func claims(words ...string) []*wanted.Route {
 	var out []*wanted.Route
 	for _, w := range words {
@@ -297,7 +303,8 @@ func claims(words ...string) []*wanted.Route {
 	return out
 }
 
-// A key may stand several times if no group hears it twice; a group that one route names twice is heard once.
+// TestDuplicateKeyIsAllowedOnlyForDisjointGroups checks that several routes may have the same key
+// if no group receives more than one of them. A single route may list a group twice.
 func TestKeyForDisjointGroups(t *testing.T) {
 	for _, routes := range [][]*wanted.Route{
 		claims("x a", "y a"), claims("x a", "x b c", "y a", "x d"), claims("x a a", "x b b"), claims("x", "x", "x a"),
@@ -312,7 +319,8 @@ func TestKeyForDisjointGroups(t *testing.T) {
 	}
 }
 
-// discardAt gives the one router of a Set these discard next hops.
+// withDiscardNextHops returns a function that gives a Set a single RTBH router with the given
+// discard next hops.
 func discardAt(four, six string) func(*wanted.Set) {
 	return func(w *wanted.Set) {
 		r := wanted.Router{Name: "r", Address: netip.MustParseAddr("192.0.2.2"), ASN: 1, Carries: wanted.RTBH}
@@ -326,6 +334,8 @@ func discardAt(four, six string) func(*wanted.Set) {
 	}
 }
 
+// TestSetErrors checks that Speaker.Set rejects unset, outdated and invalid Sets, and keeps the
+// previous Set.
 func TestSetErrors(t *testing.T) {
 	r := wanted.Router{Name: "r", Address: netip.MustParseAddr("192.0.2.2"), ASN: 1, Carries: wanted.FlowSpec}
 	for _, c := range []struct {
@@ -389,7 +399,8 @@ func TestSetErrors(t *testing.T) {
 	}
 }
 
-// TestProveAsksLastAddress: a table that lacks the last address of a protected prefix is found.
+// TestVerifyRefusesProtectedChecksLastAddress checks that verifyRefusesProtected detects a guard
+// that covers all but the last address of a protected prefix.
 func TestProveAsksLastAddress(t *testing.T) {
 	for _, row := range []struct{ whole, parts []netip.Prefix }{
 		{prefixes("203.0.113.4/30"), prefixes("203.0.113.4/31", "203.0.113.6/32")},
@@ -409,8 +420,8 @@ func TestProveAsksLastAddress(t *testing.T) {
 	}
 }
 
-// checkSet refuses a Set that nobody can have meant, before anything of it is used. What is wrong with one route
-// only is that route's refusal instead, so that it cannot hold up the others.
+// checkSet returns the error with which validation rejects w as a whole. A fault in a single route
+// is not such an error: only that route is refused, so that it cannot block the others.
 func checkSet(w *wanted.Set) error {
 	_, err := validateAndDiffSet(nil, w)
 	return err

@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// LongestSafe is the longest rule that the safe subset allows: every component there is, with as many values as may be.
+// LongestSafe returns the longest match that the safe subset allows. It has every component type,
+// each with the maximum number of values.
 func LongestSafe() flowspec.Match {
 	m := matchForDestination(netip.MustParsePrefix("2001:db8::1/128"))
 	m.Components = append(m.Components, flowspec.Source(netip.MustParsePrefix("2001:db8::2/128")))
@@ -30,7 +31,8 @@ func LongestSafe() flowspec.Match {
 	return m
 }
 
-// No rule that passes the border reaches the length at which the length field gets its second octet.
+// TestLongestSafeRule checks that the longest rule that checkRoute accepts is shorter than 240
+// octets, the length from which the NLRI length field needs a second octet.
 func TestLongestSafeRule(t *testing.T) {
 	g, err := newGuard(prefixes("2001:db8::/32"), nil, wanted.Lengths{})
 	if err != nil {
@@ -46,7 +48,8 @@ func TestLongestSafeRule(t *testing.T) {
 	if j.refusal != nil {
 		t.Fatalf("checkRoute(LongestSafe()) refused the rule: %s; want it accepted", j.refusal.text)
 	}
-	// Two prefixes with type, length and offset, four components of one octet a value, five of two, the label of four.
+	// The rule has two prefixes with type, length and offset, five components with one-octet
+	// values, five with two-octet values, and the flow label with four-octet values.
 	if want := 2*(3+16) + 5*(1+5*2) + 5*(1+5*3) + (1 + 5*5); len(j.nlri) != want || want >= 240 {
 		t.Errorf("NLRI has %d octets, want %d, which must be below 240", len(j.nlri), want)
 	}

@@ -20,25 +20,25 @@ type badUpdate struct {
 	body []byte
 }
 
-// attribute is one path attribute with a length of two octets.
+// attribute encodes one path attribute with a two-octet length field.
 func attribute(flags, kind byte, value ...byte) []byte {
 	return append([]byte{flags | 0x10, kind, byte(len(value) >> 8), byte(len(value))}, value...)
 }
 
-// updateOf is the body of an UPDATE of path attributes, followed by unicast NLRI.
+// updateOf returns the body of an UPDATE with the given path attributes, followed by unicast NLRI.
 func updateOf(attributes [][]byte, unicast ...byte) []byte {
 	all := slices.Concat(attributes...)
 	return slices.Concat([]byte{0, 0, byte(len(all) >> 8), byte(len(all))}, all, unicast)
 }
 
-// reach is MP_REACH_NLRI of IPv4 FlowSpec with those octets.
+// reach returns an MP_REACH_NLRI attribute for IPv4 FlowSpec with the given NLRI.
 func reach(nlri ...byte) []byte {
 	return attribute(0x80, 14, append([]byte{0, 1, 133, 0, 0}, nlri...)...)
 }
 
-// badUpdates are malformed UPDATEs of every kind that RFC 7606 knows, then a good one cut off here and there, and
-// with each octet changed. What is not malformed about some of the last is a rule of the router's own, which must
-// not be used either.
+// badUpdates returns malformed UPDATEs of every kind that RFC 7606 covers, followed by truncations
+// and single-octet changes of a valid UPDATE. Some of the changed ones are still well formed. They
+// announce a rule of the router's own, which the speaker must ignore as well.
 func badUpdates() []badUpdate {
 	origin, path, med := attribute(0x40, 1, 0), attribute(0x40, 2, 2, 1, 0, 0, 0xfd, 0xf2), attribute(0x80, 4, 0, 0, 0, 0)
 	discard := attribute(0xc0, 16, 0x80, 6, 0, 0, 0, 0, 0, 0)
@@ -116,16 +116,18 @@ func badUpdates() []badUpdate {
 	return out
 }
 
-// hostile is a router that sends malformed UPDATEs, one after the other.
+// malformingRouter is a router that sends malformed UPDATEs, one after the other.
 type hostile struct {
 	*bgprouter.Router
-	// heard counts announcements of our rule, by session; it is read and written under the Router's lock.
+	// announcements counts the announcements of our rule in each session. It is guarded by the
+	// Router's lock.
 	heard map[bgprouter.SessionID]int
 }
 
-// A router that sends malformed UPDATEs, of every kind and one after the other, costs at most its own session (RFC 7606,
-// RFC 8955 section 10): the speaker goes on, other sessions hear nothing of it, what the router said is neither used nor
-// passed on, and its own session comes back with all that it should hear.
+// TestMalformedUpdates checks that a malformed UPDATE ends at most the session of the router that
+// sent it (RFC 7606, RFC 8955 section 10). The speaker keeps running, other sessions are not
+// affected, the router's routes are neither used nor propagated, and the router gets all its rules
+// again in the next session.
 func TestMalformedUpdates(t *testing.T) {
 	const routers = 16
 	ours := []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
@@ -211,8 +213,8 @@ func TestMalformedUpdates(t *testing.T) {
 	}
 }
 
-// send sends one body over the present session, and reports whether the session outlived it: whether what it asks for
-// afterwards is answered.
+// send sends one UPDATE body over the current session. It reports whether the session survived,
+// which it tests by requesting a route refresh and waiting for the response.
 func (h *hostile) send(body []byte) (stays bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()

@@ -15,14 +15,15 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// limited is a neighbour without GoBGP, and a router that ends the session when it has more routes of a family than its limit.
+// limitSimulation is a peerWorker without GoBGP, and a simulated router that ends the session when
+// it has more routes of a family than its max-prefix limit.
 type limited struct {
 	n     *peerWorker
 	now   time.Time
 	most  map[flowspec.Family]int
-	lag   time.Duration // before the router notices
-	over  time.Time     // since when it has too many; zero if it has not
-	ended int           // sessions
+	lag   time.Duration // delay until the router enforces its limit
+	over  time.Time     // zero while the router is within its limits
+	ended int
 }
 
 func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Duration) *limited {
@@ -48,7 +49,7 @@ func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Dura
 	return l
 }
 
-// has is how many routes of each family the router has.
+// routeCounts returns the number of routes of each family in the worker's table for the router.
 func (l *limited) has() map[flowspec.Family]int {
 	has := map[flowspec.Family]int{}
 	for _, e := range l.n.rib.table {
@@ -57,7 +58,7 @@ func (l *limited) has() map[flowspec.Family]int {
 	return has
 }
 
-// second is what the neighbour and its router do in one second.
+// advanceOneSecond simulates one second of the worker and the router.
 func (l *limited) second() {
 	l.now = l.now.Add(time.Second)
 	n := l.n
@@ -80,7 +81,7 @@ func (l *limited) second() {
 	for _, a := range n.rib.withdrawing {
 		n.written(a)
 	}
-	for _, e := range n.rib.table { // what was loaded before the session
+	for _, e := range n.rib.table { // entries that were loaded before the session started
 		n.written(&e.announcement)
 	}
 	n.advanceLimitProbes(l.now)
@@ -101,13 +102,15 @@ func (l *limited) second() {
 	n.learnFromSessionEnd(l.now)
 }
 
-// TestLimitIsFound: a router that does not say of which family it had too many routes soon has as many of each as it takes, and ends
-// few sessions until then, also if it takes long to count them.
+// TestUnreportedMaxPrefixLimitIsLearned uses a router whose Cease does not name the family or the
+// limit. Within an hour, the router must have as many routes of each family as it accepts, and must
+// have ended only a few sessions, even if it enforces the limit with a delay.
 func TestLimitIsFound(t *testing.T) {
 	for _, row := range []struct {
 		name        string
 		wants, most map[flowspec.Family]int
-		ends        int // of sessions in an hour, at most: some find out whether the limit was raised
+		// Maximum session ends in an hour, including those from probing for a raised limit.
+		ends int
 	}{
 		{"one family is over", map[flowspec.Family]int{flowspec.IPv4: 8, flowspec.IPv6: 2}, map[flowspec.Family]int{flowspec.IPv4: 5, flowspec.IPv6: 5}, 5},
 		{"both are over", map[flowspec.Family]int{flowspec.IPv4: 600, flowspec.IPv6: 600}, map[flowspec.Family]int{flowspec.IPv4: 200, flowspec.IPv6: 200}, 16},
@@ -133,7 +136,9 @@ func TestLimitIsFound(t *testing.T) {
 	}
 }
 
-// TestLoweredLimitIsFoundSoon: a router whose limit is lowered below what it has had for long soon has as many routes as it takes now.
+// TestLoweredMaxPrefixLimitIsLearnedSoon lowers a router's limit below the number of routes that it
+// has held for half an hour. Two minutes later, it must have exactly as many routes as the new
+// limit allows.
 func TestLoweredLimitIsFoundSoon(t *testing.T) {
 	for _, most := range []int{99, 90} {
 		l := newLimited(t, map[flowspec.Family]int{flowspec.IPv4: 100}, map[flowspec.Family]int{flowspec.IPv4: 100}, 0)

@@ -12,9 +12,11 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestRouterLimit: a router whose limit of prefixes is lower than its document says ends the session. No rule is blamed; the
-// router hears as many as it takes, the status says what to change, and what waits is announced when there is room, when
-// the document changes, or when an operator releases the router.
+// TestRouterMaxPrefixBelowConfiguredLimit uses a router whose real max-prefix limit is lower than
+// its configured MaxRoutes, so that it ends the session. No rule may be quarantined, the router
+// must get as many rules as it accepts, and the status must name the setting to change. The
+// remaining rules are announced when slots become free, when the router's configuration changes, or
+// after ReleaseRules.
 func TestRouterLimit(t *testing.T) {
 	for _, row := range []struct {
 		name string
@@ -62,7 +64,8 @@ func TestRouterLimit(t *testing.T) {
 			}
 
 			most.Store(4)
-			w.Revision, w.Routers = 5, slices.Clone(w.Routers) // the speaker reads those of before
+			// The speaker still reads the previous slice.
+			w.Revision, w.Routers = 5, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 4
 			b.set(w)
 			wait(t, r, "the configured 4 rules", func(t bgprouter.Table) bool { return t.Len() == 4 })
@@ -79,7 +82,7 @@ func TestRouterLimit(t *testing.T) {
 	}
 }
 
-// since is for how long the newest route is with a router.
+// newestRouteAge returns the time since the newest route was sent to the named router.
 func since(b *bench, name string) time.Duration {
 	var last time.Time
 	for _, r := range b.session(name).Routes {

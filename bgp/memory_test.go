@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// crowd is a speaker with many routers, all of which hear the same rules. Each rule has an action of its own.
+// manyRouters is a speaker with several routers that all receive the same rules. Each rule has a
+// different action.
 type crowd struct {
 	*bench
 	routers []*bgprouter.Router
@@ -36,7 +37,8 @@ func newCrowd(t *testing.T, routers, rules int) *crowd {
 	return c
 }
 
-// heap announces all rules to the first n routers, and returns the live heap in octets once they have them.
+// heap announces all rules to the first n routers, and returns the live heap in octets once they
+// have them.
 func (c *crowd) heap(n int) float64 {
 	c.t.Helper()
 	w := c.set
@@ -49,13 +51,14 @@ func (c *crowd) heap(n int) float64 {
 		})
 	}
 	runtime.GC()
-	runtime.GC() // what the first one found dead is swept
+	runtime.GC() // sweeps the garbage that the first collection found
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc)
 }
 
-// What routers can share is there once: another router takes little.
+// TestMemoryPerRuleAtAdditionalRouter checks that routers share the data of a rule, so that each
+// additional router costs at most 250 bytes per rule.
 //
 //suite:norace
 func TestMemory(t *testing.T) {
@@ -66,8 +69,9 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// TestPropertyMemoryOfARouter: a router without rules takes little, since GoBGP makes tables only of families in use. Its name keeps it from the
-// race detector, which takes memory itself.
+// TestPropertyMemoryOfRouterWithoutRules checks that a router without rules uses at most 1.6 MB,
+// since GoBGP creates tables only for the families in use. The prefix TestProperty excludes it from
+// runs with the race detector, which uses memory itself.
 func TestPropertyMemoryOfARouter(t *testing.T) {
 	const more = 10
 	c := newCrowd(t, 1+more, 0)
@@ -89,8 +93,8 @@ func TestPropertyMemoryOfARouter(t *testing.T) {
 	}
 }
 
-// TestPropertyMemoryAtFullSize: 20,000 rules at 50 routers take less than a gigabyte. Its name keeps it from the race detector, which takes
-// several times the memory.
+// TestPropertyMemoryAtFullSize checks that 20,000 rules at 50 routers use at most 1 GiB. The prefix
+// TestProperty excludes it from runs with the race detector, which multiplies memory use.
 //
 //suite:slow
 func TestPropertyMemoryAtFullSize(t *testing.T) {
@@ -104,8 +108,9 @@ func TestPropertyMemoryAtFullSize(t *testing.T) {
 	}
 }
 
-// TestPropertyMemoryOfRulesThatAreGone: a rule that is gone takes nothing; attacks come and go for months. Its name keeps it from the race
-// detector, which takes memory itself.
+// TestPropertyWithdrawnRulesLeakNoMemory checks that the heap does not grow as rules are announced
+// and withdrawn, which a speaker does for months. The prefix TestProperty excludes it from runs
+// with the race detector, which uses memory itself.
 func TestPropertyMemoryOfRulesThatAreGone(t *testing.T) {
 	const routers, rules, warm, rounds = 2, 500, 4, 12
 	c := newCrowd(t, routers, 0)
@@ -129,7 +134,7 @@ func TestPropertyMemoryOfRulesThatAreGone(t *testing.T) {
 			}
 		}
 		runtime.GC()
-		runtime.GC() // what the first one found dead is swept
+		runtime.GC() // sweeps the garbage that the first collection found
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)

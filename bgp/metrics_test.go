@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestTally: the numbers that are kept for the metrics are those of the routes.
+// TestRouteCountersMatchFullRecount checks that the route counts of the metrics and of the status
+// equal a count of all routes, for a healthy, a full and an unreachable router.
 func TestTally(t *testing.T) {
 	whole, small := router(t), router(t)
 	b := join(t)

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// fakeSession records what is sent, End-of-RIB as a zero Update.
+// fakeSession records the updates that are sent. It records End-of-RIB as a zero Update.
 type fakeSession struct {
 	events []session.Event
 	sent   []session.Update
@@ -25,7 +25,8 @@ func newAnnouncement() *announcement {
 	return &announcement{checked: &checkedRoute{path: &session.Path{}}}
 }
 
-// A route that is replaced while the session begins is announced before End-of-RIB, and one that is withdrawn is not.
+// TestOutboxInitialTableOmitsOnlyWithdrawnRoutes checks that a route that is replaced while the
+// session starts is still announced before End-of-RIB, and that a withdrawn route is not.
 func TestOutboxBegins(t *testing.T) {
 	c := &fakeSession{}
 	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, onWrite: func() {}}
@@ -40,7 +41,8 @@ func TestOutboxBegins(t *testing.T) {
 	}
 }
 
-// What was replaced or withdrawn while it waited is not announced, and a withdrawal is written whatever followed it.
+// TestOutboxSkipsSupersededAnnouncements checks that a queued announcement is skipped if its route
+// was replaced or withdrawn in the meantime, and that a queued withdrawal is always written.
 func TestOutboxLeavesOut(t *testing.T) {
 	c := &fakeSession{}
 	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, onWrite: func() {}}

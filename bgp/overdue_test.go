@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// hostsIn is n rules inside of 203.0.113.0/24, most urgent of all.
+// urgentHosts returns n host rules inside 203.0.113.0/24 that are more urgent than the other rules
+// of these tests.
 func hostsIn(t *testing.T, n int) []*wanted.Route {
 	t.Helper()
 	var out []*wanted.Route
@@ -23,13 +24,17 @@ func hostsIn(t *testing.T, n int) []*wanted.Route {
 	return out
 }
 
-// waiting has withdrawals wait so long for what replaces the rules.
+// withSupersededWait returns an option that makes a withdrawal wait at most d for the rule's
+// replacements.
 func waiting(d time.Duration) func(*bgp.Config, *bgp.Deps) {
 	return func(c *bgp.Config, _ *bgp.Deps) { c.SupersededWait(d) }
 }
 
-// outstay puts a wide discard on a router that takes one rule a second, then wants what then says and 200 rules that
-// overlap it, and lets life pass. What done waits for must come long before the pace is through with the rest.
+// testPacedRuleEnds announces a wide discard to a router that is paced at one rule per second. The
+// rule expires after life, unless life is 0, and withdrawals wait at most waits for replacements.
+// It then sets the routes that then returns, plus 200 urgent rules that overlap the wide one, and
+// advances the clock by life. The condition from done must be met within waitTimeout, long before
+// all 200 rules have been sent.
 func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgprouter.Table) bool) {
 	t.Helper()
 	r := router(t)
@@ -39,7 +44,7 @@ func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Ro
 	w := base(1, to)
 	w.Routes = []*wanted.Route{before}
 	b.set(w)
-	wait(t, r, "a session", has(before.Key)) // which takes its time to come
+	wait(t, r, "a session", has(before.Key)) // establishing the session takes some time
 	first := discard(t, "203.0.113.0/24")
 	if life > 0 {
 		first.NotAfter = b.clock.in(life)
@@ -49,7 +54,7 @@ func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Ro
 	b.set(w)
 	wait(t, r, "the wide rule", has(first.Key))
 	w = base(3, to)
-	again := *first // what is in a Set is not changed any more
+	again := *first // a route must not be modified once it is in a Set
 	w.Routes = append(then(&again), hostsIn(t, 200)...)
 	b.set(w)
 	b.clock.pass(life)
@@ -62,12 +67,14 @@ func gone(k flowspec.Key) func(bgprouter.Table) bool {
 
 func nothing(*wanted.Route) []*wanted.Route { return nil }
 
-// A rule that left the Set before its NotAfter came leaves the router then, whatever still waits for the pace.
+// TestPacingDoesNotKeepRulePastNotAfter checks that a rule that was removed from the Set is
+// withdrawn at its NotAfter, even if its paced replacements have not been sent.
 func TestPacedRuleEndsWithItsLifetime(t *testing.T) {
 	outstay(t, time.Hour, time.Hour, nothing, gone)
 }
 
-// An action whose time is over does not wait for the pace that its replacement waits for.
+// TestPacingDoesNotKeepOldActionPastNotAfter checks that an expired action is removed from the
+// router, even if the rule's new action is queued behind other paced rules.
 func TestPacedActionEndsWithItsLifetime(t *testing.T) {
 	outstay(t, time.Hour, time.Hour,
 		func(first *wanted.Route) []*wanted.Route {
@@ -81,12 +88,14 @@ func TestPacedActionEndsWithItsLifetime(t *testing.T) {
 		})
 }
 
-// A withdrawal waits at most a stated time for what replaces the rule.
+// TestPacedWithdrawalIsBounded checks that a withdrawal waits for paced replacements only for the
+// configured time.
 func TestPacedWithdrawalIsBounded(t *testing.T) {
 	outstay(t, 0, 5*time.Second, nothing, gone)
 }
 
-// A rule that is refused now leaves at once, whatever waits.
+// TestPacedRefusalIsWithdrawnAtOnce checks that an announced rule that is now refused is withdrawn
+// without waiting for paced replacements.
 func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
 	outstay(t, 0, time.Hour, func(first *wanted.Route) []*wanted.Route {
 		first.Rule.Actions = nil
@@ -94,7 +103,8 @@ func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
 	}, gone)
 }
 
-// What nothing overlaps leaves a paced router at once, whatever waits.
+// TestUnrelatedAnnouncementsDoNotDelayWithdrawal checks that a withdrawal from a paced router does
+// not wait for queued rules that do not overlap the withdrawn rule.
 func TestUnrelatedAnnouncementsHoldNothingUp(t *testing.T) {
 	r := router(t)
 	b := join(t, waiting(time.Hour))

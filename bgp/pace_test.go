@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// A paced router's session begins with one second's worth of the most urgent rules, whatever it had before. The others follow in batches.
+// TestPacedSessionStartsWithMostUrgentRules checks that a paced session starts with one second's
+// worth of the most urgent rules, regardless of the previous session's rules, and that the others
+// follow in batches.
 func TestPacedSessionBegins(t *testing.T) {
 	hosts := func(from, to byte) (out []byte) {
 		for h := from; h <= to; h++ {
@@ -46,7 +48,9 @@ func TestPacedSessionBegins(t *testing.T) {
 	has("after a tenth of a second", 22)
 }
 
-// A pace that is used up lets the next batch leave after pacedBatchInterval, not each rule by itself. A few rules that are all that waits leave at once.
+// TestPacerReleasesRulesInBatches checks that an exhausted pacer releases the next rules as one
+// batch after pacedBatchInterval, rather than one by one. If the accrued tokens cover all waiting
+// rules, it releases them at once.
 func TestPaceMakesBatches(t *testing.T) {
 	var p pacer
 	now := time.Unix(1000, 0)
@@ -61,7 +65,9 @@ func TestPaceMakesBatches(t *testing.T) {
 	}
 }
 
-// A route of the backlog that is renewed stays in it. A new one, or one that has become more urgent, lets one more leave without a turn.
+// TestRenewalKeepsTheBacklog checks that requeue keeps a renewed route in the backlog. A new route,
+// or one that has become more urgent, does not count as backlog, so one more route can be sent
+// without a turn.
 func TestRenewalKeepsTheBacklog(t *testing.T) {
 	route := func(key flowspec.Key, urgency uint32) *checkedRoute {
 		return &checkedRoute{route: wanted.Route{Key: key, Urgency: urgency}}

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// What a router ends a session with is told with what to change, and in its operator's words if there are any.
+// TestExplainFailedAttempt checks that the explanation of a failed session attempt names the cause
+// or the remedy, and includes the router's shutdown communication if there is one.
 func TestWhyNotUp(t *testing.T) {
 	heard := func(body ...byte) session.Ended {
 		return session.Ended{Received: &session.Notification{Code: body[0], Subcode: body[1], Data: body[2:]}}
@@ -46,7 +47,9 @@ func TestWhyNotUp(t *testing.T) {
 	}
 }
 
-// A router that has a session with our address already is one for which the node needs another address: the text names its setting.
+// TestCollisionErrorNamesSourceAddressKey checks the explanation of a connection collision (Cease,
+// subcode 7). The router already has a session with our address, so the text must name the source
+// address setting for that kind of session.
 func TestWhyCollision(t *testing.T) {
 	for carries, want := range map[wanted.Kind]string{
 		wanted.FlowSpec: "bgp.local_address of its own", wanted.RTBH: "bgp.rtbh_address of its own", wanted.Upstream: "bgp.upstream_address of its own",

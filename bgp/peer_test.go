@@ -12,20 +12,21 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// dialling is a neighbour that has dialled its router.
+// newDiallingWorker returns a worker for router r that has no established session.
 func dialling(r wanted.Router, elapsed func() wanted.Instant) *peerWorker {
 	n := newPeerWorker("r1", Config{HoldTime: time.Hour}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
 	n.assigned = &assignment{router: r}
 	return n
 }
 
-// hear has the router's goroutine take events of an attempt.
+// deliverEvents makes the worker handle the given events of a connection attempt.
 func (n *peerWorker) hear(now time.Time, events ...session.Event) {
 	n.peer.conn = &fakeSession{events: events}
 	n.handleEvents(now)
 }
 
-// A connection that the router closed is not a silent one, however late the next attempt is.
+// TestClosedConnectionIsNotReportedAsTimeout checks that a connection that the router closed is not
+// reported as a handshake timeout, even a minute later.
 func TestClosedIsNotSilent(t *testing.T) {
 	n, begin := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	n.hear(begin, session.Connected{}, session.Ended{})
@@ -34,7 +35,8 @@ func TestClosedIsNotSilent(t *testing.T) {
 	}
 }
 
-// A failure of GoBGP ends the session, is said and counted, and the router is dialled again.
+// TestGoBGPFailureEndsSessionAndRedials checks that a GoBGP failure ends the session, is reported
+// and counted, and is followed by an immediate new attempt.
 func TestGoBGPFails(t *testing.T) {
 	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	n.assigned.plan, n.peer.established = &routePlan{}, true
@@ -44,7 +46,8 @@ func TestGoBGPFails(t *testing.T) {
 	}
 }
 
-// A router that lets no session come up is dialled again soon at first, and then every two seconds.
+// TestRedialBacksOffToTwoSeconds checks that the delay after a failed attempt starts at 250 ms and
+// doubles up to two seconds.
 func TestRetries(t *testing.T) {
 	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	for i := range 100 {
@@ -56,7 +59,9 @@ func TestRetries(t *testing.T) {
 	}
 }
 
-// Many routers turn us away for a while after a session that we ended: the reason stays.
+// TestLastErrorKeepsOurNotificationAfterClose checks that the reason for our NOTIFICATION stays the
+// last error when the router closes the next connection. Many routers reject connections for a
+// while after a NOTIFICATION.
 func TestOurRefusalIsRemembered(t *testing.T) {
 	n := dialling(wanted.Router{ASN: 65010}, func() wanted.Instant { return 1 })
 	n.hear(time.Now(), session.Ended{Sent: &session.Notification{Code: 2, Subcode: 2}})
@@ -65,14 +70,15 @@ func TestOurRefusalIsRemembered(t *testing.T) {
 	}
 }
 
-// A router that turns our next connections away after one that it left without an answer does not take the reason away:
-// the silence says more. What else goes wrong is told at once, and a router that goes on closing is told after a minute.
+// TestLastErrorKeepsHandshakeTimeoutAfterClose checks that a handshake timeout stays the last error
+// when the router closes the next connection, because the timeout is more informative. Another kind
+// of failure replaces it at once, and a close replaces it after a minute.
 func TestSilenceIsRemembered(t *testing.T) {
 	closed, refused := session.Ended{}, session.Ended{DialError: syscall.ECONNREFUSED}
 	rows := []struct {
 		name    string
-		opened  bool          // the router's OPEN came, and no KEEPALIVE after it
-		before  time.Duration // from the silence to the next failure
+		opened  bool          // the router sent an OPEN but no KEEPALIVE
+		before  time.Duration // time from the handshake timeout to the next failure
 		failure session.Ended
 		want    string
 	}{

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// carve is whole without hole, as the fewest prefixes.
+// excludeAddr returns the minimal list of prefixes that covers whole except for the address hole.
 func carve(whole netip.Prefix, hole netip.Addr) []netip.Prefix {
 	if !whole.Contains(hole) {
 		return []netip.Prefix{whole}
@@ -28,13 +28,15 @@ func carve(whole netip.Prefix, hole netip.Addr) []netip.Prefix {
 	return append(carve(lower, hole), carve(upper, hole)...)
 }
 
-// gapWitness sees each UPDATE and complains when an address that must be covered is not, or when a key is withdrawn
-// while a wanted one that overlaps it has not been heard.
+// gapChecker inspects each UPDATE at a router. It records a problem if an address in 203.0.113.0/24
+// that is not exempt is uncovered, or if a rule is withdrawn before an overlapping desired rule has
+// arrived.
 type gapWitness struct {
-	mu       sync.Mutex
-	on       bool
-	spared   map[netip.Addr]bool // addresses that may be uncovered now
-	wanted   []netip.Prefix      // what the newest Set covers; nil if it may not have been heard yet
+	mu     sync.Mutex
+	on     bool
+	spared map[netip.Addr]bool // addresses that may be uncovered now
+	// Destinations in the newest Set; nil disables the check of withdrawals.
+	wanted   []netip.Prefix
 	problems []string
 }
 
@@ -90,7 +92,8 @@ func (w *gapWitness) check(t *testing.T) {
 	}
 }
 
-// recutSet wants the /24 without hole; every tenth time without a hole at all.
+// setWithHole returns a Set with revision i that discards 203.0.113.0/24 except for hole, and the
+// prefixes of its rules. If i is a multiple of ten, it discards the whole /24.
 func recutSet(i uint64, hole netip.Addr, to ...wanted.Router) (wanted.Set, []netip.Prefix) {
 	whole := netip.MustParsePrefix("203.0.113.0/24")
 	pieces := []netip.Prefix{whole}
@@ -108,8 +111,10 @@ func TestRecutsLeaveNoGap(t *testing.T) { testRecuts(t, 100) }
 
 func TestPropertyRecutsLeaveNoGap(t *testing.T) { testRecuts(t, 1000) }
 
-// testRecuts: over n re-cuts every new piece is heard before what it replaces is withdrawn, and no address outside of
-// the two holes is ever uncovered. Neither is one when half as many more overtake each other.
+// testMovingHole moves the excluded address of a discarded /24 n times. Each new prefix must arrive
+// before the prefixes that it replaces are withdrawn, and no address but the old and the new hole
+// may ever be uncovered. It then sends n/2 more Sets without waiting, which must not uncover an
+// address other than their holes.
 func testRecuts(t *testing.T, n uint64) {
 	witness := &gapWitness{}
 	r := router(t, func(c *bgprouter.Config) { c.OnUpdate = witness.watch })
@@ -135,7 +140,7 @@ func testRecuts(t *testing.T, n uint64) {
 	}
 	witness.check(t)
 
-	// Now without waiting: sets overtake each other in the middle of their phases.
+	// Now do not wait, so that a Set arrives while the previous one is only partly applied.
 	spared := map[netip.Addr]bool{last: true}
 	holes := make([]netip.Addr, 8)
 	for i := range holes {
@@ -153,7 +158,8 @@ func testRecuts(t *testing.T, n uint64) {
 	witness.check(t)
 }
 
-// A full router takes the new rules in chunks and never has more than its budget.
+// TestBudget checks that a router never has more than MaxRoutes rules, even while all of them are
+// replaced, and that it gets the most urgent ones.
 func TestBudget(t *testing.T) {
 	const budget = 20
 	var mu sync.Mutex
@@ -185,7 +191,7 @@ func TestBudget(t *testing.T) {
 		t.Errorf("status lists %d routes as over budget and OverBudget = %d, want 10 and 10", over, got)
 	}
 
-	// Other rules, none of which fits beside the old ones.
+	// Replace all rules with unrelated ones. None of them fits until old ones are withdrawn.
 	w2 := base(2, to)
 	for i := range 20 {
 		w2.Routes = append(w2.Routes, discard(t, fmt.Sprintf("203.0.113.%d/32", i)))
@@ -193,7 +199,8 @@ func TestBudget(t *testing.T) {
 	b.set(w2)
 	wait(t, r, "20 other rules", has(keysOf(w2.Routes...)...))
 
-	// Wider ones that overlap all of the old: somebody has to make room.
+	// Replace them with wider rules that overlap all old ones. Some old rules must be withdrawn
+	// before their replacements are sent.
 	w3 := base(3, to)
 	w3.Routes = append(w3.Routes, discard(t, "203.0.113.0/24"))
 	for i := range 19 {
@@ -208,7 +215,8 @@ func TestBudget(t *testing.T) {
 	}
 }
 
-// The same key with another action or MED is one UPDATE without a withdrawal.
+// TestChangedActionIsSentWithoutWithdrawal checks that a new action and MED for an announced key is
+// sent as one UPDATE, an implicit replacement, and that an unchanged Set sends nothing.
 func TestImplicitReplace(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := join(t)
@@ -239,7 +247,7 @@ func TestImplicitReplace(t *testing.T) {
 		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 
-	// The same again tells the router nothing.
+	// An unchanged Set sends no update.
 	w.Revision++
 	b.set(w)
 	waitReached(t, b, w.Revision)
@@ -248,15 +256,18 @@ func TestImplicitReplace(t *testing.T) {
 	}
 }
 
-// waitReached waits for Status to say that a revision is sent; the only event there is for that is time.
+// waitSettled waits until the status reports the revision as settled. It polls, because there is no
+// event for that.
 func waitReached(t testing.TB, b *bench, revision uint64) {
 	t.Helper()
 	waitStatus(t, b, fmt.Sprintf("revision %d", revision), func() bool { return b.Status().Settled >= revision })
 }
 
+// waitStatus polls cond until it is true, and fails the test after waitTimeout.
 func waitStatus(t testing.TB, b *bench, what string, cond func() bool) {
 	t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond) // a status of thousands of routes takes some of them
+	// A status with thousands of routes takes several milliseconds.
+	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	ctx := timeout(t, patience)
 	for !cond() {
@@ -268,9 +279,10 @@ func waitStatus(t testing.TB, b *bench, what string, cond func() bool) {
 	}
 }
 
-// A paced router gets no more rules per second than it takes, the most urgent first; an urgent one overtakes, and a
-// withdrawal that nothing replaces does not wait for the pace. All rules would need 400 s, and so the test may be kept from
-// running for a minute and still tell.
+// TestPacingLimitsRateAndSendsUrgentFirst checks that a paced router gets no more than
+// RulesPerSecond, that a new urgent rule overtakes the queue, and that a withdrawal without a
+// replacement is not paced. Sending all rules would take 400 s, so the test is still conclusive if
+// a busy machine stalls it for a minute.
 func TestPacing(t *testing.T) {
 	const perSecond, all, busy = 5, 2000, 60 * 5
 	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
@@ -295,7 +307,7 @@ func TestPacing(t *testing.T) {
 		t.Errorf("the urgent rule arrived after %d other rules, want at most %d", got-before, busy)
 	}
 
-	first := w.Routes[all-1] // the most urgent of them
+	first := w.Routes[all-1] // the most urgent of the original rules
 	w.Revision, w.Routes = 3, append(w.Routes[:all-1:all-1], urgent)
 	before = r.Table().Len()
 	b.set(w)
@@ -304,8 +316,9 @@ func TestPacing(t *testing.T) {
 		t.Errorf("the withdrawal arrived after %d announcements, want at most %d", got-before, busy)
 	}
 
-	// What was loaded before the session and what the pace had saved up by then is a second's worth each. A router that is late to
-	// read counts more time, never less.
+	// Allow for two extra seconds' worth of rules: the table that was loaded before the session,
+	// and the tokens that had accrued by then. If the router reads late, the measured time only
+	// gets longer.
 	heard := 0
 	for _, u := range r.Updates() {
 		heard += len(u.Announced)

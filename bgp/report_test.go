@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// hearing is a speaker with one router, which is put together by hand so that every state of a route can be had.
+// newSpeakerWithWorker returns a speaker that is not running, and the worker for the first router
+// of w. It assembles them by hand, so that a test can put routes into any state.
 func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *peerWorker) {
 	t.Helper()
 	wall := time.Unix(1000, 0)
@@ -29,13 +30,14 @@ func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *peerWo
 	n := newPeerWorker(w.Routers[0].Name, s.cfg, s.deps, slog.New(slog.DiscardHandler))
 	n.assigned = &assignment{plan: b.buildPlan(now), router: w.Routers[0]}
 	same := *n.assigned.plan
-	same.number++ // nobody knows how it came about: what tests put into the table by hand is counted whole
+	// No delta leads to this plan, so entries that tests add by hand are counted in full.
+	same.number++
 	s.latestSet, s.currentPlan = w, &same
 	s.workers[n.name] = &runningWorker{peerWorker: n}
 	return s, n
 }
 
-// hostRoute is a route that discards traffic to 10.0.0.last.
+// hostRoute returns a route that discards traffic to 10.0.0.last.
 func hostRoute(last byte, groups ...string) *wanted.Route {
 	m := matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 32))
 	return &wanted.Route{
@@ -89,10 +91,12 @@ func TestStatusShowsEveryState(t *testing.T) {
 	n.rib.outdated = []*ribEntry{load(4, announceSent, 31*second)} // with an earlier action
 	n.rib.budget.shareFor(flowspec.IPv4).excluded = rankedOf(of(5))
 	load(6, announceSent, 32*second)
-	// 7 is refused, but its withdrawal has not left yet; 8 has expired and is gone; 9 has not been taken up.
+	// Host 7 is refused, but its withdrawal has not been written yet. Host 8 has expired and is
+	// withdrawn. The worker has not processed host 9.
 	n.rib.withdrawing[of(7).route.Key] = announced(7, withdrawQueued, 33*second)
 	n.rib.withdrawing[of(8).route.Key] = announced(8, withdrawSent, 34*second)
-	// No longer wanted: one waits for what replaces it, one is on its way out, one has left and one was not noticed yet.
+	// Hosts 20 to 23 are no longer desired: 20 waits for its replacement, 21 is being withdrawn, 22
+	// is withdrawn, and the worker has not noticed 23 yet.
 	n.rib.obsolete = []*ribEntry{load(20, announceSent, 35*second)}
 	n.rib.withdrawing[of(21).route.Key] = announced(21, withdrawQueued, 36*second)
 	n.rib.withdrawing[of(22).route.Key] = announced(22, withdrawSent, 37*second)
@@ -142,7 +146,8 @@ func TestStatusShowsEveryState(t *testing.T) {
 		t.Errorf("announced (-want +got):\n%s", diff)
 	}
 
-	// In parts it is the same, and those that are only on their way out have their places in them.
+	// The pages of a paginated report add up to the same list, including the routes that are no
+	// longer desired.
 	var parts []wanted.RouteStatus
 	for p := (wanted.Part{Most: 3}); ; {
 		st := s.Report(p)
@@ -167,7 +172,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		t.Errorf("Report for the routes of r2: session r1 = %+v, want no Routes and Wanted = 10", got)
 	}
 
-	// Paced, and refused without being out.
+	// The router is now paced, and the refused route is no longer announced.
 	n.rib.pace.rate = 10
 	clear(n.rib.withdrawing)
 	want.Sessions[0].Routes[2].State, want.Sessions[0].Routes[3].State = wanted.RoutePaced, wanted.RoutePaced
@@ -178,7 +183,8 @@ func TestStatusShowsEveryState(t *testing.T) {
 		t.Errorf("status of a paced router (-want +got):\n%s", diff)
 	}
 
-	// Without a session nothing is announced, so that nothing is left of what is not wanted.
+	// Without a session nothing is announced, so the routes that are no longer desired disappear
+	// from the status.
 	n.peer.established, n.peer.state, n.peer.families = false, wanted.SessionConnecting, nil
 	got := s.Status().Sessions[0]
 	for _, r := range got.Routes {
@@ -200,7 +206,8 @@ func TestStatusShowsEveryState(t *testing.T) {
 	}
 }
 
-// The numbers of routes are not counted again while nothing changes, and are right when something does.
+// TestRouteCountsAreCachedOnlyWhenSettled checks that route counts are cached once no update is
+// queued, and that the cached counts are not used after the session goes down.
 func TestNumbersAreKept(t *testing.T) {
 	w := &wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"), Routes: []*wanted.Route{hostRoute(1, "edge"), hostRoute(2, "edge")},
@@ -238,7 +245,8 @@ func TestNumbersAreKept(t *testing.T) {
 	}
 }
 
-// Before Run has taken up the Set its routers show as idle, and before the first Set there is nothing to show.
+// TestStatusBeforeRun checks that routers are reported as idle until Run has loaded the Set, and
+// that the status is empty before the first Set.
 func TestStatusBeforeRun(t *testing.T) {
 	w := &wanted.Set{Revision: 5, Routers: []wanted.Router{{Name: "b", Password: "x"}, {Name: "a"}}}
 	s, _ := hearing(t, w, 1)
@@ -256,7 +264,8 @@ func TestStatusBeforeRun(t *testing.T) {
 	}
 }
 
-// Of a key that several groups hear only the group's own route decides what is withdrawn at once and what has expired.
+// TestMustWithdrawNowIsPerGroup checks that when several groups have routes with the same key, the
+// expiry of one route affects only its own group.
 func TestGoneIsPerGroup(t *testing.T) {
 	edge, core := hostRoute(1, "edge"), hostRoute(1, "core", "transit")
 	edge.NotAfter = 10

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A session stays unconfirmed for as long as the router may hold a rule that was withdrawn or replaced.
+// TestUnconfirmedWhileRouterMayHoldOldRule checks that a revision stays unconfirmed for as long as
+// the router may hold a rule that was withdrawn or replaced.
 func TestUnconfirmed(t *testing.T) {
 	for name, row := range map[string]struct {
 		then  func(s *sessions)

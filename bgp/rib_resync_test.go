@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// End-of-RIB follows the whole paced table. The withdrawal of a rule that the router may have kept does not wait for it.
+// TestEndOfRIBFollowsThePacedTable checks that End-of-RIB is sent only after the whole paced table.
+// The withdrawal of a rule that the router may have retained from before a graceful restart is sent
+// without waiting for End-of-RIB.
 func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime, c.Restarted = time.Minute, true })

@@ -20,16 +20,16 @@ func bothFamilies() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, 
 // The discard next hops of the routers of these tests.
 const discard4, discard6 = "192.0.2.66", "100::1"
 
-// offersUnicast makes a witness offer both families of unicast, and FlowSpec too.
+// offersUnicast makes a test router offer unicast and FlowSpec for both address families.
 func offersUnicast(c *bgprouter.Config) { c.Families, c.Unicast = bothFamilies(), bothFamilies() }
 
-// carriesRTBH makes a router's session one for RTBH.
+// carriesRTBH configures a router's session for RTBH routes.
 func carriesRTBH(w *wanted.Router) {
 	w.Carries = wanted.RTBH
 	w.DiscardIPv4, w.DiscardIPv6 = netip.MustParseAddr(discard4), netip.MustParseAddr(discard6)
 }
 
-// blackhole is the RTBH route to dst.
+// blackhole returns the RTBH route for dst.
 func blackhole(t testing.TB, dst string) *wanted.Route {
 	t.Helper()
 	r := discard(t, dst)
@@ -38,7 +38,9 @@ func blackhole(t testing.TB, dst string) *wanted.Route {
 	return r
 }
 
-// What a router hears of an RTBH route: the discard next hop as it is, over eBGP too, and what keeps the route inside.
+// TestRTBHAttributes checks the attributes of RTBH routes at the router. The discard next hop must
+// be unchanged, even over eBGP, and the route must have BLACKHOLE, NO_EXPORT and the tidegate
+// community.
 func TestRTBHAttributes(t *testing.T) {
 	rows := []struct {
 		name string
@@ -89,8 +91,9 @@ func TestRTBHAttributes(t *testing.T) {
 	}
 }
 
-// The life of RTBH routes on one session: announced, sent, changed, withdrawn one by one and together, again and again.
-// Each is told once, and the status knows when it has left.
+// TestRTBHAnnounceReplaceAndWithdraw repeatedly announces, changes and withdraws RTBH routes in one
+// session. It checks the router's table and the status after each step, and that each change is
+// sent only once.
 func TestRTBH(t *testing.T) {
 	r := router(t, offersUnicast)
 	b := join(t)
@@ -141,7 +144,7 @@ func TestRTBH(t *testing.T) {
 	if got := b.session("r1"); got.Withdrawn != 5 || got.Resets != 0 || len(r.Sessions()) != 1 {
 		t.Errorf("router had %d sessions, status %+v; want 1 session, Withdrawn = 5 and Resets = 0", len(r.Sessions()), got)
 	}
-	// What is loaded goes out with a new session.
+	// A new session announces the current routes again.
 	if err := r.Cut(1); err != nil {
 		t.Fatal(err)
 	}
@@ -151,8 +154,9 @@ func TestRTBH(t *testing.T) {
 	set()
 }
 
-// One router with two addresses, one group: each session hears its own kind, and a route of one kind takes nothing away
-// from one of the other to the same destination.
+// TestKindsNeverShareASession uses a FlowSpec session and an RTBH session in the same group. Each
+// must carry only its own kind of route, and routes of different kinds for the same destination
+// must not affect each other.
 func TestKindsNeverShareASession(t *testing.T) {
 	rules, holes := router(t, offersUnicast), router(t, offersUnicast)
 	b := join(t)
@@ -185,7 +189,7 @@ func TestKindsNeverShareASession(t *testing.T) {
 	wait(t, rules, "one rule", has(rule.Key))
 	wait(t, holes, "one RTBH route", has(hole6.Key))
 
-	// The sessions change places: nothing of the other kind is left anywhere.
+	// Swap the kinds of the two sessions. Neither router may keep a route of its previous kind.
 	w = base(3, peerWorker("rules", rules, carriesRTBH), peerWorker("holes", holes))
 	w.Routes = []*wanted.Route{rule, hole, hole6}
 	b.set(w)
@@ -197,7 +201,8 @@ func TestKindsNeverShareASession(t *testing.T) {
 	}
 }
 
-// RTBH routes end as rules do: by NotAfter, by the lease, by the guard's word, and when the speaker stops.
+// TestRTBHEnds checks that RTBH routes are withdrawn for the same reasons as FlowSpec rules: at
+// NotAfter, when the lease expires, when the guard refuses them, and when the speaker stops.
 func TestRTBHEnds(t *testing.T) {
 	r := router(t, offersUnicast)
 	b := join(t)
@@ -242,7 +247,8 @@ func TestRTBHEnds(t *testing.T) {
 	wait(t, r, "nothing after the stop", has())
 }
 
-// The budget and the pace of a router hold for its RTBH session too.
+// TestRTBHBudgetAndPace checks that an RTBH session with MaxRoutes and RulesPerSecond gets only the
+// most urgent routes, and gets a replacement before the replaced route is withdrawn.
 func TestRTBHBudgetAndPace(t *testing.T) {
 	r := router(t, offersUnicast)
 	b := join(t)
@@ -259,7 +265,8 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 	if h := r.History(w.Routes[0].Key); len(h) > 0 {
 		t.Errorf("history of the over-budget route = %v, want it empty", h)
 	}
-	// Whoever waits is announced when there is room, and what takes the place of a route comes before it goes.
+	// A wider route is announced once a slot is free, and before the route that it replaces is
+	// withdrawn.
 	both := blackhole(t, "203.0.113.2/31")
 	next := base(2, w.Routers...)
 	next.ShortestRTBH.IPv4 = 31
@@ -279,8 +286,9 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 	}
 }
 
-// What a router announces of its own unicast routes, the same prefix and a whole table among them, is neither used nor
-// passed on, and takes nothing away from what we announce, though the router is an iBGP neighbour and prefers its own.
+// TestRTBHLocalOnly checks that unicast routes from routers are neither used nor propagated, and do
+// not displace our routes. An iBGP neighbour announces our prefixes with a higher LOCAL_PREF, and
+// another router announces a large table.
 func TestRTBHLocalOnly(t *testing.T) {
 	const many = 20_000
 	rival, full := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN }), router(t, offersUnicast)
@@ -306,7 +314,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 	for _, r := range []*bgprouter.Router{rival, full} {
 		wait(t, r, "our routes", has(ours.Key, ours6.Key))
 	}
-	// A change after their routes came in still goes out, and theirs never do.
+	// A later change must still be sent, and the routers' own routes must not be.
 	more := blackhole(t, "203.0.113.9/32")
 	w = base(2, w.Routers...)
 	w.Routes = []*wanted.Route{ours, ours6, more}
@@ -333,7 +341,8 @@ func TestRTBHLocalOnly(t *testing.T) {
 	}
 }
 
-// A router without a discard next hop hears no RTBH route of that family, and is told why; without any it is not dialled.
+// TestRTBHWithoutNextHop checks that RTBH routes are refused, with a reason, at a router that has
+// no discard next hop for their family. A router without any discard next hop is not dialled.
 func TestRTBHWithoutNextHop(t *testing.T) {
 	half, none, only4 := router(t, offersUnicast), router(t, offersUnicast), router(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
 	b := join(t)
@@ -366,7 +375,7 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 	if len(none.Sessions()) > 0 {
 		t.Errorf("router without next hops had %d sessions, want 0", len(none.Sessions()))
 	}
-	// With a next hop it is.
+	// The router is dialled once it has a next hop.
 	w = base(2, w.Routers...)
 	w.Routers = slices.Clone(w.Routers)
 	w.Routers[1].DiscardIPv4 = netip.MustParseAddr(discard4)

@@ -8,7 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// A rule that fails its trials together with new ones is quarantined after maxTrialFailures. A bad rule that another node finds among those clears it.
+// TestQuarantineAfterConsecutiveFailedTrials checks that a rule is quarantined after
+// maxTrialFailures failed trials, although new rules were sent during each of them. If another node
+// quarantines those new rules, they explain the failures, and the rule is not quarantined.
 func TestFailuresInARow(t *testing.T) {
 	for name, found := range map[string]bool{"new rules are good": false, "another node finds them bad": true} {
 		t.Run(name, func(t *testing.T) {
@@ -48,7 +50,9 @@ func TestFailuresInARow(t *testing.T) {
 	}
 }
 
-// A router begins to reject a rule that it accepted before, and each session carries a new rule. An operator's release makes the old rule a suspect.
+// TestReleaseMakesProvenRulesSuspectAgain covers a router that starts to reject a rule that it
+// accepted before, while each session also carries a new rule. The old rule becomes a suspect only
+// after an operator's release has discarded its proof.
 func TestReleaseForgetsProofs(t *testing.T) {
 	s := newSessions(t)
 	s.want(1)

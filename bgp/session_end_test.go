@@ -10,7 +10,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// A rule that a router had for long before its session broke is no suspect in the next session. One that it had only just got is.
+// TestProvenRulesStayProvenAfterBrokenSession checks which rules become suspects when a router
+// rejects an UPDATE after its previous session broke. A rule that it had held for a minute stays
+// proven, but one that it had held for a second does not.
 func TestSuspectsAfterABrokenSession(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile func(s *sessions)
@@ -51,7 +53,9 @@ func TestSuspectsAfterABrokenSession(t *testing.T) {
 	}
 }
 
-// A session that has not had its turn has sent nothing, whatever the one before it sent.
+// TestSessionEndBeforeTurnBlamesNoRuleOrLimit checks that a session that ends before its turn
+// counts as having sent nothing, whatever the previous session sent. It therefore yields neither a
+// max-prefix limit nor suspects.
 func TestSessionThatWaitedSentNothing(t *testing.T) {
 	s := newSessions(t)
 	s.want(1, 2, 3)
@@ -72,7 +76,9 @@ func TestSessionThatWaitedSentNothing(t *testing.T) {
 	}
 }
 
-// What a broken session had not written is not owed in the next one: the router would count as one that has stopped reading.
+// TestQueuedCountIsResetForNextSession checks that updates that a broken session did not write do
+// not count as queued in the next session. Otherwise the router would appear to have stopped
+// reading.
 func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 	for family, want := range map[flowspec.Family]int64{flowspec.IPv4: 2, flowspec.IPv6: 0} {
 		s := newSessions(t)
@@ -91,7 +97,9 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 	}
 }
 
-// Neither a broken line nor a new plan makes a router go through its table, whatever keeps rules from it.
+// TestSessionLossAndNewPlanDoNotScanTable checks that a worker handles a lost connection and a new
+// plan without visiting every table entry, even if pacing, a limit or suspects keep some rules from
+// the router.
 func TestEndReadsNoEntry(t *testing.T) {
 	for name, prepare := range map[string]func(s *sessions){
 		"router has all rules":       func(*sessions) {},
@@ -107,7 +115,8 @@ func TestEndReadsNoEntry(t *testing.T) {
 			s.up()
 			s.write()
 			s.wait(time.Second)
-			s.n.rib.table[hostMatch(1).Key()] = nil // whoever reads it panics, or loads the rule again
+			// A scan would panic on this entry or load the rule again.
+			s.n.rib.table[hostMatch(1).Key()] = nil
 			s.offer(1, 2, 3, 4, 5)
 			s.n.peer.conn = &fakeSession{events: []session.Event{lineBroke}}
 			s.n.step(t.Context(), s.now())
@@ -121,7 +130,8 @@ func TestEndReadsNoEntry(t *testing.T) {
 	}
 }
 
-// An operator's release is not undone by the end of a session that was not followed yet.
+// TestPendingSessionEndDoesNotUndoRelease checks that an operator's release also discards the
+// max-prefix limit from a session end that the worker has not analyzed yet.
 func TestReleaseOutlastsAnEnd(t *testing.T) {
 	s := newSessions(t)
 	s.want(1, 2, 3)
@@ -135,7 +145,8 @@ func TestReleaseOutlastsAnEnd(t *testing.T) {
 	}
 }
 
-// What the Set says while an end waits for its turn decides what is learned from that end.
+// TestPendingSessionEndIsAnalyzedWithLatestSet checks that a Set that arrives while the analysis of
+// a session end waits for a turn affects the result of that analysis.
 func TestSetChangesWhileAnEndWaits(t *testing.T) {
 	paced := func(a *assignment) { a.router.RulesPerSecond = 9 }
 	old := hostMatch(1).Key()

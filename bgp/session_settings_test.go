@@ -14,8 +14,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestSessionSettings: a router is proposed the hold time that is set for it, and sees blackholes come from an address of their own, and
-// those for providers from another one.
+// TestSessionHoldTimeAndSourceAddress checks that a session uses the hold time configured for its
+// router, and that FlowSpec, RTBH and upstream sessions each use their own source address.
 func TestSessionSettings(t *testing.T) {
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) {
 		c.RTBHAddress, c.UpstreamAddress = netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
@@ -48,7 +48,9 @@ func TestSessionSettings(t *testing.T) {
 	}
 }
 
-// TestSource: a session begins at the address for the router's family and for what it carries.
+// TestConfigSource checks that Source selects the local address by the router's address family and
+// kind of session, and falls back from the upstream address to the RTBH address and then to the
+// FlowSpec address.
 func TestSource(t *testing.T) {
 	address := netip.MustParseAddr
 	four, six, holes, holes6, asks, asks6 := address("192.0.2.1"), address("2001:db8::1"), address("192.0.2.2"), address("2001:db8::2"), address("192.0.2.3"), address("2001:db8::3")

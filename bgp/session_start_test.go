@@ -13,10 +13,11 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// Routers are dialled at once. GoBGP by itself waits up to a second, at random.
+// TestRoutersAreDialledWithoutDelay checks that ten sessions are established within 500 ms. GoBGP
+// by itself would wait for a random time of up to a second.
 func TestSessionsAreUpAtOnce(t *testing.T) {
 	const routers, tries, within = 10, 5, 500 * time.Millisecond
-	quickest := time.Hour // of several tries: the machine may be busy
+	quickest := time.Hour // the best of several tries, since the machine may be busy
 	for try := 0; try < tries && quickest > within; try++ {
 		w := base(1)
 		var all []*bgprouter.Router
@@ -39,7 +40,8 @@ func TestSessionsAreUpAtOnce(t *testing.T) {
 	}
 }
 
-// A session begins with the most urgent rule. End-of-RIB comes once for each family, after all rules, and only with graceful restart.
+// TestStartOfASession checks that a session begins with the most urgent rule. End-of-RIB must be
+// sent once per family, after all rules, and only if graceful restart was negotiated.
 func TestStartOfASession(t *testing.T) {
 	restarts := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 	plain := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
@@ -73,7 +75,8 @@ func TestStartOfASession(t *testing.T) {
 	}
 }
 
-// A router that asks for the routes of a family again hears those that it has, and no others (RFC 2918).
+// TestRouteRefresh checks that a ROUTE-REFRESH makes the speaker resend the current routes of that
+// family, and no others (RFC 2918).
 func TestRouteRefresh(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
 	b := join(t)

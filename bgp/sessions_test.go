@@ -10,22 +10,23 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Ends of a session.
+// The ways in which a session ends in these tests.
 var (
 	lineBroke = session.Ended{}
 	complaint = session.Ended{Received: &session.Notification{Code: 3}}
 	overLimit = session.Ended{Received: &session.Notification{Code: 6, Subcode: 1}}
 )
 
-// sessions takes a neighbour through sessions by hand. Its clock moves only by wait.
+// sessionDriver steps a peerWorker through sessions by hand. Its clock moves only when advance is
+// called.
 type sessions struct {
 	*twin
 	t        *testing.T
 	last     *setDiff
 	revision uint64
-	most     int    // routes
-	pace     int    // rules a second
-	med      uint32 // of the rules from now on
+	most     int
+	pace     int    // rules per second
+	med      uint32 // MED of the rules in later plans
 	at       wanted.Instant
 }
 
@@ -43,7 +44,8 @@ func hostMatch(host byte) flowspec.Match {
 	return matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
 }
 
-// offer puts a plan with a rule for each host into the mailbox.
+// assignRules assigns the worker a plan with one rule for each host. The worker does not apply it
+// yet.
 func (s *sessions) offer(hosts ...byte) {
 	const never = wanted.Instant(100 * time.Hour)
 	s.revision++
@@ -64,14 +66,15 @@ func (s *sessions) offer(hosts ...byte) {
 	s.n.assign(&assignment{plan: s.b.buildPlan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: s.most, RulesPerSecond: s.pace}})
 }
 
-// want hands over a rule for each host, and withdraws the others.
+// applyRules assigns and applies a plan with one rule for each host, and queues the resulting
+// announcements and withdrawals.
 func (s *sessions) want(hosts ...byte) {
 	s.offer(hosts...)
 	s.n.applyAssignment(s.now())
 	s.n.rib.queueUpdates(s.now())
 }
 
-// up begins a session. Nothing is written yet.
+// establish starts an IPv4 session. It writes no updates.
 func (s *sessions) up() { s.upFor(flowspec.IPv4) }
 
 func (s *sessions) upFor(f flowspec.Family) {
@@ -81,7 +84,7 @@ func (s *sessions) upFor(f flowspec.Family) {
 	s.n.peer.outbox = &outbox{}
 }
 
-// write does what the outbox does.
+// write marks all queued announcements as written, as the outbox would.
 func (s *sessions) write() {
 	for _, e := range s.n.rib.unacked {
 		s.n.written(&e.announcement)
@@ -94,7 +97,8 @@ func (s *sessions) end(ev session.Ended) {
 	s.n.learnFromSessionEnd(s.now())
 }
 
-// endWhileItWaits ends a session that has not had its turn.
+// endBeforeTurn establishes a session and ends it before the worker has had a turn to send the
+// table.
 func (s *sessions) endWhileItWaits(ev session.Ended) {
 	s.n.handleEstablished(session.Established{HoldTime: time.Minute}, s.now())
 	s.end(ev)

@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// silentRouter accepts connections, says what is given and then nothing. It tells of each connection.
+// silentRouter listens on the returned address. It writes greeting to each connection that it
+// accepts, and then neither reads nor writes. The channel receives a value for each connection.
 func silentRouter(t *testing.T, says []byte) (netip.AddrPort, <-chan struct{}) {
 	t.Helper()
 	nearby := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { // for TTL security
@@ -48,9 +49,9 @@ func silentRouter(t *testing.T, says []byte) (netip.AddrPort, <-chan struct{}) {
 	return l.Addr().(*net.TCPAddr).AddrPort(), dialled
 }
 
-// TestSilentRouters: a router that accepts the connection and then leaves us without its OPEN, or without the KEEPALIVE that confirms
-// ours, is dialled anew after the hold time (RFC 4271 section 8.2.2), and the status says what is missing. GoBGP by itself would wait
-// for minutes, or for ever.
+// TestSilentRouters uses routers that accept the connection but send no OPEN, no KEEPALIVE, or only
+// a NOTIFICATION. Each must be dialled again, at the latest after the hold time (RFC 4271 section
+// 8.2.2), and the status must state the cause. GoBGP by itself would wait for minutes, or forever.
 func TestSilentRouters(t *testing.T) {
 	open := append(bytes.Repeat([]byte{0xff}, 16), 0, 29, 1, 4, 0xfd, 0xf2, 0, 90, 192, 0, 2, 9, 0) // AS 65010, 90 s (section 4.2)
 	refusal := append(bytes.Repeat([]byte{0xff}, 16), 0, 21, 3, 2, 2)                               // Bad Peer AS (section 4.5)

@@ -20,7 +20,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// Every path carries what keeps it inside: NO_EXPORT and the tidegate community, and the MED that fences stale nodes.
+// TestAttributes checks the path attributes of FlowSpec routes over eBGP and iBGP. They include
+// NO_EXPORT, the tidegate community, and the MED that makes the routes of a stale node lose.
 func TestAttributes(t *testing.T) {
 	rows := []struct {
 		name string
@@ -61,8 +62,8 @@ func TestAttributes(t *testing.T) {
 	}
 }
 
-// Many rules, the longest safe one among them, arrive over a session with extended messages, with no UPDATE beyond
-// what routers survive.
+// TestManyRulesOverExtendedMessages checks that 3,001 rules, including the longest safe one, arrive
+// over a session with extended messages, and that no UPDATE exceeds 4,096 octets nevertheless.
 func TestManyRulesOverExtendedMessages(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
 	b := join(t)
@@ -88,9 +89,11 @@ func TestManyRulesOverExtendedMessages(t *testing.T) {
 	}
 }
 
-// What a router announces is neither used nor passed on, and takes nothing away from what we announce.
+// TestRulesFromRoutersAreIgnored checks that rules from a router are neither used nor propagated,
+// and do not displace our rules.
 //
-// The router is an iBGP neighbour and prefers its own rules, which would win over ours if they were used.
+// The router is an iBGP neighbour and announces its rules with a higher LOCAL_PREF, so they would
+// win over ours if they were used.
 func TestLocalOnly(t *testing.T) {
 	r1 := router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
 	r2 := router(t)
@@ -108,7 +111,7 @@ func TestLocalOnly(t *testing.T) {
 	for _, r := range []*bgprouter.Router{r1, r2} {
 		wait(t, r, "our rule", has(ours.Key))
 	}
-	// A change after their routes came in still goes out, and theirs never do.
+	// A later change must still be sent, and the router's own rules must not be.
 	if err := r1.Announce(bgprouter.Route{Rule: discard(t, "203.0.113.200/32").Rule}); err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +133,8 @@ func TestLocalOnly(t *testing.T) {
 	}
 }
 
-// A route reaches the routers of its groups only, and a change of groups takes it to one and away from the other.
+// TestRoutesReachOnlyTheirGroupsAndFamilies checks that a route is sent only to the routers that
+// are in its groups and have its family enabled, and that it moves when its groups change.
 func TestGroupsAndFamilies(t *testing.T) {
 	r1, r2, r3 := router(t), router(t), router(t)
 	b := join(t)
@@ -162,7 +166,8 @@ func TestGroupsAndFamilies(t *testing.T) {
 		t.Errorf("history of the route without groups = %v, want it empty", h)
 	}
 
-	// A router that leaves the Set is told goodbye; one that comes back hears everything.
+	// A router that is removed from the Set gets a Cease. When it is added again, it gets all its
+	// routes.
 	w.Revision, w.Routers = 3, routers[:1]
 	b.set(w)
 	if err := r2.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[0].Down.IsZero() }); err != nil {
@@ -177,7 +182,8 @@ func TestGroupsAndFamilies(t *testing.T) {
 	waitReached(t, b, 4)
 }
 
-// NotAfter and the lease end routes without any call.
+// TestDeadlines checks that routes are withdrawn at their NotAfter and when the lease expires,
+// without a further call of Set.
 func TestDeadlines(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -193,7 +199,7 @@ func TestDeadlines(t *testing.T) {
 	b.clock.pass(time.Hour)
 	wait(t, r, "the longer one", has(long.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{short.Key: wanted.RouteExpired, long.Key: wanted.RouteSent})
-	// A new lease, still with the expired route in the Set, brings back nothing that has expired.
+	// Renewing the lease does not bring back the expired route, although it is still in the Set.
 	w.Revision, w.LeaseUntil = 2, b.clock.in(90*time.Minute)
 	b.set(w)
 	waitReached(t, b, 2)
@@ -214,13 +220,15 @@ func TestDeadlines(t *testing.T) {
 	b.set(w)
 	wait(t, r, "the route with a new lease", has(long.Key))
 	again := *long
-	again.NotAfter = b.clock.in(time.Second / 2) // passes by itself, by the real clock
+	// Expires in real time, without advancing the clock.
+	again.NotAfter = b.clock.in(time.Second / 2)
 	w.Revision, w.Routes = 4, []*wanted.Route{short, &again}
 	b.set(w)
 	wait(t, r, "nothing after half a second", has())
 }
 
-// A route that the guard refuses is kept back, and withdrawn if it is out, as soon as the Set says so.
+// TestNewlyRefusedRouteIsWithdrawn checks that an announced route is withdrawn as soon as a Set's
+// protected or official prefixes make the guard refuse it.
 func TestRefusedIsWithdrawn(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -265,7 +273,8 @@ func TestRefusedIsWithdrawn(t *testing.T) {
 	}
 }
 
-// One router that stops reading is noticed and reset; meanwhile another one is served as ever.
+// TestStoppedReaderIsNoticed checks that the session of a router that stops reading is reported as
+// stuck and then reset, and that another router keeps receiving updates in the meantime.
 func TestStoppedReaderIsNoticed(t *testing.T) {
 	lazy := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 4096 })
 	brisk := router(t)
@@ -276,7 +285,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	set := func(rev uint64, n int) wanted.Set {
 		w := base(rev, routers...)
 		w.Routes = append(hosts(n), discard(t, "203.0.113.1/32"))
-		// With a MED of its own each rule makes an UPDATE of its own.
+		// A distinct MED forces each rule into its own UPDATE.
 		for i := range w.Routes {
 			w.Routes[i].MED = uint32(rev)<<16 + uint32(i)
 		}
@@ -296,7 +305,8 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	wait(t, brisk, "one rule", newest(w))
 
 	lazy.StopReading()
-	// Sets follow each other until the kernel's buffers to the lazy router are full.
+	// Keep sending Sets until the socket buffers to the lazy router are full and its session is
+	// reset.
 	ctx := timeout(t, patience)
 	served := 0 // sets that reached the brisk router while the other one was stuck
 	for rev := uint64(2); b.session("lazy").Resets == 0; rev++ {
@@ -323,7 +333,8 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	})
 }
 
-// After a reset by the router, or a cut line, the whole table goes out again, soon.
+// TestSessionLoss checks that the whole table is soon sent again after a reset by the router and
+// after a lost connection.
 func TestSessionLoss(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -354,7 +365,7 @@ func TestSessionLoss(t *testing.T) {
 	if quickest > 5*time.Second {
 		t.Errorf("the quickest recovery of the rules took %s, want at most 5s", quickest)
 	}
-	// Changes still go out, in both directions.
+	// Later changes are still sent.
 	w.Revision, w.Routes = 2, w.Routes[50:]
 	b.set(w)
 	wait(t, r, "50 rules", has(keysOf(w.Routes...)...))
@@ -362,7 +373,8 @@ func TestSessionLoss(t *testing.T) {
 	waitStatus(t, b, "50 rules sent", func() bool { return b.session("r1").Sent == 50 })
 }
 
-// A router that restarts gracefully keeps the rules over each broken session, not only the first.
+// TestGracefulRestartKeepsRulesOverRepeatedLoss checks that a router with graceful restart keeps
+// the rules over three lost connections in a row, not only over the first.
 func TestBrokenSessionsKeepRules(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
@@ -388,7 +400,8 @@ func TestBrokenSessionsKeepRules(t *testing.T) {
 	}
 }
 
-// A router that offers graceful restart and never says that it has announced everything hears the rules all the same.
+// TestRouterWithoutEndOfRIBReceivesRules checks that the speaker does not wait for the End-of-RIB
+// of a router that offers graceful restart but never sends one.
 func TestRouterWithoutEndOfRIB(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
@@ -398,11 +411,13 @@ func TestRouterWithoutEndOfRIB(t *testing.T) {
 	wait(t, r, "three rules", has(keysOf(w.Routes...)...))
 }
 
-// Why a session does not come up is said in words that help.
+// TestLastErrorExplainsWhySessionIsDown checks that the status names the likely cause for a refused
+// connection, a wrong AS, an MD5 mismatch and a TTL security mismatch, and that it never contains a
+// password.
 func TestReasons(t *testing.T) {
 	closed := router(t)
 	quiet := peerWorker("refusing", closed)
-	quiet.Address = netip.MustParseAddr("127.0.0.99") // nobody listens there
+	quiet.Address = netip.MustParseAddr("127.0.0.99") // nothing listens on this address
 	wrongAS := router(t, func(c *bgprouter.Config) { c.ASN = 65099 })
 	password := router(t)
 	noFlowSpec := router(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
@@ -434,7 +449,7 @@ func TestReasons(t *testing.T) {
 			t.Errorf("router %q: State = %s, Since = %s, LastErrorAt = %s; want established = %t, a non-zero Since, and an error time only if down", name, p.State, p.Since, p.LastErrorAt, up)
 		}
 	}
-	// What was agreed is shown, not what is configured.
+	// The status shows the negotiated families, not the configured ones.
 	if got := b.session("only-v6").Families; !slices.Equal(got, []flowspec.Family{flowspec.IPv6}) {
 		t.Errorf("Families of router only-v6 = %v, want only IPv6", got)
 	}
@@ -446,10 +461,12 @@ func TestReasons(t *testing.T) {
 	})
 }
 
-// A node that is held back at an older action does not win: the newest committed action has the lowest MED.
+// TestStaleNodeLoses checks that a router prefers the newer action to the one that a stale node
+// still announces, because the newest committed action has the lowest MED.
 func TestStaleNodeLoses(t *testing.T) {
 	r := router(t)
-	// The stale node: lower router id, and heard first, so that it would win at equal MED.
+	// The stale node has the lower router ID and announces first, so it would win if the MEDs were
+	// equal.
 	stale, err := bgprouter.NewRouter(bgprouter.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.50")})
 	if err != nil {
 		t.Fatal(err)
@@ -494,6 +511,8 @@ func TestStaleNodeLoses(t *testing.T) {
 	}
 }
 
+// TestStopsClean checks that a stopped speaker leaves no rules at the router, no registered metrics
+// and no goroutines, and rejects further calls of Set and Run.
 func TestStopsClean(t *testing.T) {
 	r := router(t)
 	before := runtime.NumGoroutine()
@@ -533,9 +552,10 @@ func TestStopsClean(t *testing.T) {
 	if families, err := reg.Gather(); err != nil || len(families) > 0 {
 		t.Errorf("after the stop: Gather() = %d metric families, %v; want 0, nil", len(families), err)
 	}
-	// The kernel and GoBGP let their last goroutines go a moment after they are done.
+	// Some goroutines exit shortly after Run has returned.
 	deadline := time.Now().Add(5 * time.Second)
-	for runtime.NumGoroutine() > before+2 && time.Now().Before(deadline) { // the witness's ended session may linger
+	for runtime.NumGoroutine() > before+2 && time.Now().Before(deadline) {
+		// Goroutines of the test router's ended session may linger.
 		runtime.Gosched()
 	}
 	if after := runtime.NumGoroutine(); after > before+2 {

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// A session that breaks at a fixed period never passes the control, so its new rule is never tried, and is released.
+// TestPeriodicClosesReleaseSuspects checks that a session that is closed at a fixed interval never
+// outlasts the control period, so that its suspect rule is released without a trial.
 func TestPeriodicClosesConvictNoRule(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 7 * time.Second, time.Minute} {
 		var s suspectRules
@@ -26,6 +27,9 @@ func TestPeriodicClosesConvictNoRule(t *testing.T) {
 	}
 }
 
+// TestControlPeriodOutlastsRecentSessions checks that the control period before a trial is twice
+// the longest recent flapping session and at least provenAfter, and that a failed trial does not
+// extend it.
 func TestControlOutlastsRecentSessions(t *testing.T) {
 	for name, tt := range map[string]struct {
 		seconds []int

@@ -11,6 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
+// TestRuleThatClosesConnectionIsQuarantined checks that a rule is found and quarantined if the
+// router reacts to it by closing the connection without a NOTIFICATION.
+//
 //suite:slow
 func TestRuleThatClosesTheConnection(t *testing.T) {
 	routes := hosts(4)
@@ -33,7 +36,9 @@ func TestRuleThatClosesTheConnection(t *testing.T) {
 	}
 }
 
-// A second speaker with our address makes a router close every session, whatever it carries.
+// TestUnrelatedClosesQuarantineNoRule closes every session regardless of its rules, as a router
+// does if a second speaker uses our address. The rule is withheld for two sessions, and must then
+// be released.
 //
 //suite:slow
 func TestClosesThatNoRuleCauses(t *testing.T) {

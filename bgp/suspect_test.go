@@ -15,11 +15,12 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// suspicionPatience is for some rounds of 5 s on a busy machine.
+// searchTimeout allows for several trials of 5 s each on a busy machine.
 const suspicionPatience = 5 * time.Minute
 
-// TestRuleThatEndsTheSession: of many rules a router does not accept two. It has all others in the end, the two are kept off
-// it and shown, and another router hears everything.
+// TestRuleThatEndsTheSession uses a router that ends the session when it receives either of two
+// rules out of twelve. The two must be quarantined and reported, the router must get the other ten,
+// and another router must get all twelve.
 func TestRuleThatEndsTheSession(t *testing.T) {
 	routes := hosts(12)
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
@@ -49,7 +50,8 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	}
 	sessions := len(choking.Sessions())
 	t.Logf("%d sessions to find 2 rules of %d", sessions, len(routes))
-	// What is new goes out on the session that is there, and the quarantine ends with the wish for the rule.
+	// A new rule is sent in the existing session, and a rule's quarantine ends when it is removed
+	// from the Set.
 	more := discard(t, "203.0.113.9/32")
 	w.Revision, w.Routes = 2, append(slices.Clone(routes[:8]), more)
 	b.set(w)
@@ -59,7 +61,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	if now := len(choking.Sessions()); now != sessions {
 		t.Errorf("the new Set caused %d more sessions, want 0", now-sessions)
 	}
-	// Somebody has mended the router, and says so.
+	// An operator fixes the router and releases its rules.
 	mended.Store(true)
 	if n := b.ReleaseRules("sane"); n != 0 {
 		t.Errorf("ReleaseRules(sane) = %d, want 0", n)
@@ -70,7 +72,8 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	wait(t, choking, "everything", has(keysOf(w.Routes...)...))
 }
 
-// TestEndsThatBlameNoRule: a Cease, a broken line and the hold time say nothing of rules.
+// TestEndsThatBlameNoRule checks that no rule is withheld after a session ends with a Cease, an
+// expired hold timer or a lost connection.
 func TestEndsThatBlameNoRule(t *testing.T) {
 	r := router(t)
 	b := join(t)
@@ -98,8 +101,9 @@ func TestEndsThatBlameNoRule(t *testing.T) {
 	}
 }
 
-// TestKeptOff: what the Set keeps off a router that router does not hear, without a trial, and others do; when the Set names it no
-// more it is announced. What a node finds out itself it says, until the Set does.
+// TestKeptOff checks that a rule in Set.Withheld is not sent to that router, not even for a trial,
+// that other routers still get it, and that it is announced once the entry is removed.
+// OwnQuarantined reports a rule that the speaker quarantined itself, until the Set withholds it.
 func TestKeptOff(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[2].Key
@@ -131,7 +135,8 @@ func TestKeptOff(t *testing.T) {
 	if got := total(t, metrics, "tidegate_bgp_routes"); got != 3+1+4 {
 		t.Errorf("the metrics have %v routes, want 3 sent and 1 quarantined at one router, 4 sent at the other", got)
 	}
-	// Released too early: the router ends the session, the rule is tried once more, alone, and then this node says so.
+	// The rule is released before the router is fixed. The router ends the session, the rule fails
+	// a trial on its own, and this speaker quarantines it.
 	w.Revision, w.Withheld = 2, nil
 	b.set(w)
 	if err := choking.WaitRoutes(timeout(t, suspicionPatience), func(bgprouter.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
@@ -143,7 +148,7 @@ func TestKeptOff(t *testing.T) {
 	if n := len(choking.Sessions()); n < 3 {
 		t.Errorf("router had %d sessions, want at least 3 because a rule gets a trial before it is quarantined", n)
 	}
-	// The cluster takes it over, and lets go when the router is mended.
+	// The cluster adopts the quarantine, and lifts it once the router is fixed.
 	w.Revision, w.Withheld = 3, []wanted.Withheld{{Router: "choking", Key: bad, Code: wanted.RefusedQuarantined, Why: "so it said"}}
 	b.set(w)
 	waitStatus(t, b, "an empty OwnQuarantined", func() bool { return len(b.OwnQuarantined()) == 0 })

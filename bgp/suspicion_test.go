@@ -12,7 +12,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestSuspect: a rule that was the only new one when the session ended is tried once more, alone, before it is kept off the router.
+// TestSoleSuspectGetsTrialBeforeQuarantine checks that a rule that was the only suspect is
+// quarantined only after it has also failed a trial, and that several suspects are split into two
+// halves.
 func TestSuspect(t *testing.T) {
 	var s suspectRules
 	for i, want := range []bool{false, true} {
@@ -26,7 +28,8 @@ func TestSuspect(t *testing.T) {
 	}
 }
 
-// TestProven: a rule that the router accepted is beyond suspicion with the actions that it had then.
+// TestSavedProofRequiresSameActions checks that the proof that a router accepted a rule applies
+// only while the rule has the same actions.
 func TestProven(t *testing.T) {
 	n := newIdleWorker(&routerEnv{})
 	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
@@ -38,7 +41,8 @@ func TestProven(t *testing.T) {
 	}
 }
 
-// TestAcceptedIsNoSuspect: what the router accepted for long enough is no suspect, also not when it has just been told of it again and ends that session too.
+// TestProvenRuleIsNotSuspectedWhenResent checks that a rule that the router has held for
+// provenAfter is not a suspect, even if the next session ends just after the rule was sent again.
 func TestAcceptedIsNoSuspect(t *testing.T) {
 	now := wanted.Instant(time.Minute)
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
@@ -58,7 +62,8 @@ func TestAcceptedIsNoSuspect(t *testing.T) {
 	}
 }
 
-// TestAcceptedStaysAccepted: also when the rule leaves the table and comes back, until all proofs are forgotten.
+// TestProofSurvivesWithdrawalAndReplacement checks that a rule stays proven when it leaves the
+// table and returns, until forgetProofs is called.
 func TestAcceptedStaysAccepted(t *testing.T) {
 	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
@@ -83,7 +88,8 @@ func TestAcceptedStaysAccepted(t *testing.T) {
 	}
 }
 
-// TestProofsOutlastTheTable: a rule stays accepted while it is wanted, however few the table holds. Proofs of others do not pile up.
+// TestSavedProofsArePrunedOnlyForUnwantedRules checks that a rule keeps its proof while it is in
+// the Set, even if it is not in the table, and that the proofs of other rules do not accumulate.
 func TestProofsOutlastTheTable(t *testing.T) {
 	const wants = 4 * proofPruneThreshold
 	p := &routePlan{}
@@ -102,7 +108,8 @@ func TestProofsOutlastTheTable(t *testing.T) {
 	}
 }
 
-// TestSearchAmongNewRules: new rules come during each trial. The bad rule is found all the same, and no other is quarantined.
+// TestSearchFindsBadRuleWhileNewRulesArrive checks that the bisection quarantines the bad rule and
+// no other, even if 250 new rules are sent during each failed trial.
 func TestSearchAmongNewRules(t *testing.T) {
 	var s suspectRules
 	count := 0
@@ -127,7 +134,8 @@ func TestSearchAmongNewRules(t *testing.T) {
 	}
 }
 
-// TestBadNewRulesBlameNoOther: a rule is not quarantined for bad ones that come during its trials, since those fail their own trials.
+// TestGoodRuleIsNotQuarantinedForBadNewRules checks that a good rule is not quarantined when bad
+// rules arrive during its trials, because those rules then fail their own trials.
 func TestBadNewRulesBlameNoOther(t *testing.T) {
 	var s suspectRules
 	s.recordRejection([]flowspec.Key{"good"}, suspectReason{text: "code 3"}, time.Time{})

@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// manyRoutes makes a Set of n host routes.
+// manyRoutes returns a Set with n host routes.
 func manyRoutes(n int, revision uint64) *wanted.Set {
 	w := &wanted.Set{Revision: revision, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"), Protected: prefixes("10.255.0.0/16")}
 	for i := range n {
@@ -24,7 +24,7 @@ func manyRoutes(n int, revision uint64) *wanted.Set {
 	return w
 }
 
-// verdictOf is b's verdict on r.
+// checkedRouteFor returns the planner's checkedRoute for r, or an empty one if there is none.
 func verdictOf(b *planner, r *wanted.Route) *checkedRoute {
 	for _, j := range b.checkedRoutes {
 		if j.route.Key == r.Key && slices.Equal(j.route.Groups, r.Groups) {
@@ -43,12 +43,13 @@ func newBoard(tb testing.TB) *planner {
 	return &planner{speaker: s, attrs: session.NewAttributes(s.cfg.ASN)}
 }
 
-// Verdicts that are used again are the verdicts that judging anew would give.
+// TestReusedRouteChecksEqualFreshChecks checks that the planner's results for a second Set, which
+// reuse those for the first, equal the results of checking each route again.
 func TestReuseEqualsJudging(t *testing.T) {
 	b := newBoard(t)
 	first := manyRoutes(50, 1)
 	b.loadFullSet(first)
-	second := manyRoutes(40, 2) // ten are gone
+	second := manyRoutes(40, 2) // ten routes are removed
 	second.Routes[3].MED = 7
 	second.Routes[4].Rule.Actions = []flowspec.Action{flowspec.RateLimit(1000)}
 	second.Routes[5].NotAfter = 1
@@ -72,7 +73,8 @@ func TestReuseEqualsJudging(t *testing.T) {
 	}
 }
 
-// Whether a verdict on an Upstream route can be used again depends on its upstreams and routers too, and on what the Set says of upstreams.
+// TestUpstreamRouteIsRecheckedAfterChange checks that the result for an upstream route is reused
+// only if its expiry, upstreams and routers, and the Set's Upstreams, are unchanged.
 func TestReuseUpstream(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.7/32")
 	set := wanted.Set{
@@ -86,7 +88,7 @@ func TestReuseUpstream(t *testing.T) {
 		name   string
 		change func(*wanted.Set, *wanted.Route)
 		reused bool
-		want   []string // routers that hear it
+		want   []string // routers that receive the route
 	}{
 		{"nothing", func(*wanted.Set, *wanted.Route) {}, true, []string{"edge1", "edge2"}},
 		{"another end", func(_ *wanted.Set, r *wanted.Route) { r.NotAfter = 7 }, false, []string{"edge1", "edge2"}},
@@ -124,7 +126,9 @@ func TestReuseUpstream(t *testing.T) {
 	}
 }
 
-// A router that is in another group than its own would hear what was judged for another one.
+// TestUpstreamRouterInAnotherGroupIsRefused checks that upstream routes are refused at a router
+// whose group is not its own name. It would otherwise receive routes that were checked for another
+// router.
 func TestUpstreamRouterIsItsOwnGroup(t *testing.T) {
 	j := &checkedRoute{route: wanted.Route{Kind: wanted.Upstream, Groups: []string{"edge1"}, Rule: flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv4}}}}
 	r := wanted.Router{Name: "edge2", Group: "edge1", Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
@@ -133,8 +137,8 @@ func TestUpstreamRouterIsItsOwnGroup(t *testing.T) {
 	}
 }
 
-// BenchmarkSetDiff measures what a Set of 10,000 routes costs before anything is handed to a session: checking,
-// judging what is new (one route, or all), ordering, planning.
+// BenchmarkSetDiff measures the cost of a Set with 10,000 routes before any session is involved:
+// validating it, checking the new routes (one or all), sorting, and building the plan.
 func BenchmarkSetDiff(b *testing.B) {
 	for _, c := range []struct {
 		name string

@@ -7,13 +7,14 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// A turn stays taken for a while if the process has waited for processors, and not because it was long.
+// TestPauseAfterTurnDependsOnCPUWait checks that the pause before the next turn depends on how long
+// the process waited for a CPU during the turn, and not on the length of the turn.
 func TestTurnRests(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnPauseFactor * time.Millisecond, time.Second: maxTurnPause} {
 			one, waited := &turnQueue{free: 1}, time.Hour
 			end := one.tryBegin(newIdleWorker(&routerEnv{}), func() time.Duration { return waited })
-			time.Sleep(time.Minute) // of the fake clock: a long turn
+			time.Sleep(time.Minute) // a long turn, on the fake clock
 			waited += waits
 			end()
 			end()
@@ -29,7 +30,8 @@ func TestTurnRests(t *testing.T) {
 	})
 }
 
-// Routers get their turns in the order of asking, however often they ask. One that leaves passes its turn on.
+// TestTurnsAreGrantedInRequestOrder checks that a repeated request does not change a worker's place
+// in the queue, and that a worker that leaves passes its turn on.
 func TestTurnsAreInOrder(t *testing.T) {
 	one := &turnQueue{free: 1}
 	var ns []*peerWorker

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// The octets of RFC 4271 section 4.3: a length in bits, then as many octets as are needed.
+// TestUnicastNLRI checks the prefix encoding of RFC 4271 section 4.3: a length in bits, followed by
+// as many octets as are needed.
 func TestUnicastNLRI(t *testing.T) {
 	for _, c := range []struct {
 		prefix string
@@ -31,7 +32,7 @@ func TestUnicastNLRI(t *testing.T) {
 		if back, err := decodeUnicast(f, got[1:]); err != nil || back != p {
 			t.Errorf("decodeUnicast(%x) = %s, %v; want %s", got[1:], back, err, p)
 		}
-		// The border's key is these octets too.
+		// RTBHKey consists of the family, a zero octet and the same encoding.
 		if key := wanted.RTBHKey(p); string(key[2:]) != string(got[1:]) || key[0] != byte(f) || key[1] != 0 {
 			t.Errorf("RTBHKey(%s) = %x, want %02x00%x", p, string(key), byte(f), got[1:])
 		}
@@ -59,7 +60,7 @@ func FuzzUnicastNLRI(f *testing.F) {
 	})
 }
 
-// rtbhRoute is the RTBH route to p.
+// rtbhRoute returns the RTBH route for p.
 func rtbhRoute(p netip.Prefix) wanted.Route {
 	return wanted.Route{
 		Kind: wanted.RTBH, Key: wanted.RTBHKey(p), NotAfter: 1 << 62, Groups: []string{"edge"},
@@ -67,6 +68,7 @@ func rtbhRoute(p netip.Prefix) wanted.Route {
 	}
 }
 
+// TestJudgeRTBH checks the refusal code that checkRoute returns for valid and invalid RTBH routes.
 func TestJudgeRTBH(t *testing.T) {
 	official, protected := prefixes("203.0.113.0/24", "2001:db8::/32"), prefixes("203.0.113.64/31", "2001:db8:ffff::/64")
 	hosts, err := newGuard(official, protected, wanted.Lengths{})

@@ -9,8 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestUnread: a router that keeps its session and reads nothing is stuck, though the kernel has taken all that was written. What is
-// withdrawn from it counts as announced until the router has acknowledged the withdrawal.
+// TestWithdrawalIsPendingUntilRouterAcknowledges checks that a router that stops reading is
+// reported as stuck, even though all writes fit into our socket buffer. Its routes count as being
+// withdrawn until its TCP stack has acknowledged the withdrawals.
 func TestUnread(t *testing.T) {
 	r := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
 	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
@@ -20,7 +21,7 @@ func TestUnread(t *testing.T) {
 	wait(t, r, "two rules", has(keysOf(w.Routes...)...))
 	waitStatus(t, b, "both acknowledged", func() bool { return b.session("r1").Sent == 2 })
 	r.StopReading()
-	const more = 3000 // some 50 kB: more than the router's kernel takes, less than ours
+	const more = 3000 // about 50 kB, which overflows the router's socket buffer but not ours
 	w.Revision, w.Routes = 2, hosts(more)
 	b.set(w)
 	waitStatus(t, b, "stuck", func() bool { return b.session("r1").State == wanted.SessionStuck })

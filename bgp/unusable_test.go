@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// A router that must not be dialled is not, and says why; once it may be it is served like any other.
+// TestUnusableRouterIsNotDialled checks that a router with Unusable set is not dialled and that the
+// status shows the reason. Once the field is cleared, the router gets its rules.
 func TestUnusableRouterIsNotDialled(t *testing.T) {
 	const why = `secret "edge" is not in this node's file; add it under secrets`
 	registry := prometheus.NewRegistry()
@@ -26,7 +27,7 @@ func TestUnusableRouterIsNotDialled(t *testing.T) {
 		s := b.session("r1")
 		return s.State == wanted.SessionInvalid && s.LastError == why
 	})
-	// A renewed Set neither dials nor complains again.
+	// A renewed Set neither dials the router nor counts the problem again.
 	w.Revision = 2
 	b.set(w)
 	waitReached(t, b, 2)
@@ -44,14 +45,14 @@ func TestUnusableRouterIsNotDialled(t *testing.T) {
 	b.set(w)
 	wait(t, r, "the rule", has(w.Routes[0].Key))
 
-	// The secret is gone again: the session ends.
+	// The session ends when the router becomes unusable again.
 	w.Revision, w.Routers = 4, []wanted.Router{unusable, w.Routers[1]}
 	b.set(w)
 	wait(t, r, "the end of the session", has())
 	waitStatus(t, b, "the reason", func() bool { return b.session("r1").State == wanted.SessionInvalid })
 }
 
-// total is the sum of a metric over its labels.
+// metricSum returns the sum of the named counter or gauge over all its labels.
 func total(t *testing.T, g prometheus.Gatherer, name string) (sum float64) {
 	t.Helper()
 	families, err := g.Gather()

@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// providers are three services: both routers reach transit-a and its class, only edge1 reaches transit-b.
+// providers returns three upstream blackhole services. Both routers reach transit-a and its class
+// transit-a/ntp, and only edge1 reaches transit-b.
 func providers(t testing.TB) []wanted.Service {
 	t.Helper()
 	var out []wanted.Service
@@ -29,21 +30,24 @@ func providers(t testing.TB) []wanted.Service {
 	return out
 }
 
-// The communities of those services as a router hears them, and what every route has.
+// The numeric values of NO_EXPORT, which every route has, and of the standard communities of
+// transit-a and transit-b.
 const (
 	noExport = 0xffffff01
 	tagA     = 64500<<16 | 9001
 	tagB     = 64500<<16 | 9002
 )
 
-// edge starts an edge router in our AS and describes its session for Upstream routes.
+// startEdgeRouter starts an edge router in our AS, and returns it with the configuration of its
+// session for upstream routes.
 func edge(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
 	t.Helper()
 	r := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
 	return r, peerWorker(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
 }
 
-// ask is the route that asks these upstreams, with spaces between them, at these routers to discard what is sent to dst.
+// upstreamRoute returns a route that requests a blackhole for dst from the space-separated
+// upstreams, through the given routers.
 func ask(t testing.TB, dst, upstreams string, routers ...string) *wanted.Route {
 	t.Helper()
 	r := blackhole(t, dst)
@@ -52,13 +56,14 @@ func ask(t testing.TB, dst, upstreams string, routers ...string) *wanted.Route {
 	return r
 }
 
-// heardAs is the key that a router has for the route: a plain unicast route, whatever it is for.
+// receivedKey returns the key under which a test router stores r. To the router, an upstream route
+// is a plain unicast route.
 func heardAs(r *wanted.Route) flowspec.Key {
 	p, _ := r.Rule.Match.Destination()
 	return wanted.RTBHKey(p)
 }
 
-// hasTags waits until the router has the route with these standard communities and no others.
+// waitCommunities waits until the router has the route with exactly the given standard communities.
 func hasTags(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route, standard ...uint32) {
 	t.Helper()
 	wait(t, r, what, func(t bgprouter.Table) bool {
@@ -67,7 +72,8 @@ func hasTags(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route
 	})
 }
 
-// What an edge router hears: the discard next hop, NO_EXPORT, the tags, and never BLACKHOLE, on which it would act by itself.
+// TestUpstreamAttributes checks that an upstream route has the discard next hop, NO_EXPORT and the
+// upstreams' communities. It must not have BLACKHOLE, on which the edge router would act itself.
 func TestUpstreamAttributes(t *testing.T) {
 	r, to := edge(t, "edge1")
 	b := join(t)
@@ -93,8 +99,9 @@ func TestUpstreamAttributes(t *testing.T) {
 	}
 }
 
-// One route for a prefix, whoever is asked: an upstream that joins or ends, and another tag in its document, change its communities. It is
-// never withdrawn meanwhile.
+// TestUpstreamChangeReplacesCommunities checks that a prefix has one route for all upstreams.
+// Adding or removing an upstream, or changing its tag, replaces the route's communities without a
+// withdrawal.
 func TestUpstreamsChange(t *testing.T) {
 	r, to := edge(t, "edge1")
 	b := join(t)
@@ -113,7 +120,7 @@ func TestUpstreamsChange(t *testing.T) {
 
 	w.Upstreams = providers(t)
 	w.Upstreams[2].Tag.Local[0] = 9003
-	w.Revision++ // with the same routes in memory
+	w.Revision++ // the Set shares its routes with the previous one
 	b.set(w)
 	hasTags(t, r, "another tag", w.Routes[0], noExport, tagB+1)
 	waitReached(t, b, w.Revision)
@@ -121,14 +128,16 @@ func TestUpstreamsChange(t *testing.T) {
 		t.Errorf("history %+v, want four announcements", h)
 	}
 
-	w.Upstreams = w.Upstreams[:2] // its document is gone
+	w.Upstreams = w.Upstreams[:2] // transit-b is no longer configured
 	w.Revision++
 	b.set(w)
 	wait(t, r, "nothing without the upstream", has())
 	b.waitStates("edge1", map[flowspec.Key]wanted.RouteState{w.Routes[0].Key: wanted.RouteRefused})
 }
 
-// A route goes to the edge routers of its upstreams, on their sessions for that, and nothing else goes there.
+// TestUpstreamRouteReachesOnlyItsEdgeRouters checks that an upstream route is sent only on the
+// upstream sessions of routers that reach its upstreams, and that those sessions carry no RTBH
+// routes.
 func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 	r1, to1 := edge(t, "edge1")
 	r2, to2 := edge(t, "edge2")
@@ -157,7 +166,7 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 		}
 	}
 
-	// It loses its link to the upstream: the other one keeps the route.
+	// When edge2 loses its link to transit-a, edge1 keeps the route.
 	w.Revision, w.Upstreams = 2, providers(t)
 	w.Upstreams[0].Routers = []string{"edge1"}
 	b.set(w)
@@ -168,14 +177,16 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 	}
 }
 
-// No provider is ever asked for these, whatever the Set says.
+// TestUnsafeUpstreamRoutesAreRefused checks that upstream routes are refused for protected, foreign
+// and multicast addresses, for more than one host, for a missing or unknown upstream, and for an
+// upstream whose tag is BLACKHOLE.
 func TestUpstreamRefused(t *testing.T) {
 	r, to := edge(t, "edge1")
 	b := join(t)
 	w := base(1, to)
 	w.Upstreams = append(providers(t), wanted.Service{Name: "careless", Tag: community.Blackhole(), Routers: []string{"edge1"}})
 	w.Protected = []netip.Prefix{netip.MustParsePrefix("203.0.113.64/31"), netip.MustParsePrefix("2001:db8:ffff::/64")}
-	w.ShortestRTBH = wanted.Lengths{IPv4: 24, IPv6: 48} // for blackholes of our own
+	w.ShortestRTBH = wanted.Lengths{IPv4: 24, IPv6: 48} // applies only to RTBH routes
 	lawful := ask(t, "203.0.113.7/32", "transit-a", "edge1")
 	w.Routes = []*wanted.Route{lawful}
 	want := map[flowspec.Key]wanted.RefusalCode{lawful.Key: ""}
@@ -211,7 +222,8 @@ func TestUpstreamRefused(t *testing.T) {
 	}
 }
 
-// A request for a provider ends by itself: at its NotAfter, with the lease, and at an operator's order to withdraw everything.
+// TestUpstreamRouteIsWithdrawnOnExpiryOrDrain checks that an upstream route is withdrawn at its
+// NotAfter, when the lease expires, and when an operator drains the speaker.
 func TestUpstreamEnds(t *testing.T) {
 	r, to := edge(t, "edge1")
 	b := join(t)

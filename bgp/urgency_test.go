@@ -19,7 +19,8 @@ func rankedOf(js ...*checkedRoute) (r urgencyQueue) {
 
 func (r *urgencyQueue) all() []*checkedRoute { return slices.Concat(r.blocks...) }
 
-// Routes in blocks are what they are in one sorted slice, while they grow to many blocks and shrink to none.
+// TestUrgencyQueueAgreesWithSortedSlice checks an urgencyQueue against a sorted slice under random
+// operations, while the queue grows to many blocks and shrinks again.
 func TestRankedIsASortedList(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	routes := make([]*checkedRoute, 10*blockSize)

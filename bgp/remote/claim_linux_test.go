@@ -15,8 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestClaim: a machine has one speaker of a node. One that a controller feeds stays, and is named; one that was left behind ends, unless
-// it is another node's.
+// TestClaim checks that only one speaker on a machine can hold a name. Claim fails, naming the
+// holder's process, if that speaker has a controller or belongs to another node. It shuts down an
+// orphaned speaker of the same node.
 func TestClaim(t *testing.T) {
 	log, name := slog.New(slog.DiscardHandler), fmt.Sprintf("speaker of process %d", os.Getpid())
 	ctx, cancel := context.WithCancel(t.Context())
@@ -53,7 +54,8 @@ func TestClaim(t *testing.T) {
 	}
 }
 
-// TestClaimTakenByAStranger: another user of the machine can take the name, and keeps no speaker from starting.
+// TestClaimSucceedsIfAnotherUserHoldsName checks that another user of the machine cannot prevent a
+// speaker from starting by binding its name. Claim logs a warning and succeeds.
 //
 //suite:root
 func TestClaimTakenByAStranger(t *testing.T) {
@@ -76,7 +78,8 @@ func TestClaimTakenByAStranger(t *testing.T) {
 			name := fmt.Sprintf("%s of process %d", t.Name(), os.Getpid())
 			taken := make(chan int)
 			go func() {
-				// Credentials belong to a thread. This one ends with the goroutine: it is never unlocked.
+				// Credentials are per thread. The thread is never unlocked, so it exits with the
+				// goroutine.
 				runtime.LockOSThread()
 				defer close(taken)
 				if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, ^uintptr(0), stranger, ^uintptr(0)); e != 0 {

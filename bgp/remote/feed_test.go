@@ -23,7 +23,7 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// slowAnnouncer makes no list of routes until it is let.
+// slowAnnouncer blocks each Report that lists routes until unblock is closed.
 type slowAnnouncer struct {
 	fakeAnnouncer
 	let   chan struct{}
@@ -38,7 +38,8 @@ func (s *slowAnnouncer) Report(p wanted.Part) wanted.Status {
 	return wanted.Status{}
 }
 
-// TestReportsDoNotPileUp: while a list is made, none is begun for a caller that gives up, and a summary does not wait.
+// TestFeedBuildsOneRouteListAtATime checks that while Report builds a route list, a second request
+// for one times out without starting, and a request for a summary does not wait.
 func TestReportsDoNotPileUp(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := &slowAnnouncer{let: make(chan struct{})}
@@ -65,7 +66,8 @@ func TestReportsDoNotPileUp(t *testing.T) {
 	})
 }
 
-// fakeAnnouncer remembers the sets that it was told, as package bgp's speaker judges them.
+// fakeAnnouncer records the sets that it receives. Like bgp.Speaker, it rejects a set with an older
+// revision.
 type fakeAnnouncer struct {
 	mu   sync.Mutex
 	sets []wanted.Set
@@ -123,13 +125,13 @@ func (f *fakeAnnouncer) count() int {
 	return len(f.sets)
 }
 
-// far is a speaker's process at a socket.
+// speakerServer simulates a speaker process that serves a Feed on a socket.
 type far struct {
 	*fakeAnnouncer
 	stop func()
 }
 
-// startFar starts one; it begins with the restored sets.
+// startSpeakerServer starts a speakerServer at path, whose announcer already has the restored sets.
 func startFar(t *testing.T, path string, restored ...wanted.Set) *far {
 	t.Helper()
 	a := &fakeAnnouncer{sets: restored}
@@ -178,7 +180,7 @@ func newProxy(t *testing.T, path string) *Proxy {
 	return p
 }
 
-// until waits for cond, which an event of another goroutine makes true.
+// waitUntil polls cond until it is true, and fails the test after a minute.
 func until(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -194,7 +196,9 @@ func until(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// TestProxy: sets arrive as they were sent, whole or as a change; a speaker that was started anew is told what it missed.
+// TestProxyDeliversSetsAndResyncsSpeaker checks that sets arrive unchanged, whether they are sent
+// in full or as a change, that the Proxy reports the speaker's status, and that it sends the
+// current set to a restarted speaker.
 func TestProxy(t *testing.T) {
 	path := socketPath(t)
 	one := startFar(t, path)
@@ -222,14 +226,14 @@ func TestProxy(t *testing.T) {
 	if one.newest().Routes[0] != first {
 		t.Error("after adding one route, the speaker has a new copy of an unchanged route, want the same pointer")
 	}
-	// Another controller, which knows nothing of what was told before, tells the whole set.
+	// A second Proxy does not know the previous set, so it sends the full set.
 	q := newProxy(t, path)
 	set.Revision = 3
 	if err := q.Set(t.Context(), set); err != nil {
 		t.Fatal(err)
 	}
 	set.Revision, set.LeaseUntil = 4, 1<<41
-	tell(one) // the change of p is none of this set's: it sends the whole
+	tell(one) // the base of p's change no longer matches, so p sends the full set
 	old := set
 	old.Revision = 2
 	if err := p.Set(t.Context(), old); err == nil || !strings.Contains(err.Error(), "older than the one in force") {
@@ -275,7 +279,8 @@ func TestProxy(t *testing.T) {
 	}
 }
 
-// BenchmarkProxySet is one changed route among 10,000, to the other process and back: here over a socket of one process.
+// BenchmarkProxySet measures the round trip of a set with one changed route among 10,000. Both ends
+// of the socket are in this process.
 func BenchmarkProxySet(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "s")
 	a := &fakeAnnouncer{}
@@ -338,7 +343,8 @@ func BenchmarkStanding(b *testing.B) {
 	<-ended
 }
 
-// TestComplaint: a speaker that is only being started is no error, one that stays away is one every ten seconds.
+// TestFailureLogThrottle checks that a short failure, such as during a speaker's start, is not
+// logged, and that a lasting failure is logged every ten seconds.
 func TestComplaint(t *testing.T) {
 	gone := errors.New("there is no such socket")
 	for _, row := range []struct {
@@ -363,7 +369,9 @@ func TestComplaint(t *testing.T) {
 	}
 }
 
-// A speaker that restarts without its file may have withdrawn rules that a cut-off controller still has.
+// TestStaleSetIsNotSentAgain checks that a Proxy sends its set to a restarted speaker only if the
+// set is known to be current. A speaker that restarts without its file may have withdrawn rules
+// that a partitioned controller still has.
 func TestStaleSetIsNotSentAgain(t *testing.T) {
 	path, current := socketPath(t), false
 	one, p := startFar(t, path), newProxy(t, path)

@@ -12,8 +12,9 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// TestOlderSpeaker: a speaker gets a whole set, and each change of it, without the fields that it does not understand. Otherwise the
-// digest that it reckons would be another one, and it would refuse every set until it is started anew.
+// TestOlderSpeakerGetsSetWithoutUnknownFields checks that full sets and changes omit the fields
+// that the speaker does not support. Otherwise it would compute a different digest, and reject
+// every set until it is restarted.
 func TestOlderSpeaker(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	set := filled[wanted.Set](t, r)
@@ -38,7 +39,7 @@ func TestOlderSpeaker(t *testing.T) {
 	if there, err = there.apply(wire(t, change, &speakerv1.ChangeRequest{})); err != nil {
 		t.Fatalf("applying a change: %v", err)
 	}
-	// What a speaker understands that has no place for these fields.
+	// The expected set is the one that a speaker without these fields would decode.
 	want, u := next, &unpacker{}
 	u.unpackFrame(stripFields(packFrame(&next), unknown), &want)
 	want.Routes = mapSlice(next.Routes, func(r *wanted.Route) *wanted.Route { return u.unpackRoute(stripFields(packRoute(r), unknown)) })
@@ -47,8 +48,9 @@ func TestOlderSpeaker(t *testing.T) {
 	}
 }
 
-// TestSpeakerWithoutUpstreams: a speaker that knows no upstreams would refuse a whole set with a router for them, and so every mitigation.
-// It gets the set without that router, and the node's status says so.
+// TestOlderSpeakerGetsNoUpstreamRouters checks that upstream routers are omitted, and reported as
+// unsupported, for a speaker that does not support them. It would otherwise reject the whole set,
+// and thus every mitigation.
 func TestSpeakerWithoutUpstreams(t *testing.T) {
 	set := wanted.Set{
 		Revision: 1, Routers: []wanted.Router{{Name: "edge1", Carries: wanted.FlowSpec}, {Name: "edge1-upstream", Carries: wanted.Upstream}},
@@ -83,7 +85,8 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 	}
 }
 
-// TestUnderstands: a speaker that says nothing understands the first fields, one of this version all.
+// TestUnsupportedFields checks that a speaker of this version supports all extension fields, and
+// that a speaker that lists no fields supports none of them.
 func TestUnderstands(t *testing.T) {
 	if unknown := unsupportedFields(supportedExtensionFields()); len(unknown) > 0 {
 		t.Errorf("unsupportedFields(supportedExtensionFields()) = %v, want none", unknown)

@@ -23,8 +23,8 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// fill sets every field of v, at any depth, to a value that is not zero: a field that the codec forgets shows, also one
-// that will be added later.
+// fill sets every field of v, at any depth, to a random non-zero value. A round trip then reveals
+// any field that the codec omits, including fields that are added later.
 func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 	t.Helper()
 	switch v.Interface().(type) {
@@ -36,7 +36,7 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 		b[0], b[1], b[15] = 0x20, 0x01, byte(r.Uint32())
 		v.Set(reflect.ValueOf(netip.PrefixFrom(netip.AddrFrom16(b), 1+r.IntN(128))))
 		return
-	case community.Community: // it travels as text, so it is one that there can be
+	case community.Community: // encoded as text, so it must be a valid community
 		v.Set(reflect.ValueOf(community.Community{Form: community.Large, ASN: r.Uint32(), Local: [2]uint32{r.Uint32(), r.Uint32()}}))
 		return
 	case time.Time:
@@ -80,7 +80,7 @@ func filled[T any](t testing.TB, r *rand.Rand) T {
 	var out T
 	fill(t, reflect.ValueOf(&out).Elem(), r)
 	if w, ok := any(&out).(*wanted.Set); ok {
-		w.IncompleteUntil = 0 // it is the speaker's own, and does not travel
+		w.IncompleteUntil = 0 // local to the speaker and never encoded
 	}
 	return out
 }
@@ -89,7 +89,7 @@ func comparing() []cmp.Option {
 	return []cmp.Option{cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty()}
 }
 
-// wire sends a message through its bytes.
+// marshalRoundTrip marshals in, unmarshals the bytes into out, and returns out.
 func wire[M proto.Message](t testing.TB, in M, out M) M {
 	t.Helper()
 	b, err := proto.Marshal(in)
@@ -102,7 +102,7 @@ func wire[M proto.Message](t testing.TB, in M, out M) M {
 	return out
 }
 
-// TestSetRoundTrip: every field of a set comes out on the other side as it went in.
+// TestSetRoundTrip checks that every field of a set survives encoding and decoding.
 func TestSetRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
@@ -121,7 +121,8 @@ func TestSetRoundTrip(t *testing.T) {
 	}
 }
 
-// TestStatusRoundTrip is TestSetRoundTrip of what comes back. The password never travels back: a Status has none.
+// TestStatusRoundTrip checks that every field of a status and of a drain request survives encoding
+// and decoding.
 func TestStatusRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 50 {
@@ -158,15 +159,17 @@ func TestStatusRoundTrip(t *testing.T) {
 	}
 }
 
-// host is a route whose key is in the order of i.
+// hostRoute returns a discard route for the i-th host in 10.0.0.0/8. The keys sort in the order of
+// i.
 func host(i int, med uint32) *wanted.Route {
 	p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 32)
 	m := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}
 	return &wanted.Route{Kind: wanted.FlowSpec, Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}}, Key: m.Key(), MED: med, NotAfter: 1, Groups: []string{"edge"}}
 }
 
-// TestPropertyChange: over many changes the other side has the same set as a whole set would give, with the same digest,
-// and shares what stayed.
+// TestPropertyAppliedChangesEqualFullSet checks that after each of many random changes the receiver
+// has the same set and digest as a full transfer would give, and that it reuses the unchanged
+// routes.
 func TestPropertyChange(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	set := wanted.Set{Revision: 1, Routers: []wanted.Router{{Name: "r"}}}
@@ -231,7 +234,9 @@ func sameRoutes(a, b []*wanted.Route) int {
 	return n
 }
 
-// TestChangeRefused: what does not fit is refused and changes nothing.
+// TestInvalidChangeOrIncompleteSetIsRejected checks that apply rejects a change that has the wrong
+// base or was altered, that diffTo does not produce oversized changes, and that a full set with a
+// missing part is rejected.
 func TestChangeRefused(t *testing.T) {
 	set := wanted.Set{Revision: 1, Routes: []*wanted.Route{host(1, 1), host(2, 1), host(3, 1)}}
 	base := newHashedSet(&set)
@@ -307,9 +312,10 @@ func BenchmarkStep(b *testing.B) {
 	}
 }
 
-// TestStatusOfOldSpeaker: a speaker goes on while its controller is upgraded, and the other way round when one goes back. The gob
-// package finds fields by their names in Go, so a name or a type in wanted.Status stays as it is; a new field may be added anywhere.
-// Both files were written by commit ace80b3.
+// TestStatusFromOlderSpeakerIsDecoded checks that the status of an older speaker can still be
+// decoded, because a speaker keeps running while its controller is upgraded or downgraded. gob
+// matches fields by their Go names, so the names and types in wanted.Status must not change, but
+// fields may be added anywhere. Both files were written by commit ace80b3.
 func TestStatusOfOldSpeaker(t *testing.T) {
 	sent, err := os.ReadFile("testdata/status-ace80b3.gob")
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// ruleFor is a route for these groups, which routers may hear until that instant.
+// ruleFor parses text and returns it as a route for the given groups that expires at until.
 func ruleFor(t *testing.T, text string, until wanted.Instant, groups ...string) *wanted.Route {
 	t.Helper()
 	rule, err := flowspec.ParseRule(text)
@@ -20,7 +20,9 @@ func ruleFor(t *testing.T, text string, until wanted.Instant, groups ...string) 
 	return &wanted.Route{Kind: wanted.FlowSpec, Rule: rule, Key: rule.Match.Key(), NotAfter: until, Groups: groups}
 }
 
-// TestNarrowed: a speaker goes over to what the cluster wants whatever its controller says, and acts on no more packets than that told it to.
+// TestNarrowed checks the routes that Narrowed announces for a set from the controller (told) and a
+// newer view from the cluster. It must follow the view, but never affect packets that the
+// controller's set does not match.
 func TestNarrowed(t *testing.T) {
 	const (
 		block = "dst 203.0.113.0/24 => discard"
@@ -40,7 +42,8 @@ func TestNarrowed(t *testing.T) {
 	keyOnly := func(text string, groups ...string) *wanted.Route {
 		return &wanted.Route{Kind: wanted.FlowSpec, Key: rule(text).Key, Groups: groups}
 	}
-	type heard map[string]wanted.Instant // rule, and its group if it is for one only
+	// NotAfter by rule text, followed by the group if the rule has only one.
+	type heard map[string]wanted.Instant
 	for _, tt := range []struct {
 		name string
 		told map[string]wanted.Instant
@@ -113,7 +116,8 @@ func TestNarrowed(t *testing.T) {
 	}
 }
 
-// TestNarrowedInTurn: the newest word counts, be it the controller's or another node's.
+// TestNarrowedFollowsNewestRevision checks that the highest revision wins, whether it comes from
+// the controller's set or from another node's view.
 func TestNarrowedInTurn(t *testing.T) {
 	told := wanted.Set{Revision: 10, Routes: []*wanted.Route{ruleFor(t, "dst 203.0.113.9/32 => discard", 50, "edge")}}
 	none := View{Revision: 12}
@@ -155,8 +159,8 @@ func TestNarrowedInTurn(t *testing.T) {
 	}
 }
 
-// TestNarrowedWithheld: what one router must not hear it does not hear in pieces either, be it that the controller told of that or that
-// the cluster found out since.
+// TestNarrowedKeepsRulesWithheld checks that a rule that is withheld from a router, by the
+// controller's set or by the view, stays withheld, as does a rule that is announced in its place.
 func TestNarrowedWithheld(t *testing.T) {
 	route := func(text string) *wanted.Route { return ruleFor(t, text, 50, "edge") }
 	block, piece, limited := route("dst 203.0.113.0/24 => discard"), route("dst 203.0.113.0/25 => discard"), route("dst 203.0.113.0/24 => rate 10Mbps")
@@ -196,8 +200,8 @@ func TestNarrowedWithheld(t *testing.T) {
 	}
 }
 
-// TestNarrowedUpstreams: without its controller a speaker asks no upstream that it was not told to ask, and goes on with those that are still
-// wanted.
+// TestNarrowedAddsNoUpstream checks that a view never adds an upstream that the controller's set
+// did not request, and that the upstreams that are still desired are kept.
 func TestNarrowedUpstreams(t *testing.T) {
 	route := func(until wanted.Instant, upstreams string, routers ...string) *wanted.Route {
 		r := ruleFor(t, "dst 203.0.113.9/32 => discard", until, routers...)

@@ -18,7 +18,8 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// Another user may not give orders, even if somebody opened the socket to them.
+// TestSpeakerSocketRejectsAnotherUser checks that another user cannot drain the speaker, even if
+// the socket's file mode lets that user connect.
 //
 //suite:root
 func TestAnotherUser(t *testing.T) {
@@ -38,8 +39,8 @@ func TestAnotherUser(t *testing.T) {
 	const nobody = 65534
 	dialled := make(chan net.Conn)
 	go func() {
-		// Credentials belong to a thread, and the kernel notes those of the one that connects. This thread ends with the
-		// goroutine: it is never unlocked.
+		// Credentials are per thread, and the kernel records those of the thread that connects. The
+		// thread is never unlocked, so it exits with the goroutine.
 		runtime.LockOSThread()
 		defer close(dialled)
 		if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, ^uintptr(0), nobody, ^uintptr(0)); e != 0 {
@@ -72,7 +73,8 @@ func TestAnotherUser(t *testing.T) {
 	}
 }
 
-// dialAs connects with the credentials of this thread: connect is called here and nowhere else.
+// dialAs connects to path with the credentials of the calling thread, by making the connect system
+// call directly.
 func dialAs(path string) (net.Conn, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

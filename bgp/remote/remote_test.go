@@ -28,13 +28,14 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// fakeSpeaker withdraws when it is told to, and not before.
+// fakeSpeaker reports a fixed status. Once it is drained, its routes disappear after withdrawnAfter
+// calls of Report.
 type fakeSpeaker struct {
 	mu        sync.Mutex
 	st        wanted.Status
-	keeps     error // why it does not resume
-	asks      int   // for the status while out
-	goneAfter int   // so many of them
+	keeps     error // returned by Resume if not nil
+	asks      int   // calls of Report while drained
+	goneAfter int   // calls that still report the routes
 	panics    bool
 }
 
@@ -147,7 +148,7 @@ func announcing(t *testing.T) *fakeSpeaker {
 	}}
 }
 
-// serve runs a server for s and returns a client and the socket.
+// serve runs a server for s, and returns a client and the path of the socket.
 func serve(t *testing.T, s remote.Speaker) (*remote.Client, string) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "speaker") //nolint:usetesting // t.TempDir is too long for a socket
@@ -242,6 +243,8 @@ func TestWithdrawAllAndResume(t *testing.T) {
 	}
 }
 
+// TestStatusReportsDrainRequest checks that Status returns the drain request, both when it is
+// intact and when its file could not be read.
 func TestDamagedOrder(t *testing.T) {
 	f := announcing(t)
 	at := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
@@ -264,7 +267,8 @@ func TestDamagedOrder(t *testing.T) {
 	}
 }
 
-// Nothing is withdrawn for a request that cannot be meant.
+// TestWithdrawAllRejectsInvalidRequests checks that an invalid request fails with InvalidArgument
+// and does not drain the speaker.
 func TestRefuses(t *testing.T) {
 	f := announcing(t)
 	c, _ := serve(t, f)
@@ -292,7 +296,8 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-// A call that panics is an error to its caller, and to nobody else.
+// TestServerRecoversFromHandlerPanic checks that a panic fails only the call that caused it, and
+// that later calls succeed.
 func TestPanic(t *testing.T) {
 	f := announcing(t)
 	f.panics = true
@@ -308,7 +313,8 @@ func TestPanic(t *testing.T) {
 	}
 }
 
-// What is at the path decides what Dial and Listen say of it.
+// TestDialAndListenErrorsForSocketPath checks the errors of Dial and Listen for each kind of file
+// at the path, and that Listen does not replace a regular file.
 func TestPaths(t *testing.T) {
 	dir, err := os.MkdirTemp("", "speaker") //nolint:usetesting // t.TempDir is too long for a socket
 	if err != nil {

@@ -7,7 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Graceful restart outlasts the hold time, so the deadline comes from the speaker.
+// TestLostSessionDetailShowsRetentionTime checks that the detail of a lost session states how long
+// the router may still hold our routes. The time comes from the speaker's status, because graceful
+// restart can outlast the hold time.
 func TestLostSessionHasADeadline(t *testing.T) {
 	got := new(Server).speakerProto(&wanted.Status{
 		Sessions:    []wanted.SessionStatus{{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionConnecting, LastError: "no answer"}},

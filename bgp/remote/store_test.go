@@ -20,8 +20,10 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// TestRestore: within one boot the boot clock counts; over boots what is left of each time, less what the wall clock says
-// has passed, never more than there was.
+// TestRestoreAdjustsDeadlinesAndDetectsDamage checks the deadlines of a restored set. Within the
+// same boot they are unchanged. After a reboot, each keeps its remaining time minus the elapsed
+// wall-clock time, and is never extended. A corrupted or truncated file must not yield different
+// rules.
 func TestRestore(t *testing.T) {
 	const second = wanted.Instant(time.Second)
 	set := wanted.Set{Revision: 7, LeaseUntil: 1000 * second, Routes: []*wanted.Route{host(1, 1), host(2, 1)}}
@@ -68,7 +70,8 @@ func TestRestore(t *testing.T) {
 		bad[i] ^= 0x10
 		f := store("a", 300*second, 5200)
 		if h, _, err := f.decodeFile(bad); err == nil {
-			// What is not of the set itself, such as the time of writing, is outside of its digest.
+			// Decoding may succeed, because the digest does not cover metadata such as the time of
+			// writing.
 			if !sameRules(h.set, set) {
 				t.Errorf("decodeFile with octet %d corrupted = %+v, want an error or the original rules", i, h.set)
 			}
@@ -81,12 +84,14 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// sameRules reports whether the sets announce the same, whatever the times.
+// sameRules reports whether the sets have the same keys, rules and MEDs. It ignores their
+// deadlines.
 func sameRules(a, b wanted.Set) bool {
 	return slices.EqualFunc(a.Routes, b.Routes, func(x, y *wanted.Route) bool { return x.Key == y.Key && x.Rule.Equal(y.Rule) && x.MED == y.MED })
 }
 
-// TestSavedPartsFollowTheSet: parts of the file are reused, and it must hold the newest protected space and routes all the same.
+// TestEncodeFileCacheIsUpdatedWithSet checks that the file has the newest routes and protected
+// prefixes, although encodeFile reuses the encoded parts of earlier sets.
 func TestSavedPartsFollowTheSet(t *testing.T) {
 	f := NewStore(nil, StoreDeps{Elapsed: func() wanted.Instant { return 5 }, Now: time.Now})
 	routes := []*wanted.Route{host(1, 1), host(2, 1), host(3, 1), host(4, 1)}
@@ -128,7 +133,7 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// crashProbe calls crash at the moment at which a set takes effect.
+// crashProbe is an Announcer that calls crash at the moment at which a set would take effect.
 type crashProbe struct {
 	fakeAnnouncer
 	crash func()
@@ -136,7 +141,8 @@ type crashProbe struct {
 
 func (c *crashProbe) Set(context.Context, wanted.Set) error { c.crash(); return nil }
 
-// A speaker that crashes as soon as a rule is narrowed does not restore the wide rule.
+// TestRestartRestoresNoWithdrawnRule checks that a speaker that crashes just as a rule is narrowed
+// does not restore the wide rule. If the file cannot be updated, it must have been deleted.
 func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 	wide := wanted.Set{Revision: 10, Routes: []*wanted.Route{ruleFor(t, "dst 203.0.113.0/24 => discard", 90, "edge")}}
 	narrow := wanted.Set{Revision: 12, Routes: []*wanted.Route{ruleFor(t, "dst 203.0.113.0/25 => discard", 90, "edge")}}
@@ -178,7 +184,9 @@ func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 	}
 }
 
-// A disk that hangs does not stop withdrawals, and the file catches up afterwards.
+// TestHungDiskDoesNotBlockWithdrawals checks that withdrawals take effect while the file cannot be
+// written, and that the file is updated afterwards. Holding the Store's mutex simulates the hung
+// disk.
 func TestHungDiskStopsNoWithdrawal(t *testing.T) {
 	path, a := filepath.Join(t.TempDir(), "set"), &fakeAnnouncer{}
 	st, routes := storeAt(path, a), []*wanted.Route{host(1, 1), host(2, 1)}
@@ -193,6 +201,7 @@ func TestHungDiskStopsNoWithdrawal(t *testing.T) {
 	}
 }
 
+// TestSetIsKeptSoon checks that each set that adds a route is saved without waiting for a timer.
 func TestSetIsKeptSoon(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "set")

@@ -24,8 +24,8 @@ func message(kind byte, body ...byte) []byte {
 	return append(append(head, kind), body...)
 }
 
-// FuzzScanner: however the octets are cut into reads, the scanner finds the messages that a reader of the whole finds, and a connection
-// takes notice of any of them.
+// FuzzMessageScanner checks that the scanner finds the same messages however the stream is split
+// into reads, and that inspectMessage does not panic on any of them.
 func FuzzScanner(f *testing.F) {
 	f.Add(slices.Concat(message(1, 4, 0xfd, 0xf2, 0, 90, 192, 0, 2, 9, 0), message(4), message(5, 0, 1, 0, 133)), uint8(1))
 	f.Add(slices.Concat(message(2, make([]byte, 1000)...), message(3, 6, 2, 200, 'x'), message(3)), uint8(7))
@@ -54,7 +54,8 @@ func FuzzScanner(f *testing.F) {
 	})
 }
 
-// overLoopback returns a connection, and a function that closes it and returns all that was written.
+// dialLoopback returns a connection to a local listener, and a function that closes the connection
+// and returns all bytes that were written to it.
 func overLoopback(t *testing.T) (*connection, func() []byte) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
@@ -82,7 +83,8 @@ func overLoopback(t *testing.T) (*connection, func() []byte) {
 	}
 }
 
-// GoBGP's End-of-RIB does not reach the router, and nothing does after a NOTIFICATION of either side.
+// TestConnectionDropsEndOfRIBAndWritesAfterEnd checks that a connection drops the End-of-RIB that
+// GoBGP writes, and sends no UPDATE after a NOTIFICATION from either side.
 func TestWhatIsWritten(t *testing.T) {
 	keepalive, marker, cease, ours := message(4), message(2, 0, 0, 0, 0), message(3, 6, 3), message(2, 1, 2, 3)
 	for name, row := range map[string]struct {
@@ -110,7 +112,8 @@ func TestWhatIsWritten(t *testing.T) {
 	}
 }
 
-// An attempt can be ended at any moment of its start.
+// TestCloseAtAnyMomentOfSessionStart calls Close at different points of a session's start. GoBGP
+// must not fail, and the connection must be closed.
 func TestEngineStopsAtAnyMoment(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -138,7 +141,7 @@ func TestEngineStopsAtAnyMoment(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = io.Copy(io.Discard, other) // until it is closed
+		_, err = io.Copy(io.Discard, other) // returns when the session closes the connection
 		if err := errors.Join(err, other.Close()); err != nil {
 			t.Fatal(err)
 		}

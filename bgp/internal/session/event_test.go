@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestNotification: what a NOTIFICATION is about is told by its numbers. Only an error in a message of ours blames rules.
+// TestNotificationClassification checks how a NOTIFICATION is classified by its code, subcode and
+// data. Only a message header error or an UPDATE error makes rules suspects.
 func TestNotification(t *testing.T) {
 	type meaning struct {
 		Complains, OverLimit, ByOperator bool

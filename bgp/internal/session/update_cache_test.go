@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Sessions of every form share one cache, and get the octets that they would get without it.
+// TestCachedUpdatesEqualUncachedEncoding checks that sessions with different parameters can share
+// one UpdateCache, and get the same octets as without it.
 func TestCachedUpdatesAreThoseOfTheSession(t *testing.T) {
 	rule, blackhole := routeTo(wanted.FlowSpec, "10.0.0.1/32", 7), routeTo(wanted.RTBH, "10.0.0.1/32", 7)
 	elsewhere := Update{Path: blackhole.Path, NextHop: netip.MustParseAddr("192.0.2.67")}

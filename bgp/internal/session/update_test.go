@@ -18,7 +18,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// protocols matches n protocols, whatever they mean, which takes 1 + 2n octets.
+// protocols returns a component that matches n arbitrary IP protocols. Its encoding has 1 + 2n
+// octets.
 func protocols(n int) flowspec.Component {
 	c := flowspec.Component{Type: flowspec.IPProtocol}
 	for i := range n {
@@ -27,11 +28,12 @@ func protocols(n int) flowspec.Component {
 	return c
 }
 
-// The length field has one octet below 240 and two from there on (RFC 8955 section 4.1).
-// The guard lets no rule come near (see TestLongestSafeRule), so the type is tested by itself.
+// TestLengthField checks that the NLRI length field has one octet below 240 and two from 240 on
+// (RFC 8955 section 4.1). The speaker refuses rules of that length (see TestLongestSafeRule), so
+// rawNLRI is tested directly.
 func TestLengthField(t *testing.T) {
 	for _, c := range []struct {
-		dst    string // 4 octets and those of the prefix
+		dst    string // encoded as 2 octets plus those of the prefix
 		values int
 		length []byte
 	}{
@@ -40,7 +42,7 @@ func TestLengthField(t *testing.T) {
 		{"203.0.113.0/24", 117, []byte{0xf0, 240}},
 		{"203.0.113.0/25", 117, []byte{0xf0, 241}},
 		{"203.0.113.0/25", 125, []byte{0xf1, 1}},
-		{"203.0.113.0/25", 2044, []byte{0xff, 0xff}}, // 4095, the longest there is
+		{"203.0.113.0/25", 2044, []byte{0xff, 0xff}}, // 4095, the maximum length
 	} {
 		m := destinationOnly(netip.MustParsePrefix(c.dst))
 		m.Components = append(m.Components, protocols(c.values))
@@ -60,7 +62,7 @@ func TestLengthField(t *testing.T) {
 			if a.Len() != len(got) {
 				t.Errorf("Len() = %d, want %d", a.Len(), len(got))
 			}
-			// The codec reads back what went out.
+			// The serialized NLRI must decode to the same match.
 			back, n, err := flowspec.DecodeNLRI(flowspec.IPv4, got)
 			if err != nil || n != len(got) || !back.Equal(m) {
 				t.Errorf("DecodeNLRI = %q, %d, %v; want %q, %d, nil", back, n, err, m, len(got))
@@ -77,7 +79,7 @@ func destinationOnly(p netip.Prefix) flowspec.Match {
 	return m
 }
 
-// routeTo advertises a discard of that kind for dst.
+// routeTo returns an Update that announces a discard route of the given kind for dst.
 func routeTo(kind wanted.Kind, dst string, med uint32, tags ...community.Community) Update {
 	p := netip.MustParsePrefix(dst)
 	r := &wanted.Route{Kind: kind, Rule: flowspec.Rule{Match: destinationOnly(p)}, MED: med}
@@ -90,7 +92,7 @@ func routeTo(kind wanted.Kind, dst string, med uint32, tags ...community.Communi
 
 func withdrawal(u Update) Update { return Update{u.Path, true, u.NextHop} }
 
-// TestUpdateOctets: what depends on the session and on the kind of route, octet by octet.
+// TestUpdateOctets checks the exact encoding of UPDATEs for each kind of route and session.
 func TestUpdateOctets(t *testing.T) {
 	const (
 		origin    = "400101 00 "
@@ -142,7 +144,8 @@ func TestUpdateOctets(t *testing.T) {
 	}
 }
 
-// TestUpdatesArePacked: routes share UPDATEs of at most 4,096 octets, and no withdrawal passes an announcement or is passed by one.
+// TestUpdatesArePacked checks that routes with the same attributes share UPDATEs of at most 4,096
+// octets, and that packing does not reorder withdrawals and announcements.
 func TestUpdatesArePacked(t *testing.T) {
 	host := func(i int, med uint32) Update {
 		return routeTo(wanted.FlowSpec, fmt.Sprintf("10.0.%d.%d/32", i/256, i%256), med)
@@ -193,7 +196,6 @@ func TestUpdatesArePacked(t *testing.T) {
 	}
 }
 
-// A route with as many tags as are allowed fits into an UPDATE.
 func TestMostTagsFit(t *testing.T) {
 	c := routeTo(wanted.Upstream, "2001:db8::1/128", 1, slices.Repeat([]community.Community{community.Tidegate(2)}, MaxTags)...)
 	e := newEncoder(&Config{ASN: 65536, Router: wanted.Router{ASN: 65010}}, peerCapabilities{})

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// Giving up what a check blames must keep its rules from the router.
+// TestExcludingCheckFeatureForbidsItsRules checks that the base profile permits the rules of each
+// check, and that excluding the check's feature forbids them.
 func TestBlameExcludesTheRules(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	for _, text := range []string{"203.0.113.240/28", "2001:db8:ffff::/124"} {

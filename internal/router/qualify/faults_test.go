@@ -25,7 +25,8 @@ func matchingLaterFragments(t flowspec.ComponentType) reader {
 	}
 }
 
-// sourceLength changes the length of source networks.
+// sourceLength returns an interpreter that changes the length of source prefixes, except for single
+// hosts.
 func sourceLength(change func(int) int) reader {
 	return changing(func(r flowspec.Rule) flowspec.Rule {
 		c, ok := r.Match.Component(flowspec.SourcePrefix)
@@ -37,7 +38,8 @@ func sourceLength(change func(int) int) reader {
 	})
 }
 
-// byArrival puts new rules behind those that are held. Within one update it keeps the order of RFC 8955.
+// byArrival appends new rules to those that the router already holds. It uses the order of RFC 8955
+// only within one update.
 func byArrival(held, announced []flowspec.Rule) []flowspec.Rule {
 	out := slices.DeleteFunc(slices.Clone(held), func(r flowspec.Rule) bool { return !slices.ContainsFunc(announced, r.Equal) })
 	fresh := slices.DeleteFunc(slices.Clone(announced), func(r flowspec.Rule) bool { return slices.ContainsFunc(held, r.Equal) })
@@ -45,6 +47,8 @@ func byArrival(held, announced []flowspec.Rule) []flowspec.Rule {
 	return append(out, fresh...)
 }
 
+// keepingActions returns the announced rules, but keeps the old action of each match that the
+// router already holds.
 func keepingActions(held, announced []flowspec.Rule) []flowspec.Rule {
 	out := slices.Clone(announced)
 	for i, r := range out {
@@ -55,7 +59,7 @@ func keepingActions(held, announced []flowspec.Rule) []flowspec.Rule {
 	return out
 }
 
-// plausibleMisreadings were not seen on a router.
+// plausibleMisreadings are faults that a router could have, but that have not been observed on one.
 var plausibleMisreadings = []misreading{
 	{
 		name: "a rule with flags loses only its destination",
@@ -75,7 +79,8 @@ var plausibleMisreadings = []misreading{
 	{
 		name:  "a full table evicts rules",
 		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return slices.IndexFunc(all, r.Equal) < len(all)-40 }),
-		check: "many rules at once", outcome: policy.CheckTooLittle, want: profile.Restrictions{MaxRules: 39}, // beside the marker
+		// The marker rule uses one of the 40 slots.
+		check: "many rules at once", outcome: policy.CheckTooLittle, want: profile.Restrictions{MaxRules: 39},
 	},
 	{
 		name: "a full table resets the session", resets: func(_ flowspec.Rule, all []flowspec.Rule) bool { return len(all) > 40 },
@@ -131,6 +136,8 @@ var plausibleMisreadings = []misreading{
 	},
 }
 
+// TestLengthLimitIsFoundIfProfileForbidsLists checks that a router's limit on rule length is found
+// with the rules that its current profile permits, if that profile excludes lists of values.
 func TestLongRulesWithoutLists(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	have := without(profile.Lists)
@@ -145,6 +152,8 @@ func TestLongRulesWithoutLists(t *testing.T) {
 	}
 }
 
+// TestSingleSessionFlapFailsNoCheck checks that a single session reset, at various points of a run,
+// is not attributed to the rules of a correct router.
 func TestOneSessionFlapIsNoDifference(t *testing.T) {
 	for name, during := range map[string]func(flowspec.Rule, []flowspec.Rule) bool{
 		"the first rule": func(flowspec.Rule, []flowspec.Rule) bool { return true },
@@ -168,6 +177,8 @@ func TestOneSessionFlapIsNoDifference(t *testing.T) {
 	}
 }
 
+// TestOtherFamilyIsMeasuredIfOneResetsSession uses a router that resets the session on any rule of
+// one address family. All checks of the other family must still be exact.
 func TestResettingFamilyLeavesTheOtherMeasured(t *testing.T) {
 	for _, broken := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		m := misreading{resets: func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == broken }}
@@ -186,6 +197,9 @@ func TestResettingFamilyLeavesTheOtherMeasured(t *testing.T) {
 	}
 }
 
+// TestSourceChecksAvoidProtectedSpaceNearSender uses a cluster that refuses source prefixes that
+// overlap a link near the sender's address. A correct router must still pass every check, and a
+// router that widens source prefixes must still be detected.
 func TestProtectedSpaceNearTheSender(t *testing.T) {
 	link := netip.MustParsePrefix("192.0.2.0/31")
 	refuses := func(rules []flowspec.Rule) error {

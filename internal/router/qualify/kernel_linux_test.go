@@ -25,7 +25,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// kernelPath returns the namespaces of the sender and the router. A receiver runs behind them until the test ends.
+// kernelPath creates network namespaces for a sender, a router and a receiver, and returns the
+// first two. The receiver runs until the test ends.
 func kernelPath(t *testing.T) (front, router *netns.Namespace) {
 	t.Helper()
 	var spaces []*netns.Namespace
@@ -58,7 +59,8 @@ func dial(t *testing.T, front *netns.Namespace, to ...netip.Prefix) (sender *pro
 	return sender, err
 }
 
-// TestMisreadingsInTheKernel plants each misreading in the nftables table of the edge, and finds it with real packets.
+// TestRunDetectsMisreadingsWithRealPackets programs each misreading into the enforcer's nftables
+// table, and checks that Run detects it with real packets.
 //
 //suite:slow
 func TestMisreadingsInTheKernel(t *testing.T) {
@@ -93,6 +95,10 @@ func TestMisreadingsInTheKernel(t *testing.T) {
 	all.Wait()
 }
 
+// TestProbesStayInTheTestPrefix checks that a Sender refuses prefixes that the receiver does not
+// listen for, other destinations, forged sources and oversized packets, and that valid probes
+// arrive.
+//
 //suite:root
 func TestProbesStayInTheTestPrefix(t *testing.T) {
 	routers.Require(t)
@@ -128,7 +134,9 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 	}
 }
 
-// TestProductionFaults: behind a stateful firewall every check is measured. A table that ignores GRO and strands fragments is found.
+// TestRunDetectsGROAndReassemblyFaults checks that every check is measured behind a stateful
+// firewall. Run must detect that the table ignores generic receive offload (GRO) and leaves
+// fragments waiting for reassembly.
 //
 //suite:slow
 func TestProductionFaults(t *testing.T) {
@@ -139,7 +147,8 @@ func TestProductionFaults(t *testing.T) {
 			t.Fatalf("%s: %v: %s", script, err, out)
 		}
 	}
-	// A veth merges only what a peer without TSO sends, and the timeout stands in for a card's interrupt moderation.
+	// A veth merges segments only if its peer has TSO disabled. The flush timeout simulates the
+	// interrupt moderation of a network card.
 	shell(front, "ethtool -K front tso off")
 	shell(router, "../../../integration/routers/testdata/production.sh front 100; echo 500000 >/sys/class/net/port/gro_flush_timeout")
 	sender, err := dial(t, front, prefixes...)
@@ -167,7 +176,9 @@ func TestProductionFaults(t *testing.T) {
 	}
 }
 
-// TestTrackedTestPrefixes: if the test prefixes are not listed under untracked, the run ends, and each difference says so.
+// TestRunAdvisesUntrackingTestPrefixes checks that Run completes if the test prefixes are subject
+// to connection tracking, and that each check that is not exact advises listing them under
+// untracked.
 //
 //suite:slow
 func TestTrackedTestPrefixes(t *testing.T) {

@@ -14,20 +14,26 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// misreading is a fault that a test plants in a correct data plane, and what a qualification must make of it.
+// misreading is a fault that a test injects into a correct router, together with the result that a
+// qualification must report.
 type misreading struct {
 	name string
-	// reads returns what the router installs instead of a rule; nil installs the rule.
-	reads  func(r flowspec.Rule, all []flowspec.Rule) []flowspec.Rule
+	// reads returns the rules that the router installs in place of r. If it is nil, the router
+	// installs r.
+	reads func(r flowspec.Rule, all []flowspec.Rule) []flowspec.Rule
+	// stalls reports whether r makes the router ignore the update.
 	stalls func(r flowspec.Rule, all []flowspec.Rule) bool
+	// resets reports whether r makes the router reset the session.
 	resets func(r flowspec.Rule, all []flowspec.Rule) bool
 	// receives returns the rules that the router holds after an update.
 	receives func(held, announced []flowspec.Rule) []flowspec.Rule
 
+	// The check with the name check must have the given outcome, and the derived restrictions must
+	// equal want.
 	check   string
 	outcome policy.CheckOutcome
 	want    profile.Restrictions
-	remains bool // no restriction mends it
+	remains bool // no restriction avoids the fault
 }
 
 func without(features ...profile.Feature) profile.Restrictions {
@@ -65,7 +71,8 @@ func skipping(skips func(flowspec.Rule, []flowspec.Rule) bool) reader {
 	}
 }
 
-// rewriting changes the components of some types. One that is left without values matches nothing.
+// rewriting returns an interpreter that applies change to the components of the given types. A rule
+// in which a component is left without values is not installed.
 func rewriting(change func(flowspec.Component) []flowspec.Op, types ...flowspec.ComponentType) reader {
 	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
 		for _, c := range r.Match.Components {
@@ -121,7 +128,8 @@ func isLong(r flowspec.Rule, _ []flowspec.Rule) bool { return profile.RuleOctets
 
 var ports = []flowspec.ComponentType{flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort}
 
-// misreadings are those seen on freeRtr and flowspec-xdp, after a router without any.
+// misreadings lists a correct router first, followed by the faults that were observed on freeRtr
+// and flowspec-xdp.
 var misreadings = []misreading{
 	{name: "none", check: "destination", outcome: policy.CheckExact},
 	{
@@ -249,7 +257,9 @@ var misreadings = []misreading{
 	},
 }
 
-// verify wants the planted difference, exactly the restrictions that avoid it, and nothing left wrong under those.
+// verify checks that result has the expected outcome for m.check and yields exactly the
+// restrictions m.want. Unless m is unfixable, the restricted profile must permit no check that is
+// inexact without a caveat.
 func (m *misreading) verify(t *testing.T, result *qualify.Result) {
 	t.Helper()
 	base, _ := profile.Lookup("linux-edge")

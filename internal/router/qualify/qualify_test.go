@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// simulate qualifies a simulated router on the fake clock.
+// simulate runs a qualification of a simulated router on the fake clock, and returns the result.
 func simulate(t *testing.T, router *plantedRouter, path *simulatedPath) (result *qualify.Result) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
@@ -67,7 +67,8 @@ func TestMisreadings(t *testing.T) {
 	}
 }
 
-// A check that passes without its rules, or under rules that act on everything, could not fail.
+// TestEveryCheckCanFail checks that no check passes on a router that ignores its rules, or on one
+// that discards all traffic to their destinations.
 func TestEveryCheckCanFail(t *testing.T) {
 	isMarker := func(r flowspec.Rule, all []flowspec.Rule) bool { return r.Equal(all[len(all)-1]) }
 	nothing := skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return !isMarker(r, all) })
@@ -88,7 +89,9 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 }
 
-// freeRtr reads the value of a fragment condition as another component: "don't fragment" then replaces the destination.
+// TestFailedMatchIsNotSentAgain checks that no other fragment condition is announced once the
+// simplest one has failed. freeRtr parses the value of a fragment condition as another component,
+// so "don't fragment" would replace the rule's destination.
 func TestFailedMatchIsNotSentAgain(t *testing.T) {
 	router := &plantedRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
 		for _, r := range rules {
@@ -101,8 +104,11 @@ func TestFailedMatchIsNotSentAgain(t *testing.T) {
 	simulate(t, router, &simulatedPath{})
 }
 
+// TestEveryFeatureIsChecked checks that some check uses each profile feature, except for the
+// features that probes cannot observe.
 func TestEveryFeatureIsChecked(t *testing.T) {
-	invisible := []profile.Feature{"continue", "sample", "redirect", "redirect-ip", "copy"} // the manual names them
+	// The manual lists these.
+	invisible := []profile.Feature{"continue", "sample", "redirect", "redirect-ip", "copy"}
 	checks := simulate(t, &plantedRouter{}, &simulatedPath{}).Checks()
 	base, _ := profile.Lookup("linux-edge")
 	for _, feature := range profile.Features() {
@@ -114,7 +120,9 @@ func TestEveryFeatureIsChecked(t *testing.T) {
 	}
 }
 
-// Whatever the path or the cluster does to a correct router, no check may differ.
+// TestPathAndClusterFaultsYieldNotMeasured checks that faults of the path or the cluster are never
+// attributed to a correct router. Each check must be exact or not measured, and a detail must name
+// the cause.
 func TestNotMeasured(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	sent := 0
@@ -168,11 +176,14 @@ func TestNotMeasured(t *testing.T) {
 	}
 }
 
+// TestSlowClusterFailsNoCheck checks that time that the cluster needs to announce rules is not
+// attributed to the router.
 func TestSlowClusterIsNoDifference(t *testing.T) {
 	held := 0
 	slow := func(rules []flowspec.Rule) error {
 		if len(rules) > held+50 {
-			time.Sleep(31 * time.Second) // on the fake clock, and longer than a router may take
+			// On the fake clock; longer than the router's installation timeout.
+			time.Sleep(31 * time.Second)
 		}
 		held = len(rules)
 		return nil
@@ -189,7 +200,8 @@ func TestSilentNodeIsNoReset(t *testing.T) {
 	misreadings[0].verify(t, simulate(t, router, &simulatedPath{}))
 }
 
-// The router ignores a rule, while a stale rule from the speaker of a dead node drops the same packets for two seconds.
+// TestStaleDiscardDoesNotHideIgnoredRule checks that Run detects a rule that the router ignores,
+// even though a stale rule from the speaker of a dead node drops the same packets for two seconds.
 func TestStaleDiscardMasksNothing(t *testing.T) {
 	var withdrawn time.Time
 	var stale flowspec.Rule
@@ -207,7 +219,7 @@ func TestStaleDiscardMasksNothing(t *testing.T) {
 }
 
 func TestSlowRouter(t *testing.T) {
-	const delay = 4 * time.Second // the manual promises it
+	const delay = 4 * time.Second // the manual promises support for this delay
 	result := simulate(t, &plantedRouter{}, &simulatedPath{delay: delay})
 	misreadings[0].verify(t, result)
 	if (result.InstallTime - delay).Abs() > 50*time.Millisecond {

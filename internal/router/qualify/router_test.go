@@ -22,17 +22,18 @@ import (
 
 var prefixes = []netip.Prefix{netip.MustParsePrefix(qualifytest.IPv4), netip.MustParsePrefix(qualifytest.IPv6)}
 
-// plantedRouter stands for the cluster and the router's control plane. It hands rules to a data plane as its misreading has them.
+// fakeRouter simulates the cluster and the router's control plane. It applies its misreading to the
+// announced rules, and passes the result to a data plane.
 type plantedRouter struct {
 	misreading
 	program   func(flowspec.RuleSet) error
 	refuses   func([]flowspec.Rule) error
 	all       bool      // see Config.All
-	upSince   time.Time // in the future while the session is down
+	upSince   time.Time // start of the session; in the future while the session is down
 	announced time.Time
 	idle      time.Duration        // how much longer than two seconds a session stays down
 	held      []flowspec.Rule      // in order of arrival
-	have      profile.Restrictions // of the current profile
+	have      profile.Restrictions // restrictions of the current profile
 
 	silentNode           bool // the second node does not answer
 	pb.RuleServiceClient      // only ListPeers is implemented
@@ -105,15 +106,16 @@ func (p *plantedRouter) qualify(ctx context.Context, wire qualify.Wire) (*qualif
 	return qualify.Run(ctx, qualify.Config{Cluster: p, Wire: wire, Prefixes: prefixes, MaxRules: 128, Profile: base.Restrict("current", p.have), All: p.all, Progress: func(int, int, string) {}})
 }
 
-// simulatedPath is a data plane in memory, and the wires on both sides of it.
+// simulatedPath is an in-memory data plane, together with the links on both sides of it.
 type simulatedPath struct {
-	delay time.Duration               // until rules act
-	pause time.Duration               // of the sender, after each second of sending
-	loses func(*flowspec.Packet) bool // in front of the router; it may also change the packet
+	delay time.Duration // time until new rules take effect
+	pause time.Duration // pause of the sender after each second of sending
+	// Reports whether a packet is lost before the router; may modify it.
+	loses func(*flowspec.Packet) bool
 
 	pending  []pendingRules
 	rules    flowspec.RuleSet
-	nextPass map[netip.Addr]time.Time // of the policers
+	nextPass map[netip.Addr]time.Time // when each destination's policer passes the next packet
 }
 
 type pendingRules struct {

@@ -24,7 +24,8 @@ func samples() (all []flowspec.Packet) {
 	return all
 }
 
-// Firewalls drop packets with a wrong checksum, which a plain router in a test would forward.
+// TestEncodePacketWritesValidChecksums verifies the checksums with gopacket. Firewalls drop packets
+// with a wrong checksum, but the plain routers of the other tests would forward them.
 func TestChecksums(t *testing.T) {
 	for _, p := range samples() {
 		first := layers.LayerTypeIPv6
@@ -46,6 +47,9 @@ func TestChecksums(t *testing.T) {
 	}
 }
 
+// TestFingerprintIgnoresOnlyDSCPAndPadding checks that a probe keeps its fingerprint when it is
+// re-marked or padded, and that the next probe or one with a translated source has a different
+// fingerprint.
 func TestFingerprint(t *testing.T) {
 	for _, p := range samples() {
 		_, sent, _ := parsePacket(encodePacket(&p, 1, 2))
