@@ -11,8 +11,8 @@ import (
 // TestAckTrackerRecordSendQueue checks that a router counts as blocked only while data stays
 // unacknowledged and this process runs on time, and that ackedUntil advances to the time by which
 // all acknowledged octets had been written.
-func TestReceipt(t *testing.T) {
-	type look struct {
+func TestAckTrackerRecordSendQueue(t *testing.T) {
+	type sample struct {
 		after        time.Duration
 		acknowledged uint64
 		waits        uint64
@@ -23,12 +23,12 @@ func TestReceipt(t *testing.T) {
 	const s = time.Second
 	rows := []struct {
 		name  string
-		looks []look
+		looks []sample
 	}{
-		{"reads all", []look{{1 * s, 100, 0, false, 0, 1 * s}, {9 * s, 100, 0, false, 0, 9 * s}}},
-		{"reads nothing", []look{{1 * s, 100, 0, false, 0, 1 * s}, {2 * s, 100, 50, false, 0, 1 * s}, {9 * s, 100, 90, false, 7 * s, 1 * s}}},
-		{"reads slowly", []look{{1 * s, 100, 50, false, 0, 0}, {6 * s, 120, 80, false, 0, 0}, {11 * s, 150, 90, false, 0, 1 * s}}},
-		{"the process did not run", []look{{1 * s, 100, 50, false, 0, 0}, {60 * s, 100, 50, true, 0, 0}, {61 * s, 100, 50, false, 1 * s, 0}}},
+		{"reads all", []sample{{1 * s, 100, 0, false, 0, 1 * s}, {9 * s, 100, 0, false, 0, 9 * s}}},
+		{"reads nothing", []sample{{1 * s, 100, 0, false, 0, 1 * s}, {2 * s, 100, 50, false, 0, 1 * s}, {9 * s, 100, 90, false, 7 * s, 1 * s}}},
+		{"reads slowly", []sample{{1 * s, 100, 50, false, 0, 0}, {6 * s, 120, 80, false, 0, 0}, {11 * s, 150, 90, false, 0, 1 * s}}},
+		{"the process did not run", []sample{{1 * s, 100, 50, false, 0, 0}, {60 * s, 100, 50, true, 0, 0}, {61 * s, 100, 50, false, 1 * s, 0}}},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {

@@ -15,15 +15,15 @@ import (
 
 // actionCase holds the actions of a rule and their expected encoding, in hexadecimal with spaces
 // between the fields.
-type wireRow struct {
-	name    string
-	six     bool
-	actions []flowspec.Action
-	eight   []string // attribute 16
-	twenty  []string // attribute 25
+type actionCase struct {
+	name         string
+	ipv6         bool
+	actions      []flowspec.Action
+	extended     []string // attribute 16
+	extendedIPv6 []string // attribute 25
 }
 
-func wireRows() []wireRow {
+func actionCases() []actionCase {
 	do := func(a ...flowspec.Action) []flowspec.Action { return a }
 	target := func(text string) flowspec.Action {
 		return flowspec.Redirect(flowspec.RouteTargetAddress(netip.MustParseAddr(text), 666))
@@ -32,7 +32,7 @@ func wireRows() []wireRow {
 		return flowspec.RedirectIP(netip.MustParseAddr(text), mirror)
 	}
 	const six = "20010db8000000000000000000000001"
-	return []wireRow{
+	return []actionCase{
 		{"discard", false, do(flowspec.Discard()), []string{"8006 0000 00000000"}, nil},
 		{"rate", true, do(flowspec.RateLimit(125_000)), []string{"8006 0000 47f42400"}, nil},
 		{"packets", false, do(flowspec.RatePackets(1000)), []string{"800c 0000 447a0000"}, nil},
@@ -61,31 +61,31 @@ func wireRows() []wireRow {
 // path attribute, and that the router decodes it to the same action. It covers eBGP and iBGP, and
 // single and combined actions.
 func TestActionsOnTheWire(t *testing.T) {
-	rows := wireRows()
-	ebgp, ibgp := router(t), router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
-	w := base(1, peerWorker("ebgp", ebgp), peerWorker("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
+	rows := actionCases()
+	ebgp, ibgp := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.ASN = ourASN })
+	w := baseSet(1, peerWorker("ebgp", ebgp), peerWorker("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
 	for i, c := range rows {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)
-		if c.six {
+		if c.ipv6 {
 			p = netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 15: byte(i)}), 128)
 		}
 		r := route(p, flowspec.Discard())
 		r.Rule.Actions = c.actions
 		w.Routes = append(w.Routes, r)
 	}
-	b := join(t)
+	b := startParallelSpeaker(t)
 	b.set(w)
 	for _, r := range []*bgprouter.Router{ebgp, ibgp} {
-		wait(t, r, "every rule", has(keysOf(w.Routes...)...))
+		waitRoutes(t, r, "every rule", has(keysOf(w.Routes...)...))
 		for i, c := range rows {
 			got, _ := r.Table().Best(w.Routes[i].Key)
 			if !got.Rule.Equal(w.Routes[i].Rule) {
 				t.Errorf("%s: router received %q, want %q", c.name, got.Rule, w.Routes[i].Rule)
 			}
-			if diff := cmp.Diff(octets[[8]byte](t, c.eight, 8), got.Extended); diff != "" {
+			if diff := cmp.Diff(decodeCommunities[[8]byte](t, c.extended, 8), got.Extended); diff != "" {
 				t.Errorf("%s: attribute 16 (-want +got):\n%s", c.name, diff)
 			}
-			if diff := cmp.Diff(octets[[20]byte](t, c.twenty, 20), got.Extended6); diff != "" {
+			if diff := cmp.Diff(decodeCommunities[[20]byte](t, c.extendedIPv6, 20), got.Extended6); diff != "" {
 				t.Errorf("%s: attribute 25 (-want +got):\n%s", c.name, diff)
 			}
 		}
@@ -94,10 +94,10 @@ func TestActionsOnTheWire(t *testing.T) {
 	// New actions replace the old ones without a withdrawal, even if they use the other attribute.
 	target := *w.Routes[9]
 	target.Rule.Actions = rows[10].actions
-	next := base(2, w.Routers...)
+	next := baseSet(2, w.Routers...)
 	next.Routes = append(next.Routes, &target)
 	b.set(next)
-	wait(t, ebgp, "the mark in place of the redirect", func(t bgprouter.Table) bool {
+	waitRoutes(t, ebgp, "the mark in place of the redirect", func(t bgprouter.Table) bool {
 		best, ok := t.Best(target.Key)
 		return ok && best.Rule.Equal(target.Rule) && len(best.Extended6) == 0
 	})
@@ -108,7 +108,7 @@ func TestActionsOnTheWire(t *testing.T) {
 
 // decodeCommunities decodes each string, hexadecimal digits with optional spaces, into a community
 // of n octets.
-func octets[T [8]byte | [20]byte](t *testing.T, text []string, n int) []T {
+func decodeCommunities[T [8]byte | [20]byte](t *testing.T, text []string, n int) []T {
 	t.Helper()
 	var out []T
 	for _, s := range text {

@@ -16,53 +16,53 @@ import (
 // holds a turn (see turnQueue), and that an urgent rule and a withdrawal are sent without a turn.
 func TestBacklogLeavesInTurns(t *testing.T) {
 	const pace, all = 1500, 6000
-	r := router(t)
-	b := join(t)
-	b.OneTurn()
-	w := base(1, peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond, w.MaxRoutes = pace, 2*all }))
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	b.LimitToOneTurn()
+	w := baseSet(1, peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond, w.MaxRoutes = pace, 2*all }))
 	w.Routes = hosts(all)
 	first := b.TakeTurn()
 	b.set(w)
-	waitStatus(t, b, "a router that waits", func() bool { return b.WaitForTurns() == 1 })
+	waitStatus(t, b, "a router that waits", func() bool { return b.WorkersWaitingForTurn() == 1 })
 	second := b.TakeTurn()
 	first()
 	defer second()
-	waitStatus(t, b, "the backlog to wait for a turn", func() bool { return r.Table().Len() >= pace && b.WaitForTurns() == 1 })
+	waitStatus(t, b, "the backlog to wait for a turn", func() bool { return r.Table().Len() >= pace && b.WorkersWaitingForTurn() == 1 })
 	before := r.Table().Keys()
 
 	urgent := discard(t, "203.0.113.9/32")
 	urgent.Urgency = 1
 	w.Revision, w.Routes = 2, append(slices.DeleteFunc(slices.Clone(w.Routes), func(r *wanted.Route) bool { return r.Key == before[0] }), urgent)
 	b.set(w)
-	wait(t, r, "the urgent rule and the withdrawal", func(t bgprouter.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
+	waitRoutes(t, r, "the urgent rule and the withdrawal", func(t bgprouter.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
 	if now, queued := r.Table().Len(), b.session("r1").Queued; len(before) != pace || now != pace || queued < all-pace {
 		t.Errorf("without a turn: router had %d rules and now has %d, %d are queued; want %d, %d and at least %d", len(before), now, queued, pace, pace, all-pace)
 	}
 	second()
-	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 }
 
 // TestNoRedialBeforeSuspectsAreFound checks that a router that rejected a rule is not dialled again
 // until its worker has had a turn to determine the suspect rules. Otherwise the router would
 // receive the bad rule again.
-func TestComplaintWaitsForATurn(t *testing.T) {
+func TestNoRedialBeforeSuspectsAreFound(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	var heard atomic.Int32
-	r := router(t, func(c *bgprouter.Config) {
+	r := startRouter(t, func(c *bgprouter.Config) {
 		c.Chokes = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
 	})
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.TrialAfter = func() time.Duration { return time.Hour } })
-	b.OneTurn()
-	w := base(1, peerWorker("r1", r))
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.TrialAfter = func() time.Duration { return time.Hour } })
+	b.LimitToOneTurn()
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(1100)
 	b.set(w)
-	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	end := b.TakeTurn()
 	defer end()
-	waitStatus(t, b, "the turn", func() bool { return b.WaitForTurns() == 0 })
+	waitStatus(t, b, "the turn", func() bool { return b.WorkersWaitingForTurn() == 0 })
 	w.Revision, w.Routes = 2, append(w.Routes, bad)
 	b.set(w)
-	waitStatus(t, b, "the session's end to be queued for a turn", func() bool { return b.WaitForTurns() == 1 })
+	waitStatus(t, b, "the session's end to be queued for a turn", func() bool { return b.WorkersWaitingForTurn() == 1 })
 	if s := b.session("r1"); s.State.Up() || s.Heard > 0 || s.Refused > 0 || s.LastError == "" || len(r.Sessions()) > 1 {
 		t.Errorf("while waiting for a turn: %d sessions, state %s, Heard = %d, Refused = %d, LastError = %q; want 1 session that is down, 0, 0 and an error", len(r.Sessions()), s.State, s.Heard, s.Refused, s.LastError)
 	}

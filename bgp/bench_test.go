@@ -43,7 +43,7 @@ func startBare(t testing.TB, r *bgprouter.Router) bareGoBGP {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.WaitSession(timeout(t, 15*time.Second), netip.MustParseAddr("192.0.2.102")); err != nil {
+	if _, err := r.WaitSession(timeoutContext(t, 15*time.Second), netip.MustParseAddr("192.0.2.102")); err != nil {
 		t.Fatal(err)
 	}
 	return bareGoBGP{s}
@@ -100,13 +100,13 @@ func (b bareGoBGP) delete(t testing.TB, paths []*apiutil.Path) {
 func BenchmarkAll(b *testing.B) {
 	for _, n := range []int{1000, 10_000} {
 		b.Run(fmt.Sprintf("rules=%d", n), func(b *testing.B) {
-			r1, r2 := router(b), router(b)
+			r1, r2 := startRouter(b), startRouter(b)
 			bare := startBare(b, r1)
-			s := start(b)
+			s := startSpeaker(b)
 			to := peerWorker("r", r2)
 			rev := uint64(1)
-			s.set(base(rev, to))
-			if _, err := r2.WaitSession(timeout(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
+			s.set(baseSet(rev, to))
+			if _, err := r2.WaitSession(timeoutContext(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 				b.Fatal(err)
 			}
 			routes := hosts(n)
@@ -118,22 +118,22 @@ func BenchmarkAll(b *testing.B) {
 				runtime.GC()
 				t0 := time.Now()
 				bare.add(b, paths)
-				wait(b, r1, "bare", all)
+				waitRoutes(b, r1, "bare", all)
 				bareTimes = append(bareTimes, time.Since(t0))
 				bare.delete(b, paths)
-				wait(b, r1, "bare", none)
+				waitRoutes(b, r1, "bare", none)
 
 				runtime.GC()
 				rev++
-				w := base(rev, to)
+				w := baseSet(rev, to)
 				w.Routes = routes
 				t0 = time.Now()
 				s.set(w)
-				wait(b, r2, "speaker", all)
+				waitRoutes(b, r2, "speaker", all)
 				ownTimes = append(ownTimes, time.Since(t0))
 				rev++
-				s.set(base(rev, to))
-				wait(b, r2, "speaker", none)
+				s.set(baseSet(rev, to))
+				waitRoutes(b, r2, "speaker", none)
 			}
 			own, other := median(ownTimes), median(bareTimes)
 			b.ReportMetric(float64(own.Microseconds())/1000, "ms/set")
@@ -155,15 +155,15 @@ func median(d []time.Duration) time.Duration {
 func BenchmarkOneRule(b *testing.B) {
 	for _, n := range []int{0, 1000, 10_000} {
 		b.Run(fmt.Sprintf("active=%d", n), func(b *testing.B) {
-			r1, r2 := router(b), router(b)
+			r1, r2 := startRouter(b), startRouter(b)
 			bare := startBare(b, r1)
-			s := start(b)
+			s := startSpeaker(b)
 			to := peerWorker("r", r2)
-			w := base(1, to)
+			w := baseSet(1, to)
 			w.Routes = hosts(n)
 			s.set(w)
-			wait(b, r2, "speaker", func(t bgprouter.Table) bool { return t.Len() == n })
-			if _, err := r2.WaitSession(timeout(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
+			waitRoutes(b, r2, "speaker", func(t bgprouter.Table) bool { return t.Len() == n })
+			if _, err := r2.WaitSession(timeoutContext(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 				b.Fatal(err)
 			}
 			bare.add(b, bare.paths(b, w.Routes))
@@ -178,21 +178,21 @@ func BenchmarkOneRule(b *testing.B) {
 			for b.Loop() {
 				t0 := time.Now()
 				bare.add(b, onePath)
-				wait(b, r1, "bare", there)
+				waitRoutes(b, r1, "bare", there)
 				bareTimes = append(bareTimes, time.Since(t0))
 				bare.delete(b, onePath)
-				wait(b, r1, "bare", gone)
+				waitRoutes(b, r1, "bare", gone)
 
 				rev++
 				with.Revision = rev
 				t0 = time.Now()
 				s.set(with)
-				wait(b, r2, "speaker", there)
+				waitRoutes(b, r2, "speaker", there)
 				ownTimes = append(ownTimes, time.Since(t0))
 				rev++
 				w.Revision = rev
 				s.set(w)
-				wait(b, r2, "speaker", gone)
+				waitRoutes(b, r2, "speaker", gone)
 			}
 			b.ReportMetric(float64(median(ownTimes).Microseconds()), "µs/set-p50")
 			b.ReportMetric(float64(median(bareTimes).Microseconds()), "µs/bare-p50")
@@ -204,11 +204,11 @@ func BenchmarkOneRule(b *testing.B) {
 // BenchmarkMemory measures the bytes of live heap per rule at one router.
 func BenchmarkMemory(b *testing.B) {
 	const n = 10_000
-	r := router(b)
-	s := start(b)
+	r := startRouter(b)
+	s := startSpeaker(b)
 	to := peerWorker("r", r)
-	s.set(base(1, to))
-	if _, err := r.WaitSession(timeout(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
+	s.set(baseSet(1, to))
+	if _, err := r.WaitSession(timeoutContext(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 		b.Fatal(err)
 	}
 	heap := func() float64 {
@@ -221,13 +221,13 @@ func BenchmarkMemory(b *testing.B) {
 	routes := hosts(n)
 	for b.Loop() {
 		before := heap()
-		w := base(s.Status().Revision+1, to)
+		w := baseSet(s.Status().Revision+1, to)
 		w.Routes = routes
 		s.set(w)
 		// The test router runs in this process too, so the result includes its memory.
-		wait(b, r, "all", func(t bgprouter.Table) bool { return t.Len() == n })
+		waitRoutes(b, r, "all", func(t bgprouter.Table) bool { return t.Len() == n })
 		b.ReportMetric((heap()-before)/n, "B/rule-with-witness")
-		s.set(base(w.Revision+1, to))
-		wait(b, r, "none", func(t bgprouter.Table) bool { return t.Len() == 0 })
+		s.set(baseSet(w.Revision+1, to))
+		waitRoutes(b, r, "none", func(t bgprouter.Table) bool { return t.Len() == 0 })
 	}
 }

@@ -34,28 +34,28 @@ func (c *clock) now() wanted.Instant {
 func (c *clock) in(d time.Duration) wanted.Instant { return c.now() + wanted.Instant(d) }
 
 // advance moves the clock forward by d.
-func (c *clock) pass(d time.Duration) { c.skip.Add(int64(d)) }
+func (c *clock) advance(d time.Duration) { c.skip.Add(int64(d)) }
 
 const ourASN = 65001
 
 // waitTimeout ends tests that hang. It is far longer than a passing test needs, even on a busy
 // machine.
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 // testSpeaker is a Speaker under test, with its clock and the functions that start and stop it.
-type bench struct {
+type testSpeaker struct {
 	*bgp.Speaker
-	t     testing.TB
-	clock *clock
-	begin func() // starts the speaker
-	stop  func() // stops the speaker and waits for Run to return
+	t        testing.TB
+	clock    *clock
+	startRun func() // starts the speaker
+	stop     func() // stops the speaker and waits for Run to return
 }
 
 // startSpeaker creates and runs a speaker. It does not mark the test as parallel.
-func start(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
+func startSpeaker(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *testSpeaker {
 	t.Helper()
-	b := inert(t, change...)
-	b.begin()
+	b := newSpeaker(t, change...)
+	b.startRun()
 	return b
 }
 
@@ -69,14 +69,14 @@ func TestMain(m *testing.M) {
 }
 
 // startParallelSpeaker marks t as parallel, and then creates and runs a speaker.
-func join(t *testing.T, change ...func(*bgp.Config, *bgp.Deps)) *bench {
+func startParallelSpeaker(t *testing.T, change ...func(*bgp.Config, *bgp.Deps)) *testSpeaker {
 	t.Helper()
 	t.Parallel()
-	return start(t, change...)
+	return startSpeaker(t, change...)
 }
 
 // newSpeaker creates a speaker without running it.
-func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
+func newSpeaker(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *testSpeaker {
 	t.Helper()
 	c := newClock()
 	cfg := bgp.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.101"), LocalAddress: netip.MustParseAddr("127.0.0.1")}
@@ -93,9 +93,9 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	b := &bench{Speaker: s, t: t, clock: c}
+	b := &testSpeaker{Speaker: s, t: t, clock: c}
 	running := false
-	b.begin = func() {
+	b.startRun = func() {
 		running = true
 		go func() { done <- s.Run(ctx) }()
 	}
@@ -110,8 +110,8 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 			if err != nil {
 				t.Errorf("Run: %v", err)
 			}
-		case <-time.After(patience):
-			t.Errorf("Run did not return within %s after cancellation", patience)
+		case <-time.After(waitTimeout):
+			t.Errorf("Run did not return within %s after cancellation", waitTimeout)
 		}
 	}
 	t.Cleanup(b.stop)
@@ -119,7 +119,7 @@ func inert(t testing.TB, change ...func(*bgp.Config, *bgp.Deps)) *bench {
 }
 
 // session returns the status of the session with the named router.
-func (b *bench) session(name string) wanted.SessionStatus {
+func (b *testSpeaker) session(name string) wanted.SessionStatus {
 	b.t.Helper()
 	st := b.Status()
 	i := slices.IndexFunc(st.Sessions, func(s wanted.SessionStatus) bool { return s.Router.Name == name })
@@ -130,7 +130,7 @@ func (b *bench) session(name string) wanted.SessionStatus {
 }
 
 // states returns the state of each route at the named router.
-func (b *bench) states(name string) map[flowspec.Key]wanted.RouteState {
+func (b *testSpeaker) states(name string) map[flowspec.Key]wanted.RouteState {
 	b.t.Helper()
 	out := make(map[flowspec.Key]wanted.RouteState)
 	for _, r := range b.session(name).Routes {
@@ -140,12 +140,12 @@ func (b *bench) states(name string) map[flowspec.Key]wanted.RouteState {
 }
 
 // waitStates waits until the states of the routes at the named router equal want.
-func (b *bench) waitStates(name string, want map[flowspec.Key]wanted.RouteState) {
+func (b *testSpeaker) waitStates(name string, want map[flowspec.Key]wanted.RouteState) {
 	b.t.Helper()
 	waitStatus(b.t, b, fmt.Sprintf("routes at %s: %v", name, want), func() bool { return maps.Equal(b.states(name), want) })
 }
 
-func (b *bench) set(w wanted.Set) {
+func (b *testSpeaker) set(w wanted.Set) {
 	b.t.Helper()
 	if err := b.Set(context.Background(), w); err != nil {
 		b.t.Fatal(err)
@@ -153,7 +153,7 @@ func (b *bench) set(w wanted.Set) {
 }
 
 // startRouter starts an in-process BGP router that records the routes that it receives.
-func router(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
+func startRouter(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
 	t.Helper()
 	cfg := bgprouter.Config{ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.1")}
 	for _, f := range change {
@@ -217,7 +217,7 @@ func hosts(n int) []*wanted.Route {
 
 // baseSet returns a Set with the given routers, the official prefixes of these tests, and no
 // routes.
-func base(revision uint64, routers ...wanted.Router) wanted.Set {
+func baseSet(revision uint64, routers ...wanted.Router) wanted.Set {
 	return wanted.Set{
 		Revision: revision, LeaseUntil: 1 << 62, Routers: routers,
 		Official: []netip.Prefix{
@@ -227,7 +227,7 @@ func base(revision uint64, routers ...wanted.Router) wanted.Set {
 	}
 }
 
-func timeout(t testing.TB, d time.Duration) context.Context {
+func timeoutContext(t testing.TB, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(context.Background(), d, fmt.Errorf("%s: not within %s", t.Name(), d))
 	t.Cleanup(cancel)
@@ -235,9 +235,9 @@ func timeout(t testing.TB, d time.Duration) context.Context {
 }
 
 // waitRoutes waits until the table of r satisfies cond, and fails the test after waitTimeout.
-func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Table) bool) {
+func waitRoutes(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Table) bool) {
 	t.Helper()
-	if err := r.WaitRoutes(timeout(t, patience), cond); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t, waitTimeout), cond); err != nil {
 		t.Fatalf("waiting for %s: %v; the router has %d keys", what, err, r.Table().Len())
 	}
 }
@@ -245,9 +245,9 @@ func wait(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Ta
 // waitSessionDown waits until the router's session with the given number, counted from 1, has
 // ended. Waiting for an empty table would be racy, because the next session may already have
 // restored the rules.
-func lost(t testing.TB, r *bgprouter.Router, number int) {
+func waitSessionDown(t testing.TB, r *bgprouter.Router, number int) {
 	t.Helper()
-	if err := r.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
+	if err := r.Wait(timeoutContext(t, waitTimeout), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
 		t.Fatalf("waiting for the end of session %d: %v", number, err)
 	}
 }
@@ -273,17 +273,17 @@ func keysOf(routes ...*wanted.Route) []flowspec.Key {
 }
 
 func TestAnnounceAndWithdraw(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
 	b.set(w)
-	wait(t, r, "two rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "two rules", has(keysOf(w.Routes...)...))
 
 	w.Revision, w.Routes = 2, w.Routes[:1]
 	b.set(w)
-	wait(t, r, "one rule", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "one rule", has(keysOf(w.Routes...)...))
 
-	b.set(base(3, peerWorker("r1", r)))
-	wait(t, r, "an empty set", has())
+	b.set(baseSet(3, peerWorker("r1", r)))
+	waitRoutes(t, r, "an empty set", has())
 }

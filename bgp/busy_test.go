@@ -17,16 +17,16 @@ import (
 //suite:slow
 func TestShortOfProcessor(t *testing.T) {
 	var routers []*bgprouter.Router
-	w := base(1)
+	w := baseSet(1)
 	w.Routes = hosts(100)
 	for i := range 10 {
-		routers = append(routers, router(t))
+		routers = append(routers, startRouter(t))
 		w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), routers[i]))
 	}
-	b := start(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = 2*time.Second, time.Second })
+	b := startSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = 2*time.Second, time.Second })
 	b.set(w)
 	for _, r := range routers {
-		wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	}
 
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
@@ -59,7 +59,7 @@ func TestShortOfProcessor(t *testing.T) {
 		t.Error("Status().Late was always empty, want a report of CPU starvation")
 	}
 	for i, r := range routers {
-		wait(t, r, "the newest action", func(table bgprouter.Table) bool {
+		waitRoutes(t, r, "the newest action", func(table bgprouter.Table) bool {
 			best, _ := table.Best(w.Routes[99].Key)
 			return best.MED == w.Routes[99].MED
 		})

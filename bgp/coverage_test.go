@@ -9,7 +9,7 @@ import (
 
 // TestPendingDestinationsAgreesWithPlainList checks overlaps against a linear search over random
 // additions and removals, with destinations in both the unindexed list and the index.
-func TestCoverage(t *testing.T) {
+func TestPendingDestinationsAgreesWithPlainList(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func() netip.Prefix {
 		a := netip.AddrFrom4([4]byte{10, 0, 0, byte(random.IntN(256))})
@@ -48,7 +48,7 @@ func TestCoverage(t *testing.T) {
 
 // TestPendingDestinationsSkipsIndexForNewSession checks that no index is built for the initial
 // rules of a session, which are removed in order, even if one is removed early.
-func TestCoverageOfANewSession(t *testing.T) {
+func TestPendingDestinationsSkipsIndexForNewSession(t *testing.T) {
 	var c pendingDestinations
 	host := func(i int) netip.Prefix {
 		return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 32)

@@ -10,7 +10,7 @@ import (
 
 // TestStarvationMonitorLogsOnlyTransitions checks that CPU starvation is logged once when it begins
 // and once when it ends, and that the longest wait is reported in between.
-func TestLateness(t *testing.T) {
+func TestStarvationMonitorLogsOnlyTransitions(t *testing.T) {
 	var log bytes.Buffer
 	l := &starvationMonitor{log: slog.New(slog.NewTextHandler(&log, nil))}
 	start := time.Now()

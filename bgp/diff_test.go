@@ -22,24 +22,24 @@ import (
 
 // setMutator generates random sequences of Sets. Like the controller's Sets, each one shares most
 // of its routes with the previous one.
-type mutation struct {
+type setMutator struct {
 	rnd *rand.Rand
 	now wanted.Instant
 }
 
 // ipv6Host returns the host prefix 2001:db8::n/128.
-func sixth(n int) netip.Prefix {
+func ipv6Host(n int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(n)}), 128)
 }
 
-func (m *mutation) route(n int) *wanted.Route {
+func (m *setMutator) route(n int) *wanted.Route {
 	p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 32)
 	if n%16 == 15 {
 		// Protected, so the guard refuses it.
 		p = netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 255, 0, byte(n)}), 32)
 	}
 	if n%4 == 2 {
-		p = sixth(n)
+		p = ipv6Host(n)
 	}
 	match := matchForDestination(p)
 	r := &wanted.Route{
@@ -60,7 +60,7 @@ func (m *mutation) route(n int) *wanted.Route {
 }
 
 // next returns a random successor of w.
-func (m *mutation) next(w *wanted.Set) *wanted.Set {
+func (m *setMutator) next(w *wanted.Set) *wanted.Set {
 	n := *w
 	n.Revision++
 	n.Routes = slices.Clone(w.Routes)
@@ -98,15 +98,15 @@ func (m *mutation) next(w *wanted.Set) *wanted.Set {
 }
 
 // describeRoutes formats the contents of each route, so that routes can be compared by value.
-func said(js []*checkedRoute) []string {
+func describeRoutes(js []*checkedRoute) []string {
 	var out []string
 	for _, j := range js {
-		out = append(out, saidOne(j))
+		out = append(out, describeRoute(j))
 	}
 	return out
 }
 
-func saidOne(j *checkedRoute) string {
+func describeRoute(j *checkedRoute) string {
 	s := j.route.Key.String() + " " + j.dst.String() + " " + j.actions.Extended + j.actions.IPv6Extended
 	if j.refusal != nil {
 		s += string(j.refusal.code)
@@ -118,30 +118,30 @@ func saidOne(j *checkedRoute) string {
 }
 
 // workerFixture is a planner and one peerWorker, without GoBGP.
-type twin struct {
+type workerFixture struct {
 	b *planner
 	n *peerWorker
 }
 
-func newTwin(t *testing.T) *twin {
-	b := newBoard(t)
-	return &twin{b: b, n: newPeerWorker("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
+func newWorkerFixture(t *testing.T) *workerFixture {
+	b := newTestPlanner(t)
+	return &workerFixture{b: b, n: newPeerWorker("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
 }
 
 // markWritten records that the queued update of a has been written, as the outbox would.
-func (n *peerWorker) written(a *announcement) {
+func (n *peerWorker) markWritten(a *announcement) {
 	n.rib.progress.markSent(queuedUpdate{a, a.state.Load()}, n.elapsed())
 }
 
 // TestPropertyIncrementalUpdateEqualsFullReload checks that a planner and worker that apply only
 // the differences between Sets reach the same state as ones that process every Set from scratch.
 // The router may be paced, full or behind, and may end its sessions for any reason.
-func TestPropertyDiffEqualsWhole(t *testing.T) {
+func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 	met := map[string]int{}
 	for seed := range uint64(40) {
-		m := &mutation{rnd: rand.New(rand.NewPCG(seed, 1)), now: 1}
-		quick, whole := newTwin(t), newTwin(t)
-		for _, w := range []*twin{quick, whole} {
+		m := &setMutator{rnd: rand.New(rand.NewPCG(seed, 1)), now: 1}
+		incremental, whole := newWorkerFixture(t), newWorkerFixture(t)
+		for _, w := range []*workerFixture{incremental, whole} {
 			w.n.elapsed, w.n.cfg.provenAfter = func() wanted.Instant { return m.now }, 20
 		}
 		set := &wanted.Set{LeaseUntil: 1000, Official: prefixes("10.0.0.0/8", "2001:db8::/32"), Protected: prefixes("10.255.0.0/16")}
@@ -160,15 +160,15 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if quick.b.set == nil || set != quick.b.set && m.rnd.IntN(8) > 0 {
+			if incremental.b.set == nil || set != incremental.b.set && m.rnd.IntN(8) > 0 {
 				// Otherwise the next Set arrives before this one is loaded.
-				quick.b.loadSet(set, d)
+				incremental.b.loadSet(set, d)
 				whole.b.loadFullSet(set)
 			}
 			last = d
-			m.changeRouter(&to, quick.n.peer.established)
-			before, states := quick.n.rib.sweep, hardStates(quick.n)
-			for _, w := range []*twin{quick, whole} {
+			m.changeRouter(&to, incremental.n.peer.established)
+			before, states := incremental.n.rib.sweep, specialStates(incremental.n)
+			for _, w := range []*workerFixture{incremental, whole} {
 				a := to
 				if a.plan = w.b.buildPlan(m.now); w == whole {
 					a.plan.deltas = nil
@@ -178,21 +178,21 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 					w.n.applyAssignment(now)
 				}
 			}
-			compareTwins(t, quick, whole)
-			compareCounts(t, quick)
+			compareFixtures(t, incremental, whole)
+			compareCounts(t, incremental)
 			for state, is := range states {
-				if is && !skip && quick.n.rib.sweep == before {
+				if is && !skip && incremental.n.rib.sweep == before {
 					met[state]++
 				}
 			}
-			work(m.rnd, quick.n, whole.n, now)
-			m.flap(quick.n, whole.n, now)
+			sendRandomUpdates(m.rnd, incremental.n, whole.n, now)
+			m.flap(incremental.n, whole.n, now)
 			if t.Failed() {
 				t.Fatalf("stopping after the failure at seed %d, step %d", seed, step)
 			}
 		}
 	}
-	for state := range hardStates(newIdleWorker(&routerEnv{})) {
+	for state := range specialStates(newIdleWorker(&routerEnv{})) {
 		if met[state] < 100 {
 			t.Errorf("state %q: %d plans were applied incrementally, want at least 100", state, met[state])
 		}
@@ -200,7 +200,7 @@ func TestPropertyDiffEqualsWhole(t *testing.T) {
 }
 
 // specialStates reports, by name, each condition under which the table of n differs from the plan.
-func hardStates(n *peerWorker) map[string]bool {
+func specialStates(n *peerWorker) map[string]bool {
 	return map[string]bool{
 		"paced and behind": n.rib.pace.rate > 0 && n.rib.toAnnounce.size > 0, "paced without a session": n.rib.pace.rate > 0 && !n.peer.established,
 		"full": n.rib.budget.excludedCount() > 0, "at a learned limit": len(n.limits.byFamily) > 0 && n.rib.budget.excludedCount() > 0,
@@ -211,7 +211,7 @@ func hardStates(n *peerWorker) map[string]bool {
 
 // changeRouter occasionally changes the router's configuration, or the rule that is withheld from
 // it.
-func (m *mutation) changeRouter(a *assignment, established bool) {
+func (m *setMutator) changeRouter(a *assignment, established bool) {
 	switch m.rnd.IntN(60) {
 	case 0:
 		if !established {
@@ -225,9 +225,9 @@ func (m *mutation) changeRouter(a *assignment, established bool) {
 // flap occasionally establishes or ends the session of both workers, and otherwise advances their
 // trials and max-prefix probes. When a session starts or ends, whole is forced to select all routes
 // again.
-func (m *mutation) flap(quick, whole *peerWorker, now time.Time) {
+func (m *setMutator) flap(quick, whole *peerWorker, now time.Time) {
 	event, families := m.rnd.IntN(40), []flowspec.Family{flowspec.IPv4, flowspec.IPv6}[:1+min(1, m.rnd.IntN(4))]
-	ends := []session.Ended{lineBroke, complaint, complaint, overLimit, {Received: &session.Notification{Code: 6, Subcode: 4}}}
+	ends := []session.Ended{connectionLost, updateRejected, updateRejected, maxPrefixExceeded, {Received: &session.Notification{Code: 6, Subcode: 4}}}
 	for _, n := range []*peerWorker{quick, whole} {
 		switch {
 		case !n.peer.established && event < 16:
@@ -249,7 +249,7 @@ func (m *mutation) flap(quick, whole *peerWorker, now time.Time) {
 }
 
 // compareCounts checks the incrementally maintained route counts against a full recount.
-func compareCounts(t *testing.T, w *twin) {
+func compareCounts(t *testing.T, w *workerFixture) {
 	t.Helper()
 	var inTable [flowspec.IPv6 + 1]int
 	for _, e := range w.n.rib.table {
@@ -280,7 +280,7 @@ func compareCounts(t *testing.T, w *twin) {
 
 // sendRandomUpdates makes the same random progress in both workers: it may queue a batch, mark some
 // updates as written, and remove the obsolete routes that can be withdrawn.
-func work(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
+func sendRandomUpdates(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
 	all, pay, leave, part := rnd.IntN(3) > 0, rnd.IntN(3) > 0, rnd.IntN(3) > 0, byte(rnd.IntN(4))
 	for _, n := range []*peerWorker{a, b} {
 		if all {
@@ -291,10 +291,10 @@ func work(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
 				if k := e.checked.route.Key; k[len(k)-1]%3 == part && e.announcement.state.Load() == announceQueued {
 					break
 				}
-				n.written(&e.announcement)
+				n.markWritten(&e.announcement)
 			}
 			for _, a := range n.rib.withdrawing {
-				n.written(a)
+				n.markWritten(a)
 			}
 		}
 		n.rib.pruneCompletedUpdates(time.Now())
@@ -310,7 +310,7 @@ func work(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
 	}
 }
 
-func compareTwins(t *testing.T, quick, whole *twin) {
+func compareFixtures(t *testing.T, quick, whole *workerFixture) {
 	t.Helper()
 	same := func(what string, a, b any) {
 		t.Helper()
@@ -319,22 +319,22 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 		}
 	}
 	q, w := quick.b, whole.b
-	same("checkedRoutes", said(q.checkedRoutes), said(w.checkedRoutes))
-	same("byUrgency", said(q.byUrgency), said(w.byUrgency))
-	same("plan", said(q.lastPlan.routes), said(w.lastPlan.routes))
+	same("checkedRoutes", describeRoutes(q.checkedRoutes), describeRoutes(w.checkedRoutes))
+	same("byUrgency", describeRoutes(q.byUrgency), describeRoutes(w.byUrgency))
+	same("plan", describeRoutes(q.lastPlan.routes), describeRoutes(w.lastPlan.routes))
 	same("deadline", q.deadline, w.deadline)
 	gone := func(p *routePlan) map[flowspec.Key][]string {
 		out := map[flowspec.Key][]string{}
 		for k, js := range p.unusable {
-			out[k] = said(js)
+			out[k] = describeRoutes(js)
 		}
 		return out
 	}
 	same("unusable", gone(q.lastPlan), gone(w.lastPlan))
 	x, y := quick.n, whole.n
-	same("toAnnounce", said(x.rib.toAnnounce.all()), said(y.rib.toAnnounce.all()))
+	same("toAnnounce", describeRoutes(x.rib.toAnnounce.all()), describeRoutes(y.rib.toAnnounce.all()))
 	for i, s := range x.rib.budget.shares {
-		same("over budget", said(s.excluded.all()), said(y.rib.budget.shares[i].excluded.all()))
+		same("over budget", describeRoutes(s.excluded.all()), describeRoutes(y.rib.budget.shares[i].excluded.all()))
 		same("admitted", s.admitted, y.rib.budget.shares[i].admitted)
 	}
 	same("withheld", slices.Sorted(maps.Keys(x.rib.withheld.reasons)), slices.Sorted(maps.Keys(y.rib.withheld.reasons)))
@@ -342,14 +342,14 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	same("suspects", fmt.Sprint(x.suspects.queue, x.suspects.trial, x.suspects.quarantined), fmt.Sprint(y.suspects.queue, y.suspects.trial, y.suspects.quarantined))
 	entries := func(n *peerWorker, es []*ribEntry) (out []string) {
 		for _, e := range es {
-			out = append(out, saidEntry(n, e))
+			out = append(out, describeEntry(n, e))
 		}
 		return out
 	}
 	table := func(n *peerWorker) map[flowspec.Key]string {
 		out := map[flowspec.Key]string{}
 		for k, e := range n.rib.table {
-			out[k] = saidEntry(n, e)
+			out[k] = describeEntry(n, e)
 		}
 		return out
 	}
@@ -367,7 +367,7 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	x.rib.pendingDsts.buildIndex()
 	y.rib.pendingDsts.buildIndex()
 	for i := range 64 {
-		for _, p := range []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), sixth(i)} {
+		for _, p := range []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 32), ipv6Host(i)} {
 			by, _ := x.rib.pendingDsts.table.Get(p)
 			if want, _ := y.rib.pendingDsts.table.Get(p); by != want {
 				t.Errorf("pendingDsts count of %s = %d after incremental updates, want %d", p, by, want)
@@ -376,8 +376,8 @@ func compareTwins(t *testing.T, quick, whole *twin) {
 	}
 }
 
-func saidEntry(n *peerWorker, e *ribEntry) string {
-	s := saidOne(e.checked) + " " + n.rib.withdrawDeadlines[e].String()
+func describeEntry(n *peerWorker, e *ribEntry) string {
+	s := describeRoute(e.checked) + " " + n.rib.withdrawDeadlines[e].String()
 	if e.withdrawNow && n.peer.established {
 		s += " hurry"
 	}
@@ -389,7 +389,7 @@ func saidEntry(n *peerWorker, e *ribEntry) string {
 
 // TestPlansKeepTheirDeltas checks that each plan keeps its own deltas although plans share the
 // backing array, and that the deltas are limited in number and size.
-func TestPlansKeepTheirSteps(t *testing.T) {
+func TestPlansKeepTheirDeltas(t *testing.T) {
 	routes := make([]*checkedRoute, 10)
 	plans, added := []*routePlan{{}}, []*checkedRoute{nil}
 	for i := 1; i <= 3*maxDeltas; i++ {

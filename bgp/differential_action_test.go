@@ -83,7 +83,7 @@ func TestPropertyGoBGPAgreesOnActions(t *testing.T) {
 			if err != nil || !bytes.Equal(theirs, wire) {
 				t.Fatalf("%s: our encoding is %x, GoBGP's is %x, error %v; want equal encodings", a, wire, theirs, err)
 			}
-			attribute, got, err := gobgpReadsAction(a.Attribute(), wire)
+			attribute, got, err := gobgpDecodeAction(a.Attribute(), wire)
 			if err != nil {
 				t.Fatalf("%s: GoBGP cannot decode %x: %v", a, wire, err)
 			}
@@ -101,7 +101,7 @@ func TestPropertyGoBGPAgreesOnActions(t *testing.T) {
 }
 
 // gobgpDecodeAction uses GoBGP to decode a path attribute that contains one community.
-func gobgpReadsAction(kind uint8, wire []byte) (gobgp.PathAttributeInterface, gobgp.ExtendedCommunityInterface, error) {
+func gobgpDecodeAction(kind uint8, wire []byte) (gobgp.PathAttributeInterface, gobgp.ExtendedCommunityInterface, error) {
 	b := append([]byte{0xc0, kind, byte(len(wire))}, wire...)
 	attribute, err := gobgp.GetPathAttribute(b)
 	if err != nil {
@@ -126,7 +126,7 @@ func gobgpReadsAction(kind uint8, wire []byte) (gobgp.PathAttributeInterface, go
 // TestGoBGPEncodesIPv6RedirectDifferently documents that GoBGP's constructor for an IPv6 redirect
 // uses an unassigned type in attribute 25, whereas RFC 8956 section 6.1 specifies 0x000d. Once
 // GoBGP is fixed, gobgpAction can use that constructor.
-func TestGoBGPRedirectsOtherwise(t *testing.T) {
+func TestGoBGPEncodesIPv6RedirectDifferently(t *testing.T) {
 	address := netip.MustParseAddr("2001:db8::1")
 	theirs, err := gobgp.NewRedirectIPv6AddressSpecificExtended(address, 7)
 	if err != nil {
@@ -151,7 +151,7 @@ func TestGoBGPRedirectsOtherwise(t *testing.T) {
 // TestPropertyGoBGPAgreesOnRandomCommunities decodes random communities, most of them with a type
 // close to that of an action. Our codec and GoBGP must agree on whether each one is an action, and
 // on which action it is.
-func TestPropertyGoBGPAgreesOnForeignCommunities(t *testing.T) {
+func TestPropertyGoBGPAgreesOnRandomCommunities(t *testing.T) {
 	r := flowspectest.New(4360)
 	actions := 0
 	for range 50_000 {

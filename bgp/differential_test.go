@@ -36,62 +36,62 @@ type discrepancy struct {
 	step      step
 	// appliesTo reports whether the difference can occur for m. For stepString and stepCompare, m
 	// may be either of the two rules.
-	can func(m flowspec.Match) bool
+	appliesTo func(m flowspec.Match) bool
 	// examples holds a rule that shows the difference, or two rules for stepString and stepCompare.
 	// The entry must be deleted once they no longer show it.
-	here []string
+	examples []string
 }
 
 // knownGoBGPDiscrepancies returns all known differences, as of GoBGP v4.12.0.
-func gobgpDiffers() []discrepancy {
+func knownGoBGPDiscrepancies() []discrepancy {
 	return []discrepancy{
 		{
 			name: "IPv6 offset, decoding", step: stepDecode,
-			why: "offsets are those of draft-ietf-idr-flow-spec-v6-06: the pattern is not shifted to the left, and has the octets that the offset skips",
-			can: hasOffset, here: []string{"src ::1234:5678:9a00:0/64-104"},
+			why:       "offsets are those of draft-ietf-idr-flow-spec-v6-06: the pattern is not shifted to the left, and has the octets that the offset skips",
+			appliesTo: hasOffset, examples: []string{"src ::1234:5678:9a00:0/64-104"},
 		},
 		{
 			name: "IPv6 offset, encoding", step: stepEncode, why: "as above; what was read from a wrong place is written back sorted by type",
-			can: hasOffset, here: []string{"src 1::/6-62 sport true:2|<=33932|>=19730 icmp-type true:245&77&>242&>=17 icmp-code true:1&2"},
+			appliesTo: hasOffset, examples: []string{"src 1::/6-62 sport true:2|<=33932|>=19730 icmp-type true:245&77&>242&>=17 icmp-code true:1&2"},
 		},
 		{
 			name: "IPv6 offset, building", step: stepBuild, why: "as above",
-			can: hasOffset, here: []string{"src ::1234:5678:9a00:0/64-104"},
+			appliesTo: hasOffset, examples: []string{"src ::1234:5678:9a00:0/64-104"},
 		},
 		{
 			name: "IPv6 offset, text", step: stepString, why: "as above; values are read from a wrong place, where they may have a constant operator or an unknown bit",
-			can: hasOffset, here: []string{
+			appliesTo: hasOffset, examples: []string{
 				"src ::1:20/109-126 dport >=3|false:10549|3|!=20538 len 11536|true:30401&false:59076 label true:812746&true:2",
 				"src ::1:20/109-126 dport >=3|false:10549|3|!=20538 len 11536|true:30401&false:59076 label true:812746&true:66",
 			},
 		},
 		{
 			name: "TCP flags of the ninth bit and above have no name", step: stepString,
-			why: "the string knows eight flags; it is the key of GoBGP's table, so that two rules become one",
-			can: func(m flowspec.Match) bool { return hasBits(m, flowspec.TCPFlags, 0xf00) },
-			here: []string{
+			why:       "the string knows eight flags; it is the key of GoBGP's table, so that two rules become one",
+			appliesTo: func(m flowspec.Match) bool { return hasBits(m, flowspec.TCPFlags, 0xf00) },
+			examples: []string{
 				"dst 192.0.2.0/24 tcp-flags any:0x102", "dst 192.0.2.0/24 tcp-flags any:0x002",
 			},
 		},
 		{
 			name: "constant operators have no value", step: stepString,
 			why: "true and false are printed without their value, which makes no other packets but another NLRI",
-			can: func(m flowspec.Match) bool {
+			appliesTo: func(m flowspec.Match) bool {
 				return slices.ContainsFunc(m.Components, func(c flowspec.Component) bool {
 					return c.Type != flowspec.TCPFlags && c.Type != flowspec.Fragment && slices.ContainsFunc(c.Ops, func(o flowspec.Op) bool {
 						return o.Flags&7 == 0 || o.Flags&7 == 7
 					})
 				})
 			},
-			here: []string{"dst 192.0.2.0/24 dport false:1", "dst 192.0.2.0/24 dport false:2"},
+			examples: []string{"dst 192.0.2.0/24 dport false:1", "dst 192.0.2.0/24 dport false:2"},
 		},
 		{
 			name: "order of IPv6 prefixes", step: stepCompare,
 			why: "common bits of two prefixes are compared after a shift by the wrong number of bits",
-			can: func(m flowspec.Match) bool {
+			appliesTo: func(m flowspec.Match) bool {
 				return m.Family == flowspec.IPv6 && (has(m, flowspec.DestinationPrefix) || has(m, flowspec.SourcePrefix))
 			},
-			here: []string{"dst 2001:db8::/33", "dst 2001:db9::/34"},
+			examples: []string{"dst 2001:db8::/33", "dst 2001:db9::/34"},
 		},
 	}
 }
@@ -111,22 +111,22 @@ func hasBits(m flowspec.Match, t flowspec.ComponentType, bits uint64) bool {
 
 // discrepancyChecker compares our codec with GoBGP, counts the known differences, and fails the
 // test for any other.
-type differs struct {
+type discrepancyChecker struct {
 	t     *testing.T
 	known []discrepancy
 	seen  map[string]int
 	count int
 }
 
-func newDiffers(t *testing.T) *differs {
-	return &differs{t: t, known: gobgpDiffers(), seen: map[string]int{}}
+func newDiscrepancyChecker(t *testing.T) *discrepancyChecker {
+	return &discrepancyChecker{t: t, known: knownGoBGPDiscrepancies(), seen: map[string]int{}}
 }
 
 // report counts a difference that a known discrepancy explains, and otherwise fails the test.
-func (d *differs) found(s step, detail string, rules ...flowspec.Match) {
+func (d *discrepancyChecker) report(s step, detail string, rules ...flowspec.Match) {
 	d.t.Helper()
 	for _, k := range d.known {
-		if k.step == s && slices.ContainsFunc(rules, k.can) {
+		if k.step == s && slices.ContainsFunc(rules, k.appliesTo) {
 			d.seen[k.name]++
 			d.count++
 			return
@@ -136,7 +136,7 @@ func (d *differs) found(s step, detail string, rules ...flowspec.Match) {
 }
 
 // gobgpDecode decodes an NLRI, including its length field, with GoBGP.
-func gobgpReads(f flowspec.Family, wire []byte) (*gobgp.FlowSpecNLRI, flowspec.Match, error) {
+func gobgpDecode(f flowspec.Family, wire []byte) (*gobgp.FlowSpecNLRI, flowspec.Match, error) {
 	n, err := gobgp.NLRIFromSlice(gobgp.NewFamily(uint16(f), gobgp.SAFI_FLOW_SPEC_UNICAST), wire)
 	if err != nil {
 		return nil, flowspec.Match{}, err
@@ -172,7 +172,7 @@ func gobgpReads(f flowspec.Family, wire []byte) (*gobgp.FlowSpecNLRI, flowspec.M
 
 // gobgpEncode encodes m with GoBGP's constructors. If lengths is true, values have the same lengths
 // as in our encoding. Otherwise GoBGP chooses the lengths.
-func gobgpBuilds(m flowspec.Match, lengths bool) ([]byte, error) {
+func gobgpEncode(m flowspec.Match, lengths bool) ([]byte, error) {
 	var list []gobgp.FlowSpecComponentInterface
 	for _, c := range m.Components {
 		if c.Prefix.IsValid() {
@@ -228,38 +228,38 @@ func valueLength(t flowspec.ComponentType) byte {
 
 // compareDecoders checks that GoBGP decodes our encoding of m to the same rule, and encodes that to
 // the same octets.
-func (d *differs) compareDecoders(m flowspec.Match) {
+func (d *discrepancyChecker) compareDecoders(m flowspec.Match) {
 	wire, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
 		d.t.Fatalf("%s: %v", m, err)
 	}
-	nlri, got, err := gobgpReads(m.Family, wire)
+	nlri, got, err := gobgpDecode(m.Family, wire)
 	if err != nil || !got.Equal(m) {
-		d.found(stepDecode, fmt.Sprintf("%x is %q, %v", wire, got, err), m)
+		d.report(stepDecode, fmt.Sprintf("%x is %q, %v", wire, got, err), m)
 	}
 	if nlri == nil {
 		return
 	}
 	if again, err := nlri.Serialize(); err != nil || !bytes.Equal(again, wire) {
-		d.found(stepEncode, fmt.Sprintf("%x became %x, %v", wire, again, err), m)
+		d.report(stepEncode, fmt.Sprintf("%x became %x, %v", wire, again, err), m)
 	}
 }
 
 // compareEncoders checks that GoBGP's constructors encode m as we do, and that our decoder accepts
 // GoBGP's shortest encoding.
-func (d *differs) compareEncoders(m flowspec.Match) {
+func (d *discrepancyChecker) compareEncoders(m flowspec.Match) {
 	want, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
 		d.t.Fatalf("%s: %v", m, err)
 	}
-	wire, err := gobgpBuilds(m, true)
+	wire, err := gobgpEncode(m, true)
 	if err != nil || !bytes.Equal(wire, want) {
-		d.found(stepBuild, fmt.Sprintf("%x, want %x: %v", wire, want, err), m)
+		d.report(stepBuild, fmt.Sprintf("%x, want %x: %v", wire, want, err), m)
 		return
 	}
 	// By default GoBGP encodes each value as short as possible, which is another valid encoding of
 	// the same rule.
-	if wire, err = gobgpBuilds(m, false); err != nil {
+	if wire, err = gobgpEncode(m, false); err != nil {
 		d.t.Errorf("%s: %v", m, err)
 		return
 	}
@@ -270,31 +270,31 @@ func (d *differs) compareEncoders(m flowspec.Match) {
 
 // compareKeys checks that GoBGP's String, which is the key of its table, distinguishes a and b
 // exactly when our Key does.
-func (d *differs) compareKeys(a, b flowspec.Match) {
-	x, _, errX := gobgpReads(a.Family, mustNLRI(d.t, a))
-	y, _, errY := gobgpReads(b.Family, mustNLRI(d.t, b))
+func (d *discrepancyChecker) compareKeys(a, b flowspec.Match) {
+	x, _, errX := gobgpDecode(a.Family, mustNLRI(d.t, a))
+	y, _, errY := gobgpDecode(b.Family, mustNLRI(d.t, b))
 	if x == nil || y == nil {
-		d.found(stepDecode, fmt.Sprint(errX, errY), a, b)
+		d.report(stepDecode, fmt.Sprint(errX, errY), a, b)
 		return
 	}
 	if same := x.String() == y.String(); same != (a.Key() == b.Key()) {
-		d.found(stepString, fmt.Sprintf("%q and %q", x, y), a, b)
+		d.report(stepString, fmt.Sprintf("%q and %q", x, y), a, b)
 	}
 }
 
 // compareOrder checks that GoBGP and our codec order a and b in the same way (RFC 8955 section 5.1,
 // RFC 8956 section 4).
-func (d *differs) compareOrder(a, b flowspec.Match) {
-	x, _, errX := gobgpReads(a.Family, mustNLRI(d.t, a))
-	y, _, errY := gobgpReads(b.Family, mustNLRI(d.t, b))
+func (d *discrepancyChecker) compareOrder(a, b flowspec.Match) {
+	x, _, errX := gobgpDecode(a.Family, mustNLRI(d.t, a))
+	y, _, errY := gobgpDecode(b.Family, mustNLRI(d.t, b))
 	if errX != nil || errY != nil {
-		d.found(stepDecode, fmt.Sprint(errX, errY), a, b)
+		d.report(stepDecode, fmt.Sprint(errX, errY), a, b)
 		return
 	}
 	got, err := gobgp.CompareFlowSpecNLRI(x, y)
 	if want := -flowspec.Compare(a, b); err != nil || got != want {
 		// GoBGP returns 1 if a comes first.
-		d.found(stepCompare, fmt.Sprintf("%d, want %d: %v", got, want, err), a, b)
+		d.report(stepCompare, fmt.Sprintf("%d, want %d: %v", got, want, err), a, b)
 	}
 }
 
@@ -309,7 +309,7 @@ func mustNLRI(t *testing.T, m flowspec.Match) []byte {
 
 // similarMatch returns a valid rule that differs from m in one prefix length, value bit or operator
 // bit. It returns m if it finds none.
-func neighbourOf(t *testing.T, r interface{ IntN(int) int }, m flowspec.Match) flowspec.Match {
+func similarMatch(t *testing.T, r interface{ IntN(int) int }, m flowspec.Match) flowspec.Match {
 	t.Helper()
 	for range 100 {
 		out := flowspec.Match{Family: m.Family}
@@ -339,7 +339,7 @@ func neighbourOf(t *testing.T, r interface{ IntN(int) int }, m flowspec.Match) f
 func TestPropertyGoBGPAgrees(t *testing.T) {
 	const rules = 20_000
 	r := flowspectest.New(3596)
-	d := newDiffers(t)
+	d := newDiscrepancyChecker(t)
 	exact := 0
 	last := flowspectest.Match(r)
 	for range rules {
@@ -353,7 +353,7 @@ func TestPropertyGoBGPAgrees(t *testing.T) {
 			}
 			exact++
 		}
-		near := neighbourOf(t, r, m)
+		near := similarMatch(t, r, m)
 		d.compareKeys(m, near)
 		d.compareOrder(m, near)
 		if last.Family == m.Family {
@@ -372,18 +372,18 @@ func TestPropertyGoBGPAgrees(t *testing.T) {
 
 // TestKnownGoBGPDiscrepanciesStillExist checks that each known difference still occurs. If one does
 // not, GoBGP has been fixed and the entry must be deleted.
-func TestGoBGPDiffers(t *testing.T) {
-	for _, k := range gobgpDiffers() {
+func TestKnownGoBGPDiscrepanciesStillExist(t *testing.T) {
+	for _, k := range knownGoBGPDiscrepancies() {
 		t.Run(k.name, func(t *testing.T) {
 			var rules []flowspec.Match
-			for _, text := range k.here {
+			for _, text := range k.examples {
 				m, err := flowspec.ParseMatch(text)
 				if err != nil {
 					t.Fatal(err)
 				}
 				rules = append(rules, m)
 			}
-			d := newDiffers(t)
+			d := newDiscrepancyChecker(t)
 			switch k.step {
 			case stepDecode, stepEncode:
 				d.compareDecoders(rules[0])
@@ -395,7 +395,7 @@ func TestGoBGPDiffers(t *testing.T) {
 				d.compareOrder(rules[0], rules[1])
 			}
 			if d.seen[k.name] == 0 {
-				t.Errorf("GoBGP agrees with us on %q, want the listed difference; if GoBGP was fixed, delete the entry", k.here)
+				t.Errorf("GoBGP agrees with us on %q, want the listed difference; if GoBGP was fixed, delete the entry", k.examples)
 			}
 		})
 	}
@@ -404,7 +404,7 @@ func TestGoBGPDiffers(t *testing.T) {
 // TestPropertyGoBGPAgreesOnMutatedNLRI flips bits in valid NLRI. If our decoder accepts the result,
 // GoBGP must decode the same rule. If only GoBGP accepts it, we must have rejected it for a reason
 // that GoBGP does not check.
-func TestPropertyGoBGPAgreesOnForeignOctets(t *testing.T) {
+func TestPropertyGoBGPAgreesOnMutatedNLRI(t *testing.T) {
 	r := flowspectest.New(7606)
 	read, refused := 0, map[error]int{}
 	for range 40_000 {
@@ -417,7 +417,7 @@ func TestPropertyGoBGPAgreesOnForeignOctets(t *testing.T) {
 			wire[1+r.IntN(len(wire)-1)] ^= 1 << r.IntN(8)
 		}
 		ours, _, err := flowspec.DecodeNLRI(m.Family, wire)
-		_, theirs, errTheirs := gobgpReads(m.Family, wire)
+		_, theirs, errTheirs := gobgpDecode(m.Family, wire)
 		switch {
 		case err == nil && hasOffset(ours):
 		case err == nil:

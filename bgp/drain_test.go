@@ -16,17 +16,17 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-func outFile(path string) func(*bgp.Config, *bgp.Deps) {
+func withDrainFile(path string) func(*bgp.Config, *bgp.Deps) {
 	return func(c *bgp.Config, _ *bgp.Deps) { c.OutFile = path }
 }
 
 // testDrainRequest returns an operator's request to withdraw all routes.
-func order() wanted.Out {
+func testDrainRequest() wanted.Out {
 	return wanted.Out{Since: time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC), By: "root", Reason: "wrong rule"}
 }
 
 // nothingAnnounced reports whether no session in st has routes that are sent or being withdrawn.
-func quiet(st wanted.Status) bool {
+func nothingAnnounced(st wanted.Status) bool {
 	for _, s := range st.Sessions {
 		if s.Sent+s.Withdrawing > 0 {
 			return false
@@ -38,17 +38,17 @@ func quiet(st wanted.Status) bool {
 // TestDrainWithdrawsAllUntilResume checks that StayOut withdraws all rules and blackholes,
 // including rules that wait for a paced replacement. The sessions stay up, later Sets are not
 // announced, and Resume announces the latest Set.
-func TestStayOut(t *testing.T) {
-	rules, holes := router(t), router(t, offersUnicast)
-	b := join(t, outFile(filepath.Join(t.TempDir(), "out.json")), waiting(time.Minute))
-	w := base(1,
+func TestDrainWithdrawsAllUntilResume(t *testing.T) {
+	rules, holes := startRouter(t), startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t, withDrainFile(filepath.Join(t.TempDir(), "out.json")), withSupersededWait(time.Minute))
+	w := baseSet(1,
 		peerWorker("holes", holes, carriesRTBH),
 		peerWorker("rules", rules, func(r *wanted.Router) { r.RulesPerSecond = 1 }))
 	old := discard(t, "203.0.113.0/25")
 	w.Routes = []*wanted.Route{old, blackhole(t, "198.51.100.7/32")}
 	b.set(w)
-	wait(t, rules, "a rule", has(old.Key))
-	wait(t, holes, "a blackhole", has(w.Routes[1].Key))
+	waitRoutes(t, rules, "a rule", has(old.Key))
+	waitRoutes(t, holes, "a blackhole", has(w.Routes[1].Key))
 	// The narrower rules that replace the old one are sent at one per second, so it would normally
 	// stay for several seconds.
 	w.Revision, w.Routes = 2, []*wanted.Route{w.Routes[1]}
@@ -59,19 +59,19 @@ func TestStayOut(t *testing.T) {
 	waitStatus(t, b, "the old rule to be superseded", func() bool { return b.states("rules")[old.Key] == wanted.RouteSuperseded })
 
 	asked := time.Now()
-	got, already := b.StayOut(order())
-	if diff := cmp.Diff(order(), got); diff != "" || already {
+	got, already := b.StayOut(testDrainRequest())
+	if diff := cmp.Diff(testDrainRequest(), got); diff != "" || already {
 		t.Errorf("StayOut: already = %t, want false; request (-want +got):\n%s", already, diff)
 	}
 	if st := b.Status(); st.Out == nil || st.Out.Reason != "wrong rule" {
 		t.Errorf("after StayOut: Status().Out = %+v, want reason %q", st.Out, "wrong rule")
 	}
-	wait(t, rules, "no rule", has())
-	wait(t, holes, "no blackhole", has())
+	waitRoutes(t, rules, "no rule", has())
+	waitRoutes(t, holes, "no blackhole", has())
 	if took := time.Since(asked); took > 30*time.Second {
 		t.Errorf("drain took %s, want at most 30s: it must not wait a minute for replacements like other withdrawals", took)
 	}
-	waitStatus(t, b, "nothing is announced", func() bool { return quiet(b.Status()) })
+	waitStatus(t, b, "nothing is announced", func() bool { return nothingAnnounced(b.Status()) })
 	for key, state := range b.states("rules") {
 		if state != wanted.RouteOut {
 			t.Errorf("while drained: route %s is %s, want %s", key, state, wanted.RouteOut)
@@ -81,7 +81,7 @@ func TestStayOut(t *testing.T) {
 		t.Errorf("while drained: session = %+v, want established with Out = 6 and Wanted = 6", s)
 	}
 
-	second := order()
+	second := testDrainRequest()
 	second.Reason = "once more"
 	if got, already := b.StayOut(second); !already || got.Reason != "wrong rule" {
 		t.Errorf("second StayOut = %+v, %t; want the first request, true", got, already)
@@ -97,8 +97,8 @@ func TestStayOut(t *testing.T) {
 	if err != nil || !was || ended.Reason != "wrong rule" {
 		t.Errorf("Resume() = %+v, %t, %v; want the first request, true, nil", ended, was, err)
 	}
-	wait(t, rules, "the newest rule", has(w.Routes[0].Key))
-	wait(t, holes, "the newest blackhole", has(w.Routes[1].Key))
+	waitRoutes(t, rules, "the newest rule", has(w.Routes[0].Key))
+	waitRoutes(t, holes, "the newest blackhole", has(w.Routes[1].Key))
 	if now, _ := rules.Counts(); now != announced+1 {
 		t.Errorf("got %d announcements since the drain, want 1", now-announced)
 	}
@@ -114,19 +114,19 @@ func TestStayOut(t *testing.T) {
 
 // TestDrainSurvivesRestart checks that a new speaker with the same drain file establishes its
 // sessions but announces nothing until Resume.
-func TestStayOutOverRestart(t *testing.T) {
+func TestDrainSurvivesRestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out.json")
-	before := inert(t, outFile(file))
-	if _, already := before.StayOut(order()); already {
+	before := newSpeaker(t, withDrainFile(file))
+	if _, already := before.StayOut(testDrainRequest()); already {
 		t.Error("first StayOut: already = true, want false")
 	}
-	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
-	b := join(t, outFile(file))
+	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	b := startParallelSpeaker(t, withDrainFile(file))
 	got, out := b.Out()
-	if diff := cmp.Diff(order(), got); diff != "" || !out {
+	if diff := cmp.Diff(testDrainRequest(), got); diff != "" || !out {
 		t.Errorf("Out() after restart: drained = %t, want true; request (-want +got):\n%s", out, diff)
 	}
-	w := base(1, peerWorker("r1", r))
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
 	b.set(w)
 	waitStatus(t, b, "a session without rules", func() bool {
@@ -139,7 +139,7 @@ func TestStayOutOverRestart(t *testing.T) {
 	if _, _, err := b.Resume(); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, r, "the rule", has(w.Routes[0].Key))
+	waitRoutes(t, r, "the rule", has(w.Routes[0].Key))
 	if _, err := os.Stat(file); !os.IsNotExist(err) {
 		t.Errorf("Stat(drain file) after Resume = %v, want a not-exist error", err)
 	}
@@ -147,7 +147,7 @@ func TestStayOutOverRestart(t *testing.T) {
 
 // TestDamagedDrainFileKeepsSpeakerDrained checks that a drain file that cannot be parsed still
 // drains the speaker, that the problem is reported, and that StayOut and Resume still work.
-func TestStayOutDamaged(t *testing.T) {
+func TestDamagedDrainFileKeepsSpeakerDrained(t *testing.T) {
 	dir := t.TempDir()
 	rows := []struct {
 		name, content, want string
@@ -166,22 +166,22 @@ func TestStayOutDamaged(t *testing.T) {
 			if err := os.WriteFile(file, []byte(c.content), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			b := inert(t, outFile(file))
+			b := newSpeaker(t, withDrainFile(file))
 			got, out := b.Out()
 			if !out || !strings.Contains(got.Trouble, c.want) || got.By != "" {
 				t.Errorf("Out(): drained = %t, request %+v; want true, an empty By and Trouble containing %q", out, got, c.want)
 			}
 			// A new request replaces the unreadable one.
-			if got, already := b.StayOut(order()); !already || got.Trouble != "" || got.By != "root" {
+			if got, already := b.StayOut(testDrainRequest()); !already || got.Trouble != "" || got.By != "root" {
 				t.Errorf("StayOut = %+v, %t; want the request by root without Trouble, true", got, already)
 			}
-			if got, _ := inert(t, outFile(file)).Out(); got.By != "root" || got.Trouble != "" {
+			if got, _ := newSpeaker(t, withDrainFile(file)).Out(); got.By != "root" || got.Trouble != "" {
 				t.Errorf("Out() after restart = %+v, want the request by root without Trouble", got)
 			}
 			if _, _, err := b.Resume(); err != nil {
 				t.Error(err)
 			}
-			if _, out := inert(t, outFile(file)).Out(); out {
+			if _, out := newSpeaker(t, withDrainFile(file)).Out(); out {
 				t.Error("Out() after Resume and restart: drained = true, want false")
 			}
 		})
@@ -191,17 +191,17 @@ func TestStayOutDamaged(t *testing.T) {
 // TestDrainWhenFileCannotBeWrittenOrRemoved checks that StayOut drains the speaker even if the file
 // cannot be written, and reports that the request will be lost at a restart. If the file cannot be
 // removed, Resume fails and the speaker stays drained.
-func TestStayOutWithoutDisk(t *testing.T) {
+func TestDrainWhenFileCannotBeWrittenOrRemoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "gone")
-	b := inert(t, outFile(filepath.Join(dir, "out.json")))
-	got, already := b.StayOut(order())
+	b := newSpeaker(t, withDrainFile(filepath.Join(dir, "out.json")))
+	got, already := b.StayOut(testDrainRequest())
 	if already || !strings.Contains(got.Trouble, "lost at a restart") {
 		t.Errorf("StayOut without the directory = %+v, %t; want Trouble containing %q, false", got, already, "lost at a restart")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	late := order()
+	late := testDrainRequest()
 	late.Reason = "later"
 	if got, already := b.StayOut(late); !already || got.Trouble != "" || got.Reason != "wrong rule" {
 		t.Errorf("StayOut after creating the directory = %+v, %t; want the first request without Trouble, true", got, already)
@@ -224,12 +224,12 @@ func TestStayOutWithoutDisk(t *testing.T) {
 
 // TestDrainLogsReminderEveryMinute checks that a drain is logged at once, and then every minute
 // until Resume.
-func TestStayOutReminds(t *testing.T) {
-	b := inert(t)
+func TestDrainLogsReminderEveryMinute(t *testing.T) {
+	b := newSpeaker(t)
 	var said int
 	remind := bgp.Reminder(b.Speaker, func(string) { said++ })
 	remind(1)
-	b.StayOut(order())
+	b.StayOut(testDrainRequest())
 	for _, c := range []struct {
 		at   time.Duration
 		want int
@@ -251,20 +251,20 @@ func TestStayOutReminds(t *testing.T) {
 // TestDrainDuringSessionStartAndRuleChanges drains the speaker repeatedly, while the session is
 // being established and while rules are being replaced. Once the router's table is empty, it must
 // receive no announcement until Resume.
-func TestStayOutAtAnyMoment(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+func TestDrainDuringSessionStartAndRuleChanges(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	for i := uint64(1); i <= 20; i++ {
 		hole := netip.AddrFrom4([4]byte{203, 0, 113, byte(i * 11)})
-		set, _ := recutSet(i, hole, w.Routers...)
+		set, _ := setWithHole(i, hole, w.Routers...)
 		b.set(set)
 		if i > 3 { // the first iterations do not wait for a session
-			wait(t, r, "some of it", func(t bgprouter.Table) bool { return t.Len() > 0 })
+			waitRoutes(t, r, "some of it", func(t bgprouter.Table) bool { return t.Len() > 0 })
 		}
-		b.StayOut(order())
-		wait(t, r, "nothing", has())
-		waitStatus(t, b, "quiet", func() bool { return quiet(b.Status()) })
+		b.StayOut(testDrainRequest())
+		waitRoutes(t, r, "nothing", has())
+		waitStatus(t, b, "quiet", func() bool { return nothingAnnounced(b.Status()) })
 		before, _ := r.Counts()
 		set.Revision = i // the same Set again, as for a lease renewal
 		b.set(set)
@@ -276,29 +276,29 @@ func TestStayOutAtAnyMoment(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	set, _ := recutSet(30, netip.MustParseAddr("203.0.113.1"), w.Routers...)
+	set, _ := setWithHole(30, netip.MustParseAddr("203.0.113.1"), w.Routers...)
 	b.set(set)
-	wait(t, r, "all of it", has(keysOf(set.Routes...)...))
+	waitRoutes(t, r, "all of it", has(keysOf(set.Routes...)...))
 }
 
 // TestDrainWithdrawsTenThousandRules checks that a drain empties a table of 10,000 rules, and logs
 // how long that takes.
-func TestStayOutMany(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	w := base(1, peerWorker("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
+func TestDrainWithdrawsTenThousandRules(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
 	w.Routes = hosts(10_000)
 	b.set(w)
-	wait(t, r, "all", func(t bgprouter.Table) bool { return t.Len() == 10_000 })
+	waitRoutes(t, r, "all", func(t bgprouter.Table) bool { return t.Len() == 10_000 })
 	asked := time.Now()
-	b.StayOut(order())
-	wait(t, r, "none", has())
+	b.StayOut(testDrainRequest())
+	waitRoutes(t, r, "none", has())
 	t.Logf("10,000 rules withdrawn in %s", time.Since(asked).Round(time.Millisecond))
 }
 
 // FuzzDrainFile checks that a drain file with any content drains the speaker, and that a request
 // that was parsed can be saved again.
-func FuzzParseOut(f *testing.F) {
+func FuzzDrainFile(f *testing.F) {
 	f.Add([]byte(`{"version":1,"since":"2026-11-24T03:00:00Z","by":"root (alice by sudo)","reason":"wrong rule"}`))
 	f.Add([]byte(`{"version":1}`))
 	f.Add([]byte(``))

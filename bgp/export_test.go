@@ -28,21 +28,21 @@ func (s *Speaker) TakeTurn() (end func()) {
 
 // LimitToOneTurn allows only one turn at a time, regardless of the number of CPUs. It must be
 // called before any turn is taken.
-func (s *Speaker) OneTurn() {
+func (s *Speaker) LimitToOneTurn() {
 	s.turns.mu.Lock()
 	defer s.turns.mu.Unlock()
 	s.turns.free = 1
 }
 
 // WorkersWaitingForTurn returns the number of workers that are waiting for a turn.
-func (s *Speaker) WaitForTurns() int {
+func (s *Speaker) WorkersWaitingForTurn() int {
 	s.turns.mu.Lock()
 	defer s.turns.mu.Unlock()
 	return len(s.turns.waiting)
 }
 
 // WorkerRevision returns the revision of the plan that the router's worker has applied.
-func (s *Speaker) Follows(router string) uint64 {
+func (s *Speaker) WorkerRevision(router string) uint64 {
 	n := s.workerSnapshot()[router]
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -51,27 +51,27 @@ func (s *Speaker) Follows(router string) uint64 {
 
 // Reminder returns a function that runs the planner's drain handling for a given instant, as Run
 // does. onReminder is called for each drain reminder that is logged.
-func Reminder(s *Speaker, said func(string)) func(wanted.Instant) {
-	s.log = slog.New(tellingHandler{said})
+func Reminder(s *Speaker, onReminder func(string)) func(wanted.Instant) {
+	s.log = slog.New(reminderHandler{onReminder})
 	b := &planner{speaker: s}
 	return func(now wanted.Instant) { b.applyDrainRequest(s.drainRequest(), now) }
 }
 
 // reminderHandler is a slog.Handler that passes drain reminders to onReminder and discards other
 // records.
-type tellingHandler struct{ said func(string) }
+type reminderHandler struct{ onReminder func(string) }
 
-func (tellingHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (reminderHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (h tellingHandler) Handle(_ context.Context, r slog.Record) error {
+func (h reminderHandler) Handle(_ context.Context, r slog.Record) error {
 	if r.Level == slog.LevelWarn && strings.HasPrefix(r.Message, "this node is out") {
-		h.said(r.Message)
+		h.onReminder(r.Message)
 	}
 	return nil
 }
 
-func (h tellingHandler) WithAttrs([]slog.Attr) slog.Handler { return h }
-func (h tellingHandler) WithGroup(string) slog.Handler      { return h }
+func (h reminderHandler) WithAttrs([]slog.Attr) slog.Handler { return h }
+func (h reminderHandler) WithGroup(string) slog.Handler      { return h }
 
 // ProvenAfter sets how long a router must hold a rule before the rule is exempt from suspicion.
 func (c *Config) ProvenAfter(d time.Duration) { c.provenAfter = d }
@@ -81,15 +81,15 @@ func (c *Config) SupersededWait(d time.Duration) { c.supersededWait = d }
 
 // RouteCounts holds the numbers of routes at a router that are sent, queued, being withdrawn and
 // over budget, in that order.
-type Numbers [4]int
+type RouteCounts [4]int
 
-func numbers(st *wanted.SessionStatus) Numbers {
-	return Numbers{st.Sent, st.Queued, st.Withdrawing, st.OverBudget}
+func routeCountsOf(st *wanted.SessionStatus) RouteCounts {
+	return RouteCounts{st.Sent, st.Queued, st.Withdrawing, st.OverBudget}
 }
 
 // MetricCounts returns the route counts that the metrics report for a router, and the result of
 // counting its routes one by one.
-func (s *Speaker) Tally(router string) (kept, counted Numbers) {
+func (s *Speaker) MetricCounts(router string) (kept, counted RouteCounts) {
 	n := s.workerSnapshot()[router]
 	if n == nil {
 		return kept, counted
@@ -110,13 +110,13 @@ func (s *Speaker) Tally(router string) (kept, counted Numbers) {
 			all.OverBudget++
 		}
 	}
-	return numbers(&st), numbers(&all)
+	return routeCountsOf(&st), routeCountsOf(&all)
 }
 
 // ReportCounts returns the route counts of a router as computed by countIncrementally (moving) and
 // by countAll (all). ok is false if countIncrementally cannot be used until the router's worker has
 // caught up.
-func (s *Speaker) Counted(router string) (moving, all wanted.SessionStatus, ok bool) {
+func (s *Speaker) ReportCounts(router string) (moving, all wanted.SessionStatus, ok bool) {
 	s.mu.Lock()
 	set, v := s.latestSet, reportView{checkedRoutes: s.checkedRoutes, plan: s.currentPlan, wallTime: func(wanted.Instant) time.Time { return time.Time{} }}
 	s.mu.Unlock()

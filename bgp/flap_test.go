@@ -17,22 +17,22 @@ import (
 // TestManyFlap checks that twelve routers that lose their sessions together all get their rules
 // back, and that the session of another router is not affected.
 func TestManyFlap(t *testing.T) {
-	calm := router(t)
+	calm := startRouter(t)
 	var flapping []*bgprouter.Router
-	w := base(1, peerWorker("calm", calm))
+	w := baseSet(1, peerWorker("calm", calm))
 	w.Routes = hosts(1100) // enough routes that the workers need turns
 	for i := range 12 {
-		r := router(t)
+		r := startRouter(t)
 		flapping = append(flapping, r)
 		w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), r))
 	}
-	b := join(t)
+	b := startParallelSpeaker(t)
 	b.set(w)
 	all := has(keysOf(w.Routes...)...)
-	wait(t, calm, "all rules", all)
+	waitRoutes(t, calm, "all rules", all)
 	for id := range bgprouter.SessionID(2) {
 		for _, r := range flapping {
-			wait(t, r, "all rules", all)
+			waitRoutes(t, r, "all rules", all)
 			if err := r.Cut(id + 1); err != nil {
 				t.Fatal(err)
 			}
@@ -41,10 +41,10 @@ func TestManyFlap(t *testing.T) {
 		w.Routes = append(w.Routes, discard(t, fmt.Sprintf("203.0.113.%d/32", id)))
 		all = has(keysOf(w.Routes...)...)
 		b.set(w)
-		wait(t, calm, "one more rule", all)
+		waitRoutes(t, calm, "one more rule", all)
 	}
 	for _, r := range flapping {
-		wait(t, r, "all rules in the end", all)
+		waitRoutes(t, r, "all rules in the end", all)
 	}
 	if n := len(calm.Sessions()); n != 1 {
 		t.Errorf("the stable router had %d sessions, want 1", n)
@@ -59,23 +59,23 @@ func TestManyFlap(t *testing.T) {
 // TestRulesWithdrawnWhileAwaitingTurnAreNotSent checks that a router whose worker waits for a turn
 // does not receive rules that were withdrawn in the meantime, and that the worker needs no turn
 // once no rules are left.
-func TestPlanChangesWhileARouterWaits(t *testing.T) {
+func TestRulesWithdrawnWhileAwaitingTurnAreNotSent(t *testing.T) {
 	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all rules are withdrawn": 0} {
 		t.Run(name, func(t *testing.T) {
-			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
-			b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-			b.OneTurn()
+			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+			b.LimitToOneTurn()
 			end := b.TakeTurn()
 			defer end()
-			w := base(1, peerWorker("r1", r))
+			w := baseSet(1, peerWorker("r1", r))
 			w.Routes = hosts(2000)
 			b.set(w)
-			if _, err := r.WaitSession(timeout(t, patience), netip.MustParseAddr("192.0.2.101")); err != nil {
+			if _, err := r.WaitSession(timeoutContext(t, waitTimeout), netip.MustParseAddr("192.0.2.101")); err != nil {
 				t.Fatal(err)
 			}
 			w.Revision, w.Routes = 2, w.Routes[:left]
 			b.set(w)
-			waitStatus(t, b, "the new plan", func() bool { return b.Follows("r1") == 2 })
+			waitStatus(t, b, "the new plan", func() bool { return b.WorkerRevision("r1") == 2 })
 			if left > 0 {
 				end()
 			}
@@ -95,15 +95,15 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 	for name, next := range map[string]bool{"the next Set arrives": true, "IncompleteUntil passes": false} {
 		t.Run(name, func(t *testing.T) {
 			var clock func() wanted.Instant
-			r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
-			b := join(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
-			w, all := base(1, peerWorker("r1", r)), hosts(3)
+			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			b := startParallelSpeaker(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
+			w, all := baseSet(1, peerWorker("r1", r)), hosts(3)
 			w.Routes, w.IncompleteUntil = all[:2], clock()+wanted.Instant(time.Second)
 			if next {
 				w.IncompleteUntil += wanted.Instant(time.Hour)
 			}
 			b.set(w)
-			wait(t, r, "the first rules", has(keysOf(w.Routes...)...))
+			waitRoutes(t, r, "the first rules", has(keysOf(w.Routes...)...))
 			if next {
 				w.Revision, w.Routes, w.IncompleteUntil = 2, all, 0
 				b.set(w)
@@ -123,15 +123,15 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 
 // TestBrokenSessionIsReportedWithoutTurn checks that the status shows a broken session even while
 // no turn is available.
-func TestEndIsShownAtOnce(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	b.OneTurn()
-	w := base(1, peerWorker("r1", r))
+func TestBrokenSessionIsReportedWithoutTurn(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	b.LimitToOneTurn()
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(2000)
 	b.set(w)
 	waitStatus(t, b, "all rules sent", func() bool { s := b.Report(wanted.Part{}).Sessions; return len(s) == 1 && s[0].Sent == 2000 })
-	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	end := b.TakeTurn()
 	defer end()
 	if err := r.Cut(1); err != nil {
@@ -139,14 +139,14 @@ func TestEndIsShownAtOnce(t *testing.T) {
 	}
 	waitStatus(t, b, "no session", func() bool { s := b.session("r1"); return !s.State.Up() && s.Sent == 0 && s.LastError != "" })
 	end()
-	wait(t, r, "all rules again", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "all rules again", has(keysOf(w.Routes...)...))
 }
 
 // TestRouterThatDoesNotReadKeepsNoTurn checks that routers that never read their initial table do
 // not prevent another router from getting a turn and its rules.
 func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ResetAfter = time.Hour })
-	w := base(1)
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ResetAfter = time.Hour })
+	w := baseSet(1)
 	w.Routes = hosts(60_000) // at one UPDATE each, they overflow the kernel's socket buffers
 	for i, r := range w.Routes {
 		r.MED = uint32(i)
@@ -163,10 +163,10 @@ func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
 		sessions := b.Report(wanted.Part{}).Sessions
 		return !slices.ContainsFunc(sessions, func(s wanted.SessionStatus) bool { return !s.State.Up() })
 	})
-	r := router(t)
+	r := startRouter(t)
 	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), peerWorker("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
 	b.set(w)
-	wait(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
+	waitRoutes(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
 }
 
 // openWithFlowSpec returns an OPEN from AS 65010 that has a hold time of one hour and offers IPv4

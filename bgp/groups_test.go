@@ -17,7 +17,7 @@ import (
 // action is empty, it waits until the router has no path for k.
 func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
 	t.Helper()
-	wait(t, r, "action "+action, func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "action "+action, func(t bgprouter.Table) bool {
 		best, ok := t.Best(k)
 		if !ok || action == "" {
 			return !ok && action == ""
@@ -30,8 +30,8 @@ func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action strin
 // TestSameKeyWithDifferentActionPerGroup announces one match with a different action for each of
 // two groups. Each router must have only the route of its own group, as actions, groups and expiry
 // times change, and when one of the routes is refused.
-func TestSameKeyForTwoGroups(t *testing.T) {
-	ra, rb := router(t), router(t)
+func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
+	ra, rb := startRouter(t), startRouter(t)
 	to := []wanted.Router{
 		peerWorker("a", ra, func(w *wanted.Router) { w.Group = "a"; w.MaxRoutes = 1 }),
 		peerWorker("b", rb, func(w *wanted.Router) { w.Group = "b"; w.MaxRoutes = 2 }),
@@ -42,12 +42,12 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 		r.MED, r.Groups = med, groups
 		return r
 	}
-	b := join(t)
+	b := startParallelSpeaker(t)
 	revision, key := uint64(0), route(p, flowspec.Discard()).Key
 	set := func(routes ...*wanted.Route) {
 		t.Helper()
 		revision++
-		w := base(revision, to...)
+		w := baseSet(revision, to...)
 		w.Routes = routes
 		b.set(w)
 	}
@@ -62,7 +62,7 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	set(version(8, flowspec.Discard(), "b", "c"), version(8, limit, "a"))
 	isRecipient(t, ra, key, limited)
 	isRecipient(t, rb, key, discarded)
-	waitReached(t, b, revision)
+	waitSettled(t, b, revision)
 
 	// One group's route expires, and the other group's route stays.
 	ends := version(8, limit, "a")
@@ -101,8 +101,8 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 	first := []*wanted.Route{version(4, limit, "a"), version(4, flowspec.Discard(), "b")}
 	first[0].Urgency, first[1].Urgency = 1, 1
 	set(append(first, more)...)
-	wait(t, rb, "two rules", has(key, more.Key))
-	wait(t, ra, "one rule", has(key))
+	waitRoutes(t, rb, "two rules", has(key, more.Key))
+	waitRoutes(t, ra, "one rule", has(key))
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteOverBudget})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteSent})
 	isRecipient(t, ra, key, limited)
@@ -114,20 +114,20 @@ func TestSameKeyForTwoGroups(t *testing.T) {
 
 // TestStatusShowsSupersededRuleUntilWithdrawn checks that the status lists a rule that is no longer
 // desired for as long as it is still announced.
-func TestSupersededIsShown(t *testing.T) {
-	r := router(t)
-	b := join(t)
+func TestStatusShowsSupersededRuleUntilWithdrawn(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	old := discard(t, "203.0.113.0/24")
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{old}
 	b.set(w)
-	wait(t, r, "the rule", has(old.Key))
+	waitRoutes(t, r, "the rule", has(old.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{old.Key: wanted.RouteSent})
 
 	// Six narrower rules replace it at one per second, so for some seconds it is announced together
 	// with the first of them.
-	w = base(2, to)
+	w = baseSet(2, to)
 	for i := range 6 {
 		w.Routes = append(w.Routes, discard(t, fmt.Sprintf("203.0.113.%d/27", 32*i)))
 	}
@@ -142,8 +142,8 @@ func TestSupersededIsShown(t *testing.T) {
 		t.Errorf("session = %+v, want Wanted = 6 and the old rule with a non-zero Since", session)
 	}
 	waitStatus(t, b, "all sent", func() bool { return b.session("r1").Sent == 6 })
-	wait(t, r, "the pieces", has(keysOf(w.Routes...)...))
-	waitReached(t, b, 2)
+	waitRoutes(t, r, "the pieces", has(keysOf(w.Routes...)...))
+	waitSettled(t, b, 2)
 	if got := b.session("r1"); got.Settled != 2 || got.Announced != 7 || got.Withdrawn != 1 {
 		t.Errorf("settled %d, announced %d, withdrawn %d; want 2, 7, 1", got.Settled, got.Announced, got.Withdrawn)
 	}

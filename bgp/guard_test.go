@@ -68,8 +68,8 @@ func TestSelfTestBites(t *testing.T) {
 			return g.check(k, m, ask)
 		},
 		"allows an upstream request for more than a host": forgets(wanted.RefusedUpstream, "more than one address"),
-		"allows an upstream request for protected space":  forgetsFor(wanted.Upstream, wanted.RefusedProtected),
-		"allows an upstream request for foreign space":    forgetsFor(wanted.Upstream, wanted.RefusedNotOfficial),
+		"allows an upstream request for protected space":  guardMissingRefusal(wanted.Upstream, wanted.RefusedProtected),
+		"allows an upstream request for foreign space":    guardMissingRefusal(wanted.Upstream, wanted.RefusedNotOfficial),
 		"accepts a route without upstreams":               forgets(wanted.RefusedUpstream, "names no upstream"),
 		"accepts unknown upstreams":                       forgets(wanted.RefusedUpstream, "there is no upstream"),
 		"accepts a router without a link to the upstream": forgets(wanted.RefusedUpstream, "does not reach"),
@@ -88,7 +88,7 @@ func TestSelfTestBites(t *testing.T) {
 
 // guardMissingRefusal returns a broken guard check that omits refusals with the given code for
 // routes of the given kind.
-func forgetsFor(kind wanted.Kind, code wanted.RefusalCode) guardCheckFunc {
+func guardMissingRefusal(kind wanted.Kind, code wanted.RefusalCode) guardCheckFunc {
 	return func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 		if r := g.check(k, m, ask); r == nil || k != kind || r.code != code {
 			return r
@@ -97,7 +97,7 @@ func forgetsFor(kind wanted.Kind, code wanted.RefusalCode) guardCheckFunc {
 	}
 }
 
-func TestRunRefusesToothlessGuard(t *testing.T) {
+func TestRunFailsIfGuardRefusesNothing(t *testing.T) {
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}, Deps{Elapsed: func() wanted.Instant { return 1 }})
 	if err != nil {
 		t.Fatal(err)
@@ -110,7 +110,7 @@ func TestRunRefusesToothlessGuard(t *testing.T) {
 
 // naiveGuardAllows is a reference implementation of the guard's destination check that scans every
 // prefix.
-func stupidGuard(official, protected []netip.Prefix, dst netip.Prefix) bool {
+func naiveGuardAllows(official, protected []netip.Prefix, dst netip.Prefix) bool {
 	for _, list := range [][]netip.Prefix{builtInProtected(), protected} {
 		for _, p := range list {
 			if p.Overlaps(dst) {
@@ -126,7 +126,7 @@ func stupidGuard(official, protected []netip.Prefix, dst netip.Prefix) bool {
 	return false
 }
 
-func TestGuardAgreesWithStupidTwin(t *testing.T) {
+func TestGuardAgreesWithNaiveImplementation(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	random := func() netip.Prefix {
 		if rng.IntN(2) == 0 {
@@ -161,7 +161,7 @@ func TestGuardAgreesWithStupidTwin(t *testing.T) {
 				continue
 			}
 			for _, kind := range []wanted.Kind{wanted.FlowSpec, wanted.RTBH, wanted.Upstream} {
-				got, want := g.check(kind, matchForDestination(dst), g.validUpstreamRequest()) == nil, stupidGuard(official, protected, dst)
+				got, want := g.check(kind, matchForDestination(dst), g.validUpstreamRequest()) == nil, naiveGuardAllows(official, protected, dst)
 				if kind == wanted.Upstream {
 					want = want && dst.IsSingleIP()
 				}
@@ -267,7 +267,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestConfigErrors(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}
 	elapsed := func() wanted.Instant { return 1 }
 	for _, c := range []struct {
@@ -294,7 +294,7 @@ func TestConfigErrors(t *testing.T) {
 
 // routesWithGroups returns routes that have only a key and groups. Each argument is a key followed
 // by its groups, separated by spaces.
-func claims(words ...string) []*wanted.Route {
+func routesWithGroups(words ...string) []*wanted.Route {
 	var out []*wanted.Route
 	for _, w := range words {
 		f := strings.Fields(w)
@@ -305,15 +305,15 @@ func claims(words ...string) []*wanted.Route {
 
 // TestDuplicateKeyIsAllowedOnlyForDisjointGroups checks that several routes may have the same key
 // if no group receives more than one of them. A single route may list a group twice.
-func TestKeyForDisjointGroups(t *testing.T) {
+func TestDuplicateKeyIsAllowedOnlyForDisjointGroups(t *testing.T) {
 	for _, routes := range [][]*wanted.Route{
-		claims("x a", "y a"), claims("x a", "x b c", "y a", "x d"), claims("x a a", "x b b"), claims("x", "x", "x a"),
+		routesWithGroups("x a", "y a"), routesWithGroups("x a", "x b c", "y a", "x d"), routesWithGroups("x a a", "x b b"), routesWithGroups("x", "x", "x a"),
 	} {
 		if err := checkSet(&wanted.Set{Routes: routes}); err != nil {
 			t.Errorf("checkSet(%v) = %v, want nil", routes, err)
 		}
 	}
-	err := checkSet(&wanted.Set{Routes: claims("x a", "y b", "x c b", "x b")})
+	err := checkSet(&wanted.Set{Routes: routesWithGroups("x a", "y b", "x c b", "x b")})
 	if want := `route 3: route 2 has the same key "78" for group "b"`; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("checkSet(key twice for group b) = %v, want an error containing %q", err, want)
 	}
@@ -321,7 +321,7 @@ func TestKeyForDisjointGroups(t *testing.T) {
 
 // withDiscardNextHops returns a function that gives a Set a single RTBH router with the given
 // discard next hops.
-func discardAt(four, six string) func(*wanted.Set) {
+func withDiscardNextHops(four, six string) func(*wanted.Set) {
 	return func(w *wanted.Set) {
 		r := wanted.Router{Name: "r", Address: netip.MustParseAddr("192.0.2.2"), ASN: 1, Carries: wanted.RTBH}
 		if four != "" {
@@ -362,20 +362,20 @@ func TestSetErrors(t *testing.T) {
 			s.Name, s.Carries = "s", wanted.RTBH
 			w.Routers = []wanted.Router{r, s}
 		}, ErrInvalidSet},
-		{"discard next hop of the other family", discardAt("100::1", ""), ErrInvalidSet},
-		{"discard next hop of the other family in IPv6", discardAt("", "192.0.2.66"), ErrInvalidSet},
-		{"unspecified discard next hop", discardAt("0.0.0.0", ""), ErrInvalidSet},
-		{"unspecified discard next hop in IPv6", discardAt("", "::"), ErrInvalidSet},
-		{"loopback as discard next hop", discardAt("127.0.0.1", ""), ErrInvalidSet},
-		{"multicast as discard next hop", discardAt("", "ff02::1"), ErrInvalidSet},
-		{"link-local discard next hop", discardAt("", "fe80::1"), ErrInvalidSet},
-		{"mapped discard next hop", discardAt("", "::ffff:192.0.2.66"), ErrInvalidSet},
-		{"discard next hop with a zone", discardAt("", "2001:db8::1%eth0"), ErrInvalidSet},
+		{"discard next hop of the other family", withDiscardNextHops("100::1", ""), ErrInvalidSet},
+		{"discard next hop of the other family in IPv6", withDiscardNextHops("", "192.0.2.66"), ErrInvalidSet},
+		{"unspecified discard next hop", withDiscardNextHops("0.0.0.0", ""), ErrInvalidSet},
+		{"unspecified discard next hop in IPv6", withDiscardNextHops("", "::"), ErrInvalidSet},
+		{"loopback as discard next hop", withDiscardNextHops("127.0.0.1", ""), ErrInvalidSet},
+		{"multicast as discard next hop", withDiscardNextHops("", "ff02::1"), ErrInvalidSet},
+		{"link-local discard next hop", withDiscardNextHops("", "fe80::1"), ErrInvalidSet},
+		{"mapped discard next hop", withDiscardNextHops("", "::ffff:192.0.2.66"), ErrInvalidSet},
+		{"discard next hop with a zone", withDiscardNextHops("", "2001:db8::1%eth0"), ErrInvalidSet},
 		{"ShortestRTBH above 32 in IPv4", func(w *wanted.Set) { w.ShortestRTBH.IPv4 = 33 }, ErrInvalidSet},
 		{"ShortestRTBH above 128 in IPv6", func(w *wanted.Set) { w.ShortestRTBH.IPv6 = 129 }, ErrInvalidSet},
 		{"negative budget", func(w *wanted.Set) { s := r; s.MaxRoutes = -1; w.Routers = []wanted.Router{s} }, ErrInvalidSet},
-		{"key twice for a group", func(w *wanted.Set) { w.Routes = claims("x a", "y a", "x b c", "x c") }, ErrInvalidSet},
-		{"key twice for the first's group", func(w *wanted.Set) { w.Routes = claims("x a", "x b", "x a") }, ErrInvalidSet},
+		{"key twice for a group", func(w *wanted.Set) { w.Routes = routesWithGroups("x a", "y a", "x b c", "x c") }, ErrInvalidSet},
+		{"key twice for the first's group", func(w *wanted.Set) { w.Routes = routesWithGroups("x a", "x b", "x a") }, ErrInvalidSet},
 		{"zero protected prefix", func(w *wanted.Set) { w.Protected = []netip.Prefix{{}} }, ErrInvalidSet},
 		{"mapped official prefix", func(w *wanted.Set) { w.Official = prefixes("::ffff:10.0.0.0/104") }, ErrInvalidSet},
 	} {
@@ -401,7 +401,7 @@ func TestSetErrors(t *testing.T) {
 
 // TestVerifyRefusesProtectedChecksLastAddress checks that verifyRefusesProtected detects a guard
 // that covers all but the last address of a protected prefix.
-func TestProveAsksLastAddress(t *testing.T) {
+func TestVerifyRefusesProtectedChecksLastAddress(t *testing.T) {
 	for _, row := range []struct{ whole, parts []netip.Prefix }{
 		{prefixes("203.0.113.4/30"), prefixes("203.0.113.4/31", "203.0.113.6/32")},
 		{prefixes("2001:db8:1::4/126"), prefixes("2001:db8:1::4/127", "2001:db8:1::6/128")},

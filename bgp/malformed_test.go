@@ -117,11 +117,11 @@ func badUpdates() []badUpdate {
 }
 
 // malformingRouter is a router that sends malformed UPDATEs, one after the other.
-type hostile struct {
+type malformingRouter struct {
 	*bgprouter.Router
 	// announcements counts the announcements of our rule in each session. It is guarded by the
 	// Router's lock.
-	heard map[bgprouter.SessionID]int
+	announcements map[bgprouter.SessionID]int
 }
 
 // TestMalformedUpdates checks that a malformed UPDATE ends at most the session of the router that
@@ -131,25 +131,25 @@ type hostile struct {
 func TestMalformedUpdates(t *testing.T) {
 	const routers = 16
 	ours := []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
-	honest := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
-	all := make([]*hostile, routers)
+	honest := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	all := make([]*malformingRouter, routers)
 	for i := range all {
-		h := &hostile{heard: map[bgprouter.SessionID]int{}}
-		h.Router = router(t, func(c *bgprouter.Config) {
+		h := &malformingRouter{announcements: map[bgprouter.SessionID]int{}}
+		h.Router = startRouter(t, func(c *bgprouter.Config) {
 			c.RouteRefresh = true
 			c.OnUpdate = func(u bgprouter.Update, _ bgprouter.Table) {
 				if slices.ContainsFunc(u.Announced, func(r bgprouter.Route) bool { return r.Key == ours[0].Key }) {
-					h.heard[u.Session]++
+					h.announcements[u.Session]++
 				}
 			}
 		})
 		all[i] = h
 	}
-	b := join(t)
+	b := startParallelSpeaker(t)
 
 	// A router whose session is lost gets a new name, so that the speaker dials it at once.
 	var mu sync.Mutex
-	set := base(0, peerWorker("honest", honest))
+	set := baseSet(0, peerWorker("honest", honest))
 	set.Routes = ours
 	lives := make([]int, routers)
 	rename := func(i int) {
@@ -164,7 +164,7 @@ func TestMalformedUpdates(t *testing.T) {
 		b.set(set)
 	}
 	rename(0)
-	wait(t, honest, "our rules", has(keysOf(ours...)...))
+	waitRoutes(t, honest, "our rules", has(keysOf(ours...)...))
 
 	updates := badUpdates()
 	if len(updates) < 200 {
@@ -195,7 +195,7 @@ func TestMalformedUpdates(t *testing.T) {
 		t.Errorf("%d UPDATEs kept the session and %d ended it, want at least one of each", kept.Load(), lost.Load())
 	}
 	for i, h := range all {
-		wait(t, h.Router, fmt.Sprintf("hostile %d has our rules and no more", i), has(keysOf(ours...)...))
+		waitRoutes(t, h.Router, fmt.Sprintf("hostile %d has our rules and no more", i), has(keysOf(ours...)...))
 	}
 	if s := honest.Sessions(); len(s) != 1 || !s[0].Down.IsZero() {
 		t.Errorf("well-behaved router had sessions %+v, want one that is still up", s)
@@ -215,7 +215,7 @@ func TestMalformedUpdates(t *testing.T) {
 
 // send sends one UPDATE body over the current session. It reports whether the session survived,
 // which it tests by requesting a route refresh and waiting for the response.
-func (h *hostile) send(body []byte) (stays bool, err error) {
+func (h *malformingRouter) send(body []byte) (stays bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	var session bgprouter.SessionID
@@ -223,7 +223,7 @@ func (h *hostile) send(body []byte) (stays bool, err error) {
 	err = h.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
 		if n := len(all); n > 0 && all[n-1].Down.IsZero() {
 			session = all[n-1].ID
-			before = h.heard[session]
+			before = h.announcements[session]
 		}
 		return before > 0
 	})
@@ -237,7 +237,7 @@ func (h *hostile) send(body []byte) (stays bool, err error) {
 		return false, nil
 	}
 	err = h.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
-		stays = h.heard[session] > before
+		stays = h.announcements[session] > before
 		return stays || !all[session-1].Down.IsZero()
 	})
 	return stays, err

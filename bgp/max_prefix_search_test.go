@@ -17,18 +17,18 @@ import (
 
 // limitSimulation is a peerWorker without GoBGP, and a simulated router that ends the session when
 // it has more routes of a family than its max-prefix limit.
-type limited struct {
-	n     *peerWorker
-	now   time.Time
-	most  map[flowspec.Family]int
-	lag   time.Duration // delay until the router enforces its limit
-	over  time.Time     // zero while the router is within its limits
-	ended int
+type limitSimulation struct {
+	n              *peerWorker
+	now            time.Time
+	limits         map[flowspec.Family]int
+	lag            time.Duration // delay until the router enforces its limit
+	overLimitSince time.Time     // zero while the router is within its limits
+	endedSessions  int
 }
 
-func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Duration) *limited {
+func newLimitSimulation(t *testing.T, wants, most map[flowspec.Family]int, lag time.Duration) *limitSimulation {
 	t.Helper()
-	l := &limited{now: time.Unix(1000, 0), most: most, lag: lag}
+	l := &limitSimulation{now: time.Unix(1000, 0), limits: most, lag: lag}
 	p := &routePlan{number: 1}
 	for f, count := range wants {
 		for i := range count {
@@ -50,7 +50,7 @@ func newLimited(t *testing.T, wants, most map[flowspec.Family]int, lag time.Dura
 }
 
 // routeCounts returns the number of routes of each family in the worker's table for the router.
-func (l *limited) has() map[flowspec.Family]int {
+func (l *limitSimulation) routeCounts() map[flowspec.Family]int {
 	has := map[flowspec.Family]int{}
 	for _, e := range l.n.rib.table {
 		has[e.checked.family()]++
@@ -59,7 +59,7 @@ func (l *limited) has() map[flowspec.Family]int {
 }
 
 // advanceOneSecond simulates one second of the worker and the router.
-func (l *limited) second() {
+func (l *limitSimulation) advanceOneSecond() {
 	l.now = l.now.Add(time.Second)
 	n := l.n
 	if !n.peer.established {
@@ -75,37 +75,37 @@ func (l *limited) second() {
 	}
 	for len(n.rib.nextBatch(l.now)) > 0 {
 		for _, e := range n.rib.table {
-			n.written(&e.announcement)
+			n.markWritten(&e.announcement)
 		}
 	}
 	for _, a := range n.rib.withdrawing {
-		n.written(a)
+		n.markWritten(a)
 	}
 	for _, e := range n.rib.table { // entries that were loaded before the session started
-		n.written(&e.announcement)
+		n.markWritten(&e.announcement)
 	}
 	n.advanceLimitProbes(l.now)
-	has := l.has()
-	if has[flowspec.IPv4] <= l.most[flowspec.IPv4] && has[flowspec.IPv6] <= l.most[flowspec.IPv6] {
-		l.over = time.Time{}
+	has := l.routeCounts()
+	if has[flowspec.IPv4] <= l.limits[flowspec.IPv4] && has[flowspec.IPv6] <= l.limits[flowspec.IPv6] {
+		l.overLimitSince = time.Time{}
 		return
 	}
-	if l.over.IsZero() {
-		l.over = l.now
+	if l.overLimitSince.IsZero() {
+		l.overLimitSince = l.now
 	}
-	if l.now.Sub(l.over) < l.lag {
+	if l.now.Sub(l.overLimitSince) < l.lag {
 		return
 	}
-	l.ended++
-	l.over = time.Time{}
-	n.handleEnded(overLimit, l.now)
+	l.endedSessions++
+	l.overLimitSince = time.Time{}
+	n.handleEnded(maxPrefixExceeded, l.now)
 	n.learnFromSessionEnd(l.now)
 }
 
 // TestUnreportedMaxPrefixLimitIsLearned uses a router whose Cease does not name the family or the
 // limit. Within an hour, the router must have as many routes of each family as it accepts, and must
 // have ended only a few sessions, even if it enforces the limit with a delay.
-func TestLimitIsFound(t *testing.T) {
+func TestUnreportedMaxPrefixLimitIsLearned(t *testing.T) {
 	for _, row := range []struct {
 		name        string
 		wants, most map[flowspec.Family]int
@@ -117,19 +117,19 @@ func TestLimitIsFound(t *testing.T) {
 	} {
 		for _, lag := range []time.Duration{0, 4 * time.Second, 12 * time.Second, 40 * time.Second} {
 			t.Run(row.name+", noticed after "+lag.String(), func(t *testing.T) {
-				l := newLimited(t, row.wants, row.most, lag)
+				l := newLimitSimulation(t, row.wants, row.most, lag)
 				for range 3600 {
-					l.second()
+					l.advanceOneSecond()
 				}
 				want := map[flowspec.Family]int{}
 				for f := range row.wants {
 					want[f] = min(row.wants[f], row.most[f])
 				}
-				if diff := cmp.Diff(want, l.has()); diff != "" {
+				if diff := cmp.Diff(want, l.routeCounts()); diff != "" {
 					t.Errorf("routes after an hour (-want +got):\n%s", diff)
 				}
-				if l.ended > row.ends {
-					t.Errorf("%d sessions ended in an hour, want at most %d", l.ended, row.ends)
+				if l.endedSessions > row.ends {
+					t.Errorf("%d sessions ended in an hour, want at most %d", l.endedSessions, row.ends)
 				}
 			})
 		}
@@ -139,17 +139,17 @@ func TestLimitIsFound(t *testing.T) {
 // TestLoweredMaxPrefixLimitIsLearnedSoon lowers a router's limit below the number of routes that it
 // has held for half an hour. Two minutes later, it must have exactly as many routes as the new
 // limit allows.
-func TestLoweredLimitIsFoundSoon(t *testing.T) {
+func TestLoweredMaxPrefixLimitIsLearnedSoon(t *testing.T) {
 	for _, most := range []int{99, 90} {
-		l := newLimited(t, map[flowspec.Family]int{flowspec.IPv4: 100}, map[flowspec.Family]int{flowspec.IPv4: 100}, 0)
+		l := newLimitSimulation(t, map[flowspec.Family]int{flowspec.IPv4: 100}, map[flowspec.Family]int{flowspec.IPv4: 100}, 0)
 		for range 1800 {
-			l.second()
+			l.advanceOneSecond()
 		}
-		l.most[flowspec.IPv4] = most
+		l.limits[flowspec.IPv4] = most
 		for range 120 {
-			l.second()
+			l.advanceOneSecond()
 		}
-		if got := l.has()[flowspec.IPv4]; got != most {
+		if got := l.routeCounts()[flowspec.IPv4]; got != most {
 			t.Errorf("2 minutes after lowering the limit from 100 to %d: router has %d routes, want %d", most, got, most)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // must get as many rules as it accepts, and the status must name the setting to change. The
 // remaining rules are announced when slots become free, when the router's configuration changes, or
 // after ReleaseRules.
-func TestRouterLimit(t *testing.T) {
+func TestRouterMaxPrefixBelowConfiguredLimit(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		told bool
@@ -25,18 +25,18 @@ func TestRouterLimit(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			var most atomic.Int32
 			most.Store(3)
-			r := router(t, func(c *bgprouter.Config) {
+			r := startRouter(t, func(c *bgprouter.Config) {
 				c.Limit, c.TellsLimit = func() int { return int(most.Load()) }, row.told
 			})
 			const proven = 500 * time.Millisecond // a busy machine notices a limit late
-			b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(proven) })
-			w := base(1, peerWorker("r1", r))
+			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(proven) })
+			w := baseSet(1, peerWorker("r1", r))
 			routes := append(hosts(5), discard(t, "2001:db8:1::/48"))
 			w.Routes = []*wanted.Route{routes[0], routes[1], routes[2], routes[5]}
 			b.set(w)
-			wait(t, r, "the 4 rules within the limit", has(keysOf(w.Routes...)...))
+			waitRoutes(t, r, "the 4 rules within the limit", has(keysOf(w.Routes...)...))
 			waitStatus(t, b, "4 proven rules", func() bool {
-				return b.session("r1").Sent == 4 && since(b, "r1") > proven
+				return b.session("r1").Sent == 4 && newestRouteAge(b, "r1") > proven
 			})
 
 			w.Revision, w.Routes = 2, routes
@@ -55,7 +55,7 @@ func TestRouterLimit(t *testing.T) {
 
 			w.Revision, w.Routes = 3, []*wanted.Route{routes[0], routes[3], routes[4], routes[5]}
 			b.set(w)
-			wait(t, r, "others in place of two", has(keysOf(w.Routes...)...))
+			waitRoutes(t, r, "others in place of two", has(keysOf(w.Routes...)...))
 			w.Revision, w.Routes = 4, routes
 			b.set(w)
 			waitStatus(t, b, "two over the limit again", func() bool { s := b.session("r1"); return s.Sent == 4 && s.OverBudget == 2 })
@@ -68,7 +68,7 @@ func TestRouterLimit(t *testing.T) {
 			w.Revision, w.Routers = 5, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 4
 			b.set(w)
-			wait(t, r, "the configured 4 rules", func(t bgprouter.Table) bool { return t.Len() == 4 })
+			waitRoutes(t, r, "the configured 4 rules", func(t bgprouter.Table) bool { return t.Len() == 4 })
 			w.Revision, w.Routers = 6, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 100
 			b.set(w)
@@ -77,13 +77,13 @@ func TestRouterLimit(t *testing.T) {
 			if n := b.ReleaseRules("r1"); n != 1 {
 				t.Errorf("ReleaseRules(r1) = %d, want 1", n)
 			}
-			wait(t, r, "all", has(keysOf(routes...)...))
+			waitRoutes(t, r, "all", has(keysOf(routes...)...))
 		})
 	}
 }
 
 // newestRouteAge returns the time since the newest route was sent to the named router.
-func since(b *bench, name string) time.Duration {
+func newestRouteAge(b *testSpeaker, name string) time.Duration {
 	var last time.Time
 	for _, r := range b.session(name).Routes {
 		if r.Since.After(last) {

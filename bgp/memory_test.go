@@ -15,17 +15,17 @@ import (
 
 // manyRouters is a speaker with several routers that all receive the same rules. Each rule has a
 // different action.
-type crowd struct {
-	*bench
+type manyRouters struct {
+	*testSpeaker
 	routers []*bgprouter.Router
 	set     wanted.Set
 }
 
-func newCrowd(t *testing.T, routers, rules int) *crowd {
+func newManyRouters(t *testing.T, routers, rules int) *manyRouters {
 	t.Helper()
-	c := &crowd{set: base(0)}
+	c := &manyRouters{set: baseSet(0)}
 	for i := range routers {
-		r := router(t, func(c *bgprouter.Config) { c.Forgets = true })
+		r := startRouter(t, func(c *bgprouter.Config) { c.Forgets = true })
 		c.routers = append(c.routers, r)
 		c.set.Routers = append(c.set.Routers, peerWorker(fmt.Sprint("r", i), r))
 	}
@@ -33,19 +33,19 @@ func newCrowd(t *testing.T, routers, rules int) *crowd {
 		r.Rule.Actions = []flowspec.Action{flowspec.RateLimit(flowspec.BytesPerSecond(1000 + i))}
 		c.set.Routes = append(c.set.Routes, r)
 	}
-	c.bench = start(t)
+	c.testSpeaker = startSpeaker(t)
 	return c
 }
 
 // heap announces all rules to the first n routers, and returns the live heap in octets once they
 // have them.
-func (c *crowd) heap(n int) float64 {
+func (c *manyRouters) heap(n int) float64 {
 	c.t.Helper()
 	w := c.set
 	w.Revision, w.Routers = uint64(n), w.Routers[:n]
-	c.bench.set(w)
+	c.testSpeaker.set(w)
 	for i, r := range c.routers[:n] {
-		waitStatus(c.t, c.bench, fmt.Sprintf("%d rules at router %d", len(w.Routes), i), func() bool {
+		waitStatus(c.t, c.testSpeaker, fmt.Sprintf("%d rules at router %d", len(w.Routes), i), func() bool {
 			heard, lost := r.Counts()
 			return heard == uint64(len(w.Routes)) && lost == 0
 		})
@@ -61,9 +61,9 @@ func (c *crowd) heap(n int) float64 {
 // additional router costs at most 250 bytes per rule.
 //
 //suite:norace
-func TestMemory(t *testing.T) {
+func TestMemoryPerRuleAtAdditionalRouter(t *testing.T) {
 	const rules = 2000
-	c := newCrowd(t, 3, rules)
+	c := newManyRouters(t, 3, rules)
 	if each := (-c.heap(1) + c.heap(3)) / 2 / rules; each > 250 {
 		t.Errorf("a rule uses %.0f bytes at each additional router, want at most 250", each)
 	}
@@ -72,13 +72,13 @@ func TestMemory(t *testing.T) {
 // TestPropertyMemoryOfRouterWithoutRules checks that a router without rules uses at most 1.6 MB,
 // since GoBGP creates tables only for the families in use. The prefix TestProperty excludes it from
 // runs with the race detector, which uses memory itself.
-func TestPropertyMemoryOfARouter(t *testing.T) {
+func TestPropertyMemoryOfRouterWithoutRules(t *testing.T) {
 	const more = 10
-	c := newCrowd(t, 1+more, 0)
+	c := newManyRouters(t, 1+more, 0)
 	up := func(n int) float64 {
 		c.heap(n)
 		for _, r := range c.routers[:n] {
-			if _, err := r.WaitSession(timeout(t, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
+			if _, err := r.WaitSession(timeoutContext(t, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -98,7 +98,7 @@ func TestPropertyMemoryOfARouter(t *testing.T) {
 //
 //suite:slow
 func TestPropertyMemoryAtFullSize(t *testing.T) {
-	live := newCrowd(t, 50, 20_000).heap(50)
+	live := newManyRouters(t, 50, 20_000).heap(50)
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	taken := float64(m.Sys - m.HeapReleased)
@@ -111,9 +111,9 @@ func TestPropertyMemoryAtFullSize(t *testing.T) {
 // TestPropertyWithdrawnRulesLeakNoMemory checks that the heap does not grow as rules are announced
 // and withdrawn, which a speaker does for months. The prefix TestProperty excludes it from runs
 // with the race detector, which uses memory itself.
-func TestPropertyMemoryOfRulesThatAreGone(t *testing.T) {
+func TestPropertyWithdrawnRulesLeakNoMemory(t *testing.T) {
 	const routers, rules, warm, rounds = 2, 500, 4, 12
-	c := newCrowd(t, routers, 0)
+	c := newManyRouters(t, routers, 0)
 	all, sent := hosts(rounds*rules), uint64(0)
 	churn := func(round int) float64 {
 		for _, there := range []bool{true, false} {
@@ -125,9 +125,9 @@ func TestPropertyMemoryOfRulesThatAreGone(t *testing.T) {
 			} else {
 				w.Revision++
 			}
-			c.bench.set(w)
+			c.testSpeaker.set(w)
 			for i, r := range c.routers {
-				waitStatus(t, c.bench, fmt.Sprintf("round %d at router %d", round, i), func() bool {
+				waitStatus(t, c.testSpeaker, fmt.Sprintf("round %d at router %d", round, i), func() bool {
 					heard, lost := r.Counts()
 					return heard == sent && (there || lost == sent)
 				})

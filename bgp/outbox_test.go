@@ -27,7 +27,7 @@ func newAnnouncement() *announcement {
 
 // TestOutboxInitialTableOmitsOnlyWithdrawnRoutes checks that a route that is replaced while the
 // session starts is still announced before End-of-RIB, and that a withdrawn route is not.
-func TestOutboxBegins(t *testing.T) {
+func TestOutboxInitialTableOmitsOnlyWithdrawnRoutes(t *testing.T) {
 	c := &fakeSession{}
 	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, onWrite: func() {}}
 	replaced, withdrawn := queuedUpdate{newAnnouncement(), announceQueued}, queuedUpdate{newAnnouncement(), announceQueued}
@@ -43,7 +43,7 @@ func TestOutboxBegins(t *testing.T) {
 
 // TestOutboxSkipsSupersededAnnouncements checks that a queued announcement is skipped if its route
 // was replaced or withdrawn in the meantime, and that a queued withdrawal is always written.
-func TestOutboxLeavesOut(t *testing.T) {
+func TestOutboxSkipsSupersededAnnouncements(t *testing.T) {
 	c := &fakeSession{}
 	o := &outbox{conn: c, progress: &sendProgress{}, elapsed: func() wanted.Instant { return 7 }, onWrite: func() {}}
 	var changes []queuedUpdate

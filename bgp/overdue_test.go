@@ -13,7 +13,7 @@ import (
 
 // urgentHosts returns n host rules inside 203.0.113.0/24 that are more urgent than the other rules
 // of these tests.
-func hostsIn(t *testing.T, n int) []*wanted.Route {
+func urgentHosts(t *testing.T, n int) []*wanted.Route {
 	t.Helper()
 	var out []*wanted.Route
 	for i := range n {
@@ -26,7 +26,7 @@ func hostsIn(t *testing.T, n int) []*wanted.Route {
 
 // withSupersededWait returns an option that makes a withdrawal wait at most d for the rule's
 // replacements.
-func waiting(d time.Duration) func(*bgp.Config, *bgp.Deps) {
+func withSupersededWait(d time.Duration) func(*bgp.Config, *bgp.Deps) {
 	return func(c *bgp.Config, _ *bgp.Deps) { c.SupersededWait(d) }
 }
 
@@ -35,48 +35,48 @@ func waiting(d time.Duration) func(*bgp.Config, *bgp.Deps) {
 // It then sets the routes that then returns, plus 200 urgent rules that overlap the wide one, and
 // advances the clock by life. The condition from done must be met within waitTimeout, long before
 // all 200 rules have been sent.
-func outstay(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgprouter.Table) bool) {
+func testPacedRuleEnds(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgprouter.Table) bool) {
 	t.Helper()
-	r := router(t)
-	b := join(t, waiting(waits))
+	r := startRouter(t)
+	b := startParallelSpeaker(t, withSupersededWait(waits))
 	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	before := discard(t, "198.51.100.0/24")
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{before}
 	b.set(w)
-	wait(t, r, "a session", has(before.Key)) // establishing the session takes some time
+	waitRoutes(t, r, "a session", has(before.Key)) // establishing the session takes some time
 	first := discard(t, "203.0.113.0/24")
 	if life > 0 {
 		first.NotAfter = b.clock.in(life)
 	}
-	w = base(2, to)
+	w = baseSet(2, to)
 	w.Routes = []*wanted.Route{first}
 	b.set(w)
-	wait(t, r, "the wide rule", has(first.Key))
-	w = base(3, to)
+	waitRoutes(t, r, "the wide rule", has(first.Key))
+	w = baseSet(3, to)
 	again := *first // a route must not be modified once it is in a Set
-	w.Routes = append(then(&again), hostsIn(t, 200)...)
+	w.Routes = append(then(&again), urgentHosts(t, 200)...)
 	b.set(w)
-	b.clock.pass(life)
-	wait(t, r, "the end of the wide rule", done(first.Key))
+	b.clock.advance(life)
+	waitRoutes(t, r, "the end of the wide rule", done(first.Key))
 }
 
 func gone(k flowspec.Key) func(bgprouter.Table) bool {
 	return func(t bgprouter.Table) bool { return !t.Has(k) }
 }
 
-func nothing(*wanted.Route) []*wanted.Route { return nil }
+func noReplacement(*wanted.Route) []*wanted.Route { return nil }
 
 // TestPacingDoesNotKeepRulePastNotAfter checks that a rule that was removed from the Set is
 // withdrawn at its NotAfter, even if its paced replacements have not been sent.
-func TestPacedRuleEndsWithItsLifetime(t *testing.T) {
-	outstay(t, time.Hour, time.Hour, nothing, gone)
+func TestPacingDoesNotKeepRulePastNotAfter(t *testing.T) {
+	testPacedRuleEnds(t, time.Hour, time.Hour, noReplacement, gone)
 }
 
 // TestPacingDoesNotKeepOldActionPastNotAfter checks that an expired action is removed from the
 // router, even if the rule's new action is queued behind other paced rules.
-func TestPacedActionEndsWithItsLifetime(t *testing.T) {
-	outstay(t, time.Hour, time.Hour,
+func TestPacingDoesNotKeepOldActionPastNotAfter(t *testing.T) {
+	testPacedRuleEnds(t, time.Hour, time.Hour,
 		func(first *wanted.Route) []*wanted.Route {
 			return []*wanted.Route{route(first.Rule.Match.Components[0].Prefix, flowspec.RateLimit(1e6))}
 		},
@@ -91,13 +91,13 @@ func TestPacedActionEndsWithItsLifetime(t *testing.T) {
 // TestPacedWithdrawalIsBounded checks that a withdrawal waits for paced replacements only for the
 // configured time.
 func TestPacedWithdrawalIsBounded(t *testing.T) {
-	outstay(t, 0, 5*time.Second, nothing, gone)
+	testPacedRuleEnds(t, 0, 5*time.Second, noReplacement, gone)
 }
 
 // TestPacedRefusalIsWithdrawnAtOnce checks that an announced rule that is now refused is withdrawn
 // without waiting for paced replacements.
 func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
-	outstay(t, 0, time.Hour, func(first *wanted.Route) []*wanted.Route {
+	testPacedRuleEnds(t, 0, time.Hour, func(first *wanted.Route) []*wanted.Route {
 		first.Rule.Actions = nil
 		return []*wanted.Route{first}
 	}, gone)
@@ -105,17 +105,17 @@ func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
 
 // TestUnrelatedAnnouncementsDoNotDelayWithdrawal checks that a withdrawal from a paced router does
 // not wait for queued rules that do not overlap the withdrawn rule.
-func TestUnrelatedAnnouncementsHoldNothingUp(t *testing.T) {
-	r := router(t)
-	b := join(t, waiting(time.Hour))
+func TestUnrelatedAnnouncementsDoNotDelayWithdrawal(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t, withSupersededWait(time.Hour))
 	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	first := discard(t, "198.51.100.0/24")
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{first}
 	b.set(w)
-	wait(t, r, "the rule", has(first.Key))
-	w = base(2, to)
-	w.Routes = hostsIn(t, 200)
+	waitRoutes(t, r, "the rule", has(first.Key))
+	w = baseSet(2, to)
+	w.Routes = urgentHosts(t, 200)
 	b.set(w)
-	wait(t, r, "the withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
+	waitRoutes(t, r, "the withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
 }

@@ -13,21 +13,21 @@ import (
 // TestPacedSessionStartsWithMostUrgentRules checks that a paced session starts with one second's
 // worth of the most urgent rules, regardless of the previous session's rules, and that the others
 // follow in batches.
-func TestPacedSessionBegins(t *testing.T) {
+func TestPacedSessionStartsWithMostUrgentRules(t *testing.T) {
 	hosts := func(from, to byte) (out []byte) {
 		for h := from; h <= to; h++ {
 			out = append(out, h)
 		}
 		return out
 	}
-	s := newSessions(t)
-	s.want(hosts(11, 35)...)
-	s.up()
+	s := newSessionDriver(t)
+	s.applyRules(hosts(11, 35)...)
+	s.establish()
 	s.write()
 	s.pace = 20
-	s.want(hosts(11, 35)...)
-	s.end(lineBroke)
-	s.want(hosts(1, 35)...)
+	s.applyRules(hosts(11, 35)...)
+	s.end(connectionLost)
+	s.applyRules(hosts(1, 35)...)
 	has := func(when string, last byte) {
 		t.Helper()
 		var want []flowspec.Key
@@ -39,10 +39,10 @@ func TestPacedSessionBegins(t *testing.T) {
 		}
 	}
 	after := func(d time.Duration) {
-		s.wait(d)
+		s.advance(d)
 		s.n.rib.queueUpdates(s.now())
 	}
-	s.up()
+	s.establish()
 	has("at the start", 20)
 	after(time.Second / 10)
 	has("after a tenth of a second", 22)
@@ -51,7 +51,7 @@ func TestPacedSessionBegins(t *testing.T) {
 // TestPacerReleasesRulesInBatches checks that an exhausted pacer releases the next rules as one
 // batch after pacedBatchInterval, rather than one by one. If the accrued tokens cover all waiting
 // rules, it releases them at once.
-func TestPaceMakesBatches(t *testing.T) {
+func TestPacerReleasesRulesInBatches(t *testing.T) {
 	var p pacer
 	now := time.Unix(1000, 0)
 	p.setRate(1000, now)
@@ -74,7 +74,7 @@ func TestRenewalKeepsTheBacklog(t *testing.T) {
 	}
 	a, b, c := route("a", 0), route("b", 0), route("c", 0)
 	n := newIdleWorker(&routerEnv{})
-	n.rib.toAnnounce, n.rib.backlog = rankedOf(a, b, c), 3
+	n.rib.toAnnounce, n.rib.backlog = urgencyQueueOf(a, b, c), 3
 	n.rib.requeue([]*checkedRoute{a, b, c}, []*checkedRoute{route("a", 0), route("c", 1), route("d", 0)})
 	if n.rib.toAnnounce.size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.first().route.Key != "c" {
 		t.Errorf("after requeue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))

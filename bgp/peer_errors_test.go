@@ -13,7 +13,7 @@ import (
 
 // TestExplainFailedAttempt checks that the explanation of a failed session attempt names the cause
 // or the remedy, and includes the router's shutdown communication if there is one.
-func TestWhyNotUp(t *testing.T) {
+func TestExplainFailedAttempt(t *testing.T) {
 	heard := func(body ...byte) session.Ended {
 		return session.Ended{Received: &session.Notification{Code: body[0], Subcode: body[1], Data: body[2:]}}
 	}
@@ -50,7 +50,7 @@ func TestWhyNotUp(t *testing.T) {
 // TestCollisionErrorNamesSourceAddressKey checks the explanation of a connection collision (Cease,
 // subcode 7). The router already has a session with our address, so the text must name the source
 // address setting for that kind of session.
-func TestWhyCollision(t *testing.T) {
+func TestCollisionErrorNamesSourceAddressKey(t *testing.T) {
 	for carries, want := range map[wanted.Kind]string{
 		wanted.FlowSpec: "bgp.local_address of its own", wanted.RTBH: "bgp.rtbh_address of its own", wanted.Upstream: "bgp.upstream_address of its own",
 	} {

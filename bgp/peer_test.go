@@ -13,23 +13,23 @@ import (
 )
 
 // newDiallingWorker returns a worker for router r that has no established session.
-func dialling(r wanted.Router, elapsed func() wanted.Instant) *peerWorker {
+func newDiallingWorker(r wanted.Router, elapsed func() wanted.Instant) *peerWorker {
 	n := newPeerWorker("r1", Config{HoldTime: time.Hour}, Deps{Elapsed: elapsed}, slog.New(slog.DiscardHandler))
 	n.assigned = &assignment{router: r}
 	return n
 }
 
 // deliverEvents makes the worker handle the given events of a connection attempt.
-func (n *peerWorker) hear(now time.Time, events ...session.Event) {
+func (n *peerWorker) deliverEvents(now time.Time, events ...session.Event) {
 	n.peer.conn = &fakeSession{events: events}
 	n.handleEvents(now)
 }
 
 // TestClosedConnectionIsNotReportedAsTimeout checks that a connection that the router closed is not
 // reported as a handshake timeout, even a minute later.
-func TestClosedIsNotSilent(t *testing.T) {
-	n, begin := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
-	n.hear(begin, session.Connected{}, session.Ended{})
+func TestClosedConnectionIsNotReportedAsTimeout(t *testing.T) {
+	n, begin := newDiallingWorker(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+	n.deliverEvents(begin, session.Connected{}, session.Ended{})
 	if n.peer.checkHandshakeTimeout(begin.Add(time.Minute)); !strings.Contains(n.peer.lastError, "closed the connection") {
 		t.Errorf("lastError = %q, want it to contain %q", n.peer.lastError, "closed the connection")
 	}
@@ -37,10 +37,10 @@ func TestClosedIsNotSilent(t *testing.T) {
 
 // TestGoBGPFailureEndsSessionAndRedials checks that a GoBGP failure ends the session, is reported
 // and counted, and is followed by an immediate new attempt.
-func TestGoBGPFails(t *testing.T) {
-	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+func TestGoBGPFailureEndsSessionAndRedials(t *testing.T) {
+	n, now := newDiallingWorker(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	n.assigned.plan, n.peer.established = &routePlan{}, true
-	n.hear(now, session.Ended{Failed: errors.New("no luck")})
+	n.deliverEvents(now, session.Ended{Failed: errors.New("no luck")})
 	if s := n.peer; s.established || n.peer.conn != nil || s.lastError != "GoBGP failed: no luck" || n.counters.engineFailures != 1 || s.connectAt.After(now) {
 		t.Errorf("engineFailures = %d, peer = %+v; want 1, and a closed session that has the GoBGP error and is due to be redialled", n.counters.engineFailures, s)
 	}
@@ -48,10 +48,10 @@ func TestGoBGPFails(t *testing.T) {
 
 // TestRedialBacksOffToTwoSeconds checks that the delay after a failed attempt starts at 250 ms and
 // doubles up to two seconds.
-func TestRetries(t *testing.T) {
-	n, now := dialling(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+func TestRedialBacksOffToTwoSeconds(t *testing.T) {
+	n, now := newDiallingWorker(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
 	for i := range 100 {
-		n.hear(now, session.Ended{})
+		n.deliverEvents(now, session.Ended{})
 		want := []time.Duration{250 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second}[min(i, 3)]
 		if got := n.peer.connectAt.Sub(now); got != want {
 			t.Fatalf("delay after attempt %d = %s, want %s", i+1, got, want)
@@ -62,10 +62,10 @@ func TestRetries(t *testing.T) {
 // TestLastErrorKeepsOurNotificationAfterClose checks that the reason for our NOTIFICATION stays the
 // last error when the router closes the next connection. Many routers reject connections for a
 // while after a NOTIFICATION.
-func TestOurRefusalIsRemembered(t *testing.T) {
-	n := dialling(wanted.Router{ASN: 65010}, func() wanted.Instant { return 1 })
-	n.hear(time.Now(), session.Ended{Sent: &session.Notification{Code: 2, Subcode: 2}})
-	if n.hear(time.Now(), session.Ended{}); !strings.Contains(n.peer.lastError, "wrong AS") {
+func TestLastErrorKeepsOurNotificationAfterClose(t *testing.T) {
+	n := newDiallingWorker(wanted.Router{ASN: 65010}, func() wanted.Instant { return 1 })
+	n.deliverEvents(time.Now(), session.Ended{Sent: &session.Notification{Code: 2, Subcode: 2}})
+	if n.deliverEvents(time.Now(), session.Ended{}); !strings.Contains(n.peer.lastError, "wrong AS") {
 		t.Errorf("after a closed connection: lastError = %q, want it to contain %q", n.peer.lastError, "wrong AS")
 	}
 }
@@ -73,7 +73,7 @@ func TestOurRefusalIsRemembered(t *testing.T) {
 // TestLastErrorKeepsHandshakeTimeoutAfterClose checks that a handshake timeout stays the last error
 // when the router closes the next connection, because the timeout is more informative. Another kind
 // of failure replaces it at once, and a close replaces it after a minute.
-func TestSilenceIsRemembered(t *testing.T) {
+func TestLastErrorKeepsHandshakeTimeoutAfterClose(t *testing.T) {
 	closed, refused := session.Ended{}, session.Ended{DialError: syscall.ECONNREFUSED}
 	rows := []struct {
 		name    string
@@ -91,18 +91,18 @@ func TestSilenceIsRemembered(t *testing.T) {
 	for _, c := range rows {
 		t.Run(c.name, func(t *testing.T) {
 			now := wanted.Instant(1)
-			n, begin := dialling(wanted.Router{TTLSecurity: true}, func() wanted.Instant { return now }), time.Now()
+			n, begin := newDiallingWorker(wanted.Router{TTLSecurity: true}, func() wanted.Instant { return now }), time.Now()
 			silence, events := "no OPEN arrives", []session.Event{session.Connected{}}
 			if c.opened {
 				silence, events = "does not confirm ours", append(events, session.Opened{})
 			}
-			n.hear(begin, events...)
+			n.deliverEvents(begin, events...)
 			n.peer.checkHandshakeTimeout(begin.Add(handshakeWarnAfter))
 			if got := n.peer.lastError; !strings.Contains(got, silence) {
 				t.Fatalf("after the handshake timeout: lastError = %q, want it to contain %q", got, silence)
 			}
 			now += wanted.Instant(c.before)
-			n.hear(begin.Add(handshakeWarnAfter+c.before), c.failure)
+			n.deliverEvents(begin.Add(handshakeWarnAfter+c.before), c.failure)
 			if got := n.peer.lastError; !strings.Contains(got, c.want) {
 				t.Errorf("after the next failure: lastError = %q, want it to contain %q", got, c.want)
 			}

@@ -14,7 +14,7 @@ import (
 )
 
 // excludeAddr returns the minimal list of prefixes that covers whole except for the address hole.
-func carve(whole netip.Prefix, hole netip.Addr) []netip.Prefix {
+func excludeAddr(whole netip.Prefix, hole netip.Addr) []netip.Prefix {
 	if !whole.Contains(hole) {
 		return []netip.Prefix{whole}
 	}
@@ -25,22 +25,22 @@ func carve(whole netip.Prefix, hole netip.Addr) []netip.Prefix {
 	a := whole.Addr().As4()
 	a[whole.Bits()/8] |= 0x80 >> (whole.Bits() % 8)
 	upper := netip.PrefixFrom(netip.AddrFrom4(a), whole.Bits()+1)
-	return append(carve(lower, hole), carve(upper, hole)...)
+	return append(excludeAddr(lower, hole), excludeAddr(upper, hole)...)
 }
 
 // gapChecker inspects each UPDATE at a router. It records a problem if an address in 203.0.113.0/24
 // that is not exempt is uncovered, or if a rule is withdrawn before an overlapping desired rule has
 // arrived.
-type gapWitness struct {
+type gapChecker struct {
 	mu     sync.Mutex
 	on     bool
-	spared map[netip.Addr]bool // addresses that may be uncovered now
+	exempt map[netip.Addr]bool // addresses that may be uncovered now
 	// Destinations in the newest Set; nil disables the check of withdrawals.
 	wanted   []netip.Prefix
 	problems []string
 }
 
-func (w *gapWitness) watch(u bgprouter.Update, t bgprouter.Table) {
+func (w *gapChecker) onUpdate(u bgprouter.Update, t bgprouter.Table) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.on {
@@ -66,7 +66,7 @@ func (w *gapWitness) watch(u bgprouter.Update, t bgprouter.Table) {
 	}
 	for i := range 256 {
 		a := netip.AddrFrom4([4]byte{203, 0, 113, byte(i)})
-		if !w.spared[a] && !covered(a) {
+		if !w.exempt[a] && !covered(a) {
 			w.problems = append(w.problems, fmt.Sprintf("update %d leaves %s uncovered, want a rule that covers it", u.Seq, a))
 		}
 	}
@@ -81,7 +81,7 @@ func (w *gapWitness) watch(u bgprouter.Update, t bgprouter.Table) {
 	}
 }
 
-func (w *gapWitness) check(t *testing.T) {
+func (w *gapChecker) check(t *testing.T) {
 	t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,48 +94,48 @@ func (w *gapWitness) check(t *testing.T) {
 
 // setWithHole returns a Set with revision i that discards 203.0.113.0/24 except for hole, and the
 // prefixes of its rules. If i is a multiple of ten, it discards the whole /24.
-func recutSet(i uint64, hole netip.Addr, to ...wanted.Router) (wanted.Set, []netip.Prefix) {
+func setWithHole(i uint64, hole netip.Addr, to ...wanted.Router) (wanted.Set, []netip.Prefix) {
 	whole := netip.MustParsePrefix("203.0.113.0/24")
 	pieces := []netip.Prefix{whole}
 	if i%10 != 0 {
-		pieces = carve(whole, hole)
+		pieces = excludeAddr(whole, hole)
 	}
-	w := base(i, to...)
+	w := baseSet(i, to...)
 	for _, p := range pieces {
 		w.Routes = append(w.Routes, route(p, flowspec.Discard()))
 	}
 	return w, pieces
 }
 
-func TestRecutsLeaveNoGap(t *testing.T) { testRecuts(t, 100) }
+func TestReplacingPrefixesLeavesNoGap(t *testing.T) { testMovingHole(t, 100) }
 
-func TestPropertyRecutsLeaveNoGap(t *testing.T) { testRecuts(t, 1000) }
+func TestPropertyReplacingPrefixesLeavesNoGap(t *testing.T) { testMovingHole(t, 1000) }
 
 // testMovingHole moves the excluded address of a discarded /24 n times. Each new prefix must arrive
 // before the prefixes that it replaces are withdrawn, and no address but the old and the new hole
 // may ever be uncovered. It then sends n/2 more Sets without waiting, which must not uncover an
 // address other than their holes.
-func testRecuts(t *testing.T, n uint64) {
-	witness := &gapWitness{}
-	r := router(t, func(c *bgprouter.Config) { c.OnUpdate = witness.watch })
-	b := join(t)
+func testMovingHole(t *testing.T, n uint64) {
+	witness := &gapChecker{}
+	r := startRouter(t, func(c *bgprouter.Config) { c.OnUpdate = witness.onUpdate })
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r)
 	rng := rand.New(rand.NewPCG(1, 2))
 	randomHole := func() netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(rng.IntN(256))}) }
 
-	w, _ := recutSet(10, randomHole(), to)
+	w, _ := setWithHole(10, randomHole(), to)
 	b.set(w)
-	wait(t, r, "the first Set", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "the first Set", has(keysOf(w.Routes...)...))
 	last := randomHole()
 	for i := uint64(11); i < 11+n; i++ {
 		hole := randomHole()
-		w, pieces := recutSet(i, hole, to)
+		w, pieces := setWithHole(i, hole, to)
 		witness.mu.Lock()
 		witness.on, witness.wanted = true, pieces
-		witness.spared = map[netip.Addr]bool{hole: true, last: true}
+		witness.exempt = map[netip.Addr]bool{hole: true, last: true}
 		witness.mu.Unlock()
 		b.set(w)
-		wait(t, r, "the Set with the moved hole", has(keysOf(w.Routes...)...))
+		waitRoutes(t, r, "the Set with the moved hole", has(keysOf(w.Routes...)...))
 		last = hole
 	}
 	witness.check(t)
@@ -148,13 +148,13 @@ func testRecuts(t *testing.T, n uint64) {
 		spared[holes[i]] = true
 	}
 	witness.mu.Lock()
-	witness.wanted, witness.spared = nil, spared
+	witness.wanted, witness.exempt = nil, spared
 	witness.mu.Unlock()
 	for i := 11 + n; i < 11+n+n/2; i++ {
-		w, _ = recutSet(i, holes[rng.IntN(len(holes))], to)
+		w, _ = setWithHole(i, holes[rng.IntN(len(holes))], to)
 		b.set(w)
 	}
-	wait(t, r, "the last Set", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "the last Set", has(keysOf(w.Routes...)...))
 	witness.check(t)
 }
 
@@ -164,23 +164,23 @@ func TestBudget(t *testing.T) {
 	const budget = 20
 	var mu sync.Mutex
 	most := 0
-	r := router(t, func(c *bgprouter.Config) {
+	r := startRouter(t, func(c *bgprouter.Config) {
 		c.OnUpdate = func(_ bgprouter.Update, t bgprouter.Table) {
 			mu.Lock()
 			most = max(most, t.Len())
 			mu.Unlock()
 		}
 	})
-	b := join(t)
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r, func(w *wanted.Router) { w.MaxRoutes = budget })
 
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = hosts(30)
 	for i := range w.Routes {
 		w.Routes[i].Urgency = uint32(i)
 	}
 	b.set(w)
-	wait(t, r, "the most urgent 20", has(keysOf(w.Routes[10:]...)...))
+	waitRoutes(t, r, "the most urgent 20", has(keysOf(w.Routes[10:]...)...))
 	over, session := 0, b.session("r1")
 	for _, s := range session.Routes {
 		if s.State == wanted.RouteOverBudget {
@@ -192,22 +192,22 @@ func TestBudget(t *testing.T) {
 	}
 
 	// Replace all rules with unrelated ones. None of them fits until old ones are withdrawn.
-	w2 := base(2, to)
+	w2 := baseSet(2, to)
 	for i := range 20 {
 		w2.Routes = append(w2.Routes, discard(t, fmt.Sprintf("203.0.113.%d/32", i)))
 	}
 	b.set(w2)
-	wait(t, r, "20 other rules", has(keysOf(w2.Routes...)...))
+	waitRoutes(t, r, "20 other rules", has(keysOf(w2.Routes...)...))
 
 	// Replace them with wider rules that overlap all old ones. Some old rules must be withdrawn
 	// before their replacements are sent.
-	w3 := base(3, to)
+	w3 := baseSet(3, to)
 	w3.Routes = append(w3.Routes, discard(t, "203.0.113.0/24"))
 	for i := range 19 {
 		w3.Routes = append(w3.Routes, discard(t, fmt.Sprintf("203.0.113.%d/31", 2*i)))
 	}
 	b.set(w3)
-	wait(t, r, "20 wider rules", has(keysOf(w3.Routes...)...))
+	waitRoutes(t, r, "20 wider rules", has(keysOf(w3.Routes...)...))
 	mu.Lock()
 	defer mu.Unlock()
 	if most > budget {
@@ -217,21 +217,21 @@ func TestBudget(t *testing.T) {
 
 // TestChangedActionIsSentWithoutWithdrawal checks that a new action and MED for an announced key is
 // sent as one UPDATE, an implicit replacement, and that an unchanged Set sends nothing.
-func TestImplicitReplace(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
-	b := join(t)
+func TestChangedActionIsSentWithoutWithdrawal(t *testing.T) {
+	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r)
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
 	b.set(w)
-	wait(t, r, "the rule", has(w.Routes[0].Key))
+	waitRoutes(t, r, "the rule", has(w.Routes[0].Key))
 	before := len(r.Updates())
 
 	w.Revision++
 	w.Routes = []*wanted.Route{route(netip.MustParsePrefix("203.0.113.0/25"), flowspec.RateLimit(125_000))}
 	w.Routes[0].MED--
 	b.set(w)
-	wait(t, r, "the new action", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the new action", func(t bgprouter.Table) bool {
 		best, ok := t.Best(w.Routes[0].Key)
 		return ok && best.MED == w.Routes[0].MED && !best.Rule.Actions[0].Discards()
 	})
@@ -250,7 +250,7 @@ func TestImplicitReplace(t *testing.T) {
 	// An unchanged Set sends no update.
 	w.Revision++
 	b.set(w)
-	waitReached(t, b, w.Revision)
+	waitSettled(t, b, w.Revision)
 	if n := len(r.Updates()) - before; n != 1 {
 		t.Errorf("an unchanged Set sent %d more updates, want 0", n-1)
 	}
@@ -258,18 +258,18 @@ func TestImplicitReplace(t *testing.T) {
 
 // waitSettled waits until the status reports the revision as settled. It polls, because there is no
 // event for that.
-func waitReached(t testing.TB, b *bench, revision uint64) {
+func waitSettled(t testing.TB, b *testSpeaker, revision uint64) {
 	t.Helper()
 	waitStatus(t, b, fmt.Sprintf("revision %d", revision), func() bool { return b.Status().Settled >= revision })
 }
 
 // waitStatus polls cond until it is true, and fails the test after waitTimeout.
-func waitStatus(t testing.TB, b *bench, what string, cond func() bool) {
+func waitStatus(t testing.TB, b *testSpeaker, what string, cond func() bool) {
 	t.Helper()
 	// A status with thousands of routes takes several milliseconds.
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	ctx := timeout(t, patience)
+	ctx := timeoutContext(t, waitTimeout)
 	for !cond() {
 		select {
 		case <-tick.C:
@@ -283,26 +283,26 @@ func waitStatus(t testing.TB, b *bench, what string, cond func() bool) {
 // RulesPerSecond, that a new urgent rule overtakes the queue, and that a withdrawal without a
 // replacement is not paced. Sending all rules would take 400 s, so the test is still conclusive if
 // a busy machine stalls it for a minute.
-func TestPacing(t *testing.T) {
+func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	const perSecond, all, busy = 5, 2000, 60 * 5
-	r := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
-	b := join(t)
+	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = hosts(all)
 	for i := range w.Routes {
 		w.Routes[i].Urgency = uint32(i)
 	}
 	began := time.Now()
 	b.set(w)
-	wait(t, r, "the first second's worth", func(t bgprouter.Table) bool { return t.Len() >= perSecond })
+	waitRoutes(t, r, "the first second's worth", func(t bgprouter.Table) bool { return t.Len() >= perSecond })
 
 	urgent := discard(t, "203.0.113.9/32")
 	urgent.Urgency = 1 << 20
 	w.Revision, w.Routes = 2, append(w.Routes[:all:all], urgent)
 	before := r.Table().Len()
 	b.set(w)
-	wait(t, r, "the urgent rule", func(t bgprouter.Table) bool { return t.Has(urgent.Key) })
+	waitRoutes(t, r, "the urgent rule", func(t bgprouter.Table) bool { return t.Has(urgent.Key) })
 	if got := r.Table().Len(); got > before+busy {
 		t.Errorf("the urgent rule arrived after %d other rules, want at most %d", got-before, busy)
 	}
@@ -311,7 +311,7 @@ func TestPacing(t *testing.T) {
 	w.Revision, w.Routes = 3, append(w.Routes[:all-1:all-1], urgent)
 	before = r.Table().Len()
 	b.set(w)
-	wait(t, r, "a withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
+	waitRoutes(t, r, "a withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
 	if got := r.Table().Len(); got > before+busy {
 		t.Errorf("the withdrawal arrived after %d announcements, want at most %d", got-before, busy)
 	}

@@ -17,7 +17,7 @@ import (
 
 // newSpeakerWithWorker returns a speaker that is not running, and the worker for the first router
 // of w. It assembles them by hand, so that a test can put routes into any state.
-func hearing(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *peerWorker) {
+func newSpeakerWithWorker(t *testing.T, w *wanted.Set, now wanted.Instant) (*Speaker, *peerWorker) {
 	t.Helper()
 	wall := time.Unix(1000, 0)
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")},
@@ -65,7 +65,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		Rule: flowspec.Rule{Match: six, Actions: []flowspec.Action{flowspec.Discard()}},
 	}, hostRoute(200, "other"))
 	w.Official = append(w.Official, netip.MustParsePrefix("2001:db8::/32"))
-	s, n := hearing(t, w, 60*second)
+	s, n := newSpeakerWithWorker(t, w, 60*second)
 
 	of := func(last byte) *checkedRoute { return checkRoute(n.assigned.plan.guard, hostRoute(last, "edge")) }
 	sent := func(last byte, d sendState, at wanted.Instant) *ribEntry {
@@ -87,9 +87,9 @@ func TestStatusShowsEveryState(t *testing.T) {
 	n.rib.settledRevision, n.rib.confirm.revision = 4, 5
 	load(1, announceSent, 30*second)
 	load(2, announceQueued, 0)
-	n.rib.toAnnounce = rankedOf(of(3), of(4))
+	n.rib.toAnnounce = urgencyQueueOf(of(3), of(4))
 	n.rib.outdated = []*ribEntry{load(4, announceSent, 31*second)} // with an earlier action
-	n.rib.budget.shareFor(flowspec.IPv4).excluded = rankedOf(of(5))
+	n.rib.budget.shareFor(flowspec.IPv4).excluded = urgencyQueueOf(of(5))
 	load(6, announceSent, 32*second)
 	// Host 7 is refused, but its withdrawal has not been written yet. Host 8 has expired and is
 	// withdrawn. The worker has not processed host 9.
@@ -208,12 +208,12 @@ func TestStatusShowsEveryState(t *testing.T) {
 
 // TestRouteCountsAreCachedOnlyWhenSettled checks that route counts are cached once no update is
 // queued, and that the cached counts are not used after the session goes down.
-func TestNumbersAreKept(t *testing.T) {
+func TestRouteCountsAreCachedOnlyWhenSettled(t *testing.T) {
 	w := &wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"), Routes: []*wanted.Route{hostRoute(1, "edge"), hostRoute(2, "edge")},
 		Routers: []wanted.Router{{Name: "r1", Group: "edge", Carries: wanted.FlowSpec, IPv4: true}},
 	}
-	s, n := hearing(t, w, 60)
+	s, n := newSpeakerWithWorker(t, w, 60)
 	n.peer.state, n.peer.established, n.peer.families = wanted.SessionEstablished, true, []flowspec.Family{flowspec.IPv4}
 	load := func(last byte, d sendState) *announcement {
 		j := checkRoute(n.assigned.plan.guard, hostRoute(last, "edge"))
@@ -249,7 +249,7 @@ func TestNumbersAreKept(t *testing.T) {
 // that the status is empty before the first Set.
 func TestStatusBeforeRun(t *testing.T) {
 	w := &wanted.Set{Revision: 5, Routers: []wanted.Router{{Name: "b", Password: "x"}, {Name: "a"}}}
-	s, _ := hearing(t, w, 1)
+	s, _ := newSpeakerWithWorker(t, w, 1)
 	clear(s.workers)
 	s.currentPlan = nil
 	want := []wanted.SessionStatus{
@@ -266,14 +266,14 @@ func TestStatusBeforeRun(t *testing.T) {
 
 // TestMustWithdrawNowIsPerGroup checks that when several groups have routes with the same key, the
 // expiry of one route affects only its own group.
-func TestGoneIsPerGroup(t *testing.T) {
+func TestMustWithdrawNowIsPerGroup(t *testing.T) {
 	edge, core := hostRoute(1, "edge"), hostRoute(1, "core", "transit")
 	edge.NotAfter = 10
 	w := &wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"),
 		Routes: []*wanted.Route{edge, core}, Routers: []wanted.Router{{Name: "r1"}},
 	}
-	_, n := hearing(t, w, 20)
+	_, n := newSpeakerWithWorker(t, w, 20)
 	p := n.assigned.plan
 	if len(p.routes) != 1 || p.routes[0].route.Groups[0] != "core" {
 		t.Errorf("plan has %d routes, want only the route of group core", len(p.routes))

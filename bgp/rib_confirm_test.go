@@ -7,37 +7,37 @@ import (
 
 // TestUnconfirmedWhileRouterMayHoldOldRule checks that a revision stays unconfirmed for as long as
 // the router may hold a rule that was withdrawn or replaced.
-func TestUnconfirmed(t *testing.T) {
+func TestUnconfirmedWhileRouterMayHoldOldRule(t *testing.T) {
 	for name, row := range map[string]struct {
-		then  func(s *sessions)
+		then  func(s *sessionDriver)
 		holds bool
 	}{
-		"a withdrawal is queued":        {func(s *sessions) { s.want(1) }, true},
-		"a replacement is queued":       {func(s *sessions) { s.med++; s.want(1, 2) }, true},
-		"a replacement is acknowledged": {func(s *sessions) { s.med++; s.want(1, 2); s.write() }, false},
-		"a replacement is in the TCP buffer": {func(s *sessions) {
+		"a withdrawal is queued":        {func(s *sessionDriver) { s.applyRules(1) }, true},
+		"a replacement is queued":       {func(s *sessionDriver) { s.med++; s.applyRules(1, 2) }, true},
+		"a replacement is acknowledged": {func(s *sessionDriver) { s.med++; s.applyRules(1, 2); s.write() }, false},
+		"a replacement is in the TCP buffer": {func(s *sessionDriver) {
 			s.med++
-			s.want(1, 2)
+			s.applyRules(1, 2)
 			s.write()
 			s.n.peer.acks.known, s.n.peer.acks.ackedUntil = true, s.at-1
 		}, true},
-		"a withdrawal is lost with the session": {func(s *sessions) { s.want(1); s.end(lineBroke) }, true},
-		"a withdrawal follows the session":      {func(s *sessions) { s.end(lineBroke); s.want(1) }, true},
-		"the router's timers have expired":      {func(s *sessions) { s.end(lineBroke); s.want(1); s.wait(91 * time.Second) }, false},
-		"the router sent a NOTIFICATION":        {func(s *sessions) { s.end(complaint); s.want(1) }, false},
-		"the router never had the rule":         {func(s *sessions) { s.end(lineBroke); s.want(1, 2, 3); s.want(1, 2) }, false},
+		"a withdrawal is lost with the session": {func(s *sessionDriver) { s.applyRules(1); s.end(connectionLost) }, true},
+		"a withdrawal follows the session":      {func(s *sessionDriver) { s.end(connectionLost); s.applyRules(1) }, true},
+		"the router's timers have expired":      {func(s *sessionDriver) { s.end(connectionLost); s.applyRules(1); s.advance(91 * time.Second) }, false},
+		"the router sent a NOTIFICATION":        {func(s *sessionDriver) { s.end(updateRejected); s.applyRules(1) }, false},
+		"the router never had the rule":         {func(s *sessionDriver) { s.end(connectionLost); s.applyRules(1, 2, 3); s.applyRules(1, 2) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSessions(t)
-			s.want(1, 2)
-			s.up()
+			s := newSessionDriver(t)
+			s.applyRules(1, 2)
+			s.establish()
 			s.n.peer.holdTime, s.n.cfg.RestartTime = 30*time.Second, time.Minute
 			s.write()
 			s.n.rib.updateSettledRevision()
-			s.wait(time.Second)
+			s.advance(time.Second)
 			row.then(s)
 			s.n.rib.updateSettledRevision()
-			s.wait(time.Duration(confirmationGracePeriod))
+			s.advance(time.Duration(confirmationGracePeriod))
 			u, is := s.n.rib.unconfirmedStatus(s.revision, s.at)
 			if holds := is && u.Revision < s.revision; holds != row.holds || u.Overdue != holds || holds && u.Remaining < 88*time.Second {
 				t.Errorf("unconfirmedStatus(%d) = %+v, %t; want unconfirmed and Overdue to be %t, and at least 88s remaining if unconfirmed", s.revision, u, is, row.holds)

@@ -14,16 +14,16 @@ import (
 // The withdrawal of a rule that the router may have retained from before a graceful restart is sent
 // without waiting for End-of-RIB.
 func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime, c.Restarted = time.Minute, true })
+	r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime, c.Restarted = time.Minute, true })
 	all := hosts(300)
 	set := func(revision uint64, pace int, routes []*wanted.Route) {
-		w := base(revision, peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = pace }))
+		w := baseSet(revision, peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = pace }))
 		w.Routes = routes
 		b.set(w)
 	}
 	set(1, 1, all)
-	wait(t, r, "the first rule", func(t bgprouter.Table) bool { return t.Len() > 0 })
+	waitRoutes(t, r, "the first rule", func(t bgprouter.Table) bool { return t.Len() > 0 })
 	set(2, 1, all[:299])
 	waitStatus(t, b, "the withdrawal", func() bool {
 		return slices.ContainsFunc(r.Updates(), func(u bgprouter.Update) bool { return slices.Contains(u.Withdrawn, all[299].Key) })

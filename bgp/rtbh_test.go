@@ -52,21 +52,21 @@ func TestRTBHAttributes(t *testing.T) {
 		{"eBGP over several hops", 65010, 8, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
 		{"iBGP", ourASN, 0, bgprouter.Route{LocalPref: 100}},
 	}
-	w := base(1)
+	w := baseSet(1)
 	w.ShortestRTBH = wanted.Lengths{IPv4: 25, IPv6: 48}
 	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
-		routers[i] = router(t, offersUnicast, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
+		routers[i] = startRouter(t, offersUnicast, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
 		w.Routers = append(w.Routers, peerWorker(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
 	}
 	for i, text := range []string{"203.0.113.7/32", "203.0.113.128/25", "2001:db8::1/128", "2001:db8:1::/48"} {
 		w.Routes = append(w.Routes, blackhole(t, text))
 		w.Routes[i].MED = 4_294_967_000 + uint32(i)
 	}
-	b := join(t)
+	b := startParallelSpeaker(t)
 	b.set(w)
 	for i, c := range rows {
-		wait(t, routers[i], c.name+": four routes", has(keysOf(w.Routes...)...))
+		waitRoutes(t, routers[i], c.name+": four routes", has(keysOf(w.Routes...)...))
 		for _, want := range w.Routes {
 			got, _ := routers[i].Table().Best(want.Key)
 			exp := c.want
@@ -94,25 +94,25 @@ func TestRTBHAttributes(t *testing.T) {
 // TestRTBHAnnounceReplaceAndWithdraw repeatedly announces, changes and withdraws RTBH routes in one
 // session. It checks the router's table and the status after each step, and that each change is
 // sent only once.
-func TestRTBH(t *testing.T) {
-	r := router(t, offersUnicast)
-	b := join(t)
+func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
+	r := startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r, carriesRTBH)
 	routes := []*wanted.Route{blackhole(t, "203.0.113.7/32"), blackhole(t, "203.0.113.8/32"), blackhole(t, "2001:db8::1/128")}
 	revision := uint64(0)
 	set := func(routes ...*wanted.Route) {
 		t.Helper()
 		revision++
-		w := base(revision, to)
+		w := baseSet(revision, to)
 		w.Routes = routes
 		b.set(w)
-		wait(t, r, "the routes", has(keysOf(routes...)...))
+		waitRoutes(t, r, "the routes", has(keysOf(routes...)...))
 		states := map[flowspec.Key]wanted.RouteState{}
 		for _, r := range routes {
 			states[r.Key] = wanted.RouteSent
 		}
 		b.waitStates("r1", states)
-		waitReached(t, b, revision)
+		waitSettled(t, b, revision)
 	}
 	set(routes...)
 	set(routes[1:]...)
@@ -125,14 +125,14 @@ func TestRTBH(t *testing.T) {
 	newest.MED--
 	newer := []*wanted.Route{&newest, routes[1]}
 	set(newer...)
-	wait(t, r, "the newer route", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the newer route", func(t bgprouter.Table) bool {
 		best, ok := t.Best(newer[0].Key)
 		return ok && best.MED == newer[0].MED
 	})
 	// Another discard next hop replaces all routes of the family, on the same session.
 	to.DiscardIPv4 = netip.MustParseAddr("192.0.2.77")
 	set(newer...)
-	wait(t, r, "the other next hop", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the other next hop", func(t bgprouter.Table) bool {
 		for _, n := range newer {
 			if best, ok := t.Best(n.Key); !ok || best.NextHop != to.DiscardIPv4 {
 				return false
@@ -148,8 +148,8 @@ func TestRTBH(t *testing.T) {
 	if err := r.Cut(1); err != nil {
 		t.Fatal(err)
 	}
-	lost(t, r, 1)
-	wait(t, r, "all again", has(keysOf(newer...)...))
+	waitSessionDown(t, r, 1)
+	waitRoutes(t, r, "all again", has(keysOf(newer...)...))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{newer[0].Key: wanted.RouteSent, newer[1].Key: wanted.RouteSent})
 	set()
 }
@@ -158,16 +158,16 @@ func TestRTBH(t *testing.T) {
 // must carry only its own kind of route, and routes of different kinds for the same destination
 // must not affect each other.
 func TestKindsNeverShareASession(t *testing.T) {
-	rules, holes := router(t, offersUnicast), router(t, offersUnicast)
-	b := join(t)
-	w := base(1, peerWorker("rules", rules), peerWorker("holes", holes, carriesRTBH))
+	rules, holes := startRouter(t, offersUnicast), startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("rules", rules), peerWorker("holes", holes, carriesRTBH))
 	rule, hole := discard(t, "203.0.113.7/32"), blackhole(t, "203.0.113.7/32")
 	six, hole6 := discard(t, "2001:db8::1/128"), blackhole(t, "2001:db8::1/128")
 	w.Routes = []*wanted.Route{rule, hole, six, hole6}
 	b.set(w)
-	wait(t, rules, "the rules", has(rule.Key, six.Key))
-	wait(t, holes, "the RTBH routes", has(hole.Key, hole6.Key))
-	waitReached(t, b, 1)
+	waitRoutes(t, rules, "the rules", has(rule.Key, six.Key))
+	waitRoutes(t, holes, "the RTBH routes", has(hole.Key, hole6.Key))
+	waitSettled(t, b, 1)
 	for _, c := range []struct {
 		name string
 		r    *bgprouter.Router
@@ -183,19 +183,19 @@ func TestKindsNeverShareASession(t *testing.T) {
 			t.Errorf("%s: status = %+v, want Wanted = 2 and 2 routes", c.name, got)
 		}
 	}
-	w = base(2, w.Routers...)
+	w = baseSet(2, w.Routers...)
 	w.Routes = []*wanted.Route{rule, hole6}
 	b.set(w)
-	wait(t, rules, "one rule", has(rule.Key))
-	wait(t, holes, "one RTBH route", has(hole6.Key))
+	waitRoutes(t, rules, "one rule", has(rule.Key))
+	waitRoutes(t, holes, "one RTBH route", has(hole6.Key))
 
 	// Swap the kinds of the two sessions. Neither router may keep a route of its previous kind.
-	w = base(3, peerWorker("rules", rules, carriesRTBH), peerWorker("holes", holes))
+	w = baseSet(3, peerWorker("rules", rules, carriesRTBH), peerWorker("holes", holes))
 	w.Routes = []*wanted.Route{rule, hole, hole6}
 	b.set(w)
-	wait(t, rules, "RTBH routes at the other router", has(hole.Key, hole6.Key))
-	wait(t, holes, "the rule at the other router", has(rule.Key))
-	waitReached(t, b, 3)
+	waitRoutes(t, rules, "RTBH routes at the other router", has(hole.Key, hole6.Key))
+	waitRoutes(t, holes, "the rule at the other router", has(rule.Key))
+	waitSettled(t, b, 3)
 	if h := append(rules.History(six.Key), holes.History(hole.Key)...); len(h) != 4 {
 		t.Errorf("history of one rule and one RTBH route = %v, want 4 changes: an announcement and a withdrawal each", h)
 	}
@@ -204,36 +204,36 @@ func TestKindsNeverShareASession(t *testing.T) {
 // TestRTBHEnds checks that RTBH routes are withdrawn for the same reasons as FlowSpec rules: at
 // NotAfter, when the lease expires, when the guard refuses them, and when the speaker stops.
 func TestRTBHEnds(t *testing.T) {
-	r := router(t, offersUnicast)
-	b := join(t)
+	r := startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r, carriesRTBH)
 	short, long, six := blackhole(t, "203.0.113.1/32"), blackhole(t, "203.0.113.2/32"), blackhole(t, "2001:db8::1/128")
 	short.NotAfter, six.NotAfter = b.clock.in(time.Hour), b.clock.in(time.Hour)
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.LeaseUntil = b.clock.in(2 * time.Hour)
 	w.Routes = []*wanted.Route{short, long, six}
 	b.set(w)
-	wait(t, r, "all", has(short.Key, long.Key, six.Key))
-	b.clock.pass(time.Hour)
-	wait(t, r, "the longer one", has(long.Key))
+	waitRoutes(t, r, "all", has(short.Key, long.Key, six.Key))
+	b.clock.advance(time.Hour)
+	waitRoutes(t, r, "the longer one", has(long.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{
 		short.Key: wanted.RouteExpired, long.Key: wanted.RouteSent, six.Key: wanted.RouteExpired,
 	})
-	b.clock.pass(time.Hour)
-	wait(t, r, "nothing after the lease", has())
+	b.clock.advance(time.Hour)
+	waitRoutes(t, r, "nothing after the lease", has())
 
 	wide := blackhole(t, "203.0.113.64/26")
-	w = base(2, to)
+	w = baseSet(2, to)
 	w.ShortestRTBH = wanted.Lengths{IPv4: 26}
 	w.Routes = []*wanted.Route{long, wide}
 	b.set(w)
-	wait(t, r, "both", has(long.Key, wide.Key))
+	waitRoutes(t, r, "both", has(long.Key, wide.Key))
 	w.Revision, w.Protected = 3, []netip.Prefix{netip.MustParsePrefix("203.0.113.2/31")}
 	b.set(w)
-	wait(t, r, "only the route outside protected space", has(wide.Key))
+	waitRoutes(t, r, "only the route outside protected space", has(wide.Key))
 	w.Revision, w.ShortestRTBH = 4, wanted.Lengths{}
 	b.set(w)
-	wait(t, r, "nothing shorter than a host", has())
+	waitRoutes(t, r, "nothing shorter than a host", has())
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{long.Key: wanted.RouteRefused, wide.Key: wanted.RouteRefused})
 	for _, s := range b.session("r1").Routes {
 		if want := map[flowspec.Key]wanted.RefusalCode{long.Key: wanted.RefusedProtected, wide.Key: wanted.RefusedTooShort}[s.Key]; s.Refusal != want || s.Detail == "" {
@@ -242,23 +242,23 @@ func TestRTBHEnds(t *testing.T) {
 	}
 	w.Revision, w.Protected = 5, nil
 	b.set(w)
-	wait(t, r, "the host", has(long.Key))
+	waitRoutes(t, r, "the host", has(long.Key))
 	b.stop()
-	wait(t, r, "nothing after the stop", has())
+	waitRoutes(t, r, "nothing after the stop", has())
 }
 
 // TestRTBHBudgetAndPace checks that an RTBH session with MaxRoutes and RulesPerSecond gets only the
 // most urgent routes, and gets a replacement before the replaced route is withdrawn.
 func TestRTBHBudgetAndPace(t *testing.T) {
-	r := router(t, offersUnicast)
-	b := join(t)
-	w := base(1, peerWorker("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))
+	r := startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))
 	for i, text := range []string{"203.0.113.1/32", "203.0.113.2/32", "2001:db8::1/128"} {
 		w.Routes = append(w.Routes, blackhole(t, text))
 		w.Routes[i].Urgency = uint32(i)
 	}
 	b.set(w)
-	wait(t, r, "the two most urgent", has(w.Routes[1].Key, w.Routes[2].Key))
+	waitRoutes(t, r, "the two most urgent", has(w.Routes[1].Key, w.Routes[2].Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{
 		w.Routes[0].Key: wanted.RouteOverBudget, w.Routes[1].Key: wanted.RouteSent, w.Routes[2].Key: wanted.RouteSent,
 	})
@@ -268,11 +268,11 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 	// A wider route is announced once a slot is free, and before the route that it replaces is
 	// withdrawn.
 	both := blackhole(t, "203.0.113.2/31")
-	next := base(2, w.Routers...)
+	next := baseSet(2, w.Routers...)
 	next.ShortestRTBH.IPv4 = 31
 	next.Routes = []*wanted.Route{both}
 	b.set(next)
-	wait(t, r, "the wider route", has(both.Key))
+	waitRoutes(t, r, "the wider route", has(both.Key))
 	at := func(k flowspec.Key, announce bool) uint64 {
 		h := r.History(k)
 		i := slices.IndexFunc(h, func(c bgprouter.Change) bool { return c.Announce == announce })
@@ -291,8 +291,8 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 // another router announces a large table.
 func TestRTBHLocalOnly(t *testing.T) {
 	const many = 20_000
-	rival, full := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN }), router(t, offersUnicast)
-	b := join(t)
+	rival, full := startRouter(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN }), startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t)
 	ours, ours6 := blackhole(t, "203.0.113.7/32"), blackhole(t, "2001:db8::1/128")
 	announce := func(r *bgprouter.Router, p netip.Prefix, hop string) {
 		t.Helper()
@@ -308,28 +308,28 @@ func TestRTBHLocalOnly(t *testing.T) {
 	for i := range many {
 		announce(full, netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 8), byte(i), 0}), 24), "192.0.2.1")
 	}
-	w := base(1, peerWorker("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("full", full, carriesRTBH))
+	w := baseSet(1, peerWorker("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("full", full, carriesRTBH))
 	w.Routes = []*wanted.Route{ours, ours6}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{rival, full} {
-		wait(t, r, "our routes", has(ours.Key, ours6.Key))
+		waitRoutes(t, r, "our routes", has(ours.Key, ours6.Key))
 	}
 	// A later change must still be sent, and the routers' own routes must not be.
 	more := blackhole(t, "203.0.113.9/32")
-	w = base(2, w.Routers...)
+	w = baseSet(2, w.Routers...)
 	w.Routes = []*wanted.Route{ours, ours6, more}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{rival, full} {
-		wait(t, r, "our routes and one more", has(ours.Key, ours6.Key, more.Key))
+		waitRoutes(t, r, "our routes and one more", has(ours.Key, ours6.Key, more.Key))
 		for _, k := range []flowspec.Key{ours.Key, more.Key} {
 			if best, _ := r.Table().Best(k); best.NextHop != netip.MustParseAddr(discard4) {
 				t.Errorf("route %s has next hop %s, want %s", k, best.NextHop, discard4)
 			}
 		}
 	}
-	b.set(base(3, w.Routers...))
+	b.set(baseSet(3, w.Routers...))
 	for _, r := range []*bgprouter.Router{rival, full} {
-		wait(t, r, "nothing", has())
+		waitRoutes(t, r, "nothing", has())
 		if announced, withdrawn := r.Counts(); announced != 3 || withdrawn != 3 {
 			t.Errorf("%d routes announced and %d withdrawn, want 3 and 3", announced, withdrawn)
 		}
@@ -344,9 +344,9 @@ func TestRTBHLocalOnly(t *testing.T) {
 // TestRTBHWithoutNextHop checks that RTBH routes are refused, with a reason, at a router that has
 // no discard next hop for their family. A router without any discard next hop is not dialled.
 func TestRTBHWithoutNextHop(t *testing.T) {
-	half, none, only4 := router(t, offersUnicast), router(t, offersUnicast), router(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
-	b := join(t)
-	w := base(1,
+	half, none, only4 := startRouter(t, offersUnicast), startRouter(t, offersUnicast), startRouter(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
+	b := startParallelSpeaker(t)
+	w := baseSet(1,
 		peerWorker("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),
 		peerWorker("none", none, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4, w.DiscardIPv6 = netip.Addr{}, netip.Addr{} }),
 		peerWorker("neither", none, func(w *wanted.Router) { w.Address, w.IPv4, w.IPv6 = netip.MustParseAddr("127.0.0.99"), false, false }),
@@ -354,8 +354,8 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 	four, six := blackhole(t, "203.0.113.7/32"), blackhole(t, "2001:db8::1/128")
 	w.Routes = []*wanted.Route{four, six}
 	b.set(w)
-	wait(t, half, "the IPv6 route", has(six.Key))
-	wait(t, only4, "the IPv4 route", has(four.Key))
+	waitRoutes(t, half, "the IPv6 route", has(six.Key))
+	waitRoutes(t, only4, "the IPv4 route", has(four.Key))
 	b.waitStates("half", map[flowspec.Key]wanted.RouteState{four.Key: wanted.RouteRefused, six.Key: wanted.RouteSent})
 	b.waitStates("only4", map[flowspec.Key]wanted.RouteState{four.Key: wanted.RouteSent, six.Key: wanted.RouteNoFamily})
 	b.waitStates("none", map[flowspec.Key]wanted.RouteState{four.Key: wanted.RouteRefused, six.Key: wanted.RouteRefused})
@@ -376,12 +376,12 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 		t.Errorf("router without next hops had %d sessions, want 0", len(none.Sessions()))
 	}
 	// The router is dialled once it has a next hop.
-	w = base(2, w.Routers...)
+	w = baseSet(2, w.Routers...)
 	w.Routers = slices.Clone(w.Routers)
 	w.Routers[1].DiscardIPv4 = netip.MustParseAddr(discard4)
 	w.Routes = []*wanted.Route{four, six}
 	if err := b.Set(context.Background(), w); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, none, "the IPv4 route", has(four.Key))
+	waitRoutes(t, none, "the IPv4 route", has(four.Key))
 }

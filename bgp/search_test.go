@@ -11,34 +11,34 @@ import (
 // TestQuarantineAfterConsecutiveFailedTrials checks that a rule is quarantined after
 // maxTrialFailures failed trials, although new rules were sent during each of them. If another node
 // quarantines those new rules, they explain the failures, and the rule is not quarantined.
-func TestFailuresInARow(t *testing.T) {
+func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 	for name, found := range map[string]bool{"new rules are good": false, "another node finds them bad": true} {
 		t.Run(name, func(t *testing.T) {
-			s := newSessions(t)
-			s.want(1)
-			s.up()
+			s := newSessionDriver(t)
+			s.applyRules(1)
+			s.establish()
 			s.write()
-			s.wait(time.Minute)
-			s.want(1, 2)
+			s.advance(time.Minute)
+			s.applyRules(1, 2)
 			s.write()
-			s.end(complaint)
+			s.end(updateRejected)
 			for i := range byte(maxTrialFailures) {
-				s.up()
-				s.wait(2 * time.Second)
+				s.establish()
+				s.advance(2 * time.Second)
 				for len(s.n.woken) > 0 {
 					<-s.n.woken
 				}
 				if s.n.advanceTrial(s.now()); len(s.n.woken) == 0 {
 					t.Error("advanceTrial did not wake the worker, want a wake-up when a trial starts")
 				}
-				s.want(1, 2, 10+i)
+				s.applyRules(1, 2, 10+i)
 				s.write()
-				s.end(complaint)
+				s.end(updateRejected)
 				if found {
 					s.n.assigned.withheld = []wanted.Withheld{{Key: hostMatch(10 + i).Key(), Code: wanted.RefusedQuarantined}}
 					s.n.rib.selectRoutes(s.now())
 				}
-				s.want(1, 2)
+				s.applyRules(1, 2)
 			}
 			if _, is := s.n.suspects.quarantined[hostMatch(2).Key()]; is == found || len(s.n.suspects.quarantined) > 1 {
 				t.Errorf("quarantined = %q, want at most one rule, and host 2 quarantined = %t", s.n.suspects.quarantined, !found)
@@ -53,16 +53,16 @@ func TestFailuresInARow(t *testing.T) {
 // TestReleaseMakesProvenRulesSuspectAgain covers a router that starts to reject a rule that it
 // accepted before, while each session also carries a new rule. The old rule becomes a suspect only
 // after an operator's release has discarded its proof.
-func TestReleaseForgetsProofs(t *testing.T) {
-	s := newSessions(t)
-	s.want(1)
-	s.up()
+func TestReleaseMakesProvenRulesSuspectAgain(t *testing.T) {
+	s := newSessionDriver(t)
+	s.applyRules(1)
+	s.establish()
 	s.write()
-	s.wait(time.Minute)
+	s.advance(time.Minute)
 	suspectedWith := func(fresh byte) bool {
-		s.want(1, fresh)
+		s.applyRules(1, fresh)
 		s.write()
-		s.end(complaint)
+		s.end(updateRejected)
 		return slices.Contains(s.n.suspects.keys(), hostMatch(1).Key())
 	}
 	if suspectedWith(2) {
@@ -70,7 +70,7 @@ func TestReleaseForgetsProofs(t *testing.T) {
 	}
 	s.n.releaseRequested.Store(true)
 	s.n.applyReleaseRequest(s.now())
-	if s.up(); !suspectedWith(3) {
+	if s.establish(); !suspectedWith(3) {
 		t.Error("after the release: the old rule is not a suspect, want it to be one")
 	}
 }

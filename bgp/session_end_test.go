@@ -13,35 +13,40 @@ import (
 // TestProvenRulesStayProvenAfterBrokenSession checks which rules become suspects when a router
 // rejects an UPDATE after its previous session broke. A rule that it had held for a minute stays
 // proven, but one that it had held for a second does not.
-func TestSuspectsAfterABrokenSession(t *testing.T) {
+func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
 	for name, c := range map[string]struct {
-		meanwhile func(s *sessions)
+		meanwhile func(s *sessionDriver)
 		suspects  []byte
 	}{
-		"nothing else happens":                        {func(*sessions) {}, []byte{2}},
-		"the rules are withdrawn and announced again": {func(s *sessions) { s.want(); s.want(1, 2) }, []byte{2}},
-		"the rules are replaced":                      {func(s *sessions) { s.med++; s.want(1, 2) }, []byte{2}},
-		"a session breaks before its turn":            {func(s *sessions) { s.endWhileItWaits(lineBroke) }, []byte{2}},
-		"a session breaks before any write":           {func(s *sessions) { s.up(); s.wait(time.Minute); s.end(lineBroke) }, []byte{2}},
-		"a rejection before the session's turn":       {func(s *sessions) { s.endWhileItWaits(complaint) }, []byte{1, 2}},
-		"a session is reset":                          {func(s *sessions) { s.up(); s.write(); s.wait(time.Minute); s.n.resetStuckSession(s.now()) }, []byte{2}},
-		"proofs are forgotten":                        {func(s *sessions) { s.n.suspects.forgetProofs(s.n.rib) }, []byte{1, 2}},
+		"nothing else happens":                        {func(*sessionDriver) {}, []byte{2}},
+		"the rules are withdrawn and announced again": {func(s *sessionDriver) { s.applyRules(); s.applyRules(1, 2) }, []byte{2}},
+		"the rules are replaced":                      {func(s *sessionDriver) { s.med++; s.applyRules(1, 2) }, []byte{2}},
+		"a session breaks before its turn":            {func(s *sessionDriver) { s.endBeforeTurn(connectionLost) }, []byte{2}},
+		"a session breaks before any write":           {func(s *sessionDriver) { s.establish(); s.advance(time.Minute); s.end(connectionLost) }, []byte{2}},
+		"a rejection before the session's turn":       {func(s *sessionDriver) { s.endBeforeTurn(updateRejected) }, []byte{1, 2}},
+		"a session is reset": {func(s *sessionDriver) {
+			s.establish()
+			s.write()
+			s.advance(time.Minute)
+			s.n.resetStuckSession(s.now())
+		}, []byte{2}},
+		"proofs are forgotten": {func(s *sessionDriver) { s.n.suspects.forgetProofs(s.n.rib) }, []byte{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSessions(t)
-			s.want(1)
-			s.up()
+			s := newSessionDriver(t)
+			s.applyRules(1)
+			s.establish()
 			s.write()
-			s.wait(time.Minute)
-			s.want(1, 2)
+			s.advance(time.Minute)
+			s.applyRules(1, 2)
 			s.write()
-			s.wait(time.Second)
-			s.end(lineBroke)
-			s.wait(time.Minute)
+			s.advance(time.Second)
+			s.end(connectionLost)
+			s.advance(time.Minute)
 			c.meanwhile(s)
-			s.up()
+			s.establish()
 			s.write()
-			s.end(complaint)
+			s.end(updateRejected)
 			var want []flowspec.Key
 			for _, h := range c.suspects {
 				want = append(want, hostMatch(h).Key())
@@ -56,20 +61,20 @@ func TestSuspectsAfterABrokenSession(t *testing.T) {
 // TestSessionEndBeforeTurnBlamesNoRuleOrLimit checks that a session that ends before its turn
 // counts as having sent nothing, whatever the previous session sent. It therefore yields neither a
 // max-prefix limit nor suspects.
-func TestSessionThatWaitedSentNothing(t *testing.T) {
-	s := newSessions(t)
-	s.want(1, 2, 3)
-	s.up()
+func TestSessionEndBeforeTurnBlamesNoRuleOrLimit(t *testing.T) {
+	s := newSessionDriver(t)
+	s.applyRules(1, 2, 3)
+	s.establish()
 	s.write()
-	s.end(lineBroke)
-	if s.endWhileItWaits(overLimit); len(s.n.limits.byFamily) > 0 {
+	s.end(connectionLost)
+	if s.endBeforeTurn(maxPrefixExceeded); len(s.n.limits.byFamily) > 0 {
 		t.Errorf("learned a limit of %d routes, want no limit", s.n.limits.byFamily[flowspec.IPv4].allowed)
 	}
-	if s.endWhileItWaits(complaint); s.n.suspects.hasSuspects() {
+	if s.endBeforeTurn(updateRejected); s.n.suspects.hasSuspects() {
 		t.Errorf("suspects = %s, want none", s.n.suspects.queue)
 	}
 	s.med++
-	s.offer(1, 2, 3)
+	s.assignRules(1, 2, 3)
 	s.n.applyAssignment(s.now())
 	if got, want := s.n.rib.transitionalRoutes()[hostMatch(1).Key()], (routeProgress{state: wanted.RouteNoSession}); got != want {
 		t.Errorf("progress of a rule that waits to be replaced = %+v, want %+v", got, want)
@@ -79,15 +84,15 @@ func TestSessionThatWaitedSentNothing(t *testing.T) {
 // TestQueuedCountIsResetForNextSession checks that updates that a broken session did not write do
 // not count as queued in the next session. Otherwise the router would appear to have stopped
 // reading.
-func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
+func TestQueuedCountIsResetForNextSession(t *testing.T) {
 	for family, want := range map[flowspec.Family]int64{flowspec.IPv4: 2, flowspec.IPv6: 0} {
-		s := newSessions(t)
-		s.want(1, 2, 3)
-		s.up()
-		s.want(1, 2)
-		s.end(lineBroke)
-		s.want(1, 4)
-		s.upFor(family)
+		s := newSessionDriver(t)
+		s.applyRules(1, 2, 3)
+		s.establish()
+		s.applyRules(1, 2)
+		s.end(connectionLost)
+		s.applyRules(1, 4)
+		s.establishFor(family)
 		if owed := s.n.rib.progress.queued.Load(); owed != want {
 			t.Errorf("%s session: %d updates are queued at the start, want %d", family, owed, want)
 		}
@@ -100,25 +105,25 @@ func TestNextSessionOwesOnlyItsOwn(t *testing.T) {
 // TestSessionLossAndNewPlanDoNotScanTable checks that a worker handles a lost connection and a new
 // plan without visiting every table entry, even if pacing, a limit or suspects keep some rules from
 // the router.
-func TestEndReadsNoEntry(t *testing.T) {
-	for name, prepare := range map[string]func(s *sessions){
-		"router has all rules":       func(*sessions) {},
-		"router is paced":            func(s *sessions) { s.pace = 2 },
-		"router is at MaxRoutes":     func(s *sessions) { s.most = 2 },
-		"router has a learned limit": func(s *sessions) { s.want(1, 3, 4, 5); s.up(); s.write(); s.end(overLimit) },
-		"router has suspects":        func(s *sessions) { s.want(4, 5); s.up(); s.write(); s.end(complaint) },
+func TestSessionLossAndNewPlanDoNotScanTable(t *testing.T) {
+	for name, prepare := range map[string]func(s *sessionDriver){
+		"router has all rules":       func(*sessionDriver) {},
+		"router is paced":            func(s *sessionDriver) { s.pace = 2 },
+		"router is at MaxRoutes":     func(s *sessionDriver) { s.maxRoutes = 2 },
+		"router has a learned limit": func(s *sessionDriver) { s.applyRules(1, 3, 4, 5); s.establish(); s.write(); s.end(maxPrefixExceeded) },
+		"router has suspects":        func(s *sessionDriver) { s.applyRules(4, 5); s.establish(); s.write(); s.end(updateRejected) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSessions(t)
+			s := newSessionDriver(t)
 			prepare(s)
-			s.want(1, 3, 4, 5)
-			s.up()
+			s.applyRules(1, 3, 4, 5)
+			s.establish()
 			s.write()
-			s.wait(time.Second)
+			s.advance(time.Second)
 			// A scan would panic on this entry or load the rule again.
 			s.n.rib.table[hostMatch(1).Key()] = nil
-			s.offer(1, 2, 3, 4, 5)
-			s.n.peer.conn = &fakeSession{events: []session.Event{lineBroke}}
+			s.assignRules(1, 2, 3, 4, 5)
+			s.n.peer.conn = &fakeSession{events: []session.Event{connectionLost}}
 			s.n.step(t.Context(), s.now())
 			if s.n.peer.established || s.n.rib.table[hostMatch(2).Key()] == nil {
 				t.Fatalf("after step: established = %t, new rule loaded = %t; want false, true", s.n.peer.established, s.n.rib.table[hostMatch(2).Key()] != nil)
@@ -132,12 +137,12 @@ func TestEndReadsNoEntry(t *testing.T) {
 
 // TestPendingSessionEndDoesNotUndoRelease checks that an operator's release also discards the
 // max-prefix limit from a session end that the worker has not analyzed yet.
-func TestReleaseOutlastsAnEnd(t *testing.T) {
-	s := newSessions(t)
-	s.want(1, 2, 3)
-	s.up()
+func TestPendingSessionEndDoesNotUndoRelease(t *testing.T) {
+	s := newSessionDriver(t)
+	s.applyRules(1, 2, 3)
+	s.establish()
 	s.write()
-	s.n.handleEnded(overLimit, s.now())
+	s.n.handleEnded(maxPrefixExceeded, s.now())
 	s.n.releaseRequested.Store(true)
 	s.n.step(t.Context(), s.now())
 	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.excludedCount() > 0 {
@@ -147,7 +152,7 @@ func TestReleaseOutlastsAnEnd(t *testing.T) {
 
 // TestPendingSessionEndIsAnalyzedWithLatestSet checks that a Set that arrives while the analysis of
 // a session end waits for a turn affects the result of that analysis.
-func TestSetChangesWhileAnEndWaits(t *testing.T) {
+func TestPendingSessionEndIsAnalyzedWithLatestSet(t *testing.T) {
 	paced := func(a *assignment) { a.router.RulesPerSecond = 9 }
 	old := hostMatch(1).Key()
 	for name, c := range map[string]struct {
@@ -155,22 +160,22 @@ func TestSetChangesWhileAnEndWaits(t *testing.T) {
 		change func(*assignment)
 		holds  func(*peerWorker) bool
 	}{
-		"suspects survive a configuration change":         {complaint, paced, func(n *peerWorker) bool { return n.suspects.hasSuspects() }},
-		"a limit does not survive a configuration change": {overLimit, paced, func(n *peerWorker) bool { return len(n.limits.byFamily) == 0 }},
-		"a new ASN discards suspects and proofs": {complaint, func(a *assignment) { a.router.ASN++ }, func(n *peerWorker) bool {
+		"suspects survive a configuration change":         {updateRejected, paced, func(n *peerWorker) bool { return n.suspects.hasSuspects() }},
+		"a limit does not survive a configuration change": {maxPrefixExceeded, paced, func(n *peerWorker) bool { return len(n.limits.byFamily) == 0 }},
+		"a new ASN discards suspects and proofs": {updateRejected, func(a *assignment) { a.router.ASN++ }, func(n *peerWorker) bool {
 			return !n.suspects.hasSuspects() && !n.suspects.isEntryProven(n.rib.table[old])
 		}},
-		"a rule that another node found explains a failure": {complaint, func(a *assignment) {
+		"a rule that another node found explains a failure": {updateRejected, func(a *assignment) {
 			a.withheld = []wanted.Withheld{{Key: hostMatch(3).Key(), Code: wanted.RefusedQuarantined}}
 		}, func(n *peerWorker) bool { return len(n.suspects.quarantined) == 0 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSessions(t)
-			s.want(1)
-			s.up()
+			s := newSessionDriver(t)
+			s.applyRules(1)
+			s.establish()
 			s.write()
-			s.wait(time.Minute)
-			s.want(1, 2, 3)
+			s.advance(time.Minute)
+			s.applyRules(1, 2, 3)
 			s.write()
 			tried := hostMatch(2).Key()
 			*s.n.suspects = suspectRules{trial: map[flowspec.Key]bool{tried: true}, lastFailedKey: tried, failures: maxTrialFailures - 1}

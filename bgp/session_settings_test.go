@@ -16,13 +16,13 @@ import (
 
 // TestSessionHoldTimeAndSourceAddress checks that a session uses the hold time configured for its
 // router, and that FlowSpec, RTBH and upstream sessions each use their own source address.
-func TestSessionSettings(t *testing.T) {
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) {
+func TestSessionHoldTimeAndSourceAddress(t *testing.T) {
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) {
 		c.RTBHAddress, c.UpstreamAddress = netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
 	})
-	rules, holes := router(t), router(t, func(c *bgprouter.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
-	asks, toAsks := edge(t, "edge1")
-	b.set(base(1, toAsks, peerWorker("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), peerWorker("holes", holes, func(r *wanted.Router) {
+	rules, holes := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
+	asks, toAsks := startEdgeRouter(t, "edge1")
+	b.set(baseSet(1, toAsks, peerWorker("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), peerWorker("holes", holes, func(r *wanted.Router) {
 		r.Carries, r.DiscardIPv4 = wanted.RTBH, netip.MustParseAddr("192.0.2.1")
 	})))
 	type seen struct {
@@ -38,7 +38,7 @@ func TestSessionSettings(t *testing.T) {
 		{"blackholes", holes, seen{netip.MustParseAddr("127.0.0.2"), 30 * time.Second}},
 		{"blackholes for providers", asks, seen{netip.MustParseAddr("127.0.0.3"), 30 * time.Second}},
 	} {
-		s, err := row.router.WaitSession(timeout(t, time.Minute), netip.MustParseAddr("192.0.2.101"))
+		s, err := row.router.WaitSession(timeoutContext(t, time.Minute), netip.MustParseAddr("192.0.2.101"))
 		if err != nil {
 			t.Fatalf("%s: %v", row.name, err)
 		}
@@ -51,7 +51,7 @@ func TestSessionSettings(t *testing.T) {
 // TestConfigSource checks that Source selects the local address by the router's address family and
 // kind of session, and falls back from the upstream address to the RTBH address and then to the
 // FlowSpec address.
-func TestSource(t *testing.T) {
+func TestConfigSource(t *testing.T) {
 	address := netip.MustParseAddr
 	four, six, holes, holes6, asks, asks6 := address("192.0.2.1"), address("2001:db8::1"), address("192.0.2.2"), address("2001:db8::2"), address("192.0.2.3"), address("2001:db8::3")
 	all := bgp.Config{LocalAddress: four, LocalIPv6: six, RTBHAddress: holes, RTBHIPv6: holes6, UpstreamAddress: asks, UpstreamIPv6: asks6}

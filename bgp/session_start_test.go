@@ -15,20 +15,20 @@ import (
 
 // TestRoutersAreDialledWithoutDelay checks that ten sessions are established within 500 ms. GoBGP
 // by itself would wait for a random time of up to a second.
-func TestSessionsAreUpAtOnce(t *testing.T) {
+func TestRoutersAreDialledWithoutDelay(t *testing.T) {
 	const routers, tries, within = 10, 5, 500 * time.Millisecond
 	quickest := time.Hour // the best of several tries, since the machine may be busy
 	for try := 0; try < tries && quickest > within; try++ {
-		w := base(1)
+		w := baseSet(1)
 		var all []*bgprouter.Router
 		for i := range routers {
-			all = append(all, router(t))
+			all = append(all, startRouter(t))
 			w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), all[i]))
 		}
-		began, b := time.Now(), start(t)
+		began, b := time.Now(), startSpeaker(t)
 		b.set(w)
 		for _, r := range all {
-			if _, err := r.WaitSession(timeout(t, patience), netip.MustParseAddr("192.0.2.101")); err != nil {
+			if _, err := r.WaitSession(timeoutContext(t, waitTimeout), netip.MustParseAddr("192.0.2.101")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -43,21 +43,21 @@ func TestSessionsAreUpAtOnce(t *testing.T) {
 // TestStartOfASession checks that a session begins with the most urgent rule. End-of-RIB must be
 // sent once per family, after all rules, and only if graceful restart was negotiated.
 func TestStartOfASession(t *testing.T) {
-	restarts := router(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
-	plain := router(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := base(1, peerWorker("restarts", restarts), peerWorker("plain", plain))
+	restarts := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+	plain := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+	w := baseSet(1, peerWorker("restarts", restarts), peerWorker("plain", plain))
 	w.Routes = hosts(5000)
 	urgent := w.Routes[4321]
 	urgent.Urgency++
 	b.set(w)
 	for _, r := range []*bgprouter.Router{restarts, plain} {
-		wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	}
 	w.Revision, w.Routes = 2, w.Routes[1:]
 	b.set(w)
 	for r, want := range map[*bgprouter.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
-		wait(t, r, "a withdrawal", has(keysOf(w.Routes...)...))
+		waitRoutes(t, r, "a withdrawal", has(keysOf(w.Routes...)...))
 		var markers []flowspec.Family
 		for i, u := range r.Updates() {
 			switch {
@@ -78,16 +78,16 @@ func TestStartOfASession(t *testing.T) {
 // TestRouteRefresh checks that a ROUTE-REFRESH makes the speaker resend the current routes of that
 // family, and no others (RFC 2918).
 func TestRouteRefresh(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+	r := startRouter(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	const rules = 2500 // more than two batches
 	w.Routes = append(hosts(rules+1), discard(t, "2001:db8::1/128"))
 	b.set(w)
-	wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	w.Revision, w.Routes = 2, w.Routes[1:]
 	b.set(w)
-	wait(t, r, "one rule less", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "one rule less", has(keysOf(w.Routes...)...))
 	waitStatus(t, b, "all rules sent", func() bool { return b.session("r1").Sent == rules+1 })
 	if err := r.Refresh(1, flowspec.IPv4); err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestRouteRefresh(t *testing.T) {
 	waitStatus(t, b, "the IPv4 rules again", func() bool { announced, _ := r.Counts(); return announced >= 2*rules+2 })
 	w.Revision, w.Routes = 3, []*wanted.Route{}
 	b.set(w)
-	wait(t, r, "nothing", has())
+	waitRoutes(t, r, "nothing", has())
 	if announced, withdrawn := r.Counts(); announced != 2*rules+2 || withdrawn != rules+2 {
 		t.Errorf("%d announcements and %d withdrawals, want %d and %d", announced, withdrawn, 2*rules+2, rules+2)
 	}

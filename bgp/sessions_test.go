@@ -12,33 +12,33 @@ import (
 
 // The ways in which a session ends in these tests.
 var (
-	lineBroke = session.Ended{}
-	complaint = session.Ended{Received: &session.Notification{Code: 3}}
-	overLimit = session.Ended{Received: &session.Notification{Code: 6, Subcode: 1}}
+	connectionLost    = session.Ended{}
+	updateRejected    = session.Ended{Received: &session.Notification{Code: 3}}
+	maxPrefixExceeded = session.Ended{Received: &session.Notification{Code: 6, Subcode: 1}}
 )
 
 // sessionDriver steps a peerWorker through sessions by hand. Its clock moves only when advance is
 // called.
-type sessions struct {
-	*twin
-	t        *testing.T
-	last     *setDiff
-	revision uint64
-	most     int
-	pace     int    // rules per second
-	med      uint32 // MED of the rules in later plans
-	at       wanted.Instant
+type sessionDriver struct {
+	*workerFixture
+	t         *testing.T
+	last      *setDiff
+	revision  uint64
+	maxRoutes int
+	pace      int    // rules per second
+	med       uint32 // MED of the rules in later plans
+	at        wanted.Instant
 }
 
-func newSessions(t *testing.T) *sessions {
-	s := &sessions{t: t, twin: newTwin(t), most: 40, at: wanted.Instant(time.Hour)}
+func newSessionDriver(t *testing.T) *sessionDriver {
+	s := &sessionDriver{t: t, workerFixture: newWorkerFixture(t), maxRoutes: 40, at: wanted.Instant(time.Hour)}
 	s.n.elapsed, s.n.cfg.provenAfter = func() wanted.Instant { return s.at }, defaultProvenAfter
 	return s
 }
 
-func (s *sessions) wait(d time.Duration) { s.at += wanted.Instant(d) }
+func (s *sessionDriver) advance(d time.Duration) { s.at += wanted.Instant(d) }
 
-func (s *sessions) now() time.Time { return time.Unix(0, int64(s.at)) }
+func (s *sessionDriver) now() time.Time { return time.Unix(0, int64(s.at)) }
 
 func hostMatch(host byte) flowspec.Match {
 	return matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
@@ -46,7 +46,7 @@ func hostMatch(host byte) flowspec.Match {
 
 // assignRules assigns the worker a plan with one rule for each host. The worker does not apply it
 // yet.
-func (s *sessions) offer(hosts ...byte) {
+func (s *sessionDriver) assignRules(hosts ...byte) {
 	const never = wanted.Instant(100 * time.Hour)
 	s.revision++
 	set := &wanted.Set{Revision: s.revision, LeaseUntil: never, Official: prefixes("10.0.0.0/8")}
@@ -63,21 +63,21 @@ func (s *sessions) offer(hosts ...byte) {
 	}
 	s.b.loadSet(set, d)
 	s.last = d
-	s.n.assign(&assignment{plan: s.b.buildPlan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: s.most, RulesPerSecond: s.pace}})
+	s.n.assign(&assignment{plan: s.b.buildPlan(s.at), router: wanted.Router{Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, MaxRoutes: s.maxRoutes, RulesPerSecond: s.pace}})
 }
 
 // applyRules assigns and applies a plan with one rule for each host, and queues the resulting
 // announcements and withdrawals.
-func (s *sessions) want(hosts ...byte) {
-	s.offer(hosts...)
+func (s *sessionDriver) applyRules(hosts ...byte) {
+	s.assignRules(hosts...)
 	s.n.applyAssignment(s.now())
 	s.n.rib.queueUpdates(s.now())
 }
 
 // establish starts an IPv4 session. It writes no updates.
-func (s *sessions) up() { s.upFor(flowspec.IPv4) }
+func (s *sessionDriver) establish() { s.establishFor(flowspec.IPv4) }
 
-func (s *sessions) upFor(f flowspec.Family) {
+func (s *sessionDriver) establishFor(f flowspec.Family) {
 	s.n.rib.loadTable(s.now())
 	s.n.peer.conn = &fakeSession{}
 	s.n.markUp(session.Established{Families: []flowspec.Family{f}}, s.now())
@@ -85,21 +85,21 @@ func (s *sessions) upFor(f flowspec.Family) {
 }
 
 // write marks all queued announcements as written, as the outbox would.
-func (s *sessions) write() {
+func (s *sessionDriver) write() {
 	for _, e := range s.n.rib.unacked {
-		s.n.written(&e.announcement)
+		s.n.markWritten(&e.announcement)
 	}
 	s.n.rib.pruneCompletedUpdates(s.now())
 }
 
-func (s *sessions) end(ev session.Ended) {
+func (s *sessionDriver) end(ev session.Ended) {
 	s.n.handleEnded(ev, s.now())
 	s.n.learnFromSessionEnd(s.now())
 }
 
 // endBeforeTurn establishes a session and ends it before the worker has had a turn to send the
 // table.
-func (s *sessions) endWhileItWaits(ev session.Ended) {
+func (s *sessionDriver) endBeforeTurn(ev session.Ended) {
 	s.n.handleEstablished(session.Established{HoldTime: time.Minute}, s.now())
 	s.end(ev)
 }

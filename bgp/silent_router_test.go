@@ -16,7 +16,7 @@ import (
 
 // silentRouter listens on the returned address. It writes greeting to each connection that it
 // accepts, and then neither reads nor writes. The channel receives a value for each connection.
-func silentRouter(t *testing.T, says []byte) (netip.AddrPort, <-chan struct{}) {
+func silentRouter(t *testing.T, greeting []byte) (netip.AddrPort, <-chan struct{}) {
 	t.Helper()
 	nearby := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { // for TTL security
 		var set error
@@ -36,7 +36,7 @@ func silentRouter(t *testing.T, says []byte) (netip.AddrPort, <-chan struct{}) {
 				return
 			}
 			defer c.Close()
-			if _, err := c.Write(says); err != nil {
+			if _, err := c.Write(greeting); err != nil {
 				t.Error(err)
 			}
 			dialled <- struct{}{}
@@ -68,7 +68,7 @@ func TestSilentRouters(t *testing.T) {
 		{"refusing with TTL security", refusal, true, "set AS 65001 for us on the router"},
 		{"shut down", closed, false, `administrative shutdown; its operator says "back at 4"`},
 	}
-	w := base(1)
+	w := baseSet(1)
 	dialled := map[string]<-chan struct{}{}
 	for _, row := range rows {
 		at, dials := silentRouter(t, row.says)
@@ -78,9 +78,9 @@ func TestSilentRouters(t *testing.T) {
 			TTLSecurity: row.ttl,
 		})
 	}
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.HoldTime = 3 * time.Second })
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.HoldTime = 3 * time.Second })
 	b.set(w)
-	ctx := timeout(t, time.Minute)
+	ctx := timeoutContext(t, time.Minute)
 	for _, row := range rows {
 		for range 2 {
 			select {

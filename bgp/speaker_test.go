@@ -31,10 +31,10 @@ func TestAttributes(t *testing.T) {
 		{"eBGP", 65010, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
 		{"iBGP", ourASN, bgprouter.Route{LocalPref: 100}},
 	}
-	w := base(1)
+	w := baseSet(1)
 	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
-		routers[i] = router(t, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
+		routers[i] = startRouter(t, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
 		w.Routers = append(w.Routers, peerWorker(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
 	}
 	for i, text := range []string{"203.0.113.0/25", "2001:db8:1::/48"} {
@@ -42,10 +42,10 @@ func TestAttributes(t *testing.T) {
 		w.Routes[i].MED = 4_294_967_000 + uint32(i)
 		w.Routes[i].Rule.Actions[0].ASN = ourASN
 	}
-	b := join(t)
+	b := startParallelSpeaker(t)
 	b.set(w)
 	for i, c := range rows {
-		wait(t, routers[i], c.name+": two rules", has(keysOf(w.Routes...)...))
+		waitRoutes(t, routers[i], c.name+": two rules", has(keysOf(w.Routes...)...))
 		for _, want := range w.Routes {
 			got, _ := routers[i].Table().Best(want.Key)
 			exp := c.want
@@ -65,16 +65,16 @@ func TestAttributes(t *testing.T) {
 // TestManyRulesOverExtendedMessages checks that 3,001 rules, including the longest safe one, arrive
 // over a session with extended messages, and that no UPDATE exceeds 4,096 octets nevertheless.
 func TestManyRulesOverExtendedMessages(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+	r := startRouter(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(3000)
 	longest := route(netip.MustParsePrefix("2001:db8::1/128"), flowspec.Discard())
 	longest.Rule.Match = bgp.LongestSafe()
 	longest.Key = longest.Rule.Match.Key()
 	w.Routes = append(w.Routes, longest)
 	b.set(w)
-	wait(t, r, "3,001 rules", func(t bgprouter.Table) bool { return t.Len() == 3001 })
+	waitRoutes(t, r, "3,001 rules", func(t bgprouter.Table) bool { return t.Len() == 3001 })
 	if best, ok := r.Table().Best(longest.Key); !ok || !best.Rule.Equal(longest.Rule) {
 		t.Errorf("longest rule arrived as %q, want %q", best.Rule, longest.Rule)
 	}
@@ -94,10 +94,10 @@ func TestManyRulesOverExtendedMessages(t *testing.T) {
 //
 // The router is an iBGP neighbour and announces its rules with a higher LOCAL_PREF, so they would
 // win over ours if they were used.
-func TestLocalOnly(t *testing.T) {
-	r1 := router(t, func(c *bgprouter.Config) { c.ASN = ourASN })
-	r2 := router(t)
-	b := join(t)
+func TestRulesFromRoutersAreIgnored(t *testing.T) {
+	r1 := startRouter(t, func(c *bgprouter.Config) { c.ASN = ourASN })
+	r2 := startRouter(t)
+	b := startParallelSpeaker(t)
 	theirs := discard(t, "203.0.113.128/25")
 	ours := discard(t, "203.0.113.0/25")
 	for _, route := range []*wanted.Route{theirs, ours} {
@@ -105,11 +105,11 @@ func TestLocalOnly(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w := base(1, peerWorker("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("r2", r2))
+	w := baseSet(1, peerWorker("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("r2", r2))
 	w.Routes = []*wanted.Route{ours}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{r1, r2} {
-		wait(t, r, "our rule", has(ours.Key))
+		waitRoutes(t, r, "our rule", has(ours.Key))
 	}
 	// A later change must still be sent, and the router's own rules must not be.
 	if err := r1.Announce(bgprouter.Route{Rule: discard(t, "203.0.113.200/32").Rule}); err != nil {
@@ -119,14 +119,14 @@ func TestLocalOnly(t *testing.T) {
 	w.Revision, w.Routes = 2, []*wanted.Route{ours, more}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{r1, r2} {
-		wait(t, r, "our rules", has(ours.Key, more.Key))
+		waitRoutes(t, r, "our rules", has(ours.Key, more.Key))
 	}
 	if h := append(r1.History(theirs.Key), r2.History(theirs.Key)...); len(h) > 0 {
 		t.Errorf("history of the router's own rule = %v, want it empty because the rule must not be propagated", h)
 	}
-	b.set(base(3, w.Routers...))
+	b.set(baseSet(3, w.Routers...))
 	for _, r := range []*bgprouter.Router{r1, r2} {
-		wait(t, r, "nothing", has())
+		waitRoutes(t, r, "nothing", has())
 		if announced, withdrawn := r.Counts(); announced != 2 || withdrawn != 2 {
 			t.Errorf("%d rules announced and %d withdrawn, want 2 and 2", announced, withdrawn)
 		}
@@ -135,9 +135,9 @@ func TestLocalOnly(t *testing.T) {
 
 // TestRoutesReachOnlyTheirGroupsAndFamilies checks that a route is sent only to the routers that
 // are in its groups and have its family enabled, and that it moves when its groups change.
-func TestGroupsAndFamilies(t *testing.T) {
-	r1, r2, r3 := router(t), router(t), router(t)
-	b := join(t)
+func TestRoutesReachOnlyTheirGroupsAndFamilies(t *testing.T) {
+	r1, r2, r3 := startRouter(t), startRouter(t), startRouter(t)
+	b := startParallelSpeaker(t)
 	group := func(g string) func(*wanted.Router) { return func(w *wanted.Router) { w.Group = g } }
 	routers := []wanted.Router{
 		peerWorker("r1", r1, group("transit")), peerWorker("r2", r2, group("peering")),
@@ -146,22 +146,22 @@ func TestGroupsAndFamilies(t *testing.T) {
 	a, c, none, six := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32"), discard(t, "203.0.113.3/32"), discard(t, "2001:db8::1/128")
 	a.Groups, c.Groups, none.Groups = []string{"transit"}, []string{"transit", "peering"}, nil
 	six.Groups = []string{"peering"}
-	w := base(1, routers...)
+	w := baseSet(1, routers...)
 	w.Routes = []*wanted.Route{a, c, none, six}
 	b.set(w)
-	wait(t, r1, "transit", has(a.Key, c.Key))
-	wait(t, r2, "peering", has(c.Key, six.Key))
-	wait(t, r3, "peering without IPv6", has(c.Key))
+	waitRoutes(t, r1, "transit", has(a.Key, c.Key))
+	waitRoutes(t, r2, "peering", has(c.Key, six.Key))
+	waitRoutes(t, r3, "peering without IPv6", has(c.Key))
 
 	a2, c2 := *a, *c
 	a2.Groups, c2.Groups = []string{"peering"}, []string{"transit"}
-	w = base(2, routers...)
+	w = baseSet(2, routers...)
 	w.Routes = []*wanted.Route{&a2, &c2}
 	b.set(w)
-	wait(t, r1, "transit after the change", has(c.Key))
-	wait(t, r2, "peering after the change", has(a.Key))
-	wait(t, r3, "peering after the change", has(a.Key))
-	waitReached(t, b, 2)
+	waitRoutes(t, r1, "transit after the change", has(c.Key))
+	waitRoutes(t, r2, "peering after the change", has(a.Key))
+	waitRoutes(t, r3, "peering after the change", has(a.Key))
+	waitSettled(t, b, 2)
 	if h := append(r1.History(none.Key), r2.History(none.Key)...); len(h) > 0 {
 		t.Errorf("history of the route without groups = %v, want it empty", h)
 	}
@@ -170,7 +170,7 @@ func TestGroupsAndFamilies(t *testing.T) {
 	// routes.
 	w.Revision, w.Routers = 3, routers[:1]
 	b.set(w)
-	if err := r2.Wait(timeout(t, patience), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[0].Down.IsZero() }); err != nil {
+	if err := r2.Wait(timeoutContext(t, waitTimeout), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[0].Down.IsZero() }); err != nil {
 		t.Fatal(err)
 	}
 	if got := r2.Sessions()[0].Why; !strings.Contains(got, "notification 6/3") {
@@ -178,32 +178,32 @@ func TestGroupsAndFamilies(t *testing.T) {
 	}
 	w.Revision, w.Routers = 4, routers
 	b.set(w)
-	wait(t, r2, "a router that is back", has(a.Key))
-	waitReached(t, b, 4)
+	waitRoutes(t, r2, "a router that is back", has(a.Key))
+	waitSettled(t, b, 4)
 }
 
 // TestDeadlines checks that routes are withdrawn at their NotAfter and when the lease expires,
 // without a further call of Set.
 func TestDeadlines(t *testing.T) {
-	r := router(t)
-	b := join(t)
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r)
 	short, long := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
 	short.NotAfter, long.NotAfter = b.clock.in(time.Hour), b.clock.in(3*time.Hour)
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.LeaseUntil = b.clock.in(2 * time.Hour)
 	w.Routes = []*wanted.Route{short, long}
 	b.set(w)
-	wait(t, r, "both", has(short.Key, long.Key))
+	waitRoutes(t, r, "both", has(short.Key, long.Key))
 
-	b.clock.pass(time.Hour)
-	wait(t, r, "the longer one", has(long.Key))
+	b.clock.advance(time.Hour)
+	waitRoutes(t, r, "the longer one", has(long.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{short.Key: wanted.RouteExpired, long.Key: wanted.RouteSent})
 	// Renewing the lease does not bring back the expired route, although it is still in the Set.
 	w.Revision, w.LeaseUntil = 2, b.clock.in(90*time.Minute)
 	b.set(w)
-	waitReached(t, b, 2)
-	b.clock.pass(65 * time.Minute)
+	waitSettled(t, b, 2)
+	b.clock.advance(65 * time.Minute)
 	st := b.Status()
 	if left := time.Duration(st.LeaseUntil - st.At); left <= 0 || left > 30*time.Minute {
 		t.Errorf("lease of %s left, want about 25 min", left)
@@ -211,37 +211,37 @@ func TestDeadlines(t *testing.T) {
 	if !r.Table().Has(long.Key) {
 		t.Error("route was withdrawn before the renewed lease expired, want it still announced")
 	}
-	b.clock.pass(30 * time.Minute)
-	wait(t, r, "nothing after the lease", has())
+	b.clock.advance(30 * time.Minute)
+	waitRoutes(t, r, "nothing after the lease", has())
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{short.Key: wanted.RouteExpired, long.Key: wanted.RouteExpired})
 
 	w.Revision, w.LeaseUntil = 3, b.clock.in(time.Hour)
 	w.Routes = []*wanted.Route{short, long}
 	b.set(w)
-	wait(t, r, "the route with a new lease", has(long.Key))
+	waitRoutes(t, r, "the route with a new lease", has(long.Key))
 	again := *long
 	// Expires in real time, without advancing the clock.
 	again.NotAfter = b.clock.in(time.Second / 2)
 	w.Revision, w.Routes = 4, []*wanted.Route{short, &again}
 	b.set(w)
-	wait(t, r, "nothing after half a second", has())
+	waitRoutes(t, r, "nothing after half a second", has())
 }
 
 // TestNewlyRefusedRouteIsWithdrawn checks that an announced route is withdrawn as soon as a Set's
 // protected or official prefixes make the guard refuse it.
-func TestRefusedIsWithdrawn(t *testing.T) {
-	r := router(t)
-	b := join(t)
+func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
 	to := peerWorker("r1", r)
 	good, bad := discard(t, "203.0.113.0/25"), discard(t, "203.0.113.128/25")
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{good, bad}
 	b.set(w)
-	wait(t, r, "both", has(good.Key, bad.Key))
+	waitRoutes(t, r, "both", has(good.Key, bad.Key))
 
 	w.Revision, w.Protected = 2, []netip.Prefix{netip.MustParsePrefix("203.0.113.200/31")}
 	b.set(w)
-	wait(t, r, "only the permitted rule", has(good.Key))
+	waitRoutes(t, r, "only the permitted rule", has(good.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{good.Key: wanted.RouteSent, bad.Key: wanted.RouteRefused})
 	session := b.session("r1")
 	for _, s := range session.Routes {
@@ -259,12 +259,12 @@ func TestRefusedIsWithdrawn(t *testing.T) {
 
 	w.Revision, w.Protected, w.Official = 3, nil, nil
 	b.set(w)
-	wait(t, r, "nothing without official space", has())
+	waitRoutes(t, r, "nothing without official space", has())
 
-	w = base(4, to)
+	w = baseSet(4, to)
 	w.Routes = []*wanted.Route{good, bad}
 	b.set(w)
-	wait(t, r, "both again", has(good.Key, bad.Key))
+	waitRoutes(t, r, "both again", has(good.Key, bad.Key))
 	if err := b.Set(context.Background(), wanted.Set{}); !errors.Is(err, bgp.ErrUnset) {
 		t.Errorf("Set(zero Set) = %v, want ErrUnset", err)
 	}
@@ -276,14 +276,14 @@ func TestRefusedIsWithdrawn(t *testing.T) {
 // TestStoppedReaderIsNoticed checks that the session of a router that stops reading is reported as
 // stuck and then reset, and that another router keeps receiving updates in the meantime.
 func TestStoppedReaderIsNoticed(t *testing.T) {
-	lazy := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 4096 })
-	brisk := router(t)
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
+	lazy := startRouter(t, func(c *bgprouter.Config) { c.ReadBuffer = 4096 })
+	brisk := startRouter(t)
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
 	routers := []wanted.Router{
 		peerWorker("brisk", brisk, func(w *wanted.Router) { w.Group = "brisk" }), peerWorker("lazy", lazy),
 	}
 	set := func(rev uint64, n int) wanted.Set {
-		w := base(rev, routers...)
+		w := baseSet(rev, routers...)
 		w.Routes = append(hosts(n), discard(t, "203.0.113.1/32"))
 		// A distinct MED forces each rule into its own UPDATE.
 		for i := range w.Routes {
@@ -301,13 +301,13 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	}
 	w := set(1, 10)
 	b.set(w)
-	wait(t, lazy, "ten rules", has(keysOf(w.Routes[:10]...)...))
-	wait(t, brisk, "one rule", newest(w))
+	waitRoutes(t, lazy, "ten rules", has(keysOf(w.Routes[:10]...)...))
+	waitRoutes(t, brisk, "one rule", newest(w))
 
 	lazy.StopReading()
 	// Keep sending Sets until the socket buffers to the lazy router are full and its session is
 	// reset.
-	ctx := timeout(t, patience)
+	ctx := timeoutContext(t, waitTimeout)
 	served := 0 // sets that reached the brisk router while the other one was stuck
 	for rev := uint64(2); b.session("lazy").Resets == 0; rev++ {
 		if ctx.Err() != nil {
@@ -315,7 +315,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 		}
 		w = set(rev, 1000)
 		b.set(w)
-		wait(t, brisk, "its rule", newest(w))
+		waitRoutes(t, brisk, "its rule", newest(w))
 		if b.session("lazy").State == wanted.SessionStuck {
 			served++
 		}
@@ -327,7 +327,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 		t.Errorf("LastError = %q, want it to contain %q", got, "stopped reading")
 	}
 	lazy.StartReading()
-	wait(t, lazy, "all rules after the reset", func(t bgprouter.Table) bool {
+	waitRoutes(t, lazy, "all rules after the reset", func(t bgprouter.Table) bool {
 		best, ok := t.Best(w.Routes[999].Key)
 		return t.Len() == 1000 && ok && best.MED == w.Routes[999].MED
 	})
@@ -336,13 +336,13 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 // TestSessionLoss checks that the whole table is soon sent again after a reset by the router and
 // after a lost connection.
 func TestSessionLoss(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	all := func(t bgprouter.Table) bool { return t.Len() == 100 }
-	wait(t, r, "100 rules", all)
+	waitRoutes(t, r, "100 rules", all)
 	quickest := time.Hour
 	for i, c := range []struct {
 		end  func(bgprouter.SessionID) error
@@ -355,8 +355,8 @@ func TestSessionLoss(t *testing.T) {
 		if err := c.end(bgprouter.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
-		lost(t, r, i+1)
-		wait(t, r, "100 rules again", all)
+		waitSessionDown(t, r, i+1)
+		waitRoutes(t, r, "100 rules again", all)
 		quickest = min(quickest, time.Since(begin))
 		if got := b.session("r1").LastError; !strings.Contains(got, c.want) {
 			t.Errorf("after session loss %d: LastError = %q, want it to contain %q", i, got, c.want)
@@ -368,25 +368,25 @@ func TestSessionLoss(t *testing.T) {
 	// Later changes are still sent.
 	w.Revision, w.Routes = 2, w.Routes[50:]
 	b.set(w)
-	wait(t, r, "50 rules", has(keysOf(w.Routes...)...))
-	waitReached(t, b, 2)
+	waitRoutes(t, r, "50 rules", has(keysOf(w.Routes...)...))
+	waitSettled(t, b, 2)
 	waitStatus(t, b, "50 rules sent", func() bool { return b.session("r1").Sent == 50 })
 }
 
 // TestGracefulRestartKeepsRulesOverRepeatedLoss checks that a router with graceful restart keeps
 // the rules over three lost connections in a row, not only over the first.
-func TestBrokenSessionsKeepRules(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := base(1, peerWorker("r1", r))
+func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
+	r := startRouter(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
-	wait(t, r, "100 rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "100 rules", has(keysOf(w.Routes...)...))
 	for id := range bgprouter.SessionID(3) {
 		if err := r.Cut(id + 1); err != nil {
 			t.Fatal(err)
 		}
-		wait(t, r, "100 rules of the next session", func(table bgprouter.Table) bool {
+		waitRoutes(t, r, "100 rules of the next session", func(table bgprouter.Table) bool {
 			return !slices.ContainsFunc(w.Routes, func(route *wanted.Route) bool {
 				paths := table.Paths(route.Key)
 				return len(paths) != 1 || paths[0].Session != id+2
@@ -402,33 +402,33 @@ func TestBrokenSessionsKeepRules(t *testing.T) {
 
 // TestRouterWithoutEndOfRIBReceivesRules checks that the speaker does not wait for the End-of-RIB
 // of a router that offers graceful restart but never sends one.
-func TestRouterWithoutEndOfRIB(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := base(1, peerWorker("r1", r))
+func TestRouterWithoutEndOfRIBReceivesRules(t *testing.T) {
+	r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
-	wait(t, r, "three rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "three rules", has(keysOf(w.Routes...)...))
 }
 
 // TestLastErrorExplainsWhySessionIsDown checks that the status names the likely cause for a refused
 // connection, a wrong AS, an MD5 mismatch and a TTL security mismatch, and that it never contains a
 // password.
-func TestReasons(t *testing.T) {
-	closed := router(t)
+func TestLastErrorExplainsWhySessionIsDown(t *testing.T) {
+	closed := startRouter(t)
 	quiet := peerWorker("refusing", closed)
 	quiet.Address = netip.MustParseAddr("127.0.0.99") // nothing listens on this address
-	wrongAS := router(t, func(c *bgprouter.Config) { c.ASN = 65099 })
-	password := router(t)
-	noFlowSpec := router(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
-	b := join(t)
-	w := base(1, quiet, peerWorker("wrong-as", wrongAS),
+	wrongAS := startRouter(t, func(c *bgprouter.Config) { c.ASN = 65099 })
+	password := startRouter(t)
+	noFlowSpec := startRouter(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
+	b := startParallelSpeaker(t)
+	w := baseSet(1, quiet, peerWorker("wrong-as", wrongAS),
 		peerWorker("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
-		peerWorker("ttl", router(t), func(r *wanted.Router) { r.TTLSecurity = true }),
+		peerWorker("ttl", startRouter(t), func(r *wanted.Router) { r.TTLSecurity = true }),
 		peerWorker("only-v6", noFlowSpec))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.1/32"), discard(t, "2001:db8::1/128")}
 	b.set(w)
-	wait(t, noFlowSpec, "the IPv6 rule", has(w.Routes[1].Key))
+	waitRoutes(t, noFlowSpec, "the IPv6 rule", has(w.Routes[1].Key))
 	for name, want := range map[string]string{
 		"refusing": "refuses connections",
 		"wrong-as": "wrong AS",
@@ -464,7 +464,7 @@ func TestReasons(t *testing.T) {
 // TestStaleNodeLoses checks that a router prefers the newer action to the one that a stale node
 // still announces, because the newest committed action has the lowest MED.
 func TestStaleNodeLoses(t *testing.T) {
-	r := router(t)
+	r := startRouter(t)
 	// The stale node has the lower router ID and announces first, so it would win if the MEDs were
 	// equal.
 	stale, err := bgprouter.NewRouter(bgprouter.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.50")})
@@ -487,14 +487,14 @@ func TestStaleNodeLoses(t *testing.T) {
 	if err := stale.Dial(ctx, r.Addr()); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, r, "the stale node's rule", has(old.Key))
+	waitRoutes(t, r, "the stale node's rule", has(old.Key))
 
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = []*wanted.Route{old}
 	both := func(t bgprouter.Table) bool { return len(t.Paths(old.Key)) == 2 }
 	b.set(w)
-	wait(t, r, "both nodes at the older action", both)
+	waitRoutes(t, r, "both nodes at the older action", both)
 	if best, _ := r.Table().Best(old.Key); best.From != netip.MustParseAddr("192.0.2.50") {
 		t.Fatalf("at equal MED the best path is from %s, want the stale node 192.0.2.50, or the test proves nothing", best.From)
 	}
@@ -502,7 +502,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	newer.MED = 1<<32 - 1 - 101
 	w.Revision, w.Routes = 2, []*wanted.Route{newer}
 	b.set(w)
-	wait(t, r, "the newer action as best path", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the newer action as best path", func(t bgprouter.Table) bool {
 		best, ok := t.Best(old.Key)
 		return ok && best.Rule.Actions[0].Discards() && best.MED == newer.MED
 	})
@@ -514,14 +514,14 @@ func TestStaleNodeLoses(t *testing.T) {
 // TestStopsClean checks that a stopped speaker leaves no rules at the router, no registered metrics
 // and no goroutines, and rejects further calls of Set and Run.
 func TestStopsClean(t *testing.T) {
-	r := router(t)
+	r := startRouter(t)
 	before := runtime.NumGoroutine()
 	reg := prometheus.NewRegistry()
-	b := start(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = reg })
-	w := base(1, peerWorker("r1", r))
+	b := startSpeaker(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = reg })
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(10)
 	b.set(w)
-	wait(t, r, "ten rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "ten rules", has(keysOf(w.Routes...)...))
 	waitStatus(t, b, "ten rules sent", func() bool { return b.session("r1").Sent == 10 })
 	families, err := reg.Gather()
 	if err != nil {
@@ -542,8 +542,8 @@ func TestStopsClean(t *testing.T) {
 	}
 
 	b.stop()
-	wait(t, r, "nothing after the stop", has())
-	if err := b.Set(context.Background(), base(2)); !errors.Is(err, bgp.ErrStopped) {
+	waitRoutes(t, r, "nothing after the stop", has())
+	if err := b.Set(context.Background(), baseSet(2)); !errors.Is(err, bgp.ErrStopped) {
 		t.Errorf("Set after Run = %v, want ErrStopped", err)
 	}
 	if err := b.Run(context.Background()); !errors.Is(err, bgp.ErrAlreadyRan) {

@@ -9,7 +9,7 @@ import (
 
 // TestPeriodicClosesReleaseSuspects checks that a session that is closed at a fixed interval never
 // outlasts the control period, so that its suspect rule is released without a trial.
-func TestPeriodicClosesConvictNoRule(t *testing.T) {
+func TestPeriodicClosesReleaseSuspects(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 7 * time.Second, time.Minute} {
 		var s suspectRules
 		for i := 1; i <= closesToSuspect; i++ {
@@ -30,7 +30,7 @@ func TestPeriodicClosesConvictNoRule(t *testing.T) {
 // TestControlPeriodOutlastsRecentSessions checks that the control period before a trial is twice
 // the longest recent flapping session and at least provenAfter, and that a failed trial does not
 // extend it.
-func TestControlOutlastsRecentSessions(t *testing.T) {
+func TestControlPeriodOutlastsRecentSessions(t *testing.T) {
 	for name, tt := range map[string]struct {
 		seconds []int
 		want    time.Duration

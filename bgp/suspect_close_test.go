@@ -15,18 +15,18 @@ import (
 // router reacts to it by closing the connection without a NOTIFICATION.
 //
 //suite:slow
-func TestRuleThatClosesTheConnection(t *testing.T) {
+func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[0].Key
-	r := router(t, func(c *bgprouter.Config) {
+	r := startRouter(t, func(c *bgprouter.Config) {
 		c.Chokes = func(k flowspec.Key) bool { return k == bad }
 		c.ChokesSilently = true
 	})
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := base(1, peerWorker("r1", r))
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = routes
 	b.set(w)
-	if err := r.WaitRoutes(timeout(t, suspicionPatience), has(keysOf(routes[1:]...)...)); err != nil {
+	if err := r.WaitRoutes(timeoutContext(t, searchTimeout), has(keysOf(routes[1:]...)...)); err != nil {
 		t.Fatalf("router has %d rules, want exactly the 3 good ones: %v", r.Table().Len(), err)
 	}
 	waitStatus(t, b, "a rule in quarantine", func() bool { return len(b.OwnQuarantined()) > 0 })
@@ -41,15 +41,15 @@ func TestRuleThatClosesTheConnection(t *testing.T) {
 // be released.
 //
 //suite:slow
-func TestClosesThatNoRuleCauses(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+func TestUnrelatedClosesQuarantineNoRule(t *testing.T) {
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(1)
 	b.set(w)
 	for i, rules := range []int{1, 1, 1, 1, 0, 0, 1} {
 		id := bgprouter.SessionID(i + 1)
-		err := r.Wait(timeout(t, suspicionPatience), func(table bgprouter.Table, all []bgprouter.Session) bool {
+		err := r.Wait(timeoutContext(t, searchTimeout), func(table bgprouter.Table, all []bgprouter.Session) bool {
 			return slices.ContainsFunc(all, func(s bgprouter.Session) bool { return s.ID == id }) && table.Len() == rules
 		})
 		if err != nil {
@@ -62,7 +62,7 @@ func TestClosesThatNoRuleCauses(t *testing.T) {
 		if err := r.Cut(id); err != nil {
 			t.Fatal(err)
 		}
-		lost(t, r, i+1)
+		waitSessionDown(t, r, i+1)
 	}
 	if refused := b.session("r1").Refused; refused > 0 || len(b.OwnQuarantined()) > 0 {
 		t.Errorf("Refused = %d, OwnQuarantined() = %v; want 0 and none", refused, b.OwnQuarantined())

@@ -16,7 +16,7 @@ import (
 )
 
 // searchTimeout allows for several trials of 5 s each on a busy machine.
-const suspicionPatience = 5 * time.Minute
+const searchTimeout = 5 * time.Minute
 
 // TestRuleThatEndsTheSession uses a router that ends the session when it receives either of two
 // rules out of twelve. The two must be quarantined and reported, the router must get the other ten,
@@ -25,17 +25,17 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	routes := hosts(12)
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
 	var mended atomic.Bool
-	choking := router(t, func(c *bgprouter.Config) {
+	choking := startRouter(t, func(c *bgprouter.Config) {
 		c.Chokes = func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }
 	})
-	sane := router(t)
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := base(1, peerWorker("choking", choking), peerWorker("sane", sane))
+	sane := startRouter(t)
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
+	w := baseSet(1, peerWorker("choking", choking), peerWorker("sane", sane))
 	w.Routes = routes
 	b.set(w)
-	wait(t, sane, "all rules", has(keysOf(routes...)...))
+	waitRoutes(t, sane, "all rules", has(keysOf(routes...)...))
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return slices.Contains(bad, r.Key) })...)
-	if err := choking.WaitRoutes(timeout(t, suspicionPatience), has(good...)); err != nil {
+	if err := choking.WaitRoutes(timeoutContext(t, searchTimeout), has(good...)); err != nil {
 		t.Fatalf("waiting for the 10 good rules: %v; the router has %d", err, choking.Table().Len())
 	}
 	waitStatus(t, b, "two in quarantine", func() bool { return b.session("choking").Refused == 2 })
@@ -56,7 +56,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	w.Revision, w.Routes = 2, append(slices.Clone(routes[:8]), more)
 	b.set(w)
 	good = append(slices.DeleteFunc(keysOf(routes[:8]...), func(k flowspec.Key) bool { return slices.Contains(bad, k) }), more.Key)
-	wait(t, choking, "the new rule", has(good...))
+	waitRoutes(t, choking, "the new rule", has(good...))
 	waitStatus(t, b, "one in quarantine", func() bool { return b.session("choking").Refused == 1 })
 	if now := len(choking.Sessions()); now != sessions {
 		t.Errorf("the new Set caused %d more sessions, want 0", now-sessions)
@@ -69,15 +69,15 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	if n := b.ReleaseRules("choking"); n != 1 {
 		t.Errorf("ReleaseRules(choking) = %d, want 1", n)
 	}
-	wait(t, choking, "everything", has(keysOf(w.Routes...)...))
+	waitRoutes(t, choking, "everything", has(keysOf(w.Routes...)...))
 }
 
 // TestEndsThatBlameNoRule checks that no rule is withheld after a session ends with a Cease, an
 // expired hold timer or a lost connection.
 func TestEndsThatBlameNoRule(t *testing.T) {
-	r := router(t)
-	b := join(t)
-	w := base(1, peerWorker("r1", r))
+	r := startRouter(t)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
 	for i, end := range []func(bgprouter.SessionID) error{
@@ -85,12 +85,12 @@ func TestEndsThatBlameNoRule(t *testing.T) {
 		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 4}) },
 		r.Cut,
 	} {
-		wait(t, r, "all rules", has(keysOf(w.Routes...)...))
+		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 		waitStatus(t, b, "all sent", func() bool { return b.session("r1").Sent == 3 })
 		if err := end(bgprouter.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
-		lost(t, r, i+1)
+		waitSessionDown(t, r, i+1)
 		waitStatus(t, b, "a new session, with EndedInOrder only after the Cease", func() bool {
 			s := b.session("r1")
 			return s.State == wanted.SessionEstablished && s.EndedInOrder == (i == 0)
@@ -108,19 +108,19 @@ func TestKeptOff(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[2].Key
 	var mended atomic.Bool
-	choking := router(t, func(c *bgprouter.Config) { c.Chokes = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
-	sane := router(t)
+	choking := startRouter(t, func(c *bgprouter.Config) { c.Chokes = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
+	sane := startRouter(t)
 	metrics := prometheus.NewRegistry()
-	b := join(t, func(c *bgp.Config, d *bgp.Deps) {
+	b := startParallelSpeaker(t, func(c *bgp.Config, d *bgp.Deps) {
 		c.ProvenAfter(time.Second)
 		d.Registerer = metrics
 	})
-	w := base(1, peerWorker("choking", choking), peerWorker("sane", sane))
+	w := baseSet(1, peerWorker("choking", choking), peerWorker("sane", sane))
 	w.Routes, w.Withheld = routes, []wanted.Withheld{{Router: "choking", Key: bad, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}
 	b.set(w)
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return r.Key == bad })...)
-	wait(t, choking, "all but the one", has(good...))
-	wait(t, sane, "all", has(keysOf(routes...)...))
+	waitRoutes(t, choking, "all but the one", has(good...))
+	waitRoutes(t, sane, "all", has(keysOf(routes...)...))
 	if n := len(choking.Sessions()); n != 1 {
 		t.Errorf("router had %d sessions, want 1 because a withheld rule gets no trial", n)
 	}
@@ -132,14 +132,14 @@ func TestKeptOff(t *testing.T) {
 	if got := b.OwnQuarantined(); len(got) != 0 {
 		t.Errorf("OwnQuarantined() = %v, want none because the Set already withholds the rule", got)
 	}
-	if got := total(t, metrics, "tidegate_bgp_routes"); got != 3+1+4 {
+	if got := metricSum(t, metrics, "tidegate_bgp_routes"); got != 3+1+4 {
 		t.Errorf("the metrics have %v routes, want 3 sent and 1 quarantined at one router, 4 sent at the other", got)
 	}
 	// The rule is released before the router is fixed. The router ends the session, the rule fails
 	// a trial on its own, and this speaker quarantines it.
 	w.Revision, w.Withheld = 2, nil
 	b.set(w)
-	if err := choking.WaitRoutes(timeout(t, suspicionPatience), func(bgprouter.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
+	if err := choking.WaitRoutes(timeoutContext(t, searchTimeout), func(bgprouter.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.OwnQuarantined()[0]; got.Router != "choking" || got.Key != bad || !strings.Contains(got.Why, "code 3(") {
@@ -155,5 +155,5 @@ func TestKeptOff(t *testing.T) {
 	mended.Store(true)
 	w.Revision, w.Withheld = 4, nil
 	b.set(w)
-	wait(t, choking, "all", has(keysOf(routes...)...))
+	waitRoutes(t, choking, "all", has(keysOf(routes...)...))
 }

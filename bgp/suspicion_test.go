@@ -15,7 +15,7 @@ import (
 // TestSoleSuspectGetsTrialBeforeQuarantine checks that a rule that was the only suspect is
 // quarantined only after it has also failed a trial, and that several suspects are split into two
 // halves.
-func TestSuspect(t *testing.T) {
+func TestSoleSuspectGetsTrialBeforeQuarantine(t *testing.T) {
 	var s suspectRules
 	for i, want := range []bool{false, true} {
 		if _, is := s.recordRejection([]flowspec.Key{"a"}, suspectReason{text: "code 3"}, time.Time{}); is != want {
@@ -30,7 +30,7 @@ func TestSuspect(t *testing.T) {
 
 // TestSavedProofRequiresSameActions checks that the proof that a router accepted a rule applies
 // only while the rule has the same actions.
-func TestProven(t *testing.T) {
+func TestSavedProofRequiresSameActions(t *testing.T) {
 	n := newIdleWorker(&routerEnv{})
 	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
 	n.suspects.saveProof(n.rib, &ribEntry{checked: had, proven: true})
@@ -43,7 +43,7 @@ func TestProven(t *testing.T) {
 
 // TestProvenRuleIsNotSuspectedWhenResent checks that a rule that the router has held for
 // provenAfter is not a suspect, even if the next session ends just after the rule was sent again.
-func TestAcceptedIsNoSuspect(t *testing.T) {
+func TestProvenRuleIsNotSuspectedWhenResent(t *testing.T) {
 	now := wanted.Instant(time.Minute)
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
 	for key, at := range map[flowspec.Key]time.Duration{"old": 50 * time.Second, "new": 59 * time.Second} {
@@ -64,7 +64,7 @@ func TestAcceptedIsNoSuspect(t *testing.T) {
 
 // TestProofSurvivesWithdrawalAndReplacement checks that a rule stays proven when it leaves the
 // table and returns, until forgetProofs is called.
-func TestAcceptedStaysAccepted(t *testing.T) {
+func TestProofSurvivesWithdrawalAndReplacement(t *testing.T) {
 	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
 	suspected := func(sent wanted.Instant) bool {
@@ -90,7 +90,7 @@ func TestAcceptedStaysAccepted(t *testing.T) {
 
 // TestSavedProofsArePrunedOnlyForUnwantedRules checks that a rule keeps its proof while it is in
 // the Set, even if it is not in the table, and that the proofs of other rules do not accumulate.
-func TestProofsOutlastTheTable(t *testing.T) {
+func TestSavedProofsArePrunedOnlyForUnwantedRules(t *testing.T) {
 	const wants = 4 * proofPruneThreshold
 	p := &routePlan{}
 	n := newIdleWorker(&routerEnv{assigned: &assignment{plan: p}})
@@ -110,7 +110,7 @@ func TestProofsOutlastTheTable(t *testing.T) {
 
 // TestSearchFindsBadRuleWhileNewRulesArrive checks that the bisection quarantines the bad rule and
 // no other, even if 250 new rules are sent during each failed trial.
-func TestSearchAmongNewRules(t *testing.T) {
+func TestSearchFindsBadRuleWhileNewRulesArrive(t *testing.T) {
 	var s suspectRules
 	count := 0
 	fresh := func(n int) (keys []flowspec.Key) {
@@ -136,7 +136,7 @@ func TestSearchAmongNewRules(t *testing.T) {
 
 // TestGoodRuleIsNotQuarantinedForBadNewRules checks that a good rule is not quarantined when bad
 // rules arrive during its trials, because those rules then fail their own trials.
-func TestBadNewRulesBlameNoOther(t *testing.T) {
+func TestGoodRuleIsNotQuarantinedForBadNewRules(t *testing.T) {
 	var s suspectRules
 	s.recordRejection([]flowspec.Key{"good"}, suspectReason{text: "code 3"}, time.Time{})
 	for i := 0; i < 10*maxTrialFailures && s.startNextTrial(); i++ {

@@ -25,7 +25,7 @@ func manyRoutes(n int, revision uint64) *wanted.Set {
 }
 
 // checkedRouteFor returns the planner's checkedRoute for r, or an empty one if there is none.
-func verdictOf(b *planner, r *wanted.Route) *checkedRoute {
+func checkedRouteFor(b *planner, r *wanted.Route) *checkedRoute {
 	for _, j := range b.checkedRoutes {
 		if j.route.Key == r.Key && slices.Equal(j.route.Groups, r.Groups) {
 			return j
@@ -34,7 +34,7 @@ func verdictOf(b *planner, r *wanted.Route) *checkedRoute {
 	return &checkedRoute{}
 }
 
-func newBoard(tb testing.TB) *planner {
+func newTestPlanner(tb testing.TB) *planner {
 	tb.Helper()
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}, Deps{Elapsed: func() wanted.Instant { return 1 }})
 	if err != nil {
@@ -45,8 +45,8 @@ func newBoard(tb testing.TB) *planner {
 
 // TestReusedRouteChecksEqualFreshChecks checks that the planner's results for a second Set, which
 // reuse those for the first, equal the results of checking each route again.
-func TestReuseEqualsJudging(t *testing.T) {
-	b := newBoard(t)
+func TestReusedRouteChecksEqualFreshChecks(t *testing.T) {
+	b := newTestPlanner(t)
 	first := manyRoutes(50, 1)
 	b.loadFullSet(first)
 	second := manyRoutes(40, 2) // ten routes are removed
@@ -63,7 +63,7 @@ func TestReuseEqualsJudging(t *testing.T) {
 			t.Errorf("planner has %d checked routes, want %d", len(b.checkedRoutes), len(second.Routes))
 		}
 		for i, r := range second.Routes {
-			got, want := verdictOf(b, r), checkRoute(b.guard, r)
+			got, want := checkedRouteFor(b, r), checkRoute(b.guard, r)
 			if (got.refusal == nil) != (want.refusal == nil) || got.route.MED != r.MED || got.route.NotAfter != r.NotAfter ||
 				got.route.Urgency != r.Urgency || got.route.Groups[0] != r.Groups[0] ||
 				got.refusal == nil && (got.actions != want.actions || string(got.nlri) != string(want.nlri)) {
@@ -75,7 +75,7 @@ func TestReuseEqualsJudging(t *testing.T) {
 
 // TestUpstreamRouteIsRecheckedAfterChange checks that the result for an upstream route is reused
 // only if its expiry, upstreams and routers, and the Set's Upstreams, are unchanged.
-func TestReuseUpstream(t *testing.T) {
+func TestUpstreamRouteIsRecheckedAfterChange(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.7/32")
 	set := wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("203.0.113.0/24"), Upstreams: selfTestServices(),
@@ -98,7 +98,7 @@ func TestReuseUpstream(t *testing.T) {
 		{"another tag", func(w *wanted.Set, _ *wanted.Route) { w.Upstreams[0].Tag.Local[0] = 9 }, false, []string{"edge1", "edge2"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			b := newBoard(t)
+			b := newTestPlanner(t)
 			b.loadFullSet(&set)
 			before := b.checkedRoutes[0]
 			next, route := set, *set.Routes[0]
@@ -129,7 +129,7 @@ func TestReuseUpstream(t *testing.T) {
 // TestUpstreamRouterInAnotherGroupIsRefused checks that upstream routes are refused at a router
 // whose group is not its own name. It would otherwise receive routes that were checked for another
 // router.
-func TestUpstreamRouterIsItsOwnGroup(t *testing.T) {
+func TestUpstreamRouterInAnotherGroupIsRefused(t *testing.T) {
 	j := &checkedRoute{route: wanted.Route{Kind: wanted.Upstream, Groups: []string{"edge1"}, Rule: flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv4}}}}
 	r := wanted.Router{Name: "edge2", Group: "edge1", Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
 	if no := refusalForRouter(&r, j); no == nil || no.code != wanted.RefusedUpstream {
@@ -145,7 +145,7 @@ func BenchmarkSetDiff(b *testing.B) {
 		all  bool
 	}{{"one new", false}, {"all new", true}} {
 		b.Run(c.name, func(b *testing.B) {
-			bo := newBoard(b)
+			bo := newTestPlanner(b)
 			sets := []*wanted.Set{manyRoutes(10_000, 1), manyRoutes(10_000, 1)}
 			sets[1].Routes = append(sets[0].Routes[:9_999:9_999], manyRoutes(10_001, 1).Routes[10_000])
 			var last *setDiff

@@ -9,7 +9,7 @@ import (
 
 // TestPauseAfterTurnDependsOnCPUWait checks that the pause before the next turn depends on how long
 // the process waited for a CPU during the turn, and not on the length of the turn.
-func TestTurnRests(t *testing.T) {
+func TestPauseAfterTurnDependsOnCPUWait(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnPauseFactor * time.Millisecond, time.Second: maxTurnPause} {
 			one, waited := &turnQueue{free: 1}, time.Hour
@@ -32,7 +32,7 @@ func TestTurnRests(t *testing.T) {
 
 // TestTurnsAreGrantedInRequestOrder checks that a repeated request does not change a worker's place
 // in the queue, and that a worker that leaves passes its turn on.
-func TestTurnsAreInOrder(t *testing.T) {
+func TestTurnsAreGrantedInRequestOrder(t *testing.T) {
 	one := &turnQueue{free: 1}
 	var ns []*peerWorker
 	for i := range 5 {

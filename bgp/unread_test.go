@@ -12,13 +12,13 @@ import (
 // TestWithdrawalIsPendingUntilRouterAcknowledges checks that a router that stops reading is
 // reported as stuck, even though all writes fit into our socket buffer. Its routes count as being
 // withdrawn until its TCP stack has acknowledged the withdrawals.
-func TestUnread(t *testing.T) {
-	r := router(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
-	b := join(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
-	w := base(1, peerWorker("r1", r))
+func TestWithdrawalIsPendingUntilRouterAcknowledges(t *testing.T) {
+	r := startRouter(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
+	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
+	w := baseSet(1, peerWorker("r1", r))
 	w.Routes = hosts(2)
 	b.set(w)
-	wait(t, r, "two rules", has(keysOf(w.Routes...)...))
+	waitRoutes(t, r, "two rules", has(keysOf(w.Routes...)...))
 	waitStatus(t, b, "both acknowledged", func() bool { return b.session("r1").Sent == 2 })
 	r.StopReading()
 	const more = 3000 // about 50 kB, which overflows the router's socket buffer but not ours

@@ -40,15 +40,15 @@ const (
 
 // startEdgeRouter starts an edge router in our AS, and returns it with the configuration of its
 // session for upstream routes.
-func edge(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
+func startEdgeRouter(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
 	t.Helper()
-	r := router(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
+	r := startRouter(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
 	return r, peerWorker(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
 }
 
 // upstreamRoute returns a route that requests a blackhole for dst from the space-separated
 // upstreams, through the given routers.
-func ask(t testing.TB, dst, upstreams string, routers ...string) *wanted.Route {
+func upstreamRoute(t testing.TB, dst, upstreams string, routers ...string) *wanted.Route {
 	t.Helper()
 	r := blackhole(t, dst)
 	r.Kind, r.Key = wanted.Upstream, wanted.UpstreamKey(netip.MustParsePrefix(dst))
@@ -58,16 +58,16 @@ func ask(t testing.TB, dst, upstreams string, routers ...string) *wanted.Route {
 
 // receivedKey returns the key under which a test router stores r. To the router, an upstream route
 // is a plain unicast route.
-func heardAs(r *wanted.Route) flowspec.Key {
+func receivedKey(r *wanted.Route) flowspec.Key {
 	p, _ := r.Rule.Match.Destination()
 	return wanted.RTBHKey(p)
 }
 
 // waitCommunities waits until the router has the route with exactly the given standard communities.
-func hasTags(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route, standard ...uint32) {
+func waitCommunities(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route, standard ...uint32) {
 	t.Helper()
-	wait(t, r, what, func(t bgprouter.Table) bool {
-		best, ok := t.Best(heardAs(route))
+	waitRoutes(t, r, what, func(t bgprouter.Table) bool {
+		best, ok := t.Best(receivedKey(route))
 		return ok && slices.Equal(best.Communities, standard)
 	})
 }
@@ -75,21 +75,21 @@ func hasTags(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route
 // TestUpstreamAttributes checks that an upstream route has the discard next hop, NO_EXPORT and the
 // upstreams' communities. It must not have BLACKHOLE, on which the edge router would act itself.
 func TestUpstreamAttributes(t *testing.T) {
-	r, to := edge(t, "edge1")
-	b := join(t)
-	w := base(1, to)
+	r, to := startEdgeRouter(t, "edge1")
+	b := startParallelSpeaker(t)
+	w := baseSet(1, to)
 	w.Upstreams = providers(t)
-	w.Routes = []*wanted.Route{ask(t, "203.0.113.7/32", "transit-a transit-a/ntp transit-b", "edge1"), ask(t, "2001:db8::1/128", "transit-b", "edge1")}
+	w.Routes = []*wanted.Route{upstreamRoute(t, "203.0.113.7/32", "transit-a transit-a/ntp transit-b", "edge1"), upstreamRoute(t, "2001:db8::1/128", "transit-b", "edge1")}
 	b.set(w)
-	wait(t, r, "both routes", has(heardAs(w.Routes[0]), heardAs(w.Routes[1])))
+	waitRoutes(t, r, "both routes", has(receivedKey(w.Routes[0]), receivedKey(w.Routes[1])))
 	own, class := [3]uint32{ourASN, 0x7467, 1}, [3]uint32{4200000000, 9001, 123}
 	for i, want := range []bgprouter.Route{
 		{NextHop: netip.MustParseAddr(discard4), Communities: []uint32{noExport, tagA, tagB}, Large: [][3]uint32{own, class}},
 		{NextHop: netip.MustParseAddr(discard6), NextHopLength: 16, Communities: []uint32{noExport, tagB}, Large: [][3]uint32{own}},
 	} {
 		route := w.Routes[i]
-		got, _ := r.Table().Best(heardAs(route))
-		want.Key, want.Unicast, want.MED, want.HasMED, want.LocalPref = heardAs(route), true, route.MED, true, 100
+		got, _ := r.Table().Best(receivedKey(route))
+		want.Key, want.Unicast, want.MED, want.HasMED, want.LocalPref = receivedKey(route), true, route.MED, true, 100
 		want.Prefix, _ = route.Rule.Match.Destination()
 		want.Session, want.From, want.Since = got.Session, netip.MustParseAddr("192.0.2.101"), got.Since
 		if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
@@ -102,57 +102,57 @@ func TestUpstreamAttributes(t *testing.T) {
 // TestUpstreamChangeReplacesCommunities checks that a prefix has one route for all upstreams.
 // Adding or removing an upstream, or changing its tag, replaces the route's communities without a
 // withdrawal.
-func TestUpstreamsChange(t *testing.T) {
-	r, to := edge(t, "edge1")
-	b := join(t)
-	w := base(0, to)
+func TestUpstreamChangeReplacesCommunities(t *testing.T) {
+	r, to := startEdgeRouter(t, "edge1")
+	b := startParallelSpeaker(t)
+	w := baseSet(0, to)
 	w.Upstreams = providers(t)
 	set := func(upstreams string) *wanted.Route {
 		t.Helper()
 		w.Revision++
-		w.Routes = []*wanted.Route{ask(t, "203.0.113.7/32", upstreams, "edge1")}
+		w.Routes = []*wanted.Route{upstreamRoute(t, "203.0.113.7/32", upstreams, "edge1")}
 		b.set(w)
 		return w.Routes[0]
 	}
-	hasTags(t, r, "one upstream", set("transit-a"), noExport, tagA)
-	hasTags(t, r, "a second one", set("transit-a transit-b"), noExport, tagA, tagB)
-	hasTags(t, r, "the first one has ended", set("transit-b"), noExport, tagB)
+	waitCommunities(t, r, "one upstream", set("transit-a"), noExport, tagA)
+	waitCommunities(t, r, "a second one", set("transit-a transit-b"), noExport, tagA, tagB)
+	waitCommunities(t, r, "the first one has ended", set("transit-b"), noExport, tagB)
 
 	w.Upstreams = providers(t)
 	w.Upstreams[2].Tag.Local[0] = 9003
 	w.Revision++ // the Set shares its routes with the previous one
 	b.set(w)
-	hasTags(t, r, "another tag", w.Routes[0], noExport, tagB+1)
-	waitReached(t, b, w.Revision)
-	if h := r.History(heardAs(w.Routes[0])); len(h) != 4 || slices.ContainsFunc(h, func(c bgprouter.Change) bool { return !c.Announce }) {
+	waitCommunities(t, r, "another tag", w.Routes[0], noExport, tagB+1)
+	waitSettled(t, b, w.Revision)
+	if h := r.History(receivedKey(w.Routes[0])); len(h) != 4 || slices.ContainsFunc(h, func(c bgprouter.Change) bool { return !c.Announce }) {
 		t.Errorf("history %+v, want four announcements", h)
 	}
 
 	w.Upstreams = w.Upstreams[:2] // transit-b is no longer configured
 	w.Revision++
 	b.set(w)
-	wait(t, r, "nothing without the upstream", has())
+	waitRoutes(t, r, "nothing without the upstream", has())
 	b.waitStates("edge1", map[flowspec.Key]wanted.RouteState{w.Routes[0].Key: wanted.RouteRefused})
 }
 
 // TestUpstreamRouteReachesOnlyItsEdgeRouters checks that an upstream route is sent only on the
 // upstream sessions of routers that reach its upstreams, and that those sessions carry no RTBH
 // routes.
-func TestUpstreamAtItsEdgeOnly(t *testing.T) {
-	r1, to1 := edge(t, "edge1")
-	r2, to2 := edge(t, "edge2")
-	holes := router(t, offersUnicast)
-	b := join(t)
-	w := base(1, to1, to2, peerWorker("holes", holes, carriesRTBH))
+func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
+	r1, to1 := startEdgeRouter(t, "edge1")
+	r2, to2 := startEdgeRouter(t, "edge2")
+	holes := startRouter(t, offersUnicast)
+	b := startParallelSpeaker(t)
+	w := baseSet(1, to1, to2, peerWorker("holes", holes, carriesRTBH))
 	w.Upstreams = providers(t)
-	both, first, hole := ask(t, "203.0.113.7/32", "transit-a", "edge1", "edge2"), ask(t, "203.0.113.8/32", "transit-b", "edge1", "edge2"), blackhole(t, "203.0.113.9/32")
+	both, first, hole := upstreamRoute(t, "203.0.113.7/32", "transit-a", "edge1", "edge2"), upstreamRoute(t, "203.0.113.8/32", "transit-b", "edge1", "edge2"), blackhole(t, "203.0.113.9/32")
 	hole.Groups = []string{"edge", "edge1"}
 	w.Routes = []*wanted.Route{both, first, hole}
 	b.set(w)
-	wait(t, r1, "what both upstreams are asked for", has(heardAs(both), heardAs(first)))
-	wait(t, r2, "what its upstream is asked for", has(heardAs(both)))
-	wait(t, holes, "the blackhole of our own", has(hole.Key))
-	waitReached(t, b, 1)
+	waitRoutes(t, r1, "what both upstreams are asked for", has(receivedKey(both), receivedKey(first)))
+	waitRoutes(t, r2, "what its upstream is asked for", has(receivedKey(both)))
+	waitRoutes(t, holes, "the blackhole of our own", has(hole.Key))
+	waitSettled(t, b, 1)
 	b.waitStates("edge1", map[flowspec.Key]wanted.RouteState{both.Key: wanted.RouteSent, first.Key: wanted.RouteSent})
 	b.waitStates("edge2", map[flowspec.Key]wanted.RouteState{both.Key: wanted.RouteSent, first.Key: wanted.RouteRefused})
 	got := b.session("edge2")
@@ -170,8 +170,8 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 	w.Revision, w.Upstreams = 2, providers(t)
 	w.Upstreams[0].Routers = []string{"edge1"}
 	b.set(w)
-	wait(t, r2, "nothing at a router without the link", has())
-	waitReached(t, b, 2)
+	waitRoutes(t, r2, "nothing at a router without the link", has())
+	waitSettled(t, b, 2)
 	if _, withdrawn := r1.Counts(); withdrawn != 0 {
 		t.Errorf("edge1 received %d withdrawals, want 0", withdrawn)
 	}
@@ -180,14 +180,14 @@ func TestUpstreamAtItsEdgeOnly(t *testing.T) {
 // TestUnsafeUpstreamRoutesAreRefused checks that upstream routes are refused for protected, foreign
 // and multicast addresses, for more than one host, for a missing or unknown upstream, and for an
 // upstream whose tag is BLACKHOLE.
-func TestUpstreamRefused(t *testing.T) {
-	r, to := edge(t, "edge1")
-	b := join(t)
-	w := base(1, to)
+func TestUnsafeUpstreamRoutesAreRefused(t *testing.T) {
+	r, to := startEdgeRouter(t, "edge1")
+	b := startParallelSpeaker(t)
+	w := baseSet(1, to)
 	w.Upstreams = append(providers(t), wanted.Service{Name: "careless", Tag: community.Blackhole(), Routers: []string{"edge1"}})
 	w.Protected = []netip.Prefix{netip.MustParsePrefix("203.0.113.64/31"), netip.MustParsePrefix("2001:db8:ffff::/64")}
 	w.ShortestRTBH = wanted.Lengths{IPv4: 24, IPv6: 48} // applies only to RTBH routes
-	lawful := ask(t, "203.0.113.7/32", "transit-a", "edge1")
+	lawful := upstreamRoute(t, "203.0.113.7/32", "transit-a", "edge1")
 	w.Routes = []*wanted.Route{lawful}
 	want := map[flowspec.Key]wanted.RefusalCode{lawful.Key: ""}
 	for _, row := range []struct {
@@ -204,12 +204,12 @@ func TestUpstreamRefused(t *testing.T) {
 		{"203.0.113.2/32", "transit-a transit-c", wanted.RefusedUpstream},
 		{"203.0.113.3/32", "careless", wanted.RefusedUpstream},
 	} {
-		route := ask(t, row.dst, row.upstreams, "edge1")
+		route := upstreamRoute(t, row.dst, row.upstreams, "edge1")
 		w.Routes, want[route.Key] = append(w.Routes, route), row.code
 	}
 	b.set(w)
-	wait(t, r, "the permitted route", has(heardAs(lawful)))
-	waitReached(t, b, 1)
+	waitRoutes(t, r, "the permitted route", has(receivedKey(lawful)))
+	waitSettled(t, b, 1)
 	got := map[flowspec.Key]wanted.RefusalCode{}
 	for _, s := range b.session("edge1").Routes {
 		got[s.Key] = s.Refusal
@@ -224,24 +224,24 @@ func TestUpstreamRefused(t *testing.T) {
 
 // TestUpstreamRouteIsWithdrawnOnExpiryOrDrain checks that an upstream route is withdrawn at its
 // NotAfter, when the lease expires, and when an operator drains the speaker.
-func TestUpstreamEnds(t *testing.T) {
-	r, to := edge(t, "edge1")
-	b := join(t)
-	short, long := ask(t, "203.0.113.7/32", "transit-a", "edge1"), ask(t, "203.0.113.8/32", "transit-b", "edge1")
+func TestUpstreamRouteIsWithdrawnOnExpiryOrDrain(t *testing.T) {
+	r, to := startEdgeRouter(t, "edge1")
+	b := startParallelSpeaker(t)
+	short, long := upstreamRoute(t, "203.0.113.7/32", "transit-a", "edge1"), upstreamRoute(t, "203.0.113.8/32", "transit-b", "edge1")
 	short.NotAfter = b.clock.in(time.Hour)
-	w := base(1, to)
+	w := baseSet(1, to)
 	w.Upstreams, w.LeaseUntil, w.Routes = providers(t), b.clock.in(2*time.Hour), []*wanted.Route{short, long}
 	b.set(w)
-	wait(t, r, "both", has(heardAs(short), heardAs(long)))
-	b.clock.pass(time.Hour)
-	wait(t, r, "the longer one", has(heardAs(long)))
+	waitRoutes(t, r, "both", has(receivedKey(short), receivedKey(long)))
+	b.clock.advance(time.Hour)
+	waitRoutes(t, r, "the longer one", has(receivedKey(long)))
 	b.waitStates("edge1", map[flowspec.Key]wanted.RouteState{short.Key: wanted.RouteExpired, long.Key: wanted.RouteSent})
-	b.clock.pass(time.Hour)
-	wait(t, r, "nothing after the lease", has())
+	b.clock.advance(time.Hour)
+	waitRoutes(t, r, "nothing after the lease", has())
 
 	w.Revision, w.LeaseUntil = 2, b.clock.in(time.Hour)
 	b.set(w)
-	wait(t, r, "the longer one with a new lease", has(heardAs(long)))
+	waitRoutes(t, r, "the longer one with a new lease", has(receivedKey(long)))
 	b.StayOut(wanted.Out{By: "alice", Reason: "a test"})
-	wait(t, r, "nothing after the drain", has())
+	waitRoutes(t, r, "nothing after the drain", has())
 }

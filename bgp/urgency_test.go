@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-func rankedOf(js ...*checkedRoute) (r urgencyQueue) {
+func urgencyQueueOf(js ...*checkedRoute) (r urgencyQueue) {
 	for _, j := range js {
 		r.insert(j)
 	}
@@ -21,7 +21,7 @@ func (r *urgencyQueue) all() []*checkedRoute { return slices.Concat(r.blocks...)
 
 // TestUrgencyQueueAgreesWithSortedSlice checks an urgencyQueue against a sorted slice under random
 // operations, while the queue grows to many blocks and shrinks again.
-func TestRankedIsASortedList(t *testing.T) {
+func TestUrgencyQueueAgreesWithSortedSlice(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	routes := make([]*checkedRoute, 10*blockSize)
 	var r urgencyQueue

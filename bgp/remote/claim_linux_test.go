@@ -58,7 +58,7 @@ func TestClaim(t *testing.T) {
 // speaker from starting by binding its name. Claim logs a warning and succeeds.
 //
 //suite:root
-func TestClaimTakenByAStranger(t *testing.T) {
+func TestClaimSucceedsIfAnotherUserHoldsName(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("only root can be another user: run as root")

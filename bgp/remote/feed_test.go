@@ -26,23 +26,23 @@ import (
 // slowAnnouncer blocks each Report that lists routes until unblock is closed.
 type slowAnnouncer struct {
 	fakeAnnouncer
-	let   chan struct{}
-	lists atomic.Int32
+	unblock chan struct{}
+	lists   atomic.Int32
 }
 
 func (s *slowAnnouncer) Report(p wanted.Part) wanted.Status {
 	if p.Most > 0 {
 		s.lists.Add(1)
-		<-s.let
+		<-s.unblock
 	}
 	return wanted.Status{}
 }
 
 // TestFeedBuildsOneRouteListAtATime checks that while Report builds a route list, a second request
 // for one times out without starting, and a request for a summary does not wait.
-func TestReportsDoNotPileUp(t *testing.T) {
+func TestFeedBuildsOneRouteListAtATime(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		a := &slowAnnouncer{let: make(chan struct{})}
+		a := &slowAnnouncer{unblock: make(chan struct{})}
 		f := NewFeed(FeedDeps{Announcer: a})
 		ask := func(p wanted.Part) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -59,7 +59,7 @@ func TestReportsDoNotPileUp(t *testing.T) {
 		if err := ask(wanted.Part{}); err != nil {
 			t.Errorf("request for a summary = %v, want nil", err)
 		}
-		close(a.let)
+		close(a.unblock)
 		if err := <-first; err != nil || a.lists.Load() != 1 {
 			t.Errorf("%d route lists were built and the first request returned %v, want 1 and nil", a.lists.Load(), err)
 		}
@@ -126,13 +126,13 @@ func (f *fakeAnnouncer) count() int {
 }
 
 // speakerServer simulates a speaker process that serves a Feed on a socket.
-type far struct {
+type speakerServer struct {
 	*fakeAnnouncer
 	stop func()
 }
 
 // startSpeakerServer starts a speakerServer at path, whose announcer already has the restored sets.
-func startFar(t *testing.T, path string, restored ...wanted.Set) *far {
+func startSpeakerServer(t *testing.T, path string, restored ...wanted.Set) *speakerServer {
 	t.Helper()
 	a := &fakeAnnouncer{sets: restored}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -152,7 +152,7 @@ func startFar(t *testing.T, path string, restored ...wanted.Set) *far {
 			t.Error(err)
 		}
 	})
-	f := &far{fakeAnnouncer: a, stop: func() {
+	f := &speakerServer{fakeAnnouncer: a, stop: func() {
 		cancel()
 		wg.Wait()
 	}}
@@ -181,7 +181,7 @@ func newProxy(t *testing.T, path string) *Proxy {
 }
 
 // waitUntil polls cond until it is true, and fails the test after a minute.
-func until(t *testing.T, what string, cond func() bool) {
+func waitUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -199,29 +199,29 @@ func until(t *testing.T, what string, cond func() bool) {
 // TestProxyDeliversSetsAndResyncsSpeaker checks that sets arrive unchanged, whether they are sent
 // in full or as a change, that the Proxy reports the speaker's status, and that it sends the
 // current set to a restarted speaker.
-func TestProxy(t *testing.T) {
+func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 	path := socketPath(t)
-	one := startFar(t, path)
+	one := startSpeakerServer(t, path)
 	p := newProxy(t, path)
 	if err := p.Set(t.Context(), wanted.Set{}); err == nil || one.count() > 0 {
 		t.Errorf("Set(zero Set) = %v and the speaker has %d sets, want an error and 0", err, one.count())
 	}
 	set := wanted.Set{Revision: 1, LeaseUntil: 1 << 40, Routers: []wanted.Router{{Name: "r", Password: "s3cret"}}, Protected: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 	for i := range 2500 {
-		set.Routes = append(set.Routes, host(2*i, 1))
+		set.Routes = append(set.Routes, hostRoute(2*i, 1))
 	}
-	tell := func(to *far) {
+	tell := func(to *speakerServer) {
 		t.Helper()
 		if err := p.Set(t.Context(), set); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(set, to.newest(), comparing()...); diff != "" {
+		if diff := cmp.Diff(set, to.newest(), cmpOptions()...); diff != "" {
 			t.Fatalf("set (-want +got):\n%s", diff)
 		}
 	}
 	tell(one)
 	first := one.newest().Routes[0]
-	set.Revision, set.Routes = 2, append(slices.Clone(set.Routes), host(9001, 1))
+	set.Revision, set.Routes = 2, append(slices.Clone(set.Routes), hostRoute(9001, 1))
 	tell(one)
 	if one.newest().Routes[0] != first {
 		t.Error("after adding one route, the speaker has a new copy of an unchanged route, want the same pointer")
@@ -244,11 +244,11 @@ func TestProxy(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
-	until(t, "the speaker answers", func() bool { return p.Lost() == "" })
+	waitUntil(t, "the speaker answers", func() bool { return p.Lost() == "" })
 	one.mu.Lock()
 	one.out = &wanted.Out{By: "root", Reason: "x"}
 	one.mu.Unlock()
-	until(t, "the proxy reports the drain", func() bool { o, out := p.Out(); return out && o.Reason == "x" })
+	waitUntil(t, "the proxy reports the drain", func() bool { o, out := p.Out(); return out && o.Reason == "x" })
 	if st := p.Report(wanted.Part{}); st.Revision != 4 || st.Lost != "" || st.Out == nil {
 		t.Errorf("Report() = %+v, want revision 4, an empty Lost and a drain request", st)
 	}
@@ -256,23 +256,23 @@ func TestProxy(t *testing.T) {
 		t.Errorf("Metrics() = %q, %v; want one entry, nil", m, err)
 	}
 	one.stop()
-	until(t, "the proxy reports the speaker as lost", func() bool { return strings.Contains(p.Lost(), "does not answer") })
+	waitUntil(t, "the proxy reports the speaker as lost", func() bool { return strings.Contains(p.Lost(), "does not answer") })
 	if st := p.Report(wanted.Part{}); !strings.Contains(st.Lost, "does not answer") {
 		t.Errorf("Report() after the speaker stopped = %+v, want Lost to contain %q", st, "does not answer")
 	}
-	two := startFar(t, path, set)
+	two := startSpeakerServer(t, path, set)
 	set.Revision, set.Routes = 5, set.Routes[1:]
 	tell(two)
 	two.stop()
-	three := startFar(t, path)
-	until(t, "the empty speaker has received the set", func() bool { return three.newest().Revision == 5 })
-	if diff := cmp.Diff(set, three.newest(), comparing()...); diff != "" {
+	three := startSpeakerServer(t, path)
+	waitUntil(t, "the empty speaker has received the set", func() bool { return three.newest().Revision == 5 })
+	if diff := cmp.Diff(set, three.newest(), cmpOptions()...); diff != "" {
 		t.Errorf("set after the speaker's restart (-want +got):\n%s", diff)
 	}
 	if err := p.Shutdown(t.Context()); err != nil {
 		t.Logf("the answer to a shutdown may get lost: %v", err)
 	}
-	until(t, "the speaker has shut down", func() bool { return p.Lost() != "" })
+	waitUntil(t, "the speaker has shut down", func() bool { return p.Lost() != "" })
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -298,11 +298,11 @@ func BenchmarkProxySet(b *testing.B) {
 	}
 	set := wanted.Set{Revision: 1}
 	for i := range 10_000 {
-		set.Routes = append(set.Routes, host(i, 1))
+		set.Routes = append(set.Routes, hostRoute(i, 1))
 	}
 	for b.Loop() {
 		set.Routes = slices.Clone(set.Routes)
-		set.Routes[5000] = host(5000, uint32(set.Revision))
+		set.Routes[5000] = hostRoute(5000, uint32(set.Revision))
 		set.Revision++
 		if err := p.Set(b.Context(), set); err != nil {
 			b.Fatal(err)
@@ -317,7 +317,7 @@ func BenchmarkProxySet(b *testing.B) {
 	}
 }
 
-func BenchmarkStanding(b *testing.B) {
+func BenchmarkPollSpeaker(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "s")
 	feed := NewFeed(FeedDeps{Announcer: &fakeAnnouncer{}, Log: slog.New(slog.DiscardHandler)})
 	l, err := Listen(path)
@@ -345,7 +345,7 @@ func BenchmarkStanding(b *testing.B) {
 
 // TestFailureLogThrottle checks that a short failure, such as during a speaker's start, is not
 // logged, and that a lasting failure is logged every ten seconds.
-func TestComplaint(t *testing.T) {
+func TestFailureLogThrottle(t *testing.T) {
 	gone := errors.New("there is no such socket")
 	for _, row := range []struct {
 		name string
@@ -374,15 +374,15 @@ func TestComplaint(t *testing.T) {
 // that a partitioned controller still has.
 func TestStaleSetIsNotSentAgain(t *testing.T) {
 	path, current := socketPath(t), false
-	one, p := startFar(t, path), newProxy(t, path)
+	one, p := startSpeakerServer(t, path), newProxy(t, path)
 	p.isCurrent = func(uint64) bool { return current }
-	set := wanted.Set{Revision: 5, Routes: []*wanted.Route{host(1, 1)}}
+	set := wanted.Set{Revision: 5, Routes: []*wanted.Route{hostRoute(1, 1)}}
 	if err := errors.Join(p.Set(t.Context(), set), p.Ping(t.Context())); err != nil || one.count() != 1 {
 		t.Fatalf("first speaker received %d sets, error %v; want 1, nil", one.count(), err)
 	}
 	one.stop()
-	two := startFar(t, path)
-	until(t, "the new speaker answers", func() bool { return p.syncSpeaker(t.Context()) == nil })
+	two := startSpeakerServer(t, path)
+	waitUntil(t, "the new speaker answers", func() bool { return p.syncSpeaker(t.Context()) == nil })
 	if err := p.Set(t.Context(), set); err != nil || two.count() != 0 {
 		t.Errorf("while the set is stale: speaker received %d sets, error %v; want 0, nil", two.count(), err)
 	}

@@ -15,14 +15,14 @@ import (
 // TestOlderSpeakerGetsSetWithoutUnknownFields checks that full sets and changes omit the fields
 // that the speaker does not support. Otherwise it would compute a different digest, and reject
 // every set until it is restarted.
-func TestOlderSpeaker(t *testing.T) {
+func TestOlderSpeakerGetsSetWithoutUnknownFields(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	set := filled[wanted.Set](t, r)
 	unknown := fieldSet{"Router.multihop": true, "Action.dscp": true, "RouteTarget.local": true}
 	here := newHashedSetWithout(&set, unknown)
 	var a setAssembler
 	for _, p := range here.replaceRequests() {
-		a.add(wire(t, p, &speakerv1.ReplaceRequest{}))
+		a.add(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
 	}
 	there, err := a.finish()
 	if err != nil {
@@ -36,14 +36,14 @@ func TestOlderSpeaker(t *testing.T) {
 	next.Routers = filled[wanted.Set](t, r).Routers
 	next.Routes = next.Routes[:len(next.Routes)-1]
 	here, change := here.diffTo(&next)
-	if there, err = there.apply(wire(t, change, &speakerv1.ChangeRequest{})); err != nil {
+	if there, err = there.apply(marshalRoundTrip(t, change, &speakerv1.ChangeRequest{})); err != nil {
 		t.Fatalf("applying a change: %v", err)
 	}
 	// The expected set is the one that a speaker without these fields would decode.
 	want, u := next, &unpacker{}
 	u.unpackFrame(stripFields(packFrame(&next), unknown), &want)
 	want.Routes = mapSlice(next.Routes, func(r *wanted.Route) *wanted.Route { return u.unpackRoute(stripFields(packRoute(r), unknown)) })
-	if diff := cmp.Diff(want, there.set, comparing()...); diff != "" || !bytes.Equal(there.digest, here.digest) {
+	if diff := cmp.Diff(want, there.set, cmpOptions()...); diff != "" || !bytes.Equal(there.digest, here.digest) {
 		t.Errorf("speaker's digest = %x, want %x; set (-want +got):\n%s", there.digest, here.digest, diff)
 	}
 }
@@ -51,7 +51,7 @@ func TestOlderSpeaker(t *testing.T) {
 // TestOlderSpeakerGetsNoUpstreamRouters checks that upstream routers are omitted, and reported as
 // unsupported, for a speaker that does not support them. It would otherwise reject the whole set,
 // and thus every mitigation.
-func TestSpeakerWithoutUpstreams(t *testing.T) {
+func TestOlderSpeakerGetsNoUpstreamRouters(t *testing.T) {
 	set := wanted.Set{
 		Revision: 1, Routers: []wanted.Router{{Name: "edge1", Carries: wanted.FlowSpec}, {Name: "edge1-upstream", Carries: wanted.Upstream}},
 		Upstreams: []wanted.Service{{Name: "transit-a", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{1}}, Routers: []string{"edge1-upstream"}}},
@@ -69,7 +69,7 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 			here := newHashedSetWithout(&set, tt.unknown)
 			var a setAssembler
 			for _, p := range here.replaceRequests() {
-				a.add(wire(t, p, &speakerv1.ReplaceRequest{}))
+				a.add(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
 			}
 			there, err := a.finish()
 			if err != nil {
@@ -87,7 +87,7 @@ func TestSpeakerWithoutUpstreams(t *testing.T) {
 
 // TestUnsupportedFields checks that a speaker of this version supports all extension fields, and
 // that a speaker that lists no fields supports none of them.
-func TestUnderstands(t *testing.T) {
+func TestUnsupportedFields(t *testing.T) {
 	if unknown := unsupportedFields(supportedExtensionFields()); len(unknown) > 0 {
 		t.Errorf("unsupportedFields(supportedExtensionFields()) = %v, want none", unknown)
 	}

@@ -85,12 +85,12 @@ func filled[T any](t testing.TB, r *rand.Rand) T {
 	return out
 }
 
-func comparing() []cmp.Option {
+func cmpOptions() []cmp.Option {
 	return []cmp.Option{cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty()}
 }
 
 // marshalRoundTrip marshals in, unmarshals the bytes into out, and returns out.
-func wire[M proto.Message](t testing.TB, in M, out M) M {
+func marshalRoundTrip[M proto.Message](t testing.TB, in M, out M) M {
 	t.Helper()
 	b, err := proto.Marshal(in)
 	if err != nil {
@@ -109,13 +109,13 @@ func TestSetRoundTrip(t *testing.T) {
 		want := filled[wanted.Set](t, r)
 		var a setAssembler
 		for _, p := range newHashedSet(&want).replaceRequests() {
-			a.add(wire(t, p, &speakerv1.ReplaceRequest{}))
+			a.add(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
 		}
 		got, err := a.finish()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(want, got.set, comparing()...); diff != "" {
+		if diff := cmp.Diff(want, got.set, cmpOptions()...); diff != "" {
 			t.Fatalf("set (-want +got):\n%s", diff)
 		}
 	}
@@ -135,7 +135,7 @@ func TestStatusRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(want, got, comparing()...); diff != "" {
+		if diff := cmp.Diff(want, got, cmpOptions()...); diff != "" {
 			t.Fatalf("status (-want +got):\n%s", diff)
 		}
 	}
@@ -161,7 +161,7 @@ func TestStatusRoundTrip(t *testing.T) {
 
 // hostRoute returns a discard route for the i-th host in 10.0.0.0/8. The keys sort in the order of
 // i.
-func host(i int, med uint32) *wanted.Route {
+func hostRoute(i int, med uint32) *wanted.Route {
 	p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 32)
 	m := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}
 	return &wanted.Route{Kind: wanted.FlowSpec, Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}}, Key: m.Key(), MED: med, NotAfter: 1, Groups: []string{"edge"}}
@@ -170,7 +170,7 @@ func host(i int, med uint32) *wanted.Route {
 // TestPropertyAppliedChangesEqualFullSet checks that after each of many random changes the receiver
 // has the same set and digest as a full transfer would give, and that it reuses the unchanged
 // routes.
-func TestPropertyChange(t *testing.T) {
+func TestPropertyAppliedChangesEqualFullSet(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	set := wanted.Set{Revision: 1, Routers: []wanted.Router{{Name: "r"}}}
 	here := newHashedSet(&set)
@@ -181,14 +181,14 @@ func TestPropertyChange(t *testing.T) {
 		next.Routes = slices.Clone(set.Routes)
 		for range r.IntN(6) {
 			i := r.IntN(40)
-			at, found := slices.BinarySearchFunc(next.Routes, host(i, 0), func(a, b *wanted.Route) int { return strings.Compare(string(a.Key), string(b.Key)) })
+			at, found := slices.BinarySearchFunc(next.Routes, hostRoute(i, 0), func(a, b *wanted.Route) int { return strings.Compare(string(a.Key), string(b.Key)) })
 			switch {
 			case found && r.IntN(2) == 0:
 				next.Routes = slices.Delete(next.Routes, at, at+1)
 			case found:
-				next.Routes[at] = host(i, r.Uint32())
+				next.Routes[at] = hostRoute(i, r.Uint32())
 			default:
-				next.Routes = slices.Insert(next.Routes, at, host(i, r.Uint32()))
+				next.Routes = slices.Insert(next.Routes, at, hostRoute(i, r.Uint32()))
 			}
 		}
 		if r.IntN(5) == 0 {
@@ -201,11 +201,11 @@ func TestPropertyChange(t *testing.T) {
 		if req == nil {
 			t.Fatalf("step %d: diffTo returned no request, want one for a small change", step)
 		}
-		got, err := there.apply(wire(t, req, &speakerv1.ChangeRequest{}))
+		got, err := there.apply(marshalRoundTrip(t, req, &speakerv1.ChangeRequest{}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(next, got.set, comparing()...); diff != "" {
+		if diff := cmp.Diff(next, got.set, cmpOptions()...); diff != "" {
 			t.Fatalf("step %d (-want +got):\n%s", step, diff)
 		}
 		if whole := newHashedSet(&next); !bytes.Equal(whole.digest, after.digest) || !bytes.Equal(whole.digest, got.digest) {
@@ -217,14 +217,14 @@ func TestPropertyChange(t *testing.T) {
 				shared++
 			}
 		}
-		if same := sameRoutes(set.Routes, next.Routes); shared != same {
+		if same := countSharedRoutes(set.Routes, next.Routes); shared != same {
 			t.Fatalf("step %d: %d routes are shared, want %d", step, shared, same)
 		}
 		here, there, set = after, got, next
 	}
 }
 
-func sameRoutes(a, b []*wanted.Route) int {
+func countSharedRoutes(a, b []*wanted.Route) int {
 	n := 0
 	for _, r := range a {
 		if slices.Contains(b, r) {
@@ -237,11 +237,11 @@ func sameRoutes(a, b []*wanted.Route) int {
 // TestInvalidChangeOrIncompleteSetIsRejected checks that apply rejects a change that has the wrong
 // base or was altered, that diffTo does not produce oversized changes, and that a full set with a
 // missing part is rejected.
-func TestChangeRefused(t *testing.T) {
-	set := wanted.Set{Revision: 1, Routes: []*wanted.Route{host(1, 1), host(2, 1), host(3, 1)}}
+func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
+	set := wanted.Set{Revision: 1, Routes: []*wanted.Route{hostRoute(1, 1), hostRoute(2, 1), hostRoute(3, 1)}}
 	base := newHashedSet(&set)
 	next := set
-	next.Revision, next.Routes = 2, []*wanted.Route{set.Routes[0], host(2, 7), set.Routes[2]}
+	next.Revision, next.Routes = 2, []*wanted.Route{set.Routes[0], hostRoute(2, 7), set.Routes[2]}
 	change := func(f func(*speakerv1.ChangeRequest)) *speakerv1.ChangeRequest {
 		_, req := base.diffTo(&next)
 		f(req)
@@ -276,7 +276,7 @@ func TestChangeRefused(t *testing.T) {
 	}
 	var many wanted.Set
 	for i := range maxChanges + 1 {
-		many.Routes = append(many.Routes, host(i, 1))
+		many.Routes = append(many.Routes, hostRoute(i, 1))
 	}
 	if _, req := base.diffTo(&many); req != nil {
 		t.Error("diffTo(more than maxChanges new routes) returned a request, want nil")
@@ -296,15 +296,15 @@ func TestChangeRefused(t *testing.T) {
 	}
 }
 
-func BenchmarkStep(b *testing.B) {
+func BenchmarkHashedSetDiffTo(b *testing.B) {
 	var set wanted.Set
 	for i := range 10_000 {
-		set.Routes = append(set.Routes, host(i, 1))
+		set.Routes = append(set.Routes, hostRoute(i, 1))
 	}
 	h := newHashedSet(&set)
 	next := set
 	next.Revision = 2
-	next.Routes = append(slices.Clone(set.Routes), host(10_000, 1))
+	next.Routes = append(slices.Clone(set.Routes), hostRoute(10_000, 1))
 	for b.Loop() {
 		if _, req := h.diffTo(&next); req == nil {
 			b.Fatal("diffTo returned no request, want one")
@@ -316,7 +316,7 @@ func BenchmarkStep(b *testing.B) {
 // decoded, because a speaker keeps running while its controller is upgraded or downgraded. gob
 // matches fields by their Go names, so the names and types in wanted.Status must not change, but
 // fields may be added anywhere. Both files were written by commit ace80b3.
-func TestStatusOfOldSpeaker(t *testing.T) {
+func TestStatusFromOlderSpeakerIsDecoded(t *testing.T) {
 	sent, err := os.ReadFile("testdata/status-ace80b3.gob")
 	if err != nil {
 		t.Fatal(err)
@@ -335,7 +335,7 @@ func TestStatusOfOldSpeaker(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, got, comparing()...); diff != "" {
+	if diff := cmp.Diff(want, got, cmpOptions()...); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 }

@@ -118,7 +118,7 @@ func TestNarrowed(t *testing.T) {
 
 // TestNarrowedFollowsNewestRevision checks that the highest revision wins, whether it comes from
 // the controller's set or from another node's view.
-func TestNarrowedInTurn(t *testing.T) {
+func TestNarrowedFollowsNewestRevision(t *testing.T) {
 	told := wanted.Set{Revision: 10, Routes: []*wanted.Route{ruleFor(t, "dst 203.0.113.9/32 => discard", 50, "edge")}}
 	none := View{Revision: 12}
 	for _, tt := range []struct {
@@ -161,7 +161,7 @@ func TestNarrowedInTurn(t *testing.T) {
 
 // TestNarrowedKeepsRulesWithheld checks that a rule that is withheld from a router, by the
 // controller's set or by the view, stays withheld, as does a rule that is announced in its place.
-func TestNarrowedWithheld(t *testing.T) {
+func TestNarrowedKeepsRulesWithheld(t *testing.T) {
 	route := func(text string) *wanted.Route { return ruleFor(t, text, 50, "edge") }
 	block, piece, limited := route("dst 203.0.113.0/24 => discard"), route("dst 203.0.113.0/25 => discard"), route("dst 203.0.113.0/24 => rate 10Mbps")
 	off := func(router string, r *wanted.Route) wanted.Withheld {
@@ -202,7 +202,7 @@ func TestNarrowedWithheld(t *testing.T) {
 
 // TestNarrowedAddsNoUpstream checks that a view never adds an upstream that the controller's set
 // did not request, and that the upstreams that are still desired are kept.
-func TestNarrowedUpstreams(t *testing.T) {
+func TestNarrowedAddsNoUpstream(t *testing.T) {
 	route := func(until wanted.Instant, upstreams string, routers ...string) *wanted.Route {
 		r := ruleFor(t, "dst 203.0.113.9/32 => discard", until, routers...)
 		dst, _ := r.Rule.Match.Destination()
@@ -233,7 +233,7 @@ func TestNarrowedUpstreams(t *testing.T) {
 			if err := n.Follow(t.Context(), View{Revision: 12, Routes: tt.view}); err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(tt.want, a.newest().Routes, comparing()...); diff != "" {
+			if diff := cmp.Diff(tt.want, a.newest().Routes, cmpOptions()...); diff != "" {
 				t.Errorf("announced (-want +got):\n%s", diff)
 			}
 		})

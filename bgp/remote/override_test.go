@@ -11,7 +11,7 @@ import (
 // TestNarrowOmitsRuleThatWouldShadowDiscard covers an old discard that the view replaces with a
 // wider rate limit. The old match is kept, with the new action, only if it takes no packets from a
 // discard in the view.
-func TestOldMatchShieldsNoWantedDiscard(t *testing.T) {
+func TestNarrowOmitsRuleThatWouldShadowDiscard(t *testing.T) {
 	routeOf := func(text string) *wanted.Route {
 		rule, err := flowspec.ParseRule("dst 203.0.113.7/32 " + text)
 		if err != nil {

@@ -22,14 +22,14 @@ import (
 // the socket's file mode lets that user connect.
 //
 //suite:root
-func TestAnotherUser(t *testing.T) {
+func TestSpeakerSocketRejectsAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("only root can be another user: run as root")
 		}
 		t.Skip("only root can be another user")
 	}
-	f := announcing(t)
+	f := newAnnouncingSpeaker(t)
 	_, path := serve(t, f)
 	for name, mode := range map[string]os.FileMode{path: 0o666, filepath.Dir(path): 0o755} {
 		if err := os.Chmod(name, mode); err != nil {

@@ -31,12 +31,12 @@ import (
 // fakeSpeaker reports a fixed status. Once it is drained, its routes disappear after withdrawnAfter
 // calls of Report.
 type fakeSpeaker struct {
-	mu        sync.Mutex
-	st        wanted.Status
-	keeps     error // returned by Resume if not nil
-	asks      int   // calls of Report while drained
-	goneAfter int   // calls that still report the routes
-	panics    bool
+	mu             sync.Mutex
+	st             wanted.Status
+	resumeErr      error // returned by Resume if not nil
+	drainedReports int   // calls of Report while drained
+	withdrawnAfter int   // calls that still report the routes
+	panics         bool
 }
 
 func (f *fakeSpeaker) StayOut(o wanted.Out) (wanted.Out, bool) {
@@ -56,8 +56,8 @@ func (f *fakeSpeaker) Resume() (wanted.Out, bool, error) {
 	if o == nil {
 		return wanted.Out{}, false, nil
 	}
-	if f.keeps != nil {
-		return *o, true, f.keeps
+	if f.resumeErr != nil {
+		return *o, true, f.resumeErr
 	}
 	f.st.Out = nil
 	return *o, true, nil
@@ -84,9 +84,9 @@ func (f *fakeSpeaker) Report(p wanted.Part) wanted.Status {
 	}
 	st := f.st
 	if st.Out != nil {
-		f.asks++
+		f.drainedReports++
 	}
-	if st.Out != nil && f.asks > f.goneAfter {
+	if st.Out != nil && f.drainedReports > f.withdrawnAfter {
 		st.Sessions = nil
 		for _, s := range f.st.Sessions {
 			s.Routes = nil
@@ -116,7 +116,7 @@ func key(t *testing.T, dst string) flowspec.Key {
 	return m.Key()
 }
 
-func announcing(t *testing.T) *fakeSpeaker {
+func newAnnouncingSpeaker(t *testing.T) *fakeSpeaker {
 	hole := wanted.RTBHKey(netip.MustParsePrefix("203.0.113.7/32"))
 	since := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
 	return &fakeSpeaker{st: wanted.Status{
@@ -186,8 +186,8 @@ func serve(t *testing.T, s remote.Speaker) (*remote.Client, string) {
 }
 
 func TestWithdrawAllAndResume(t *testing.T) {
-	f := announcing(t)
-	f.goneAfter = 3
+	f := newAnnouncingSpeaker(t)
+	f.withdrawnAfter = 3
 	c, path := serve(t, f)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("Stat(socket) = %v, %v; want mode 0600", info, err)
@@ -225,11 +225,11 @@ func TestWithdrawAllAndResume(t *testing.T) {
 	if err != nil || !again.GetAlready() || !again.GetComplete() || again.GetSpeaker().GetOut().GetReason() != "wrong rule" {
 		t.Errorf("second WithdrawAll with Wait = %v, %v; want Already, Complete and the first reason", again, err)
 	}
-	f.keeps = errors.New("cannot resume, everything stays withdrawn: disk on fire")
+	f.resumeErr = errors.New("cannot resume, everything stays withdrawn: disk on fire")
 	if _, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "disk on fire") {
 		t.Errorf("Resume with a failing disk = %v, want FailedPrecondition with the speaker's error", err)
 	}
-	f.keeps = nil
+	f.resumeErr = nil
 	r, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{})
 	if err != nil || r.GetEnded().GetReason() != "wrong rule" || r.GetSpeaker().GetOut() != nil {
 		t.Errorf("Resume = %v, %v; want the first request as Ended, and a speaker that is not drained", r, err)
@@ -245,8 +245,8 @@ func TestWithdrawAllAndResume(t *testing.T) {
 
 // TestStatusReportsDrainRequest checks that Status returns the drain request, both when it is
 // intact and when its file could not be read.
-func TestDamagedOrder(t *testing.T) {
-	f := announcing(t)
+func TestStatusReportsDrainRequest(t *testing.T) {
+	f := newAnnouncingSpeaker(t)
 	at := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
 	for _, c := range []struct {
 		in   *wanted.Out
@@ -269,8 +269,8 @@ func TestDamagedOrder(t *testing.T) {
 
 // TestWithdrawAllRejectsInvalidRequests checks that an invalid request fails with InvalidArgument
 // and does not drain the speaker.
-func TestRefuses(t *testing.T) {
-	f := announcing(t)
+func TestWithdrawAllRejectsInvalidRequests(t *testing.T) {
+	f := newAnnouncingSpeaker(t)
 	c, _ := serve(t, f)
 	for _, row := range []struct {
 		name string
@@ -298,8 +298,8 @@ func TestRefuses(t *testing.T) {
 
 // TestServerRecoversFromHandlerPanic checks that a panic fails only the call that caused it, and
 // that later calls succeed.
-func TestPanic(t *testing.T) {
-	f := announcing(t)
+func TestServerRecoversFromHandlerPanic(t *testing.T) {
+	f := newAnnouncingSpeaker(t)
 	f.panics = true
 	c, _ := serve(t, f)
 	if _, err := c.Status(t.Context(), &speakerv1.StatusRequest{}); status.Code(err) != codes.Internal {
@@ -315,7 +315,7 @@ func TestPanic(t *testing.T) {
 
 // TestDialAndListenErrorsForSocketPath checks the errors of Dial and Listen for each kind of file
 // at the path, and that Listen does not replace a regular file.
-func TestPaths(t *testing.T) {
+func TestDialAndListenErrorsForSocketPath(t *testing.T) {
 	dir, err := os.MkdirTemp("", "speaker") //nolint:usetesting // t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)
@@ -331,7 +331,7 @@ func TestPaths(t *testing.T) {
 	}
 	left.SetUnlinkOnClose(false)
 	left.Close()
-	_, used := serve(t, announcing(t))
+	_, used := serve(t, newAnnouncingSpeaker(t))
 
 	for _, c := range []struct {
 		name, path   string

@@ -10,7 +10,7 @@ import (
 // TestLostSessionDetailShowsRetentionTime checks that the detail of a lost session states how long
 // the router may still hold our routes. The time comes from the speaker's status, because graceful
 // restart can outlast the hold time.
-func TestLostSessionHasADeadline(t *testing.T) {
+func TestLostSessionDetailShowsRetentionTime(t *testing.T) {
 	got := new(Server).speakerProto(&wanted.Status{
 		Sessions:    []wanted.SessionStatus{{Router: wanted.Router{Name: "edge1"}, State: wanted.SessionConnecting, LastError: "no answer"}},
 		Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: wanted.SessionConnecting, Remaining: 85 * time.Second}},

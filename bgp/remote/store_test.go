@@ -24,9 +24,9 @@ import (
 // same boot they are unchanged. After a reboot, each keeps its remaining time minus the elapsed
 // wall-clock time, and is never extended. A corrupted or truncated file must not yield different
 // rules.
-func TestRestore(t *testing.T) {
+func TestRestoreAdjustsDeadlinesAndDetectsDamage(t *testing.T) {
 	const second = wanted.Instant(time.Second)
-	set := wanted.Set{Revision: 7, LeaseUntil: 1000 * second, Routes: []*wanted.Route{host(1, 1), host(2, 1)}}
+	set := wanted.Set{Revision: 7, LeaseUntil: 1000 * second, Routes: []*wanted.Route{hostRoute(1, 1), hostRoute(2, 1)}}
 	set.Routes[0].NotAfter, set.Routes[1].NotAfter = 400*second, 90*second
 	store := func(boot string, elapsed wanted.Instant, wall int64) *Store {
 		return NewStore(nil, StoreDeps{
@@ -92,9 +92,9 @@ func sameRules(a, b wanted.Set) bool {
 
 // TestEncodeFileCacheIsUpdatedWithSet checks that the file has the newest routes and protected
 // prefixes, although encodeFile reuses the encoded parts of earlier sets.
-func TestSavedPartsFollowTheSet(t *testing.T) {
+func TestEncodeFileCacheIsUpdatedWithSet(t *testing.T) {
 	f := NewStore(nil, StoreDeps{Elapsed: func() wanted.Instant { return 5 }, Now: time.Now})
-	routes := []*wanted.Route{host(1, 1), host(2, 1), host(3, 1), host(4, 1)}
+	routes := []*wanted.Route{hostRoute(1, 1), hostRoute(2, 1), hostRoute(3, 1), hostRoute(4, 1)}
 	for i, protected := range []string{"192.0.2.0/24", "192.0.2.0/24", "198.51.100.0/24"} {
 		set := wanted.Set{Revision: uint64(1 + i), Routes: routes[i : i+2], Protected: []netip.Prefix{netip.MustParsePrefix(protected)}}
 		data, err := f.encodeFile(newHashedSet(&set))
@@ -105,7 +105,7 @@ func TestSavedPartsFollowTheSet(t *testing.T) {
 		if err != nil {
 			t.Fatalf("set %d: %v", set.Revision, err)
 		}
-		if diff := cmp.Diff(set, got.set, comparing()...); diff != "" {
+		if diff := cmp.Diff(set, got.set, cmpOptions()...); diff != "" {
 			t.Errorf("set %d (-want +got):\n%s", set.Revision, diff)
 		}
 	}
@@ -116,8 +116,8 @@ func storeAt(path string, next Announcer) *Store {
 }
 
 func FuzzRestore(f *testing.F) {
-	h := newHashedSet(&wanted.Set{Revision: 7, LeaseUntil: 1000, Routes: []*wanted.Route{host(1, 1)}})
-	_, change := h.diffTo(&wanted.Set{Revision: 8, Routes: []*wanted.Route{host(2, 1)}})
+	h := newHashedSet(&wanted.Set{Revision: 7, LeaseUntil: 1000, Routes: []*wanted.Route{hostRoute(1, 1)}})
+	_, change := h.diffTo(&wanted.Set{Revision: 8, Routes: []*wanted.Route{hostRoute(2, 1)}})
 	data, err := storeAt("", nil).encodeFile(h)
 	appended, other := proto.Marshal(&speakerv1.Kept{Changes: []*speakerv1.ChangeRequest{change}})
 	if err := errors.Join(err, other); err != nil {
@@ -187,9 +187,9 @@ func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 // TestHungDiskDoesNotBlockWithdrawals checks that withdrawals take effect while the file cannot be
 // written, and that the file is updated afterwards. Holding the Store's mutex simulates the hung
 // disk.
-func TestHungDiskStopsNoWithdrawal(t *testing.T) {
+func TestHungDiskDoesNotBlockWithdrawals(t *testing.T) {
 	path, a := filepath.Join(t.TempDir(), "set"), &fakeAnnouncer{}
-	st, routes := storeAt(path, a), []*wanted.Route{host(1, 1), host(2, 1)}
+	st, routes := storeAt(path, a), []*wanted.Route{hostRoute(1, 1), hostRoute(2, 1)}
 	err := errors.Join(st.Set(t.Context(), wanted.Set{Revision: 1, Routes: routes}), st.rewrite())
 	st.mu.Lock()
 	err = errors.Join(err, st.Set(t.Context(), wanted.Set{Revision: 2, Routes: routes[1:]}), st.Set(t.Context(), wanted.Set{Revision: 3}))
@@ -211,7 +211,7 @@ func TestSetIsKeptSoon(t *testing.T) {
 		go func() { ended <- st.Run(ctx) }()
 		var set wanted.Set
 		for i := range 3 {
-			set.Revision, set.Routes = set.Revision+1, append(slices.Clone(set.Routes), host(i, 1))
+			set.Revision, set.Routes = set.Revision+1, append(slices.Clone(set.Routes), hostRoute(i, 1))
 			err := st.Set(ctx, set)
 			synctest.Wait()
 			if got, loading := storeAt(path, nil).Load(); err != nil || loading != nil || !sameRules(got, set) {

@@ -26,7 +26,7 @@ func message(kind byte, body ...byte) []byte {
 
 // FuzzMessageScanner checks that the scanner finds the same messages however the stream is split
 // into reads, and that inspectMessage does not panic on any of them.
-func FuzzScanner(f *testing.F) {
+func FuzzMessageScanner(f *testing.F) {
 	f.Add(slices.Concat(message(1, 4, 0xfd, 0xf2, 0, 90, 192, 0, 2, 9, 0), message(4), message(5, 0, 1, 0, 133)), uint8(1))
 	f.Add(slices.Concat(message(2, make([]byte, 1000)...), message(3, 6, 2, 200, 'x'), message(3)), uint8(7))
 	f.Add(make([]byte, 40), uint8(255))
@@ -56,7 +56,7 @@ func FuzzScanner(f *testing.F) {
 
 // dialLoopback returns a connection to a local listener, and a function that closes the connection
 // and returns all bytes that were written to it.
-func overLoopback(t *testing.T) (*connection, func() []byte) {
+func dialLoopback(t *testing.T) (*connection, func() []byte) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -85,7 +85,7 @@ func overLoopback(t *testing.T) (*connection, func() []byte) {
 
 // TestConnectionDropsEndOfRIBAndWritesAfterEnd checks that a connection drops the End-of-RIB that
 // GoBGP writes, and sends no UPDATE after a NOTIFICATION from either side.
-func TestWhatIsWritten(t *testing.T) {
+func TestConnectionDropsEndOfRIBAndWritesAfterEnd(t *testing.T) {
 	keepalive, marker, cease, ours := message(4), message(2, 0, 0, 0, 0), message(3, 6, 3), message(2, 1, 2, 3)
 	for name, row := range map[string]struct {
 		end  func(*connection)
@@ -95,7 +95,7 @@ func TestWhatIsWritten(t *testing.T) {
 		"the router's NOTIFICATION": {func(c *connection) { c.scanner.scan(cease, c.inspectMessage) }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, written := overLoopback(t)
+			c, written := dialLoopback(t)
 			_, _ = c.Write(keepalive)
 			_, _ = c.Write(marker)
 			if err := c.send(ours, false); err != nil {
@@ -114,7 +114,7 @@ func TestWhatIsWritten(t *testing.T) {
 
 // TestCloseAtAnyMomentOfSessionStart calls Close at different points of a session's start. GoBGP
 // must not fail, and the connection must be closed.
-func TestEngineStopsAtAnyMoment(t *testing.T) {
+func TestCloseAtAnyMomentOfSessionStart(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -148,8 +148,8 @@ func TestEngineStopsAtAnyMoment(t *testing.T) {
 	}
 }
 
-func TestEndOfRIB(t *testing.T) {
-	c, written := overLoopback(t)
+func TestSendEndOfRIB(t *testing.T) {
+	c, written := dialLoopback(t)
 	s := &Session{conn: c, encoder: encoder{endOfRIBFamilies: []gobgp.Family{gobgp.RF_FS_IPv4_UC}}}
 	err := s.SendEndOfRIB()
 	if diff := cmp.Diff(message(2, 0, 0, 0, 6, 0x80, 15, 3, 0, 1, 133), written()); diff != "" || err != nil { // MP_UNREACH_NLRI without routes

@@ -10,7 +10,7 @@ import (
 
 // TestNotificationClassification checks how a NOTIFICATION is classified by its code, subcode and
 // data. Only a message header error or an UPDATE error makes rules suspects.
-func TestNotification(t *testing.T) {
+func TestNotificationClassification(t *testing.T) {
 	type meaning struct {
 		Complains, OverLimit, ByOperator bool
 		Family                           flowspec.Family

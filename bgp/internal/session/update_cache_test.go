@@ -12,7 +12,7 @@ import (
 
 // TestCachedUpdatesEqualUncachedEncoding checks that sessions with different parameters can share
 // one UpdateCache, and get the same octets as without it.
-func TestCachedUpdatesAreThoseOfTheSession(t *testing.T) {
+func TestCachedUpdatesEqualUncachedEncoding(t *testing.T) {
 	rule, blackhole := routeTo(wanted.FlowSpec, "10.0.0.1/32", 7), routeTo(wanted.RTBH, "10.0.0.1/32", 7)
 	elsewhere := Update{Path: blackhole.Path, NextHop: netip.MustParseAddr("192.0.2.67")}
 	all := []Update{rule, withdrawal(rule), routeTo(wanted.FlowSpec, "10.0.0.1/32", 6), blackhole, elsewhere, withdrawal(blackhole)}
@@ -42,7 +42,7 @@ func TestCachedUpdatesAreThoseOfTheSession(t *testing.T) {
 	}
 }
 
-func TestTableIsNotCached(t *testing.T) {
+func TestUpdateCacheSkipsLargeBatches(t *testing.T) {
 	rule, cache := routeTo(wanted.FlowSpec, "10.0.0.1/32", 7), &UpdateCache{}
 	for size, want := range map[int]bool{maxCachedChanges: true, maxCachedChanges + 1: false} {
 		changes := make([]Update, size)

@@ -196,7 +196,7 @@ func TestUpdatesArePacked(t *testing.T) {
 	}
 }
 
-func TestMostTagsFit(t *testing.T) {
+func TestRouteWithMaxTagsFitsInUpdate(t *testing.T) {
 	c := routeTo(wanted.Upstream, "2001:db8::1/128", 1, slices.Repeat([]community.Community{community.Tidegate(2)}, MaxTags)...)
 	e := newEncoder(&Config{ASN: 65536, Router: wanted.Router{ASN: 65010}}, peerCapabilities{})
 	if _, err := e.encode([]Update{c}); err != nil {

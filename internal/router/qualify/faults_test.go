@@ -12,29 +12,29 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-func changing(change func(flowspec.Rule) flowspec.Rule) reader {
+func changing(change func(flowspec.Rule) flowspec.Rule) ruleInterpreter {
 	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule { return []flowspec.Rule{change(r)} }
 }
 
-func matchingLaterFragments(t flowspec.ComponentType) reader {
+func matchingLaterFragments(t flowspec.ComponentType) ruleInterpreter {
 	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
 		if !has(r, t) {
 			return []flowspec.Rule{r}
 		}
-		return []flowspec.Rule{r, having(lacking(r, t), flowspec.Fragments(flowspec.IsFragment))}
+		return []flowspec.Rule{r, withComponent(withoutComponents(r, t), flowspec.Fragments(flowspec.IsFragment))}
 	}
 }
 
 // sourceLength returns an interpreter that changes the length of source prefixes, except for single
 // hosts.
-func sourceLength(change func(int) int) reader {
+func sourceLength(change func(int) int) ruleInterpreter {
 	return changing(func(r flowspec.Rule) flowspec.Rule {
 		c, ok := r.Match.Component(flowspec.SourcePrefix)
 		if !ok || c.Prefix.IsSingleIP() {
 			return r
 		}
 		c.Prefix = netip.PrefixFrom(c.Prefix.Addr(), change(c.Prefix.Bits())).Masked()
-		return having(r, c)
+		return withComponent(r, c)
 	})
 }
 
@@ -65,7 +65,7 @@ var plausibleMisreadings = []misreading{
 		name: "a rule with flags loses only its destination",
 		reads: changing(func(r flowspec.Rule) flowspec.Rule {
 			if has(r, flowspec.TCPFlags) {
-				return lacking(r, flowspec.DestinationPrefix)
+				return withoutComponents(r, flowspec.DestinationPrefix)
 			}
 			return r
 		}),
@@ -138,12 +138,12 @@ var plausibleMisreadings = []misreading{
 
 // TestLengthLimitIsFoundIfProfileForbidsLists checks that a router's limit on rule length is found
 // with the rules that its current profile permits, if that profile excludes lists of values.
-func TestLongRulesWithoutLists(t *testing.T) {
+func TestLengthLimitIsFoundIfProfileForbidsLists(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	have := without(profile.Lists)
 	current := base.Restrict("current", have)
 	for _, m := range []misreading{{name: "reset", resets: isLong}, {name: "ignored", reads: skipping(isLong)}} {
-		result := simulate(t, &plantedRouter{misreading: m, have: have}, &simulatedPath{})
+		result := simulate(t, &fakeRouter{misreading: m, have: have}, &simulatedPath{})
 		fails := slices.ContainsFunc(result.Checks(), func(c policy.CheckResult) bool { return c.TooLong && c.Outcome.Differs() && c.PermittedBy(current) })
 		got, _ := result.Restrict(current, have)
 		if !fails || got.MaxRuleOctets != 55 {
@@ -154,7 +154,7 @@ func TestLongRulesWithoutLists(t *testing.T) {
 
 // TestSingleSessionFlapFailsNoCheck checks that a single session reset, at various points of a run,
 // is not attributed to the rules of a correct router.
-func TestOneSessionFlapIsNoDifference(t *testing.T) {
+func TestSingleSessionFlapFailsNoCheck(t *testing.T) {
 	for name, during := range map[string]func(flowspec.Rule, []flowspec.Rule) bool{
 		"the first rule": func(flowspec.Rule, []flowspec.Rule) bool { return true },
 		"many rules":     func(_ flowspec.Rule, all []flowspec.Rule) bool { return len(all) > 50 },
@@ -169,7 +169,7 @@ func TestOneSessionFlapIsNoDifference(t *testing.T) {
 				flapped = during(r, all)
 				return flapped
 			}
-			misreadings[0].verify(t, simulate(t, &plantedRouter{misreading: misreading{resets: once}}, &simulatedPath{}))
+			misreadings[0].verify(t, simulate(t, &fakeRouter{misreading: misreading{resets: once}}, &simulatedPath{}))
 			if !flapped {
 				t.Error("the run never triggered the session reset, want exactly one")
 			}
@@ -179,10 +179,10 @@ func TestOneSessionFlapIsNoDifference(t *testing.T) {
 
 // TestOtherFamilyIsMeasuredIfOneResetsSession uses a router that resets the session on any rule of
 // one address family. All checks of the other family must still be exact.
-func TestResettingFamilyLeavesTheOtherMeasured(t *testing.T) {
+func TestOtherFamilyIsMeasuredIfOneResetsSession(t *testing.T) {
 	for _, broken := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		m := misreading{resets: func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == broken }}
-		for _, c := range simulate(t, &plantedRouter{misreading: m, idle: time.Minute}, &simulatedPath{}).Checks() {
+		for _, c := range simulate(t, &fakeRouter{misreading: m, idle: time.Minute}, &simulatedPath{}).Checks() {
 			want := policy.CheckNotMeasured
 			switch {
 			case c.Family != broken:
@@ -200,7 +200,7 @@ func TestResettingFamilyLeavesTheOtherMeasured(t *testing.T) {
 // TestSourceChecksAvoidProtectedSpaceNearSender uses a cluster that refuses source prefixes that
 // overlap a link near the sender's address. A correct router must still pass every check, and a
 // router that widens source prefixes must still be detected.
-func TestProtectedSpaceNearTheSender(t *testing.T) {
+func TestSourceChecksAvoidProtectedSpaceNearSender(t *testing.T) {
 	link := netip.MustParsePrefix("192.0.2.0/31")
 	refuses := func(rules []flowspec.Rule) error {
 		for _, r := range rules {
@@ -212,6 +212,6 @@ func TestProtectedSpaceNearTheSender(t *testing.T) {
 	}
 	ignored := misreading{reads: sourceLength(func(int) int { return 1 }), check: "source network", outcome: policy.CheckTooMuch, want: without("source")}
 	for _, m := range []misreading{misreadings[0], ignored} {
-		m.verify(t, simulate(t, &plantedRouter{misreading: m, refuses: refuses}, &simulatedPath{}))
+		m.verify(t, simulate(t, &fakeRouter{misreading: m, refuses: refuses}, &simulatedPath{}))
 	}
 }

@@ -63,7 +63,7 @@ func dial(t *testing.T, front *netns.Namespace, to ...netip.Prefix) (sender *pro
 // table, and checks that Run detects it with real packets.
 //
 //suite:slow
-func TestMisreadingsInTheKernel(t *testing.T) {
+func TestRunDetectsMisreadingsWithRealPackets(t *testing.T) {
 	routers.Require(t)
 	var all sync.WaitGroup
 	var programming sync.Mutex       // the nftables library numbers sets with an unguarded global
@@ -77,7 +77,7 @@ func TestMisreadingsInTheKernel(t *testing.T) {
 				sender, err := dial(t, front, prefixes...)
 				must(t, err)
 				table := enforcer.NewTable("tidegate", []string{"front"})
-				planted := &plantedRouter{misreading: m, program: func(set flowspec.RuleSet) error {
+				planted := &fakeRouter{misreading: m, program: func(set flowspec.RuleSet) error {
 					plan := enforcer.Compile(set, nil)
 					programming.Lock()
 					defer programming.Unlock()
@@ -139,7 +139,7 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 // fragments waiting for reassembly.
 //
 //suite:slow
-func TestProductionFaults(t *testing.T) {
+func TestRunDetectsGROAndReassemblyFaults(t *testing.T) {
 	routers.Require(t)
 	front, router := kernelPath(t)
 	shell := func(ns *netns.Namespace, script string) {
@@ -154,7 +154,7 @@ func TestProductionFaults(t *testing.T) {
 	sender, err := dial(t, front, prefixes...)
 	must(t, err)
 	table := enforcer.NewTable("tidegate", []string{"front"})
-	planted := &plantedRouter{all: true, program: func(set flowspec.RuleSet) error {
+	planted := &fakeRouter{all: true, program: func(set flowspec.RuleSet) error {
 		defer shell(router, "nft flush chain inet tidegate survivors")
 		plan := enforcer.Compile(set, nil)
 		return router.Do(func() error {
@@ -181,7 +181,7 @@ func TestProductionFaults(t *testing.T) {
 // untracked.
 //
 //suite:slow
-func TestTrackedTestPrefixes(t *testing.T) {
+func TestRunAdvisesUntrackingTestPrefixes(t *testing.T) {
 	routers.Require(t)
 	front, router := kernelPath(t)
 	const setup = "../../../integration/routers/testdata/production.sh front 100; ethtool -K port gro off"
@@ -189,7 +189,7 @@ func TestTrackedTestPrefixes(t *testing.T) {
 	sender, err := dial(t, front, prefixes...)
 	must(t, err)
 	table := enforcer.NewTable("tidegate", []string{"front"})
-	planted := &plantedRouter{all: true, program: func(set flowspec.RuleSet) error {
+	planted := &fakeRouter{all: true, program: func(set flowspec.RuleSet) error {
 		plan := enforcer.Compile(set, nil)
 		return router.Do(func() error {
 			_, err := table.Program(&plan)

@@ -30,10 +30,10 @@ type misreading struct {
 
 	// The check with the name check must have the given outcome, and the derived restrictions must
 	// equal want.
-	check   string
-	outcome policy.CheckOutcome
-	want    profile.Restrictions
-	remains bool // no restriction avoids the fault
+	check     string
+	outcome   policy.CheckOutcome
+	want      profile.Restrictions
+	unfixable bool // no restriction avoids the fault
 }
 
 func without(features ...profile.Feature) profile.Restrictions {
@@ -44,25 +44,27 @@ func has(r flowspec.Rule, types ...flowspec.ComponentType) bool {
 	return slices.ContainsFunc(r.Match.Components, func(c flowspec.Component) bool { return slices.Contains(types, c.Type) })
 }
 
-func lacking(r flowspec.Rule, types ...flowspec.ComponentType) flowspec.Rule {
+func withoutComponents(r flowspec.Rule, types ...flowspec.ComponentType) flowspec.Rule {
 	r.Match.Components = slices.DeleteFunc(slices.Clone(r.Match.Components), func(c flowspec.Component) bool { return slices.Contains(types, c.Type) })
 	return r
 }
 
-func having(r flowspec.Rule, c flowspec.Component) flowspec.Rule {
-	r = lacking(r, c.Type)
+func withComponent(r flowspec.Rule, c flowspec.Component) flowspec.Rule {
+	r = withoutComponents(r, c.Type)
 	r.Match.Components = append(r.Match.Components, c)
 	slices.SortFunc(r.Match.Components, func(a, b flowspec.Component) int { return int(a.Type) - int(b.Type) })
 	return r
 }
 
-type reader = func(flowspec.Rule, []flowspec.Rule) []flowspec.Rule
+type ruleInterpreter = func(flowspec.Rule, []flowspec.Rule) []flowspec.Rule
 
-func ignoring(types ...flowspec.ComponentType) reader {
-	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule { return []flowspec.Rule{lacking(r, types...)} }
+func ignoring(types ...flowspec.ComponentType) ruleInterpreter {
+	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
+		return []flowspec.Rule{withoutComponents(r, types...)}
+	}
 }
 
-func skipping(skips func(flowspec.Rule, []flowspec.Rule) bool) reader {
+func skipping(skips func(flowspec.Rule, []flowspec.Rule) bool) ruleInterpreter {
 	return func(r flowspec.Rule, all []flowspec.Rule) []flowspec.Rule {
 		if skips(r, all) {
 			return nil
@@ -73,7 +75,7 @@ func skipping(skips func(flowspec.Rule, []flowspec.Rule) bool) reader {
 
 // rewriting returns an interpreter that applies change to the components of the given types. A rule
 // in which a component is left without values is not installed.
-func rewriting(change func(flowspec.Component) []flowspec.Op, types ...flowspec.ComponentType) reader {
+func rewriting(change func(flowspec.Component) []flowspec.Op, types ...flowspec.ComponentType) ruleInterpreter {
 	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
 		for _, c := range r.Match.Components {
 			if !slices.Contains(types, c.Type) {
@@ -83,7 +85,7 @@ func rewriting(change func(flowspec.Component) []flowspec.Op, types ...flowspec.
 			if len(c.Ops) == 0 {
 				return nil
 			}
-			r = having(r, c)
+			r = withComponent(r, c)
 		}
 		return []flowspec.Rule{r}
 	}
@@ -173,7 +175,7 @@ var misreadings = []misreading{
 			if !has(r, ports...) {
 				return []flowspec.Rule{r}
 			}
-			return []flowspec.Rule{r, having(lacking(r, ports...), flowspec.Fragments(flowspec.IsFragment))}
+			return []flowspec.Rule{r, withComponent(withoutComponents(r, ports...), flowspec.Fragments(flowspec.IsFragment))}
 		},
 		check: "source port on fragments", outcome: policy.CheckTooMuch, want: without("source-port", "destination-port", "port"),
 	},
@@ -183,7 +185,7 @@ var misreadings = []misreading{
 			if !has(r, ports...) || has(r, flowspec.IPProtocol) {
 				return []flowspec.Rule{r}
 			}
-			return []flowspec.Rule{r, having(lacking(r, ports...), flowspec.Proto(1, 58))}
+			return []flowspec.Rule{r, withComponent(withoutComponents(r, ports...), flowspec.Proto(1, 58))}
 		},
 		check: "port range without a protocol", outcome: policy.CheckTooMuch, want: without(profile.ImpliedProtocol),
 	},
@@ -235,7 +237,7 @@ var misreadings = []misreading{
 	{
 		name:  "IPv6 rules are not installed",
 		reads: skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == flowspec.IPv6 }),
-		check: "destination", outcome: policy.CheckTooLittle, remains: true,
+		check: "destination", outcome: policy.CheckTooLittle, unfixable: true,
 	},
 	{
 		name: "the IPv6 protocol misses fragments",
@@ -247,7 +249,7 @@ var misreadings = []misreading{
 				return nil
 			}
 			whole := flowspec.Op{Flags: flowspec.Not, Value: flowspec.IsFragment | flowspec.FirstFragment}
-			return []flowspec.Rule{having(r, flowspec.Component{Type: flowspec.Fragment, Ops: []flowspec.Op{whole}})}
+			return []flowspec.Rule{withComponent(r, flowspec.Component{Type: flowspec.Fragment, Ops: []flowspec.Op{whole}})}
 		},
 		check: "protocol of fragments", outcome: policy.CheckTooLittle, want: profile.Restrictions{WithoutIPv6: []profile.Feature{"fragment"}},
 	},
@@ -276,7 +278,7 @@ func (m *misreading) verify(t *testing.T, result *qualify.Result) {
 		}
 		t.Logf("%s, %s: %s: %s", c.Family, c.Name, c.Outcome, c.Detail)
 		mended := c.Caveat || !c.PermittedBy(measured)
-		if m.outcome == policy.CheckExact || !mended && !m.remains {
+		if m.outcome == policy.CheckExact || !mended && !m.unfixable {
 			t.Errorf("%s check %q = %s, want it exact, or for a faulty router excluded by the measured profile", c.Family, c.Name, c.Outcome)
 		}
 	}

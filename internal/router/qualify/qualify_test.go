@@ -16,7 +16,7 @@ import (
 )
 
 // simulate runs a qualification of a simulated router on the fake clock, and returns the result.
-func simulate(t *testing.T, router *plantedRouter, path *simulatedPath) (result *qualify.Result) {
+func simulate(t *testing.T, router *fakeRouter, path *simulatedPath) (result *qualify.Result) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -30,7 +30,7 @@ func simulate(t *testing.T, router *plantedRouter, path *simulatedPath) (result 
 	return result
 }
 
-func TestMisreadings(t *testing.T) {
+func TestRunDetectsSimulatedMisreadings(t *testing.T) {
 	others := []misreading{
 		{
 			name: "bytes read as bits",
@@ -46,7 +46,7 @@ func TestMisreadings(t *testing.T) {
 			name: "a rule loses its destination",
 			reads: func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
 				if has(r, flowspec.Fragment) {
-					r = lacking(r, flowspec.DestinationPrefix, flowspec.Fragment)
+					r = withoutComponents(r, flowspec.DestinationPrefix, flowspec.Fragment)
 				}
 				return []flowspec.Rule{r}
 			},
@@ -57,12 +57,12 @@ func TestMisreadings(t *testing.T) {
 			stalls: func(r flowspec.Rule, all []flowspec.Rule) bool {
 				return has(r, flowspec.DSCP) && slices.ContainsFunc(all, func(o flowspec.Rule) bool { return has(o, flowspec.PacketLength) })
 			},
-			check: "DSCP list", outcome: policy.CheckNotMeasured, remains: true,
+			check: "DSCP list", outcome: policy.CheckNotMeasured, unfixable: true,
 		},
 	}
 	for _, m := range slices.Concat(misreadings, others, plausibleMisreadings) {
 		t.Run(m.name, func(t *testing.T) {
-			m.verify(t, simulate(t, &plantedRouter{misreading: m}, &simulatedPath{delay: 100 * time.Millisecond}))
+			m.verify(t, simulate(t, &fakeRouter{misreading: m}, &simulatedPath{delay: 100 * time.Millisecond}))
 		})
 	}
 }
@@ -72,7 +72,7 @@ func TestMisreadings(t *testing.T) {
 func TestEveryCheckCanFail(t *testing.T) {
 	isMarker := func(r flowspec.Rule, all []flowspec.Rule) bool { return r.Equal(all[len(all)-1]) }
 	nothing := skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return !isMarker(r, all) })
-	for _, c := range simulate(t, &plantedRouter{misreading: misreading{reads: nothing}, all: true}, &simulatedPath{}).Checks() {
+	for _, c := range simulate(t, &fakeRouter{misreading: misreading{reads: nothing}, all: true}, &simulatedPath{}).Checks() {
 		if c.Outcome != policy.CheckTooLittle || c.Caveat {
 			t.Errorf("router ignores the rules: %s check %q = %s, Caveat = %t; want %s, false", c.Family, c.Name, c.Outcome, c.Caveat, policy.CheckTooLittle)
 		}
@@ -82,7 +82,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 		r.Actions = []flowspec.Action{flowspec.Discard()}
 		return []flowspec.Rule{r}
 	}
-	for _, c := range simulate(t, &plantedRouter{misreading: misreading{reads: everything}, all: true}, &simulatedPath{}).Checks() {
+	for _, c := range simulate(t, &fakeRouter{misreading: misreading{reads: everything}, all: true}, &simulatedPath{}).Checks() {
 		if c.Outcome != policy.CheckTooMuch && len(c.Rules[0].Match.Components) > 1 {
 			t.Errorf("router ignores the conditions: %s check %q = %s, want %s", c.Family, c.Name, c.Outcome, policy.CheckTooMuch)
 		}
@@ -93,7 +93,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 // simplest one has failed. freeRtr parses the value of a fragment condition as another component,
 // so "don't fragment" would replace the rule's destination.
 func TestFailedMatchIsNotSentAgain(t *testing.T) {
-	router := &plantedRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
+	router := &fakeRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
 		for _, r := range rules {
 			if c, ok := r.Match.Component(flowspec.Fragment); ok && !c.Equal(flowspec.Fragments(flowspec.IsFragment)) {
 				t.Errorf("Run announced %s, want no fragment condition other than is-fragment", r)
@@ -109,7 +109,7 @@ func TestFailedMatchIsNotSentAgain(t *testing.T) {
 func TestEveryFeatureIsChecked(t *testing.T) {
 	// The manual lists these.
 	invisible := []profile.Feature{"continue", "sample", "redirect", "redirect-ip", "copy"}
-	checks := simulate(t, &plantedRouter{}, &simulatedPath{}).Checks()
+	checks := simulate(t, &fakeRouter{}, &simulatedPath{}).Checks()
 	base, _ := profile.Lookup("linux-edge")
 	for _, feature := range profile.Features() {
 		p := base.Restrict("test", without(feature))
@@ -123,7 +123,7 @@ func TestEveryFeatureIsChecked(t *testing.T) {
 // TestPathAndClusterFaultsYieldNotMeasured checks that faults of the path or the cluster are never
 // attributed to a correct router. Each check must be exact or not measured, and a detail must name
 // the cause.
-func TestNotMeasured(t *testing.T) {
+func TestPathAndClusterFaultsYieldNotMeasured(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	sent := 0
 	refuseSources := func(rules []flowspec.Rule) error {
@@ -159,7 +159,7 @@ func TestNotMeasured(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			exact := 0
 			explained := false
-			for _, c := range simulate(t, &plantedRouter{refuses: tt.refuses}, &tt.path).Checks() {
+			for _, c := range simulate(t, &fakeRouter{refuses: tt.refuses}, &tt.path).Checks() {
 				switch c.Outcome {
 				case policy.CheckExact:
 					exact++
@@ -178,7 +178,7 @@ func TestNotMeasured(t *testing.T) {
 
 // TestSlowClusterFailsNoCheck checks that time that the cluster needs to announce rules is not
 // attributed to the router.
-func TestSlowClusterIsNoDifference(t *testing.T) {
+func TestSlowClusterFailsNoCheck(t *testing.T) {
 	held := 0
 	slow := func(rules []flowspec.Rule) error {
 		if len(rules) > held+50 {
@@ -188,11 +188,11 @@ func TestSlowClusterIsNoDifference(t *testing.T) {
 		held = len(rules)
 		return nil
 	}
-	misreadings[0].verify(t, simulate(t, &plantedRouter{refuses: slow}, &simulatedPath{}))
+	misreadings[0].verify(t, simulate(t, &fakeRouter{refuses: slow}, &simulatedPath{}))
 }
 
-func TestSilentNodeIsNoReset(t *testing.T) {
-	router := &plantedRouter{}
+func TestUnresponsiveNodeIsNotCountedAsReset(t *testing.T) {
+	router := &fakeRouter{}
 	router.refuses = func(rules []flowspec.Rule) error {
 		router.silentNode = len(rules) > 50
 		return nil
@@ -202,7 +202,7 @@ func TestSilentNodeIsNoReset(t *testing.T) {
 
 // TestStaleDiscardDoesNotHideIgnoredRule checks that Run detects a rule that the router ignores,
 // even though a stale rule from the speaker of a dead node drops the same packets for two seconds.
-func TestStaleDiscardMasksNothing(t *testing.T) {
+func TestStaleDiscardDoesNotHideIgnoredRule(t *testing.T) {
 	var withdrawn time.Time
 	var stale flowspec.Rule
 	m := misreading{check: "ICMP type", outcome: policy.CheckTooLittle}
@@ -215,24 +215,24 @@ func TestStaleDiscardMasksNothing(t *testing.T) {
 	})
 	m.want.WithoutIPv4 = []profile.Feature{"icmp-type"}
 	path := &simulatedPath{loses: func(p *flowspec.Packet) bool { return time.Now().Before(withdrawn) && stale.Match.Matches(p) }}
-	m.verify(t, simulate(t, &plantedRouter{misreading: m, silentNode: true}, path))
+	m.verify(t, simulate(t, &fakeRouter{misreading: m, silentNode: true}, path))
 }
 
-func TestSlowRouter(t *testing.T) {
+func TestRunMeasuresInstallTimeOfSlowRouter(t *testing.T) {
 	const delay = 4 * time.Second // the manual promises support for this delay
-	result := simulate(t, &plantedRouter{}, &simulatedPath{delay: delay})
+	result := simulate(t, &fakeRouter{}, &simulatedPath{delay: delay})
 	misreadings[0].verify(t, result)
 	if (result.InstallTime - delay).Abs() > 50*time.Millisecond {
 		t.Errorf("InstallTime = %s, want %s ± 50ms", result.InstallTime, delay)
 	}
 }
 
-func TestEndedRunHasNoResult(t *testing.T) {
+func TestRunReturnsNoResultAfterPermanentRefusal(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		ended := &qualify.RefusedError{Text: "the router carries mitigations"}
 		at := time.Now().Add(5 * time.Second)
 		path := &simulatedPath{}
-		router := &plantedRouter{program: path.program, refuses: func([]flowspec.Rule) error {
+		router := &fakeRouter{program: path.program, refuses: func([]flowspec.Rule) error {
 			if time.Now().After(at) {
 				return ended
 			}

@@ -24,7 +24,7 @@ var prefixes = []netip.Prefix{netip.MustParsePrefix(qualifytest.IPv4), netip.Mus
 
 // fakeRouter simulates the cluster and the router's control plane. It applies its misreading to the
 // announced rules, and passes the result to a data plane.
-type plantedRouter struct {
+type fakeRouter struct {
 	misreading
 	program   func(flowspec.RuleSet) error
 	refuses   func([]flowspec.Rule) error
@@ -39,7 +39,7 @@ type plantedRouter struct {
 	pb.RuleServiceClient      // only ListPeers is implemented
 }
 
-func (p *plantedRouter) Announce(_ context.Context, rules []flowspec.Rule) error {
+func (p *fakeRouter) Announce(_ context.Context, rules []flowspec.Rule) error {
 	if time.Since(p.announced) > policy.TestRuleLifetime {
 		return errors.New("the test rules have expired")
 	}
@@ -81,12 +81,12 @@ func (p *plantedRouter) Announce(_ context.Context, rules []flowspec.Rule) error
 	return p.program(set)
 }
 
-func (p *plantedRouter) Sessions(ctx context.Context) (qualify.Sessions, error) {
+func (p *fakeRouter) Sessions(ctx context.Context) (qualify.Sessions, error) {
 	remote := qualify.Remote{Rules: p, Timeout: time.Minute}
 	return remote.Sessions(ctx)
 }
 
-func (p *plantedRouter) ListPeers(context.Context, *pb.ListPeersRequest, ...grpc.CallOption) (*pb.ListPeersResponse, error) {
+func (p *fakeRouter) ListPeers(context.Context, *pb.ListPeersRequest, ...grpc.CallOption) (*pb.ListPeersResponse, error) {
 	state := "established"
 	if time.Now().Before(p.upSince) {
 		state = "idle"
@@ -99,7 +99,7 @@ func (p *plantedRouter) ListPeers(context.Context, *pb.ListPeersRequest, ...grpc
 	return &pb.ListPeersResponse{Peers: peers}, nil
 }
 
-func (p *plantedRouter) qualify(ctx context.Context, wire qualify.Wire) (*qualify.Result, error) {
+func (p *fakeRouter) qualify(ctx context.Context, wire qualify.Wire) (*qualify.Result, error) {
 	p.upSince = time.Now()
 	p.announced = time.Now()
 	base, _ := profile.Lookup("linux-edge")

@@ -26,7 +26,7 @@ func samples() (all []flowspec.Packet) {
 
 // TestEncodePacketWritesValidChecksums verifies the checksums with gopacket. Firewalls drop packets
 // with a wrong checksum, but the plain routers of the other tests would forward them.
-func TestChecksums(t *testing.T) {
+func TestEncodePacketWritesValidChecksums(t *testing.T) {
 	for _, p := range samples() {
 		first := layers.LayerTypeIPv6
 		if p.Dst.Is4() {
@@ -50,7 +50,7 @@ func TestChecksums(t *testing.T) {
 // TestFingerprintIgnoresOnlyDSCPAndPadding checks that a probe keeps its fingerprint when it is
 // re-marked or padded, and that the next probe or one with a translated source has a different
 // fingerprint.
-func TestFingerprint(t *testing.T) {
+func TestFingerprintIgnoresOnlyDSCPAndPadding(t *testing.T) {
 	for _, p := range samples() {
 		_, sent, _ := parsePacket(encodePacket(&p, 1, 2))
 		p.DSCP = 8
@@ -67,7 +67,7 @@ func TestFingerprint(t *testing.T) {
 	}
 }
 
-func FuzzInspect(f *testing.F) {
+func FuzzParsePacket(f *testing.F) {
 	for _, p := range samples() {
 		f.Add(encodePacket(&p, 1, 2))
 	}
