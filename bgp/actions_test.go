@@ -63,7 +63,7 @@ func actionCases() []actionCase {
 func TestActionsOnTheWire(t *testing.T) {
 	rows := actionCases()
 	ebgp, ibgp := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.ASN = ourASN })
-	w := baseSet(1, peerWorker("ebgp", ebgp), peerWorker("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
+	w := baseSet(1, routerConfig("ebgp", ebgp), routerConfig("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
 	for i, c := range rows {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)
 		if c.ipv6 {

@@ -103,7 +103,7 @@ func BenchmarkAll(b *testing.B) {
 			r1, r2 := startRouter(b), startRouter(b)
 			bare := startBare(b, r1)
 			s := startSpeaker(b)
-			to := peerWorker("r", r2)
+			to := routerConfig("r", r2)
 			rev := uint64(1)
 			s.set(baseSet(rev, to))
 			if _, err := r2.WaitSession(timeoutContext(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
@@ -158,7 +158,7 @@ func BenchmarkOneRule(b *testing.B) {
 			r1, r2 := startRouter(b), startRouter(b)
 			bare := startBare(b, r1)
 			s := startSpeaker(b)
-			to := peerWorker("r", r2)
+			to := routerConfig("r", r2)
 			w := baseSet(1, to)
 			w.Routes = hosts(n)
 			s.set(w)
@@ -206,7 +206,7 @@ func BenchmarkMemory(b *testing.B) {
 	const n = 10_000
 	r := startRouter(b)
 	s := startSpeaker(b)
-	to := peerWorker("r", r)
+	to := routerConfig("r", r)
 	s.set(baseSet(1, to))
 	if _, err := r.WaitSession(timeoutContext(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 		b.Fatal(err)

@@ -175,8 +175,8 @@ func startRouter(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Rou
 	return r
 }
 
-// peerWorker returns the entry for r in a Set.
-func peerWorker(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
+// routerConfig returns the entry for r in a Set.
+func routerConfig(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
 	w := wanted.Router{
 		Name: name, Address: r.Addr().Addr(), Port: r.Addr().Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec,
 		IPv4: true, IPv6: true, MaxRoutes: 100_000,
@@ -275,7 +275,7 @@ func keysOf(routes ...*wanted.Route) []flowspec.Key {
 func TestAnnounceAndWithdraw(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
 	b.set(w)
 	waitRoutes(t, r, "two rules", has(keysOf(w.Routes...)...))
@@ -284,6 +284,6 @@ func TestAnnounceAndWithdraw(t *testing.T) {
 	b.set(w)
 	waitRoutes(t, r, "one rule", has(keysOf(w.Routes...)...))
 
-	b.set(baseSet(3, peerWorker("r1", r)))
+	b.set(baseSet(3, routerConfig("r1", r)))
 	waitRoutes(t, r, "an empty set", has())
 }

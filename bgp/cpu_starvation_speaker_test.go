@@ -21,7 +21,7 @@ func TestShortOfProcessor(t *testing.T) {
 	w.Routes = hosts(100)
 	for i := range 10 {
 		routers = append(routers, startRouter(t))
-		w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), routers[i]))
+		w.Routers = append(w.Routers, routerConfig(fmt.Sprint("r", i), routers[i]))
 	}
 	b := startSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = 2*time.Second, time.Second })
 	b.set(w)

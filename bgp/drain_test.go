@@ -42,8 +42,8 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 	rules, holes := startRouter(t), startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t, withDrainFile(filepath.Join(t.TempDir(), "out.json")), withSupersededWait(time.Minute))
 	w := baseSet(1,
-		peerWorker("holes", holes, carriesRTBH),
-		peerWorker("rules", rules, func(r *wanted.Router) { r.RulesPerSecond = 1 }))
+		routerConfig("holes", holes, carriesRTBH),
+		routerConfig("rules", rules, func(r *wanted.Router) { r.RulesPerSecond = 1 }))
 	old := discard(t, "203.0.113.0/25")
 	w.Routes = []*wanted.Route{old, blackhole(t, "198.51.100.7/32")}
 	b.set(w)
@@ -126,7 +126,7 @@ func TestDrainSurvivesRestart(t *testing.T) {
 	if diff := cmp.Diff(testDrainRequest(), got); diff != "" || !out {
 		t.Errorf("Out() after restart: drained = %t, want true; request (-want +got):\n%s", out, diff)
 	}
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
 	b.set(w)
 	waitStatus(t, b, "a session without rules", func() bool {
@@ -254,7 +254,7 @@ func TestDrainLogsReminderEveryMinute(t *testing.T) {
 func TestDrainDuringSessionStartAndRuleChanges(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	for i := uint64(1); i <= 20; i++ {
 		hole := netip.AddrFrom4([4]byte{203, 0, 113, byte(i * 11)})
 		set, _ := setWithHole(i, hole, w.Routers...)
@@ -286,7 +286,7 @@ func TestDrainDuringSessionStartAndRuleChanges(t *testing.T) {
 func TestDrainWithdrawsTenThousandRules(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
+	w := baseSet(1, routerConfig("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
 	w.Routes = hosts(10_000)
 	b.set(w)
 	waitRoutes(t, r, "all", func(t bgprouter.Table) bool { return t.Len() == 10_000 })

@@ -19,12 +19,12 @@ import (
 func TestManyFlap(t *testing.T) {
 	calm := startRouter(t)
 	var flapping []*bgprouter.Router
-	w := baseSet(1, peerWorker("calm", calm))
+	w := baseSet(1, routerConfig("calm", calm))
 	w.Routes = hosts(1100) // enough routes that the workers need turns
 	for i := range 12 {
 		r := startRouter(t)
 		flapping = append(flapping, r)
-		w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), r))
+		w.Routers = append(w.Routers, routerConfig(fmt.Sprint("r", i), r))
 	}
 	b := startParallelSpeaker(t)
 	b.set(w)
@@ -67,7 +67,7 @@ func TestRulesWithdrawnWhileAwaitingTurnAreNotSent(t *testing.T) {
 			b.LimitToOneTurn()
 			end := b.TakeTurn()
 			defer end()
-			w := baseSet(1, peerWorker("r1", r))
+			w := baseSet(1, routerConfig("r1", r))
 			w.Routes = hosts(2000)
 			b.set(w)
 			if _, err := r.WaitSession(timeoutContext(t, waitTimeout), netip.MustParseAddr("192.0.2.101")); err != nil {
@@ -97,7 +97,7 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 			var clock func() wanted.Instant
 			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := startParallelSpeaker(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
-			w, all := baseSet(1, peerWorker("r1", r)), hosts(3)
+			w, all := baseSet(1, routerConfig("r1", r)), hosts(3)
 			w.Routes, w.IncompleteUntil = all[:2], clock()+wanted.Instant(time.Second)
 			if next {
 				w.IncompleteUntil += wanted.Instant(time.Hour)
@@ -127,7 +127,7 @@ func TestBrokenSessionIsReportedWithoutTurn(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	b.LimitToOneTurn()
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(2000)
 	b.set(w)
 	waitStatus(t, b, "all rules sent", func() bool { s := b.Report(wanted.Part{}).Sessions; return len(s) == 1 && s[0].Sent == 2000 })
@@ -164,7 +164,7 @@ func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
 		return !slices.ContainsFunc(sessions, func(s wanted.SessionStatus) bool { return !s.State.Up() })
 	})
 	r := startRouter(t)
-	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), peerWorker("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
+	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), routerConfig("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
 	b.set(w)
 	waitRoutes(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
 }

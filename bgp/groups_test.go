@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// isRecipient waits until the router's best path for k has the given action, in text form. If
+// waitAction waits until the router's best path for k has the given action, in text form. If
 // action is empty, it waits until the router has no path for k.
-func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
+func waitAction(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
 	t.Helper()
 	waitRoutes(t, r, "action "+action, func(t bgprouter.Table) bool {
 		best, ok := t.Best(k)
@@ -33,8 +33,8 @@ func isRecipient(t *testing.T, r *bgprouter.Router, k flowspec.Key, action strin
 func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
 	ra, rb := startRouter(t), startRouter(t)
 	to := []wanted.Router{
-		peerWorker("a", ra, func(w *wanted.Router) { w.Group = "a"; w.MaxRoutes = 1 }),
-		peerWorker("b", rb, func(w *wanted.Router) { w.Group = "b"; w.MaxRoutes = 2 }),
+		routerConfig("a", ra, func(w *wanted.Router) { w.Group = "a"; w.MaxRoutes = 1 }),
+		routerConfig("b", rb, func(w *wanted.Router) { w.Group = "b"; w.MaxRoutes = 2 }),
 	}
 	p := netip.MustParsePrefix("203.0.113.0/25")
 	version := func(med uint32, a flowspec.Action, groups ...string) *wanted.Route {
@@ -55,39 +55,39 @@ func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
 	limit := flowspec.RateLimit(125_000)
 
 	set(version(9, flowspec.Discard(), "a"), version(9, limit, "b"))
-	isRecipient(t, ra, key, discarded)
-	isRecipient(t, rb, key, limited)
+	waitAction(t, ra, key, discarded)
+	waitAction(t, rb, key, limited)
 
 	// Swap the actions and the order of the routes. The key must not be withdrawn in between.
 	set(version(8, flowspec.Discard(), "b", "c"), version(8, limit, "a"))
-	isRecipient(t, ra, key, limited)
-	isRecipient(t, rb, key, discarded)
+	waitAction(t, ra, key, limited)
+	waitAction(t, rb, key, discarded)
 	waitSettled(t, b, revision)
 
 	// One group's route expires, and the other group's route stays.
 	ends := version(8, limit, "a")
 	ends.NotAfter = b.clock.in(200 * time.Millisecond)
 	set(ends, version(8, flowspec.Discard(), "b"))
-	isRecipient(t, ra, key, "")
-	isRecipient(t, rb, key, discarded)
+	waitAction(t, ra, key, "")
+	waitAction(t, rb, key, discarded)
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteExpired})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent})
 
 	// The key moves from one group to the other, and back.
 	set(version(7, flowspec.Discard(), "a"))
-	isRecipient(t, ra, key, discarded)
-	isRecipient(t, rb, key, "")
+	waitAction(t, ra, key, discarded)
+	waitAction(t, rb, key, "")
 	b.waitStates("b", nil)
 	set(version(6, flowspec.Discard(), "b"))
-	isRecipient(t, ra, key, "")
-	isRecipient(t, rb, key, discarded)
+	waitAction(t, ra, key, "")
+	waitAction(t, rb, key, discarded)
 
 	// One group's route is refused; the other's is announced.
 	bare := version(5, limit, "b")
 	bare.Rule.Actions = nil
 	set(version(5, limit, "a"), bare)
-	isRecipient(t, ra, key, limited)
-	isRecipient(t, rb, key, "")
+	waitAction(t, ra, key, limited)
+	waitAction(t, rb, key, "")
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteRefused})
 	if got := b.session("b").Routes[0].Refusal; got != wanted.RefusedNoAction {
@@ -105,8 +105,8 @@ func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
 	waitRoutes(t, ra, "one rule", has(key))
 	b.waitStates("a", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteOverBudget})
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteSent})
-	isRecipient(t, ra, key, limited)
-	isRecipient(t, rb, key, discarded)
+	waitAction(t, ra, key, limited)
+	waitAction(t, rb, key, discarded)
 	if gaps := rb.Absent(key); len(gaps) != 2 || len(ra.Absent(key)) != 2 {
 		t.Errorf("the key was absent at router a during %v and at router b during %v, want only the two intended gaps each", ra.Absent(key), gaps)
 	}
@@ -117,7 +117,7 @@ func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
 func TestStatusShowsSupersededRuleUntilWithdrawn(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
+	to := routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	old := discard(t, "203.0.113.0/24")
 	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{old}

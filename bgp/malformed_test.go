@@ -149,7 +149,7 @@ func TestMalformedUpdates(t *testing.T) {
 
 	// A router whose session is lost gets a new name, so that the speaker dials it at once.
 	var mu sync.Mutex
-	set := baseSet(0, peerWorker("honest", honest))
+	set := baseSet(0, routerConfig("honest", honest))
 	set.Routes = ours
 	lives := make([]int, routers)
 	rename := func(i int) {
@@ -159,7 +159,7 @@ func TestMalformedUpdates(t *testing.T) {
 		set.Revision++
 		set.Routers = set.Routers[:1:1]
 		for k, h := range all {
-			set.Routers = append(set.Routers, peerWorker(fmt.Sprintf("hostile-%d-%d", k, lives[k]), h.Router))
+			set.Routers = append(set.Routers, routerConfig(fmt.Sprintf("hostile-%d-%d", k, lives[k]), h.Router))
 		}
 		b.set(set)
 	}

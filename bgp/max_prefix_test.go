@@ -30,7 +30,7 @@ func TestRouterMaxPrefixBelowConfiguredLimit(t *testing.T) {
 			})
 			const proven = 500 * time.Millisecond // a busy machine notices a limit late
 			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(proven) })
-			w := baseSet(1, peerWorker("r1", r))
+			w := baseSet(1, routerConfig("r1", r))
 			routes := append(hosts(5), discard(t, "2001:db8:1::/48"))
 			w.Routes = []*wanted.Route{routes[0], routes[1], routes[2], routes[5]}
 			b.set(w)

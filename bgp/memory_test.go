@@ -27,7 +27,7 @@ func newManyRouters(t *testing.T, routers, rules int) *manyRouters {
 	for i := range routers {
 		r := startRouter(t, func(c *bgprouter.Config) { c.Forgets = true })
 		c.routers = append(c.routers, r)
-		c.set.Routers = append(c.set.Routers, peerWorker(fmt.Sprint("r", i), r))
+		c.set.Routers = append(c.set.Routers, routerConfig(fmt.Sprint("r", i), r))
 	}
 	for i, r := range hosts(rules) {
 		r.Rule.Actions = []flowspec.Action{flowspec.RateLimit(flowspec.BytesPerSecond(1000 + i))}

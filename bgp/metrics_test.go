@@ -17,8 +17,8 @@ import (
 func TestRouteCountersMatchFullRecount(t *testing.T) {
 	whole, small := startRouter(t), startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("whole", whole), peerWorker("small", small, func(r *wanted.Router) { r.MaxRoutes = 5 }),
-		peerWorker("gone", whole, func(r *wanted.Router) { r.Address, r.Port = netip.MustParseAddr("127.0.0.99"), 1 }))
+	w := baseSet(1, routerConfig("whole", whole), routerConfig("small", small, func(r *wanted.Router) { r.MaxRoutes = 5 }),
+		routerConfig("gone", whole, func(r *wanted.Router) { r.Address, r.Port = netip.MustParseAddr("127.0.0.99"), 1 }))
 	w.Routes = hosts(20)
 	check := func(name string, want bgp.RouteCounts) {
 		t.Helper()

@@ -39,7 +39,7 @@ func testPacedRuleEnds(t *testing.T, life, waits time.Duration, then func(first 
 	t.Helper()
 	r := startRouter(t)
 	b := startParallelSpeaker(t, withSupersededWait(waits))
-	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
+	to := routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	before := discard(t, "198.51.100.0/24")
 	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{before}
@@ -108,7 +108,7 @@ func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
 func TestUnrelatedAnnouncementsDoNotDelayWithdrawal(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t, withSupersededWait(time.Hour))
-	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
+	to := routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond = 1 })
 	first := discard(t, "198.51.100.0/24")
 	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{first}

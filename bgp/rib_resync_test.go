@@ -18,7 +18,7 @@ func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime, c.Restarted = time.Minute, true })
 	all := hosts(300)
 	set := func(revision uint64, pace int, routes []*wanted.Route) {
-		w := baseSet(revision, peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = pace }))
+		w := baseSet(revision, routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond = pace }))
 		w.Routes = routes
 		b.set(w)
 	}

@@ -119,7 +119,7 @@ func testMovingHole(t *testing.T, n uint64) {
 	witness := &gapChecker{}
 	r := startRouter(t, func(c *bgprouter.Config) { c.OnUpdate = witness.onUpdate })
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r)
+	to := routerConfig("r1", r)
 	rng := rand.New(rand.NewPCG(1, 2))
 	randomHole := func() netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(rng.IntN(256))}) }
 
@@ -172,7 +172,7 @@ func TestBudget(t *testing.T) {
 		}
 	})
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r, func(w *wanted.Router) { w.MaxRoutes = budget })
+	to := routerConfig("r1", r, func(w *wanted.Router) { w.MaxRoutes = budget })
 
 	w := baseSet(1, to)
 	w.Routes = hosts(30)
@@ -220,7 +220,7 @@ func TestBudget(t *testing.T) {
 func TestChangedActionIsSentWithoutWithdrawal(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r)
+	to := routerConfig("r1", r)
 	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.0/25")}
 	b.set(w)
@@ -287,7 +287,7 @@ func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	const perSecond, all, busy = 5, 2000, 60 * 5
 	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
+	to := routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
 	w := baseSet(1, to)
 	w.Routes = hosts(all)
 	for i := range w.Routes {

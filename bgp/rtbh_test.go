@@ -57,7 +57,7 @@ func TestRTBHAttributes(t *testing.T) {
 	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
 		routers[i] = startRouter(t, offersUnicast, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
-		w.Routers = append(w.Routers, peerWorker(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
+		w.Routers = append(w.Routers, routerConfig(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
 	}
 	for i, text := range []string{"203.0.113.7/32", "203.0.113.128/25", "2001:db8::1/128", "2001:db8:1::/48"} {
 		w.Routes = append(w.Routes, blackhole(t, text))
@@ -97,7 +97,7 @@ func TestRTBHAttributes(t *testing.T) {
 func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
 	r := startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r, carriesRTBH)
+	to := routerConfig("r1", r, carriesRTBH)
 	routes := []*wanted.Route{blackhole(t, "203.0.113.7/32"), blackhole(t, "203.0.113.8/32"), blackhole(t, "2001:db8::1/128")}
 	revision := uint64(0)
 	set := func(routes ...*wanted.Route) {
@@ -160,7 +160,7 @@ func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
 func TestKindsNeverShareASession(t *testing.T) {
 	rules, holes := startRouter(t, offersUnicast), startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("rules", rules), peerWorker("holes", holes, carriesRTBH))
+	w := baseSet(1, routerConfig("rules", rules), routerConfig("holes", holes, carriesRTBH))
 	rule, hole := discard(t, "203.0.113.7/32"), blackhole(t, "203.0.113.7/32")
 	six, hole6 := discard(t, "2001:db8::1/128"), blackhole(t, "2001:db8::1/128")
 	w.Routes = []*wanted.Route{rule, hole, six, hole6}
@@ -190,7 +190,7 @@ func TestKindsNeverShareASession(t *testing.T) {
 	waitRoutes(t, holes, "one RTBH route", has(hole6.Key))
 
 	// Swap the kinds of the two sessions. Neither router may keep a route of its previous kind.
-	w = baseSet(3, peerWorker("rules", rules, carriesRTBH), peerWorker("holes", holes))
+	w = baseSet(3, routerConfig("rules", rules, carriesRTBH), routerConfig("holes", holes))
 	w.Routes = []*wanted.Route{rule, hole, hole6}
 	b.set(w)
 	waitRoutes(t, rules, "RTBH routes at the other router", has(hole.Key, hole6.Key))
@@ -206,7 +206,7 @@ func TestKindsNeverShareASession(t *testing.T) {
 func TestRTBHEnds(t *testing.T) {
 	r := startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r, carriesRTBH)
+	to := routerConfig("r1", r, carriesRTBH)
 	short, long, six := blackhole(t, "203.0.113.1/32"), blackhole(t, "203.0.113.2/32"), blackhole(t, "2001:db8::1/128")
 	short.NotAfter, six.NotAfter = b.clock.in(time.Hour), b.clock.in(time.Hour)
 	w := baseSet(1, to)
@@ -252,7 +252,7 @@ func TestRTBHEnds(t *testing.T) {
 func TestRTBHBudgetAndPace(t *testing.T) {
 	r := startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))
+	w := baseSet(1, routerConfig("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))
 	for i, text := range []string{"203.0.113.1/32", "203.0.113.2/32", "2001:db8::1/128"} {
 		w.Routes = append(w.Routes, blackhole(t, text))
 		w.Routes[i].Urgency = uint32(i)
@@ -308,7 +308,7 @@ func TestRTBHLocalOnly(t *testing.T) {
 	for i := range many {
 		announce(full, netip.PrefixFrom(netip.AddrFrom4([4]byte{20, byte(i >> 8), byte(i), 0}), 24), "192.0.2.1")
 	}
-	w := baseSet(1, peerWorker("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("full", full, carriesRTBH))
+	w := baseSet(1, routerConfig("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), routerConfig("full", full, carriesRTBH))
 	w.Routes = []*wanted.Route{ours, ours6}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{rival, full} {
@@ -347,10 +347,10 @@ func TestRTBHWithoutNextHop(t *testing.T) {
 	half, none, only4 := startRouter(t, offersUnicast), startRouter(t, offersUnicast), startRouter(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
 	b := startParallelSpeaker(t)
 	w := baseSet(1,
-		peerWorker("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),
-		peerWorker("none", none, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4, w.DiscardIPv6 = netip.Addr{}, netip.Addr{} }),
-		peerWorker("neither", none, func(w *wanted.Router) { w.Address, w.IPv4, w.IPv6 = netip.MustParseAddr("127.0.0.99"), false, false }),
-		peerWorker("only4", only4, carriesRTBH))
+		routerConfig("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),
+		routerConfig("none", none, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4, w.DiscardIPv6 = netip.Addr{}, netip.Addr{} }),
+		routerConfig("neither", none, func(w *wanted.Router) { w.Address, w.IPv4, w.IPv6 = netip.MustParseAddr("127.0.0.99"), false, false }),
+		routerConfig("only4", only4, carriesRTBH))
 	four, six := blackhole(t, "203.0.113.7/32"), blackhole(t, "2001:db8::1/128")
 	w.Routes = []*wanted.Route{four, six}
 	b.set(w)

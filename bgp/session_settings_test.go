@@ -22,7 +22,7 @@ func TestSessionHoldTimeAndSourceAddress(t *testing.T) {
 	})
 	rules, holes := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
 	asks, toAsks := startEdgeRouter(t, "edge1")
-	b.set(baseSet(1, toAsks, peerWorker("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), peerWorker("holes", holes, func(r *wanted.Router) {
+	b.set(baseSet(1, toAsks, routerConfig("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), routerConfig("holes", holes, func(r *wanted.Router) {
 		r.Carries, r.DiscardIPv4 = wanted.RTBH, netip.MustParseAddr("192.0.2.1")
 	})))
 	type seen struct {

@@ -23,7 +23,7 @@ func TestRoutersAreDialledWithoutDelay(t *testing.T) {
 		var all []*bgprouter.Router
 		for i := range routers {
 			all = append(all, startRouter(t))
-			w.Routers = append(w.Routers, peerWorker(fmt.Sprint("r", i), all[i]))
+			w.Routers = append(w.Routers, routerConfig(fmt.Sprint("r", i), all[i]))
 		}
 		began, b := time.Now(), startSpeaker(t)
 		b.set(w)
@@ -46,7 +46,7 @@ func TestStartOfASession(t *testing.T) {
 	restarts := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 	plain := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := baseSet(1, peerWorker("restarts", restarts), peerWorker("plain", plain))
+	w := baseSet(1, routerConfig("restarts", restarts), routerConfig("plain", plain))
 	w.Routes = hosts(5000)
 	urgent := w.Routes[4321]
 	urgent.Urgency++
@@ -80,7 +80,7 @@ func TestStartOfASession(t *testing.T) {
 func TestRouteRefresh(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	const rules = 2500 // more than two batches
 	w.Routes = append(hosts(rules+1), discard(t, "2001:db8::1/128"))
 	b.set(w)

@@ -35,7 +35,7 @@ func TestAttributes(t *testing.T) {
 	routers := make([]*bgprouter.Router, len(rows))
 	for i, c := range rows {
 		routers[i] = startRouter(t, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
-		w.Routers = append(w.Routers, peerWorker(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
+		w.Routers = append(w.Routers, routerConfig(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
 	}
 	for i, text := range []string{"203.0.113.0/25", "2001:db8:1::/48"} {
 		w.Routes = append(w.Routes, route(netip.MustParsePrefix(text), flowspec.RateLimit(125_000)))
@@ -67,7 +67,7 @@ func TestAttributes(t *testing.T) {
 func TestManyRulesOverExtendedMessages(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(3000)
 	longest := route(netip.MustParsePrefix("2001:db8::1/128"), flowspec.Discard())
 	longest.Rule.Match = bgp.LongestSafe()
@@ -105,7 +105,7 @@ func TestRulesFromRoutersAreIgnored(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w := baseSet(1, peerWorker("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), peerWorker("r2", r2))
+	w := baseSet(1, routerConfig("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), routerConfig("r2", r2))
 	w.Routes = []*wanted.Route{ours}
 	b.set(w)
 	for _, r := range []*bgprouter.Router{r1, r2} {
@@ -140,8 +140,8 @@ func TestRoutesReachOnlyTheirGroupsAndFamilies(t *testing.T) {
 	b := startParallelSpeaker(t)
 	group := func(g string) func(*wanted.Router) { return func(w *wanted.Router) { w.Group = g } }
 	routers := []wanted.Router{
-		peerWorker("r1", r1, group("transit")), peerWorker("r2", r2, group("peering")),
-		peerWorker("r3", r3, group("peering"), func(w *wanted.Router) { w.IPv6 = false }),
+		routerConfig("r1", r1, group("transit")), routerConfig("r2", r2, group("peering")),
+		routerConfig("r3", r3, group("peering"), func(w *wanted.Router) { w.IPv6 = false }),
 	}
 	a, c, none, six := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32"), discard(t, "203.0.113.3/32"), discard(t, "2001:db8::1/128")
 	a.Groups, c.Groups, none.Groups = []string{"transit"}, []string{"transit", "peering"}, nil
@@ -187,7 +187,7 @@ func TestRoutesReachOnlyTheirGroupsAndFamilies(t *testing.T) {
 func TestDeadlines(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r)
+	to := routerConfig("r1", r)
 	short, long := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
 	short.NotAfter, long.NotAfter = b.clock.in(time.Hour), b.clock.in(3*time.Hour)
 	w := baseSet(1, to)
@@ -232,7 +232,7 @@ func TestDeadlines(t *testing.T) {
 func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	to := peerWorker("r1", r)
+	to := routerConfig("r1", r)
 	good, bad := discard(t, "203.0.113.0/25"), discard(t, "203.0.113.128/25")
 	w := baseSet(1, to)
 	w.Routes = []*wanted.Route{good, bad}
@@ -280,7 +280,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	brisk := startRouter(t)
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
 	routers := []wanted.Router{
-		peerWorker("brisk", brisk, func(w *wanted.Router) { w.Group = "brisk" }), peerWorker("lazy", lazy),
+		routerConfig("brisk", brisk, func(w *wanted.Router) { w.Group = "brisk" }), routerConfig("lazy", lazy),
 	}
 	set := func(rev uint64, n int) wanted.Set {
 		w := baseSet(rev, routers...)
@@ -338,7 +338,7 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 func TestSessionLoss(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	all := func(t bgprouter.Table) bool { return t.Len() == 100 }
@@ -378,7 +378,7 @@ func TestSessionLoss(t *testing.T) {
 func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	waitRoutes(t, r, "100 rules", has(keysOf(w.Routes...)...))
@@ -405,7 +405,7 @@ func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
 func TestRouterWithoutEndOfRIBReceivesRules(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
 	waitRoutes(t, r, "three rules", has(keysOf(w.Routes...)...))
@@ -416,16 +416,16 @@ func TestRouterWithoutEndOfRIBReceivesRules(t *testing.T) {
 // password.
 func TestLastErrorExplainsWhySessionIsDown(t *testing.T) {
 	closed := startRouter(t)
-	quiet := peerWorker("refusing", closed)
+	quiet := routerConfig("refusing", closed)
 	quiet.Address = netip.MustParseAddr("127.0.0.99") // nothing listens on this address
 	wrongAS := startRouter(t, func(c *bgprouter.Config) { c.ASN = 65099 })
 	password := startRouter(t)
 	noFlowSpec := startRouter(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
 	b := startParallelSpeaker(t)
-	w := baseSet(1, quiet, peerWorker("wrong-as", wrongAS),
-		peerWorker("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
-		peerWorker("ttl", startRouter(t), func(r *wanted.Router) { r.TTLSecurity = true }),
-		peerWorker("only-v6", noFlowSpec))
+	w := baseSet(1, quiet, routerConfig("wrong-as", wrongAS),
+		routerConfig("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
+		routerConfig("ttl", startRouter(t), func(r *wanted.Router) { r.TTLSecurity = true }),
+		routerConfig("only-v6", noFlowSpec))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.1/32"), discard(t, "2001:db8::1/128")}
 	b.set(w)
 	waitRoutes(t, noFlowSpec, "the IPv6 rule", has(w.Routes[1].Key))
@@ -490,7 +490,7 @@ func TestStaleNodeLoses(t *testing.T) {
 	waitRoutes(t, r, "the stale node's rule", has(old.Key))
 
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = []*wanted.Route{old}
 	both := func(t bgprouter.Table) bool { return len(t.Paths(old.Key)) == 2 }
 	b.set(w)
@@ -518,7 +518,7 @@ func TestStopsClean(t *testing.T) {
 	before := runtime.NumGoroutine()
 	reg := prometheus.NewRegistry()
 	b := startSpeaker(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = reg })
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(10)
 	b.set(w)
 	waitRoutes(t, r, "ten rules", has(keysOf(w.Routes...)...))

@@ -15,7 +15,7 @@ import (
 func TestWithdrawalIsPendingUntilRouterAcknowledges(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(2)
 	b.set(w)
 	waitRoutes(t, r, "two rules", has(keysOf(w.Routes...)...))

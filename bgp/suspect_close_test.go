@@ -23,7 +23,7 @@ func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 		c.ChokesSilently = true
 	})
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = routes
 	b.set(w)
 	if err := r.WaitRoutes(timeoutContext(t, searchTimeout), has(keysOf(routes[1:]...)...)); err != nil {
@@ -44,7 +44,7 @@ func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 func TestUnrelatedClosesQuarantineNoRule(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(1)
 	b.set(w)
 	for i, rules := range []int{1, 1, 1, 1, 0, 0, 1} {

@@ -30,7 +30,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	})
 	sane := startRouter(t)
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := baseSet(1, peerWorker("choking", choking), peerWorker("sane", sane))
+	w := baseSet(1, routerConfig("choking", choking), routerConfig("sane", sane))
 	w.Routes = routes
 	b.set(w)
 	waitRoutes(t, sane, "all rules", has(keysOf(routes...)...))
@@ -77,7 +77,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 func TestEndsThatBlameNoRule(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, peerWorker("r1", r))
+	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
 	for i, end := range []func(bgprouter.SessionID) error{
@@ -115,7 +115,7 @@ func TestKeptOff(t *testing.T) {
 		c.ProvenAfter(time.Second)
 		d.Registerer = metrics
 	})
-	w := baseSet(1, peerWorker("choking", choking), peerWorker("sane", sane))
+	w := baseSet(1, routerConfig("choking", choking), routerConfig("sane", sane))
 	w.Routes, w.Withheld = routes, []wanted.Withheld{{Router: "choking", Key: bad, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}
 	b.set(w)
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return r.Key == bad })...)

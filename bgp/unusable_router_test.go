@@ -16,10 +16,10 @@ func TestUnusableRouterIsNotDialled(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	r, brisk := startRouter(t), startRouter(t)
 	b := startParallelSpeaker(t, func(_ *bgp.Config, d *bgp.Deps) { d.Registerer = registry })
-	to := peerWorker("r1", r)
+	to := routerConfig("r1", r)
 	unusable := to
 	unusable.Unusable = why
-	w := baseSet(1, unusable, peerWorker("brisk", brisk))
+	w := baseSet(1, unusable, routerConfig("brisk", brisk))
 	w.Routes = []*wanted.Route{discard(t, "203.0.113.1/32")}
 	b.set(w)
 	waitRoutes(t, brisk, "the rule", has(w.Routes[0].Key))

@@ -43,7 +43,7 @@ const (
 func startEdgeRouter(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
 	t.Helper()
 	r := startRouter(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
-	return r, peerWorker(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
+	return r, routerConfig(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
 }
 
 // upstreamRoute returns a route that requests a blackhole for dst from the space-separated
@@ -143,7 +143,7 @@ func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
 	r2, to2 := startEdgeRouter(t, "edge2")
 	holes := startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
-	w := baseSet(1, to1, to2, peerWorker("holes", holes, carriesRTBH))
+	w := baseSet(1, to1, to2, routerConfig("holes", holes, carriesRTBH))
 	w.Upstreams = providers(t)
 	both, first, hole := upstreamRoute(t, "203.0.113.7/32", "transit-a", "edge1", "edge2"), upstreamRoute(t, "203.0.113.8/32", "transit-b", "edge1", "edge2"), blackhole(t, "203.0.113.9/32")
 	hole.Groups = []string{"edge", "edge1"}
