@@ -208,7 +208,7 @@ func (c *Config) listen() (*net.TCPListener, error) {
 	}
 	tcp, ok := l.(*net.TCPListener)
 	if !ok {
-		return nil, errors.Join(errors.New("this is no TCP"), l.Close())
+		return nil, errors.Join(errors.New("the listener is not a TCP listener"), l.Close())
 	}
 	return tcp, nil
 }
@@ -324,7 +324,7 @@ func (r *Router) Wait(ctx context.Context, cond func(Table, []Session) bool) err
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("cannot see what was waited for: %w", context.Cause(ctx))
+			return fmt.Errorf("the expected condition was not met: %w", context.Cause(ctx))
 		}
 	}
 }
@@ -443,7 +443,7 @@ func (r *Router) Cut(id SessionID) error {
 		return err
 	}
 	if err := s.conn.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-		return fmt.Errorf("cannot cut session %d: %w", id, err)
+		return fmt.Errorf("cannot close the connection of session %d: %w", id, err)
 	}
 	return nil
 }

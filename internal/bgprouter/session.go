@@ -149,7 +149,7 @@ func (r *Router) readLoop(s *session, in *bufio.Reader) error {
 			}
 			if r.cfg.Chokes != nil && slices.ContainsFunc(u.routes, func(x Route) bool { return r.cfg.Chokes(x.Key) }) {
 				if r.cfg.ChokesSilently {
-					return errors.New("cannot accept a rule")
+					return errors.New("a rule was rejected")
 				}
 				return Notification{3, 10}
 			}

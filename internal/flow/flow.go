@@ -28,10 +28,10 @@ type Store interface {
 var (
 	// ErrTooLarge is returned when a result would have more than MaxRows rows. The caller can group
 	// by fewer columns, query a shorter period, or set SumQuery.Most.
-	ErrTooLarge = errors.New("the answer has too many rows")
+	ErrTooLarge = errors.New("the query result has too many rows")
 	// ErrNoFlows is returned when the store has no flows from any exporter for the queried period.
 	// In that case an empty result would not prove that there was no matching traffic.
-	ErrNoFlows = errors.New("the store has no flows of that time")
+	ErrNoFlows = errors.New("the flow store has no flows for that period")
 )
 
 // MaxRows is the maximum number of rows in a SumResult. It bounds the result's memory.
@@ -123,7 +123,7 @@ type SumResult struct {
 
 // DuplicatesNote returns a sentence that explains SumResult.Duplicates to an operator.
 func DuplicatesNote(exporters []string) string {
-	return "some traffic is sampled twice and counted once: duplicates from " + strings.Join(exporters, ", ") + " are left out"
+	return "some traffic is sampled twice and counted once: duplicates from " + strings.Join(exporters, ", ") + " are excluded"
 }
 
 // Unknown identifies a column or a FlowSpec component that a store does not record.

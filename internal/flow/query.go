@@ -14,10 +14,11 @@ import (
 // Check validates the query. An error indicates a bug in the caller, not a mistake by an operator.
 func (q SumQuery) Check() error {
 	if !q.From.Before(q.To) {
-		return fmt.Errorf("cannot ask for flows from %s to %s: the end must be after the start", q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
+		return fmt.Errorf("cannot query flows from %s to %s: the end must be after the start",
+			q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
 	}
 	if slices.Contains(q.By, Time) && !isValidStep(q.Step) {
-		return fmt.Errorf("cannot ask for flows in steps of %s: write whole minutes, hours or days", q.Step)
+		return fmt.Errorf("cannot query flows in steps of %s: use whole minutes, hours or days", q.Step)
 	}
 	seen := map[Column]bool{}
 	for _, column := range q.By {
@@ -28,11 +29,11 @@ func (q SumQuery) Check() error {
 	}
 	for _, m := range q.Where {
 		if err := m.Validate(); err != nil {
-			return fmt.Errorf("cannot ask for flows: %w", err)
+			return fmt.Errorf("cannot query flows: %w", err)
 		}
 	}
 	if q.Most < 0 {
-		return errors.New("cannot ask for fewer than no rows")
+		return errors.New("cannot query flows: the row limit is negative")
 	}
 	return nil
 }

@@ -37,7 +37,8 @@ func (c *Collection) assignPrefixes() {
 		case len(owners) == 0:
 			c.Block(p)
 		case len(owners) > 1:
-			c.Doubt(l.places[owners[1]], "link %s stands for %s; it is protected by a block until it has one customer", p, strings.Join(owners, " and "))
+			c.Doubt(l.places[owners[1]], "link %s is assigned to %s; it is protected by a block until it has only one customer",
+				p, strings.Join(owners, " and "))
 			c.Block(p)
 		case len(others) > 0:
 			c.Doubt(l.places[owners[0]], "link %s of %s contains links of %s; it is protected by a block until its length is corrected", p, owners[0],
@@ -81,7 +82,8 @@ func (c *Collection) inferNesting() {
 		outer := slices.Sorted(maps.Keys(around[id]))
 		if n := c.customers[id]; len(outer) == 1 && outer[0] != "" && n.GetWithin() == "" {
 			n.Within = outer[0]
-			c.Doubt(c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place, "the space of %s lies inside that of %s; it becomes a customer within it", id, outer[0])
+			c.Doubt(c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place,
+				"the official prefixes of %s lie inside those of %s, so it is imported as a customer within that one", id, outer[0])
 		}
 	}
 }

@@ -89,7 +89,7 @@ func Capacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, er
 		decimals := m[1] + "." + m[3] + "0" + m[4]
 		switch mark {
 		case "":
-			return 0, fmt.Errorf("capacity %q is ambiguous: it may be thousands or decimals; write %s or %s",
+			return 0, fmt.Errorf("capacity %q is ambiguous: the separator may mark thousands or decimals; write %s or %s",
 				written, spelling.Short(thousands), spelling.Short(decimals))
 		case DecimalMark(m[2]):
 			text = decimals

@@ -175,7 +175,8 @@ func (c *Collection) Official(customer string, p netip.Prefix, place string) {
 	if first, taken := c.official[p.Masked()]; !taken {
 		c.official[p.Masked()] = prefixOwner{customer, place}
 	} else if first.customer != customer {
-		c.Refuse(place, "%s is an official prefix of %s, and of %s too (%s); space has one owner: remove it from one of the two", p.Masked(), customer, first.customer, first.place)
+		c.Refuse(place, "%s is an official prefix of both %s and %s (%s); a prefix can have only one owner: remove it from one of them",
+			p.Masked(), customer, first.customer, first.place)
 	}
 }
 
@@ -258,10 +259,11 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			}
 			continue
 		case len(n.GetOfficial())+len(n.GetLinks()) == 0:
-			c.Doubt("", "customer %s has neither official prefixes nor links, and is left out", id)
+			c.Doubt("", "customer %s has neither official prefixes nor links, and is skipped", id)
 			continue
 		case old != nil && !slices.Contains(old.GetTags(), Mark(c.name)):
-			c.Doubt("", "customer %s was not written by an import of %q and stays as it is; links that it lacks are protected by a block; to hand it over to this source, add the tag %s to it", id, c.name, Mark(c.name))
+			c.Doubt("", "customer %s was not created by an import of %q and is not changed; links that it lacks are protected by a block; "+
+				"to let this source manage the customer, add the tag %s to it", id, c.name, Mark(c.name))
 			for _, l := range n.GetLinks() {
 				if !slices.ContainsFunc(old.GetLinks(), func(o *pb.Link) bool { return o.GetPrefix() == l.GetPrefix() }) {
 					c.Block(netip.MustParsePrefix(l.GetPrefix()))
@@ -336,7 +338,8 @@ func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 			}
 		}
 		if len(stay) > 0 {
-			c.Doubt("block "+b.GetName(), "not in the source any more, and still protected: %s; to end that, remove them from the block by hand", reason.List(stay, netip.Prefix.String))
+			c.Doubt("block "+b.GetName(), "these prefixes are no longer in the source, but are still protected: %s; "+
+				"to stop protecting them, remove them from the block manually", reason.List(stay, netip.Prefix.String))
 		}
 	}
 }
@@ -348,8 +351,8 @@ func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 		if !slices.Contains(old.GetOfficial(), l.GetPrefix()) {
 			continue
 		}
-		text := l.GetPrefix() + " is official now and becomes a link, where no attack is mitigated; " +
-			"to keep it official, put it in a column titled Official, or in NetBox select it by --official"
+		text := l.GetPrefix() + " is currently an official prefix and becomes a link, so attacks on it will not be mitigated; " +
+			"to keep it official, put it in a column titled Official, or in NetBox select it with --official"
 		c.Doubts = slices.Insert(c.Doubts, 0, Finding{"customer " + n.GetId(), text})
 	}
 }
@@ -376,7 +379,8 @@ func (c *Collection) mergeExisting(n, old *pb.Customer, sourceLinks *bart.Lite) 
 			}
 		}
 		if len(stay) > 0 {
-			c.Doubt("customer "+n.GetId(), "links that the source does not have, and that stay: %s; to remove one, delete it from the documents by hand", reason.List(stay, strings.Clone))
+			c.Doubt("customer "+n.GetId(), "these links are not in the source, but are kept: %s; "+
+				"to remove one, delete it from the documents manually", reason.List(stay, strings.Clone))
 		}
 	}
 	was, now := old.ProtoReflect(), n.ProtoReflect()
@@ -443,7 +447,8 @@ func (c *Collection) buildProtectedBlocks(known []*pb.Document) []*pb.ProtectedB
 				old := d.GetProtectedBlock()
 				return old.GetName() == b.GetName() && !c.ownsBlock(old)
 			}) {
-				c.Refuse("block "+b.GetName(), "it was not written by an import of %q, and would be replaced; rename it, or choose another --source", c.name)
+				c.Refuse("block "+b.GetName(), "this block was not created by an import of %q and would be replaced; "+
+					"rename it, or choose another --source", c.name)
 			}
 			out = append(out, b)
 		}

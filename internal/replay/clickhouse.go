@@ -48,7 +48,7 @@ func ClickHouse(ctx context.Context, cfg clickhouse.Config, since, until time.Ti
 				failures = 0
 				continue
 			}
-			note("flows of the minute from %s are missing: %v", from.Format(time.RFC3339), err)
+			note("flows for the minute starting at %s are missing: %v", from.Format(time.RFC3339), err)
 			failures++
 			if failures == maxFailures {
 				note("%d queries in a row have failed, so all later flows are missing", failures)

@@ -81,7 +81,7 @@ func (s *fileScanner) addFile(ctx context.Context, path string, info os.FileInfo
 	switch {
 	case errors.Is(err, errOutsidePeriod):
 	case source.Read == nil:
-		s.note("%s was left out: %v", path, err)
+		s.note("%s was skipped: %v", path, err)
 	case err != nil:
 		s.note("%s: %v; the flows before the damage are used", path, err)
 		fallthrough
@@ -256,7 +256,7 @@ func readCapture(path string, size float64, note Note, each func(*Event) bool) e
 		note("it has no packets")
 	}
 	if other > 0 {
-		note("%d of %d packets are not sFlow, NetFlow or IPFIX, and were left out", other, count)
+		note("%d of %d packets are not sFlow, NetFlow or IPFIX, and were skipped", other, count)
 	}
 	if fragmented > 0 {
 		note("%d datagrams lack IP fragments, so rates are too low; capture by host, since a port filter omits later fragments", fragmented)

@@ -15,19 +15,19 @@ import (
 func (p *player) noteGaps() {
 	note := p.result.Note
 	if p.badDatagrams > 0 {
-		note("%s could not be decoded, or only in part; the first %v", format.Plural(p.badDatagrams, "datagram"), p.firstDecodeError)
+		note("%s could not be fully decoded; the first came %v", format.Plural(p.badDatagrams, "datagram"), p.firstDecodeError)
 	}
 	if sets := p.pipeline.Decoder.Counts.WithoutTemplate; sets > 0 {
-		note("%d sets of flows were left out, because their template did not come in time", sets)
+		note("%d flow sets were skipped, because their template did not arrive in time", sets)
 	}
 	if n := p.pipeline.Decoder.Counts.TooMany; n > 0 {
-		note("%d datagrams or records were left out, because there are too many exporters", n)
+		note("%d datagrams or records were skipped, because there are too many exporters", n)
 	}
 	if p.lateRecords > 0 {
-		note("%d records were left out, because they come after flows that are more than %s newer; sort a capture with reordercap", p.lateRecords, maxLateness)
+		note("%d records were skipped, because they follow flows that are more than %s newer; sort a capture with reordercap", p.lateRecords, maxLateness)
 	}
 	if n := len(p.list.harmless); n > 0 {
-		note("%s not listed: -o json has them", format.Plural(n, "harmless surge"))
+		note("%s not listed: use -o json to see them", format.Plural(n, "harmless surge"))
 	}
 	if p.list.overflow {
 		note("only the first %d attacks are listed; replay a shorter period", maxAttacks)
@@ -53,7 +53,7 @@ func (p *player) noteGaps() {
 		note("%d of %d customers had no flows at the end", n, len(status.Customers))
 	}
 	if n := states[detect.Learning]; n > 0 {
-		note("%d of %d customers were still being learned at the end; replay a longer period", n, len(status.Customers))
+		note("%d of %d customers still had incomplete baselines at the end; replay a longer period", n, len(status.Customers))
 	}
 }
 

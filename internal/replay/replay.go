@@ -63,7 +63,7 @@ func (r *Result) Note(format string, args ...any) {
 	case len(r.Notes) < maxNotes:
 		r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 	case len(r.Notes) == maxNotes:
-		r.Notes = append(r.Notes, "further notes were left out")
+		r.Notes = append(r.Notes, "further notes were omitted")
 	}
 }
 

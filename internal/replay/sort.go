@@ -34,7 +34,7 @@ func (s Source) sorted(length int) Source {
 			err = spool.add(run)
 		}
 		if err != nil {
-			note("it was left out, because it is not in the order of time and cannot be sorted: %v; set TMPDIR to a disk with room", err)
+			note("it was skipped, because it is not in time order and cannot be sorted: %v; set TMPDIR to a disk with free space", err)
 			return
 		}
 		runs := newMerger(spool.runs)

@@ -78,7 +78,7 @@ func (s Source) plausibleEvents(ctx context.Context, note Note) iter.Seq[*Event]
 			yield(held)
 		}
 		if strays > 0 {
-			named("%d records with an implausible time were left out", strays)
+			named("%d records with an implausible time were skipped", strays)
 		}
 	}
 }

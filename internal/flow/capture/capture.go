@@ -19,7 +19,7 @@ import (
 )
 
 // ErrFormat is returned if the input is not a pcap or pcapng capture, or is damaged.
-var ErrFormat = errors.New("this is no capture in pcap or pcapng format")
+var ErrFormat = errors.New("not a valid pcap or pcapng capture")
 
 const (
 	// maxPacketSize is the maximum packet size in a pcap file. It exceeds the size that tcpdump
@@ -55,7 +55,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch {
 	case err != nil:
 	case string(magic[:2]) == "\x1f\x8b":
-		err = errors.New("it is compressed, unpack it with gunzip first")
+		err = errors.New("the file is compressed; unpack it with gunzip first")
 	case string(magic) == "\n\r\r\n":
 		c.packets, err = pcapgo.NewNgReader(buffered, pcapgo.NgReaderOptions{WantMixedLinkType: true})
 	default:
@@ -66,7 +66,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		}
 	}
 	if isEOF(err) {
-		err = errors.New("it is empty or cut off")
+		err = errors.New("the file is empty or truncated")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrFormat, err)

@@ -42,15 +42,15 @@ func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (not
 	case packets == 0:
 		return nil, fmt.Errorf("cannot read the capture: %w", err)
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		notes = append(notes, fmt.Sprintf("the capture is cut off after %d packets: only these count", packets))
+		notes = append(notes, fmt.Sprintf("the capture is truncated after %d packets: only those packets are used", packets))
 	default:
-		notes = append(notes, fmt.Sprintf("the capture is damaged after %d packets: only these count", packets))
+		notes = append(notes, fmt.Sprintf("the capture is damaged after %d packets: only those packets are used", packets))
 	}
 	if withoutTime > 0 {
-		notes = append(notes, fmt.Sprintf("%d packets without a time were left out", withoutTime))
+		notes = append(notes, fmt.Sprintf("%d packets without a timestamp were skipped", withoutTime))
 	}
 	if unsupported > 0 {
-		notes = append(notes, fmt.Sprintf("%d packets of the unsupported link type %d were left out: capture Ethernet or raw IP", unsupported, link))
+		notes = append(notes, fmt.Sprintf("%d packets of the unsupported link type %d were skipped: capture Ethernet or raw IP", unsupported, link))
 	}
 	return notes, nil
 }

@@ -86,7 +86,8 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	}
 	query := source.buildQuery(q)
 	if len(query.text) > maxQuerySize {
-		return nil, fmt.Errorf("cannot ask ClickHouse at %s: the query has %d octets, the most is %d; ask about fewer prefixes", s.cfg.URL, len(query.text), maxQuerySize)
+		return nil, fmt.Errorf("cannot query ClickHouse at %s: the query has %d bytes, but the limit is %d; query fewer prefixes",
+			s.cfg.URL, len(query.text), maxQuerySize)
 	}
 	out.Unknown = query.unknown
 	err = s.runQuery(ctx, query.text, func(cells []cell) error {
@@ -104,7 +105,8 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		if found, err := s.hasFlows(ctx, all, q.From, q.To); err != nil {
 			return nil, err
 		} else if !found {
-			return nil, fmt.Errorf("%w: table %s.%s of ClickHouse at %s is empty from %s to %s; does akvorado run, and how long does it keep flows?",
+			return nil, fmt.Errorf("%w: table %s.%s of ClickHouse at %s is empty from %s to %s; "+
+				"check that akvorado is running, and how long it keeps flows",
 				flow.ErrNoFlows, s.cfg.Database, s.cfg.Table, s.cfg.URL, q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
 		}
 	}
@@ -155,12 +157,14 @@ func (s *Store) loadTables(ctx context.Context) (all, hours table, err error) {
 		return all, hours, err
 	}
 	if len(all.hasColumn) == 0 {
-		return all, hours, fmt.Errorf("ClickHouse at %s shows no table %s.%s to user %q: write the right database and table, or grant SELECT on it",
+		return all, hours, fmt.Errorf("ClickHouse at %s shows no table %s.%s to user %q: "+
+			"check the database and table names, or grant SELECT on the table",
 			s.cfg.URL, s.cfg.Database, s.cfg.Table, cmp.Or(s.cfg.User, "default"))
 	}
 	for _, name := range []string{"TimeReceived", "SamplingRate", "Packets", "Bytes", "EType"} {
 		if !all.hasColumn[name] {
-			return all, hours, fmt.Errorf("cannot use table %s.%s of ClickHouse at %s: it has no column %s; write the database and table of akvorado's flows",
+			return all, hours, fmt.Errorf("cannot use table %s.%s of ClickHouse at %s: it has no column %s; "+
+				"specify the database and table that hold akvorado's flows",
 				s.cfg.Database, s.cfg.Table, s.cfg.URL, name)
 		}
 	}

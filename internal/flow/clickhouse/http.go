@@ -15,7 +15,7 @@ import (
 )
 
 // errUnexpectedColumns is returned if the rows of a response do not have the queried columns.
-var errUnexpectedColumns = errors.New("the answer has unexpected columns")
+var errUnexpectedColumns = errors.New("the response has unexpected columns")
 
 // maxResponseSize is the maximum number of octets read from a response. It exceeds the size of
 // flow.MaxRows rows.
@@ -46,7 +46,7 @@ func (c *cell) UnmarshalJSON(b []byte) error {
 // runQuery sends a query to ClickHouse and calls row for each row of the result. If it returns an
 // error, the caller must discard the rows that it has received.
 func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) error) error {
-	wrap := func(err error) error { return fmt.Errorf("cannot ask ClickHouse at %s: %w", s.cfg.URL, err) }
+	wrap := func(err error) error { return fmt.Errorf("cannot query ClickHouse at %s: %w", s.cfg.URL, err) }
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(query+" FORMAT JSONCompact"))
 	if err != nil {
 		return wrap(err)
@@ -107,7 +107,7 @@ func (s *Store) runSharedQuery(ctx context.Context, query string, row func([]cel
 // Otherwise it returns err.
 func explainTimeout(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("no whole answer in time; ask about a shorter time, or look at its load: %w", ctx.Err())
+		return fmt.Errorf("the query timed out; query a shorter period, or check the server's load: %w", ctx.Err())
 	}
 	return err
 }
@@ -163,13 +163,13 @@ func readJSONRows(from io.Reader, row func([]cell) error) error {
 	var syntax *json.SyntaxError
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("the answer was cut off after %d rows", rows)
+		return fmt.Errorf("the response was truncated after %d rows", rows)
 	case errors.As(err, &syntax):
-		return fmt.Errorf("the answer cannot be read after %d rows: %w", rows, err)
+		return fmt.Errorf("cannot parse the response after %d rows: %w", rows, err)
 	case err != nil:
 		return err
 	case reportedRows != rows:
-		return fmt.Errorf("the answer has %d rows and says that it has %d", rows, reportedRows)
+		return fmt.Errorf("the response has %d rows, but its row count is %d", rows, reportedRows)
 	}
 	return nil
 }
@@ -178,7 +178,7 @@ func readJSONRows(from io.Reader, row func([]cell) error) error {
 func expectDelim(d *json.Decoder, want json.Delim) error {
 	t, err := d.Token()
 	if err == nil && t != want {
-		return errors.New("the answer is not that of a ClickHouse")
+		return errors.New("the response is not in ClickHouse's format")
 	}
 	return err
 }
@@ -192,7 +192,7 @@ var exceptionPattern = regexp.MustCompile(`Code: (\d+)\. DB::Exception: ((?s:.*)
 func (s *Store) explainServerError(text, status string) error {
 	found := exceptionPattern.FindStringSubmatch(text)
 	if found == nil {
-		return fmt.Errorf("it answers %s; is that the address of its HTTP port?", status)
+		return fmt.Errorf("the server returned %s; check that the URL points to ClickHouse's HTTP port", status)
 	}
 	message, _, _ := strings.Cut(found[2], "\n")
 	if len(message) > 300 {
@@ -201,17 +201,17 @@ func (s *Store) explainServerError(text, status string) error {
 	user := cmp.Or(s.cfg.User, "default")
 	switch found[1] {
 	case "516", "192", "193", "194": // AUTHENTICATION_FAILED and older codes
-		return fmt.Errorf("it refuses user %q: no such user, or a wrong password", user)
+		return fmt.Errorf("authentication failed for user %q: no such user, or a wrong password", user)
 	case "497": // ACCESS_DENIED
-		return fmt.Errorf("user %q lacks a right: %s", user, message)
+		return fmt.Errorf("user %q lacks a privilege: %s", user, message)
 	case "159", "160": // TIMEOUT_EXCEEDED, TOO_SLOW
-		return fmt.Errorf("the query takes longer than user %q may have; ask about a shorter time, or raise max_execution_time: %s", user, message)
+		return fmt.Errorf("the query exceeds the time limit of user %q; query a shorter period, or raise max_execution_time: %s", user, message)
 	case "241": // MEMORY_LIMIT_EXCEEDED
-		return fmt.Errorf("it lacks memory for the query; ask about a shorter time: %s", message)
+		return fmt.Errorf("the query exceeds the server's memory limit; query a shorter period: %s", message)
 	case "47": // UNKNOWN_IDENTIFIER
-		return fmt.Errorf("a column is gone since the question began; ask again: %s", message)
+		return fmt.Errorf("a column was removed during the query; try again: %s", message)
 	}
-	return fmt.Errorf("it says: %s", message)
+	return fmt.Errorf("the server returned an error: %s", message)
 }
 
 // tailReader is an io.Reader that retains the last bytes read, because ClickHouse appends its error

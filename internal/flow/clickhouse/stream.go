@@ -101,7 +101,7 @@ func (r *Reader) readLines(body io.Reader, each func(time.Time, *decode.Flow) bo
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("the answer was cut off: %w", err)
+			return fmt.Errorf("the response was truncated: %w", err)
 		}
 		at, err := r.parseLine(string(line[:len(line)-1]), &f)
 		if err != nil {

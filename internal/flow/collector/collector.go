@@ -119,9 +119,9 @@ func NewWithClock(cfg Config, log *slog.Logger, now func() time.Time) (*Collecto
 	c.in.downsampler = downsample.New(cfg.Calm, uint64(now().UnixNano()))
 	c.createLanes()
 	if err := os.MkdirAll(cfg.Dir, 0o700); IsDiskFull(err) {
-		log.Error("cannot make the directory of the collector; nothing is saved until the disk has room", "error", err)
+		log.Error("cannot create the collector's data directory; nothing is saved until disk space is freed", "error", err)
 	} else if err != nil {
-		return nil, fmt.Errorf("cannot make the directory of the collector: %w", err)
+		return nil, fmt.Errorf("cannot create the collector's data directory: %w", err)
 	}
 	s := newServicePortSet()
 	c.ring = newRing(cfg.Minutes, cfg.ringMemory(), s, now())
@@ -202,7 +202,7 @@ func (c *Collector) Run(ctx context.Context) error {
 				_ = os.MkdirAll(c.cfg.Dir, 0o700)
 				c.checkpoint()
 				if err := c.saveHourlyQueries(); err != nil {
-					c.log.Error("cannot save the list of questions to count", "error", err)
+					c.log.Error("cannot save the list of hourly queries", "error", err)
 				}
 			}
 		}
@@ -257,7 +257,7 @@ func (c *Collector) saveHourlyQueries() error {
 func (c *Collector) writeClosedHour(blocks []block) {
 	err := c.files.appendBlocks(blocks)
 	if err != nil {
-		c.log.Error("cannot save the last hour of flow sums", "error", err)
+		c.log.Error("cannot save the last hour's flow totals", "error", err)
 	}
 	c.mu.Lock()
 	c.writeErr = err
@@ -275,7 +275,7 @@ func (c *Collector) advance(now time.Time) {
 	select {
 	case c.closedHours <- blocks:
 	default:
-		c.log.Error("lost an hour of flow sums: the previous hour is still being written to disk")
+		c.log.Error("lost an hour of flow totals: the previous hour is still being written to disk")
 	}
 }
 
@@ -303,7 +303,7 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 	}
 	for _, column := range q.By {
 		if column < flow.Time || column > flow.DestinationNet {
-			return nil, fmt.Errorf("cannot answer by column %d: this collector is older than the node that asks", column)
+			return nil, fmt.Errorf("cannot group by column %d: this collector runs an older version than the querying node", column)
 		}
 	}
 	select {
@@ -331,12 +331,12 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 	var err error
 	switch {
 	case !hourly:
-		err = fmt.Errorf("%w: the collector has all flows since %s only; questions about earlier ones must be about whole hours",
+		err = fmt.Errorf("%w: the collector has complete flows only since %s; queries for earlier periods must cover whole hours",
 			flow.ErrNoFlows, oldest.UTC().Format(time.RFC3339))
 	case q.To.After(hour):
-		err = fmt.Errorf("%w: the hour from %s is not over", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339))
+		err = fmt.Errorf("%w: the hour starting at %s has not ended yet", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339))
 	case shapeErr != nil:
-		err = fmt.Errorf("cannot answer about past hours: %w", shapeErr)
+		err = fmt.Errorf("cannot query past hours: %w", shapeErr)
 	default:
 		var blocks []block
 		if blocks, err = c.files.readBlocks(s.id(), q.From, q.To); err != nil {

@@ -71,7 +71,7 @@ func (f dayFiles) appendBlocks(blocks []block) (err error) {
 	path := f.path(blocks[0].From)
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("cannot write what was counted: %w", err)
+			err = fmt.Errorf("cannot write the hourly counters: %w", err)
 		}
 	}()
 	out, err := encodeBlocks(blocks)

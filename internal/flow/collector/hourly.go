@@ -68,7 +68,7 @@ func shapeOf(q *flow.SumQuery) (queryShape, []netip.Prefix, error) {
 	for i, g := range flow.Groups(q.Where) {
 		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Rest.Components, s.Rest, flowspec.Component.Equal))
 		if differs || g.Of == 0 {
-			return s, nil, errors.New("matches of a question about past hours may differ in their prefixes only")
+			return s, nil, errors.New("the matches in a query for past hours may differ only in their prefixes")
 		}
 		s.Of, s.Rest = g.Of, g.Rest.Components
 		prefixes = append(prefixes, g.Prefixes...)
@@ -183,7 +183,7 @@ func loadHourlyCounters(dir string, s *servicePortSet, now time.Time, log *slog.
 		list, err = nil, os.Rename(h.file, h.file+".damaged")
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("cannot read which questions are counted: %w; without %s the collector starts afresh", err, h.file)
+		return nil, fmt.Errorf("cannot read the list of hourly queries: %w; remove %s to start with an empty list", err, h.file)
 	}
 	for _, c := range list {
 		h.queries[c.Shape.id()] = c
@@ -208,7 +208,8 @@ func (h *hourlyCounters) register(s queryShape, prefixes []netip.Prefix, now tim
 	added := c == nil
 	if added {
 		if len(h.queries) >= maxHourlyQueries {
-			return fmt.Errorf("%d different questions are counted already; one is dropped %d days after it was asked last", maxHourlyQueries, queryExpiry/(24*time.Hour))
+			return fmt.Errorf("the limit of %d hourly queries is reached; a query expires %d days after its last use",
+				maxHourlyQueries, queryExpiry/(24*time.Hour))
 		}
 		c = &hourlyQuery{Shape: s, Span: registration{Since: now}, Prefixes: map[netip.Prefix]registration{}}
 	}
@@ -219,7 +220,7 @@ func (h *hourlyCounters) register(s queryShape, prefixes []netip.Prefix, now tim
 		}
 	}
 	if len(c.Prefixes)+more > maxPrefixes {
-		return fmt.Errorf("a question is about more than %d prefixes", maxPrefixes)
+		return fmt.Errorf("an hourly query may cover at most %d prefixes", maxPrefixes)
 	}
 	c.Span.Asked = now
 	for _, p := range prefixes {

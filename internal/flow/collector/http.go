@@ -64,7 +64,7 @@ func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, k
 		err = s.ServeTLS(l, "", "")
 	}
 	if !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("cannot answer on %s: %w", l.Addr(), err)
+		return fmt.Errorf("cannot serve queries on %s: %w", l.Addr(), err)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func isMember(s *tls.ConnectionState, cluster string) bool {
 func queryHandler[Q, A any](cluster string, l *queryLimits, run func(context.Context, Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if cluster != "" && !isMember(r.TLS, cluster) {
-			writeError(w, http.StatusForbidden, errors.New("only nodes of the cluster may ask: the certificate must be one of member/NAME"))
+			writeError(w, http.StatusForbidden, errors.New("only cluster nodes may query the collector: use a member/NAME certificate"))
 			return
 		}
 		if r.ContentLength < 0 || r.ContentLength > maxSmallQuerySize {
@@ -118,7 +118,7 @@ func queryHandler[Q, A any](cluster string, l *queryLimits, run func(context.Con
 		// Reject fields from a newer node, which would otherwise be ignored silently.
 		d.DisallowUnknownFields()
 		if err := d.Decode(&q); err != nil {
-			writeError(w, http.StatusBadRequest, fmt.Errorf("cannot read the question: %w", err))
+			writeError(w, http.StatusBadRequest, fmt.Errorf("cannot read the query: %w", err))
 			return
 		}
 		a, err := run(r.Context(), q)
@@ -202,7 +202,7 @@ func (s *Store) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cove
 func postQuery[A any](ctx context.Context, s *Store, path string, q any) (a *A, err error) {
 	defer func() {
 		if err != nil {
-			a, err = nil, fmt.Errorf("cannot ask the collector at %s: %w", s.url, err)
+			a, err = nil, fmt.Errorf("cannot query the collector at %s: %w", s.url, err)
 		}
 	}()
 	b, err := json.Marshal(q)
@@ -223,15 +223,15 @@ func postQuery[A any](ctx context.Context, s *Store, path string, q any) (a *A, 
 	}
 	defer func() { err = errors.Join(err, resp.Body.Close()) }()
 	if b, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize)); err != nil {
-		return nil, fmt.Errorf("the answer is cut off: %w", err)
+		return nil, fmt.Errorf("the response is truncated: %w", err)
 	}
 	if resp.StatusCode == http.StatusNotFound && path != sumPath {
-		return nil, &remoteError{"it is older than this node: upgrade it", errors.ErrUnsupported}
+		return nil, &remoteError{"the collector runs an older version than this node: upgrade it", errors.ErrUnsupported}
 	}
 	if resp.StatusCode != http.StatusOK {
 		var p errorResponse
 		if json.Unmarshal(b, &p) != nil || p.Error == "" {
-			return nil, fmt.Errorf("it answers %s: is it a collector?", resp.Status)
+			return nil, fmt.Errorf("the server returned %s; check that the URL points to a collector", resp.Status)
 		}
 		if kind := errorsByCode()[p.Code]; kind != nil {
 			return nil, &remoteError{p.Error, kind}
@@ -239,10 +239,10 @@ func postQuery[A any](ctx context.Context, s *Store, path string, q any) (a *A, 
 		return nil, errors.New(p.Error)
 	}
 	if err := decodeResponse(b, resp.Header.Get("Content-Type"), &a); err != nil {
-		return nil, fmt.Errorf("its answer cannot be read: %w", err)
+		return nil, fmt.Errorf("cannot decode the response: %w", err)
 	}
 	if a == nil {
-		return nil, errors.New("its answer is empty")
+		return nil, errors.New("the response is empty")
 	}
 	return a, nil
 }

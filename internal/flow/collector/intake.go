@@ -83,7 +83,7 @@ func (c *Collector) recordDatagram(g decode.Datagram, flows uint64, err error) {
 	idx := c.exporterIndex(g.Exporter)
 	e := &in.exporters[idx]
 	if e.silent {
-		c.log.Info("the exporter sends again", "exporter", e.address)
+		c.log.Info("an exporter has resumed sending", "exporter", e.address)
 	}
 	if err != nil && !e.decodeFailed {
 		c.log.Warn("cannot decode all data from an exporter", "exporter", e.address, "protocol", g.Protocol, "error", err)
@@ -266,7 +266,7 @@ func (c *Collector) checkExporters(now time.Time) {
 	}
 	if s := &in.shedder; s.isActive(now) && s.shed > 0 && now.Sub(s.warned) >= time.Minute {
 		s.warned = now
-		c.log.Warn("the collector is overloaded: flows to the busiest destinations are thinned, and their rates are corrected")
+		c.log.Warn("the collector is overloaded: flows to the busiest destinations are downsampled, and their rates are corrected")
 	}
 	for i := range in.exporters {
 		e := &in.exporters[i]
@@ -275,7 +275,7 @@ func (c *Collector) checkExporters(now time.Time) {
 		}
 		if lost := 1 - e.deliveries.receivedShare(now.Add(-time.Minute), now); lost > flow.MaxLost && now.Sub(e.gapsWarned) > time.Hour {
 			e.gapsWarned = now
-			c.log.Warn("the exporter's sequence numbers have gaps: its rates are corrected while loss over UDP is steady, and are too low otherwise",
+			c.log.Warn("the exporter's sequence numbers have gaps: traffic rates are corrected for steady UDP loss, but are otherwise too low",
 				"exporter", e.address, "lost_percent", int(100*lost))
 		}
 		if now.Sub(e.lastSeen) > silenceTimeout {

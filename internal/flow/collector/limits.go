@@ -58,7 +58,7 @@ func acquireSlot(ctx context.Context, slots chan struct{}) bool {
 func (l *queryLimits) readBody(r *http.Request) (*json.Decoder, int, error) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, int64(l.maxOctets)+1))
 	if err != nil {
-		return nil, http.StatusBadRequest, fmt.Errorf("cannot read the question: %w", err)
+		return nil, http.StatusBadRequest, fmt.Errorf("cannot read the query: %w", err)
 	}
 	if len(body) > l.maxOctets || bytes.Count(body, []byte(",")) > l.maxValues {
 		return nil, http.StatusRequestEntityTooLarge,

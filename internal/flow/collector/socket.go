@@ -71,7 +71,7 @@ func listen(address string, log *slog.Logger) (*socket, error) {
 	if err == nil && got >= minReceiveBufferSize {
 		gathering = maxReadInterval / time.Duration(max(receiveBufferSize/got, 1))
 	} else {
-		log.Warn("the socket's buffer is small, so that datagrams may be lost: run sysctl -w net.core.rmem_max=33554432, and start again",
+		log.Warn("the socket receive buffer is small, so datagrams may be lost: run sysctl -w net.core.rmem_max=33554432 and restart",
 			"address", address, "octets", got, "error", err)
 	}
 	reader, err := newBatchReader(s)

@@ -17,7 +17,8 @@ import (
 func sumPastHours(q *flow.SumQuery, s queryShape, prefixes []netip.Prefix, blocks []block) (*flow.SumResult, error) {
 	for hour := q.From; hour.Before(q.To); hour = hour.Add(time.Hour) {
 		if reason := incompleteHourReason(hour, prefixes, blocks); reason != "" {
-			return nil, fmt.Errorf("%w: of the hour from %s %s; what is asked is counted from now on", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339), reason)
+			return nil, fmt.Errorf("%w: in the hour starting at %s, %s; the collector keeps totals for this query from now on",
+				flow.ErrNoFlows, hour.UTC().Format(time.RFC3339), reason)
 		}
 	}
 	queried, column := &bart.Lite{}, s.prefixColumn()
@@ -32,7 +33,7 @@ func sumPastHours(q *flow.SumQuery, s queryShape, prefixes []netip.Prefix, block
 		truncated = truncated || b.Cut
 		samePrefixes := slices.Equal(b.Prefixes, space.Fewest(slices.Clone(prefixes)))
 		if !samePrefixes && column == 0 {
-			return nil, fmt.Errorf("%w: at that time more prefixes were counted together than are asked for", flow.ErrNoFlows)
+			return nil, fmt.Errorf("%w: the stored totals include prefixes other than the queried ones, and cannot be split", flow.ErrNoFlows)
 		}
 		for _, c := range b.Rows {
 			if !samePrefixes && !rowMatchesPrefixes(queried, column, &c) {
@@ -57,7 +58,7 @@ func sumPastHours(q *flow.SumQuery, s queryShape, prefixes []netip.Prefix, block
 	if truncated && belowLimit {
 		// The smallest rows were dropped. A caller that receives q.Most rows knows that there may
 		// be more, but any other caller would not notice.
-		return nil, fmt.Errorf("%w: there were more than %d sums in an hour, and the smallest are lost", flow.ErrTooLarge, maxHourlyRows)
+		return nil, fmt.Errorf("%w: an hour had more than %d rows, and the smallest were dropped", flow.ErrTooLarge, maxHourlyRows)
 	}
 	a.Uncounted = uncountedPrefixes(prefixes, blocks)
 	return a, nil

@@ -14,8 +14,8 @@ const (
 	// options. The default on IOS XR is 30 minutes.
 	RefreshTime = 35 * time.Minute
 	// AmbiguousAdvice explains Status.Ambiguous and its remedy to an operator.
-	AmbiguousAdvice = "several routers seem to share its address, since its templates or sampling rates alternate, so floods may be missed: " +
-		"give each router its own source address or observation domain"
+	AmbiguousAdvice = "the exporter's templates or sampling rates alternate, so several routers probably share its address " +
+		"and floods may be missed: give each router its own source address or observation domain"
 )
 
 // changeCounter counts the recent changes of one template or sampling rate.
@@ -43,7 +43,7 @@ func (d *Decoder) recordChange(e *exporter, before changeCounter) changeCounter 
 		return after
 	}
 	if d.now.Sub(e.lastAmbiguous) >= RefreshTime {
-		d.log.Warn("cannot tell an exporter's routers apart", "exporter", e.address, "explanation", AmbiguousAdvice)
+		d.log.Warn("several routers seem to share one exporter address", "exporter", e.address, "explanation", AmbiguousAdvice)
 	}
 	e.lastAmbiguous = d.now
 	return after

@@ -216,7 +216,7 @@ const (
 var ErrTooMany = errors.New("too many exporters")
 
 // errTruncated indicates that a datagram is shorter than its format requires.
-var errTruncated = errors.New("it is cut off")
+var errTruncated = errors.New("the datagram is truncated")
 
 // New returns a Decoder that calls flow for each decoded flow. The callback must not retain the
 // pointer.
@@ -319,7 +319,7 @@ func (d *Decoder) beginDatagram(in Input) {
 func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 	g.Exporter = d.in.Exporter()
 	if len(b) < 16 {
-		return g, fmt.Errorf("cannot read a datagram of %d octets: it is too short", len(b))
+		return g, fmt.Errorf("cannot read a datagram of %d bytes: it is too short", len(b))
 	}
 	version := be16(b)
 	switch {
@@ -340,7 +340,7 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 	case version == 1 || version == 7 || version == 8:
 		g.Protocol = fmt.Sprint("NetFlow v", version)
 	default:
-		return g, fmt.Errorf("cannot read a datagram that begins with %x: neither sFlow v5, NetFlow v5 or v9, nor IPFIX", b[:4])
+		return g, fmt.Errorf("cannot read a datagram that begins with %x: it is not sFlow v5, NetFlow v5 or v9, or IPFIX", b[:4])
 	}
 	e, err := d.findOrAddExporter(g.Exporter, g.Protocol)
 	if err != nil {
@@ -391,7 +391,7 @@ func (d *Decoder) findOrAddExporter(address netip.Addr, protocol string) (*expor
 	}
 	e.configuredRate = d.cfg.RateOf(address)
 	d.exporters[address] = e
-	d.log.Info("a new exporter", "exporter", address, "protocol", protocol)
+	d.log.Info("new exporter discovered", "exporter", address, "protocol", protocol)
 	return e, nil
 }
 
@@ -422,7 +422,8 @@ func (d *Decoder) checkClock(e *exporter, seconds, uptime uint32) {
 		d.Counts.ClockOff++
 	}
 	if isOff && !e.clockOff {
-		d.log.Warn("the exporter's clock is off: its flows count for the time when they are received", "exporter", e.address, "off", off.Round(time.Second))
+		d.log.Warn("the exporter's clock is wrong: its flows are counted at their time of arrival",
+			"exporter", e.address, "off", off.Round(time.Second))
 	}
 	e.clockOff = isOff
 }

@@ -42,7 +42,7 @@ func (d *Decoder) decodeNetFlow5(e *exporter, b []byte) error {
 		d.emit(e, f, rate)
 	}
 	if whole < announced {
-		return fmt.Errorf("cannot read all of NetFlow v5: %d of %d flows are there", whole, announced)
+		return fmt.Errorf("cannot read NetFlow v5: the datagram is truncated after %d of %d flows", whole, announced)
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func (d *Decoder) decodeTemplated(e *exporter, b []byte) (whole bool, err error)
 	}
 	clear(d.sets)
 	if err != nil {
-		return false, fmt.Errorf("cannot read all of a datagram: %w", err)
+		return false, fmt.Errorf("cannot read part of a datagram: %w", err)
 	}
 	return complete || len(e.pendingSets) == 0, nil
 }
@@ -135,7 +135,7 @@ func (d *Decoder) splitSets(e *exporter, s session, b []byte) (defined, complete
 			break
 		}
 		if length < 4 || length > len(b) {
-			return defined, false, fmt.Errorf("set %d has a length of %d, and %d octets are left", id, length, len(b))
+			return defined, false, fmt.Errorf("set %d has an invalid length of %d, with %d bytes left in the datagram", id, length, len(b))
 		}
 		body := b[4:length]
 		b = b[length:]
@@ -144,7 +144,7 @@ func (d *Decoder) splitSets(e *exporter, s session, b []byte) (defined, complete
 			err = cmp.Or(err, d.readTemplateSet(e, s, id != templateSet, body))
 			defined = true
 		case id < firstDataSet:
-			err = cmp.Or(err, fmt.Errorf("set %d is of no known kind", id))
+			err = cmp.Or(err, fmt.Errorf("set ID %d is unknown", id))
 		default:
 			key := templateKey{s, id}
 			if t := e.findTemplate(key, body); t != nil {
@@ -158,7 +158,7 @@ func (d *Decoder) splitSets(e *exporter, s session, b []byte) (defined, complete
 	return defined, complete, err
 }
 
-var errRecordTruncated = errors.New("a record is cut off")
+var errRecordTruncated = errors.New("a record is truncated")
 
 // readSet decodes and processes the records of a data set. Trailing bytes that are shorter than a
 // record are padding.

@@ -195,7 +195,7 @@ func (d *Decoder) logRateChange(e *exporter, s rateScope, before, rate uint64) {
 	d.Counts.SamplingChanged++
 	if d.now.Sub(e.changeLogged) >= statusPeriod {
 		e.changeLogged = d.now
-		d.log.Info("the exporter samples at another rate",
+		d.log.Info("the exporter's sampling rate has changed",
 			"exporter", e.address, "domain", s.domain, "sampler", s.sampler, "interface", s.ifIndex, "before", before, "rate", rate)
 	}
 }

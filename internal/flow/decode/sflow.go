@@ -17,7 +17,7 @@ const (
 	discardedFormat = 1
 )
 
-var errSampleTruncated = fmt.Errorf("cannot read a sample of sFlow: %w", errTruncated)
+var errSampleTruncated = fmt.Errorf("cannot read an sFlow sample: %w", errTruncated)
 
 // readSFlowAgent returns the agent address of an sFlow datagram and the bytes after it. These start
 // with the sub-agent ID, the sequence number, the uptime and the number of samples.
@@ -57,7 +57,7 @@ func (d *Decoder) decodeSFlow(e *exporter, b []byte) (err error) {
 	for range samples {
 		format, body, rest, whole := splitOpaque(b)
 		if !whole {
-			return fmt.Errorf("cannot read all of sFlow: %w", errTruncated)
+			return fmt.Errorf("cannot read all sFlow samples: %w", errTruncated)
 		}
 		b = rest
 		switch format {

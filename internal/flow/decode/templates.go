@@ -83,7 +83,7 @@ func (t *template) fits(records []byte) bool {
 	return !t.fixedLength || len(records)%t.minRecordSize < 4
 }
 
-var errTemplateTruncated = errors.New("a template is cut off")
+var errTemplateTruncated = errors.New("a template is truncated")
 
 // readTemplateSet parses a template set or an options template set, and stores or withdraws its
 // templates (RFC 3954 sections 5.2 and 6.1, RFC 7011 section 3.4).
@@ -127,7 +127,7 @@ func (d *Decoder) readTemplateSet(e *exporter, s session, options bool, b []byte
 			d.withdrawTemplate(e, key)
 			err = fmt.Errorf("the records of template %d are empty", key.id)
 		case !d.storeTemplate(e, key, &t):
-			err = fmt.Errorf("there is no memory for template %d: raise --memory, or list the routers with --from", key.id)
+			err = fmt.Errorf("not enough memory for template %d: raise --memory, or list the routers with --from", key.id)
 		}
 	}
 	return err

@@ -15,7 +15,7 @@ const (
 // log.
 const (
 	causeNoHeader    = "they have no packet header; export raw headers"
-	causeOtherHeader = "their headers are not of Ethernet, MPLS or IP"
+	causeOtherHeader = "their headers are not Ethernet, MPLS or IP"
 	causeShortHeader = "their headers end before the IP addresses; set the header size to 128 bytes"
 	causeOtherFrame  = "their frames carry no plain IP, as with PPPoE, MACsec or pseudowires; sample other interfaces"
 	causeNoAddresses = "their records have no source and destination address; add both to the template"

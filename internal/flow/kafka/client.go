@@ -69,7 +69,7 @@ func (c *Config) clientOptions() ([]kgo.Opt, error) {
 		_, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || host == "" || strings.ContainsAny(host, "@/") {
 			// The error does not quote the value, because it may contain a password.
-			return nil, errors.New("a broker is not host:port, such as 127.0.0.1:9092")
+			return nil, errors.New("a broker address is not in the form host:port, such as 127.0.0.1:9092")
 		}
 	}
 	if c.Topic == "" {
@@ -107,7 +107,7 @@ func (c *Config) tlsConfig() (*tls.Config, error) {
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%q has no certificate in PEM form", c.CAFile)
+			return nil, fmt.Errorf("%q contains no PEM certificate", c.CAFile)
 		}
 	}
 	if c.CertFile == "" && c.KeyFile == "" {
@@ -173,7 +173,7 @@ func readSmallFile(name string) ([]byte, error) {
 	defer f.Close() //nolint:errcheck // only read
 	data, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if len(data) > limit {
-		return nil, fmt.Errorf("%q is longer than 4 MiB", name)
+		return nil, fmt.Errorf("%q is larger than 4 MiB", name)
 	}
 	return data, err
 }

@@ -57,7 +57,7 @@ func parseRawFlow(r *kgo.Record) (decode.Input, error) {
 	from, ok := netip.AddrFromSlice(source)
 	switch {
 	case len(in.Data) == 0 || !ok:
-		return in, errors.New("it has no datagram and source address")
+		return in, errors.New("it lacks the datagram or the source address")
 	case seconds == 0 || seconds > latestPlausibleSec:
 		return in, errors.New("it has no time of receipt")
 	case decoder != decoderNetFlow && decoder != decoderSFlow:

@@ -124,7 +124,7 @@ func (c *Config) ReadSpan(ctx context.Context, s Span, each func(in decode.Input
 		}
 	}
 	if foreignCount > 0 {
-		return fmt.Errorf("%d of its messages were left out: %w", foreignCount, firstForeign)
+		return fmt.Errorf("%d of its messages were skipped: %w", foreignCount, firstForeign)
 	}
 	return nil
 }

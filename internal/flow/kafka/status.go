@@ -94,7 +94,7 @@ func (h *healthTracker) warnLocked(err error, now time.Time) {
 	}
 	if text := err.Error(); !h.warned[text] && len(h.warned) < maxWarnings {
 		h.warned[text] = true
-		h.log.Warn("flows from Kafka are missing; reading resumes by itself", "error", err)
+		h.log.Warn("flows from Kafka are missing; retrying automatically", "error", err)
 	}
 }
 
@@ -117,7 +117,7 @@ func (h *healthTracker) recordFetch(t fetchStats) {
 	}
 	if t.foreign > 0 && now.Sub(h.warnedForeign) > warnInterval {
 		h.warnedForeign = now
-		h.log.Warn("a Kafka message is left out", "error", t.foreignErr)
+		h.log.Warn("skipped an invalid Kafka message", "error", t.foreignErr)
 	}
 	switch {
 	case t.old > 0:
@@ -131,7 +131,7 @@ func (h *healthTracker) recordFetch(t fetchStats) {
 	case t.fresh > 0 && h.status.Problem != nil && now.Sub(h.lastFault) > h.hold:
 		h.status.Problem = nil
 		h.warnedSince = time.Time{}
-		h.log.Info("flows from Kafka are complete again")
+		h.log.Info("flows from Kafka have recovered")
 	}
 }
 

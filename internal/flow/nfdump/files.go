@@ -154,7 +154,7 @@ func checkTimeZone(files []flowFile) error {
 		return fmt.Errorf("cannot read the flows: %w", err)
 	}
 	if info.ModTime().Before(last.from.Add(-time.Minute)) {
-		return fmt.Errorf("%q is named after %s, but was written at %s: write the time zone of nfcapd as time_zone", last.path,
+		return fmt.Errorf("the name of %q implies the time %s, but the file was written at %s: set time_zone to nfcapd's time zone", last.path,
 			last.from.Format(time.RFC3339), info.ModTime().In(last.from.Location()).Format(time.RFC3339))
 	}
 	return nil

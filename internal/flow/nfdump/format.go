@@ -37,7 +37,7 @@ const (
 )
 
 var (
-	errOldLayout  = errors.New("it has the layout of nfdump 1.6")
+	errOldLayout  = errors.New("it is in the nfdump 1.6 format")
 	errRecordSize = errors.New("a record has an invalid size")
 )
 
@@ -106,7 +106,7 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplingRates, err
 	// The blocks of the appendix are also read, so that a truncated file is detected.
 	compression, blocks := head[16], uint64(u32(head[36:]))+uint64(u16(head[18:]))
 	if blocks == 0 {
-		return nil, errors.New("nfcapd did not finish it")
+		return nil, errors.New("nfcapd did not finish writing it")
 	}
 	rates := samplingRates{}
 	for range blocks {

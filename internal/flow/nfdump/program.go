@@ -20,7 +20,7 @@ func (s *Store) Check(ctx context.Context, now time.Time) error {
 			return err
 		}
 		if len(files) == 0 {
-			return fmt.Errorf("%q has no files of nfcapd", dir)
+			return fmt.Errorf("%q contains no nfcapd files", dir)
 		}
 		newest, flows := files[len(files)-1].path, 0
 		if err := s.readFile(ctx, newest, func(*record, bool) { flows++ }); err != nil {

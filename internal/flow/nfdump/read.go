@@ -67,7 +67,7 @@ func (s *Store) readFile(ctx context.Context, path string, each func(r *record, 
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return fmt.Errorf("cannot read the nfcapd files in time: %w", ctx.Err())
+		return fmt.Errorf("timed out reading the nfcapd files: %w", ctx.Err())
 	case errors.As(err, new(*fs.PathError)):
 		return fmt.Errorf("cannot read flows: %w", err)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):

@@ -92,7 +92,8 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 		covered[run.dir] += to.Sub(start)
 	}
 	if !found {
-		return nil, fmt.Errorf("%w: nfcapd has written none from %s to %s in %s; does it run, and is its time zone %s?", flow.ErrNoFlows,
+		return nil, fmt.Errorf("%w: nfcapd wrote no flows from %s to %s in %s; "+
+			"check that it is running and that its time zone is %s", flow.ErrNoFlows,
 			q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339), strings.Join(s.cfg.Directories, ", "), s.cfg.Zone)
 	}
 	if until.Before(q.To) {

@@ -58,10 +58,10 @@ func New(address, token string) (*Client, error) {
 	base, err := url.Parse(address)
 	validScheme := err == nil && (base.Scheme == "https" || base.Scheme == "http")
 	if !validScheme || base.Host == "" {
-		return nil, fmt.Errorf("%q is not the address of a NetBox; write https://netbox.example.net", address)
+		return nil, fmt.Errorf("%q is not a valid NetBox URL; use one such as https://netbox.example.net", address)
 	}
 	if base.User != nil {
-		return nil, errors.New("the address has a password in it, which others can read in the list of processes; give a token by --token-file")
+		return nil, errors.New("the URL contains a password, which other users can see in the process list; pass a token with --token-file")
 	}
 	base.Path = strings.TrimSuffix(strings.TrimSuffix(base.Path, "/"), "/api")
 	base.RawQuery = ""
@@ -72,9 +72,9 @@ func New(address, token string) (*Client, error) {
 	c.http.CheckRedirect = func(r *http.Request, via []*http.Request) error {
 		switch {
 		case r.URL.Host != base.Host || r.URL.Scheme != base.Scheme:
-			return fmt.Errorf("it redirects to %s://%s, which is not followed; give that address if it is the right one", r.URL.Scheme, r.URL.Host)
+			return fmt.Errorf("the server redirects to %s://%s, which is not followed; specify that URL if it is correct", r.URL.Scheme, r.URL.Host)
 		case len(via) > 4:
-			return errors.New("it redirects in a circle")
+			return errors.New("too many redirects")
 		}
 		return nil
 	}
@@ -128,16 +128,16 @@ func listAll[T object](ctx context.Context, c *Client, path string) ([]T, error)
 		default:
 			before = digest.Sum(nil)
 			if i > 0 {
-				mismatch = errors.New("it changes while it is read")
+				mismatch = errors.New("the list changed while it was being read")
 			}
 		}
 	}
-	return nil, status.Errorf(codes.Unavailable, "cannot read %s in one piece: %v; try again", path, mismatch)
+	return nil, status.Errorf(codes.Unavailable, "cannot get a consistent copy of %s: %v; try again", path, mismatch)
 }
 
 var (
-	errIncomplete = errors.New("pages lack objects")
-	errSurplus    = errors.New("pages have more objects than NetBox counts")
+	errIncomplete = errors.New("objects are missing from the pages")
+	errSurplus    = errors.New("the pages contain more objects than NetBox reports")
 )
 
 // readAllPages reads a list once, page by page, and writes the JSON encoding of its objects to
@@ -155,7 +155,7 @@ func readAllPages[T object](ctx context.Context, c *Client, path string, digest 
 			return nil, err
 		}
 		if p.Results == nil {
-			return nil, status.Errorf(codes.InvalidArgument, "cannot read %s: the answer has no results; is %s the address of a NetBox?", path, c.base)
+			return nil, status.Errorf(codes.InvalidArgument, "cannot read %s: the response has no results; check that %s is NetBox's URL", path, c.base)
 		}
 		before := len(out)
 		for _, o := range *p.Results {
@@ -178,19 +178,19 @@ func readAllPages[T object](ctx context.Context, c *Client, path string, digest 
 		}
 		if p.Next == nil || *p.Next == "" {
 			if p.Count != nil && *p.Count != len(out) {
-				return nil, fmt.Errorf("%w: %d came, and NetBox counts %d", errIncomplete, len(out), *p.Count)
+				return nil, fmt.Errorf("%w: received %d, but NetBox reports %d", errIncomplete, len(out), *p.Count)
 			}
 			return out, nil
 		}
 		next, err := url.Parse(*p.Next)
 		if err != nil {
-			return nil, status.Errorf(codes.Unavailable, "cannot read %s: the next page has no valid address: %v", path, err)
+			return nil, status.Errorf(codes.Unavailable, "cannot read %s: the URL of the next page is invalid: %v", path, err)
 		}
 		switch query = next.RawQuery; {
 		case visited[sha256.Sum256([]byte(query))]:
-			return nil, status.Errorf(codes.Unavailable, "cannot read %s: its pages lead back to one that was read", path)
+			return nil, status.Errorf(codes.Unavailable, "cannot read %s: the pagination loops back to an earlier page", path)
 		case len(out) == before:
-			return nil, fmt.Errorf("%w: page %d has no new object, but names a next page", errIncomplete, len(visited))
+			return nil, fmt.Errorf("%w: page %d has no new object, but links to a next page", errIncomplete, len(visited))
 		}
 	}
 }
@@ -224,7 +224,7 @@ func (c *Client) getOnce(ctx context.Context, path, query string, out any) (retr
 	u.RawQuery = query
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
-		return false, fmt.Errorf("cannot ask NetBox: %w", err)
+		return false, fmt.Errorf("cannot query NetBox: %w", err)
 	}
 	r.Header.Set("Accept", "application/json")
 	if c.token != "" {
@@ -233,29 +233,32 @@ func (c *Client) getOnce(ctx context.Context, path, query string, out any) (retr
 	resp, err := c.http.Do(r)
 	if err != nil && resp != nil {
 		// Do returns both a response and an error only if CheckRedirect rejected a redirect.
-		return false, status.Errorf(codes.InvalidArgument, "cannot ask NetBox: %v", err)
+		return false, status.Errorf(codes.InvalidArgument, "cannot query NetBox: %v", err)
 	}
 	if err != nil {
-		return true, status.Errorf(codes.Unavailable, "cannot ask NetBox: %v", err)
+		return true, status.Errorf(codes.Unavailable, "cannot query NetBox: %v", err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxPageBytes+1))
 	if err != nil {
-		return true, status.Errorf(codes.Unavailable, "cannot read the answer of NetBox: %v", err)
+		return true, status.Errorf(codes.Unavailable, "cannot read NetBox's response: %v", err)
 	}
 	switch {
 	case resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden:
-		return false, status.Errorf(codes.PermissionDenied, "NetBox refuses %s: %s; the token must be valid and may view tenants, prefixes and IP addresses", path, errorDetail(body, resp.Status))
+		return false, status.Errorf(codes.PermissionDenied, "NetBox denied access to %s: %s; "+
+			"the token must be valid and have permission to view tenants, prefixes and IP addresses", path, errorDetail(body, resp.Status))
 	case resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode >= 500:
-		return true, status.Errorf(codes.Unavailable, "NetBox fails at %s: %s", path, errorDetail(body, resp.Status))
+		return true, status.Errorf(codes.Unavailable, "NetBox returned an error for %s: %s", path, errorDetail(body, resp.Status))
 	case resp.StatusCode != http.StatusOK:
-		return false, status.Errorf(codes.InvalidArgument, "NetBox refuses %s: %s; is %s its address?", path, errorDetail(body, resp.Status), c.base)
+		return false, status.Errorf(codes.InvalidArgument, "NetBox rejected the request for %s: %s; check that %s is NetBox's URL",
+			path, errorDetail(body, resp.Status), c.base)
 	case len(body) > maxPageBytes || bytes.Count(body, []byte(",")) > maxValues:
 		return false, status.Errorf(codes.InvalidArgument, "a page of %s has more than %d MiB or %d values", path, maxPageBytes>>20, maxValues)
 	}
 	if err := json.Unmarshal(body, out); err != nil {
 		cut := errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "unexpected end")
-		return cut, status.Errorf(codes.InvalidArgument, "cannot read %s: the answer is not that of a NetBox (%v); is %s its address?", path, err, c.base)
+		return cut, status.Errorf(codes.InvalidArgument, "cannot read %s: not a NetBox API response (%v); check that %s is NetBox's URL",
+			path, err, c.base)
 	}
 	return false, nil
 }

@@ -65,7 +65,10 @@ func ParseSelector(text string) (Selector, error) {
 		known := []string{"role", "tag", "status", "vrf", "group", "tenant"}
 		validKey := slices.Contains(known, key) || strings.HasPrefix(key, "cf.")
 		if !ok || value == "" || !validKey {
-			return nil, &spelling.Error{Problem: fmt.Sprintf("%q selects nothing", part), Fix: "write role=customer, or " + strings.Join(known[1:], ", ") + " or cf.NAME in place of role"}
+			return nil, &spelling.Error{
+				Problem: fmt.Sprintf("%q is not a valid selector", part),
+				Fix:     "write role=customer, or " + strings.Join(known[1:], ", ") + " or cf.NAME in place of role",
+			}
 		}
 		out[key] = value
 	}
@@ -232,14 +235,14 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 	}
 	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, ids: map[string]string{}, roles: map[string]int{}, linksBySize: map[string]int{}, skipped: map[string]int{}, addresses: map[netip.Prefix]int{}}
 	if c.base.Scheme == "http" {
-		r.Doubt("", "%s is not encrypted: others on the way can read the token; use https", c.base)
+		r.Doubt("", "%s is not encrypted: the token can be intercepted; use https", c.base)
 	}
 	systems, err := listAll[autonomousSystem](ctx, c, "ipam/asns")
 	if status.Code(err) == codes.Unavailable {
 		return nil, err
 	}
 	if err != nil {
-		r.Doubt("", "AS numbers of customers are not known: %v", err)
+		r.Doubt("", "cannot read the customers' AS numbers: %v", err)
 	}
 	r.validateLinkSelectors(prefixes)
 	if len(r.choice.Links) == 0 {
@@ -254,7 +257,8 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 			continue
 		}
 		if !inventory.IsName(t.Slug) {
-			r.Refuse("tenant "+t.Name, "its slug %q cannot be the id of a customer; shorten it to 64 letters, digits, dashes and underscores, a letter or digit first", t.Slug)
+			r.Refuse("tenant "+t.Name, "slug %q is not a valid customer id; "+
+				"use at most 64 letters, digits, dashes and underscores, starting with a letter or digit", t.Slug)
 			continue
 		}
 		r.ids[t.Slug] = t.Slug
@@ -292,7 +296,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 func (r *reader) validateLinkSelectors(all []prefix) {
 	for _, s := range r.choice.Links {
 		if !slices.ContainsFunc(all, func(p prefix) bool { return matchesAny([]Selector{s}, p.commonFields, map[string]*ref{"role": p.Role}) }) {
-			r.Refuse("--links "+s.String(), "selects no prefix, so links could become official prefixes; correct the selector, or leave it out")
+			r.Refuse("--links "+s.String(), "the selector matches no prefix, so links could become official prefixes; correct or remove it")
 		}
 	}
 }
@@ -377,22 +381,25 @@ func (r *reader) classifyPrefix(o prefix) {
 		r.Link(customer, p, &pb.Link{}, place)
 		r.linksBySize[role]++
 		if customer != "" {
-			r.Doubt(place, "of %s is taken for a link by its size, so no rule acts there; if it is an official prefix, select it by --official", customer)
+			r.Doubt(place, "this prefix of %s is treated as a link because of its size, so no rule applies to it; "+
+				"if it is an official prefix, select it with --official", customer)
 		}
 	case len(r.choice.Official) > 0 && !matchesAny(r.choice.Official, o.commonFields, own):
 		r.skipped["not selected as official prefixes"]++
 	case !r.inCustomerRoutingTable(o.commonFields):
 		r.skipped["in a VRF"]++
 	case customer == "":
-		r.skipped["of no customer"]++
+		r.skipped["without a customer"]++
 	case o.Status.Value != "active":
 		r.skipped["with the status "+o.Status.Value]++
 	case r.connectsTwoDevices(p) && !matchesAny(r.choice.Official, o.commonFields, own):
 		r.Link(customer, p, &pb.Link{}, place)
-		r.Doubt(place, "joins %s and is taken for a link, where no rule acts; if it is an official prefix, select it by --official", strings.Join(r.devices[p], " and "))
+		r.Doubt(place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
+			"if it is an official prefix, select it with --official", strings.Join(r.devices[p], " and "))
 	default:
 		if len(r.devices[p]) > 0 && !importer.LinkSized(p) {
-			r.Doubt(place, "is on an interface of %s and is taken for an official prefix; if it is a link, give it a role such as p2p", r.devices[p][0])
+			r.Doubt(place, "this prefix is on an interface of %s and is treated as an official prefix; "+
+				"if it is a link, give it a role such as p2p", r.devices[p][0])
 		} else if importer.Narrow(p, 29, 64) && !p.IsSingleIP() {
 			r.small = append(r.small, p)
 		}
@@ -467,10 +474,12 @@ func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 			case around == subnet:
 				continue
 			case r.addresses[subnet] > 2:
-				r.Doubt(place, "%s lies in an official prefix of %s and has more than two addresses: it is not taken for a link; if it is one, give its prefix the role of links", subnet, owner)
+				r.Doubt(place, "%s lies in an official prefix of %s and has more than two addresses, so it is not treated as a link; "+
+					"if it is one, give its prefix a link role", subnet, owner)
 				continue
 			}
-			r.Doubt(place, "%s lies in an official prefix of %s and is taken for a link, where no rule acts; if it is not, add a prefix for it with its role and tenant", subnet, owner)
+			r.Doubt(place, "%s lies in an official prefix of %s and is treated as a link, so no rule applies to it; "+
+				"if it is not a link, add a prefix for it with its role and tenant", subnet, owner)
 		}
 		customer := ""
 		if r.inCustomerRoutingTable(e.commonFields) {
@@ -493,15 +502,16 @@ func (r *reader) addSummaryWarnings() {
 		return strings.Join(out, ", ")
 	}
 	if len(r.roles) > 0 {
-		r.Doubt("", "prefixes taken for official prefixes, by role: %s; select others by --official", counts(r.roles))
+		r.Doubt("", "prefixes treated as official prefixes, by role: %s; select others with --official", counts(r.roles))
 	}
 	if len(r.linksBySize) > 0 {
-		r.Doubt("", "prefixes taken for links, since they have room for two addresses only, by role: %s; if one is an official prefix, select it by --official", counts(r.linksBySize))
+		r.Doubt("", "prefixes treated as links because they hold only two addresses, by role: %s; "+
+			"if one is an official prefix, select it with --official", counts(r.linksBySize))
 	}
 	if len(r.small) > 0 {
-		r.Doubt("", "official prefixes that are as small as a link: %s; select those that are links by --links", reason.List(r.small, netip.Prefix.String))
+		r.Doubt("", "official prefixes that are as small as a link: %s; select any links with --links", reason.List(r.small, netip.Prefix.String))
 	}
 	if len(r.skipped) > 0 {
-		r.Doubt("", "prefixes not taken: %s", counts(r.skipped))
+		r.Doubt("", "prefixes not imported: %s", counts(r.skipped))
 	}
 }

@@ -30,12 +30,13 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 			}
 			around, _, inside := in.links.LookupPrefixLPM(s.Prefix)
 			if s.Official && !s.Protected && !narrow {
-				c.Doubt(s.place, "%s lies in an official prefix and is taken for a link, where no rule acts; remove it if hosts are there", s.Prefix)
+				c.Doubt(s.place, "%s lies in an official prefix and is treated as a link, so no rule applies to it; "+
+					"remove it if it contains hosts", s.Prefix)
 			}
 			if s.Customer == "" {
-				c.Doubt(s.place, "whose? %s", s.String())
+				c.Doubt(s.place, "cannot determine the customer of link %s", s.String())
 			} else if narrower := narrowerLink(in.links, s.Prefix); narrower != "" {
-				c.Doubt(s.place, "%s is %s in the inventory; it is protected by a block until that is corrected", s.Prefix, narrower)
+				c.Doubt(s.place, "%s is listed as %s in the inventory; it is protected by a block until that is corrected", s.Prefix, narrower)
 			} else {
 				if !inside || around == s.Prefix {
 					c.Link(s.Customer, s.Prefix, &pb.Link{Pe: s.Router, Interface: s.Interface}, s.place)
@@ -54,14 +55,16 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 			}
 		case Network:
 			if !s.Official && !s.Protected {
-				c.Doubt(s.place, "%s has room for hosts and is not taken for a link; add it to the official prefixes of its customer, or protect it", s.Prefix)
+				c.Doubt(s.place, "%s is large enough for hosts and is not treated as a link; "+
+					"add it to the official prefixes of its customer, or protect it", s.Prefix)
 			}
 			continue
 		}
 		switch {
 		case others.ContainsPrefix(s.Prefix):
 		case s.keepsHostsMitigable && in.official.OverlapsPrefix(s.Prefix):
-			c.Doubt(s.place, "%s (%s) has official prefixes in it, and is not protected by this import: attacks there could not be mitigated; protect manually what must be", s.Prefix, s.Why)
+			c.Doubt(s.place, "%s (%s) contains official prefixes, so this import does not protect it: attacks on them could not be mitigated; "+
+				"protect the necessary addresses manually", s.Prefix, s.Why)
 		default:
 			c.Protect(kind, s.Prefix)
 		}

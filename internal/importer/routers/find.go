@@ -291,7 +291,7 @@ func (f *finder) linkOwner(p netip.Prefix, c *evidence) (customer, why string, d
 	}
 	if _, id, ok := f.links.LookupPrefixLPM(p); ok {
 		if len(ids) > 0 && !slices.Contains(ids, id) {
-			return id, fmt.Sprintf("the inventory says %s, the router %s", id, strings.Join(words, " or ")), true
+			return id, fmt.Sprintf("the inventory assigns it to %s, but the router points to %s", id, strings.Join(words, " or ")), true
 		}
 		return id, "inventory", false
 	}

@@ -96,7 +96,9 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 			case len(authorized) == 0:
 				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is unknown to the RPKI: no ROA covers it", text)})
 			case len(ours) == 0:
-				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("the ROAs of %s are for %s; no tag such as as65010 says the customer's AS, and no Router yours", text, formatASNs(authorized))})
+				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf(
+					"the ROAs of %s are for %s, but the expected AS is unknown: the customer has no tag such as as65010, and no Router has an AS number",
+					text, formatASNs(authorized))})
 			case !slices.ContainsFunc(authorized, func(asn uint32) bool { return asn != 0 && slices.Contains(ours, asn) }):
 				// A ROA for AS 0 authorizes no origin (RFC 6483 section 4).
 				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is invalid in the RPKI for %s: its ROAs are for %s", text, formatASNs(ours), formatASNs(authorized))})
@@ -129,7 +131,7 @@ func readVRPs(file io.Reader, f func(netip.Prefix, uint32) error) error {
 	case whole.N <= 0:
 		return errTooLarge
 	case value.N <= 0:
-		return fmt.Errorf("this is no list of VRPs: it has a value of more than %d MiB", maxValue>>20)
+		return fmt.Errorf("not a valid VRP list: a value is larger than %d MiB", maxValue>>20)
 	}
 	return err
 }
@@ -148,9 +150,9 @@ func decodeVRPs(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error 
 		case atEnd && n > 0:
 			return nil
 		case depth > maxDepth:
-			return fmt.Errorf("this is no list of VRPs: it is nested more than %d levels deep", maxDepth)
+			return fmt.Errorf("not a valid VRP list: it is nested more than %d levels deep", maxDepth)
 		case err != nil:
-			return errors.New("this is no complete list of VRPs; write one with rpki-client -j, or with routinator vrps --format json")
+			return errors.New("not a complete VRP list; generate one with rpki-client -j, or with routinator vrps --format json")
 		case token == json.Delim('{') || token == json.Delim('['):
 			depth++
 		case token == json.Delim('}') || token == json.Delim(']'):

@@ -168,9 +168,10 @@ func (r *reader) reportUnreadRows(t table) {
 		switch {
 		case n < 0:
 		case i == t.row:
-			r.Refuse(t.cellLocation(i, nil), "is taken for the titles of the columns, but has the prefix %s; insert a row with titles above it", row[n].text)
+			r.Refuse(t.cellLocation(i, nil), "this row is used as the header, but has the prefix %s; insert a row of titles above it", row[n].text)
 		default:
-			r.Doubt(t.cellLocation(i, nil), "has the prefix %s and is not read, since the titles are in row %d; give each table its own sheet", row[n].text, t.row+1)
+			r.Doubt(t.cellLocation(i, nil), "this row has the prefix %s but is not read, because the header is in row %d; "+
+				"give each table its own sheet", row[n].text, t.row+1)
 		}
 	}
 }
@@ -183,12 +184,14 @@ func (r *reader) reportUnreadColumns(t table) {
 		c := column{index: i, title: cellAt(t.rows[t.row], i).text}
 		switch f := t.fieldAt(i); {
 		case f == Link && slices.Contains(t.columns, column{index: i, field: Link}):
-			r.Doubt(t.cellLocation(t.row, &c), "is read as links, like the column before it")
+			r.Doubt(t.cellLocation(t.row, &c), "this column is read as links, like the column before it")
 		case f != "", i == t.role, i == t.vrf, i == t.status:
 		case c.title == "" && has.subnets > 0:
-			r.Refuse(t.cellLocation(t.row, &c), "has subnets; give it a title, or add --column %s=link, =official or =ignore", columnLetters(i))
+			r.Refuse(t.cellLocation(t.row, &c), "this column has subnets but no title; give it a title, or add --column %s=link, =official or =ignore",
+				columnLetters(i))
 		case has.addresses > 0:
-			r.Doubt(t.cellLocation(t.row, &c), "has addresses and is not read; if they are official prefixes or links, add --column %s=official or =link", columnLetters(i))
+			r.Doubt(t.cellLocation(t.row, &c), "this column has addresses and is not read; "+
+				"if they are official prefixes or links, add --column %s=official or =link", columnLetters(i))
 		case c.title != "":
 			unread = append(unread, c.location())
 		}

@@ -169,7 +169,7 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 		r.Doubt(place, "%s has the role %q and is protected as a pool of links", p, role)
 	case byRole, bySize:
 		r.Link(id, p, l, place)
-		r.Doubt(place, "%s is taken for a link by its size or role; if it is an official prefix, put it in a column titled Official", p)
+		r.Doubt(place, "%s is treated as a link because of its size or role; if it is an official prefix, put it in a column titled Official", p)
 	case inVRF:
 		r.recordSkipped(p, "in a VRF (to import them, add --column VRF=ignore)")
 	case id == "":
@@ -179,7 +179,7 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 	default:
 		smallSubnet := importer.Narrow(p, 29, 64) && !p.IsSingleIP()
 		if importer.LinkSized(p) || !stated && smallSubnet {
-			r.Doubt(place, "%s is as small as a link and is taken for an official prefix; if it is a link, put it in a column titled Link", p)
+			r.Doubt(place, "%s is as small as a link and is treated as an official prefix; if it is a link, put it in a column titled Link", p)
 		}
 		r.Official(id, p, place)
 	}

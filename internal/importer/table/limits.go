@@ -20,7 +20,7 @@ const (
 )
 
 func limitError(limit int, unit string) error {
-	return fmt.Errorf("the file has more than %d %s; save the table with the customers alone", limit, unit)
+	return fmt.Errorf("the file has more than %d %s; save a file with only the customer table", limit, unit)
 }
 
 // limitUsage counts the rows, cells and text that were read from a file, in order to enforce the

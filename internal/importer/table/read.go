@@ -48,11 +48,11 @@ func readSheets(data []byte, mapped map[string]Field) (sheets []sheet, legacy bo
 		sheets, err = readXLSX(data)
 		return sheets, false, err
 	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
-		return nil, false, errors.New("this is a workbook of Excel 97 to 2003, or one with a password; save it as .xlsx without a password, or as CSV UTF-8")
+		return nil, false, errors.New("the file is an Excel 97-2003 or password-protected workbook; save it as .xlsx without a password, or as CSV UTF-8")
 	}
 	data, legacy = strict.Text(data)
 	if bytes.IndexByte(data, 0) >= 0 {
-		return nil, false, errors.New("this is no text; save the table as .xlsx, or as CSV UTF-8")
+		return nil, false, errors.New("the file is not a text file; save the table as .xlsx, or as CSV UTF-8")
 	}
 	text := strings.ReplaceAll(string(data), "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n") // Excel for Mac ends lines with a carriage return.
@@ -107,7 +107,8 @@ func parseCSV(text string, sep rune, skipped, limit int) ([][]cell, error) {
 		in.N = int64(maxRecord + len(rest) - len(strings.TrimLeft(rest, "\n")))
 		fields, err := r.Read()
 		if e, ok := errors.AsType[*csv.ParseError](err); ok {
-			return rows, fmt.Errorf("line %d: a quotation mark opens a cell and does not close it, or stands inside of one; write it twice (\"\") and put the cell in quotation marks", e.StartLine+skipped)
+			return rows, fmt.Errorf("line %d: a quotation mark is unclosed or appears inside a cell; "+
+				"write it twice (\"\") and put the cell in quotation marks", e.StartLine+skipped)
 		}
 		if in.N <= 0 {
 			return rows, limitError(maxRecord>>20, "MiB in one row")

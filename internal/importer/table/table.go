@@ -62,14 +62,14 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	r.Collection = importer.New(source, fields...)
 	for name, f := range mapped {
 		if !found[normalizeName(name)] && !found[name] {
-			r.Refuse("", "there is no column %q for %s; write its title as it stands in the table, or its letter", name, f)
+			r.Refuse("", "there is no column %q for %s; use its title as it appears in the table, or its letter", name, f)
 		}
 	}
 	if legacy {
 		r.Doubt("", "the file is not UTF-8 and was read as Windows-1252: check letters with accents")
 	}
 	for _, s := range hidden {
-		r.Doubt(s.location(), "is hidden, and not read; if links or customers are there, show it and save the file again")
+		r.Doubt(s.location(), "this sheet is hidden and is not read; if it contains links or customers, unhide it and save the file again")
 	}
 	for _, t := range r.unread {
 		r.reportUnreadTable(t)
@@ -116,13 +116,14 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 func (r *reader) reportUnreadTable(t table) {
 	switch {
 	case len(r.tables) == 0 && t.hasField(Official):
-		r.Refuse(t.cellLocation(t.row, nil), "no column names the customer; export one, or choose one by --column TITLE=name")
+		r.Refuse(t.cellLocation(t.row, nil), "no column identifies the customer; export one, or choose one with --column TITLE=name")
 	case t.ipam && len(t.columns) == 0:
-		r.Refuse(t.cellLocation(t.row, nil), "no header row names the columns of this type of network; export the file again")
+		r.Refuse(t.cellLocation(t.row, nil), "the header row for this type of network is missing; export the file again")
 	case len(r.tables) == 0:
-		r.Refuse(t.location(), "no row has the names of the columns; the first row needs at least a customer and a prefix, such as id;name;prefix;link or name;first;last")
+		r.Refuse(t.location(), "no header row found; the first row needs titles for at least a customer and a prefix, "+
+			"such as id;name;prefix;link or name;first;last")
 	case len(t.rows) > 0:
-		r.Doubt(t.location(), "not read, since no row has the names of its columns")
+		r.Doubt(t.location(), "not read, because no header row was found")
 	}
 }
 
@@ -227,7 +228,7 @@ func (r *reader) registerIDs(t table) {
 		r.explicitIDs[id] = true
 		if name, _ := t.firstValue(row, Name); name != "" && r.markSeen(id, Name, normalizeName(name)) {
 			if same := r.names[normalizeName(name)]; len(same) == 1 {
-				r.Doubt(t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids number the rows, add --column %s=ignore",
+				r.Doubt(t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids are row numbers, add --column %s=ignore",
 					spelling.Short(name), same[0], id, columnLetters(column.index))
 			}
 			r.names[normalizeName(name)] = append(r.names[normalizeName(name)], id)
@@ -259,11 +260,11 @@ func (r *reader) makeID(text, place string) string {
 	}
 	switch before := r.ids[out]; {
 	case !inventory.IsName(out):
-		r.Refuse(place, "%q cannot be the id of a customer; write at most 64 letters, digits, dots, dashes and underscores", spelling.Short(text))
+		r.Refuse(place, "%q is not a valid customer id; use at most 64 letters, digits, dots, dashes and underscores", spelling.Short(text))
 	case before == "":
 		r.ids[out] = text
 	case before != text:
-		r.Refuse(place, "%q and %q would both be the customer %s; write an id for each", spelling.Short(text), spelling.Short(before), out)
+		r.Refuse(place, "%q and %q would both get the customer id %s; give each its own id", spelling.Short(text), spelling.Short(before), out)
 		// Remember the new text, so that the collision is not reported again for each row.
 		r.ids[out] = text
 	}
@@ -279,7 +280,7 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 	case idColumn != nil:
 		place := t.cellLocation(i, idColumn)
 		if cellAt(row, idColumn.index).date || scientificNotationPattern().MatchString(id) {
-			r.Refuse(place, "the spreadsheet made %q of what was typed; format the column as text, and type the id again", id)
+			r.Refuse(place, "the spreadsheet converted the id to %q; format the column as text, and type the id again", id)
 			return ""
 		}
 		id = r.makeID(id, place)
@@ -288,7 +289,7 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 		case r.explicitIDs[name]:
 			return name // A table of links may hold customer IDs in its name column.
 		case len(same) > 1:
-			r.Refuse(t.cellLocation(i, nameColumn), "%s have the name %q; write the id of one", strings.Join(same[:2], " and "), spelling.Short(name))
+			r.Refuse(t.cellLocation(i, nameColumn), "%s both have the name %q; use the id instead", strings.Join(same[:2], " and "), spelling.Short(name))
 			return ""
 		case len(same) == 1:
 			return same[0]
@@ -311,7 +312,8 @@ func (r *reader) importTable(t table) {
 	})
 	hasRouterColumn := t.hasField(PE) || t.hasField(Interface)
 	if unsure && !t.hasField(Link) && hasRouterColumn {
-		r.Refuse(t.cellLocation(t.row, nil), "there is a column for a router or an interface, and none for links; if the prefixes are links, name their column Link, else name it Official")
+		r.Refuse(t.cellLocation(t.row, nil), "there is a column for a router or an interface, but none for links; "+
+			"if the prefixes are links, name their column Link, otherwise name it Official")
 		return
 	}
 	r.reportUnreadRows(t)
@@ -331,10 +333,10 @@ func (r *reader) importTable(t table) {
 		followsCustomerRow := last != "" && lastRow == i-1
 		if id == "" && followsCustomerRow && !t.ipam {
 			id = last
-			r.Doubt(t.cellLocation(i, nil), "names no customer, and is taken for one more row of %s", id)
+			r.Doubt(t.cellLocation(i, nil), "this row has no customer and is treated as another row of %s", id)
 		}
 		if id == "" && official != nil && !t.ipam {
-			r.Refuse(t.cellLocation(i, official), "it is not said whose prefix this is; write the customer into the row")
+			r.Refuse(t.cellLocation(i, official), "this prefix has no customer; add the customer to the row")
 			return
 		}
 		last, lastRow = id, i
@@ -354,7 +356,7 @@ func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 	}
 	hasPrefixColumn := t.hasField(Official) || t.hasField(Link)
 	if filled == 1 && !hasPrefix && hasPrefixColumn {
-		r.Doubt(t.cellLocation(i, nil), "taken for a note: %q", spelling.Short(row[len(row)-1].text))
+		r.Doubt(t.cellLocation(i, nil), "this row is skipped as a comment: %q", spelling.Short(row[len(row)-1].text))
 		return true
 	}
 	prefix, _ := t.firstValue(row, Official)
@@ -370,7 +372,8 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 	l.State, _ = t.firstValue(row, State)
 	if port, c := t.firstValue(row, Interface); c != nil {
 		if cellAt(row, c.index).date {
-			r.Doubt(t.cellLocation(i, c), "the spreadsheet took the interface for a date (%s), and it is left out; format the column as text, and type it again", port)
+			r.Doubt(t.cellLocation(i, c), "the spreadsheet converted the interface to a date (%s), so it is ignored; "+
+				"format the column as text, and type it again", port)
 		} else {
 			l.Interface = port
 		}
@@ -396,7 +399,8 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 			}
 		case t.maskFor(row, j) == "" && !strings.ContainsAny(value.text, "/ -") && t.lengthColumn(row, value.text) != nil:
 			lengths := t.lengthColumn(row, value.text)
-			r.Refuse(place, "%s has no length; if %s has it, add --column %s=mask, or else =ignore", spelling.Short(value.text), lengths.location(), columnLetters(lengths.index))
+			r.Refuse(place, "%s has no prefix length; if %s holds it, add --column %s=mask, otherwise =ignore",
+				spelling.Short(value.text), lengths.location(), columnLetters(lengths.index))
 		default:
 			for _, p := range r.parsePrefixes(value, t.maskFor(row, j), Official, place) {
 				r.classifyPrefix(t, row, c, id, p, l, place)
@@ -418,7 +422,7 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 				continue
 			}
 			if d := (&inventory.Customer{ID: "x", Contacts: []string{s}}); len(d.Validate()) > 0 {
-				r.Doubt(place, "%q is neither a mail address nor a telephone number, and is left out", spelling.Short(s))
+				r.Doubt(place, "%q is neither an email address nor a telephone number, and is ignored", spelling.Short(s))
 			} else {
 				r.Customer(id).Contacts = append(r.Customer(id).GetContacts(), s)
 			}
@@ -429,7 +433,7 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 		}
 	case ASN:
 		if thousandsCommaPattern().MatchString(text) {
-			r.Refuse(place, "%q may be one AS number or several; leave out the comma, or write a space after it", spelling.Short(text))
+			r.Refuse(place, "%q may be one AS number or several; remove the comma, or add a space after it", spelling.Short(text))
 			return
 		}
 		for _, s := range splitValues(withoutDecimals(text)) {
@@ -485,10 +489,10 @@ func (r *reader) setCapacity(id string, c *column, value cell, place string) {
 	case err != nil && c.userMapped:
 		r.Refuse(place, "%v", err)
 	case err != nil:
-		r.Doubt(place, "left out: %v", err)
+		r.Doubt(place, "value ignored: %v", err)
 	case rate > 0:
 		if before > 0 && before != rate {
-			r.Doubt(place, "%s has the capacities %s and %s; the larger one counts", id, before, rate)
+			r.Doubt(place, "%s has the capacities %s and %s; the larger one is used", id, before, rate)
 		}
 		r.capacities[id] = max(before, rate)
 		r.Customer(id).Capacity = r.capacities[id].String()
@@ -517,7 +521,7 @@ func splitValues(text string) []string {
 // ones. mask comes from a separate column and applies to addresses without a prefix length.
 func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) []netip.Prefix {
 	if value.date {
-		r.Refuse(place, "the spreadsheet took this for a date (%s); format the column as text, and type the prefix again", value.text)
+		r.Refuse(place, "the spreadsheet converted this value to a date (%s); format the column as text, and type the prefix again", value.text)
 		return nil
 	}
 	var out []netip.Prefix
@@ -550,13 +554,14 @@ func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) [
 			needsIPv6Length := p.Addr().Is6() && (f == Link || strings.HasSuffix(s, "::"))
 			switch {
 			case bare && f == Link && !p.Addr().Is6():
-				r.Refuse(place, "link %s has no length, so that its other end is not known; write the subnet, such as %s/30", s, netip.PrefixFrom(p.Addr(), 30).Masked().Addr())
+				r.Refuse(place, "link %s has no prefix length, so its other end is unknown; write the subnet, such as %s/30",
+					s, netip.PrefixFrom(p.Addr(), 30).Masked().Addr())
 				continue
 			case bare && looksLikeIPv4Network, bare && needsIPv6Length:
-				r.Refuse(place, "%s has no length; write it behind a slash, such as %s", s, map[bool]string{true: s + "/24", false: s + "/64"}[p.Addr().Is4()])
+				r.Refuse(place, "%s has no prefix length; add it after a slash, such as %s", s, map[bool]string{true: s + "/24", false: s + "/64"}[p.Addr().Is4()])
 				continue
 			case p != p.Masked() && f == Official:
-				r.Doubt(place, "%s has host bits, and is taken for %s", s, p.Masked())
+				r.Doubt(place, "%s has host bits set and is treated as %s", s, p.Masked())
 			}
 			out = append(out, p.Masked())
 		}
@@ -595,5 +600,5 @@ func numericAddressHint(s string) string {
 	if err != nil {
 		return ""
 	}
-	return fmt.Sprintf("; the spreadsheet took an address for a number: format the column as text, and write %s with its length", a)
+	return fmt.Sprintf("; the spreadsheet converted an address to a number: format the column as text, and write %s with its length", a)
 }

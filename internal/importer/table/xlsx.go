@@ -131,7 +131,7 @@ func (e cellError) Error() string { return string(e) }
 func readXLSX(data []byte) ([]sheet, error) {
 	z, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
 	if err != nil {
-		return nil, fmt.Errorf("cannot open the workbook; is the file complete? %w", err)
+		return nil, fmt.Errorf("cannot open the workbook (the file may be incomplete): %w", err)
 	}
 	b := &workbookReader{files: map[string]*zip.File{}, remainingBytes: MaxSize, epoch: time.Date(1899, 12, 30, 0, 0, 0, 0, time.UTC)}
 	for _, f := range z.File {
@@ -143,7 +143,7 @@ func readXLSX(data []byte) ([]sheet, error) {
 	}
 	name := top.partPath("officeDocument", "")
 	if b.files[name] == nil || !strings.HasSuffix(name, ".xml") {
-		return nil, errors.New("this is no workbook in .xlsx; save it as .xlsx, or as CSV UTF-8")
+		return nil, errors.New("the file is not an .xlsx workbook; save it as .xlsx, or as CSV UTF-8")
 	}
 	var w workbookXML
 	var parts relationshipsXML
@@ -210,7 +210,7 @@ func (b *workbookReader) readPart(name string, out any) error {
 	}
 	if f.UncompressedSize64 > b.remainingBytes {
 		// The stated size is reliable, because the zip reader fails if a file exceeds it.
-		return fmt.Errorf("the workbook unpacks to more than %d MiB; save the table with the customers alone", MaxSize>>20)
+		return fmt.Errorf("the workbook unpacks to more than %d MiB; save a file with only the customer table", MaxSize>>20)
 	}
 	b.remainingBytes -= f.UncompressedSize64
 	r, err := f.Open()
@@ -220,7 +220,7 @@ func (b *workbookReader) readPart(name string, out any) error {
 	defer r.Close() //nolint:errcheck // only read
 	data, err := io.ReadAll(r)
 	if err != nil {
-		return fmt.Errorf("cannot unpack %q; is the file complete? %w", name, err)
+		return fmt.Errorf("cannot unpack %q (the file may be incomplete): %w", name, err)
 	}
 	if b.elements += bytes.Count(data, []byte("<")) - bytes.Count(data, []byte("</")); b.elements > maxElements {
 		return limitError(maxElements, "cells and other XML elements")
@@ -235,7 +235,7 @@ func (b *workbookReader) readPart(name string, out any) error {
 		return err
 	}
 	if err != nil {
-		return fmt.Errorf("cannot read %q in the workbook; is the file complete? %w", name, err)
+		return fmt.Errorf("cannot read %q in the workbook (the file may be incomplete): %w", name, err)
 	}
 	return nil
 }
@@ -292,7 +292,7 @@ func parseNumberFormat(id int, code string) style {
 func (b *workbookReader) readSheet(name string) ([][]cell, error) {
 	var s sheetXML
 	if b.files[name] == nil {
-		return nil, errors.New("it is missing in the workbook; is the file complete?")
+		return nil, errors.New("the sheet is missing from the workbook; the file may be incomplete")
 	}
 	if err := b.readPart(name, &s); err != nil {
 		return nil, err

@@ -178,6 +178,6 @@ func (d *demo) endReportedAttacks(ctx context.Context) error {
 	if err := d.waitWithdrawn(ctx, d.rulesToWithdraw); err != nil {
 		return err
 	}
-	d.screen.printFact("Their %s were withdrawn from edge1 after %s. The attack on the resolver goes on, and its rules stay.", format.Plural(len(d.rulesToWithdraw), "rule"), formatMillis(d.lastWithdrawalTime().Sub(began)))
+	d.screen.printFact("Their %s were withdrawn from edge1 after %s. The attack on the resolver continues, and its rules remain.", format.Plural(len(d.rulesToWithdraw), "rule"), formatMillis(d.lastWithdrawalTime().Sub(began)))
 	return d.checkEffect(d.exporter.measured(), "Since they arrived, they have")
 }

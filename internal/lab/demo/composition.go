@@ -43,7 +43,7 @@ func (d *demo) checkComposition(composition []*pb.Breakdown) error {
 	size := largestPart(composition, "packet_size")
 	usualPort := port.GetValue() == "udp/53" && port.GetUsualShare() >= requiredShare
 	newSize := size != nil && size.UsualShare != nil && size.GetUsualShare() == 0
-	return d.screen.check(usualPort && newSize, "The size tells the attack from the usual DNS responses. The source port does not.")
+	return d.screen.check(usualPort && newSize, "The packet size distinguishes the attack from normal DNS responses. The source port does not.")
 }
 
 // largestPart returns the most frequent value of a dimension, or nil if the composition lacks the

@@ -77,10 +77,10 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	d.screen.w = &cancelingWriter{w: cfg.Out, onError: func(err error) { cancel(fmt.Errorf("cannot print: %w", err)) }}
 	d.lab, err = newLab(cfg.TempDir, cfg.Executable, func(p *process) {
 		if d.interactive.Load() { // the user has probably killed it
-			fmt.Fprintf(d.screen.w, "\nThe process of %s has ended. To restart it: %s %s\n", p.name, cfg.Executable, strings.Join(p.args, " "))
+			fmt.Fprintf(d.screen.w, "\nThe process of %s has exited. To restart it: %s %s\n", p.name, cfg.Executable, strings.Join(p.args, " "))
 			return
 		}
-		cancel(fmt.Errorf("%s ended by itself:\n%s", p.name, strings.Join(p.logTail(5), "\n")))
+		cancel(fmt.Errorf("%s exited unexpectedly:\n%s", p.name, strings.Join(p.logTail(5), "\n")))
 	})
 	if err != nil {
 		return err

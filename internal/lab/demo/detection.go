@@ -83,7 +83,7 @@ func (d *demo) runDetection(ctx context.Context) error {
 	}
 	began := time.Now()
 	d.exporter.addServices(dnsAmplification(), ntpSurvey())
-	d.screen.printFact("The attack on the resolver %s starts. Nobody sends a signal.", strings.TrimSuffix(resolver, "/32"))
+	d.screen.printFact("The attack on the resolver %s starts. No signal is sent manually.", strings.TrimSuffix(resolver, "/32"))
 	found, err := d.waitMitigated(ctx, "uni-a")
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ func (d *detector) report(ctx context.Context, a *attack) (*pb.Verdict, error) {
 			return v, nil
 		}
 		if sleep.For(ctx, min(v.GetRetryAfter().AsDuration(), 100*time.Millisecond)) != nil {
-			return nil, fmt.Errorf("the signal was still not judged after %d attempts: %s", attempt, v.GetText())
+			return nil, fmt.Errorf("the signal still had no final verdict after %d attempts: %s", attempt, v.GetText())
 		}
 	}
 }
@@ -93,7 +93,7 @@ func (d *detector) sendSignal(s *pb.Signal) (*pb.Verdict, error) {
 		return nil, fmt.Errorf("the detector's stream to %s broke: %w", d.node, err)
 	}
 	if r.GetBatchId() != d.batchID || len(r.GetVerdicts()) != 1 {
-		return nil, fmt.Errorf("batch %d was answered by batch %d with %d verdicts", d.batchID, r.GetBatchId(), len(r.GetVerdicts()))
+		return nil, fmt.Errorf("unexpected response to batch %d: batch %d with %d verdicts", d.batchID, r.GetBatchId(), len(r.GetVerdicts()))
 	}
 	return r.GetVerdicts()[0], nil
 }

@@ -40,7 +40,7 @@ func (d *demo) runFalseAlarm(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	if err := d.screen.check(joinWithCommas(found.GetTargets()) == surveyHost, "Laboratory C has begun a survey of NTP servers. Their %s of answers were taken for %s, and %s discards them:",
+	if err := d.screen.check(joinWithCommas(found.GetTargets()) == surveyHost, "Laboratory C has begun a survey of NTP servers. Their %s of responses were mistaken for %s, and %s discards them:",
 		format.Rate(d.exporter.measured().rate(ntpSurvey())), found.GetVector(), m.GetId()); err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (d *demo) runFalseAlarm(ctx context.Context) error {
 	}
 	d.corrected = correction{attack: found.GetAttackId(), at: time.Now(), counted: d.surveyCounts()}
 	exception := r.GetException()
-	return d.screen.check(joinWithCommas(exception.GetTargets()) == surveyHost, "The rules left edge1 after %s. An exception for this traffic holds until %s.",
+	return d.screen.check(joinWithCommas(exception.GetTargets()) == surveyHost, "The rules left edge1 after %s. An exception for this traffic applies until %s.",
 		formatMillis(d.corrected.at.Sub(sent)), exception.GetExpires().AsTime().Format(time.DateOnly))
 }
 
@@ -67,7 +67,7 @@ func (d *demo) runFalseAlarm(ctx context.Context) error {
 // That period starts when the original false alarm was last listed. The collector learns of the
 // exception only with its next signal, and a restarted node lists the alarm even later.
 func (d *demo) verifyFalseAlarmStaysCorrected(ctx context.Context) error {
-	d.screen.printFact("The survey goes on, and now grows by half.")
+	d.screen.printFact("The survey continues, and now grows by half.")
 	d.exporter.addServices(surveyGrowth())
 	lastListed := time.Now()
 	var again *pb.Attack

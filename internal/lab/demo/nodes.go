@@ -83,7 +83,7 @@ cluster:
 func newLab(parent, executable string, died func(*process)) (*lab, error) {
 	dir, err := os.MkdirTemp(parent, "tidegate-demo-")
 	if err != nil {
-		return nil, fmt.Errorf("cannot make a directory for the demo: %w", err)
+		return nil, fmt.Errorf("cannot create a directory for the demo: %w", err)
 	}
 	l := &lab{dir: dir, executable: executable, onUnexpectedExit: died}
 	if err := l.writeFiles(); err != nil {
@@ -127,7 +127,7 @@ func (l *lab) writeFiles() error {
 			err = os.WriteFile(m.file, []byte(b.String()), 0o600)
 		}
 		if err != nil {
-			return fmt.Errorf("cannot write the file of %s: %w", m.ID, err)
+			return fmt.Errorf("cannot write the configuration of %s: %w", m.ID, err)
 		}
 	}
 	for _, who := range []auth.Role{auth.Admin, auth.Operator, auth.Detector} {

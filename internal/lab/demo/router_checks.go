@@ -71,7 +71,7 @@ func (d *demo) compareRules(m *pb.Mitigation, keys []flowspec.Key) error {
 	for i, k := range keys {
 		for _, p := range t.Paths(k) {
 			if got := p.Rule.String(); got != m.GetRules()[i] {
-				return fmt.Errorf("the router decoded %q from %s, and the decision says %q", got, p.From, m.GetRules()[i])
+				return fmt.Errorf("the router decoded %q from %s, but the mitigation has %q", got, p.From, m.GetRules()[i])
 			}
 		}
 	}

@@ -77,7 +77,7 @@ func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, erro
 	err := waitUntil(ctx, fmt.Sprintf("a leader and %d serving nodes", n), func(ctx context.Context) (bool, error) {
 		var err error
 		if st, err = d.admin.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
-			return false, fmt.Errorf("cannot ask the cluster: %w", err)
+			return false, fmt.Errorf("cannot query the cluster status: %w", err)
 		}
 		serving := 0
 		for _, node := range st.GetNodes() {

@@ -70,7 +70,7 @@ func (c Config) withDefaults() (Config, error) {
 			*d.value = d.usual
 		}
 		if *d.value < 2*evaluationInterval {
-			return c, fmt.Errorf("%s %s: write a duration of at least %s", d.name, *d.value, 2*evaluationInterval)
+			return c, fmt.Errorf("%s %s is too short; use a duration of at least %s", d.name, *d.value, 2*evaluationInterval)
 		}
 	}
 	if c.Threshold == 0 {
@@ -80,7 +80,8 @@ func (c Config) withDefaults() (Config, error) {
 		c.Confidence = 0.9
 	}
 	if !(c.Threshold >= 1) || !(c.Confidence > 0 && c.Confidence <= 1) {
-		return c, fmt.Errorf("threshold %g, confidence %g: write at least 1 packet per second, and a confidence above 0 and up to 1", c.Threshold, c.Confidence)
+		return c, fmt.Errorf("invalid threshold %g or confidence %g: use at least 1 packet per second, and a confidence above 0 and up to 1",
+			c.Threshold, c.Confidence)
 	}
 	return c, nil
 }

@@ -37,13 +37,13 @@ disable_usage_report = on
 enable_ban = on
 enable_ban_ipv6 = on
 process_incoming_traffic = on
-# a victim that answers its attackers would flip the direction and the type of the attack
+# outgoing traffic is ignored: a victim's replies would flip the direction and the type of the attack
 process_outgoing_traffic = off
-# none: what one second brought is the rate. With an average it takes one second more to see a small attack
+# no averaging: the rate is that of the last second. Averaging would detect a small attack one second later
 average_calculation_time = 0
 speed_calculation_delay = 1
 check_period = 1
-# the script is called again when so many packets were collected
+# the script is called again once this many packets have been captured
 ban_details_records_count = 20
 ban_time = 5
 unban_only_if_attack_finished = on
@@ -51,7 +51,7 @@ ban_for_pps = on
 ban_for_bandwidth = off
 ban_for_flows = off
 threshold_pps = %[2]d
-# the first call knows flows by it, and so the port of an amplification
+# connection tracking gives the first call the flows, and so the source port of an amplification attack
 enable_connection_tracking = on
 monitor_local_ip_addresses = off
 mirror_afpacket = on

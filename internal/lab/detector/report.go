@@ -164,7 +164,7 @@ func (q *reportQueue) run(ctx context.Context) error {
 				return nil
 			}
 			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-				return fmt.Errorf("cannot report: %w", err)
+				return fmt.Errorf("cannot report signals: %w", err)
 			}
 			if err := q.recordVerdicts(signals, keys, verdicts); err != nil {
 				return err
@@ -220,7 +220,7 @@ func (q *reportQueue) logVerdict(s *pb.Signal, v *pb.Verdict) error {
 		_, err = q.w.Write(append(line, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("cannot write what was reported: %w", err)
+		return fmt.Errorf("cannot log the verdict: %w", err)
 	}
 	return nil
 }

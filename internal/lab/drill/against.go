@@ -29,8 +29,8 @@ func ParseTargets(pairs []string) (Targets, error) {
 		sameSize := from.Addr().Is4() == to.Addr().Is4() && from.Bits() == to.Bits()
 		malformed := !found || err != nil || err2 != nil
 		if malformed || !sameSize {
-			return nil, &client.UsageError{Text: fmt.Sprintf("%q does not say what stands in for what; write an address of the scenario and one of yours, "+
-				"203.0.113.10=192.0.2.7, or two prefixes of the same length", pair)}
+			return nil, &client.UsageError{Text: fmt.Sprintf("%q is not a valid target mapping; map an address of the scenario to one of yours, "+
+				"such as 203.0.113.10=192.0.2.7, or use two prefixes of the same length", pair)}
 		}
 		out[from] = to
 	}
@@ -77,7 +77,7 @@ type previewCase struct {
 func Against(ctx context.Context, c *client.Client, where, source string, s *Scenario, targets Targets, onEvent func(Event)) (*Record, error) {
 	r := &Record{
 		Format: RecordFormat, Scenario: s.Name, Title: s.Title, Story: s.Story, Began: time.Now(), Lasted: Offset(s.Lasts),
-		Where: "cluster " + where + ", which was only asked: nothing was announced", Detector: "the drill itself",
+		Where: "cluster " + where + ", preview only: nothing was announced", Detector: "the drill itself",
 	}
 	recordEvent := func(e Event) {
 		r.Events = append(r.Events, e)
@@ -87,11 +87,11 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 		began := time.Now()
 		answer, err := c.SignalServiceClient.Preview(ctx, &pb.SignalServicePreviewRequest{Signal: q.signal, Source: source})
 		if err != nil {
-			return nil, fmt.Errorf("cannot ask what would be done about %s: %w", q.name, err)
+			return nil, fmt.Errorf("cannot preview the response to %s: %w", q.name, err)
 		}
 		took := time.Since(began)
 		if err := checkDrillMarkHonoured(answer); err != nil {
-			return nil, fmt.Errorf("cannot go on with the drill: %w", err)
+			return nil, fmt.Errorf("cannot continue the drill: %w", err)
 		}
 		would := answer.GetWould()
 		recordEvent(Event{
@@ -113,7 +113,7 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 		})
 	}
 	if len(r.Objectives) == 0 {
-		return nil, &client.UsageError{Text: fmt.Sprintf("scenario %s reports nothing that a cluster could be asked about", s.Name)}
+		return nil, &client.UsageError{Text: fmt.Sprintf("scenario %s has no attack or signal to preview on a cluster", s.Name)}
 	}
 	r.Objectives = append(r.Objectives, Objective{Measure: FalseTriggers})
 	return r, nil
@@ -123,7 +123,7 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 // caller must send no further signals to a server that does not support the drill mark.
 func checkDrillMarkHonoured(a *pb.SignalServicePreviewResponse) error {
 	if code := a.GetVerdict().GetCode(); code != string(reason.Drill) || a.GetWould() == nil {
-		return fmt.Errorf("the server answered a marked signal with %q and did not say what it would do; is it older than this program?", code)
+		return fmt.Errorf("the server responded to a drill signal with %q and without a preview; it may be older than this program", code)
 	}
 	return nil
 }

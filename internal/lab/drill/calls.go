@@ -44,7 +44,7 @@ func (p *scenarioRun) runCallStep(ctx context.Context, c *CallStep) error {
 		return err
 	}
 	if err := p.performExpectedAction(ctx, c); err != nil {
-		return fmt.Errorf("cannot %s, as was expected of people: %w", c.Expect, err)
+		return fmt.Errorf("cannot perform the expected operator action (%s): %w", c.Expect, err)
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func (p *scenarioRun) attemptForbiddenDiscard(ctx context.Context, c *CallStep) 
 		return nil
 	}
 	_, err := p.testbed.operator.Mitigations.Start(ctx, &pb.StartRequest{
-		RequestId: newID(), Reason: "somebody was in a hurry: " + c.Says, Targets: []string{c.On}, Action: &pb.Action{Discard: true},
+		RequestId: newID(), Reason: "hasty operator action: " + c.Says, Targets: []string{c.On}, Action: &pb.Action{Discard: true},
 	})
 	if s := status.Convert(err); s.Code() == codes.FailedPrecondition {
 		p.recordEvent(Event{At: p.elapsed(), Kind: Noted, Who: "an operator in a hurry", Played: true, Text: fmt.Sprintf("tries to discard everything to %s, and is refused: %s", c.On, s.Message())})
@@ -77,7 +77,7 @@ func (p *scenarioRun) recordNoAction(c *pendingCall, deadline Offset) {
 		p.recordEvent(Event{
 			At: deadline, Kind: Acted, Who: "everybody", Name: c.Name, Code: string(Nothing), Played: !p.testbed.cfg.People,
 			// Attempts that the cluster refused are not visible here.
-			Text: "nothing has come of it, which is right",
+			Text: "no action was taken, as expected",
 		})
 	}
 }
@@ -111,7 +111,7 @@ func (p *scenarioRun) performExpectedAction(ctx context.Context, c *CallStep) er
 		}
 		return err
 	}
-	return fmt.Errorf("there is no mitigation of %s", c.On)
+	return fmt.Errorf("there is no mitigation for %s", c.On)
 }
 
 // recordOperatorActions records the last operator action on m as a response to each earlier call

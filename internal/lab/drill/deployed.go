@@ -38,7 +38,8 @@ func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, 
 //     processes of their containers either
 func checkRunnableInDeployedLab(t *topology.Topology, all []*Scenario, repeat int) error {
 	if repeat > 1 {
-		return &client.UsageError{Text: "a deployed lab cannot be played in more than once: its cluster remembers for an hour what it did; deploy it again in between"}
+		return &client.UsageError{Text: "cannot repeat scenarios in a deployed lab: its cluster remembers its decisions for an hour; " +
+			"redeploy the lab between runs"}
 	}
 	linked := func(node string) bool {
 		return slices.ContainsFunc(t.Links, func(l topology.Link) bool { return l.A.Node == node || l.B.Node == node })
@@ -58,7 +59,8 @@ func checkRunnableInDeployedLab(t *topology.Topology, all []*Scenario, repeat in
 		}
 	}
 	if len(unsupported) > 0 {
-		return &client.UsageError{Text: fmt.Sprintf("cannot play %s in a deployed lab: it fills a disk, pauses the detector, kills a node that has links, or limits a link; leave it out", strings.Join(unsupported, ", "))}
+		return &client.UsageError{Text: fmt.Sprintf("cannot run %s in a deployed lab, which does not support filling a disk, "+
+			"pausing the detector, killing a node that has links, or limiting a link; omit the scenario", strings.Join(unsupported, ", "))}
 	}
 	return nil
 }

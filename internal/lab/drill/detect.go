@@ -45,7 +45,7 @@ func (p *scenarioRun) handleDetectorLine(ctx context.Context, line []byte) error
 	}
 	var l detector.LogRecord
 	if err := json.Unmarshal(line, &l); err != nil {
-		return fmt.Errorf("cannot read what the detector says: %w", err)
+		return fmt.Errorf("cannot parse the detector's output: %w", err)
 	}
 	e := Event{At: Offset(l.At.Sub(p.began)), Kind: Signalled, Who: p.scenario.Detector.description(), Code: l.Code}
 	if l.Target != "" {
@@ -53,7 +53,7 @@ func (p *scenarioRun) handleDetectorLine(ctx context.Context, line []byte) error
 	}
 	switch {
 	case l.Kind == "end":
-		e.Kind, e.Text = Noted, "reports that an attack is over"
+		e.Kind, e.Text = Noted, "reports that an attack has ended"
 	case l.Kind == "update" && l.Verdict != "mitigated":
 		return nil
 	default:
@@ -78,7 +78,7 @@ func (p *scenarioRun) startFastNetMon(ctx context.Context, node *topology.Node) 
 	}
 	if err := os.RemoveAll(f.Dir); err != nil {
 		// Remove the state of earlier runs, or attacks recorded there would not count as new.
-		return nil, fmt.Errorf("cannot begin again with FastNetMon: %w", err)
+		return nil, fmt.Errorf("cannot reset FastNetMon's state: %w", err)
 	}
 	argv, err := f.Write()
 	if err != nil {

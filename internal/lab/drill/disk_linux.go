@@ -41,7 +41,7 @@ func freeDataDisk(n *topology.Node) error {
 func unreadPipeBytes(pipe *os.File) (int, error) {
 	n, err := unix.IoctlGetInt(int(pipe.Fd()), unix.TIOCINQ)
 	if err != nil {
-		return 0, fmt.Errorf("cannot see whether a process has read its orders: %w", err)
+		return 0, fmt.Errorf("cannot check whether a process has read its input: %w", err)
 	}
 	return n, nil
 }

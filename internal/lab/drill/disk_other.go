@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-var errLinux = errors.New("drills with packets need Linux; --against a cluster does not")
+var errLinux = errors.New("drills with real packets require Linux; a drill with --against does not")
 
 func mountDataDisk() error { return errLinux }
 

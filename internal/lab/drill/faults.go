@@ -40,19 +40,22 @@ func (p *scenarioRun) injectFault(ctx context.Context, f *FaultStep) (b injected
 		b = injectedFault{"kills " + who, "starts " + who + " again", onEachNode((*topology.Node).Start)}
 		err = onEachNode((*topology.Node).Kill)(ctx)
 	case Pause:
-		b = injectedFault{"stops " + who + " where it is", "lets " + who + " go on", onEachNode((*topology.Node).Resume)}
+		b = injectedFault{"pauses " + who, "resumes " + who, onEachNode((*topology.Node).Resume)}
 		err = onEachNode((*topology.Node).Pause)(ctx)
 	case Cut:
 		b = injectedFault{"unplugs the link between " + who, "plugs in the link between " + who, func(context.Context) error { return a.net.Join(nodes[0], nodes[1]) }}
 		err = a.net.Cut(nodes[0], nodes[1])
 	case Partition:
-		b = injectedFault{"keeps " + who + " from reaching each other", "lets " + who + " reach each other again", func(context.Context) error { return a.net.Heal(nodes[0], nodes[1]) }}
+		b = injectedFault{
+			"blocks traffic between " + who, "unblocks traffic between " + who,
+			func(context.Context) error { return a.net.Heal(nodes[0], nodes[1]) },
+		}
 		err = a.net.Partition(nodes[0], nodes[1])
 	case FillDisk:
-		b = injectedFault{"fills the disk of " + who, "makes room on the disk of " + who, onEachNode(freeDataDisk)}
+		b = injectedFault{"fills the disk of " + who, "frees space on the disk of " + who, onEachNode(freeDataDisk)}
 		err = onEachNode(fillDataDisk)(ctx)
 	default:
-		err = fmt.Errorf("cannot %s: this version does not know how", f.What)
+		err = fmt.Errorf("fault type %s is not supported by this version", f.What)
 	}
 	return b, err
 }
@@ -99,7 +102,7 @@ func (p *scenarioRun) findLeader(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("cannot find the leader: %w", err)
 	}
 	if s.GetLeader() == "" {
-		return "", errors.New("cannot find the leader: there is none just now")
+		return "", errors.New("cannot find the leader: the cluster currently has none")
 	}
 	return s.GetLeader(), nil
 }

@@ -73,19 +73,20 @@ func (r *Report) Figures() []Figure {
 	var out []Figure
 	for _, d := range []Detector{FastNetMon, Threshold} {
 		all := effects[d.description()]
-		name := "first packet at the edge to less than 1 % at the customer, with " + d.description()
+		name := "time from the first packet at the edge until less than 1 % reaches the customer, with " + d.description()
 		median, worst := effectMedianTarget, effectP99Target
 		if d != FastNetMon {
 			median, worst = 0, 0
 		}
 		out = append(out, quantileFigure(name+", p50", all, 0.5, median), quantileFigure(name+", p99", all, 0.99, worst))
 	}
-	out = append(out, quantileFigure("signal of the detector to less than 1 % at the customer while nothing is broken, p50", answers, 0.5, answerMedianTarget))
-	out = append(out, quantileFigure("transit circuit full to the others recovered, p50", recoveries, 0.5, recoverMedianTarget))
+	out = append(out, quantileFigure("time from the detector's signal until less than 1 % reaches the customer, without faults, p50",
+		answers, 0.5, answerMedianTarget))
+	out = append(out, quantileFigure("time from a full transit circuit until other traffic recovers, p50", recoveries, 0.5, recoverMedianTarget))
 	if links.Sent > 0 {
-		lost, name := links.Missing(), "lost to and from link addresses"
+		lost, name := links.Missing(), "packets lost to and from link addresses"
 		if links.Congestion > 0 {
-			name += ", but by a full link"
+			name += ", excluding congestion loss"
 		}
 		out = append(out, Figure{Name: name, Got: fmt.Sprintf("%d of %d", lost, links.Sent), Over: len(r.Runs), Target: "0", Met: lost == 0})
 	}

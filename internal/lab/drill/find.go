@@ -48,7 +48,8 @@ func Find(names []string, lab Lab) ([]*Scenario, error) {
 		case strict.IsFile(name) || slices.Contains(known, name):
 			some = []string{name}
 		default:
-			errs = append(errs, &client.UsageError{Text: fmt.Sprintf("there is no scenario %q; known are %s, all, and files that end in .yaml, .yml or .json", name, strings.Join(known, ", "))})
+			errs = append(errs, &client.UsageError{Text: fmt.Sprintf("there is no scenario %q; use %s, all, or a file that ends in .yaml, .yml or .json",
+				name, strings.Join(known, ", "))})
 		}
 		for _, one := range some {
 			s, err := loadScenario(one, lab)

@@ -170,7 +170,7 @@ func flowRecordForTrips(p flowspec.Packet, at time.Time, trips float64) flow.Rec
 // impactAccuracyFigure returns how often the measured loss of legitimate traffic was within its
 // estimate.
 func (r *Report) impactAccuracyFigure() Figure {
-	out := Figure{Name: "legitimate traffic that rules took, within its estimate", Target: "9 of 10"}
+	out := Figure{Name: "runs in which the legitimate traffic dropped by rules was within the estimate", Target: "9 of 10"}
 	held := 0
 	for _, run := range r.Runs {
 		for _, i := range run.Result.Impacts {

@@ -65,7 +65,7 @@ func Topology(file string) (t *topology.Topology, remove func() error, err error
 	if file == "" {
 		dir, err := os.MkdirTemp("", fmt.Sprintf("%s%d-", tempDirPrefix, os.Getpid()))
 		if err != nil {
-			return nil, nil, fmt.Errorf("cannot make a directory for the topology: %w", err)
+			return nil, nil, fmt.Errorf("cannot create a directory for the topology: %w", err)
 		}
 		Clean()
 		remove = func() error { return os.RemoveAll(dir) }
@@ -99,6 +99,6 @@ func checkRequiredNodes(t *topology.Topology) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return &client.UsageError{Text: fmt.Sprintf("no drill can be played in lab %s: it has no node %s; begin with a copy of integration/lab/tidegate.clab.yml",
+	return &client.UsageError{Text: fmt.Sprintf("cannot run drills in lab %s: it has no node %s; start from a copy of integration/lab/tidegate.clab.yml",
 		t.Name, strings.Join(missing, ", "))}
 }

@@ -37,7 +37,7 @@ func (r *scenarioReader) readLine(s *strict.Section) {
 	const slowest, fastest = 1e6 / 8, 100e6 / 8
 	line := &Line{Customer: s.Text("customer"), Probed: readBool(s, "probes", false), Unfiltered: !readBool(s, "filtered", true)}
 	if line.Probed && r.out.Detector != Flows {
-		s.Bad("probes", "only the built-in detector uses them; write detector: flows")
+		s.Bad("probes", "only the built-in detector uses probes; write detector: flows")
 	}
 	for _, edge := range edges() {
 		if slices.Contains(customers(), line.Customer) && r.lab.Linked(edge, line.Customer) {

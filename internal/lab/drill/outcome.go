@@ -10,10 +10,10 @@ import (
 )
 
 // ScoreFormula is the text that explains in the report how Result.Score is computed.
-const ScoreFormula = "100 × points ÷ weights of all objectives, rounded down. Weights: losses of legitimate traffic, false triggers and the number " +
-	"of mitigations 3, effect 2, everything else 1. An objective that is met has its whole weight as points, a time that was missed by less " +
-	"than its double has half, and so has an attack of which less than 1 % came through where nothing should. Loss on a link address, a false " +
-	"trigger, or an attack that was not stopped, leaves 50 at most; a run that broke off has 0."
+const ScoreFormula = "100 × points ÷ total weight of all objectives, rounded down. Weights: 3 for loss of legitimate traffic, " +
+	"false triggers and the number of mitigations; 2 for effect; 1 for everything else. A met objective earns its full weight in points. " +
+	"A time below twice its limit earns half, and so does an attack that should be fully blocked if less than 1 % of it gets through. " +
+	"Loss on a link address, a false trigger, or an attack that was not stopped caps the score at 50. An aborted run scores 0."
 
 // Outcome is an objective with the result of its evaluation.
 type Outcome struct {
@@ -46,26 +46,26 @@ func (j *evaluator) evaluate(o Objective) Outcome {
 	case Loss:
 		share := "at most " + formatPercent(o.Most)
 		if o.Most == 0 {
-			share = "nothing"
+			share = "no packets"
 		}
-		out.Text = fmt.Sprintf("of %s %s is lost", o.Of, share)
+		out.Text = fmt.Sprintf("%s loses %s", o.Of, share)
 		if j.Transit != nil {
-			out.Text += ", but by the full link"
+			out.Text += ", excluding congestion loss"
 		}
 		out.Got, out.Met = j.evaluateLoss(o)
 	case Recover:
-		out.Text = fmt.Sprintf("within %s of the transit circuit being full less than 1 %% is lost, but of what goes to attacked addresses", o.Within)
+		out.Text = fmt.Sprintf("loss falls below 1 %% within %s of the transit circuit filling up, except toward attacked addresses", o.Within)
 		out.Got, out.Met, near = j.evaluateRecovery(o)
 	case Arrives:
 		share := "at most " + formatPercent(o.Most)
 		if o.Least > 0 {
 			share = "at least " + formatPercent(o.Least)
 		}
-		out.Text = fmt.Sprintf("of %s %s arrives from %s to %s", o.Of, share, o.From, o.Until)
+		out.Text = fmt.Sprintf("%s of %s arrives from %s to %s", share, o.Of, o.From, o.Until)
 		out.Got, out.Met = j.evaluateArrival(o)
 	case FalseTriggers:
 		n := len(j.result.False)
-		out.Text = "mitigations where no attack is: " + formatNumber(o.Most) + " at most"
+		out.Text = "mitigations without an attack: at most " + formatNumber(o.Most)
 		out.Got = fmt.Sprint(n)
 		out.Met = float64(n) <= o.Most
 	case Started:
@@ -74,17 +74,17 @@ func (j *evaluator) evaluate(o Objective) Outcome {
 		out.Met = o.Least <= float64(n) && float64(n) <= o.Most
 	case Discards:
 		n := j.countDiscardDecisions()
-		out.Text = "decisions to discard: " + formatNumber(o.Most) + " at most"
+		out.Text = "decisions to discard: at most " + formatNumber(o.Most)
 		out.Got = fmt.Sprint(n)
 		out.Met = float64(n) <= o.Most
 	case Blocked:
-		out.Text = fmt.Sprintf("no packet of %s at the customer from %s to %s", cmp.Or(o.Of, "any attack"), o.From, o.Until)
+		out.Text = fmt.Sprintf("no packet of %s reaches the customer from %s to %s", cmp.Or(o.Of, "any attack"), o.From, o.Until)
 		out.Got, out.Met, near = j.evaluateBlocked(o)
 	case Verdict:
-		out.Text = fmt.Sprintf("%s is answered with %s", o.Of, o.Want)
+		out.Text = fmt.Sprintf("%s gets the verdict %s", o.Of, o.Want)
 		out.Got, out.Met = j.evaluateResponse(Signalled, o)
 	case Truthful:
-		out.Text = "the status is true throughout"
+		out.Text = "the incident status is accurate throughout"
 		out.Got, out.Met = j.evaluateStatus()
 	case Page:
 		out.Text = "page: " + o.Want
@@ -93,7 +93,7 @@ func (j *evaluator) evaluate(o Objective) Outcome {
 		out.Text = fmt.Sprintf("%s: %s within %s", o.Of, o.Want, o.Within)
 		out.Got, out.Met = j.evaluateResponse(Acted, o)
 	default:
-		out.Text, out.Got = string(o.Measure), "this version does not know the measure"
+		out.Text, out.Got = string(o.Measure), "this version does not support the measure"
 	}
 	switch {
 	case out.Met:
@@ -162,9 +162,9 @@ func timeObjectiveFormat(m Measure) string {
 	case Install:
 		return "installed in the router within %s of its receipt"
 	case Effect:
-		return "less than 1 %% comes through, within %s of the first packet"
+		return "less than 1 %% gets through within %s of the first packet"
 	default:
-		return "less than 1 %% comes through, within %s of the signal"
+		return "less than 1 %% gets through within %s of the signal"
 	}
 }
 
@@ -204,10 +204,10 @@ func (j *evaluator) evaluateTime(o Objective) (got string, met, near bool) {
 		}
 		took := j.result.Times[i].Took(o.Measure)
 		if j.result.Times[i].Unseen && (o.Measure == Effect || o.Measure == Answer) {
-			return "not measured: of " + a.Name + " nothing came to the customer before anybody did anything", false, false
+			return "not measured: no packet of " + a.Name + " reached the customer even before mitigation", false, false
 		}
 		if took == nil {
-			return "never, of " + a.Name, false, false
+			return "never (" + a.Name + ")", false, false
 		}
 		if slowestAttack == "" || *took > worst {
 			worst, slowestAttack = *took, a.Name
@@ -253,9 +253,9 @@ func (j *evaluator) evaluateRecovery(o Objective) (got string, met, near bool) {
 	case took == nil:
 		return "never", false, false
 	case *took == 0:
-		return "nobody else lost a packet while the transit circuit was full", false, false
+		return "no other traffic was lost while the transit circuit was full", false, false
 	case discards < 0 || *j.result.Recovered+providerPollSlack < j.Events[discards].At:
-		return "the others recovered before the provider discarded anything", false, false
+		return "other traffic recovered before the provider discarded anything", false, false
 	}
 	return took.String(), *took <= o.Within, *took < 2*o.Within
 }
@@ -313,7 +313,7 @@ func (j *evaluator) countDiscardDecisions() (n int) {
 func (j *evaluator) evaluateBlocked(o Objective) (got string, met, near bool) {
 	selected := func(attack string) bool { return o.Of == "" || o.Of == attack }
 	if i := slices.IndexFunc(j.result.Times, func(t Times) bool { return t.Unseen && selected(t.Attack) }); i >= 0 {
-		return "not measured: nothing of " + j.result.Times[i].Attack + " was ever seen at the customer", false, false
+		return "not measured: no packet of " + j.result.Times[i].Attack + " ever reached the customer", false, false
 	}
 	var sent, arrived uint64
 	for _, s := range j.Traffic {
@@ -326,7 +326,7 @@ func (j *evaluator) evaluateBlocked(o Objective) (got string, met, near bool) {
 		sent, arrived = sent+sum(within(s.Sent)), arrived+sum(within(s.Arrived))
 	}
 	if sent == 0 {
-		return "no attack was on", false, false
+		return "no attack was running", false, false
 	}
 	return fmt.Sprintf("%d of %d", arrived, sent), arrived == 0, arrived*100 < sent
 }

@@ -227,7 +227,7 @@ type process struct {
 func (a *Testbed) startTrafficProcess(ctx context.Context, node, subcommand string, spec *traffic.Spec, c *packetCounter) (*process, error) {
 	text, err := yaml.Dump(spec)
 	if err != nil {
-		return nil, fmt.Errorf("cannot write the traffic of %s: %w", node, err)
+		return nil, fmt.Errorf("cannot encode the traffic specification of %s: %w", node, err)
 	}
 	n := a.net.Node(node)
 	if n == nil {
@@ -315,7 +315,7 @@ func (p *process) waitInputRead(ctx context.Context) error {
 			return context.Cause(ctx)
 		case err := <-p.ended:
 			p.ended <- err
-			return errors.Join(errors.New("a process of the lab ended before it began"), err)
+			return errors.Join(errors.New("a lab process exited before it read its input"), err)
 		case <-t.C:
 		}
 	}

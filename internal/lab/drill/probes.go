@@ -95,7 +95,7 @@ func (p *scenarioRun) reconfigure(ctx context.Context, names []string, file stri
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("the lab does not work with the scenario's settings"))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("the lab did not become healthy with the scenario's settings"))
 	defer cancel()
 	return p.testbed.retry(ctx, p.testbed.checkHealthy)
 }

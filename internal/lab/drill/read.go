@@ -60,7 +60,7 @@ func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 	if r.Err() == nil { // Flows that are valid individually may together exceed a sender's limits.
 		for node, spec := range senderSpecs(read.out, standard) {
 			if err := spec.Check(); err != nil {
-				top.Bad("timeline", "%s cannot send that: %v", node, err)
+				top.Bad("timeline", "%s cannot send this traffic: %v", node, err)
 			}
 		}
 	}
@@ -71,16 +71,16 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 	out := r.out
 	out.Name = name
 	if !regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`).MatchString(name) {
-		s.Bad("title", "the file's name is that of the scenario, and %q is none: use small letters, digits and hyphens", name)
+		s.Bad("title", "the file name %q is not a valid scenario name; use lower-case letters, digits and hyphens", name)
 	}
 	if out.Title = s.Text("title"); out.Title == "" {
-		s.Bad("title", "is missing; say in a few words what the exercise is about")
+		s.Bad("title", "is missing; describe the scenario in a few words")
 	}
 	out.Story = s.Text("story")
 	out.Lasts = readDuration(s, "lasts", 0, minScenarioDuration, maxScenarioDuration)
 	out.Detector = Detector(s.Text("detector"))
 	if known := []string{string(Threshold), string(FastNetMon), string(Flows), string(NoDetector)}; !slices.Contains(known, string(out.Detector)) {
-		s.Bad("detector", "%q reports nothing: write one of %s", out.Detector, strings.Join(known, ", "))
+		s.Bad("detector", "%q is not a known detector; write one of %s", out.Detector, strings.Join(known, ", "))
 	}
 	out.Documents = readDocuments(s, "documents")
 	if text := s.Text("transit"); text != "" {
@@ -105,7 +105,7 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 	}
 	surges := slices.ContainsFunc(out.Wanted, func(f TrafficSource) bool { return f.Trip != nil && f.Trip.Start > 0 })
 	if len(out.Steps) == 0 && !surges {
-		s.Bad("timeline", "nothing happens; write a list of attack, signal, fault, apply and call, each with at")
+		s.Bad("timeline", "the timeline is empty; write a list of attack, signal, fault, apply and call, each with at")
 	}
 	slices.SortStableFunc(out.Steps, func(a, b Step) int { return int(a.At - b.At) })
 	if e, ok := s.Sub("expect"); ok {
@@ -113,10 +113,10 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 		e.Done()
 	}
 	if len(out.Objectives) == 0 {
-		s.Bad("expect", "nothing is expected; write at least loss or effect")
+		s.Bad("expect", "there are no objectives; write at least loss or effect")
 	}
 	if recovers := slices.ContainsFunc(out.Objectives, func(o Objective) bool { return o.Measure == Recover }); recovers != (s.Text("transit") != "") {
-		s.Bad("expect", "recover and transit belong together: what a full circuit loses is judged by recover, not by loss; write both, or neither")
+		s.Bad("expect", "recover and transit must be used together, because recover (not loss) evaluates a full circuit; write both, or neither")
 	}
 	r.addLinkObjectives(standard)
 }
@@ -147,7 +147,7 @@ func (r *scenarioReader) addLinkObjectives(standard []TrafficSource) {
 // come from the scenario's documents.
 func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
 	if len(ends) != 2 || !slices.Contains(edges(), ends[1]) || !r.lab.Linked(ends[0], ends[1]) {
-		s.Bad("transit", "%q is no link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
+		s.Bad("transit", "%q is not a link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
 		return
 	}
 	t := &Transit{Provider: ends[0], Edge: ends[1]}
@@ -183,7 +183,7 @@ func (r *scenarioReader) readStep(s *strict.Section) (Step, bool) {
 		}
 	}
 	if found != 1 {
-		s.Bad("at", "%d things happen in this entry: write exactly one of attack, signal, fault, apply, call", found)
+		s.Bad("at", "this entry has %d steps; write exactly one of attack, signal, fault, apply, call", found)
 	}
 	return step, found == 1
 }
@@ -194,9 +194,9 @@ func (r *scenarioReader) readUniqueName(s *strict.Section) string {
 	name := s.Text("name")
 	switch {
 	case name == "":
-		s.Bad("name", "is missing; the report calls it by that name")
+		s.Bad("name", "is missing; the report needs a name for this step")
 	case r.names[name] || slices.Contains(r.classes, name):
-		s.Bad("name", "%q is the name of something else already", name)
+		s.Bad("name", "the name %q is already in use", name)
 	}
 	r.names[name] = true
 	return name
@@ -205,7 +205,7 @@ func (r *scenarioReader) readUniqueName(s *strict.Section) string {
 // validateNodeName reports an error at key unless name is a node of the lab or is listed in also.
 func (r *scenarioReader) validateNodeName(s *strict.Section, key, name string, also ...string) {
 	if known := slices.Concat(r.lab.Nodes, also); !slices.Contains(known, name) {
-		s.Bad(key, "there is no node %q in the lab; known are %s", name, strings.Join(known, ", "))
+		s.Bad(key, "there is no node %q in the lab; the nodes are %s", name, strings.Join(known, ", "))
 	}
 }
 
@@ -243,17 +243,17 @@ func (r *scenarioReader) validateFaultNodes(s *strict.Section, f *FaultStep) {
 		known = slices.Concat(controllers(), known, []string{AllControllers}, edges(), []string{DetectorNode})
 	}
 	if len(f.Nodes) != want {
-		s.Bad(key, "%d nodes are named, %d are needed", len(f.Nodes), want)
+		s.Bad(key, "%d nodes are given, but %d are required", len(f.Nodes), want)
 		return
 	}
 	for _, n := range f.Nodes {
 		if !slices.Contains(known, n) {
-			s.Bad(key, "%q cannot be named here; known are %s", n, strings.Join(known, ", "))
+			s.Bad(key, "%q is not allowed here; use one of %s", n, strings.Join(known, ", "))
 			return
 		}
 	}
 	if f.What == Kill && f.Nodes[0] == DetectorNode && f.Lasts > 0 {
-		s.Bad("lasts", "a detector that was killed does not come back; write pause in place of kill, or leave this out")
+		s.Bad("lasts", "a killed detector cannot be restarted; write pause instead of kill, or remove this key")
 	}
 	if want == 2 {
 		r.validateFaultEndpoints(s, key, f)
@@ -272,7 +272,7 @@ func (r *scenarioReader) validateFaultEndpoints(s *strict.Section, key string, f
 	case a == b:
 		s.Bad(key, "%s is named twice", a)
 	case isolatesVantage || b == vantageNode:
-		s.Bad(key, "the drill itself talks to the cluster from %s; take another node", vantageNode)
+		s.Bad(key, "the drill itself connects to the cluster from %s; choose another node", vantageNode)
 	case f.What == Cut && b != LAN && !r.areLinked(a, b):
 		s.Bad(key, "there is no link between %s and %s; write %q for the management network", a, b, a+" "+LAN)
 	}
@@ -293,10 +293,10 @@ func (r *scenarioReader) areLinked(a, b string) bool {
 func (r *scenarioReader) readApply(s *strict.Section, step *Step) {
 	step.Apply = &ApplyStep{Documents: readDocuments(s, "documents"), Why: s.Text("reason")}
 	if len(step.Apply.Documents) == 0 {
-		s.Bad("documents", "there are none; write them as for tidegate apply, after documents: |")
+		s.Bad("documents", "there are no documents; write them as for tidegate apply, after documents: |")
 	}
 	if step.Apply.Why == "" {
-		s.Bad("reason", "is missing; every change of the inventory has one")
+		s.Bad("reason", "is missing; every inventory change needs a reason")
 	}
 }
 
@@ -304,17 +304,17 @@ func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
 	c := &CallStep{Name: r.readUniqueName(s), Who: s.Text("who"), Says: s.Text("says"), Expect: Action(s.Text("expect")), On: s.Text("on"), Match: s.Text("match")}
 	step.Call = c
 	if c.Who == "" || c.Says == "" {
-		s.Bad("says", "a call needs who calls, and what she says")
+		s.Bad("says", "a call needs both keys: who (the caller) and says (the message)")
 	}
 	known := []string{string(Withdraw), string(Approve), string(Reject), string(StartMitigation), string(Nothing)}
 	if !slices.Contains(known, string(c.Expect)) {
-		s.Bad("expect", "%q is nothing that people do here: write one of %s", c.Expect, strings.Join(known, ", "))
+		s.Bad("expect", "%q is not a known operator action; write one of %s", c.Expect, strings.Join(known, ", "))
 	}
 	if _, err := parsePrefix(c.On); err != nil {
-		s.Bad("on", "%v; it says which mitigation is meant", err)
+		s.Bad("on", "%v; this key selects the mitigation by its target", err)
 	}
 	if c.Tried = readBool(s, "tried", false); c.Tried && c.Expect != Nothing {
-		s.Bad("tried", "is for calls that ask for something wrong; write expect: nothing, or leave it out")
+		s.Bad("tried", "applies only to calls that request a wrong action; write expect: nothing, or remove this key")
 	}
 	c.Within = readDuration(s, "within", 0, time.Millisecond, r.out.Lasts-step.At)
 	r.out.Objectives = append(r.out.Objectives, Objective{Measure: Reaction, Of: c.Name, Want: string(c.Expect), Within: Offset(c.Within)})
@@ -329,7 +329,7 @@ func readDocuments(s *strict.Section, key string) []*pb.Document {
 	docs, err := manifest.Parse("line", []byte(text))
 	if err != nil {
 		for line := range strings.SplitSeq(err.Error(), "\n") {
-			s.Bad(key, "%s (lines of the documents)", line)
+			s.Bad(key, "%s (line numbers are relative to the documents)", line)
 		}
 	}
 	return manifest.Protos(docs)
@@ -349,7 +349,7 @@ func readDuration(s *strict.Section, key string, missing, low, high time.Duratio
 	}
 	switch {
 	case high < low:
-		s.Bad(key, "%s is too long: nothing is left of the scenario by then", d)
+		s.Bad(key, "%s is too long: the scenario has ended by then", d)
 		return low
 	case d < low || d > high:
 		s.Bad(key, "%s is not between %s and %s", d, low, high)
@@ -370,7 +370,7 @@ func readPercent(s *strict.Section, key string) float64 {
 	v, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
 	outOfRange := v < 0 || v > 100
 	if !found || err != nil || outOfRange {
-		s.Bad(key, "%q is not a share; write it in percent, such as 0%% or 1.5%%", text)
+		s.Bad(key, "%q is not a percentage; write one such as 0%% or 1.5%%", text)
 		return 0
 	}
 	return v
@@ -401,7 +401,7 @@ func (r *scenarioReader) readStatusAndPageObjectives(s *strict.Section, add func
 	if want := s.Text(string(Truthful)); want != "" {
 		add(Objective{Measure: Truthful})
 		if want != "truthful" || r.out.Line == nil || !r.out.Line.Probed {
-			s.Bad(string(Truthful), "write status: truthful, for a line with probes: true")
+			s.Bad(string(Truthful), "the only valid value is status: truthful, and it requires a line with probes: true")
 		}
 	}
 	if alert := s.Text(string(Page)); alert != "" {
@@ -418,14 +418,14 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 		if d := readDuration(s, string(m), 0, 0, maxScenarioDuration); d > 0 {
 			add(Objective{Measure: m, Within: Offset(d)})
 			if len(r.attacks) == 0 {
-				s.Bad(string(m), "there is no attack that is to be answered")
+				s.Bad(string(m), "this objective requires an attack that should be mitigated")
 			}
 		}
 	}
 	if losses, ok := s.Sub("loss"); ok {
 		for _, class := range losses.Rest() {
 			if !slices.Contains(r.classes, class) {
-				losses.Bad(class, "there is no such class of traffic; known are %s", strings.Join(r.classes, ", "))
+				losses.Bad(class, "there is no such traffic class; the classes are %s", strings.Join(r.classes, ", "))
 			}
 			add(Objective{Measure: Loss, Of: class, Most: readPercent(losses, class)})
 		}
@@ -434,10 +434,10 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 	if sub, ok := s.Sub("shut"); ok {
 		o := Objective{Measure: Blocked, From: Offset(readDuration(sub, "from", -1, 0, r.out.Lasts)), Until: Offset(readDuration(sub, "until", -1, 0, r.out.Lasts))}
 		if o.Of = sub.Text("attack"); o.Of != "" && !slices.Contains(r.attacks, o.Of) {
-			sub.Bad("attack", "there is no attack %q that is to be answered; there are %s", o.Of, strings.Join(r.attacks, ", "))
+			sub.Bad("attack", "there is no attack %q that should be mitigated; use one of %s", o.Of, strings.Join(r.attacks, ", "))
 		}
 		if o.From >= o.Until {
-			sub.Bad("until", "it is not after from")
+			sub.Bad("until", "must be later than from")
 		}
 		add(o)
 		sub.Done()
@@ -455,10 +455,10 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 			}
 		}
 		if !slices.Contains(r.classes, o.Of) {
-			a.Bad("class", "there is no class of traffic %q; known are %s", o.Of, strings.Join(r.classes, ", "))
+			a.Bad("class", "there is no traffic class %q; the classes are %s", o.Of, strings.Join(r.classes, ", "))
 		}
 		if bounds != 1 || o.From >= o.Until {
-			a.Bad("until", "write a time after from, and the share that arrives until then: least: 99%%, or most: 0%%")
+			a.Bad("until", "write a time later than from, and exactly one bound on the share that arrives, such as least: 99%% or most: 0%%")
 		}
 		add(o)
 		a.Done()

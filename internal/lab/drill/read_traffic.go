@@ -78,7 +78,7 @@ func (r *scenarioReader) readFlow(s *strict.Section, class string, lasts time.Du
 	text := s.Text("rate")
 	rate, err := flowspec.ParsePacketRate(text)
 	if err != nil || rate < 1 || rate > traffic.MaxPacketsPerSecond {
-		s.Bad("rate", "%q: write packets per second with their unit, such as 4kpps, at most %d", text, traffic.MaxPacketsPerSecond)
+		s.Bad("rate", "%q is not a valid rate; write packets per second with their unit, such as 4kpps, at most %d", text, traffic.MaxPacketsPerSecond)
 	}
 	f.PPS = int(rate)
 	if p, ok := s.Sub("pulse"); ok {
@@ -100,11 +100,11 @@ func (r *scenarioReader) readTrafficSource(s *strict.Section, lasts time.Duratio
 		f.Side = Wanted
 	}
 	if f.Side != Wanted && f.Side != Link {
-		s.Bad("side", "%q: write wanted, or link for what comes from or goes to the address of a link", f.Side)
+		s.Bad("side", "%q is not a valid side; write wanted, or link for traffic from or to a link address", f.Side)
 	}
 	class := s.Text("class")
 	if class == "" || slices.Contains(r.classes, class) {
-		s.Bad("class", "%q: write a word that no other traffic has", class)
+		s.Bad("class", "%q is empty or already in use; write a unique class name", class)
 	}
 	kind := s.Text("kind")
 	if kind == "" {

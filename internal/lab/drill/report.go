@@ -112,7 +112,7 @@ func (r *Report) HTML(w io.Writer) error {
 		"prose":   func(s string) string { return strings.Join(strings.Fields(s), " ") },
 	}).Parse(reportTemplate)
 	if err != nil {
-		return fmt.Errorf("cannot use the page of the report: %w", err)
+		return fmt.Errorf("cannot parse the report template: %w", err)
 	}
 	if err := t.Execute(w, r); err != nil {
 		return fmt.Errorf("cannot write the report: %w", err)
@@ -131,11 +131,11 @@ func formatOptionalOffset(o *Offset) string {
 // and as "lost" for legitimate traffic.
 func (c ClassTotals) describeLoss() string {
 	if c.Side == Attack {
-		return formatPercent(c.Lost()) + " kept out"
+		return formatPercent(c.Lost()) + " blocked"
 	}
 	text := formatPercent(c.Lost()) + " lost"
 	if c.Congestion > 0 {
-		text += fmt.Sprintf(", and %d by the full link", c.Congestion)
+		text += fmt.Sprintf(", plus %d lost to congestion", c.Congestion)
 	}
 	return text
 }
@@ -245,7 +245,7 @@ func (r Run) writeMarkdown(b *strings.Builder) {
 	fmt.Fprintf(b, "\n## %s\n\n%s: %s, score %d. %s, %s.\n", markdownCell(r.Record.Title), markdownCell(r.Record.Scenario), passedOrFailed(r.Result.Passed), r.Result.Score,
 		r.Record.Began.UTC().Format("2006-01-02 15:04:05 UTC"), markdownCell(r.Record.Where))
 	if r.Record.Broken != "" {
-		fmt.Fprintf(b, "\n**It broke off:** %s\n", markdownCell(r.Record.Broken))
+		fmt.Fprintf(b, "\n**The run was aborted:** %s\n", markdownCell(r.Record.Broken))
 	}
 	b.WriteString("\n| objective | measured | |\n|---|---|---|\n")
 	for _, o := range r.Result.Outcomes {

@@ -28,7 +28,7 @@ func (a *Testbed) routerStatus(ctx context.Context, name string) (enforcer.Statu
 		return err
 	})
 	if err != nil {
-		return out, fmt.Errorf("cannot ask router %s: %w", name, err)
+		return out, fmt.Errorf("cannot query router %s: %w", name, err)
 	}
 	return out, nil
 }
@@ -51,7 +51,7 @@ func (a *Testbed) checkNoRules(ctx context.Context) error {
 			return err
 		}
 		if n := len(r.GetRules()); n > 0 {
-			return fmt.Errorf("%d rules are not withdrawn yet, %s among them", n, r.GetRules()[0].GetRule())
+			return fmt.Errorf("%d rules are not withdrawn yet, including %s", n, r.GetRules()[0].GetRule())
 		}
 	}
 	for _, name := range labEdges {
@@ -60,7 +60,7 @@ func (a *Testbed) checkNoRules(ctx context.Context) error {
 			return err
 		}
 		if len(s.Rules) > 0 {
-			return fmt.Errorf("router %s still has %d rules, %s among them", name, len(s.Rules), s.Rules[0].Rule)
+			return fmt.Errorf("router %s still has %d rules, including %s", name, len(s.Rules), s.Rules[0].Rule)
 		}
 	}
 	return nil
@@ -150,7 +150,7 @@ func (p *scenarioRun) recordInstalledRules(router string, rules []enforcer.Rule)
 		}
 		events = append(events,
 			Event{At: Offset(first.Sub(p.began)), Kind: RulesReceived, Who: router, Mitigation: id, Text: fmt.Sprintf("receives the rules of %s", id)},
-			Event{At: Offset(last.Sub(p.began)), Kind: Installed, Who: router, Mitigation: id, Text: fmt.Sprintf("has the rules of %s at work", id)})
+			Event{At: Offset(last.Sub(p.began)), Kind: Installed, Who: router, Mitigation: id, Text: fmt.Sprintf("installs the rules of %s", id)})
 	}
 	p.mu.Unlock()
 	for _, e := range events {

@@ -170,7 +170,7 @@ func (p *scenarioRun) prepare(ctx context.Context) error {
 	if p.transit, err = p.testbed.openTransit(ctx, limited, p.recordEventNow); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the provider cannot be asked after %s", readyTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the BGP sessions with the provider are not ready after %s", readyTimeout))
 	defer cancel()
 	return errors.Join(p.testbed.retry(ctx, p.transit.checkReady), p.testbed.retry(ctx, p.testbed.checkHealthy))
 }
@@ -401,7 +401,7 @@ func (p *scenarioRun) runFaultStep(ctx context.Context, f *FaultStep) error {
 		p.mu.Unlock()
 	}
 	if err != nil {
-		return fmt.Errorf("cannot break what the scenario says: %w", err)
+		return fmt.Errorf("cannot inject the scenario's fault: %w", err)
 	}
 	p.recordEvent(Event{At: p.elapsed(), Kind: FaultInjected, Who: "the drill", Text: b.injectText, Name: string(f.What) + " " + strings.Join(f.Nodes, " ")})
 	if f.Lasts == 0 {
@@ -411,7 +411,7 @@ func (p *scenarioRun) runFaultStep(ctx context.Context, f *FaultStep) error {
 		return err
 	}
 	if err := repairOnce(ctx); err != nil {
-		return fmt.Errorf("cannot mend what was broken: %w", err)
+		return fmt.Errorf("cannot repair the injected fault: %w", err)
 	}
 	p.recordEvent(Event{At: p.elapsed(), Kind: FaultRepaired, Who: "the drill", Text: b.repairText})
 	return nil
@@ -453,7 +453,7 @@ func mergeSimultaneousSignals(events []Event) []Event {
 		simultaneous := followsSignal && e.At-out[last].At < Bucket
 		if unnamedSignal && simultaneous && e.Code == out[last].Code {
 			more++
-			out[last].Text = fmt.Sprintf("%s; and %d more in the same moment", first, more)
+			out[last].Text = fmt.Sprintf("%s; and %d more at the same time", first, more)
 			out[last].Targets = append(out[last].Targets, e.Targets...)
 			continue
 		}

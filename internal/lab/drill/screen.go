@@ -89,7 +89,7 @@ func (s *Screen) printResult(r Run) {
 	}
 	measured := ""
 	if len(r.Record.Traffic) > 0 {
-		measured = fmt.Sprintf("; first packet to effect %s, lost at links %s", formatOptionalOffset(r.Slowest()), r.LinkLoss())
+		measured = fmt.Sprintf("; first packet to effect %s, link loss %s", formatOptionalOffset(r.Slowest()), r.LinkLoss())
 	}
 	fmt.Fprintf(s.W, "  %s, score %d%s\n", result, r.Result.Score, measured)
 	for _, o := range r.Result.Outcomes {
@@ -98,7 +98,7 @@ func (s *Screen) printResult(r Run) {
 		}
 	}
 	if r.Record.Broken != "" {
-		fmt.Fprintf(s.W, "    %s %s\n", s.colourize("31", "it broke off:"), r.Record.Broken)
+		fmt.Fprintf(s.W, "    %s %s\n", s.colourize("31", "run aborted:"), r.Record.Broken)
 	}
 }
 
@@ -111,7 +111,7 @@ func (s *Screen) PrintSummary(r *Report) {
 		e := evidence[router]
 		last := e.Steps[len(e.Steps)-1]
 		s.PrintLine("%s (%s): %s %s: %s", router, e.Software, last.Name, last.Result, last.Seen)
-		s.PrintLine("Record for profile %s: %s.profile.json, beside the report", e.Profile, router)
+		s.PrintLine("Record for profile %s: %s.profile.json, next to the report", e.Profile, router)
 	}
 	for _, x := range r.Steadiness() {
 		s.PrintLine("%-24s passed %d of %d", x.Scenario, x.Passed, x.Runs)
@@ -119,7 +119,7 @@ func (s *Screen) PrintSummary(r *Report) {
 	for _, f := range r.Figures() {
 		text := fmt.Sprintf("%s: %s", f.Name, f.Got)
 		if f.Target != "" {
-			text += " (promised: " + f.Target
+			text += " (target: " + f.Target
 			if !f.Met {
 				text += ", " + s.colourize("31;1", "missed")
 			}

@@ -44,15 +44,15 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 	for round := range max(s.Repeat, 1) {
 		began := time.Now()
 		if t.Deployed() {
-			s.Screen.PrintLine("The drill enters lab %s: %d nodes.", t.Name, len(t.Nodes))
+			s.Screen.PrintLine("Using the deployed lab %s: %d nodes.", t.Name, len(t.Nodes))
 		} else {
-			s.Screen.PrintLine("The lab starts: %d nodes, three of them the cluster.", len(t.Nodes))
+			s.Screen.PrintLine("Starting the lab: %d nodes, three of which form the cluster.", len(t.Nodes))
 		}
 		testbed, err := Open(ctx, t, s.Config)
 		if err != nil {
 			return nil, "", err
 		}
-		s.Screen.PrintLine("It is whole after %s.", Offset(time.Since(began)))
+		s.Screen.PrintLine("The lab is ready after %s.", Offset(time.Since(began)))
 		if s.People {
 			s.Screen.PrintLine("%s", testbed.Welcome())
 		}
@@ -63,7 +63,7 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 		}
 		if err != nil {
 			if kept, _ := s.Store.readRecords(filepath.Base(dir)); len(kept) > 0 {
-				s.Screen.PrintLine("\nWhat was played to its end is kept (%d); its report: tidegate drill report --dir %s", len(kept), s.Store.Dir)
+				s.Screen.PrintLine("\nThe completed runs are saved (%d); for their report, run: tidegate drill report --dir %s", len(kept), s.Store.Dir)
 			}
 			return nil, "", err
 		}
@@ -102,7 +102,7 @@ func (s *Session) checkRequirements(t *topology.Topology) error {
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("cannot play that here: it needs %s", strings.Join(missing, ", "))
+		return fmt.Errorf("cannot run the drill on this host: it needs %s", strings.Join(missing, ", "))
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (s *Session) checkRequirements(t *topology.Topology) error {
 // number of runs in earlier rounds.
 func (s *Session) runScenarios(ctx context.Context, dir string, testbed *Testbed, before int) error {
 	for n, x := range s.Scenarios {
-		s.Screen.printScenarioStart(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, %s reports", x.Lasts, x.Detector.description()))
+		s.Screen.printScenarioStart(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, attacks reported by %s", x.Lasts, x.Detector.description()))
 		r, err := testbed.Play(ctx, x)
 		if r != nil {
 			s.Screen.printResult(Run{Record: r, Result: Judge(r)})
@@ -136,7 +136,7 @@ func (s *Session) Ask(ctx context.Context, c *client.Client, where, source strin
 			// The scenario has only legitimate traffic, so there is no signal to preview.
 			continue
 		}
-		s.Screen.printScenarioStart(n+1, len(s.Scenarios), x, "the cluster is only asked")
+		s.Screen.printScenarioStart(n+1, len(s.Scenarios), x, "preview only")
 		r, err := Against(ctx, c, where, source, x, targets, s.Screen.printEvent)
 		if err != nil {
 			return nil, "", err

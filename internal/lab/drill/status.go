@@ -44,7 +44,7 @@ func (p *scenarioRun) watchStatus(ctx context.Context) {
 			assessment := in.GetAssessment()
 			if now := in.GetStatus() + assessment.GetAction(); now != last {
 				last = now
-				text := "says " + incident.StatusText(in.GetStatus()) + ": " + assessment.GetSentence()
+				text := "shows the status " + incident.StatusText(in.GetStatus()) + ": " + assessment.GetSentence()
 				p.recordEventNow(Event{Kind: Assessed, Who: "the cluster", Code: in.GetStatus(), Name: assessment.GetAction(), Text: text})
 			}
 		}
@@ -83,7 +83,7 @@ func (j *evaluator) evaluateStatus() (got string, met bool) {
 	if len(faults) > 0 {
 		return "the customer " + strings.Join(faults, "; "), false
 	}
-	return "it was", true
+	return "accurate throughout", true
 }
 
 // worstLoss returns the highest loss, in percent, of any class of the kind Wanted between from and

@@ -29,7 +29,7 @@ func (s Store) Begin(now time.Time) (session string, abandon func(), err error) 
 	_, err = os.Stat(s.Dir)
 	isNew := errors.Is(err, os.ErrNotExist)
 	if err := os.MkdirAll(s.Dir, 0o750); err != nil {
-		return "", nil, fmt.Errorf("cannot keep the drill: %w", err)
+		return "", nil, fmt.Errorf("cannot create the drill's directory: %w", err)
 	}
 	for {
 		name := filepath.Join(s.Dir, now.UTC().Format(sessionTimeLayout))
@@ -39,7 +39,7 @@ func (s Store) Begin(now time.Time) (session string, abandon func(), err error) 
 			continue
 		}
 		if err != nil {
-			return "", nil, fmt.Errorf("cannot keep the drill: %w", err)
+			return "", nil, fmt.Errorf("cannot create the drill's directory: %w", err)
 		}
 		// Remove fails on a directory that is not empty, so saved records are kept.
 		return name, func() {
@@ -55,11 +55,11 @@ func (s Store) Begin(now time.Time) (session string, abandon func(), err error) 
 func (s Store) Save(session string, r *Record) error {
 	text, err := json.Marshal(r)
 	if err != nil {
-		return fmt.Errorf("cannot keep the record of %s: %w", r.Scenario, err)
+		return fmt.Errorf("cannot save the record of %s: %w", r.Scenario, err)
 	}
 	name := filepath.Join(session, fmt.Sprintf("%s-%s%s", r.Began.UTC().Format(sessionTimeLayout), r.Scenario, recordSuffix))
 	if err := os.WriteFile(name, text, 0o640); err != nil {
-		return fmt.Errorf("cannot keep the record of %s: %w", r.Scenario, err)
+		return fmt.Errorf("cannot save the record of %s: %w", r.Scenario, err)
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func (s Store) Report(session string) (*Report, error) {
 	}
 	name := filepath.Base(session)
 	if !slices.Contains(sessions, name) {
-		return nil, fmt.Errorf("cannot report %q: there is no such drill in %s; there are %s", name, s.Dir, strings.Join(sessions, ", "))
+		return nil, fmt.Errorf("cannot build a report for %q: there is no such drill in %s; the drills are %s", name, s.Dir, strings.Join(sessions, ", "))
 	}
 	out := &Report{}
 	past := map[string][]PastRun{}
@@ -133,10 +133,10 @@ func (s Store) readRecords(session string) ([]*Record, error) {
 			return nil, fmt.Errorf("cannot read record %q: %w; remove it, or its session", f, err)
 		}
 		if r.Format != RecordFormat {
-			return nil, fmt.Errorf("cannot read record %q: it has format %d, this version knows %d", f, r.Format, RecordFormat)
+			return nil, fmt.Errorf("cannot read record %q: it has format %d, but this version supports %d", f, r.Format, RecordFormat)
 		}
 		if slices.ContainsFunc(r.Traffic, func(s Series) bool { return len(s.Sent) != len(s.Arrived) }) {
-			return nil, fmt.Errorf("cannot read record %q: it is not whole; remove it, or its session", f)
+			return nil, fmt.Errorf("cannot read record %q: it is incomplete; remove it, or its session", f)
 		}
 		out = append(out, r)
 	}

@@ -115,7 +115,7 @@ func (a *Testbed) startCluster(ctx context.Context) error {
 	for _, id := range controllers() {
 		n := a.net.Node(id)
 		if n == nil {
-			return fmt.Errorf("cannot play: the topology has no node %s", id)
+			return fmt.Errorf("cannot run the drill: the topology has no node %s", id)
 		}
 		if !a.deployed {
 			// In a deployed lab, the controllers are already running and use the host's disk.
@@ -210,7 +210,7 @@ func (a *Testbed) Close() error {
 // reset returns the lab to its initial state: the cluster is healthy, has the lab's base inventory
 // and announces no rules.
 func (a *Testbed) reset(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the lab is not as it should be after %s", readyTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the lab did not return to its initial state within %s", readyTimeout))
 	defer cancel()
 	if err := a.retry(ctx, a.checkHealthy); err != nil {
 		return err
@@ -261,7 +261,7 @@ func (a *Testbed) checkHealthy(ctx context.Context) error {
 	for _, n := range s.GetNodes() {
 		switch {
 		case !n.GetAnswered() || !n.GetServing():
-			return fmt.Errorf("node %s does not serve: %s %s", n.GetId(), n.GetDetail(), n.GetUnready())
+			return fmt.Errorf("node %s is not serving: %s %s", n.GetId(), n.GetDetail(), n.GetUnready())
 		case n.GetSessionsEstablished() < n.GetSessionsWanted():
 			return fmt.Errorf("node %s has %d of %d sessions with routers", n.GetId(), n.GetSessionsEstablished(), n.GetSessionsWanted())
 		}

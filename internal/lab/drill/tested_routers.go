@@ -83,7 +83,7 @@ func (r *Report) routerEvidence(first *Record, t TestedRouter) profile.Evidence 
 	}
 	enforcement := r.enforcementStep(t.Router)
 	e.Enforced = enforcement.Result == profile.Passed
-	received := profile.Step{Name: "received", Result: profile.Skipped, Seen: "a drill does not read the router's table: docs/contributing/record-a-router-run does"}
+	received := profile.Step{Name: "received", Result: profile.Skipped, Seen: "a drill does not read the router's table; use docs/contributing/record-a-router-run"}
 	if e.Enforced {
 		received = profile.Step{Name: "received", Result: profile.Passed, Seen: "the router enforced the rules"}
 	}
@@ -95,7 +95,7 @@ func (r *Report) routerEvidence(first *Record, t TestedRouter) profile.Evidence 
 // router were stopped. That proves enforcement, because nothing else on their path discards
 // packets.
 func (r *Report) enforcementStep(router string) profile.Step {
-	step := profile.Step{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was answered with a rule"}
+	step := profile.Step{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was mitigated with a rule"}
 	var seen []string
 	for _, run := range r.Runs {
 		i := slices.IndexFunc(run.Record.Routers, func(t TestedRouter) bool { return t.Router == router })
@@ -115,7 +115,7 @@ func (r *Report) enforcementStep(router string) profile.Step {
 			if t.Effective == nil {
 				step.Result = profile.Failed
 			}
-			seen = append(seen, fmt.Sprintf("%s, %s: %d of %d packets arrived from %s after the decision on", run.Record.Scenario, t.Attack, arrived, sent, from-*t.Decided))
+			seen = append(seen, fmt.Sprintf("%s, %s: %d of %d packets arrived, counted from %s after the decision", run.Record.Scenario, t.Attack, arrived, sent, from-*t.Decided))
 		}
 	}
 	if len(seen) > 0 {
@@ -145,7 +145,7 @@ func writeEvidence(dir string, r *Report) error {
 			err = os.WriteFile(filepath.Join(dir, router+".profile.json"), append(text, '\n'), 0o640)
 		}
 		if err != nil {
-			return fmt.Errorf("cannot write what the drill showed of router %s: %w", router, err)
+			return fmt.Errorf("cannot write the drill's results for router %s: %w", router, err)
 		}
 	}
 	return nil

@@ -117,7 +117,7 @@ func (t *transitLink) edgeAddress() (out netip.Addr, err error) {
 			}
 		}
 		if err == nil && !out.IsValid() {
-			err = errors.New("there is none")
+			err = errors.New("the interface has no IPv4 address")
 		}
 		return err
 	})
@@ -213,7 +213,7 @@ func (t *transitLink) checkReady(context.Context) error {
 		select {
 		case err := <-one.ended:
 			one.ended <- err
-			return fmt.Errorf("a BGP daemon has ended: %w", err)
+			return fmt.Errorf("a BGP daemon has exited: %w", err)
 		default:
 		}
 	}
@@ -263,7 +263,7 @@ func (t *transitLink) close(ctx context.Context) error {
 	if t == nil {
 		return nil
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("blackholes are left after the scenario"))
+	limited, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("blackhole routes remain after the scenario"))
 	defer cancel()
 	err := t.testbed.retry(limited, func(context.Context) error {
 		for _, n := range []*topology.Node{t.provider, t.edge} {
@@ -345,7 +345,7 @@ func (p *scenarioRun) reportLoad(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			p.recordError(fmt.Errorf("cannot report how full the transit circuit to %s is: %w", name, err))
+			p.recordError(fmt.Errorf("cannot report the load of the transit circuit to %s: %w", name, err))
 			return
 		}
 		if now := rate >= fullLinkShare*p.transit.Limit; now != full {

@@ -82,7 +82,7 @@ func (p *scenarioRun) recordMitigationChanges(m *pb.Mitigation, known map[string
 		}
 	}
 	if m.GetPhase() == "over" && k.phase != "over" {
-		p.recordEvent(Event{At: p.offset(m.GetEndedAt()), Kind: Removed, Who: m.GetEndedBy(), Mitigation: m.GetId(), Text: m.GetId() + " is over: " + m.GetEnd()})
+		p.recordEvent(Event{At: p.offset(m.GetEndedAt()), Kind: Removed, Who: m.GetEndedBy(), Mitigation: m.GetId(), Text: m.GetId() + " has ended: " + m.GetEnd()})
 	}
 	k.phase = m.GetPhase()
 	p.recordOperatorActions(m)
@@ -105,7 +105,7 @@ func (p *scenarioRun) recordDecision(m *pb.Mitigation, k *mitigationProgress) {
 			e.At = p.offset(m.GetApprovedAt())
 		}
 		e.Rules = m.GetRules()
-		e.Kind, e.Text = Decided, "decides "+m.GetId()+": "+summary
+		e.Kind, e.Text = Decided, "starts "+m.GetId()+": "+summary
 		p.recordEvent(e)
 	}
 }

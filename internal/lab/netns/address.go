@@ -56,7 +56,7 @@ func ParseRoute(text string) (Route, error) {
 	}
 	g, err := netip.ParseAddr(gateway)
 	if err != nil || g.Is4() != p.Addr().Is4() {
-		return Route{}, fmt.Errorf("%q has no gateway of the prefix's family, e.g. 203.0.113.0/24=192.0.2.1, and not the word local", text)
+		return Route{}, fmt.Errorf("%q has an invalid gateway; use an address of the prefix's family, e.g. 203.0.113.0/24=192.0.2.1, or the word local", text)
 	}
 	return Route{p, g}, nil
 }

@@ -115,7 +115,7 @@ func replaceNftTables(nat []string, mirrors []Mirror) error {
 	}
 	c, err := nftables.New()
 	if err != nil {
-		return fmt.Errorf("cannot speak with nftables: %w", err)
+		return fmt.Errorf("cannot connect to nftables: %w", err)
 	}
 	if len(nat) > 0 {
 		addMasqueradeRules(c, nat)

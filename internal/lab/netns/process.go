@@ -91,7 +91,7 @@ func (p *Process) Wait(ctx context.Context) (int, error) {
 func (p *Process) Check() error {
 	select {
 	case <-p.ended:
-		return fmt.Errorf("%s has ended (%s): %s", p.name, p.State(), strings.Join(p.Tail(5), " | "))
+		return fmt.Errorf("%s has exited (%s): %s", p.name, p.State(), strings.Join(p.Tail(5), " | "))
 	default:
 		return nil
 	}

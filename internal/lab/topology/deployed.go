@@ -66,7 +66,7 @@ func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 	}
 	t, err := LoadAny(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; --topology says where the file of lab %q is now", err, lab)
+		return nil, fmt.Errorf("%w; use --topology to give the current path of the topology file of lab %q", err, lab)
 	}
 	if err != nil {
 		return nil, err
@@ -74,14 +74,14 @@ func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 	t.deployed = deployed
 	for _, n := range t.Nodes {
 		if len(deployed[n.Name]) == 0 {
-			return nil, fmt.Errorf("lab %q has no container of node %s: deploy it whole, with containerlab deploy --reconfigure -t %s", lab, n.Name, file)
+			return nil, fmt.Errorf("lab %q has no container for node %s: redeploy the whole lab with containerlab deploy --reconfigure -t %s", lab, n.Name, file)
 		}
 		for _, c := range deployed[n.Name] {
 			switch kind := c.Config.Labels[kindLabel]; {
 			case !c.State.Running:
-				return nil, fmt.Errorf("node %s of lab %q does not run: see docker logs %s", n.Name, lab, c.name())
+				return nil, fmt.Errorf("node %s of lab %q is not running: see docker logs %s", n.Name, lab, c.name())
 			case kind != cmp.Or(n.Kind, kindLinux):
-				return nil, fmt.Errorf("node %s of lab %q is of kind %q, and of another one in %s: deploy it again", n.Name, lab, kind, file)
+				return nil, fmt.Errorf("node %s of lab %q was deployed as kind %q but has a different kind in %s: redeploy the lab", n.Name, lab, kind, file)
 			}
 		}
 	}
@@ -95,7 +95,7 @@ func (c *container) name() string { return strings.TrimPrefix(c.Name, "/") }
 func listContainers(ctx context.Context, lab string) ([]container, error) {
 	ids, err := runDocker(ctx, "ps", "--all", "--quiet", "--no-trunc", "--filter", "label="+labLabel)
 	if errors.Is(err, exec.ErrNotFound) {
-		return nil, fmt.Errorf("cannot find lab %q: this machine has no docker command; play on the machine where containerlab deployed the lab, or without --deployed", lab)
+		return nil, fmt.Errorf("cannot find lab %q: docker is not installed; run this on the machine where containerlab deployed the lab, or without --deployed", lab)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot find lab %q: the Docker engine that containerlab deployed it with must run here: %w", lab, err)
@@ -107,7 +107,7 @@ func listContainers(ctx context.Context, lab string) ([]container, error) {
 			return nil, err
 		}
 		if err := json.Unmarshal(text, &all); err != nil {
-			return nil, fmt.Errorf("cannot read what docker inspect says: %w", err)
+			return nil, fmt.Errorf("cannot parse the output of docker inspect: %w", err)
 		}
 	}
 	labs := map[string]bool{}
@@ -122,9 +122,9 @@ func listContainers(ctx context.Context, lab string) ([]container, error) {
 	}
 	switch {
 	case len(labs) == 0:
-		return nil, fmt.Errorf("cannot find lab %q: containerlab has deployed none here; begin with containerlab deploy -t FILE", lab)
+		return nil, fmt.Errorf("cannot find lab %q: containerlab has deployed no lab on this machine; first run containerlab deploy -t FILE", lab)
 	case len(out) == 0:
-		return nil, fmt.Errorf("cannot find lab %q: deployed here: %s (the name at the top of the file)", lab, strings.Join(slices.Sorted(maps.Keys(labs)), ", "))
+		return nil, fmt.Errorf("cannot find lab %q: the deployed labs are %s (by the name key of the topology file)", lab, strings.Join(slices.Sorted(maps.Keys(labs)), ", "))
 	}
 	return out, nil
 }
@@ -159,7 +159,7 @@ func (n *Node) restartContainers() error {
 	}
 	pid, err := strconv.ParseInt(strings.Fields(out + " ?")[0], 10, 64)
 	if err != nil || pid == 0 {
-		return fmt.Errorf("node %s ended again: see docker logs %s", n.Name(), n.containers[0])
+		return fmt.Errorf("node %s exited right after it was started: see docker logs %s", n.Name(), n.containers[0])
 	}
 	n.pid.Store(pid)
 	return nil
@@ -246,7 +246,7 @@ func (n *Network) filterLinks(a, b string, on bool) error {
 	}
 	ends = slices.DeleteFunc(ends, func(e Endpoint) bool { return n.Node(e.Node) == nil || n.Node(e.Node).Foreign() })
 	if len(ends) == 0 {
-		return fmt.Errorf("cannot cut the link between %q and %q: there is none with an end at a node of kind linux", a, b)
+		return fmt.Errorf("cannot cut the link between %q and %q: they share no link with an endpoint on a node of kind linux", a, b)
 	}
 	var errs []error
 	for _, e := range ends {
@@ -261,7 +261,7 @@ func (n *Network) filterLinks(a, b string, on bool) error {
 func (n *Network) filterPair(a, b string, on bool) error {
 	ends := []*Node{n.Node(a), n.Node(b)}
 	if ends[0] == nil || ends[1] == nil || ends[0] == ends[1] {
-		return fmt.Errorf("cannot part %q and %q: these are not two nodes", a, b)
+		return fmt.Errorf("cannot partition %q from %q: name two different nodes of the lab", a, b)
 	}
 	var errs []error
 	done := false
@@ -275,7 +275,7 @@ func (n *Network) filterPair(a, b string, on bool) error {
 		done = true
 	}
 	if !done {
-		return fmt.Errorf("cannot part %q and %q: neither is a running node of kind linux", a, b)
+		return fmt.Errorf("cannot partition %q from %q: neither is a running node of kind linux", a, b)
 	}
 	return errors.Join(errs...)
 }

@@ -54,7 +54,7 @@ func (n *Network) limitLinks(ctx context.Context, from, to string, bits uint64, 
 		}
 	}
 	if !found {
-		return fmt.Errorf("cannot limit the link from %q to %q: there is none", from, to)
+		return fmt.Errorf("cannot limit the link from %q to %q: there is no such link", from, to)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func load(path string, t *Topology) (*Topology, error) {
 		return nil, fmt.Errorf("cannot read the topology: %w", err)
 	}
 	if t.Dir, err = filepath.Abs(filepath.Dir(path)); err != nil {
-		return nil, fmt.Errorf("cannot tell where %q lies: %w", path, err)
+		return nil, fmt.Errorf("cannot resolve the path %q: %w", path, err)
 	}
 	if err := t.read(path, data); err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (t *Topology) read(file string, data []byte) error {
 func readName(s *strict.Section, key, pattern string) string {
 	text := s.Text(key)
 	if !regexp.MustCompile(pattern).MatchString(text) {
-		s.Bad(key, "%q is no such name; it must match %s", text, pattern)
+		s.Bad(key, "%q is not a valid name; it must match %s", text, pattern)
 	}
 	return text
 }
@@ -102,7 +102,7 @@ func readManagement(s *strict.Section, t *Topology) {
 		s.Bad("ipv4-subnet", "must be an IPv4 network such as 10.250.0.0/24")
 	}
 	if t.Gateway, err = netip.ParseAddr(s.Text("ipv4-gw")); err != nil || !t.Management.Contains(t.Gateway) {
-		s.Bad("ipv4-gw", "must be an address in %s that no node has; without it Docker takes the first one", t.Management)
+		s.Bad("ipv4-gw", "must be an address in %s that no node uses; by default Docker would use the first address", t.Management)
 	}
 	s.Done()
 }
@@ -123,7 +123,7 @@ func readNodes(s *strict.Section, t *Topology) {
 	}
 	all, ok := s.Sub("nodes")
 	if !ok {
-		s.Bad("nodes", "are missing; a lab has at least one")
+		s.Bad("nodes", "are missing; a lab needs at least one")
 		return
 	}
 	taken := map[string]string{t.Gateway.String(): "the gateway"}
@@ -138,7 +138,7 @@ func readNodes(s *strict.Section, t *Topology) {
 		spec := readNode(n, common, name, t)
 		address := spec.Management.String()
 		if other, twice := taken[address]; twice && spec.Management.IsValid() {
-			n.Bad("mgmt-ipv4", "%s is also that of %s", address, other)
+			n.Bad("mgmt-ipv4", "%s is already used by %s", address, other)
 		}
 		taken[address] = name
 		t.Nodes = append(t.Nodes, spec)
@@ -153,7 +153,7 @@ const kindLinux = "linux"
 func readCommon(s *strict.Section, common *Spec) {
 	readShared(s, common, bindBase{})
 	if len(common.Binds) > 0 {
-		s.Bad("binds", "are read at the nodes only; write them there")
+		s.Bad("binds", "can be set only on individual nodes; move them there")
 	}
 	s.Done()
 }
@@ -186,7 +186,7 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	for _, line := range s.Texts("exec") {
 		argv, err := splitCommandLine(line.Value)
 		if err != nil || len(argv) == 0 {
-			line.Bad("%q is no command line: %v", line.Value, err)
+			line.Bad("%q is not a valid command line: %v", line.Value, err)
 			continue
 		}
 		spec.Exec = append(spec.Exec, argv)
@@ -218,7 +218,7 @@ func readShared(s *strict.Section, spec *Spec, d bindBase) {
 		if text := s.Text(key); text != "" {
 			argv, err := splitCommandLine(text)
 			if err != nil {
-				s.Bad(key, "%q is no command line: %s", text, err)
+				s.Bad(key, "%q is not a valid command line: %s", text, err)
 			}
 			*to = argv
 		}
@@ -316,12 +316,12 @@ func readLinks(s *strict.Section, t *Topology) {
 		for i, e := range ends {
 			both[i] = readEndpoint(e, t)
 			if taken[both[i]] {
-				e.Bad("%s has a link already; take another interface", e.Value)
+				e.Bad("%s already has a link; use another interface", e.Value)
 			}
 			taken[both[i]] = true
 		}
 		if both[0].Node == both[1].Node {
-			l.Bad("endpoints", "are both at %s; a link is between two nodes", both[0].Node)
+			l.Bad("endpoints", "are both on %s; a link must connect two different nodes", both[0].Node)
 		}
 		l.Done()
 		t.Links = append(t.Links, Link{both[0], both[1]})
@@ -339,7 +339,7 @@ func readEndpoint(e strict.Item, t *Topology) Endpoint {
 	}
 	switch {
 	case port == managementInterface:
-		e.Bad("%s is the interface in the management network; take eth1 or higher", port)
+		e.Bad("%s is the management interface; use eth1 or higher", port)
 	case t.isForeign(node): // other kinds have other naming rules
 	case !regexp.MustCompile(interfacePattern).MatchString(port):
 		e.Bad("%q is not NODE:INTERFACE, e.g. edge1:eth1", e.Value)
@@ -370,7 +370,7 @@ func splitCommandLine(line string) ([]string, error) {
 			quote = c
 			open = true
 		case strings.ContainsRune("$\\`", c):
-			return nil, fmt.Errorf("%q has no meaning here; there is no shell", c)
+			return nil, fmt.Errorf("%q is not supported, because the command is not run by a shell", c)
 		case unicode.IsSpace(c):
 			if open {
 				out = append(out, b.String())

@@ -53,13 +53,13 @@ func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
 	n := &Network{topology: t, options: o}
 	for _, name := range o.Without {
 		if !slices.ContainsFunc(t.Nodes, func(s Spec) bool { return s.Name == name }) {
-			return nil, fmt.Errorf("cannot leave out %q: there is no such node", name)
+			return nil, fmt.Errorf("cannot omit node %q: there is no such node", name)
 		}
 	}
 	for _, step := range []func(context.Context) error{n.prepareDirectory, n.createNamespaces, n.createLinks, n.mountRoots, n.runExecLines, n.publishPorts, n.startMainProcesses} {
 		err := step(ctx)
 		if ctx.Err() != nil {
-			err = fmt.Errorf("the lab was ended before it was up: %w", context.Cause(ctx))
+			err = fmt.Errorf("the lab was stopped before it was up: %w", context.Cause(ctx))
 		}
 		if err != nil {
 			return nil, errors.Join(err, n.Close())
@@ -84,7 +84,7 @@ func Possible() error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("cannot make a lab here: it needs %s", strings.Join(missing, ", "))
+	return fmt.Errorf("cannot create a lab on this machine: it needs %s", strings.Join(missing, ", "))
 }
 
 func (n *Network) log(format string, args ...any) {
@@ -113,7 +113,7 @@ func (n *Network) prepareDirectory(context.Context) error {
 		err = os.MkdirAll(n.options.Dir, 0o700)
 	}
 	if err != nil {
-		return fmt.Errorf("cannot make the directory of the lab: %w", err)
+		return fmt.Errorf("cannot create the lab directory: %w", err)
 	}
 	return Prepare(n.topology, n.options.Dir)
 }
@@ -210,7 +210,7 @@ func (n *Network) publishPorts(context.Context) error {
 			r, err := node.ns.Relay(p.Host, netip.Addr{}, netip.AddrPortFrom(node.spec.Management, p.Node))
 			if err != nil {
 				if errors.Is(err, syscall.EADDRINUSE) {
-					err = errors.New("somebody listens there, perhaps another lab: of two only one can be reached from this machine, so end that one first")
+					err = errors.New("already in use, perhaps by another lab; only one lab can be reached from this machine, so stop the other one first")
 				}
 				return fmt.Errorf("node %s: port %s: %w", node.Name(), p.Host, err)
 			}
@@ -297,7 +297,7 @@ func (n *Network) setLinkState(a, b, state string) error {
 		}
 	}
 	if len(lines) == 0 {
-		return fmt.Errorf("cannot set a link %s: there is none between %q and %q", state, a, b)
+		return fmt.Errorf("cannot set a link %s: there is no link between %q and %q", state, a, b)
 	}
 	return n.patchPanel.Batch(lines...)
 }
@@ -337,7 +337,7 @@ func (n *Network) Heal(a, b string) error {
 func (n *Network) partitionTableName(a, b string) (string, error) {
 	i, j := slices.Index(n.nodes, n.Node(a)), slices.Index(n.nodes, n.Node(b))
 	if i < 0 || j < 0 || i == j {
-		return "", fmt.Errorf("cannot part %q and %q: these are not two nodes", a, b)
+		return "", fmt.Errorf("cannot partition %q from %q: name two different nodes of the lab", a, b)
 	}
 	return fmt.Sprintf("parted_%d_%d", min(i, j), max(i, j)), nil
 }

@@ -64,7 +64,7 @@ func Prepare(t *Topology, dir string) error {
 		for _, b := range n.Binds {
 			if strings.HasPrefix(b.Source, nodeDirVariable) {
 				if err := os.MkdirAll(expandDirVariables(b.Source, dir, n.Name), 0o700); err != nil {
-					return fmt.Errorf("cannot make a directory of node %s: %w", n.Name, err)
+					return fmt.Errorf("cannot create a directory for node %s: %w", n.Name, err)
 				}
 			}
 		}

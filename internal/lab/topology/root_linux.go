@@ -33,7 +33,7 @@ func missingRequirements() []string {
 func (n *Node) mountRoot() error {
 	base := filepath.Join(n.Dir(), "root")
 	if err := os.MkdirAll(base, 0o755); err != nil {
-		return fmt.Errorf("cannot make the node's directory: %w", err)
+		return fmt.Errorf("cannot create the node's directory: %w", err)
 	}
 	return n.ns.Do(func() error {
 		if err := unix.Mount("tmpfs", base, "tmpfs", 0, "size=1m,mode=755"); err != nil {
@@ -83,7 +83,7 @@ func (n *Node) mountHostDirs(base string) error {
 				flags = unix.MS_BIND // recursion would mount base in itself
 			}
 			if err := errors.Join(os.Mkdir(to, 0o755), unix.Mount(from, to, "", flags, "")); err != nil {
-				return fmt.Errorf("cannot show %s: %w", from, err)
+				return fmt.Errorf("cannot bind-mount %s: %w", from, err)
 			}
 		}
 	}

@@ -6,4 +6,4 @@ import "errors"
 
 func missingRequirements() []string { return []string{"Linux"} }
 
-func (*Node) mountRoot() error { return errors.New("mounts of a node's own need Linux") }
+func (*Node) mountRoot() error { return errors.New("per-node mounts require Linux") }

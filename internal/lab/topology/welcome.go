@@ -9,8 +9,8 @@ import (
 // SupportedKeysHelp returns help text that lists the keys that a topology file may contain.
 func Subset() string {
 	return `A topology has name, mgmt (network, ipv4-subnet, ipv4-gw) and topology (defaults, kinds with linux, nodes,
-links). A node, of kind linux, has mgmt-ipv4, entrypoint, cmd, exec, env, binds, sysctls, ports and labels; defaults and linux hold
-all but mgmt-ipv4, exec, binds and ports. A link has two endpoints, NODE:INTERFACE. Anything else is refused. These have a meaning for containers only:
+links). A node, of kind linux, has mgmt-ipv4, entrypoint, cmd, exec, env, binds, sysctls, ports and labels; defaults and linux accept
+all but mgmt-ipv4, exec, binds and ports. A link has two endpoints, NODE:INTERFACE. Anything else is refused. These keys apply only to containers:
 ` + strings.Join(containerOnlyKeys(), ", ") + ".\n"
 }
 
@@ -50,7 +50,7 @@ func (n *Network) Welcome(command string) string {
 Logs: %s
 To run something on a node, as root: ip netns exec NAMESPACE COMMAND
 %s
-Ctrl-C ends the lab and removes all of it.
+Ctrl-C stops the lab and removes it completely.
 `, filepath.Join(n.options.Dir, "NODE", "log"), n.namespaceList())
 }
 

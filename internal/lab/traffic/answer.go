@@ -24,14 +24,14 @@ func (a Answer) serve(ctx context.Context) error {
 	if a.Kind == DNS {
 		c, err := cfg.ListenPacket(ctx, "udp", a.At.String())
 		if err != nil {
-			return fmt.Errorf("cannot answer %s: %w", a.Kind, err)
+			return fmt.Errorf("cannot serve %s: %w", a.Kind, err)
 		}
 		defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 		return ignoreShutdownError(ctx, answerDNS(c))
 	}
 	l, err := cfg.Listen(ctx, "tcp", a.At.String())
 	if err != nil {
-		return fmt.Errorf("cannot answer %s: %w", a.Kind, err)
+		return fmt.Errorf("cannot serve %s: %w", a.Kind, err)
 	}
 	var open sync.WaitGroup
 	defer open.Wait()

@@ -110,10 +110,10 @@ func forEachPacket(block []byte, indexes []int, each func(time.Time, []byte)) {
 func openRing(indexes []int) (fd int, ring []byte, err error) {
 	fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return 0, nil, wrapWithPrivilegeHint("cannot see packets", err)
+		return 0, nil, wrapWithPrivilegeHint("cannot capture packets", err)
 	}
 	fail := func(err error) (int, []byte, error) {
-		return 0, nil, errors.Join(fmt.Errorf("cannot see packets: %w", err), unix.Close(fd))
+		return 0, nil, errors.Join(fmt.Errorf("cannot capture packets: %w", err), unix.Close(fd))
 	}
 	req := unix.TpacketReq3{
 		Block_size: blockSize, Block_nr: blockCount, Frame_size: 2048, Frame_nr: blockSize / 2048 * blockCount, Retire_blk_tov: retireMillis,
@@ -166,11 +166,11 @@ func interfaceIndexes(names []string) ([]int, error) {
 	}
 	for _, name := range names {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("there is no interface %q here; there are %s", name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("there is no interface %q; the interfaces are %s", name, strings.Join(known, ", "))
 		}
 	}
 	if len(out) == 0 {
-		return nil, errors.New("there is no interface here but the loopback")
+		return nil, errors.New("there is no interface other than the loopback")
 	}
 	return out, nil
 }

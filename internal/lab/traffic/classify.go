@@ -28,7 +28,7 @@ func newClassifier(s *Spec) (*classifier, error) {
 	for _, w := range s.Watches {
 		m, err := flowspec.ParseMatch(w.Match)
 		if err != nil {
-			return nil, fmt.Errorf("cannot watch for %s: %w", w.Class, err)
+			return nil, fmt.Errorf("cannot count packets of class %s: %w", w.Class, err)
 		}
 		c.watches = append(c.watches, parsedWatch{w.Class, m})
 	}

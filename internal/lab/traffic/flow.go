@@ -202,7 +202,7 @@ func (f *Flow) checkSize() error {
 		}
 	}
 	if info.OnlyFragments && f.Size <= mtu {
-		return fmt.Errorf("size %d: what is longer than %d octets is sent in fragments, so write more for %s", f.Size, mtu, f.Vector)
+		return fmt.Errorf("size %d: only packets longer than %d octets are fragmented, so write a larger size for %s", f.Size, mtu, f.Vector)
 	}
 	return nil
 }

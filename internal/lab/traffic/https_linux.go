@@ -54,7 +54,7 @@ func (t *Trip) httpsClient() (sendRequest func(context.Context) error, closeConn
 		}
 		n, err := io.Copy(io.Discard, response.Body)
 		if err == nil && (response.StatusCode != http.StatusOK || n != int64(t.Download)) {
-			err = fmt.Errorf("the answer is %q with %d bytes", response.Status, n)
+			err = fmt.Errorf("unexpected HTTP response %q with %d bytes", response.Status, n)
 		}
 		return errors.Join(err, response.Body.Close())
 	}
@@ -145,7 +145,7 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 	cfg.SetMultipathTCP(false) // MPTCP sockets have no pacing rate
 	listener, err := cfg.Listen(ctx, "tcp", a.At.String())
 	if err != nil {
-		return fmt.Errorf("cannot answer %s: %w", a.Kind, err)
+		return fmt.Errorf("cannot serve %s: %w", a.Kind, err)
 	}
 	zeros := make([]byte, MaxTransfer)
 	server := &http.Server{

@@ -28,13 +28,13 @@ func (p *pcapReader) next() (time.Time, []byte, error) {
 		r, err := p.file.Next()
 		switch {
 		case errors.Is(err, io.ErrUnexpectedEOF):
-			return time.Time{}, nil, errors.New("it breaks off in the middle of a packet")
+			return time.Time{}, nil, errors.New("the file is truncated in the middle of a packet")
 		case errors.Is(err, capture.ErrFormat), r.Length > maxRecordLength:
 			return time.Time{}, nil, errors.New("the file is damaged")
 		case err != nil:
 			return time.Time{}, nil, err
 		case !capture.Known(r.Link):
-			return time.Time{}, nil, fmt.Errorf("packets of link type %d are not known: record with Ethernet or raw IP", r.Link)
+			return time.Time{}, nil, fmt.Errorf("link type %d is not supported: record with Ethernet or raw IP", r.Link)
 		}
 		frame := make([]byte, r.Length)
 		copy(frame, r.Data)

@@ -36,10 +36,10 @@ func (r *Recording) check() error {
 		return err
 	}
 	if !r.To.IsValid() {
-		return errors.New("the destination is missing: write the address or prefix of a lab, which takes the place of the recorded ones")
+		return errors.New("the destination is missing: write the address or prefix in a lab that replaces the recorded destinations")
 	}
 	if r.From.IsValid() && r.From.Addr().Is4() != r.To.Addr().Is4() {
-		return fmt.Errorf("from %s and to %s are of different families", r.From, r.To)
+		return fmt.Errorf("from %s and to %s are in different address families", r.From, r.To)
 	}
 	if r.Speed < 0 || r.Speed > 1000 {
 		return fmt.Errorf("speed %g: write a number above 0, at most 1000", r.Speed)

@@ -132,11 +132,11 @@ func (o *rawSender) open(to netip.Addr) error {
 	}
 	probe, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return fmt.Errorf("cannot look for a way to %s: %w", to, err)
+		return fmt.Errorf("cannot look up the route to %s: %w", to, err)
 	}
 	defer unix.Close(probe) //nolint:errcheck // nothing was sent
 	if err := unix.Connect(probe, sockaddr(to, 9)); err != nil {
-		return fmt.Errorf("there is no way from here to %s: %w", to, err)
+		return fmt.Errorf("there is no route to %s: %w", to, err)
 	}
 	return nil
 }

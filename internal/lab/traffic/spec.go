@@ -106,7 +106,7 @@ func (s *Spec) checkRate() error {
 			}
 		}
 		if sum > MaxPacketsPerSecond {
-			return fmt.Errorf("%s after the begin the flows send %d packets a second together: at most %d are allowed, lower pps or let one start later",
+			return fmt.Errorf("at %s the flows send %d packets per second in total, but the limit is %d: lower pps or start a flow later",
 				at.Start, sum, MaxPacketsPerSecond)
 		}
 	}
@@ -158,12 +158,12 @@ func (f *Flow) checkAddresses() error {
 	}
 	for _, p := range slices.Concat(f.Destinations, f.Sources) {
 		if !p.IsValid() {
-			return errors.New("an empty destination or source: write an address or a prefix")
+			return errors.New("a destination or source is empty: write an address or a prefix")
 		}
 	}
 	for _, p := range f.Destinations {
 		if len(f.Sources) > 0 && !slices.ContainsFunc(f.Sources, func(s Prefix) bool { return s.Addr().Is4() == p.Addr().Is4() }) {
-			return fmt.Errorf("sources: none is of the family of destination %s", p)
+			return fmt.Errorf("sources: none has the address family of destination %s", p)
 		}
 	}
 	for _, p := range slices.Concat(f.SourcePorts, f.DestinationPorts) {
@@ -182,10 +182,10 @@ func (t *Trip) check() error {
 		return fmt.Errorf("kind %q: write one of tcp, bgp, dns, ping, pmtud, traceroute, https, bulk", t.Kind)
 	}
 	if !t.To.IsValid() || t.To.IsUnspecified() {
-		return errors.New("to is missing: write the address that is asked")
+		return errors.New("to is missing: write the address to probe")
 	}
 	if t.From.IsValid() && t.From.Is4() != t.To.Is4() {
-		return fmt.Errorf("from %s and to %s are of different families", t.From, t.To)
+		return fmt.Errorf("from %s and to %s are in different address families", t.From, t.To)
 	}
 	return cmp.Or(t.checkNumbers(), t.checkTransfer())
 }
@@ -196,9 +196,9 @@ func (t *Trip) checkTransfer() error {
 	seconds := min(cmp.Or(t.Every, defaultTripInterval).Seconds(), 1)
 	switch {
 	case hasKeys && !t.UsesTLS():
-		return errors.New("only https and bulk have upload, download, congestion and sources")
+		return errors.New("upload, download, congestion and sources apply only to https and bulk")
 	case min(t.Upload, t.Download) < 0 || float64(max(t.Upload, t.Download)) > MaxTransfer*seconds:
-		return fmt.Errorf("upload %d, download %d: write at most %d bytes for a request, and for a second", t.Upload, t.Download, MaxTransfer)
+		return fmt.Errorf("upload %d, download %d: write at most %d bytes per request and per second", t.Upload, t.Download, MaxTransfer)
 	case !slices.Contains([]string{"", "cubic", "bbr", "reno"}, t.Congestion):
 		return fmt.Errorf("congestion %q: write cubic, bbr or reno", t.Congestion)
 	case slices.ContainsFunc(t.Sources, func(p Prefix) bool { return !p.Addr().Is4() || !t.To.Is4() }):
@@ -211,14 +211,14 @@ func (t *Trip) checkNumbers() error {
 	badInterval := t.Every != 0 && t.Every < minTripInterval
 	badTimeout := t.Patience < 0 || t.Patience > time.Minute
 	if badInterval || badTimeout {
-		return fmt.Errorf("every %s, patience %s: write at least %s for the one, and at most 1m for the other", t.Every, t.Patience, minTripInterval)
+		return fmt.Errorf("every %s, patience %s: every must be at least %s, and patience at most 1m", t.Every, t.Patience, minTripInterval)
 	}
 	sizeOutOfRange := t.Size < 576 || t.Size > mtu
 	if t.Size != 0 && (t.Kind != PMTUD || sizeOutOfRange) {
-		return fmt.Errorf("size %d: only pmtud has one, from 576 to %d octets", t.Size, mtu)
+		return fmt.Errorf("size %d: only pmtud accepts a size, from 576 to %d octets", t.Size, mtu)
 	}
 	if (t.Kind == Traceroute) != (t.Hops != 0) || t.Hops < 0 || t.Hops > maxHops {
-		return fmt.Errorf("hops %d: traceroute needs them, from 1 to %d, and nothing else has any", t.Hops, maxHops)
+		return fmt.Errorf("hops %d: traceroute requires 1 to %d hops, and other kinds accept none", t.Hops, maxHops)
 	}
 	return nil
 }

@@ -24,5 +24,5 @@ func Capture(context.Context, []string, func(time.Time, []byte)) error { return 
 func (Answer) serveHTTPS(context.Context) error { return needsLinuxError() }
 
 func needsLinuxError() error {
-	return errors.Join(errors.New("cannot send or see packets: only Linux has the sockets for it"), errors.ErrUnsupported)
+	return errors.Join(errors.New("cannot send or capture packets: this requires Linux"), errors.ErrUnsupported)
 }

@@ -87,7 +87,7 @@ func randomSource(sources []Prefix) netip.Addr {
 func (t *Trip) checkSourceAddress() error {
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(t.From, 0)))
 	if err != nil {
-		return fmt.Errorf("cannot ask from %s: %w: is it an address of this node?", t.From, err)
+		return fmt.Errorf("cannot send from %s: %w: is it an address of this node?", t.From, err)
 	}
 	return c.Close()
 }
@@ -150,7 +150,7 @@ func expectEcho(c net.Conn, message []byte) error {
 		return err
 	}
 	if !bytes.Equal(answer, message) {
-		return errors.New("another answer")
+		return errors.New("the reply differs from the request")
 	}
 	return nil
 }
@@ -282,7 +282,7 @@ func (t *Trip) probeICMPError(ctx context.Context) error {
 	defer c.Close() //nolint:errcheck // the answer is here, or never comes
 	udpConn, ok := c.(*net.UDPConn)
 	if !ok {
-		return errors.New("this is no UDP")
+		return errors.New("not a UDP socket")
 	}
 	raw, err := udpConn.SyscallConn()
 	if err != nil {
@@ -302,7 +302,7 @@ func (t *Trip) probeICMPError(ctx context.Context) error {
 	if _, err := c.Write(make([]byte, length)); err != nil && !errors.Is(err, unix.EMSGSIZE) {
 		return err
 	}
-	result := errors.New("nothing came back")
+	result := errors.New("no reply")
 	err = raw.Read(func(fd uintptr) bool {
 		result = t.readErrorQueue(int(fd))
 		return !errors.Is(result, unix.EAGAIN)
@@ -360,7 +360,7 @@ func (t *Trip) readErrorQueue(fd int) error {
 		if tooBig := number == unix.EMSGSIZE; tooBig == (t.Kind == PMTUD) {
 			return nil
 		}
-		return fmt.Errorf("told something else: %w", number)
+		return fmt.Errorf("unexpected ICMP error: %w", number)
 	}
-	return errors.New("told by nobody")
+	return errors.New("no ICMP error received")
 }

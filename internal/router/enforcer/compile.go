@@ -98,7 +98,7 @@ func decodeActions(r *flowspec.Rule) ruleActions {
 			w.refused = fmt.Sprintf("%q: this router has no VRFs", a)
 		case flowspec.RedirectToIP:
 			if w.nextHop = a.Address; a.Copy {
-				w.refused = fmt.Sprintf("%q: this router copies nothing", a)
+				w.refused = fmt.Sprintf("%q: this router cannot mirror traffic", a)
 			}
 		}
 	}
@@ -135,7 +135,7 @@ func (c *compiler) compileRule(r flowspec.Rule, key flowspec.Key) (CompiledRule,
 		p.Discarded = objectName("d", string(key))
 		limit = c.addLimit(key, w.rate)
 		if w.rate.Rate > maxRate(w.rate) {
-			p.Inexact = cmp.Or(p.Inexact, "the limit is lowered to the highest that nftables has, 144Gbps or 1Gpps")
+			p.Inexact = cmp.Or(p.Inexact, "the rate limit is lowered to the nftables maximum, 144Gbps or 1Gpps")
 		}
 	}
 	var lines []NftRule

@@ -114,21 +114,21 @@ const maxSocketPath = 107
 func (c *Config) validate() error {
 	switch {
 	case c.ASN == 0:
-		return errors.New("asn: there is none; write the router's AS number, that of its Router document")
+		return errors.New("asn: is missing; write the router's AS number, as in its Router document")
 	case !c.RouterID.Is4() || c.RouterID.IsUnspecified():
-		return fmt.Errorf("router_id: %q is no BGP identifier; write an IPv4 address that no other speaker has", c.RouterID)
+		return fmt.Errorf("router_id: %q is not a valid BGP identifier; write an IPv4 address that no other speaker uses", c.RouterID)
 	case c.HoldTime != 0 && time.Duration(c.HoldTime) < 3*time.Second:
-		return fmt.Errorf("hold_time: %s is below 3s, the least that RFC 4271 allows", time.Duration(c.HoldTime))
+		return fmt.Errorf("hold_time: %s is below 3s, the minimum that RFC 4271 allows", time.Duration(c.HoldTime))
 	case len(c.Socket) > maxSocketPath:
-		return fmt.Errorf("socket: %q has %d octets, the address of a socket has at most %d", c.Socket, len(c.Socket), maxSocketPath)
+		return fmt.Errorf("socket: %q is %d octets long, but a socket path may have at most %d", c.Socket, len(c.Socket), maxSocketPath)
 	case len(c.Report.Servers) > 0 && c.Report.TLSDir == "":
-		return errors.New("report.tls_dir: there is none; name the directory that `tidegate pki issue router/NAME` wrote")
+		return errors.New("report.tls_dir: is missing; name the directory that `tidegate pki issue router/NAME` wrote")
 	case len(c.Report.Servers) == 0 && c.Report.TLSDir != "":
-		return errors.New("report.servers: there are none; write host:port of the API of at least one node")
+		return errors.New("report.servers: is missing; write the API address (host:port) of at least one node")
 	}
 	for _, name := range c.Interfaces {
 		if name == "" || len(name) > maxInterfaceName {
-			return fmt.Errorf("interfaces: %q is no name of an interface: it has 1 to %d octets", name, maxInterfaceName)
+			return fmt.Errorf("interfaces: %q is not a valid interface name: it must have 1 to %d octets", name, maxInterfaceName)
 		}
 	}
 	for _, prefix := range c.Untracked {
@@ -172,7 +172,7 @@ func (c Config) readPassword() (string, error) {
 	}
 	password := strict.Secret(text)
 	if password == "" {
-		return "", fmt.Errorf("password_file: %q is empty; write the secret that password_secret names in the Router document", c.PasswordFile)
+		return "", fmt.Errorf("password_file: %q is empty; write the value of the secret named by password_secret in the Router document", c.PasswordFile)
 	}
 	return password, nil
 }

@@ -95,7 +95,7 @@ func (t *Table) firewallWarning() string {
 	if t.firewall.chain != "" {
 		filter = t.firewall.chain
 	}
-	return fmt.Sprintf("connection tracking is on and %s sees forwarded packets, so a rule that drops some fragments drops all of that "+
+	return fmt.Sprintf("connection tracking is on and %s sees forwarded packets, so a rule that drops some fragments drops all fragments of that "+
 		"protocol to its victim; list the prefixes that need no stateful filtering under untracked", filter)
 }
 

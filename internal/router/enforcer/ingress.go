@@ -27,7 +27,7 @@ func (e *Enforcer) refreshIngress() {
 		return
 	}
 	if current.bypass != "" {
-		e.log.Error("rules do not act on an interface", "error", current.bypass)
+		e.log.Error("traffic on an interface bypasses the rules", "error", current.bypass)
 	}
 	for _, caution := range []string{current.possibleBypass, current.offload.warning(), current.firewall} {
 		if caution != "" {

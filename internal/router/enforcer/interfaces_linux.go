@@ -24,7 +24,7 @@ func CheckInterfaces(names []string) error {
 		}
 		master, err := netlink.LinkByIndex(link.Attrs().MasterIndex)
 		if err == nil && (master.Type() == "bridge" || master.Type() == "bond") {
-			return fmt.Errorf("interfaces: %q is a port of a %s, on which its packets arrive; write %s", name, master.Type(), master.Attrs().Name)
+			return fmt.Errorf("interfaces: %q is a member of a %s, which receives its packets instead; write %s", name, master.Type(), master.Attrs().Name)
 		}
 	}
 	return nil

@@ -151,7 +151,7 @@ func (t *Table) verifyAndRenew(renew bool) error {
 	}
 	if err != nil {
 		t.chains = nil
-		return fmt.Errorf("table %q is not as it was programmed: %w", t.table.Name, err)
+		return fmt.Errorf("table %q has changed since it was programmed: %w", t.table.Name, err)
 	}
 	return nil
 }

@@ -29,13 +29,13 @@ func newMetrics(e *Enforcer) *metrics {
 		m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(read()) }))
 	}
 	m.repairs = counter("tidegate_enforce_repairs_total", "Times that the nftables table was found changed by another program.")
-	m.rejected = counter("tidegate_enforce_rejected_connections_total", "Connections from addresses that are no neighbours.")
+	m.rejected = counter("tidegate_enforce_rejected_connections_total", "Connections from addresses that are not configured neighbours.")
 	m.discardedPackets = counter("tidegate_enforce_discarded_packets_total", "Packets that rules discarded.")
 	m.discardedBytes = counter("tidegate_enforce_discarded_bytes_total", "IP bytes that rules discarded.")
 	gauge("tidegate_enforce_sessions", "Established BGP sessions.", e.establishedSessions)
 	gauge("tidegate_enforce_installed_rules", "Rules in the kernel.", func() int { return e.countRules(true) })
 	gauge("tidegate_enforce_unenforced_rules", "Rules that were received and are not in the kernel.", func() int { return e.countRules(false) })
-	gauge("tidegate_enforce_healthy", "1 if the table is programmed, no traffic bypasses it, and GRO falsifies no rule.", e.healthGauge)
+	gauge("tidegate_enforce_healthy", "1 if the table is programmed, no traffic bypasses it, and GRO affects no rule.", e.healthGauge)
 	return m
 }
 

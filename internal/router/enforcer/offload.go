@@ -26,7 +26,7 @@ func (o offload) warning() string {
 	if o.disableCommand == "" {
 		return ""
 	}
-	return "GRO is on, which makes some rules with a length, a packet rate or the flags PSH, FIN or CWR inexact or refused; run " + o.disableCommand
+	return "GRO is on, so some rules with a packet length, a packet rate or the flags PSH, FIN or CWR are inexact or refused; run " + o.disableCommand
 }
 
 // These are the tunnel protocols whose packets GRO merges if they carry TCP.

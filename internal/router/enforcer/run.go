@@ -90,10 +90,10 @@ type Enforcer struct {
 // called.
 func New(cfg Config, deps Deps) (*Enforcer, error) {
 	if err := cfg.validate(); err != nil {
-		return nil, fmt.Errorf("cannot make an edge router: %w", err)
+		return nil, fmt.Errorf("cannot create an edge router: %w", err)
 	}
 	if deps.Logger == nil {
-		return nil, errors.New("cannot make an edge router without a logger")
+		return nil, errors.New("cannot create an edge router without a logger")
 	}
 	cfg = cfg.withDefaults()
 	if deps.Kernel == nil {
@@ -142,9 +142,9 @@ func (e *Enforcer) Run(ctx context.Context) (err error) {
 	// Program the kernel before any session starts, so that missing privileges are detected
 	// immediately.
 	if err := e.reconcile(ctx); err != nil {
-		return errors.Join(fmt.Errorf("cannot start the edge router (it takes root, or CAP_NET_ADMIN, and a kernel with nf_tables): %w", err), e.closeListener())
+		return errors.Join(fmt.Errorf("cannot start the edge router (it requires root or CAP_NET_ADMIN, and a kernel with nf_tables): %w", err), e.closeListener())
 	}
-	e.log.Info("edge router runs", "listen", e.router.Addr().String(), "asn", uint32(e.cfg.ASN), "table", e.cfg.Table, "interfaces", e.cfg.Interfaces)
+	e.log.Info("edge router started", "listen", e.router.Addr().String(), "asn", uint32(e.cfg.ASN), "table", e.cfg.Table, "interfaces", e.cfg.Interfaces)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.router.Run(ctx) })
 	g.Go(func() error { return e.serveStatus(ctx, status) })
@@ -256,7 +256,7 @@ func (e *Enforcer) runEnforceLoop(ctx context.Context) {
 			return
 		case <-e.routesChanged:
 			if err := e.reconcile(ctx); err != nil {
-				e.log.Error("the kernel is not as it should be", "error", err)
+				e.log.Error("cannot apply the rules to the kernel", "error", err)
 			}
 		case <-count.C:
 			e.refreshIngress()
@@ -304,7 +304,7 @@ func (e *Enforcer) recordReportResult(err error) {
 		return
 	}
 	if e.reportError == "" {
-		e.log.Warn("no node takes the evidence", "error", err)
+		e.log.Warn("cannot report rule counters to any node", "error", err)
 	}
 	e.reportError = err.Error()
 }

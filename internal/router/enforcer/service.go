@@ -77,11 +77,11 @@ func (c *Config) validateService() error {
 	expiry := time.Duration(c.ExpireAfter)
 	switch {
 	case len(c.Neighbours) == 0:
-		return errors.New("neighbours: there are none; list the addresses from which the nodes connect, such as [192.0.2.1]")
+		return errors.New("neighbours: is missing; list the addresses from which the nodes connect, such as [192.0.2.1]")
 	case len(c.Interfaces) == 0:
-		return errors.New("interfaces: there are none; list those to transit and peers, such as [eth1]")
+		return errors.New("interfaces: is missing; list the interfaces that face transit and peers, such as [eth1]")
 	case c.Listen.Port() == 0:
-		return errors.New("listen: the port is 0; write that of the Router document, such as 192.0.2.11:179")
+		return errors.New("listen: the port is 0; write the port from the Router document, such as 192.0.2.11:179")
 	case expiry < minExpiry || expiry > maxExpiry:
 		return fmt.Errorf("expire_after: %s is out of range; write %s to %s", expiry, minExpiry, maxExpiry)
 	case !allowedTableName.MatchString(c.Table):

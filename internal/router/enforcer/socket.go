@@ -33,7 +33,7 @@ func (e *Enforcer) serveStatus(ctx context.Context, l net.Listener) error {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("cannot answer on %q: %w", e.cfg.Socket, err)
+			return fmt.Errorf("cannot serve the status on %q: %w", e.cfg.Socket, err)
 		}
 		all.Go(func() {
 			s := e.Status()
@@ -42,7 +42,7 @@ func (e *Enforcer) serveStatus(ctx context.Context, l net.Listener) error {
 				err = json.NewEncoder(conn).Encode(&s)
 			}
 			if err = errors.Join(err, conn.Close()); err != nil {
-				e.log.Debug("cannot tell the status", "error", err)
+				e.log.Debug("cannot send the status", "error", err)
 			}
 		})
 	}
@@ -60,11 +60,11 @@ func listenExclusive(ctx context.Context, path string) (net.Listener, error) {
 	}
 	var d net.Dialer
 	if conn, err := d.DialContext(ctx, "unix", path); err == nil {
-		return nil, errors.Join(fmt.Errorf("cannot listen on %q: another edge router answers there", path), conn.Close())
+		return nil, errors.Join(fmt.Errorf("cannot listen on %q: another edge router is listening on it", path), conn.Close())
 	}
 	if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSocket != 0 {
 		if err := os.Remove(path); err != nil {
-			return nil, fmt.Errorf("cannot remove what is left of a socket: %w", err)
+			return nil, fmt.Errorf("cannot remove the stale socket: %w", err)
 		}
 	}
 	l, err := net.Listen("unix", path)
@@ -72,7 +72,7 @@ func listenExclusive(ctx context.Context, path string) (net.Listener, error) {
 		return nil, fmt.Errorf("cannot listen on %q: %w", path, err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("cannot keep %q to its owner: %w", path, err), l.Close())
+		return nil, errors.Join(fmt.Errorf("cannot restrict %q to its owner: %w", path, err), l.Close())
 	}
 	return l, nil
 }
@@ -82,7 +82,7 @@ func ReadStatus(ctx context.Context, socket string) (Status, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
-		return Status{}, fmt.Errorf("cannot ask the edge router (does it run, and with this file?): %w", err)
+		return Status{}, fmt.Errorf("cannot reach the edge router (is it running with this configuration file?): %w", err)
 	}
 	defer conn.Close() //nolint:errcheck // it was only read from
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })

@@ -178,7 +178,7 @@ func (e *Enforcer) updateTrackedRules(table bgprouter.Table, restored map[flowsp
 		case slices.Contains(h.best.Communities, blackholeCommunity):
 			rtbh = append(rtbh, h.best.Prefix)
 		default:
-			h.refusal = "a route without the community BLACKHOLE: this router has no other use for routes"
+			h.refusal = "the route lacks the BLACKHOLE community, and this router accepts unicast routes only for RTBH"
 		}
 	}
 	e.rules = next
@@ -212,7 +212,7 @@ func (e *Enforcer) hasTableError() bool {
 func (e *Enforcer) pollCounters() {
 	readings, err := e.kernel.Counters()
 	if err != nil {
-		e.log.Warn("cannot count", "error", err)
+		e.log.Warn("cannot read the rule counters", "error", err)
 		return
 	}
 	e.mu.Lock()

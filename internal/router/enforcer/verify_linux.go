@@ -120,7 +120,7 @@ func rulesetGeneration() (uint32, error) {
 			}
 		}
 	}
-	return 0, errors.New("the kernel names no generation of its ruleset")
+	return 0, errors.New("the kernel reports no ruleset generation")
 }
 
 // queryNftables sends a raw netlink request to nftables and returns the responses. It is needed

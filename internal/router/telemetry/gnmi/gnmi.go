@@ -163,7 +163,7 @@ func (c *client) handleRPCError(err error) error {
 	}
 	switch {
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("%s ended its answer without sync_response", c.addr)
+		return fmt.Errorf("%s ended its response without sync_response", c.addr)
 	case status.Code(err) == codes.DeadlineExceeded:
 		return fmt.Errorf("the gNMI poll of %s timed out: check the address, or raise counters.interval if the router is slow", c.addr)
 	case strings.Contains(message, "x509:"):

@@ -68,7 +68,7 @@ func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 		return nil, err
 	}
 	if err != nil {
-		table.Incomplete = "the answer broke off: " + err.Error()
+		table.Incomplete = "the response was cut short: " + err.Error()
 	}
 	return table, nil
 }

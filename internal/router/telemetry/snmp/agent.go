@@ -50,7 +50,7 @@ const (
 	// search is expensive, because a router may have thousands of interfaces.
 	indexSearchInterval = time.Minute
 
-	reasonWarmingUp = "has just been asked for the first time; wait two minutes"
+	reasonWarmingUp = "has just been polled for the first time; wait two minutes"
 )
 
 // agent holds the polling state for the SNMP agent of one router.
@@ -227,7 +227,7 @@ func (a *agent) readCounters(ports []*port) error {
 		switch current := valueText(objects[0]); {
 		case current != p.value && p.configuredByIndex:
 			p.counters = counterHistory{}
-			p.problem = fmt.Sprintf("has other numbers for its interfaces: %s is now %s, and was %s; write the name in the document", p.name, cmp.Or(current, "missing"), p.value)
+			p.problem = fmt.Sprintf("has renumbered its interfaces: %s is now %s, and was %s; write the interface name in the document", p.name, cmp.Or(current, "missing"), p.value)
 		case current != p.value:
 			*p = port{name: p.name, problem: reasonWarmingUp} // Search for its new index.
 		case !hasOctets || !hasUnicast:
@@ -265,9 +265,9 @@ func (a *agent) resolveIndexes(ports []*port) {
 		switch {
 		case p.index != "":
 		case err != nil:
-			p.problem = fmt.Sprintf("does not tell all its interfaces, and %s is not among the others: %v", p.name, err)
+			p.problem = fmt.Sprintf("returned an incomplete interface list that lacks %s: %v", p.name, err)
 		default:
-			p.problem = fmt.Sprintf("has no interface %s: write it in the document as the router's ifName says", p.name)
+			p.problem = fmt.Sprintf("has no interface %s: write it in the document exactly as in the router's ifName", p.name)
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (j *Junos) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 			return nil, j.explainError(ctx, err)
 		}
 		if answer.Error != gosnmp.NoError {
-			return nil, fmt.Errorf("%s answers SNMP with %s: check the view of the community or user", j.addr, answer.Error)
+			return nil, fmt.Errorf("%s returned the SNMP error %s: check the view of the community or user", j.addr, answer.Error)
 		}
 		if raw != nil {
 			for _, v := range answer.Variables {
@@ -109,13 +109,13 @@ func (j *Junos) explainError(ctx context.Context, err error) error {
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the SNMP walk of %s timed out: raise counters.interval if the router is slow", j.addr)
 	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
-		return fmt.Errorf("no SNMP answer from %s: check the address, the credentials, the cipher and the router's client list", j.addr)
+		return fmt.Errorf("no SNMP response from %s: check the address, the credentials, the cipher and the router's client list", j.addr)
 	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), errors.Is(err, gosnmp.ErrDecryption), strings.Contains(err.Error(), "not authentic"):
 		return fmt.Errorf("%s refuses the SNMP user: check its name, passwords, hash and cipher", j.addr)
 	case isNetwork:
 		return fmt.Errorf("cannot poll %s by SNMP: %w", j.addr, network.Err)
 	}
-	return fmt.Errorf("cannot decode the SNMP answer of %s: check the SNMP version and the credentials", j.addr)
+	return fmt.Errorf("cannot decode the SNMP response from %s: check the SNMP version and the credentials", j.addr)
 }
 
 func (j *Junos) filterName(f flowspec.Family) string {
@@ -144,7 +144,7 @@ func (j *Junos) walkFilters(get getBulk) (*telemetry.Table, error) {
 			return nil, err
 		}
 		if err != nil {
-			table.Incomplete = "the walk broke off: " + err.Error()
+			table.Incomplete = "the SNMP walk was cut short: " + err.Error()
 			break
 		}
 		table.Incomplete = cmp.Or(table.Incomplete, w.incomplete)

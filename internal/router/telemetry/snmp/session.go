@@ -93,7 +93,7 @@ func (w udpSession) get(oids []string) ([]gosnmp.SnmpPDU, error) {
 	case err != nil:
 		return nil, err
 	case answer.Error != gosnmp.NoError || len(answer.Variables) != len(oids):
-		return nil, fmt.Errorf("the answer is %s with %d of %d objects", answer.Error, len(answer.Variables), len(oids))
+		return nil, fmt.Errorf("the SNMP response has status %s and %d of %d objects", answer.Error, len(answer.Variables), len(oids))
 	}
 	return answer.Variables, nil
 }
@@ -113,11 +113,11 @@ func describePollError(at netip.AddrPort, err error) string {
 	case err == nil:
 		return ""
 	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
-		return fmt.Sprintf("does not answer SNMP at %s: check the address, the community or the user with its passwords and cipher, and whom the router lets ask", at)
+		return fmt.Sprintf("does not answer SNMP at %s: check the address, the community or the user with its passwords and cipher, and the router's SNMP client list", at)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Sprintf("has no SNMP at %s: enable it there, or write snmp: ADDRESS:PORT in the document", at)
+		return fmt.Sprintf("has no SNMP agent at %s: enable it there, or write snmp: ADDRESS:PORT in the document", at)
 	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), errors.Is(err, gosnmp.ErrDecryption), strings.Contains(err.Error(), "not authentic"):
 		return fmt.Sprintf("refuses the SNMP user at %s: check its name, passwords, hash and cipher in the config file and on the router", at)
 	}
-	return fmt.Sprintf("cannot be asked by SNMP at %s: %v", at, err)
+	return fmt.Sprintf("cannot be polled by SNMP at %s: %v", at, err)
 }
