@@ -127,7 +127,7 @@ func formatOptionalOffset(o *Offset) string {
 	return o.String()
 }
 
-// describeLoss formats the percentage of packets that did not arrive: as "kept out" for an attack,
+// describeLoss formats the percentage of packets that did not arrive: as "blocked" for an attack,
 // and as "lost" for legitimate traffic.
 func (c ClassTotals) describeLoss() string {
 	if c.Side == Attack {
