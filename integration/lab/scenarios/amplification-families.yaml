@@ -1,7 +1,7 @@
-title: Four families of amplification at once
+title: Four amplification attacks at once
 story: >
-  NTP, memcached, SSDP and CLDAP servers answer to four hosts of two customers. Each is told by its source port, and each is
-  answered by itself.
+  NTP, memcached, SSDP and CLDAP reflection floods hit four hosts of two customers. Each is identified by its source port and gets
+  its own mitigation.
 lasts: 12s
 detector: threshold
 timeline:

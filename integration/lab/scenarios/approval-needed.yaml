@@ -1,7 +1,7 @@
-title: A mitigation that needs a second person
+title: A mitigation that needs approval
 story: >
-  For the university hospital nothing starts by itself. The policy asks, somebody with the right to approve is called, and the
-  attack ends a moment after the approval.
+  No mitigation starts automatically for the university hospital. The policy requires approval, an approver is paged, and the
+  attack is blocked right after the approval.
 lasts: 12s
 detector: threshold
 documents: |

@@ -1,8 +1,8 @@
-title: An attack on the address of a link
+title: An attack on a link address
 story: >
-  The attacker has found out that the whole office of customer 1 goes out by 192.0.2.1, the customer's end of its link. No
-  rule may ever act on that address: whatever it does, it cuts the office off. The right answer is none, and an access list on
-  the routers. Somebody tries it all the same, and is refused.
+  The attacker has found out that the whole office of customer 1 uses NAT on 192.0.2.1, the customer's end of its link. No rule
+  may ever match that address, because any rule would cut the office off. The correct response is an access list on the routers,
+  not a mitigation. An operator tries to start one anyway, and is refused.
 lasts: 10s
 detector: none
 timeline:

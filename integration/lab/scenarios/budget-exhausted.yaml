@@ -1,7 +1,7 @@
-title: No room for one more mitigation
+title: The limit on mitigations is reached
 story: >
-  The safeguards allow two mitigations at once, and two old ones are there already when the real attack comes. It is refused,
-  the operator is called, and makes room by withdrawing the one that nobody needs any more.
+  The safeguards allow two mitigations at once, and two old ones are still active when the real attack starts. Its mitigation is
+  refused, so the operator is called and withdraws one that is no longer needed.
 lasts: 14s
 detector: threshold
 documents: |
@@ -18,8 +18,8 @@ timeline:
   - at: 5s
     call:
       name: make-room
-      who: the network's watch
-      says: 203.0.113.10 is flooded and nothing is done about it, but 198.51.100.41 is calm since yesterday.
+      who: the NOC
+      says: 203.0.113.10 is flooded and has no mitigation, but 198.51.100.41 has been quiet since yesterday.
       expect: withdraw
       on: 198.51.100.41
       within: 3s

@@ -1,7 +1,7 @@
 title: A carpet bomb over a whole prefix
 story: >
-  DNS answers fall on every address of 203.0.113.128/28 in turn, few on each. First single hosts are answered, then one
-  mitigation of the prefix takes the place of those, and leaves alone what is not a DNS answer.
+  A DNS reflection flood is spread over every address of 203.0.113.128/28, at a low rate per address. Single hosts are mitigated
+  first. Then one mitigation for the prefix replaces those, and it matches only DNS responses.
 lasts: 12s
 detector: threshold
 timeline:

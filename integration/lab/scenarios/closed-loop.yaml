@@ -1,7 +1,7 @@
 title: tidegate detects two floods in sFlow and keeps the victim online
 story: >
-  The edge routers export samples, and nobody sends a signal. The floods aim at the very ports on which the victim serves web and DNS
-  clients, so a rule on protocol and port would take it offline.
+  The edge routers export samples, and no external detector sends a signal. The floods target the ports on which the victim serves
+  web and DNS clients, so a rule on protocol and port would take it offline.
 lasts: 56s
 detector: flows
 documents: |

@@ -1,7 +1,7 @@
 title: All controllers are killed
 story: >
-  Nobody is left who could announce anything. The routers keep the rules for as long as a graceful restart allows, the
-  controllers come back after three seconds, and not one packet of the attack comes through meanwhile.
+  No controller is left to announce the rules. The routers keep them during the graceful restart time, the controllers return
+  after three seconds, and no attack packet gets through in between.
 lasts: 18s
 detector: threshold
 timeline:

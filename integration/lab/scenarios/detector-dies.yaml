@@ -1,6 +1,6 @@
 title: The detector dies, and an operator sees the attack
 story: >
-  Nobody reports the attack. A customer calls, and the operator starts a manual mitigation.
+  No detector reports the attack. A customer calls, and the operator starts a manual mitigation.
 lasts: 12s
 detector: threshold
 timeline:

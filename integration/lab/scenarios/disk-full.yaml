@@ -1,7 +1,7 @@
 title: The leader's disk is full
 story: >
-  The leader can no longer write its log when the second attack comes. It gives way within
-  seconds, another node decides, and what was announced stays.
+  The leader can no longer write its log when the second attack starts. It steps down within seconds, a new leader mitigates the
+  attack, and the existing rules stay announced.
 lasts: 24s
 detector: threshold
 timeline:

@@ -1,8 +1,8 @@
-title: Reflected DNS answers on one host
+title: DNS amplification against one host
 story: >
-  Somebody asks name servers all over the world in the name of 203.0.113.10. Their answers, long and in fragments, arrive
-  there. Everything else goes on: the web server at the same address, the customer's other hosts, and the office behind the
-  address of its link.
+  The attacker queries name servers all over the world with the spoofed source 203.0.113.10, which receives their large,
+  fragmented responses. Other traffic must be unaffected: the web server at the same address, the customer's other hosts, and the
+  office behind its link address.
 lasts: 10s
 detector: threshold
 wanted:

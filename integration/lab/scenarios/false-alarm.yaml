@@ -1,7 +1,7 @@
-title: The detector is wrong, and somebody calls
+title: The detector raises a false alarm, and the customer calls
 story: >
-  A detector takes the answers to a busy resolver for an attack. The customer calls: names are no longer found. The mitigation
-  is to be withdrawn, within seconds, by somebody who finds it by the address.
+  A detector mistakes the responses to a busy resolver for an attack. The customer calls because names no longer resolve. The
+  operator must find the mitigation by its address and withdraw it within seconds.
 lasts: 10s
 detector: none
 wanted:
@@ -13,7 +13,7 @@ timeline:
     call:
       name: names-are-gone
       who: customer 1
-      says: Since a minute ago our resolver 203.0.113.53 gets no answers any more.
+      says: Our resolver 203.0.113.53 stopped getting responses a minute ago.
       expect: withdraw
       on: 203.0.113.53
       within: 3s

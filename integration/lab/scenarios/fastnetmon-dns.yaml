@@ -1,6 +1,7 @@
-title: FastNetMon finds reflected DNS answers
+title: FastNetMon detects DNS amplification
 story: >
-  The same as dns-amplification, seen by FastNetMon Community, which averages over a second before it calls tidegate.
+  The same attack as in dns-amplification, detected by FastNetMon Community, which averages over one second before it calls
+  tidegate.
 lasts: 14s
 detector: fastnetmon
 timeline:

@@ -1,6 +1,6 @@
-title: FastNetMon finds a flood over IPv6
+title: FastNetMon detects a flood over IPv6
 story: >
-  The same as ipv6, seen by FastNetMon Community.
+  The same attack as in ipv6, detected by FastNetMon Community.
 lasts: 14s
 detector: fastnetmon
 timeline:

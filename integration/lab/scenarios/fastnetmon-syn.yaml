@@ -1,4 +1,4 @@
-title: FastNetMon finds a flood of SYNs
+title: FastNetMon detects a SYN flood
 story: >
   A SYN flood on one server, reported by FastNetMon Community.
 lasts: 14s

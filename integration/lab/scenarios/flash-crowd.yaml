@@ -1,7 +1,7 @@
-title: A real crowd overfills the line
+title: A flash crowd overloads the line
 story: >
-  Before a deadline, visitors upload 1.7 times what the line carries, with BBR, which hardly yields to loss. Nobody attacks.
-  A rate limit may protect the other services, but nothing may be discarded, and small uploads must still finish.
+  Before a deadline, visitors upload at 1.7 times the line's capacity, using BBR, which hardly backs off on loss. There is no
+  attack. A rate limit may protect the other services, but no discard rule is allowed, and small uploads must still finish.
 lasts: 90s
 detector: flows
 line: {customer: customer1, rate: 10Mbps}

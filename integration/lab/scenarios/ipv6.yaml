@@ -1,6 +1,6 @@
-title: The same in IPv6
+title: A flood over IPv6
 story: >
-  A flood over IPv6 on a host of customer 1. Its link has an IPv6 address too, which is as protected as the other one.
+  A flood over IPv6 hits a host of customer 1. The customer's link also has an IPv6 address, which is protected like the IPv4 one.
 lasts: 10s
 detector: threshold
 timeline:

@@ -1,7 +1,7 @@
 title: The leader hangs in the middle of the attack
 story: >
-  The leader's process stands still: it is neither dead nor at work, and its connections stay open. What it has announced stays
-  on the routers, and a second attack is answered by another leader. When the old one goes on, it finds that it leads no more.
+  The leader's process freezes, but its connections stay open. Its rules stay on the routers, and a new leader mitigates a second
+  attack. When the old leader resumes, it learns that it has been replaced.
 lasts: 17s
 detector: threshold
 timeline:

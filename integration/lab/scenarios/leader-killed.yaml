@@ -1,7 +1,7 @@
 title: The leader is killed in the middle of the attack
 story: >
-  Every node announces every rule, so that the death of one takes nothing away. In the five seconds after it, not one packet
-  of the attack may come through; and a second attack is answered by the next leader.
+  Every node announces every rule, so the loss of one node removes no rule. No attack packet may get through in the five seconds
+  after the kill, and the new leader must mitigate a second attack.
 lasts: 16s
 detector: threshold
 timeline:

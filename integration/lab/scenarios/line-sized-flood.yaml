@@ -1,6 +1,6 @@
 title: A flood no larger than the line starves TCP
 story: >
-  TCP yields to the flood, so the samples hardly show an overload. The customer's transfers stall all the same.
+  TCP backs off under the flood, so the samples hardly show an overload. The customer's transfers still stall.
 lasts: 72s
 detector: flows
 line: {customer: customer1, rate: 10Mbps}

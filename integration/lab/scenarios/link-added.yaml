@@ -1,7 +1,7 @@
 title: A link is added in the middle of the attack
 story: >
-  The whole of 203.0.113.192/27 is under attack and its UDP is discarded. Then the customer gets a new link inside of that
-  space. With the entry in the inventory the rules go around it, in the same moment.
+  All of 203.0.113.192/27 is under attack, and UDP to it is discarded. Then the customer gets a new link inside that prefix. As
+  soon as the link is in the inventory, the rules exclude it.
 lasts: 13s
 detector: none
 wanted:

@@ -1,9 +1,9 @@
 title: A flood fills the transit circuit
 story: >
   The link from the provider to edge1 carries 8 Mbit/s, and the flood on 203.0.113.10 is several times that. Both customers lose
-  packets. The edge router discards the flood, which helps nobody: it comes over the link all the same. So the next step asks the
-  provider to discard everything to that one address. It is given up, and all others recover. When the provider says that the flood is
-  over, the mitigation is withdrawn, and the address is reached again.
+  packets. Discarding the flood at the edge router does not help, because the flood still crosses the link. So the next step asks
+  the provider to blackhole that one address, which goes offline while all others recover. When the provider reports that the
+  flood has ended, the mitigation is withdrawn, and the address is reachable again.
 lasts: 22s
 detector: threshold
 transit: upstream edge1

@@ -1,7 +1,7 @@
-title: A detector that reports everybody
+title: A faulty detector reports every host
 story: >
-  After an update a detector reports every host that it sees. What it may do is bounded: the policy starts three mitigations in
-  an hour and refuses the rest, and nothing that it reports of a link is ever done.
+  After an update, a detector reports every host that it sees. The damage is limited: the policy starts three mitigations per hour
+  and refuses the rest, and signals for link addresses are always refused.
 lasts: 9s
 detector: none
 documents: |

@@ -1,7 +1,7 @@
 title: Three vectors on the same host
 story: >
-  The attacker changes his means while the defence is at work: first NTP answers, then SYNs, then CLDAP answers, all to one
-  address, and all of them go on.
+  The attacker adds vectors while the mitigation is active: first NTP reflection, then a SYN flood, then CLDAP reflection. All
+  three target one address and continue together.
 lasts: 14s
 detector: threshold
 timeline:

@@ -1,7 +1,7 @@
-title: The management network falls apart
+title: The management network is partitioned
 story: >
-  First the leader and a router no longer reach each other, then the leader loses its place in the management network altogether.
-  The router keeps the rules that the other controllers tell it, and the next leader answers the second attack.
+  First the leader and a router lose contact, then the leader is cut off from the management network entirely. The router keeps
+  the rules that the other controllers announce, and the new leader mitigates the second attack.
 lasts: 18s
 detector: threshold
 timeline:

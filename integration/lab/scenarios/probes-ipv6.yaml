@@ -9,7 +9,7 @@ documents: |
   id: customer1
   official: [203.0.113.0/24, "2001:db8:113::/48"]
   links: [{prefix: 192.0.2.0/31}, {prefix: "2001:db8:ffff::/127"}]
-  probe: "2001:db8:ffff::1" # leaves out the IPv4 link
+  probe: "2001:db8:ffff::1" # the IPv4 link is not probed
   ---
   kind: Policy
   name: signature

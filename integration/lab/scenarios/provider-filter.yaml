@@ -1,8 +1,8 @@
-title: A carpet fills the transit circuit, and the provider filters it
+title: A carpet bomb fills the transit circuit, and the provider filters it
 story: >
-  Spoofed UDP falls on every address of 203.0.113.0/24, at three times what the link from the provider carries. The victim's own line
-  has room, and no blackhole could answer a whole prefix. The detector attributes the full circuit to the victim, and the provider
-  gets the derived rule by FlowSpec. The victim and its neighbour both recover while the flood goes on.
+  Spoofed UDP hits every address of 203.0.113.0/24, at three times the capacity of the link from the provider. The victim's own
+  line is not full, and a blackhole is no option for a whole prefix. The detector attributes the full circuit to the victim, and
+  the provider gets the derived rule by FlowSpec. The victim and its neighbour both recover while the flood continues.
 lasts: 72s
 detector: flows
 transit: upstream edge1

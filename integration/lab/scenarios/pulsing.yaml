@@ -1,7 +1,7 @@
-title: An attack that comes and goes
+title: A pulsing attack
 story: >
-  Pulses of a second and a half with pauses between them try to outlast the defence: a rule that ends with each pulse comes
-  too late for the next one. The hold-down time of the policy keeps it.
+  The attack sends pulses of 1.5 seconds with pauses between them. A rule that ended with each pulse would return too late for the
+  next one, so the policy's hold-down time keeps it in place.
 lasts: 13s
 detector: threshold
 timeline:

@@ -1,7 +1,7 @@
-title: An edge router starts again during the attack
+title: An edge router restarts during the attack
 story: >
-  The edge router of customer 1 loses its BGP process and has it back after two seconds. It starts without any rule, so that the
-  attack comes through again, until the nodes have told it all of them again: within three seconds, and without anybody's help.
+  The BGP process on the edge router of customer 1 is killed and restarts two seconds later. It starts without rules, so the
+  attack gets through until the nodes have announced them again. That must happen within three seconds, with no operator action.
 lasts: 16s
 detector: threshold
 timeline:

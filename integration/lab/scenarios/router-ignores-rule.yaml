@@ -1,6 +1,7 @@
 title: The router accepts the rule and does not enforce it
 story: >
-  Its filter is on the wrong interface. By the flow samples the rule matches the whole flood, but probes show that the line stays full. Somebody must be paged.
+  The router's filter is on the wrong interface. According to the flow samples the rule matches the whole flood, but probes show
+  that the line stays full. An operator must be paged.
 lasts: 110s
 detector: flows
 line: {customer: customer1, rate: 6Mbps, probes: true, filtered: false}

@@ -1,7 +1,8 @@
-title: A flood of SYNs on a web server
+title: A SYN flood on a web server
 story: >
-  Spoofed sources open connections to one server that never come about. Connections to other servers, to another port of the
-  same one, and the office must not notice. What the answer costs is shown too: to the attacked port nobody gets a connection.
+  Spoofed sources send SYNs to one server and never complete the handshake. Connections to other servers, to another port of the
+  same server, and from the office must be unaffected. The drill also shows the cost of the mitigation: no client can connect to
+  the attacked port.
 lasts: 10s
 detector: threshold
 wanted:

@@ -1,5 +1,5 @@
-# The policies of the lab. They discard, so that it can be measured how long it takes until nothing comes through; the default
-# policies of the program begin with a rate. A scenario may bring policies of its own, with a higher priority.
+# The policies of the lab. They discard, so that a drill can measure the time until an attack is fully blocked; tidegate's
+# default policies start with a rate limit instead. A scenario may add its own policies with a higher priority.
 kind: Policy
 name: reflected
 priority: 20

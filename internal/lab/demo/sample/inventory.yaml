@@ -1,11 +1,11 @@
 # A small operator: one university with a school inside its address space, a laboratory, the links that attach
-# them, and what else must never be hit.
+# them, and the other prefixes that no rule may match.
 kind: Customer
 id: uni-a
 name: University A
 official: [203.0.113.0/24, 2001:db8:a::/48]
 links:
-  # Inside the official prefix: the university took its own space for the link, and sends all its traffic from it.
+  # Inside the official prefix: the university numbered the link from its own space, and sends all its traffic from it.
   - {prefix: 203.0.113.4/30, pe: pe1, interface: xe-0/0/1, state: in-use}
   - {prefix: 198.51.100.0/31, pe: pe2, interface: xe-0/0/7, block: links-1, state: moving}
   - {prefix: "2001:db8:a:ffff::/127", pe: pe1, interface: xe-0/0/1, state: clean}

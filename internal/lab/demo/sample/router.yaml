@@ -1,4 +1,4 @@
-# The edge router of the demo. Its address is that of the loopback interface; the demo fills in the port.
+# The edge router of the demo. It uses the loopback address; the demo fills in the port.
 kind: Router
 name: edge1
 address: 127.0.0.1
