@@ -177,7 +177,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"restore the router", admin, inventory, "apply|-f|-", 0, "1 changed", ""},
 		{"apply an imported customer", admin, "{kind: Customer, id: old, official: [198.18.0.0/24], tags: [import-crm]}", "apply|-f|-", 0, "1 document added", ""},
 		{"an import", admin, "id;prefix\nnew;198.18.0.0/25\n", "import|table|-|--source|crm", 0, "kind: Customer\nid: new\nofficial:\n- 198.18.0.0/25\n", "--delete Customer/old"},
-		{"links of a router", admin, routerText, "import|routers|-", 0, "- prefix: 198.51.100.4/30 pe: pe1 interface: et1", `whose? 198.51.100.8/30 to 198.51.100.10, "Transit"`},
+		{"links of a router", admin, routerText, "import|routers|-", 0, "- prefix: 198.51.100.4/30 pe: pe1 interface: et1", `cannot determine the customer of link 198.51.100.8/30 to 198.51.100.10, "Transit"`},
 		{"links that are not protected", admin, routerText, "import|routers|--check|-o|wide|-", 3, "198.51.100.4/30 link uni-a no pe1 et1 - 198.51.100.6 static route 203.0.113.0/24", "2 subnets of 3 are not protected"},
 		{"links that are protected", admin, "hostname pe1\ninterface et3\n ip address 203.0.113.5/30\n", "import|routers|--check|-", 0, "All subnets are protected.", ""},
 		{"a configuration without indentation", admin, strings.ReplaceAll(routerText, "\n ", "\n"), "import|routers|--check|-", 2, "", "lost their indentation"},

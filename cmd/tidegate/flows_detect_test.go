@@ -36,7 +36,7 @@ func TestDetectionSetupAndFlagErrors(t *testing.T) {
 		"flows --kafka-user me":                                       "need --kafka",
 		"flows --kafka 127.0.0.1":                                     "host:port",
 		"flows --kafka 127.0.0.1:1 --kafka-user me":                   "password file",
-		"flows --kafka 127.0.0.1:1 --kafka-ca DIR/node.yaml":          "no certificate",
+		"flows --kafka 127.0.0.1:1 --kafka-ca DIR/node.yaml":          "no PEM certificate",
 		"flows --kafka 127.0.0.1:1 --detect":                          "needs --from",
 		"flows --observe":                                             "need --detect",
 		"flows --detect --listen :0":                                  "needs --from",

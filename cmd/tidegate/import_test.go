@@ -60,7 +60,7 @@ func TestImportCommands(t *testing.T) {
 		{"a /30 is classified as a link", "id;prefix\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "prefix: 198.18.9.0/30", "column titled Official"},
 		{"a /30 kept official", "id;official\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "official:", "1 official prefix and 0 links"},
 		{"apply the /30", "{kind: Customer, id: small, official: [198.18.9.0/30], tags: [import-table]}", []string{"apply", "-f", "-"}, 0, "1 document added", ""},
-		{"an official /30 becomes a link", "id;prefix\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "", "small: 198.18.9.0/30 is official now"},
+		{"an official /30 becomes a link", "id;prefix\nsmall;198.18.9.0/30\n", []string{"import", "table", "-"}, 0, "", "small: 198.18.9.0/30 is currently an official prefix"},
 		{"--ignore skips a bad backup", "", []string{"import", "routers", "--check", "--ignore", "pe3.cfg", routers, empty}, 0, "All subnets are protected", "1 problem ignored"},
 		{"other files are still read", "", []string{"import", "routers", cut, cut + ".missing", routers}, 2, "prefix: 198.51.100.4/30", "2 problems"},
 		{"a plan with a truncated backup", inventory, []string{"plan", "-f", "-", "--routers", routers + "," + cut}, 2, "", "a link may be unprotected"},

@@ -132,8 +132,8 @@ func TestDeployedContainers(t *testing.T) {
 		t.Errorf("FRR's record = %s, want profile frr, software tidegate-frr:latest, and a failed enforcement step", text)
 	}
 
-	if out, err := e.inside(t.Context(), program(t), "drill", "run", scenario, "--deployed", "tidegat"); err == nil || !strings.Contains(out, "deployed here: tidegate") {
-		t.Errorf("drill in an unknown lab: error %v, want a failure with \"deployed here: tidegate\"\n%s", err, out)
+	if out, err := e.inside(t.Context(), program(t), "drill", "run", scenario, "--deployed", "tidegat"); err == nil || !strings.Contains(out, "the deployed labs are tidegate") {
+		t.Errorf("drill in an unknown lab: error %v, want a failure with \"the deployed labs are tidegate\"\n%s", err, out)
 	}
 }
 

@@ -65,7 +65,7 @@ func TestSumQueryCheck(t *testing.T) {
 		{"step does not divide a day", "in steps of 7m0s", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 7 * time.Minute}},
 		{"match without components", "no component", SumQuery{From: from, To: from.Add(time.Hour), Where: []flowspec.Match{{Family: flowspec.IPv4}}}},
 		{"a repeated column", "twice", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Source, Protocol, Source}}},
-		{"negative row limit", "no rows", SumQuery{From: from, To: from.Add(time.Hour), Most: -1}},
+		{"negative row limit", "the row limit is negative", SumQuery{From: from, To: from.Add(time.Hour), Most: -1}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

@@ -69,9 +69,9 @@ func TestCheckFlows(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	for want, flows := range map[string]Flows{
-		"has no files of nfcapd": {Nfdump: Nfdump{Directories: []string{t.TempDir()}}},
-		"it answers 404":         {ClickHouse: ClickHouse{URL: server.URL}},
-		"the collector at":       {Collector: server.URL},
+		"contains no nfcapd files": {Nfdump: Nfdump{Directories: []string{t.TempDir()}}},
+		"the server returned 404":  {ClickHouse: ClickHouse{URL: server.URL}},
+		"the collector at":         {Collector: server.URL},
 	} {
 		if got := CheckFlows(t.Context(), Config{Flows: flows}, time.Now()); len(got) != 1 || got[0].Grade != Caution || !strings.Contains(got[0].Text, want) {
 			t.Errorf("got %+v, want a caution with %q", got, want)

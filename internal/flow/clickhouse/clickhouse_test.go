@@ -158,23 +158,23 @@ func TestSumRejectsBadResponses(t *testing.T) {
 		answer        http.HandlerFunc
 		want          string
 	}{
-		{"cut off between rows", "", respondWith(whole[:strings.Index(whole, row)+len(row)]), "the answer was cut off after 1 rows"},
-		{"cut off in a row", "", respondWith(whole[:strings.Index(whole, row)+9]), "the answer was cut off after 0 rows"},
-		{"cut off before its end", "", respondWith(whole[:len(whole)-1]), "the answer was cut off after 1 rows"},
-		{"nothing", "", respondWith(""), "the answer was cut off after 0 rows"},
-		{"fewer rows than its row count", "", respondWith(strings.Replace(whole, `"rows": 1`, `"rows": 2`, 1)), "the answer has 1 rows and says that it has 2"},
-		{"an error after it began", "", respondWith(whole[:strings.Index(whole, row)+9] + "\r\nCode: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)\n"), "it lacks memory for the query"},
-		{"an error in an answer that ends properly", "", respondWith(strings.TrimSuffix(whole, "}") + `, "exception": "Code: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)"}`), "it lacks memory for the query"},
-		{"a server timeout", "", status(500, "Code: 159. DB::Exception: Timeout exceeded: elapsed 5 seconds. (TIMEOUT_EXCEEDED)"), `takes longer than user "tidegate" may have`},
+		{"cut off between rows", "", respondWith(whole[:strings.Index(whole, row)+len(row)]), "the response was truncated after 1 rows"},
+		{"cut off in a row", "", respondWith(whole[:strings.Index(whole, row)+9]), "the response was truncated after 0 rows"},
+		{"cut off before its end", "", respondWith(whole[:len(whole)-1]), "the response was truncated after 1 rows"},
+		{"nothing", "", respondWith(""), "the response was truncated after 0 rows"},
+		{"fewer rows than its row count", "", respondWith(strings.Replace(whole, `"rows": 1`, `"rows": 2`, 1)), "the response has 1 rows, but its row count is 2"},
+		{"an error after it began", "", respondWith(whole[:strings.Index(whole, row)+9] + "\r\nCode: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)\n"), "the query exceeds the server's memory limit"},
+		{"an error in an answer that ends properly", "", respondWith(strings.TrimSuffix(whole, "}") + `, "exception": "Code: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)"}`), "the query exceeds the server's memory limit"},
+		{"a server timeout", "", status(500, "Code: 159. DB::Exception: Timeout exceeded: elapsed 5 seconds. (TIMEOUT_EXCEEDED)"), `exceeds the time limit of user "tidegate"`},
 		{"an unknown error code", "", status(500, "Code: 999. DB::Exception: The moon is full.\nstack"), "it says: The moon is full."},
-		{"another server", "", status(404, "<html>"), "it answers 404 Not Found; is that the address of its HTTP port?"},
-		{"another server that returns 200", "", respondWith("<html>"), "the answer cannot be read"},
-		{"a redirect", "", http.RedirectHandler("http://192.0.2.1/", http.StatusTemporaryRedirect).ServeHTTP, "it answers 307 Temporary Redirect"},
-		{"other columns", "", respondWith(jsonRows(`["1000"]`)), "the answer has unexpected columns"},
-		{"no number", "", respondWith(jsonRows(`["1000", "a", "1", "1000"]`)), "the answer has unexpected columns"},
+		{"another server", "", status(404, "<html>"), "the server returned 404 Not Found; check that the URL points to ClickHouse's HTTP port"},
+		{"another server that returns 200", "", respondWith("<html>"), "cannot parse the response"},
+		{"a redirect", "", http.RedirectHandler("http://192.0.2.1/", http.StatusTemporaryRedirect).ServeHTTP, "the server returned 307 Temporary Redirect"},
+		{"other columns", "", respondWith(jsonRows(`["1000"]`)), "the response has unexpected columns"},
+		{"no number", "", respondWith(jsonRows(`["1000", "a", "1", "1000"]`)), "the response has unexpected columns"},
 		{"no table", jsonRows(), respondWith(whole), `shows no table default.flows to user "tidegate"`},
 		{"no Packets column", columnsResponse("TimeReceived SamplingRate Bytes EType"), respondWith(whole), "it has no column Packets"},
-		{"no flows at all", "", respondWith(jsonRows()), "the store has no flows of that time"},
+		{"no flows at all", "", respondWith(jsonRows()), "the flow store has no flows for that period"},
 	} {
 		t.Run(bad.name, func(t *testing.T) {
 			t.Parallel()
@@ -197,7 +197,7 @@ func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 		s := newTestStore(t, &fakeServer{})
 		s.cfg.Password = "hunter3"
 		_, err := s.Sum(t.Context(), hourQuery)
-		if err == nil || !strings.Contains(err.Error(), `it refuses user "tidegate": no such user, or a wrong password`) || strings.Contains(err.Error(), "hunter") {
+		if err == nil || !strings.Contains(err.Error(), `authentication failed for user "tidegate": no such user, or a wrong password`) || strings.Contains(err.Error(), "hunter") {
 			t.Errorf("Sum error = %v, want one that reports the refused user and omits the password", err)
 		}
 	})
@@ -206,7 +206,7 @@ func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns), answer: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}).Sum(ctx, hourQuery)
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "in time") {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "the query timed out") {
 			t.Errorf("Sum error = %v, want context.DeadlineExceeded containing \"in time\"", err)
 		}
 	})
@@ -226,8 +226,8 @@ func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 				flowspec.Source(netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18 + byte(i>>15), byte(i >> 7), byte(i << 1)}), 32)),
 			}})
 		}
-		if _, err := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns)}).Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "ask about fewer prefixes") {
-			t.Errorf("Sum error = %v, want one containing \"ask about fewer prefixes\"", err)
+		if _, err := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns)}).Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "query fewer prefixes") {
+			t.Errorf("Sum error = %v, want one containing \"query fewer prefixes\"", err)
 		}
 	})
 }

@@ -272,7 +272,7 @@ func TestSumOverPastHours(t *testing.T) {
 	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 1, "198.19.0.0/24", "198.19.2.0/24")[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "2 of 2 prefixes") {
 		t.Errorf("Sum for links that were not counted: error = %v, want ErrNoFlows with \"2 of 2 prefixes\"", err)
 	}
-	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "is not over") {
+	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "has not ended yet") {
 		t.Errorf("Sum including the current hour: error = %v, want ErrNoFlows with \"is not over\"", err)
 	}
 	q := flow.SumQuery{From: noon.Add(-2 * time.Minute), To: noon.Add(-time.Minute), By: []flow.Column{flow.Source}}

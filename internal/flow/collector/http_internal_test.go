@@ -36,12 +36,12 @@ func TestStoreSumOverHTTP(t *testing.T) {
 		t.Errorf("Sum (error: %v) (-want +got):\n%s", err, diff)
 	}
 	q.From = noon.Add(-time.Minute)
-	if _, err = store.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "cannot ask the collector") {
-		t.Errorf("Sum from before the collector started: error = %v, want ErrNoFlows with \"cannot ask the collector\"", err)
+	if _, err = store.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "cannot query the collector") {
+		t.Errorf("Sum from before the collector started: error = %v, want ErrNoFlows with \"cannot query the collector\"", err)
 	}
 	q.From, q.By = noon, []flow.Column{200}
-	if _, err = store.Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "older than the node") {
-		t.Errorf("Sum by an unknown column: error = %v, want one containing \"older than the node\"", err)
+	if _, err = store.Sum(t.Context(), q); err == nil || !strings.Contains(err.Error(), "older version than the querying node") {
+		t.Errorf("Sum by an unknown column: error = %v, want one containing \"older version than the querying node\"", err)
 	}
 }
 
@@ -51,14 +51,14 @@ func TestStoreRejectsMalformedResponses(t *testing.T) {
 		answer http.HandlerFunc
 		want   string
 	}{
-		{"another server", http.NotFound, "is it a collector?"},
+		{"another server", http.NotFound, "check that the URL points to a collector"},
 		{"cut off", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "1000")
 			_, _ = w.Write([]byte(`{"Rows":[]}`))
-		}, "cut off"},
-		{"not JSON", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) }, "cannot be read"},
-		{"empty", func(http.ResponseWriter, *http.Request) {}, "cannot be read"},
-		{"null", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("null")) }, "its answer is empty"},
+		}, "response is truncated"},
+		{"not JSON", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) }, "cannot decode the response"},
+		{"empty", func(http.ResponseWriter, *http.Request) {}, "cannot decode the response"},
+		{"null", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("null")) }, "the response is empty"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			s := httptest.NewServer(row.answer)
@@ -104,7 +104,7 @@ func TestServeAllowsOnlyClusterMembers(t *testing.T) {
 		role  auth.Role
 		hosts []string
 		want  string
-	}{{auth.Member, []string{"127.0.0.1"}, ""}, {auth.Viewer, nil, "only nodes of the cluster may ask"}} {
+	}{{auth.Member, []string{"127.0.0.1"}, ""}, {auth.Viewer, nil, "only cluster nodes may query"}} {
 		cfg, _, _, err := auth.ClientTLS(keys(row.role, "somebody", row.hosts...))
 		if err != nil {
 			t.Fatal(err)

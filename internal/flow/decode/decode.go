@@ -391,7 +391,7 @@ func (d *Decoder) findOrAddExporter(address netip.Addr, protocol string) (*expor
 	}
 	e.configuredRate = d.cfg.RateOf(address)
 	d.exporters[address] = e
-	d.log.Info("new exporter discovered", "exporter", address, "protocol", protocol)
+	d.log.Info("discovered a new exporter", "exporter", address, "protocol", protocol)
 	return e, nil
 }
 

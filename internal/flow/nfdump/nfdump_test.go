@@ -157,7 +157,7 @@ func TestSumAndCheckReportErrors(t *testing.T) {
 			t.Errorf("Sum from minute %d: error = %v, want one containing %q", from, err, want)
 		}
 	}
-	expect(t.Context(), 0, "nfcapd has written none")
+	expect(t.Context(), 0, "nfcapd wrote no flows")
 	expect(t.Context(), 5, `1205": it is truncated`)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

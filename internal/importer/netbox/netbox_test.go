@@ -124,13 +124,13 @@ func TestReadIsCompleteOrFailsOnServerFaults(t *testing.T) {
 			}
 		}, ""},
 		{"half pages for a while", func(f *fakeNetBox) { f.halfPages = 5 }, ""},
-		{"half pages for ever", func(f *fakeNetBox) { f.halfPages = 1000 }, "cannot read tenancy/tenants in one piece: pages lack objects"},
+		{"half pages for ever", func(f *fakeNetBox) { f.halfPages = 1000 }, "cannot get a consistent copy of tenancy/tenants: objects are missing from the pages"},
 		{"down", func(f *fakeNetBox) {
 			f.before = func(_ int, w http.ResponseWriter, _ *http.Request) bool {
 				http.Error(w, "", http.StatusServiceUnavailable)
 				return true
 			}
-		}, "NetBox fails at tenancy/tenants: 503"},
+		}, "NetBox returned an error for tenancy/tenants: 503"},
 		{"one prefix is deleted and one added while pages are read", func(f *fakeNetBox) {
 			f.objects["ipam/prefixes"] = append([]map[string]any{{"id": 0, "prefix": "198.18.0.0/24", "status": statusField("active")}}, f.objects["ipam/prefixes"]...)
 			first := true
@@ -162,13 +162,13 @@ func TestReadIsCompleteOrFailsOnServerFaults(t *testing.T) {
 				fmt.Fprintf(w, `{"count": 1, "results": [], "next": "http://x%s"}`, r.URL)
 				return true
 			}
-		}, "its pages lead back"},
+		}, "the pagination loops back"},
 		{"another program", func(f *fakeNetBox) {
 			f.before = func(_ int, w http.ResponseWriter, _ *http.Request) bool {
 				fmt.Fprint(w, "<html>Welcome</html>")
 				return true
 			}
-		}, "the answer is not that of a NetBox"},
+		}, "not a NetBox API response"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f := newFakeNetBox(t, campus())
@@ -315,9 +315,9 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 
 func TestEndlessPaginationIsRejected(t *testing.T) {
 	for want, body := range map[string]string{
-		"has no new object":               `{"count": 3, "results": [], "next": "/?offset=%d"}`,
-		"more objects than NetBox counts": `{"count": 3, "results": [{"id": %d}], "next": "/?offset=%[1]d"}`,
-		"more than 500000 objects":        `{"count": 500001, "results": [{"id": %d}], "next": "/?offset=%[1]d"}`,
+		"has no new object":                `{"count": 3, "results": [], "next": "/?offset=%d"}`,
+		"more objects than NetBox reports": `{"count": 3, "results": [{"id": %d}], "next": "/?offset=%[1]d"}`,
+		"more than 500000 objects":         `{"count": 500001, "results": [{"id": %d}], "next": "/?offset=%[1]d"}`,
 	} {
 		f := newFakeNetBox(t, nil)
 		f.before = func(call int, w http.ResponseWriter, _ *http.Request) bool {
@@ -343,7 +343,7 @@ func TestWideLinksAndCapacity(t *testing.T) {
 		want    string
 	}{
 		{"selection field", Choice{Links: []Selector{{"cf.kind": "wan"}}}, nil, link},
-		{"selector without a match", Choice{Links: []Selector{{"cf.kind": "wna"}}}, nil, "wrong: [--links cf.kind=wna: selects no prefix"},
+		{"selector without a match", Choice{Links: []Selector{{"cf.kind": "wna"}}}, nil, "wrong: [--links cf.kind=wna: the selector matches no prefix"},
 		{"two routers", Choice{}, []string{"pe1", "ce1"}, link},
 		{"one router", Choice{}, []string{"pe1"}, "2001:db8::/64: is on an interface of pe1"},
 		{"no hint", Choice{}, nil, "as small as a link: 2001:db8::/64"},

@@ -94,7 +94,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestCheckLimitsNestingAndValueSize(t *testing.T) {
-	for want, file := range map[string]string{"levels deep": strings.Repeat("[", 100), "a value of more than": `{"roas": [{"ta": "` + strings.Repeat("a", 2*maxValue)} {
+	for want, file := range map[string]string{"levels deep": strings.Repeat("[", 100), "a value is larger than": `{"roas": [{"ta": "` + strings.Repeat("a", 2*maxValue)} {
 		if _, err := Check(strings.NewReader(file), nil, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -30,7 +30,7 @@ func TestCapacityNotations(t *testing.T) {
 		}
 		text, wrong, doubts := importYAML(t, []byte(file), nil)
 		got := regexp.MustCompile(`[0-9.]+[kMGT]bps`).FindAllString(text, -1)
-		if strings.Join(got, " ") != row.want || len(got)+strings.Count(doubts, "left out") != len(cells) {
+		if strings.Join(got, " ") != row.want || len(got)+strings.Count(doubts, "value ignored") != len(cells) {
 			t.Errorf("column %q, cells %q: got %q, want %q and a warning for each omitted cell\n%s%s", row.title, row.cells, got, row.want, wrong, doubts)
 		}
 	}

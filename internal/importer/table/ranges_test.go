@@ -27,7 +27,7 @@ func TestRangeColumns(t *testing.T) {
 		{name: "one end", in: "id;first;last\na;203.0.113.0;203.0.113.127\nb;192.0.2.1\n", wrong: "row 3"},
 		{name: "no titles", in: strings.Repeat("192.0.2.0,192.0.2.7,a\n", maxHeaderSearchRows) + "192.0.2.8,192.0.2.15,\"B, Inc\"\n", wrong: "name;first;last"},
 		{
-			name: "letters without titles", in: "192.0.2.0,192.0.2.7,x\n192.0.2.8,192.0.2.15,y\n", wrong: "insert a row with titles",
+			name: "letters without titles", in: "192.0.2.0,192.0.2.7,x\n192.0.2.8,192.0.2.15,y\n", wrong: "insert a row of titles",
 			mapped: map[string]Field{"A": First, "B": Last, "C": Name},
 		},
 	} {

@@ -92,9 +92,9 @@ func TestUnambiguousCellsAreAccepted(t *testing.T) {
 		{"a column for the mask", "id;network;netmask\na;203.0.113.0;255.255.255.128\n", "203.0.113.0/25", ""},
 		{"the mask as a length", "id;network;netmask\na;203.0.113.0;25\n", "203.0.113.0/25", ""},
 		{"a range", "id;prefix\na;203.0.113.0 - 203.0.113.63\n", "203.0.113.0/26", ""},
-		{"host bits", "id;prefix\na;203.0.113.7/24\n", "203.0.113.0/24", "row 2, column B (prefix): 203.0.113.7/24 has host bits, and is taken for 203.0.113.0/24"},
+		{"host bits", "id;prefix\na;203.0.113.7/24\n", "203.0.113.0/24", "row 2, column B (prefix): 203.0.113.7/24 has host bits set and is treated as 203.0.113.0/24"},
 		{"a row for each prefix", "id;prefix\na;203.0.113.0/24\na;192.0.2.0/24\n", "192.0.2.0/24 203.0.113.0/24", ""},
-		{"the customer named once", "id;prefix\na;203.0.113.0/24\n;192.0.2.0/24\n", "192.0.2.0/24 203.0.113.0/24", "row 3: names no customer, and is taken for one more row of a"},
+		{"the customer named once", "id;prefix\na;203.0.113.0/24\n;192.0.2.0/24\n", "192.0.2.0/24 203.0.113.0/24", "row 3: this row has no customer and is treated as another row of a"},
 		{"nothing, in words", "id;prefix;ipv6 prefix\na;203.0.113.0/24;n/a\n", "203.0.113.0/24", ""},
 		{"decimals in an id", "id;prefix\n4711.0;203.0.113.0/24\n", "203.0.113.0/24", ""},
 		{"a group that says nothing", "Customer;;WAN\nid;prefix;prefix\na;203.0.113.0/24;198.51.100.0/30\n", "203.0.113.0/24", "column C (prefix): has addresses and is not read"},
@@ -125,21 +125,21 @@ func TestInvalidOrAmbiguousTablesAreRejected(t *testing.T) {
 	for _, row := range []struct{ name, in, want string }{
 		{"no prefix", "id;prefix\na;\"x\ny\"\nb;203.0.113.300/24\n", `row 3, column B (prefix): "203.0.113.300/24" is not an IP prefix; write a prefix such as`},
 		{"an address as a number", "id;prefix\na;192168100200\n", "write 192.168.100.200 with its length"},
-		{"a network without length", "id;prefix\na;203.0.113.0\n", "203.0.113.0 has no length; write it behind a slash, such as 203.0.113.0/24"},
-		{"a link without length", "id;prefix;link\na;203.0.113.0/24;198.51.100.6\n", "row 2, column C (link): link 198.51.100.6 has no length, so that its other end is not known; write the subnet, such as 198.51.100.4/30"},
-		{"a name of two customers", "id;name;prefix\na;Uni;203.0.113.0/24\nb;Uni;192.0.2.0/24\n;Uni;198.51.100.0/24\n", `a and b have the name "Uni"; write the id of one`},
-		{"a rounded id", "id;prefix\n1.2E+11;203.0.113.0/24\n", `row 2, column A (id): the spreadsheet made "1.2E+11" of what was typed`},
-		{"one id for two", "customer;prefix\nUni A;203.0.113.0/24\nuni-a;192.0.2.0/24\n", `"uni-a" and "uni a" would both be the customer uni-a`},
-		{"space of two customers", "id;prefix\na;203.0.113.0/24\nb;203.0.113.0/24\n", "row 3, column B (prefix): 203.0.113.0/24 is an official prefix of b, and of a too (row 2, column B (prefix))"},
-		{"no customer", "id;prefix\n\n;203.0.113.0/24\n", "row 3, column B (prefix): it is not said whose prefix this is"},
-		{"no header", "203.0.113.0/24;uni-a\n", "no row has the names of the columns"},
-		{"an open quotation mark", "id;prefix\na;\"203.0.113.0/24\nb;192.0.2.0/24\n", "line 2: a quotation mark opens a cell and does not close it"},
-		{"links or official prefixes", "id;prefix;router\na;198.51.100.0/30;pe1\n", "if the prefixes are links, name their column Link, else name it Official"},
+		{"a network without length", "id;prefix\na;203.0.113.0\n", "203.0.113.0 has no prefix length; add it after a slash, such as 203.0.113.0/24"},
+		{"a link without length", "id;prefix;link\na;203.0.113.0/24;198.51.100.6\n", "row 2, column C (link): link 198.51.100.6 has no prefix length, so its other end is unknown; write the subnet, such as 198.51.100.4/30"},
+		{"a name of two customers", "id;name;prefix\na;Uni;203.0.113.0/24\nb;Uni;192.0.2.0/24\n;Uni;198.51.100.0/24\n", `a and b both have the name "Uni"; use the id instead`},
+		{"a rounded id", "id;prefix\n1.2E+11;203.0.113.0/24\n", `row 2, column A (id): the spreadsheet converted the id to "1.2E+11"`},
+		{"one id for two", "customer;prefix\nUni A;203.0.113.0/24\nuni-a;192.0.2.0/24\n", `"uni-a" and "uni a" would both get the customer id uni-a`},
+		{"space of two customers", "id;prefix\na;203.0.113.0/24\nb;203.0.113.0/24\n", "row 3, column B (prefix): 203.0.113.0/24 is an official prefix of both b and a (row 2, column B (prefix))"},
+		{"no customer", "id;prefix\n\n;203.0.113.0/24\n", "row 3, column B (prefix): this prefix has no customer"},
+		{"no header", "203.0.113.0/24;uni-a\n", "no header row found"},
+		{"an open quotation mark", "id;prefix\na;\"203.0.113.0/24\nb;192.0.2.0/24\n", "line 2: a quotation mark is unclosed or appears inside a cell"},
+		{"links or official prefixes", "id;prefix;router\na;198.51.100.0/30;pe1\n", "if the prefixes are links, name their column Link, otherwise name it Official"},
 		{"a link as wide as a customer", "id;link\na;203.0.0.0/16\n", "customer a: links[0].prefix"},
 		{"an error in place of a link", "id;prefix;link\na;203.0.113.0/24;#N/A\n", "row 2, column C (link): the spreadsheet shows the error #N/A here"},
-		{"a link without length beside a mask", "id;network;netmask;link\na;203.0.113.0;255.255.255.0;198.51.100.5\n", "link 198.51.100.5 has no length"},
+		{"a link without length beside a mask", "id;network;netmask;link\na;203.0.113.0;255.255.255.0;198.51.100.5\n", "link 198.51.100.5 has no prefix length"},
 		{"an old workbook", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "save it as .xlsx"},
-		{"a damaged workbook", "PK\x03\x04abc", "is the file complete?"},
+		{"a damaged workbook", "PK\x03\x04abc", "the file may be incomplete"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if _, wrong, _ := importYAML(t, []byte(row.in), nil); !strings.Contains(wrong, row.want) {
@@ -200,7 +200,7 @@ tags:
 	}
 	if diff := cmp.Diff(`sheet "S3": not read, since no row has the names of its columns
 sheet "S2", row 2, column D (interface): the spreadsheet took the interface for a date (2003-01-02), and it is left out; format the column as text, and type it again
-sheet "S2", row 4: names no customer, and is taken for one more row of uni-b`, doubts); diff != "" {
+sheet "S2", row 4: this row has no customer and is treated as another row of uni-b`, doubts); diff != "" {
 		t.Errorf("doubts (-want +got):\n%s", diff)
 	}
 }

@@ -130,7 +130,7 @@ func TestRunFailsAndKeepsLogsWhenNodeExits(t *testing.T) {
 	var out bytes.Buffer
 	dir := t.TempDir()
 	err := Run(t.Context(), Config{Out: &out, Width: 100, Executable: "/bin/false", TempDir: dir})
-	if err == nil || !strings.Contains(err.Error(), "ended by itself") {
+	if err == nil || !strings.Contains(err.Error(), "exited unexpectedly") {
 		t.Fatalf("Run() = %v, want an error containing \"ended by itself\"", err)
 	}
 	if !strings.Contains(out.String(), "The demo failed.") || !strings.Contains(out.String(), dir) {

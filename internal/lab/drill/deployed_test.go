@@ -140,10 +140,10 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 	}
 	for _, tt := range []struct{ name, lab, scenario, want string }{
 		{"no such lab", "other", "dns-amplification", "deployed here: tidegate"},
-		{"a full disk", "tidegate", "disk-full", "fills a disk"},
-		{"a detector that hangs", "tidegate", hangs, "pauses the detector"},
+		{"a full disk", "tidegate", "disk-full", "filling a disk"},
+		{"a detector that hangs", "tidegate", hangs, "pausing the detector"},
 		{"an edge router is killed", "tidegate", "router-flap", "has links"},
-		{"a link is limited", "tidegate", "link-full", "limits a link"},
+		{"a link is limited", "tidegate", "link-full", "limiting a link"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			found, _, err := drill.FindLab(t.Context(), tt.lab, file)

@@ -41,7 +41,7 @@ func tidegateBinary(t *testing.T) string {
 func requireLab(t *testing.T) {
 	t.Helper()
 	if err := topology.Possible(); err != nil {
-		routers.Missing(t, strings.TrimPrefix(err.Error(), "cannot make a lab here: it needs "))
+		routers.Missing(t, strings.TrimPrefix(err.Error(), "cannot create a lab on this machine: it needs "))
 	}
 	for _, each := range []string{"fastnetmon", "bird"} {
 		if _, err := exec.LookPath(each); err != nil {
@@ -103,7 +103,7 @@ func TestScenarios(t *testing.T) {
 		})
 		fmt.Fprintf(&figures, "%s: %s", f.Name, f.Got)
 		if f.Target != "" {
-			fmt.Fprintf(&figures, " (promised: %s)", f.Target)
+			fmt.Fprintf(&figures, " (target: %s)", f.Target)
 		}
 		fmt.Fprintln(&figures)
 	}

@@ -32,7 +32,7 @@ func TestUnstoppedAttackCountsAsSlowest(t *testing.T) {
 	if worst.Over != 2 || worst.Met || worst.Got != "never" {
 		t.Errorf("p99 = %s over %d attacks, Met = %t; want never over 2, false", worst.Got, worst.Over, worst.Met)
 	}
-	if answers := findFigure(t, r, "signal of the detector"); answers.Over != 2 {
+	if answers := findFigure(t, r, "time from the detector's signal"); answers.Over != 2 {
 		t.Errorf("the time from signal to effect covers %d attacks, want 2", answers.Over)
 	}
 }

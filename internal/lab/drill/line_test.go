@@ -24,7 +24,7 @@ func TestReadRejectsInvalidLineScenario(t *testing.T) {
 		{"customer1", "upstream", "has no line"},
 		{"10Mbps", "10Gbps", "from 1Mbps to 100Mbps"},
 		{"start: 5s", "start: 19s", "is not between"},
-		{", start: 5s", "", "nothing happens"},
+		{", start: 5s", "", "the timeline is empty"},
 	} {
 		if _, err := readCrowd(row[0], row[1]); err == nil || !strings.Contains(err.Error(), row[2]) {
 			t.Errorf("Read() with %q replaced by %q: error = %v, want one that contains %q", row[0], row[1], err, row[2])

@@ -61,9 +61,9 @@ func TestRecoverObjectiveOnFullTransit(t *testing.T) {
 		{"all but the attacked address", "2.09 s", "0 % (0 of 1600)", congestedRecord()},
 		{"one class does not recover", "never", "0 % (0 of 1600)", never},
 		{"a link address loses a packet later", "2.09 s", "0.13 % (2 of 1600)", later},
-		{"no other traffic is lost", "nobody else lost a packet while the transit circuit was full", "0 % (0 of 1600)", unharmed},
-		{"the rule of the edge router helps", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", sooner},
-		{"the provider discards nothing", "the others recovered before the provider discarded anything", "0 % (0 of 1600)", alone},
+		{"no other traffic is lost", "no other traffic was lost while the transit circuit was full", "0 % (0 of 1600)", unharmed},
+		{"the rule of the edge router helps", "other traffic recovered before the provider discarded anything", "0 % (0 of 1600)", sooner},
+		{"the provider discards nothing", "other traffic recovered before the provider discarded anything", "0 % (0 of 1600)", alone},
 		{"the transit circuit was never full", "the transit circuit was never full", "12.5 % (200 of 1600)", unlimited},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -118,7 +118,7 @@ func TestTransitReportHasPlotsAndRecoveryTime(t *testing.T) {
 			t.Errorf("the report has no plot titled %q, want one", title)
 		}
 	}
-	if f := findFigure(t, report, "the others recovered"); f.Got != "2.09 s" || f.Target != "10.00 s" || !f.Met {
+	if f := findFigure(t, report, "until other traffic recovers"); f.Got != "2.09 s" || f.Target != "10.00 s" || !f.Met {
 		t.Errorf("recovery figure = %+v, want Got 2.09 s, Target 10.00 s and Met", f)
 	}
 }

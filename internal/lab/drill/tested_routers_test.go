@@ -11,7 +11,7 @@ import (
 // TestEvidence checks that Report.Evidence turns the result of a drill with another vendor's router
 // into an evidence record for that router's profile.
 func TestEvidence(t *testing.T) {
-	const unread = "a drill does not read the router's table: docs/contributing/record-a-router-run does"
+	const unread = "a drill does not read the router's table; use docs/contributing/record-a-router-run"
 	for _, tt := range []struct {
 		name   string
 		change func(*Record)
@@ -19,15 +19,15 @@ func TestEvidence(t *testing.T) {
 	}{
 		{"enforced", func(*Record) {}, []profile.Step{
 			{Name: "received", Result: profile.Passed, Seen: "the router enforced the rules"},
-			{Name: "enforcement", Result: profile.Passed, Seen: "dns-amplification, flood: 0 of 19500 packets arrived from 80 ms after the decision on"},
+			{Name: "enforcement", Result: profile.Passed, Seen: "dns-amplification, flood: 0 of 19500 packets arrived, counted from 80 ms after the decision"},
 		}},
 		{"accepted only", func(r *Record) { r.Traffic[0].Arrived = r.Traffic[0].Sent }, []profile.Step{
 			{Name: "received", Result: profile.Skipped, Seen: unread},
-			{Name: "enforcement", Result: profile.Failed, Seen: "dns-amplification, flood: 19900 of 19900 packets arrived from 0 ms after the decision on"},
+			{Name: "enforcement", Result: profile.Failed, Seen: "dns-amplification, flood: 19900 of 19900 packets arrived, counted from 0 ms after the decision"},
 		}},
 		{"attack on another customer", func(r *Record) { r.Routers[0].Attacks = nil }, []profile.Step{
 			{Name: "received", Result: profile.Skipped, Seen: unread},
-			{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was answered with a rule"},
+			{Name: "enforcement", Result: profile.Skipped, Seen: "no attack on a customer behind the router was mitigated with a rule"},
 		}},
 		{"aborted run", func(r *Record) { r.Broken = "the lab was cut" }, nil},
 	} {

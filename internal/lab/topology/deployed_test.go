@@ -55,15 +55,15 @@ func TestDeployedLabs(t *testing.T) {
 		want string // substring of the expected error; empty for success
 	}{
 		{"deployed", "small", "echo 1", append(cards, left, tool), ""},
-		{"no docker", "small", "", nil, "this machine has no docker command"},
+		{"no docker", "small", "", nil, "docker is not installed"},
 		{"no engine", "small", "echo Is the docker daemon running? >&2; exit 1", nil, "must run here: cannot run docker ps: exit status 1: Is the docker daemon running?"},
 		{"nothing deployed", "small", "true", nil, "containerlab deploy -t FILE"},
 		{"only a tool", "small", "echo 1", []map[string]any{tool}, "containerlab deploy -t FILE"},
-		{"another name", "smal", "echo 1", append(cards, left), "deployed here: small"},
-		{"a part of it", "small", "echo 1", cards, "no container of node left"},
+		{"another name", "smal", "echo 1", append(cards, left), "the deployed labs are small"},
+		{"a part of it", "small", "echo 1", cards, "no container for node left"},
 		{"a stopped node", "small", "echo 1", append(cards, node("left", "linux", false, nil)), "see docker logs clab-small-left"},
-		{"the file changed", "small", "echo 1", append(cards, node("left", "cisco_xrd", true, nil)), "deploy it again"},
-		{"the file is gone", "small", "echo 1", []map[string]any{node("left", "linux", true, labels{"clab-topo-file": "/nowhere/x.yml"})}, "--topology says where"},
+		{"the file changed", "small", "echo 1", append(cards, node("left", "cisco_xrd", true, nil)), "redeploy the lab"},
+		{"the file is gone", "small", "echo 1", []map[string]any{node("left", "linux", true, labels{"clab-topo-file": "/nowhere/x.yml"})}, "use --topology to give the current path"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -44,7 +44,7 @@ report: {servers: ["10.250.0.1:7400"], tls_dir: /etc/tls, further: [blackholes]}
 			},
 		},
 		{name: "unknown key", text: "asn: 65010\nrouter_id: 10.250.0.11\ninterface: eth0\n", err: "interface"},
-		{name: "no AS", text: "router_id: 10.250.0.11\n", err: "asn: there is none"},
+		{name: "no AS", text: "router_id: 10.250.0.11\n", err: "asn: is missing"},
 		{name: "no router id", text: "asn: 65010\n", err: "router_id: "},
 		{name: "no certificate", text: "asn: 65010\nrouter_id: 10.250.0.11\nreport: {servers: [n1:7400]}\n", err: "tidegate pki issue router/NAME"},
 		{name: "interface", text: "asn: 65010\nrouter_id: 10.250.0.11\ninterfaces: [a-name-that-is-too-long]\n", err: "interfaces: "},

@@ -207,7 +207,7 @@ func TestStatusExplainsRefusedRoutes(t *testing.T) {
 	want := map[string]string{
 		"dst 203.0.113.7/32 => redirect 65001:7": `refused: "redirect 65001:7": this router has no VRFs`,
 		"dst 203.0.113.8/32 => discard":          "installed: ",
-		"dst 203.0.113.9/32 => discard":          "refused: a route without the community BLACKHOLE: this router has no other use for routes",
+		"dst 203.0.113.9/32 => discard":          "refused: the route lacks the BLACKHOLE community, and this router accepts unicast routes only for RTBH",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)

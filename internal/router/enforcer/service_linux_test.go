@@ -237,7 +237,7 @@ func TestServiceReportsUnenforcedRulesToNode(t *testing.T) {
 	s.run()
 	s.waitForMetric("sessions 1")
 	for _, tt := range []struct{ change, undo, said string }{
-		{"ip link add br0 type bridge; ip link set dev in master br0", "ip link delete br0", "port of a bridge"},
+		{"ip link add br0 type bridge; ip link set dev in master br0", "ip link delete br0", "member of a bridge"},
 		{"ip link set dev in down; ip link set dev in name wan", "ip link set dev wan name in; ip link set dev in up", "cannot find"},
 		{
 			"ip link set dev in down; ip link set dev port down; ip link set dev in name sub; ip link set dev port name in",

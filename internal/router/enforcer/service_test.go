@@ -25,8 +25,8 @@ func TestLoadService(t *testing.T) {
 		t.Errorf("LoadService() with defaults = %+v, %v; want a loopback listen address and a table that outlives the process", c, err)
 	}
 	for text, want := range map[string]string{
-		"interfaces: [eth1]":                        "neighbours: there are none",
-		"neighbours: [192.0.2.1]":                   "interfaces: there are none",
+		"interfaces: [eth1]":                        "neighbours: is missing",
+		"neighbours: [192.0.2.1]":                   "interfaces: is missing",
 		"neighbours: [0.0.0.0]\ninterfaces: [eth1]": "is not the address of a node",
 		"neighbours: [192.0.2.0/24]":                "neighbours",
 		complete + "table: filter":                  "may belong to another program",

@@ -144,7 +144,7 @@ func TestMeterLoad(t *testing.T) {
 		{name: "the port is down", router: fakeAgent{idle: true, down: true}, within: 5 * time.Second},
 		{name: "counters never change", router: fakeAgent{idle: true}, why: "has not refreshed the counters of ae20"},
 		{name: "the search for another interface fails", router: fakeAgent{descrWalkFails: true}, within: 35 * time.Second},
-		{name: "the list of interfaces breaks off", router: fakeAgent{descrWalkFails: true}, iface: "ae21", why: "does not tell all its interfaces"},
+		{name: "the list of interfaces breaks off", router: fakeAgent{descrWalkFails: true}, iface: "ae21", why: "returned an incomplete interface list"},
 		{name: "no such interface", iface: "ae21", why: "has no interface ae21: write it"},
 		{name: "32-bit counters", router: fakeAgent{only32Bit: true}, why: "has no 64-bit counters for ae20"},
 		{name: "silent from the beginning", router: fakeAgent{lost: every(1)}, why: "does not answer SNMP at 192.0.2.1:161"},
@@ -217,7 +217,7 @@ func TestMeterExplainsUnreachableAgent(t *testing.T) {
 	}
 	closed.Close()
 	for _, row := range []struct{ at, want string }{
-		{mute.LocalAddr().String(), "does not answer SNMP"}, {closed.LocalAddr().String(), "has no SNMP at 127.0.0.1"},
+		{mute.LocalAddr().String(), "does not answer SNMP"}, {closed.LocalAddr().String(), "has no SNMP agent at 127.0.0.1"},
 	} {
 		for _, c := range []Config{{Community: "public"}, {User: "tidegate", Password: "a long password", Privacy: "a long password"}} {
 			t.Run(row.want+" "+c.Community, func(t *testing.T) {
