@@ -71,7 +71,7 @@ func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 		{
 			"two customers",
 			[]string{"official a 203.0.113.0/24", "link a 198.51.100.4/30", "link b 198.51.100.4/30"},
-			block + "- 198.51.100.4/30\n" + note + "---\nkind: Customer\nid: a\nofficial:\n- 203.0.113.0/24\ntags:\n- import-crm\n", "198.51.100.4/30 stands for a and b",
+			block + "- 198.51.100.4/30\n" + note + "---\nkind: Customer\nid: a\nofficial:\n- 203.0.113.0/24\ntags:\n- import-crm\n", "198.51.100.4/30 is assigned to a and b",
 		},
 		{"one subnet, two masks", []string{"link a 198.51.100.0/29", "link a 198.51.100.4/30"}, "kind: Customer\nid: a\nlinks:\n- prefix: 198.51.100.0/29\n  pe: pe1\ntags:\n- import-crm\n", ""},
 		{
