@@ -115,7 +115,7 @@ func (s *signalService) estimateCollateral(ctx context.Context, m *policy.Mitiga
 		first = now
 	}
 	q := worstCaseImpactQuery(st, m, first)
-	got, unknown := analyzer.Ask(ctx, s.collateralLimiter, func() (*attack.Estimate, error) {
+	got, unknown := analyzer.RunQuery(ctx, s.collateralLimiter, func() (*attack.Estimate, error) {
 		percent, why, err := impact.Collateral(ctx, store, q, now)
 		return &attack.Estimate{Percent: percent, Unknown: why}, err
 	})
@@ -136,7 +136,7 @@ func worstCaseImpactQuery(st *policy.State, m *policy.Mitigation, reported time.
 		q.Rules[i].Actions = []flowspec.Action{flowspec.Discard()}
 	}
 	if slices.ContainsFunc(m.Ladder, func(d inventory.Step) bool { return d.Action.Kind == attack.RTBH && d.Mode != inventory.ModeApprove }) {
-		q.Rules = impact.Everything(m.Cut.Pieces)
+		q.Rules = impact.DiscardAllRules(m.Cut.Pieces)
 	}
 	return q
 }

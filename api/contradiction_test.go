@@ -43,7 +43,7 @@ func TestVerdictNamesContradictedMatches(t *testing.T) {
 			}
 			expect(nil)
 			effects := map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}
-			l.nodes["n1"].attacks.Publish(incident.Effects{Attacks: effects})
+			l.nodes["n1"].attacks.PublishEffects(incident.Effects{Attacks: effects})
 			expect([]string{doubtful})
 		})
 	}

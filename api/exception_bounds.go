@@ -58,7 +58,7 @@ func (s *Server) measureMatchingTraffic(ctx context.Context, targets []netip.Pre
 	defer cancel()
 	// Withdrawals are rare, so each gets a new limiter. The query is then attempted even if other
 	// queries have just failed.
-	seen, unknown := analyzer.Ask(ctx, analyzer.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
+	seen, unknown := analyzer.RunQuery(ctx, analyzer.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
 		return impact.MeasureMatching(ctx, store, targets, matches, s.deps.Now())
 	})
 	if unknown != "" {

@@ -189,7 +189,7 @@ func newCommand(ctx context.Context, v *convert.Violations, w writeRequest) (con
 	if err != nil {
 		return controller.Command{}, err
 	}
-	if id := w.GetRequestId(); !v.TooLong("request_id", id, MaxRequestID) {
+	if id := w.GetRequestId(); !v.RejectIfTooLong("request_id", id, MaxRequestID) {
 		v.Text("request_id", id, MaxRequestID, "choose a new ID, such as a UUID, and reuse it only to retry the same request")
 	}
 	v.Text("reason", w.GetReason(), MaxReason, "give a reason for the audit log")

@@ -68,7 +68,7 @@ func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy
 	defer cancel()
 	q := impactQuery(st, m, first)
 	q.Before, q.Beside = activeRulesAround(st, m, q.Space)
-	out, cause, unknown := analyzer.AskWithCause(ctx, s.impactCache.limiter, func() (*pb.Impact, error) {
+	out, cause, unknown := analyzer.RunQueryWithCause(ctx, s.impactCache.limiter, func() (*pb.Impact, error) {
 		return s.scheduler.Session(m.Targets, first).Preview(ctx, q, now)
 	})
 	if unknown != "" {

@@ -65,7 +65,7 @@ func TestPreviewAndApprovalEstimateImpact(t *testing.T) {
 		t.Errorf("Preview() without with_impact: impact = %v, want nil", p.GetImpact())
 	}
 	p := preview("203.0.113.8/31", true)
-	if got := strings.Join(impact.Lines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "affects ") || !strings.Contains(got, " to 100 % of University A's") {
+	if got := strings.Join(impact.SummaryLines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "affects ") || !strings.Contains(got, " to 100 % of University A's") {
 		t.Errorf("impact text = %q, want the prefix %q and %q; impact: %v", got, "affects ", " to 100 % of University A's", p.GetImpact())
 	}
 	if _, err := m.Start(t.Context(), wideStartRequest("s", false)); err != nil {

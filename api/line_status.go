@@ -33,7 +33,7 @@ type lineStatus struct {
 
 // lineStatusFunc returns a function that assesses the current state of a customer's line.
 func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) lineStatus {
-	evidence := s.deps.Collectors.Witnesses(st)
+	evidence := s.deps.Collectors.LineEvidence(st)
 	attacked := s.attackedLines(st)
 	return func(c *inventory.Customer) lineStatus {
 		var out lineStatus
@@ -41,7 +41,7 @@ func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) line
 		w.Stated = 8 * float64(c.Bottleneck())
 		w.Probes, out.unprobedReason = s.deps.Probes.Summary(string(c.ID))
 		out.measured = out.unprobedReason == "" || w.Port.Counted
-		assessment := congestion.Judge(w)
+		assessment := congestion.Assess(w)
 		// The harm check also sees the customer's normal traffic. A collapse of that traffic
 		// overrides probes that show no problem.
 		if other := attacked[c.ID]; other != nil && (assessment.State == congestion.Unknown || other.GetState() == string(congestion.Congested)) {

@@ -93,7 +93,7 @@ func (c *loadCache[T]) refresh(ctx context.Context, s *Server, e *cachedLoad[T],
 	c.querying.Lock()
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	value, unknown := analyzer.Ask(ctx, c.limiter, func() (*T, error) { return query(ctx) })
+	value, unknown := analyzer.RunQuery(ctx, c.limiter, func() (*T, error) { return query(ctx) })
 	c.querying.Unlock()
 
 	c.mu.Lock()

@@ -49,7 +49,7 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 	}
 	after, name, resuming := strings.Cut(req.GetPageToken(), "/")
 	if !resuming && after != "" {
-		v.PageToken()
+		v.AddInvalidPageToken()
 	}
 	if err := v.Err(); err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ func mitigationProtoWithCost(s *policy.State, m *policy.Mitigation) *pb.Mitigati
 			Entries: uint32(room.Entries), EntriesStop: uint32(room.EntriesStop), Clients: uint32(clients),
 		})
 	}
-	for _, r := range convert.Hearing(s, wanted.FlowSpec, m.Groups, m.Family()) {
+	for _, r := range convert.ReceivingRouters(s, wanted.FlowSpec, m.Groups, m.Family()) {
 		add(r, r.Name, 0)
 		if behind := r.Weakest(); behind != nil {
 			add(behind, r.Name, r.Clients)

@@ -62,7 +62,7 @@ func mitigationApproval(m *policy.Mitigation) *pb.Approval {
 	if m.Awaits.Kind == policy.AskStart {
 		// The web pages of every version parse this format; see desk/legacy_text.go.
 		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), maxListedNames)]), ", ") + ": " + out.GetWhat()
-		out.Reason = format.Words(string(m.By), m.Reason.Text)
+		out.Reason = format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
 	return out
 }

@@ -51,7 +51,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 	}
 	out.Missing = s.deps.History.Missing(out.GetSummary().GetAttack().GetFirstReported().AsTime())
 	out.Summary.Actions = actionsAgainst(st, out.GetSummary())
-	incident.ShowEnd(out.GetSummary())
+	incident.SetDisplayedEnd(out.GetSummary())
 	return out, nil
 }
 
@@ -84,7 +84,7 @@ func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackRes
 	for _, one := range found[1:min(len(found), 1+maxEarlierAttacks)] {
 		out.Earlier = append(out.Earlier, one.GetAttack().GetFirstReported())
 	}
-	out.Incident = incident.Shown(incidents[found[0]])
+	out.Incident = incident.ForDisplay(incidents[found[0]])
 	for i, one := range out.GetIncident().GetAttacks() {
 		out.Incident.Attacks[i] = briefAttack(one)
 	}
@@ -224,7 +224,7 @@ func (o *customerScope) mayIncludeNestedCustomers(a *pb.Attack) bool {
 	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {
 		return false
 	}
-	sampled := incident.Prefixes(a.GetTargets())
+	sampled := incident.ParsePrefixes(a.GetTargets())
 	if int(a.GetTargetCount()) > len(sampled) {
 		sampled = c.Official
 	}

@@ -233,7 +233,7 @@ func peerProto(node string, in *wanted.SessionStatus) *pb.Peer {
 		RulesSent: uint32(in.Sent), RulesWanted: uint32(in.Wanted), OverBudget: uint32(in.OverBudget), Refused: uint32(in.Refused),
 	}
 	for _, f := range in.Families {
-		out.Families = append(out.Families, convert.FamilyWord(f))
+		out.Families = append(out.Families, convert.FamilyName(f))
 	}
 	out.Caution = missingFamiliesText(in)
 	if in.Limited != "" {
@@ -257,7 +257,7 @@ func ignoredSettingsText(settings []string) string {
 func missingFamiliesText(s *wanted.SessionStatus) string {
 	var names, words []string
 	for _, f := range s.Lacking() {
-		names, words = append(names, f.String()), append(words, convert.FamilyWord(f))
+		names, words = append(names, f.String()), append(words, convert.FamilyName(f))
 	}
 	if len(names) == 0 {
 		return ""

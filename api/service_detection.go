@@ -80,7 +80,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 	}
 	const method = pb.DetectionService_ForgetCollector_FullMethodName
 	resp, err := runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ForgetCollectorResponse, error) {
-		if !s.deps.Collectors.Knows(name) {
+		if !s.deps.Collectors.HasName(name) {
 			return nil, WithReason(codes.NotFound, ReasonNotFound,
 				fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
 		}
@@ -98,7 +98,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 // SyncCollectors returns the collector states that are newer than those of the calling node. The
 // leader also returns its probe state.
 func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectorsRequest) (*pb.SyncCollectorsResponse, error) {
-	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.Newer(req.GetKnown())}
+	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.NewerThan(req.GetKnown())}
 	if _, leads, _ := s.ctrl.Leader(); leads {
 		out.Probes = s.deps.Probes.Memory()
 	}

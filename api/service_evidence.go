@@ -33,7 +33,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 		return nil, err
 	}
 	v := &convert.Violations{}
-	v.TooLong("incomplete", req.GetIncomplete(), MaxReason)
+	v.RejectIfTooLong("incomplete", req.GetIncomplete(), MaxReason)
 	for i, r := range req.GetRules() {
 		validateEvidence(v, fmt.Sprintf("rules[%d]", i), r)
 	}
@@ -61,7 +61,7 @@ func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 		v.Add(field+".since_hit", "it is negative or not a valid duration",
 			"give the time since a packet last matched the rule, or omit it")
 	}
-	v.TooLong(field+".detail", r.GetDetail(), MaxReason)
+	v.RejectIfTooLong(field+".detail", r.GetDetail(), MaxReason)
 }
 
 // checkRouterExists returns a not-found error if the router has no document, since its reports

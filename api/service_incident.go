@@ -33,7 +33,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 		Since: incident.TimeFrom(req.GetSince()), Until: incident.TimeFrom(req.GetUntil()), Target: optionalTarget(v, req.GetTarget()),
 	}
 	if f.Before != "" && !incident.IsID(f.Before) {
-		v.PageToken()
+		v.AddInvalidPageToken()
 	}
 	if req.GetUntil() != nil && !f.Until.After(f.Since) {
 		v.Add("until", "it must be later than since", "give a later time")
@@ -91,7 +91,7 @@ func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequ
 	}
 	s.deps.History.WithholdLegitimate(in)
 	return &pb.GetIncidentResponse{
-		Incident: incident.Shown(in), Missing: s.deps.History.Missing(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State()),
+		Incident: incident.ForDisplay(in), Missing: s.deps.History.Missing(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State()),
 	}, nil
 }
 
@@ -143,7 +143,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	s.log.InfoContext(ctx, "incident marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(),
 		"reason", why)
 	incident.StripDetails(in)
-	out := &pb.MarkIncidentResponse{Incident: incident.Shown(in)}
+	out := &pb.MarkIncidentResponse{Incident: incident.ForDisplay(in)}
 	if !s.waitForHistoryCopy(ctx) {
 		out.Missing = []string{"no other node has a copy of this mark yet"}
 	}
@@ -200,7 +200,7 @@ func (s *Server) historyClients() map[string]pb.HistoryServiceClient {
 
 func incidentsForDisplay(all []*pb.Incident) (out []*pb.Incident) {
 	for _, in := range all {
-		out = append(out, incident.Shown(in))
+		out = append(out, incident.ForDisplay(in))
 	}
 	return out
 }

@@ -99,7 +99,7 @@ func warnOfKeptFields(plan *pb.Plan, customers []string) {
 	if plan == nil || len(customers) == 0 {
 		return
 	}
-	plan.Cautions = append(plan.Cautions, "the stored detection, circuit and packet_capacity of "+format.Some(customers, named)+
+	plan.Cautions = append(plan.Cautions, "the stored detection, circuit and packet_capacity of "+format.ListAtMost(customers, named)+
 		" are kept, because this older CLI may not support these fields. To remove them, use the current CLI")
 }
 

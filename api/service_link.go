@@ -90,7 +90,7 @@ func (s *linkService) linkProblem(st *policy.State) string {
 	}
 	switch last := st.Ledger().Last(); {
 	case last == 0:
-		return "no flows have been evaluated yet. With a new flow store, " + linkusage.FirstVerdict(st.At())
+		return "no flows have been evaluated yet. With a new flow store, " + linkusage.FirstVerdictText(st.At())
 	case links.DayOf(st.At())-last > maxLedgerAgeDays:
 		return fmt.Sprintf("no flows have been evaluated since %s", last)
 	}
@@ -187,7 +187,7 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 		var err error
 		if from, err = strconv.Atoi(req.GetPageToken()); err != nil || from < 0 {
 			v := &convert.Violations{}
-			v.PageToken()
+			v.AddInvalidPageToken()
 			return nil, v.Err()
 		}
 	}

@@ -78,7 +78,7 @@ func verdictWithCautions(st *policy.State, d decide.Decision, matches string) *p
 	if m := mitigationOfDecision(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
 	}
-	if doubt := userinput.MatchDoubt(matches); doubt != "" {
+	if doubt := userinput.MatchWarning(matches); doubt != "" {
 		out.Caution = strings.TrimSuffix(doubt+"; "+out.GetCaution(), "; ")
 	}
 	return out

@@ -105,7 +105,7 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []n
 			out.Customer = string(m.Customer)
 		}
 	}
-	for _, to := range convert.Hearing(st, r.Kind, r.Groups, r.Rule.Match.Family) {
+	for _, to := range convert.ReceivingRouters(st, r.Kind, r.Groups, r.Rule.Match.Family) {
 		if router != "" && to.Name != router {
 			continue
 		}

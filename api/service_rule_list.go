@@ -62,7 +62,7 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 	}
 	after, err := hex.DecodeString(req.GetPageToken())
 	if err != nil {
-		v.PageToken()
+		v.AddInvalidPageToken()
 	}
 	q.after = flowspec.Key(after)
 	if err := v.Err(); err != nil {
@@ -240,7 +240,7 @@ func (q *ruleQuery) fitsInOneResponse(st *policy.State, nodes []controller.Membe
 	const state = 20 // bytes per session state, without names
 	octets := 0
 	for _, r := range q.rules(st) {
-		routers := convert.Hearing(st, r.Kind, r.Groups, r.Rule.Match.Family)
+		routers := convert.ReceivingRouters(st, r.Kind, r.Groups, r.Rule.Match.Family)
 		if len(routers) > q.maxRouters {
 			continue
 		}

@@ -96,7 +96,7 @@ func (s *Server) deriveSuggestion(ctx context.Context, st *policy.State, req *pb
 	if since := req.GetSince().AsDuration(); since > 0 {
 		victim.Reported = now.Add(-since)
 	}
-	return analyzer.Ask(ctx, s.suggestLimiter, func() (*impact.Suggestion, error) {
+	return analyzer.RunQuery(ctx, s.suggestLimiter, func() (*impact.Suggestion, error) {
 		if req.GetSince().AsDuration() > 0 {
 			// The operator chose a different baseline period, so the shared session cannot be used.
 			return impact.NewSession(store).Derive(ctx, victim, now)

@@ -65,7 +65,7 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 // whose traffic is harmless and may be legitimate, or was marked as not an attack, are returned in
 // skipped instead. Those are filtered only if the user names them.
 func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip.Prefix) {
-	for _, row := range s.deps.Traffic.AllRows(st, "", s.deps.Now()) {
+	for _, row := range s.deps.Traffic.AllMergedAttacks(st, "", s.deps.Now()) {
 		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
 		mayBeLegitimate := row.Harmless || doubtfulWithoutHarm
 		if !row.Link.IsValid() {

@@ -44,13 +44,13 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		out.AsOf = convert.TimeProto(now)
 	}
 	s.addCurrentAttacks(out, st, req, mitigation)
-	out.Unchecked = s.deps.Traffic.Unchecked()
+	out.Unchecked = s.deps.Traffic.HarmCheckFailure()
 	for _, harm := range s.deps.Traffic.Harms() {
 		if mitigation == 0 && (customer == "" || harm.GetCustomer() == string(customer)) {
 			out.Harmed = append(out.Harmed, harm)
 		}
 	}
-	for _, m := range s.deps.Traffic.Unreported(st, s.deps.Traffic.List(st, customer, now)) {
+	for _, m := range s.deps.Traffic.UnreportedMitigations(st, s.deps.Traffic.List(st, customer, now)) {
 		customerSelected := customer == "" || m.Customer == customer
 		mitigationSelected := mitigation == 0 || m.ID == mitigation
 		if customerSelected && mitigationSelected {
@@ -75,7 +75,7 @@ func (s *trafficService) addCurrentAttacks(out *pb.ListAttacksResponse, st *poli
 	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
 		around = m.Targets
 	}
-	for _, row := range s.deps.Traffic.AllRows(st, inventory.CustomerID(req.GetCustomer()), s.deps.Now()) {
+	for _, row := range s.deps.Traffic.AllMergedAttacks(st, inventory.CustomerID(req.GetCustomer()), s.deps.Now()) {
 		if mitigation != 0 && !slices.Contains(row.Mitigations, mitigation) && !impact.Overlap(around, row.Targets) {
 			continue
 		}
@@ -116,7 +116,7 @@ func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f histo
 	const maxRecorded = 2000 // about 2 MB
 	out.Incidents = incidentsForDisplay(s.deps.History.List(f, maxRecorded))
 	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
-		incident.ShowEnd(summary)
+		incident.SetDisplayedEnd(summary)
 		out.Recorded = append(out.Recorded, briefAttack(summary))
 		if len(out.GetRecorded()) == maxRecorded {
 			break

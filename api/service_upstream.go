@@ -49,12 +49,12 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 			return nil, err
 		}
 		v := &convert.Violations{}
-		rate, packets, ok := v.Limit("rate", req.GetRate())
+		rate, packets, ok := v.ParseRate("rate", req.GetRate())
 		switch {
 		case !ok:
 		case packets > 0:
 			v.Add("rate", convert.Quote(req.GetRate())+" is a packet rate", "write a bit rate such as 97Gbps")
-		case upstream.Absurd(u, rate):
+		case upstream.IsImplausible(u, rate):
 			v.Add("rate", fmt.Sprintf("%s is more than twice the capacity of %s, which is %s", convert.Quote(req.GetRate()), u.Name, u.Capacity),
 				"write the inbound bit rate, such as 97Gbps, or correct the capacity in the upstream's document")
 		}
@@ -126,7 +126,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 	if len(all) == 0 {
 		return out
 	}
-	asked, peers := upstream.Asked(st), collectSessions(s.queryAllNodes(ctx, wanted.Part{}))
+	asked, peers := upstream.RequestedRoutes(st), collectSessions(s.queryAllNodes(ctx, wanted.Part{}))
 	for _, u := range all {
 		one := &pb.UpstreamStatus{
 			Name: u.Name, Asn: uint32(u.ASN), CapacityBitsPerSecond: 8 * float64(u.Capacity), Routes: uint32(len(asked[u.Name])),

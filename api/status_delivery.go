@@ -61,7 +61,7 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 // of m. It returns "" if one of them has or may have a rule.
 func (s *clusterSessions) missingRulesReason(m *policy.Mitigation, routers []incident.Delivery) (why string) {
 	for _, d := range routers {
-		if up, _ := s.anyRouterReceives([]string{d.Router}, convert.FamilyWord(m.Family())); !up {
+		if up, _ := s.anyRouterReceives([]string{d.Router}, convert.FamilyName(m.Family())); !up {
 			continue
 		}
 		if d.Presence != incident.HasNone {
@@ -89,7 +89,7 @@ type reception struct {
 func (s *clusterSessions) receptionOf(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
 	r := &reception{recipients: st.Receivers(m)}
 	r.routers = unquarantinedRouters(st, m, r.recipients)
-	r.up, _ = s.anyRouterReceives(r.routers, convert.FamilyWord(m.Family()))
+	r.up, _ = s.anyRouterReceives(r.routers, convert.FamilyName(m.Family()))
 	r.since, r.known = s.lastStateChange(r.routers, now)
 	return r
 }

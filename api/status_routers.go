@@ -100,7 +100,7 @@ func (v *deliveryView) addRules(nodes []nodeStatus) {
 // sessions, without examining individual rules.
 func (v *deliveryView) deliveryFromSessions(m *policy.Mitigation, router string) incident.Delivery {
 	d := incident.Delivery{Router: router}
-	up, all := v.sessions.anyRouterReceives([]string{router}, convert.FamilyWord(m.Family()))
+	up, all := v.sessions.anyRouterReceives([]string{router}, convert.FamilyName(m.Family()))
 	since, known := v.sessions.lastStateChange([]string{router}, v.evidence.now)
 	switch {
 	case all && !v.mayLackRules[router]:

@@ -82,7 +82,7 @@ func (s *Server) deliveryCaution(st *policy.State, m *policy.Mitigation) string 
 	if h == nil {
 		return ""
 	}
-	own, family := s.receivers.own.Load(), convert.FamilyWord(m.Family())
+	own, family := s.receivers.own.Load(), convert.FamilyName(m.Family())
 	ownIsNewer := own != nil && own.queriedAt > h.queriedAt
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return h.receives(name, family) || ownIsNewer && own.receives(name, family)

@@ -277,7 +277,7 @@ func routersReceiving(st *policy.State, ms []*policy.Mitigation) []string {
 			}
 		}
 		for step := range m.InForce {
-			for _, r := range convert.Hearing(st, step.Action.RouteKind(), step.Reach(), step.Family()) {
+			for _, r := range convert.ReceivingRouters(st, step.Action.RouteKind(), step.Reach(), step.Family()) {
 				out = append(out, r.Name)
 			}
 		}

@@ -114,7 +114,7 @@ func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 	sh.calls.Go(func() {
 		defer sh.checkingDelivery.Store(false)
 		st := sh.ctrl.State()
-		announced := sh.deps.Traffic.Announced(st, sh.deps.Now())
+		announced := sh.deps.Traffic.AnnouncedMitigations(st, sh.deps.Now())
 		found := sh.Unreached(ctx, st, announced)
 		lacking := sh.findRoutersLackingRules(ctx, st, announced)
 		for id, c := range sh.sumRouterCounts(st) {
@@ -124,10 +124,10 @@ func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 			}
 		}
 		if ctx.Err() == nil {
-			sh.deps.Traffic.SetLacking(lacking, sh.deps.Now())
-			sh.deps.Traffic.Reach(found, sh.deps.Now())
+			sh.deps.Traffic.SetMissingRules(lacking, sh.deps.Now())
+			sh.deps.Traffic.SetUnreached(found, sh.deps.Now())
 		}
-		sh.recordRefusedMatches(ctx, st, sh.deps.Traffic.Announced(st, sh.deps.Now()))
+		sh.recordRefusedMatches(ctx, st, sh.deps.Traffic.AnnouncedMitigations(st, sh.deps.Now()))
 	})
 }
 

@@ -49,7 +49,7 @@ func TestNoRedialBeforeSuspectsAreFound(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	var heard atomic.Int32
 	r := startRouter(t, func(c *bgprouter.Config) {
-		c.Chokes = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
+		c.Rejects = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
 	})
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.TrialAfter = func() time.Duration { return time.Hour } })
 	b.LimitToOneTurn()

@@ -90,10 +90,10 @@ type prefixLimits struct {
 func (ls *prefixLimits) learnLimit(rib *ribOut, notification *session.Notification, ended wanted.Instant, now time.Time) (why string) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if notification.Administrative() {
+	if notification.IsAdministrative() {
 		ls.byFamily, ls.enforcementDelay = nil, 0 // The router's operator may have raised the limit.
 	}
-	if !notification.MaxPrefix() {
+	if !notification.IsMaxPrefix() {
 		return ""
 	}
 	sentCounts, accepted := make(map[flowspec.Family]int), make(map[flowspec.Family]int)
@@ -121,7 +121,7 @@ func (ls *prefixLimits) learnLimit(rib *ribOut, notification *session.Notificati
 		}
 	}
 	ls.acceptedCounts = accepted
-	if f, most, known := notification.Limit(); known {
+	if f, most, known := notification.PrefixLimit(); known {
 		if most >= sentCounts[f] { // The router counts routes differently than we do.
 			most = max(1, sentCounts[f]-1)
 		}

@@ -26,7 +26,7 @@ func TestRouterMaxPrefixBelowConfiguredLimit(t *testing.T) {
 			var most atomic.Int32
 			most.Store(3)
 			r := startRouter(t, func(c *bgprouter.Config) {
-				c.Limit, c.TellsLimit = func() int { return int(most.Load()) }, row.told
+				c.Limit, c.SendsLimit = func() int { return int(most.Load()) }, row.told
 			})
 			const proven = 500 * time.Millisecond // a busy machine notices a limit late
 			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(proven) })

@@ -25,7 +25,7 @@ func newManyRouters(t *testing.T, routers, rules int) *manyRouters {
 	t.Helper()
 	c := &manyRouters{set: baseSet(0)}
 	for i := range routers {
-		r := startRouter(t, func(c *bgprouter.Config) { c.Forgets = true })
+		r := startRouter(t, func(c *bgprouter.Config) { c.CountOnly = true })
 		c.routers = append(c.routers, r)
 		c.set.Routers = append(c.set.Routers, routerConfig(fmt.Sprint("r", i), r))
 	}

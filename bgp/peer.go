@@ -283,7 +283,7 @@ const knownFailureWindow = wanted.Instant(time.Minute)
 func (s *peer) isCloseAfterKnownFailure(ev session.Ended) bool {
 	explained := s.lastCause == causeNotification || s.lastCause == silenceCause(&s.assigned.router)
 	recent := s.elapsed() < s.lastErrorAt+knownFailureWindow
-	return ev.Closed() && explained && recent
+	return ev.ClosedSilently() && explained && recent
 }
 
 // wasSilentSinceEstablished reports whether ev is the expiry of the hold timer in a session in

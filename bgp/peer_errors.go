@@ -57,7 +57,7 @@ func explainFailedAttempt(ev session.Ended, r *wanted.Router, own *Config) failu
 		return silenceFailure(r, explainSilentSession(r))
 	case ev.Sent != nil:
 		return localCloseFailure(sentNotificationText(ev.Sent.Codes(), r))
-	case !ev.Closed():
+	case !ev.ClosedSilently():
 		return failure{text: "the router sent another message than a KEEPALIVE after its OPEN"}
 	default:
 		return failure{text: "the router closed the connection before the session was up; " +
@@ -184,7 +184,7 @@ func explainSessionEnd(ev session.Ended, r *wanted.Router, own *Config) failure 
 		return failure{text: "GoBGP failed: " + ev.Failed.Error()}
 	case ev.Received != nil:
 		text := routerEndedPrefix + receivedNotificationText(ev.Received.Codes(), r, own)
-		if message := ev.Received.Communication(); message != "" {
+		if message := ev.Received.ShutdownCommunication(); message != "" {
 			text += fmt.Sprintf("; its operator says %q", message)
 		}
 		return failure{cause: causeNotification, text: text}
@@ -192,7 +192,7 @@ func explainSessionEnd(ev session.Ended, r *wanted.Router, own *Config) failure 
 		return failure{text: "nothing was received from the router for the hold time"}
 	case ev.Sent != nil:
 		return localCloseFailure(ev.Sent.String())
-	case ev.Closed():
+	case ev.ClosedSilently():
 		return failure{text: "the connection broke: the router closed it or restarted"}
 	default:
 		return failure{text: "the router sent a message that is not BGP"}

@@ -192,7 +192,7 @@ func (n *peerWorker) applyAssignment(now time.Time) {
 		// The Router document has changed, which may have corrected its limit.
 		n.limits.byFamily = nil
 		n.rib.backlog = 0
-		if end := n.peer.pendingEnd; end != nil && end.Received.MaxPrefix() {
+		if end := n.peer.pendingEnd; end != nil && end.Received.IsMaxPrefix() {
 			end.Received = nil // The NOTIFICATION applied to the old document.
 		}
 	}
@@ -250,15 +250,15 @@ func (n *peerWorker) handleEnded(ev session.Ended, now time.Time) {
 		return
 	}
 	why := explainSessionEnd(ev, &n.assigned.router, &n.cfg)
-	if ev.Closed() && n.peer.shortSessions > 1 {
+	if ev.ClosedSilently() && n.peer.shortSessions > 1 {
 		// Some routers keep only the newest connection from an address.
 		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceAddressConfigKey(&n.assigned.router) + ")"
 	}
 	if n.peer.wasSilentSinceEstablished(ev, now) {
 		why = silenceFailure(&n.assigned.router, explainSilentSession(&n.assigned.router))
 	}
-	n.markDown(why, ev.Failed != nil || ev.Received.Cease(), now)
-	n.peer.pendingEnd = &sessionEnd{Ended: ev, at: at, suspicious: n.suspects.recordSessionEnd(ev.Closed(), lasted, n.cfg.provenAfter)}
+	n.markDown(why, ev.Failed != nil || ev.Received.IsCease(), now)
+	n.peer.pendingEnd = &sessionEnd{Ended: ev, at: at, suspicious: n.suspects.recordSessionEnd(ev.ClosedSilently(), lasted, n.cfg.provenAfter)}
 	if ev.Received != nil {
 		// A router that sends a NOTIFICATION drops our routes (RFC 4724 section 4).
 		n.mu.Lock()
@@ -281,7 +281,7 @@ func (n *peerWorker) learnFromSessionEnd(now time.Time) bool {
 	}
 	notification := end.Received
 	aboutRules := end.suspicious || notification.RejectsMessage() || n.suspects.trial != nil
-	aboutLimits := notification.MaxPrefix() || (notification.Administrative() && len(n.limits.byFamily) > 0)
+	aboutLimits := notification.IsMaxPrefix() || (notification.IsAdministrative() && len(n.limits.byFamily) > 0)
 	changes := aboutRules || aboutLimits || n.rib.needsSelection
 	if changes && !n.tryAcquireTurn() {
 		return false

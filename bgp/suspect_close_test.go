@@ -19,8 +19,8 @@ func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[0].Key
 	r := startRouter(t, func(c *bgprouter.Config) {
-		c.Chokes = func(k flowspec.Key) bool { return k == bad }
-		c.ChokesSilently = true
+		c.Rejects = func(k flowspec.Key) bool { return k == bad }
+		c.RejectsSilently = true
 	})
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
 	w := baseSet(1, routerConfig("r1", r))

@@ -26,7 +26,7 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
 	var mended atomic.Bool
 	choking := startRouter(t, func(c *bgprouter.Config) {
-		c.Chokes = func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }
+		c.Rejects = func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }
 	})
 	sane := startRouter(t)
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
@@ -108,7 +108,7 @@ func TestKeptOff(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[2].Key
 	var mended atomic.Bool
-	choking := startRouter(t, func(c *bgprouter.Config) { c.Chokes = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
+	choking := startRouter(t, func(c *bgprouter.Config) { c.Rejects = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
 	sane := startRouter(t)
 	metrics := prometheus.NewRegistry()
 	b := startParallelSpeaker(t, func(c *bgp.Config, d *bgp.Deps) {

@@ -28,7 +28,7 @@ func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
 	admin.mustRun("apply", "-f", writeFile(t, s.lab, "defaults.yaml", admin.mustRun("policy", "defaults")))
 	admin.mustRun("apply", "-f", writeFile(t, s.lab, "two.yaml", "kind: Customer\nid: other\nofficial: [20.0.0.0/14]\n---\nkind: Customer\nid: busy\nofficial: [24.0.0.0/14]\n"))
 	as := func(name string) bulkDetector {
-		c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", name), Patience: waitTimeout})
+		c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", name), RetryFor: waitTimeout})
 		if err != nil {
 			t.Fatal(err)
 		}

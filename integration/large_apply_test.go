@@ -89,7 +89,7 @@ func (c *cluster) newBulkDetector() bulkDetector {
 	for _, m := range c.members {
 		servers = append(servers, m.api)
 	}
-	detector, err := client.New(client.Config{Servers: servers, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: waitTimeout, Dial: c.lab.Namespace().Dial})
+	detector, err := client.New(client.Config{Servers: servers, TLSDir: filepath.Join(c.lab.Dir(), "detector"), RetryFor: waitTimeout, Dial: c.lab.Namespace().Dial})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -157,7 +157,7 @@ func (s *single) startManyAttacks(t *testing.T, n int) bulkDetector {
 	t.Helper()
 	router := fmt.Sprintf(routerDocument, "edge1", "127.0.0.1", s.witness.Addr().Port(), 65010)
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "many.yaml", manyLinksDocuments(router)))
-	c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", "detector"), Patience: waitTimeout})
+	c, err := client.New(client.Config{Servers: []string{s.api}, TLSDir: filepath.Join(s.lab.Dir(), "n1", "pki", "detector"), RetryFor: waitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}

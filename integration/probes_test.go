@@ -94,7 +94,7 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
 	leader.process.Kill()
 	detector, err := client.New(client.Config{
-		Servers: []string{followers[0].api}, TLSDir: filepath.Join(c.lab.Dir(), "detector"), Patience: waitTimeout, Dial: c.lab.Namespace().Dial,
+		Servers: []string{followers[0].api}, TLSDir: filepath.Join(c.lab.Dir(), "detector"), RetryFor: waitTimeout, Dial: c.lab.Namespace().Dial,
 	})
 	if err != nil {
 		t.Fatal(err)

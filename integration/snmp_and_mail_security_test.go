@@ -45,7 +45,7 @@ func TestSNMPv3WorksWithEveryHashAndCipher(t *testing.T) {
 		config.Privacy = password
 		eventually(t, "the poll has the expected result for user "+config.User+" with cipher "+config.Cipher, func(ctx context.Context) error {
 			m := snmp.New(config)
-			m.Ask(ctx, []snmp.Port{port})
+			m.Poll(ctx, []snmp.Port{port})
 			m.Close()
 			if _, why := m.Load(port, time.Now()); !strings.Contains(why, text) {
 				return fmt.Errorf("Load reports %q, want it to contain %q", why, text)

@@ -156,7 +156,7 @@ func TestProviderHearsNothingWrong(t *testing.T) {
 	a.startRouters("router id 127.0.0.12;\nprotocol device {}\n" + printed + edgeOperatorConfig)
 	var err error
 	a.operator, err = client.New(client.Config{
-		Servers: []string{c.members[0].api, c.members[1].api, c.members[2].api}, TLSDir: filepath.Join(c.lab.Dir(), "operator"), Patience: waitTimeout, Dial: c.lab.Namespace().Dial,
+		Servers: []string{c.members[0].api, c.members[1].api, c.members[2].api}, TLSDir: filepath.Join(c.lab.Dir(), "operator"), RetryFor: waitTimeout, Dial: c.lab.Namespace().Dial,
 	})
 	if err != nil {
 		t.Fatal(err)

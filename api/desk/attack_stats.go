@@ -145,7 +145,7 @@ func (f attackStats) LossKnown() bool {
 // attacks.
 func (f attackStats) Status() (worst string) {
 	for _, a := range f.Attacks {
-		if incident.Attention(a.GetStatus()) > incident.Attention(worst) {
+		if incident.StatusRank(a.GetStatus()) > incident.StatusRank(worst) {
 			worst = a.GetStatus()
 		}
 	}

@@ -34,7 +34,7 @@ func showAudit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 func outcomeText(outcome string) string {
 	all := strings.Fields(outcome) // A record may have several outcomes.
 	for i := range all {
-		all[i] = capitalize(strings.ReplaceAll(format.Happened(all[i]), "_", " "))
+		all[i] = capitalize(strings.ReplaceAll(format.EventTitle(all[i]), "_", " "))
 	}
 	return strings.Join(all, "; ")
 }

@@ -43,7 +43,7 @@ func (v *incidentView) Charts() []chart {
 		source = "Estimated from flow samples."
 	}
 	for _, s := range v.GetSeries() {
-		c := plot.Of(s.GetChart())
+		c := plot.FromTraffic(s.GetChart())
 		switch kind, vector, _ := strings.Cut(s.GetName(), "/"); kind {
 		case "offered":
 			c.Alt = "Offered: " + attack.Vector(vector).Words()
@@ -54,7 +54,7 @@ func (v *incidentView) Charts() []chart {
 			loss = chart{c, "Measured by probes."}
 		}
 	}
-	if total := plot.Of(v.GetTraffic()); len(out) != 1 && total.Top() > 0 {
+	if total := plot.FromTraffic(v.GetTraffic()); len(out) != 1 && total.Top() > 0 {
 		total.Alt = "Offered: all vectors"
 		out = slices.Insert(out, 0, chart{total, source})
 	}

@@ -94,7 +94,7 @@ func (a *API) approvalURL(id string) string {
 // the series does.
 func fetchTrafficCurve(ctx context.Context, api *API, req *pb.GetTrafficRequest) (plot.Curve, *pb.GetTrafficResponse, error) {
 	t, err := api.Traffic.GetTraffic(ctx, req)
-	c := plot.Of(t).Recent(minPlotSpan)
+	c := plot.FromTraffic(t).Recent(minPlotSpan)
 	c.Alt = "Attack traffic, at most " + format.Rate(c.Top())
 	return c, t, err
 }
@@ -261,7 +261,7 @@ func currentActionText(m *pb.Mitigation) string {
 
 // discardsAllTraffic reports whether a mitigation currently discards all traffic to its targets.
 func discardsAllTraffic(m *pb.Mitigation) bool {
-	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.CutsOff(m)
+	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.DiscardsAllTraffic(m)
 }
 
 func actionText(a *pb.Action) string {

@@ -19,7 +19,7 @@ type consequences struct {
 
 func consequencesOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) consequences {
 	warnings := slices.DeleteFunc(slices.Clone(m.GetNotes()), func(note string) bool { return note == v.GetCaution() })
-	return consequences{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: impact.Lines(estimate, m)}
+	return consequences{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: impact.SummaryLines(estimate, m)}
 }
 
 // Routers returns the number of routers that receive the rules. It returns 0 if there are none, or

@@ -99,7 +99,7 @@ func parseExceptionPeriod(field func(string) string) (start, end userinput.Time,
 func exceptionWarnings(field func(string) string) []string {
 	// An invalid time has no warning, so the error can be ignored.
 	_, end, _ := parseExceptionPeriod(field)
-	return filter([]string{userinput.RateDoubt(field("rate"), spelling.Bits), end.Doubt}, func(doubt string) bool { return doubt != "" })
+	return filter([]string{userinput.RateWarning(field("rate"), spelling.Bits), end.Warning}, func(doubt string) bool { return doubt != "" })
 }
 
 func optionalTime(t time.Time) *timestamppb.Timestamp {

@@ -79,7 +79,7 @@ func TestUnverifiedHarmIsShownAsUncertain(t *testing.T) {
 
 func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
 	s := newSite(t)
-	s.attacks.SetUnchecked("the store is down")
+	s.attacks.SetHarmCheckFailure("the store is down")
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, "may go unnoticed: the store is down") {
 		t.Errorf("GET /: want \"may go unnoticed: the store is down\"; body:\n%s", body)
 	}

@@ -48,7 +48,7 @@ func fetchLoad(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView 
 }
 
 // LineWords returns the description of the customer's line for display.
-func (v *loadView) LineWords() collectorhealth.LineWords {
+func (v *loadView) LineWords() collectorhealth.LineDescription {
 	return collectorhealth.DescribeLine(v.GetLine())
 }
 

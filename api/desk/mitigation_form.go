@@ -106,7 +106,7 @@ func (o mitigationForm) Taken() string {
 
 // MatchDoubt returns a warning if the user may have meant separate matches as the conditions of one
 // rule. Otherwise it returns "".
-func (o mitigationForm) MatchDoubt() string { return userinput.MatchDoubt(o.Match) }
+func (o mitigationForm) MatchDoubt() string { return userinput.MatchWarning(o.Match) }
 
 // RateDoubt returns a warning that explains how an ambiguous rate limit is interpreted, or "" if
 // there is no ambiguity.
@@ -114,7 +114,7 @@ func (o mitigationForm) RateDoubt() string {
 	if o.Do != "rate" {
 		return ""
 	}
-	return userinput.RateDoubt(o.Rate, spelling.Anything)
+	return userinput.RateWarning(o.Rate, spelling.Anything)
 }
 
 // KeepsMatch reports whether the form changes a mitigation without changing its match.

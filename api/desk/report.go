@@ -58,9 +58,9 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 // parseReportQuery reads the subject of a report from r: a mitigation ID, ?days=, or the inclusive
 // dates ?from= and ?to=. ?customer= selects that customer's version of the report. ?as=overview and
 // ?as=csv select the incidents without details.
-func parseReportQuery(r *http.Request) (report.Question, error) {
+func parseReportQuery(r *http.Request) (report.Query, error) {
 	query := r.URL.Query()
-	q := report.Question{Customer: query.Get("customer")}
+	q := report.Query{Customer: query.Get("customer")}
 	if id := r.PathValue("id"); id != "" {
 		q.IDs = []string{id}
 		return q, nil

@@ -55,7 +55,7 @@ func showStory(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	v.Summary = t.GetSummary()
 	for _, e := range v.M.GetHistory() {
 		one := timelineEvent{Event: e, After: utcTime(e.GetAt()).Sub(utcTime(v.M.GetHistory()[0].GetAt())), No: isRefusalEvent(e.GetWhat())}
-		one.Title, e.Text = format.Heading(e.GetWhat(), e.GetText())
+		one.Title, e.Text = format.EventHeading(e.GetWhat(), e.GetText())
 		v.Events = append(v.Events, one)
 	}
 	return v, nil

@@ -74,7 +74,7 @@ func findAttack(ctx context.Context, api *API, r *http.Request) (*pb.GetAttackRe
 
 // summaryCurve returns the traffic curve of an attack, starting at its first known point.
 func summaryCurve(s *pb.AttackSummary) plot.Curve {
-	c := plot.Of(s.GetTraffic())
+	c := plot.FromTraffic(s.GetTraffic())
 	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
 	c.Start = c.Start.Add(time.Duration(first) * c.Step)
 	c.Arrives = toStepCurve(c.Arrives[first:])

@@ -36,7 +36,7 @@ func templateFuncs() template.FuncMap {
 		"words": func(s string) string { return strings.NewReplacer("_", " ", "-", " ").Replace(s) },
 		"list":  func(l []string) string { return strings.Join(l, ", ") },
 		"plot":  plot.Curve.Draw,
-		"spark": plot.Curve.Small,
+		"spark": plot.Curve.Sparkline,
 		"strip": func(s addressStrip) template.HTML {
 			return s.draw("Solid: addresses that the rules cover. Outlined: addresses that they do not cover")
 		},
@@ -48,7 +48,7 @@ func templateFuncs() template.FuncMap {
 		"more":    func(n int, l []string) int { return max(0, len(l)-n) },
 		"sub":     func(a, b int) int { return a - b },
 		"short":   truncateName,
-		"change":  format.Change,
+		"change":  format.ChangeKind,
 		"moment":  func(t *time.Time) time.Time { return *t },
 		"pending": func(v *pb.Verdict) bool { return v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING },
 		"lines":   func(l []string) string { return strings.Join(l, "\n") },
@@ -57,10 +57,10 @@ func templateFuncs() template.FuncMap {
 		"title": capitalize, "sentence": asSentence, "planned": planSentences, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
 		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": detectionLostHeadline,
 		"utilization": utilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
-		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedAction, "cost": preparedCost, "gets": format.Gets,
+		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedAction, "cost": preparedCost, "gets": format.DeliveredShare,
 		"proposalOutcome": format.ProposalOutcome,
-		"confidence":      format.Confidence, "contradicted": incident.Contradicted, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
-		"outcome": outcomeText, "reason": format.Reason, "happened": format.Happened, "packets": format.Packets,
+		"confidence":      format.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
+		"outcome": outcomeText, "reason": format.AuditReason, "happened": format.EventTitle, "packets": format.Packets,
 	}
 }
 

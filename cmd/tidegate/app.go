@@ -66,7 +66,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	if err == nil {
 		return client.ExitDone
 	}
-	code := client.ExitOf(err)
+	code := client.ExitCodeFor(err)
 	if _, printed := errors.AsType[*printedError](err); printed {
 		return code
 	}
@@ -117,7 +117,7 @@ func (a *app) printError(err error) {
 		output.Paragraph(a.stderr, prefix, output.LocalTimes(line, a.now(), a.location), width)
 	}
 	for _, f := range e.Fields {
-		output.Paragraph(a.stderr, "  - ", output.Violation(f), width)
+		output.Paragraph(a.stderr, "  - ", output.DescribeViolation(f), width)
 	}
 }
 
@@ -178,7 +178,7 @@ func (a *app) withClient(ctx context.Context, f func(context.Context, *client.Cl
 		return &client.UsageError{Text: fmt.Sprintf("--timeout %s must be positive; use a duration such as 15s", a.timeout)}
 	}
 	a.warnOfConfigError()
-	c, err := client.New(client.Config{Servers: a.servers, TLSDir: a.tlsDir, Patience: retryPeriod, Timeout: a.timeout, Notice: a.printNotice, Waiting: a.showWaitingFor, Consistent: a.consistent})
+	c, err := client.New(client.Config{Servers: a.servers, TLSDir: a.tlsDir, RetryFor: retryPeriod, Timeout: a.timeout, Notice: a.printNotice, Waiting: a.showWaitingFor, Consistent: a.consistent})
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (w *writeFlags) requireReason() (string, error) {
 	if strings.TrimSpace(w.reason) == "" {
 		return "", &client.UsageError{Text: `--reason is missing; give a reason for the audit log, e.g. --reason "DNS flood, ticket 4711"`}
 	}
-	return client.UTF8(w.reason), nil
+	return client.ToUTF8(w.reason), nil
 }
 
 // ensureRequestID returns the value of --request-id, and generates a random ID if the flag is not

@@ -265,7 +265,7 @@ func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.App
 		if err := p.Applied(r); err != nil {
 			return err
 		}
-		return alreadyPrinted(client.Await(r.GetVerdict()))
+		return alreadyPrinted(client.RequestError(r.GetVerdict()))
 	})
 }
 
@@ -309,7 +309,7 @@ func (a *app) planCommand() *cobra.Command {
 				if err != nil {
 					return client.Locate(err, f.loaded)
 				}
-				if err := client.Await(r.GetVerdict()); err != nil {
+				if err := client.RequestError(r.GetVerdict()); err != nil {
 					if v := r.GetVerdict().GetViolations(); len(v) > 0 {
 						return client.LocateAll(v, f.loaded)
 					}

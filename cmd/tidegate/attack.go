@@ -44,7 +44,7 @@ A dash means unknown. -o wide adds details and reasons.`, exactArgs(),
 			// Customers may not call GetDetection, and older nodes do not support it. In both cases
 			// only the attack list is printed.
 			if status, err := c.Detection.GetDetection(ctx, &pb.GetDetectionRequest{Limit: 1}); err == nil {
-				p.Blind(status.GetSummary())
+				p.WarnDetectionLost(status.GetSummary())
 			}
 			return nil
 		})

@@ -19,7 +19,7 @@ func (a *app) attackMarkCommand() *cobra.Command {
 	var reason string
 	c := a.newLongRunningCommand("mark INCIDENT --reason TEXT", "mark an incident as not an attack", attackMarkLong, exactArgs("INCIDENT"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Incidents.MarkIncident(ctx, &pb.MarkIncidentRequest{Id: args[0], NotAnAttack: !undo, Reason: client.UTF8(reason)})
+			r, err := c.Incidents.MarkIncident(ctx, &pb.MarkIncidentRequest{Id: args[0], NotAnAttack: !undo, Reason: client.ToUTF8(reason)})
 			if err != nil {
 				return err
 			}

@@ -86,7 +86,7 @@ func printBackupSummary(p *output.Printer, b *controller.Backup, withHistory boo
 // printHistorySummary prints the number of incidents in a backup, and warns if its incident history
 // is incomplete.
 func printHistorySummary(p *output.Printer, b *controller.Backup) {
-	incidents, missing, err := history.Count(strings.NewReader(b.History))
+	incidents, missing, err := history.CountExported(strings.NewReader(b.History))
 	if incidents > 0 {
 		p.Sentence("history: %s", format.Plural(incidents, "incident"))
 	}
@@ -178,7 +178,7 @@ the highest APPLIED in tidegate cluster status, and join the others with empty d
 			if err := requireConfirmation(cfg.Node, confirm); err != nil {
 				return err
 			}
-			done, err := node.Recover(cfg, version(), client.UTF8(reason), a.newLogger(cfg.Log))
+			done, err := node.Recover(cfg, version(), client.ToUTF8(reason), a.newLogger(cfg.Log))
 			if err != nil {
 				return err
 			}

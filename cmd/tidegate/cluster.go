@@ -34,8 +34,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 			}
 			if peers, err := c.ListPeers(ctx, &pb.ListPeersRequest{}); err == nil {
 				// A caller without permission to list peers still sees the rest of the status.
-				p.Lacking(peers.GetPeers())
-				p.Unpolled(peers.GetCounterSources())
+				p.WarnIncompleteSessions(peers.GetPeers())
+				p.WarnFailingCounters(peers.GetCounterSources())
 			}
 			if r.GetLeader() == "" {
 				return alreadyPrinted(status.Error(codes.Unavailable, "there is no leader"))

@@ -65,7 +65,7 @@ func (a *app) detectorReleaseCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Released(r)
+			return p.DetectorReleased(r)
 		})
 	w.addFlags(cmd)
 	return cmd

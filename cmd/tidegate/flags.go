@@ -53,7 +53,7 @@ func measuredRateVar(f *pflag.FlagSet, value *float64, name string, unit spellin
 	read := func(text string) (float64, error) {
 		_, hasSuffix := spelling.Number(text)
 		if unitInName := strings.HasSuffix(name, "ps"); !unitInName || hasSuffix != nil {
-			f.Lookup(name).Annotations = map[string][]string{warningAnnotation: {userinput.RateDoubt(text, unit)}}
+			f.Lookup(name).Annotations = map[string][]string{warningAnnotation: {userinput.RateWarning(text, unit)}}
 		}
 		return spelling.Measured(text, unit)
 	}
@@ -69,7 +69,7 @@ func (a *app) warnOfAmbiguousRate(f *pflag.Flag) {
 	warning := strings.Join(f.Annotations[warningAnnotation], "")
 	if f.Name == "rate" {
 		// The --rate flag is a plain string that the node parses, so it has no annotation.
-		warning = userinput.RateDoubt(f.Value.String(), spelling.Anything)
+		warning = userinput.RateWarning(f.Value.String(), spelling.Anything)
 	}
 	a.printFlagWarning("--"+f.Name, warning)
 }

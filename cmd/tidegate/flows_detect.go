@@ -226,10 +226,10 @@ func (a *app) setUpDetection(
 		}
 		log.Info("merged the baselines of a retired shard", "file", retired, "customers", customers)
 	}
-	meter := ports.New(d.AddPort)
+	meter := ports.New(d.AddPortReading)
 	cfg.Counters = meter.Add
 	cfg.Tap = d.AddAll
-	cfg.Calm = d.Calm
+	cfg.Calm = d.CanDownsample
 	cfg.Metrics = append(cfg.Metrics, d.Metrics()...)
 	cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
 		return impact.SamplesOf(d.Baseline(targets), time.Now())

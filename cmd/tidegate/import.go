@@ -225,10 +225,10 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 	if f.protect {
 		err = a.applyNewProtection(ctx, p, f.source, found, result, known)
 	}
-	if len(found.Wrong) > 0 {
-		a.printFindingsUpTo(found.Doubts, importer.MaxWrong, found.MoreDoubts)
-		lines := []string{"no documents were generated; " + format.Plural(len(found.Wrong), "error") + " must be corrected first:"}
-		for _, w := range found.Wrong {
+	if len(found.Errors) > 0 {
+		a.printFindingsUpTo(found.Doubts, importer.MaxErrors, found.DroppedWarnings)
+		lines := []string{"no documents were generated; " + format.Plural(len(found.Errors), "error") + " must be corrected first:"}
+		for _, w := range found.Errors {
 			lines = append(lines, w.String())
 		}
 		if found.Full() {
@@ -239,7 +239,7 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 		}
 		return &client.UsageError{Text: strings.Join(lines, "\n")}
 	}
-	a.printFindingsUpTo(found.Doubts, importer.MaxDoubts, found.MoreDoubts)
+	a.printFindingsUpTo(found.Doubts, importer.MaxWarnings, found.DroppedWarnings)
 	switch {
 	case err != nil:
 		return err
@@ -295,7 +295,7 @@ func (a *app) outputImport(ctx context.Context, p *output.Printer, f *importFlag
 
 // printFindings prints up to importer.MaxWarnings findings to standard error as a list.
 func (a *app) printFindings(findings []importer.Finding) {
-	a.printFindingsUpTo(findings, importer.MaxDoubts, 0)
+	a.printFindingsUpTo(findings, importer.MaxWarnings, 0)
 }
 
 // printFindingsUpTo prints up to limit findings to standard error, followed by the number of
@@ -358,7 +358,7 @@ func (a *app) loadExistingDocuments(ctx context.Context, dir, noServerWarning st
 		inDir[d.Ref()] = true
 	}
 	out = slices.DeleteFunc(out, func(d *pb.Document) bool {
-		kind, name, _ := output.Describe(d)
+		kind, name, _ := output.DescribeDocument(d)
 		return inDir[kind+"/"+name]
 	})
 	return append(out, manifest.Protos(docs)...), nil
@@ -378,7 +378,7 @@ func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 		files[d.Ref()] = d.File()
 	}
 	for _, d := range docs {
-		kind, name, _ := output.Describe(d)
+		kind, name, _ := output.DescribeDocument(d)
 		file := filepath.Join(dir, name+".yaml")
 		if other, found := files[kind+"/"+name]; found && filepath.Clean(other) != file {
 			return &client.UsageError{Text: fmt.Sprintf("%s/%s is in %s and would be defined twice; move it to %s, or write into another directory", kind, name, other, file)}

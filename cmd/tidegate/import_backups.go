@@ -88,7 +88,7 @@ func (a *app) readRouterBackups(args, ignore []string) (routerBackups, error) {
 		return isIgnored(f, ignore)
 	})
 	a.printFindings(duplicates)
-	a.printFindingsUpTo(out.problems, importer.MaxWrong, 0)
+	a.printFindingsUpTo(out.problems, importer.MaxErrors, 0)
 	if n := found - len(out.problems); n > 0 {
 		a.printNotice(format.Plural(n, "problem") + " ignored")
 	}

@@ -18,7 +18,7 @@ import (
 // import scripts must keep working during an upgrade. A capacity that was written by hand is still
 // rejected.
 func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, documents []*pb.Document) error {
-	isSourceTag := func(tag string) bool { return strings.HasPrefix(tag, importer.Mark("")) }
+	isSourceTag := func(tag string) bool { return strings.HasPrefix(tag, importer.SourceTag("")) }
 	var imported []*pb.Customer
 	for _, d := range documents {
 		if customer := d.GetCustomer(); customer.GetCapacity() != "" && slices.ContainsFunc(customer.GetTags(), isSourceTag) {

@@ -29,7 +29,7 @@ func (a *app) applyNewProtection(ctx context.Context, p *output.Printer, source 
 			"to exempt these addresses from all rules, apply the import manually", reason.List(needReview, netip.Prefix.String)))
 	}
 	if len(blocks) == 0 {
-		if unprotectedErr == nil && !found.Incomplete && len(found.Wrong) == 0 {
+		if unprotectedErr == nil && !found.Incomplete && len(found.Errors) == 0 {
 			a.printNotice("all links are protected already")
 		}
 		return unprotectedErr
@@ -42,7 +42,7 @@ func (a *app) applyNewProtection(ctx context.Context, p *output.Printer, source 
 		if err := p.Applied(r); err != nil {
 			return err
 		}
-		return cmp.Or(alreadyPrinted(client.Await(r.GetVerdict())), unprotectedErr)
+		return cmp.Or(alreadyPrinted(client.RequestError(r.GetVerdict())), unprotectedErr)
 	})
 }
 

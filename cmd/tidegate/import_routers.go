@@ -87,7 +87,7 @@ func (a *app) importRoutersCommand() *cobra.Command {
 // reportUnprotectedSubnets implements --check. It prints the router subnets that should be
 // protected but are not, and returns an error if there are any.
 func (a *app) reportUnprotectedSubnets(p *output.Printer, saved routerBackups, subnets []routers.Subnet) error {
-	unresolved := routers.Open(subnets)
+	unresolved := routers.Unresolved(subnets)
 	inside := 0
 	for _, s := range subnets {
 		if s.Kind == routers.Network && s.Official && !s.Protected {
@@ -129,17 +129,17 @@ func (a *app) warnOfUnprotectedSubnets(ctx context.Context, c *client.Client, sa
 			superseded[ref.GetKind()+"/"+ref.GetName()] = true
 		}
 		for _, d := range plan.GetDocuments() {
-			kind, name, _ := output.Describe(d)
+			kind, name, _ := output.DescribeDocument(d)
 			superseded[kind+"/"+name] = true
 		}
 		for _, d := range known {
-			if kind, name, _ := output.Describe(d); !superseded[kind+"/"+name] {
+			if kind, name, _ := output.DescribeDocument(d); !superseded[kind+"/"+name] {
 				after = append(after, d)
 			}
 		}
 	}
 	subnets := routers.Find(saved.routers, after)
-	unresolved := routers.Open(subnets)
+	unresolved := routers.Unresolved(subnets)
 	if len(unresolved) == 0 && len(saved.problems) > 0 {
 		a.printNotice("parts of the router configurations could not be parsed, so a link may be unprotected")
 		return nil

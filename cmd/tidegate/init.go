@@ -71,8 +71,8 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 		return fmt.Errorf("cannot resolve the path %q: %w", plan.Dir, err)
 	}
 	var existing *node.Config
-	if _, err := os.Lstat(plan.File()); err == nil {
-		cfg, err := readNodeConfig(plan.File())
+	if _, err := os.Lstat(plan.ConfigFile()); err == nil {
+		cfg, err := readNodeConfig(plan.ConfigFile())
 		if err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 	}
 	if existing != nil && plan.Probes {
 		p.Sentence("If it is missing, add this line to %s and to the config files of the other existing nodes, "+
-			"then restart them:\n\n  %s\n", plan.File(), newnode.ProbesLine)
+			"then restart them:\n\n  %s\n", plan.ConfigFile(), newnode.ProbesLine)
 		if len(plan.Exporters) == 0 && !cmd.Flags().Changed("member") {
 			return nil
 		}
@@ -90,7 +90,7 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 			return &client.UsageError{Text: err.Error()}
 		}
 		p.Sentence("Unless %s already configures a flow store, add this line and restart the node:\n\n  %s",
-			plan.File(), plan.FlowsLine(plan.Self))
+			plan.ConfigFile(), plan.FlowsLine(plan.Self))
 		if plan.PlainQueries {
 			p.Sentence("Every user of this machine can query the collector. To prevent that, start it with --answer-tls, " +
 				"and use an https URL in the node's config file.")
@@ -111,7 +111,7 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 		}
 	}
 	if existing == nil {
-		if err := plan.Make(); err != nil {
+		if err := plan.CreateCluster(); err != nil {
 			return &client.UsageError{Text: err.Error()}
 		}
 		printNewClusterSteps(p, plan)
@@ -135,11 +135,11 @@ func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}
-	lacks, err := plan.Add(existing)
+	lacks, err := plan.AddNodes(existing)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}
-	admin := plan.Admin()
+	admin := plan.AdminDir()
 	if existing.TLS == (node.TLSFiles{}) {
 		admin = existing.OwnPKI().Admin
 	}
@@ -164,7 +164,7 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 	if clusterConflicts || portConflicts {
 		return &client.UsageError{Text: fmt.Sprintf("node %s exists in cluster %s with port %d: %s; "+
 			"omit --cluster and --port to add nodes to its cluster, or use another --dir",
-			existing.Node, plan.Cluster, plan.Port, plan.File())}
+			existing.Node, plan.Cluster, plan.Port, plan.ConfigFile())}
 	}
 	for _, q := range questions {
 		f := cmd.Flags().Lookup(q.Flag)
@@ -177,11 +177,11 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 			if err := q.Set(text); err != nil {
 				return &client.UsageError{Text: fmt.Sprintf("--%s: %s", q.Flag, err)}
 			}
-		case q.Need == newnode.Must:
+		case q.Need == newnode.Required:
 			missing = append(missing, "--"+q.Flag)
 			example = append(example, "--"+q.Flag+" "+cmp.Or(q.Default, "ADDRESS"))
 			unanswered = append(unanswered, q)
-		case q.Need == newnode.Offer:
+		case q.Need == newnode.Optional:
 			unanswered = append(unanswered, q)
 		}
 	}
@@ -190,14 +190,14 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 	case len(missing) == 0:
 		return nil
 	case interactive && existing != nil:
-		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to its cluster.\n\n", existing.Node, plan.File())
+		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to its cluster.\n\n", existing.Node, plan.ConfigFile())
 		fallthrough
 	case interactive:
 		return newnode.Ask(cmd.Context(), in, a.stdout, unanswered)
 	case existing != nil:
 		return &client.UsageError{Text: fmt.Sprintf("node %s exists: %s. To add nodes to its cluster, pass %s; "+
 			"to create a new cluster, use another --dir",
-			existing.Node, plan.File(), strings.Join(example, " "))}
+			existing.Node, plan.ConfigFile(), strings.Join(example, " "))}
 	default:
 		return &client.UsageError{Text: fmt.Sprintf("missing: %s. Cannot prompt without a terminal; "+
 			"pass the flags, for example: tidegate init %s",
@@ -207,9 +207,9 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 
 // printNewClusterSteps prints the paths of a new cluster's files, and the commands to run next.
 func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
-	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.File())
-	p.Sentence("Your certificate, admin/%s (copy it to your workstation): %s", plan.Person, plan.Admin())
-	p.Sentence("The certificate authority (keep it secret): %s\n", plan.Authority())
+	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.ConfigFile())
+	p.Sentence("Your certificate, admin/%s (copy it to your workstation): %s", plan.Person, plan.AdminDir())
+	p.Sentence("The certificate authority (keep it secret): %s\n", plan.CADir())
 	if n := 1 + len(plan.Others); n%2 == 0 {
 		p.Sentence("Caution: %d nodes tolerate no more node failures than %d do. Add one more node.\n", n, n-1)
 	}
@@ -221,10 +221,10 @@ func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	connectFlags := fmt.Sprintf("--server %s --tls-dir ", strings.Join(servers, ","))
 	command := "tidegate"
 	if plan.Dir != newnode.SystemDir {
-		command += " " + connectFlags + shellQuote(plan.Admin())
+		command += " " + connectFlags + shellQuote(plan.AdminDir())
 	}
-	p.Sentence("Start the node, check it, and get a sign-in URL for its web UI:\n\n  %s\n  %s cluster status\n  %[2]s desk\n", nodeStartCommandLine(plan.File()), command)
-	if web := plan.WebUI(plan.Self); plan.Self.Address.IsLoopback() {
+	p.Sentence("Start the node, check it, and get a sign-in URL for its web UI:\n\n  %s\n  %s cluster status\n  %[2]s desk\n", nodeStartCommandLine(plan.ConfigFile()), command)
+	if web := plan.WebUIAddress(plan.Self); plan.Self.Address.IsLoopback() {
 		p.Sentence("The web UI listens on https://%s.", web)
 	} else {
 		p.Sentence("The web UI listens on loopback only. From another machine, open an SSH tunnel first:\n\n  ssh -N -L %s:%[1]s %s", web, plan.Self.Address)
@@ -240,7 +240,7 @@ func printDetectionSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 		return
 	}
 	where, command := "In each node's directory", ". ./"+newnode.FlowsFile+` && eval tidegate flows "$OPTIONS"`
-	if isPackagedNode(plan.File()) {
+	if isPackagedNode(plan.ConfigFile()) {
 		where, command = "On each node", "systemctl enable --now tidegate-flows"
 	}
 	p.Sentence("\n%s, start attack detection:\n\n  %s\n\nConfigure the routers to export flows to each node: "+
@@ -254,19 +254,19 @@ func printDetectionSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 
 // printJoinSteps prints the steps that make the new nodes members of the existing cluster. The
 // argument admin is the certificate directory to use as --tls-dir in the join commands.
-func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, admin string) {
+func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.RequiredConfig, admin string) {
 	if lacks.Text != "" {
 		p.Sentence("\nNo other node can reach %s yet. Put these settings into its config file, replacing the existing ones:\n\n%s",
 			plan.Self.Name, lacks.Text)
 	}
 	switch {
-	case lacks.Speaker && isPackagedNode(plan.File()):
+	case lacks.AffectsSpeaker && isPackagedNode(plan.ConfigFile()):
 		p.Sentence("Then restart the node and its speaker, which could not reach any router with the old settings:\n\n" +
 			"  systemctl restart tidegate-speaker tidegate\n")
-	case lacks.Speaker:
-		p.Sentence("Then stop the node with Ctrl-C or SIGTERM, and start it again:\n\n  %s\n", nodeStartCommandLine(plan.File()))
+	case lacks.AffectsSpeaker:
+		p.Sentence("Then stop the node with Ctrl-C or SIGTERM, and start it again:\n\n  %s\n", nodeStartCommandLine(plan.ConfigFile()))
 	case lacks.Text != "":
-		p.Sentence("Then restart the node without its speaker, so that routers keep the rules:\n\n  %s\n", nodeRestartCommandLine(plan.File()))
+		p.Sentence("Then restart the node without its speaker, so that routers keep the rules:\n\n  %s\n", nodeRestartCommandLine(plan.ConfigFile()))
 	}
 	printCopySteps(p, plan)
 	p.Sentence("Once the new nodes are running, add them to the cluster:\n")
@@ -289,7 +289,7 @@ func printCopySteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	for _, n := range plan.Others {
 		if plan.Dir == newnode.SystemDir {
 			// When run as root, tar preserves the owner of the files.
-			p.Sentence("  tar -C %s -cf - . | ssh root@%s 'tar -C %s -xf - && %s'", filepath.Join(plan.Dir, n.Name), n.Address, plan.Dir, nodeStartCommandLine(plan.File()))
+			p.Sentence("  tar -C %s -cf - . | ssh root@%s 'tar -C %s -xf - && %s'", filepath.Join(plan.Dir, n.Name), n.Address, plan.Dir, nodeStartCommandLine(plan.ConfigFile()))
 			continue
 		}
 		p.Sentence("  tar -C %s -cf - %s | ssh %s 'tar -xf - && %s'", shellQuote(plan.Dir), n.Name, n.Address, nodeStartCommandLine(filepath.Join(n.Name, newnode.FileName)))

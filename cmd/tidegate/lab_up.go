@@ -32,7 +32,7 @@ topology features.`, exactArgs("TOPOLOGY"),
 			if err != nil {
 				return err
 			}
-			fmt.Fprint(p.W, n.Welcome(t.Apply()))
+			fmt.Fprint(p.W, n.Welcome(t.ApplyCommand()))
 			n.Wait(ctx)
 			return n.Close()
 		})
@@ -61,13 +61,13 @@ func (a *app) labCheckCommand() *cobra.Command {
 	return a.newCommand("check TOPOLOGY", "check a topology without starting anything", `Validates a containerlab topology.
 It reports each error with its line, key and fix, and any prerequisite that this machine lacks.
 
-`+topology.Subset(), exactArgs("TOPOLOGY"), func(_ context.Context, p *output.Printer, args []string) error {
+`+topology.SupportedKeysHelp(), exactArgs("TOPOLOGY"), func(_ context.Context, p *output.Printer, args []string) error {
 		t, err := readTopology(topology.Load, args[0])
 		if err != nil {
 			return err
 		}
 		p.Sentence("%s: %d nodes and %d links; it can run in namespaces and in containerlab.", args[0], len(t.Nodes), len(t.Links))
-		if err := topology.Possible(); err != nil {
+		if err := topology.CheckRequirements(); err != nil {
 			p.Sentence("The lab cannot currently run on this machine: %s.", err)
 		}
 		return nil
@@ -88,7 +88,7 @@ tidegate lab up does this automatically.`, exactArgs("TOPOLOGY"),
 				return err
 			}
 			p.Sentence("%s is ready. Next: containerlab deploy -t %s", t.LabDir(), args[0])
-			fmt.Fprint(p.W, t.Welcome(t.LabDir(), t.Apply()))
+			fmt.Fprint(p.W, t.Welcome(t.LabDir(), t.ApplyCommand()))
 			return nil
 		})
 }

@@ -47,7 +47,7 @@ func TestCheckReadyToDeny(t *testing.T) {
 			r.flags.hitsGiven = !r.unread
 			checked, err := r.flags.checkReadyToDeny(b, cmp.Or(r.judged, "2026-12-20"), now)
 			got := strings.Join(checked, " ")
-			if r.denied && client.ExitOf(err) == client.ExitRefused {
+			if r.denied && client.ExitCodeFor(err) == client.ExitRefused {
 				got = err.Error()
 			}
 			if r.denied != (err != nil) || !strings.Contains(got, r.want) {

@@ -19,17 +19,17 @@ func (a *app) defaultToLocalNode() {
 		return
 	}
 	plan := newnode.ClusterSpec{Dir: a.systemNodeDir}
-	cfg, err := node.ReadConfig(plan.File())
+	cfg, err := node.ReadConfig(plan.ConfigFile())
 	if err != nil {
-		if !isReadable(plan.File()) {
+		if !isReadable(plan.ConfigFile()) {
 			return // This machine has no node, or the user may not read its config file.
 		}
 		// The node may still be running with an earlier version of the file, and a typo must not
 		// block an emergency command.
 		a.configError = err
-		cfg, _ = node.SalvageConfig(plan.File())
+		cfg, _ = node.SalvageConfig(plan.ConfigFile())
 	}
-	admin := plan.Admin()
+	admin := plan.AdminDir()
 	ownAuthority := cfg.TLS == (node.TLSFiles{})
 	if a.configError != nil {
 		// The error may be in the tls section, so decide by the files that exist.

@@ -21,7 +21,7 @@ import (
 // input is a terminal, the user must confirm, unless --yes is set. It returns nil if the request
 // may proceed.
 func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *startFlags, req *pb.PreviewRequest) error {
-	warning := userinput.MatchDoubt(f.match)
+	warning := userinput.MatchWarning(f.match)
 	mayDiscard := len(f.givenActionFlags()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
 	if warning == "" && !mayDiscard {
 		return nil

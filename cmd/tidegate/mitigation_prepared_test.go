@@ -34,7 +34,7 @@ func TestPreparedRuleListPreviewAndStart(t *testing.T) {
 	for i := range 20 {
 		signal.Targets = append(signal.Targets, fmt.Sprintf("203.0.113.%d/32", 130+2*i))
 	}
-	detector, err := client.New(client.Config{Servers: []string{s.server}, TLSDir: s.pki.Detector, Patience: retryPeriod})
+	detector, err := client.New(client.Config{Servers: []string{s.server}, TLSDir: s.pki.Detector, RetryFor: retryPeriod})
 	if err != nil {
 		t.Fatal(err)
 	}

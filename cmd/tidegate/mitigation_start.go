@@ -218,11 +218,11 @@ func (f *startFlags) addWriteFlags(c *cobra.Command) {
 
 // printStartResult prints the response to a start or change request. It returns an error if the
 // request was not carried out, for example because it awaits approval.
-func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.Printer, r output.Order) error {
+func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.Printer, r output.MitigationResult) error {
 	if err := a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
 		return err
 	}
-	return alreadyPrinted(client.Await(r.GetVerdict()))
+	return alreadyPrinted(client.RequestError(r.GetVerdict()))
 }
 
 // printWithUnreachedWarning calls show to print a result, and warns if the rules of m do not reach
@@ -260,7 +260,7 @@ func unreachedWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitigatio
 	if err != nil {
 		return ""
 	}
-	return output.UnreachedAll(ms, peers.GetPeers())
+	return output.CombinedUnreachedWarning(ms, peers.GetPeers())
 }
 
 func (a *app) mitigationPreviewCommand() *cobra.Command {
@@ -293,7 +293,7 @@ func (a *app) mitigationPreviewCommand() *cobra.Command {
 			if err := p.Previewed(r); err != nil {
 				return err
 			}
-			return alreadyPrinted(client.Await(r.GetVerdict()))
+			return alreadyPrinted(client.RequestError(r.GetVerdict()))
 		})
 	f.addFlags(cmd)
 	addPcapFlag(cmd, &pcap)
@@ -317,5 +317,5 @@ func runPreview(ctx context.Context, c *client.Client, p *output.Printer, req *p
 	if err := p.Previewed(r); err != nil {
 		return err
 	}
-	return alreadyPrinted(client.Await(r.GetVerdict()))
+	return alreadyPrinted(client.RequestError(r.GetVerdict()))
 }

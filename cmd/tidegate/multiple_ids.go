@@ -65,7 +65,7 @@ func (a *app) forEachID(p *output.Printer, ids []string, f func(id string) error
 			first = err
 		}
 	}
-	a.printRetryHint(client.ExitOf(first))
+	a.printRetryHint(client.ExitCodeFor(first))
 	return alreadyPrinted(first)
 }
 

@@ -160,7 +160,7 @@ by older versions. It queries the cluster for revocations.`, exactArgs(),
 			if err != nil {
 				a.printNotice("cannot determine which certificates are revoked: " + status.Convert(err).Message())
 			}
-			return p.Issued(list, known, all, time.Now())
+			return p.IssuedCertificates(list, known, all, time.Now())
 		})
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
 	c.Flags().BoolVar(&all, "all", false, "include certificates that have been replaced by a renewal")
@@ -212,8 +212,8 @@ func (a *app) readCA(dir *string) (*pki.CA, error) {
 		places := []string{"pki"}
 		if a.systemNodeDir != "" {
 			plan := newnode.ClusterSpec{Dir: a.systemNodeDir}
-			places = append(places, plan.Authority())
-			if cfg, err := node.ReadConfig(plan.File()); err == nil {
+			places = append(places, plan.CADir())
+			if cfg, err := node.ReadConfig(plan.ConfigFile()); err == nil {
 				places = append(places, cfg.OwnPKI().Authority)
 			}
 		}

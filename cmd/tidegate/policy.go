@@ -77,10 +77,10 @@ func (a *app) policyTestCommand() *cobra.Command {
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			if err := p.Rehearsed(results, why); err != nil {
+			if err := p.PolicyTestResults(results, why); err != nil {
 				return err
 			}
-			if n := policycheck.Failed(results); n > 0 {
+			if n := policycheck.CountFailed(results); n > 0 {
 				return alreadyPrinted(fmt.Errorf("%d of %d cases differ", n, len(results)))
 			}
 			return nil

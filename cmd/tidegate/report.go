@@ -33,7 +33,7 @@ With --overview, it has a row for each incident, as far back as the history goes
 
 func (a *app) reportCommand() *cobra.Command {
 	var since, until, format, file string
-	var q report.Question
+	var q report.Query
 	c := a.newLongRunningCommand("report [ID...]", "generate a report on attacks, mitigations and decisions", reportLong,
 		cobra.ArbitraryArgs, func(ctx context.Context, c *client.Client, _ *output.Printer, ids []string) error {
 			q.IDs = ids
@@ -49,7 +49,7 @@ func (a *app) reportCommand() *cobra.Command {
 				Mitigations: c.Mitigations, Inventory: c.InventoryServiceClient, Cluster: c.Cluster, Audit: c.Audit, Traffic: c.Traffic, Links: c.Links,
 			}
 			r, err := report.Collect(ctx, api, q, a.now())
-			if e, ok := errors.AsType[*report.NotOfError](err); ok {
+			if e, ok := errors.AsType[*report.WrongCustomerError](err); ok {
 				return &client.UsageError{Text: e.Error()}
 			}
 			if err != nil {
@@ -75,7 +75,7 @@ func (a *app) reportCommand() *cobra.Command {
 
 // setReportPeriod parses the values of --since and --until into q. It requires either mitigation
 // IDs or --since.
-func (a *app) setReportPeriod(q *report.Question, since, until string) (err error) {
+func (a *app) setReportPeriod(q *report.Query, since, until string) (err error) {
 	switch {
 	case len(q.IDs) == 0 && since == "":
 		return &client.UsageError{Text: "specify mitigation IDs, such as M17, or a period, such as --since 24h"}

@@ -132,7 +132,7 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 		return result, nil
 	}
 	_, cancelErr := cluster.Finish(ctx, nil, 0)
-	if cancelErr == nil || client.ExitOf(cancelErr) == client.ExitRefused {
+	if cancelErr == nil || client.ExitCodeFor(cancelErr) == client.ExitRefused {
 		// A refusal means that the run has already ended.
 		a.printNotice("the test rules are withdrawn, and no result is stored")
 	} else {

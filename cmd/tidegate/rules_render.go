@@ -131,7 +131,7 @@ func (a *app) fetchRenderItems(ctx context.Context, c *client.Client, routers []
 			if age := r.GetRead().GetAge().AsDuration(); !old && (r.GetRead().GetNoLeaderSinceStart() || age >= staleRulesAge) {
 				old = true
 				a.printNotice(fmt.Sprintf("node %s last had contact with a leader %s ago; the rules may be outdated",
-					r.GetRead().GetNode(), output.Short(age)))
+					r.GetRead().GetNode(), output.FormatDuration(age)))
 			}
 		}
 		for _, rule := range rules {

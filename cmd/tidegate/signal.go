@@ -177,7 +177,7 @@ func (a *app) sendSignal(ctx context.Context, c *client.Client, p *output.Printe
 		return err
 	}
 	for _, v := range r.GetVerdicts() {
-		if err := client.Judge(v); err != nil {
+		if err := client.VerdictError(v); err != nil {
 			return alreadyPrinted(err)
 		}
 		if s.GetKind() == pb.SignalKind_SIGNAL_KIND_END && v.GetCode() == string(reason.Stale) {
@@ -205,7 +205,7 @@ func (a *app) signalPreviewCommand() *cobra.Command {
 			if err := p.SignalPreviewed(r); err != nil {
 				return err
 			}
-			return alreadyPrinted(client.Judge(r.GetVerdict()))
+			return alreadyPrinted(client.VerdictError(r.GetVerdict()))
 		})
 	f.addFlags(cmd)
 	cmd.Flags().StringVar(&source, "detector", "", "preview as this detector (operators only)")

@@ -98,7 +98,7 @@ func (a *app) outcomePrinter(p *output.Printer) func(fastnetmon.Outcome, error) 
 			return err
 		}
 		for _, v := range o.Verdicts {
-			if err := client.Judge(v); err != nil {
+			if err := client.VerdictError(v); err != nil {
 				return alreadyPrinted(err)
 			}
 		}

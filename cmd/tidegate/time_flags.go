@@ -33,12 +33,12 @@ func (a *app) parseTimeFlag(flag, text string, parse func(string) (userinput.Tim
 	_, incomplete := spelling.Time(text, time.UTC)
 	_, noDuration := spelling.Duration(text)
 	switch {
-	case t.Doubt != "":
-		a.printFlagWarning(flag, t.Doubt)
+	case t.Warning != "":
+		a.printFlagWarning(flag, t.Warning)
 	case flag == "--since" && t.At.After(a.now()):
-		a.printFlagWarning(flag, t.Reading(text)+", which is in the future")
+		a.printFlagWarning(flag, t.Interpretation(text)+", which is in the future")
 	case incomplete != nil && noDuration != nil && text != t.At.Format(userinput.Layout):
-		a.printNotice(flag + " " + t.Reading(text))
+		a.printNotice(flag + " " + t.Interpretation(text))
 	}
 	return t.At, nil
 }

@@ -70,7 +70,7 @@ with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, whic
 			if out != "" {
 				token = ""
 			}
-			return p.TokenMade(r, token, out)
+			return p.TokenCreated(r, token, out)
 		})
 	f := c.Flags()
 	f.StringVar(&req.Role, "role", "", "role of the token: viewer, operator, detector or customer"+mandatorySuffix)

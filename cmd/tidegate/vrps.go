@@ -32,7 +32,7 @@ func (a *app) printRPKIFindings(file string, docs, known []*pb.Document) error {
 	}
 	defer f.Close() //nolint:errcheck // only read
 	done := a.startProgress("reading " + file)
-	findings, err := rpki.Check(f, docs, rpki.Operators(append(known, docs...)))
+	findings, err := rpki.Check(f, docs, rpki.OperatorASNs(append(known, docs...)))
 	done()
 	if err != nil {
 		return &client.UsageError{Text: fmt.Sprintf("%s: %v", file, err)}

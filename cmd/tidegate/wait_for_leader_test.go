@@ -30,7 +30,7 @@ func (c *startingCluster) Status(context.Context, *pb.StatusRequest, ...grpc.Cal
 func TestImportWaitsForTheFirstLeader(t *testing.T) {
 	a := &app{stderr: io.Discard, timeout: time.Minute}
 	cluster := &startingCluster{statuses: []*pb.StatusResponse{{Level: 1}, {Leader: "n1", Level: 1}, {Leader: "n1", Level: 6}}}
-	customer := &pb.Customer{Id: "uni", Capacity: "1Gbps", Tags: []string{importer.Mark("table")}}
+	customer := &pb.Customer{Id: "uni", Capacity: "1Gbps", Tags: []string{importer.SourceTag("table")}}
 	err := a.dropImportedCapacity(t.Context(), &client.Client{Cluster: cluster}, []*pb.Document{{Document: &pb.Document_Customer{Customer: customer}}})
 	if err != nil || customer.GetCapacity() == "" || len(cluster.statuses) > 0 {
 		t.Errorf("after dropImportedCapacity: customer %v, error %v, %d unread statuses; want the capacity kept, no error and 0", customer, err, len(cluster.statuses))

@@ -73,7 +73,7 @@ func newBitmapRouter(b *testing.B, at netip.Addr, numbers *keyNumbers) *bitmapRo
 	b.Helper()
 	w := &bitmapRouter{keyNumbers: numbers, rules: make(map[bgprouter.SessionID]*ruleSet)}
 	w.router = runRouter(b, 0, bgprouter.Config{
-		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), Forgets: true, OnUpdate: w.onUpdate,
+		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), CountOnly: true, OnUpdate: w.onUpdate,
 	})
 	return w
 }

@@ -227,7 +227,7 @@ func (l *lab) client(r auth.Role, name string, nodes ...*node) *client.Client {
 	for _, n := range nodes {
 		servers = append(servers, n.api)
 	}
-	c, err := client.New(client.Config{Servers: servers, TLSDir: l.tls(r, name), Patience: waitTimeout})
+	c, err := client.New(client.Config{Servers: servers, TLSDir: l.tls(r, name), RetryFor: waitTimeout})
 	if err != nil {
 		l.b.Fatal(err)
 	}

@@ -141,7 +141,7 @@ func TestClickHouseCountsOnce(t *testing.T) {
 	e.do(t, `ALTER TABLE flows ADD COLUMN InIfBoundary Enum8('undefined' = 0, 'external' = 1, 'internal' = 2),
 		ADD COLUMN FlowDirection Enum8('undefined' = 0, 'ingress' = 1, 'egress' = 2)`)
 	from := time.Now().Truncate(time.Minute)
-	q := flow.SampleQuery{From: from, To: from.Add(time.Minute), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}.AsQuestion()
+	q := flow.SampleQuery{From: from, To: from.Add(time.Minute), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}.AsSumQuery()
 	for _, tt := range []struct {
 		name    string
 		streams []string // exporter, boundary, direction and source port of 20 packets each

@@ -119,7 +119,7 @@ func checkSums(t *testing.T, store flow.Store, simple *flowstest.Store, from tim
 func checkSamples(t *testing.T, store flow.Sampler, simple *flowstest.Store, from time.Time) {
 	t.Helper()
 	q := flow.SampleQuery{From: from, To: from.Add(time.Hour), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8:2::2/128")}}
-	want, err := simple.Sum(t.Context(), q.AsQuestion())
+	want, err := simple.Sum(t.Context(), q.AsSumQuery())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -180,7 +180,7 @@ func collect(t *testing.T, exports []export) map[string]replay.Attack {
 	clock.Store(&recordingStart)
 	c, err := collector.NewWithClock(collector.Config{
 		Listen: []string{"127.0.0.1:0"}, Dir: t.TempDir(), Minutes: 30, Memory: 16 << 20, Sampling: cfg.Decode.Sampling,
-		Tap: pipeline.Detector.AddAll, Calm: pipeline.Detector.Calm,
+		Tap: pipeline.Detector.AddAll, Calm: pipeline.Detector.CanDownsample,
 	}, log, func() time.Time { return *clock.Load() })
 	mustSucceed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -70,22 +70,22 @@ type Config struct {
 	// CountOnly makes the Router count received routes without storing them, so that a test can
 	// measure the speaker's own memory use. Announced rules are not decoded: OnUpdate receives
 	// their Keys, an empty table, and no EndOfRIB.
-	Forgets bool
+	CountOnly bool
 	// KeepUpdates records every UPDATE for Router.Updates. The records are kept in memory for the
 	// Router's lifetime.
 	KeepUpdates bool
 	// Rejects reports whether the Router rejects the rule with a key. The Router then ignores the
 	// whole UPDATE and ends the session with NOTIFICATION 3/10. If Rejects is nil, all rules are
 	// accepted.
-	Chokes func(flowspec.Key) bool
+	Rejects func(flowspec.Key) bool
 	// RejectsSilently makes the Router close the connection without a NOTIFICATION when it rejects
 	// a rule.
-	ChokesSilently bool
+	RejectsSilently bool
 	// Limit returns the maximum number of routes per family and session; nil means no limit. The
 	// Router ends a session that exceeds it with a Cease (RFC 4486). If SendsLimit is set, the
 	// Cease includes the family and the limit, as it does with FRR but not with BIRD.
 	Limit      func() int
-	TellsLimit bool
+	SendsLimit bool
 	// OnUpdate, if not nil, is called with the current table after each UPDATE has been applied, in
 	// order of arrival across all sessions. It must not retain the table or call methods of the
 	// Router.

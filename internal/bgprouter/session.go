@@ -143,12 +143,12 @@ func (r *Router) readLoop(s *session, in *bufio.Reader) error {
 			r.dropTimedOut(s)
 		case typeRefresh:
 		case typeUpdate:
-			u, err := parseUpdate(body, r.cfg.Forgets)
+			u, err := parseUpdate(body, r.cfg.CountOnly)
 			if err != nil {
 				return errors.Join(fmt.Errorf("cannot read UPDATE %x: %w", body, err), Notification{3, 0})
 			}
-			if r.cfg.Chokes != nil && slices.ContainsFunc(u.routes, func(x Route) bool { return r.cfg.Chokes(x.Key) }) {
-				if r.cfg.ChokesSilently {
+			if r.cfg.Rejects != nil && slices.ContainsFunc(u.routes, func(x Route) bool { return r.cfg.Rejects(x.Key) }) {
+				if r.cfg.RejectsSilently {
 					return errors.New("a rule was rejected")
 				}
 				return Notification{3, 10}
@@ -254,7 +254,7 @@ func (r *Router) applyUpdate(s *session, u updateMessage, length int) {
 	if s.retired {
 		return // A newer session has replaced s.
 	}
-	if r.cfg.Forgets {
+	if r.cfg.CountOnly {
 		r.announcedCount += uint64(len(u.routes) + len(u.keys))
 		r.withdrawnCount += uint64(len(u.withdrawn))
 		if r.cfg.OnUpdate != nil {
@@ -316,7 +316,7 @@ func (r *Router) overLimit(s *session) bool {
 		if n <= most {
 			continue
 		}
-		if r.cfg.TellsLimit {
+		if r.cfg.SendsLimit {
 			s.notificationData = binary.BigEndian.AppendUint32([]byte{0, byte(f), 133}, uint32(most))
 		}
 		return true

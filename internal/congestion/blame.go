@@ -36,17 +36,17 @@ func (a *Assessment) Blames(t Traffic) bool {
 	case Spoofed:
 		return a.Suspected
 	case Unresponsive:
-		return a.Observed()
+		return a.CongestionObserved()
 	case Bots:
-		return (a.Observed() && a.Surged) || a.Blames(Crowd)
+		return (a.CongestionObserved() && a.Surged) || a.Blames(Crowd)
 	case Crowd:
 		// Congestion alone is not enough: the bursts of a flash crowd end by themselves, and its
 		// downloads may fill the outbound direction, where the replies to probes are then lost.
-		lastingCongestion := a.Measures(Congested) && a.Lasting
+		lastingCongestion := a.MeasuredAs(Congested) && a.Lasting
 		surgedOrFallen := a.Surged || a.Usual >= Fallen
 		return a.Severe || (lastingCongestion && surgedOrFallen)
 	case Tunnel:
-		lastingCongestion := a.Measures(Congested) && a.Lasting
+		lastingCongestion := a.MeasuredAs(Congested) && a.Lasting
 		return a.Severe || (lastingCongestion && a.loss > maxTransferLoss)
 	case Stream:
 		return a.HeavyLoss && a.Lasting

@@ -140,7 +140,7 @@ type Assessment struct {
 }
 
 // Assess determines the state and the capacity of a line from the evidence.
-func Judge(w Evidence) Assessment {
+func Assess(w Evidence) Assessment {
 	a := Assessment{State: Unknown, Capacity: w.bestCapacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
 	carried := max(w.Carried, w.UsualLoad)
 	a.Surged = w.Load > UnconfirmedMargin*carried
@@ -206,7 +206,7 @@ func (a *Assessment) setSeverity(w *Evidence, collapse bool) {
 	probes := w.Probes
 	lossSuspected := probes.Lossy || w.Port.suggestsCongestion(w.Load)
 	unconfirmed := probes.Queue || (lossSuspected && w.Usual != Well)
-	a.Suspected = a.Observed() || unconfirmed
+	a.Suspected = a.CongestionObserved() || unconfirmed
 	// A busy router adds its own probe loss to that of the line. Heavy probe loss therefore counts
 	// only if it is statistically significant, or if the baseline traffic has collapsed.
 	mostLost := probes.Loss() > floodLossShare && (collapse || binomialTail(probes.Lost, probes.Sent, floodLossShare) < lossSignificance)
@@ -222,14 +222,16 @@ func (a *Assessment) setState(state State, source Source) {
 
 // CongestionObserved reports whether the line is congested according to better evidence than a
 // comparison of its load with the stated capacity.
-func (a *Assessment) Observed() bool { return a.State == Congested && a.Source != ByInventory }
+func (a *Assessment) CongestionObserved() bool {
+	return a.State == Congested && a.Source != ByInventory
+}
 
 // Unharmed reports whether probes or port counters show a clear line, and the baseline traffic
 // shows no sign of a bottleneck behind the line.
-func (a *Assessment) Unharmed() bool { return a.Measures(Clear) && a.Usual == Well }
+func (a *Assessment) Unharmed() bool { return a.MeasuredAs(Clear) && a.Usual == Well }
 
 // MeasuredAs reports whether probes or port counters show that the line is in the given state.
-func (a *Assessment) Measures(state State) bool { return a.State == state && a.Source.Measured() }
+func (a *Assessment) MeasuredAs(state State) bool { return a.State == state && a.Source.Measured() }
 
 const (
 	// AssumedCapacity is the capacity, in bits per second, that is used for a customer without a

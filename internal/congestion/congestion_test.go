@@ -84,7 +84,7 @@ func TestJudge(t *testing.T) {
 	} {
 		tt.witnesses.UsualLoad = 4e8
 		tt.witnesses.Load = max(tt.witnesses.Load, 9e8)
-		if got := congestion.Judge(tt.witnesses); got.State != tt.state || got.Source != tt.source {
+		if got := congestion.Assess(tt.witnesses); got.State != tt.state || got.Source != tt.source {
 			t.Errorf("%s: Assess() = %s by %q, want %s by %q", name, got.State, got.Source, tt.state, tt.source)
 		}
 	}
@@ -94,7 +94,7 @@ func TestCapacityComesFromMostReliableSource(t *testing.T) {
 	var w congestion.Evidence
 	want := func(bits float64, source congestion.Source) {
 		t.Helper()
-		if got := congestion.Judge(w).Capacity; got != (congestion.Capacity{Bits: bits, Source: source}) {
+		if got := congestion.Assess(w).Capacity; got != (congestion.Capacity{Bits: bits, Source: source}) {
 			t.Errorf("Capacity = %v, want %v by %q", got, bits, source)
 		}
 	}
@@ -145,7 +145,7 @@ func TestBlames(t *testing.T) {
 		"a busy router on a healthy line": {congestion.Evidence{Probes: probeStats(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
 	} {
 		tt.UsualLoad = 4e8
-		account := congestion.Judge(tt.Evidence)
+		account := congestion.Assess(tt.Evidence)
 		got := slices.DeleteFunc(slices.Clone(all), func(kind congestion.Traffic) bool { return !account.Blames(kind) })
 		if !slices.Equal(got, all[:tt.blamed]) {
 			t.Errorf("%s: Blames is true for %v, want %v", name, got, all[:tt.blamed])
@@ -157,10 +157,10 @@ func TestSearchFindsAnyCapacity(t *testing.T) {
 	const capacity = 1000.0
 	for _, usual := range []float64{1, 50, 400, 800} {
 		for _, flood := range []float64{1100, 2000, 9000, 100_000} {
-			s := congestion.Search{Bits: congestion.Between(usual, flood)}
+			s := congestion.Search{Bits: congestion.InitialGuess(usual, flood)}
 			for steps := 0; !s.Found && steps < 14; steps++ {
 				if s.Bits > capacity {
-					s.Lower(congestion.Between(usual, s.Bits))
+					s.Lower(congestion.InitialGuess(usual, s.Bits))
 				} else {
 					s.Raise(s.Bits, flood)
 				}

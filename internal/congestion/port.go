@@ -98,7 +98,7 @@ func (p *Port) Add(r Reading, interval Interval) {
 
 // ContradictingCapacity returns the capacity that the port's counters or speed suggest, if it
 // contradicts the stated capacity. It returns the zero value if they agree, or if stated is 0.
-func (p *Port) Contradicts(stated float64) Capacity {
+func (p *Port) ContradictingCapacity(stated float64) Capacity {
 	switch {
 	case p.Saturated > 0 && p.Saturated*CrowdMargin < NearlyFull*stated:
 		return Capacity{p.Saturated, ByCounters}
@@ -113,7 +113,7 @@ func (p *Port) Contradicts(stated float64) Capacity {
 // CorrectedCapacity returns the capacity with which to compare a load to prove an overload. That is
 // the port's saturated load if it is known and differs clearly from the stated capacity (which may
 // be 0), and otherwise the stated capacity.
-func (p *Port) Corrects(stated float64) float64 {
+func (p *Port) CorrectedCapacity(stated float64) float64 {
 	agrees := p.Saturated*CrowdMargin >= NearlyFull*stated && p.Saturated <= CrowdMargin*stated
 	if p.Saturated == 0 || agrees {
 		return stated

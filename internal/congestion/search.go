@@ -34,7 +34,7 @@ type Search struct {
 // InitialGuess returns the first capacity estimate for a line that has carried one load and is
 // congested by another. It is their geometric mean, but at least congested/UnconfirmedMargin,
 // because a search raises a low estimate only slowly.
-func Between(carried, congested float64) float64 {
+func InitialGuess(carried, congested float64) float64 {
 	return max(math.Sqrt(carried*congested), congested/UnconfirmedMargin)
 }
 

@@ -101,10 +101,10 @@ func (a *analysis) excessMayNeedRule() bool {
 		return true
 	}
 	bottleneck := s.lineBottleneck()
-	bottleneck = bottleneck.Assumed()
+	bottleneck = bottleneck.WithAssumedCapacity()
 	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || s.circuit.wasRecentlyFull() || a.anyTransitFull()
 	nearLimit := full || s.anomaly.search.Bits > 0
-	return a.assessment.Measures(congestion.Congested) || (!a.mayBeBurst && nearLimit)
+	return a.assessment.MeasuredAs(congestion.Congested) || (!a.mayBeBurst && nearLimit)
 }
 
 // examineVictims derives the rules for victims whose excess traffic no rule matches yet, and starts
@@ -276,7 +276,7 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		Brief:            a.mayBeBurst && !attack.hasRules(),
 		SearchedCapacity: s.anomaly.search.Bits,
 		Guessed:          s.anomaly.search.Bits > 0 && !s.anomaly.congested,
-		Account:          a.assessment,
+		Assessment:       a.assessment,
 	}
 	if len(in.Shared) >= maxSharedServices {
 		// The list of shared services may be truncated, so the services are as uncertain as without

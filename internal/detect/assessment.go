@@ -154,11 +154,11 @@ func (a *analysis) assessLine() congestion.Assessment {
 	}
 	evidence.Probes = e.probeStats(min(seconds, reportInterval))
 	evidence.Brief = seconds < settleTime
-	assessment := congestion.Judge(evidence)
+	assessment := congestion.Assess(evidence)
 	// Congestion that has just begun shows only in the last few probes.
 	evidence.Probes = e.probeStats(min(seconds, shortWindow-1))
 	evidence.Brief = true
-	if latest := congestion.Judge(evidence); latest.Measures(congestion.Congested) && !assessment.Measures(congestion.Congested) {
+	if latest := congestion.Assess(evidence); latest.MeasuredAs(congestion.Congested) && !assessment.MeasuredAs(congestion.Congested) {
 		return latest
 	}
 	return assessment

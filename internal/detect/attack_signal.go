@@ -215,7 +215,7 @@ func (p *attackSignal) harmfulRate(s *customerState) signature.Rate {
 		return signature.Rate{Bits: p.effectiveLimit(), Packets: math.Inf(1)}
 	}
 	line := s.estimatedBottleneck()
-	line = line.Assumed()
+	line = line.WithAssumedCapacity()
 	return p.peak.Times(min(0.5, 0.75*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
 }
 

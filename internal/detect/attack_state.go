@@ -445,7 +445,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	p.Revision = ""
 	r.Targets = a.targets
 	// While the signal is new, more samples may make an operator unnecessary.
-	r.NeedsPerson = r.Result.NeedsPerson() && p.age >= 2*settleTime
+	r.NeedsPerson = r.Result.NeedsOperator() && p.age >= 2*settleTime
 	// Displacing traffic counts as harmful except on links, because a download to a link's address
 	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {

@@ -33,9 +33,9 @@ func (c contradiction) String() string {
 // disproved and the counters give no other.
 func (s *customerState) capacity() float64 {
 	if s.exceedsStatedCapacity() {
-		return s.port.Corrects(0)
+		return s.port.CorrectedCapacity(0)
 	}
-	return s.port.Corrects(s.Capacity)
+	return s.port.CorrectedCapacity(s.Capacity)
 }
 
 // exceedsStatedCapacity reports whether the customer's normal connections carry more than the

@@ -27,8 +27,8 @@ func (a *analysis) searchCapacity() {
 		// A full shared or transit circuit explains the harm, so the line is not blamed for it.
 		return
 	}
-	e.congested = e.congested || a.assessment.Observed()
-	e.congestionMeasured = e.congestionMeasured || a.assessment.Measures(congestion.Congested)
+	e.congested = e.congested || a.assessment.CongestionObserved()
+	e.congestionMeasured = e.congestionMeasured || a.assessment.MeasuredAs(congestion.Congested)
 	// The first samples understate a flood, so the stated capacity may explain the congestion after
 	// all.
 	offered := e.load.passing.Wire()
@@ -75,12 +75,12 @@ func (a *analysis) guessCapacity() float64 {
 			return known
 		}
 	}
-	guess := congestion.Between(usual, load)
-	inferred := a.assessment.Source == congestion.ByUsualTraffic && a.assessment.Observed()
+	guess := congestion.InitialGuess(usual, load)
+	inferred := a.assessment.Source == congestion.ByUsualTraffic && a.assessment.CongestionObserved()
 	// Senders with congestion control offer little more than the line carries. If the senders do
 	// not back off, heavy loss or the first rate limit reveals that.
 	notDisprovedByLimit := !s.hasRateLimit() || a.assessment.Source.Measured()
-	moderateCongestion := a.assessment.Observed() && !a.assessment.HeavyLoss
+	moderateCongestion := a.assessment.CongestionObserved() && !a.assessment.HeavyLoss
 	mayBackOff := notDisprovedByLimit && moderateCongestion && a.isMostlyTransfers()
 	switch {
 	case mayBackOff && inferred:
@@ -124,7 +124,7 @@ func (a *analysis) adjustCapacityEstimate() {
 			if e.search.Found && !crowd {
 				e.search.LeaveHeadroom()
 			}
-			e.search.Confirmed = a.assessment.Measures(congestion.Congested) || a.assessment.Probes.Queue
+			e.search.Confirmed = a.assessment.MeasuredAs(congestion.Congested) || a.assessment.Probes.Queue
 			a.reviseLimits("the line stayed congested under the rate limit")
 		}
 		return
@@ -138,7 +138,7 @@ func (a *analysis) adjustCapacityEstimate() {
 	// Probes that did not show this congestion may be spared by the line's queueing, so they
 	// cannot prove that the line is clear.
 	trusted := e.congestionMeasured || (a.assessment.Source == congestion.ByCounters && a.assessment.Unharmed())
-	provenClear := a.assessment.Measures(congestion.Clear) && trusted && a.assessment.Lasting
+	provenClear := a.assessment.MeasuredAs(congestion.Clear) && trusted && a.assessment.Lasting
 	if !provenClear || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
 	}
@@ -184,12 +184,12 @@ func (a *analysis) isCongestedDespiteLimit(crowd bool) bool {
 	case crowd:
 		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
 		// the crowd must keep all the free capacity.
-		lastingCongestion := a.assessment.Measures(congestion.Congested) && a.assessment.Lasting
+		lastingCongestion := a.assessment.MeasuredAs(congestion.Congested) && a.assessment.Lasting
 		severeAfterSettling := a.assessment.Severe && !stated && s.settledFor() > settleTime
 		return lastingCongestion || severeAfterSettling
 	}
 	lossAfterRaise := a.assessment.Probes.Lossy && s.anomaly.search.Raised()
-	return a.assessment.Observed() || a.assessment.Probes.Queue || lossAfterRaise
+	return a.assessment.CongestionObserved() || a.assessment.Probes.Queue || lossAfterRaise
 }
 
 // mayBeFlashCrowd reports whether an attack has a rate limit on traffic that could be the

@@ -269,7 +269,7 @@ func TestWrongStatedCapacityIsContradicted(t *testing.T) {
 	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
 		l := newClosedLoop(t, stated)
 		l.run(40, espTunnels(400e3))
-		if r := lastRunning(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || r.NeedsPerson() {
+		if r := lastRunning(t, l.history).Result; l.load > 1.02 || r.Contradiction != signature.CapacityTooHigh || r.NeedsOperator() {
 			t.Errorf("stated capacity %s: load = %.2f, want at most 1.02 and CapacityTooHigh without review; rule changes: %+v", name, l.load, l.history)
 		}
 	}
@@ -298,12 +298,12 @@ func TestLimitShrinksForAdditionalTraffic(t *testing.T) {
 
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	l := newClosedLoop(t, 0)
-	l.AddPort("office", l.clock, congestion.Reading{Speed: 1e9, Load: 3.2e8})
+	l.AddPortReading("office", l.clock, congestion.Reading{Speed: 1e9, Load: 3.2e8})
 	l.run(8, espTunnels(400e3))
 	l.wantLimit(t, espTunnels(400e3))
 
 	l = newClosedLoop(t, 5e8)
-	l.AddPort("office", l.clock, congestion.Reading{Speed: 1e9, Load: 9e8})
+	l.AddPortReading("office", l.clock, congestion.Reading{Speed: 1e9, Load: 9e8})
 	l.run(20, espTunnels(75e3))
 	wantNoReports(t, l.history)
 }

@@ -15,13 +15,13 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 	load := s.anomaly.load
 	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
 	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || s.circuit.wasRecentlyFull() || a.anyTransitFull()
-	mayBeReported := overfull || a.assessment.Observed()
+	mayBeReported := overfull || a.assessment.CongestionObserved()
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || len(a.campaignSignatures) > 0
 	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {
 		return false
 	}
 	bottleneck := s.lineBottleneck()
-	bottleneck = bottleneck.Assumed()
+	bottleneck = bottleneck.WithAssumedCapacity()
 	hasRoom := bottleneck.Utilization(load.passing) < congestion.NearlyFull && !a.assessment.Suspected
 	var rest signature.Rate
 	for c, now := range ratesWithoutDownloads(a.current, hasRoom) {

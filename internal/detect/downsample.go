@@ -12,7 +12,7 @@ import (
 // CanDownsample reports whether the caller may downsample the flows to a /24 or /48 network. That
 // is the case if the network belongs to a single customer that has no anomaly and either has been
 // learned or belongs to another shard. It is safe for concurrent use.
-func (d *Detector) Calm(network netip.Prefix) bool {
+func (d *Detector) CanDownsample(network netip.Prefix) bool {
 	owners := d.soleOwners.Load()
 	if owners == nil {
 		return false

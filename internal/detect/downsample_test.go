@@ -12,7 +12,7 @@ func TestDownsamplingNeedsOneLearnedQuietCustomer(t *testing.T) {
 	w.SetCustomers([]Customer{customers[0], {ID: "tenant", Prefixes: []netip.Prefix{prefix("10.1.3.8/29")}}})
 	check := func(when, network string, want bool) {
 		t.Helper()
-		if got := w.Calm(prefix(network)); got != want {
+		if got := w.CanDownsample(prefix(network)); got != want {
 			t.Errorf("%s: CanDownsample(%s) = %t, want %t", when, network, got, want)
 		}
 	}

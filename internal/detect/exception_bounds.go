@@ -131,7 +131,7 @@ func (a *analysis) exceptedServices(targets []netip.Prefix) (out []flowspec.Matc
 		x := &a.customer.Exceptions[i]
 		if u := a.customer.exceptionUsages[x.ID]; u != nil && u.suspendedFor <= 0 && x.isActive(a.now) {
 			covered := u.inboundWindow(reportInterval)
-			out = append(out, signature.Describe(covered.sentTo(targets))...)
+			out = append(out, signature.DescribeServices(covered.sentTo(targets))...)
 		}
 	}
 	return out

@@ -130,7 +130,7 @@ func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
 	for _, step := range []struct {
 		seconds int
 		target  netip.Prefix
-		want    CustomerState
+		want    MonitoringState
 	}{{60, elsewhere, Watched}, {20, elsewhere, Unseen}, {10, host, Watched}} {
 		w.play(step.seconds, step.target, office...)
 		if got := w.Status().Customers[0].State; got != step.want {

@@ -310,8 +310,8 @@ func (t trend) condition() congestion.Usual {
 // after the new traffic has run for the given number of seconds. A drop takes precedence over a
 // port with free capacity, because the bottleneck may be behind the port.
 func healthOf(usual trend, assessment *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
-	congested := assessment.Measures(congestion.Congested) && assessment.Lasting
-	showsNoDrop := !usual.probablyFallen || assessment.Measures(congestion.Clear)
+	congested := assessment.MeasuredAs(congestion.Congested) && assessment.Lasting
+	showsNoDrop := !usual.probablyFallen || assessment.MeasuredAs(congestion.Clear)
 	switch {
 	case usual.hasCollapsed(), congested && assessment.HeavyLoss:
 		return signature.Collapsed

@@ -372,12 +372,12 @@ func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
 func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SetCustomers(append(slices.Clone(customers), Customer{ID: "idle", Prefixes: []netip.Prefix{prefix("10.9.0.0/24")}}))
-	states := func() []CustomerState {
+	states := func() []MonitoringState {
 		s := w.Status()
-		return []CustomerState{s.Customers[0].State, s.Customers[1].State}
+		return []MonitoringState{s.Customers[0].State, s.Customers[1].State}
 	}
 	w.play(10, host)
-	if diff := cmp.Diff([]CustomerState{Learning, Learning}, states()); diff != "" {
+	if diff := cmp.Diff([]MonitoringState{Learning, Learning}, states()); diff != "" {
 		t.Errorf("at first (-want +got):\n%s", diff)
 	}
 	w.export = func(f *decode.Flow) {
@@ -386,7 +386,7 @@ func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 		}
 	}
 	w.play(100, prefix("198.51.100.1/32"), espTunnels(2000))
-	if diff := cmp.Diff([]CustomerState{Watched, Unseen}, states()); diff != "" {
+	if diff := cmp.Diff([]MonitoringState{Watched, Unseen}, states()); diff != "" {
 		t.Errorf("after learning (-want +got):\n%s", diff)
 	}
 	s := w.Status()

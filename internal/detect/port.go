@@ -32,7 +32,7 @@ type portState struct {
 
 // AddPortReading queues a reading of a customer's port counters for the next tick. It is safe for
 // concurrent use.
-func (d *Detector) AddPort(customer string, at time.Time, r congestion.Reading) {
+func (d *Detector) AddPortReading(customer string, at time.Time, r congestion.Reading) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	if d.inbox.ports == nil {
@@ -120,7 +120,7 @@ func (p *portState) contradiction(stated float64) contradiction {
 		// Two readings are required, because a single one may lag behind the flows.
 		return contradiction{kind: signature.WrongSamplingRate}
 	}
-	switch other := p.Contradicts(stated).Bits; {
+	switch other := p.ContradictingCapacity(stated).Bits; {
 	case other == 0:
 		return contradiction{}
 	case other < stated:

@@ -163,7 +163,7 @@ func (c *clusterLimits) routerBudgets(f flowspec.Family, destinations int, a *at
 		if k.entries != math.MaxInt {
 			free := k.entries - k.usedEntries + ownEntries
 			r.Entries = max(tableAllowance(k.entries, k.usedEntries, ownEntries, k.attacks)/destinations, leastRoom)
-			r.Thrifty = max(min(k.entries/plannedVictims, free/freeEntriesDivisor)/destinations, 1)
+			r.EntryBudget = max(min(k.entries/plannedVictims, free/freeEntriesDivisor)/destinations, 1)
 		}
 		out = append(out, r)
 	}

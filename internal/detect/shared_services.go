@@ -83,7 +83,7 @@ func (d *Detector) Services(from int) (page []ZoneServices, next int) {
 			return page, next
 		}
 		z := &v.zones[next]
-		described := signature.Describe(z.baseline.sentTo([]netip.Prefix{z.prefix}))
+		described := signature.DescribeServices(z.baseline.sentTo([]netip.Prefix{z.prefix}))
 		samples += len(z.baseline.Samples)
 		services += len(described)
 		if len(described) > 0 {

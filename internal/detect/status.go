@@ -46,23 +46,23 @@ type InventoryVersion struct {
 }
 
 // MonitoringState indicates whether attacks on a customer can be detected.
-type CustomerState string
+type MonitoringState string
 
 // The monitoring states of a customer.
 const (
 	// Learning means that the baseline is incomplete, so only unwanted traffic and obvious
 	// overloads are handled.
-	Learning CustomerState = "learning"
-	Watched  CustomerState = "watched"
+	Learning MonitoringState = "learning"
+	Watched  MonitoringState = "watched"
 	// Unseen means that no sample of the customer's traffic has arrived for an hour, or that all of
 	// its exporters are silent.
-	Unseen CustomerState = "unseen"
+	Unseen MonitoringState = "unseen"
 )
 
 // CustomerStatus is the monitoring status of one customer.
 type CustomerStatus struct {
 	ID      string
-	State   CustomerState
+	State   MonitoringState
 	Observe bool
 	// Forced is true if the detector's own settings select observe mode, regardless of the
 	// cluster's documents.

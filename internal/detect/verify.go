@@ -104,7 +104,7 @@ func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
 	e := a.customer.anomaly
 	bottleneck := a.customer.estimatedBottleneck()
 	if p.Result.Proposals[0].Assumed {
-		bottleneck = bottleneck.Assumed()
+		bottleneck = bottleneck.WithAssumedCapacity()
 	}
 	// TCP backs off when a limit is too high, so the load alone would not show the overload.
 	tooHigh := free > 0 && bottleneck.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
@@ -263,7 +263,7 @@ func (a *analysis) rateLimitFor(flood signature.Rate) signature.Proposal {
 	line := a.customer.estimatedBottleneck()
 	assumed := line.Capacity.Bits == 0
 	if assumed {
-		line = line.Assumed()
+		line = line.WithAssumedCapacity()
 	}
 	circuits := a.transitBottlenecks(sampleWindow{}, signature.Bottleneck{})
 	if c := a.customer.circuit; c != nil {

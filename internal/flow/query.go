@@ -63,7 +63,7 @@ type Group struct {
 	Of       flowspec.ComponentType
 	Prefixes []netip.Prefix // minimal list, in ascending order
 	// Common holds the components that all matches of the group share. It may have none.
-	Rest flowspec.Match
+	Common flowspec.Match
 }
 
 // Groups combines matches by destination or by source prefix, whichever yields fewer groups. A flow
@@ -88,14 +88,14 @@ func groupByPrefix(where []flowspec.Match, first, second flowspec.ComponentType)
 	var out []Group
 	at := map[key]int{}
 	for _, m := range where {
-		g := Group{Rest: m}
+		g := Group{Common: m}
 		for _, of := range [...]flowspec.ComponentType{first, second} {
 			if c, ok := m.Component(of); ok && c.Offset == 0 {
-				g = Group{Of: of, Prefixes: []netip.Prefix{c.Prefix}, Rest: withoutComponent(m, of)}
+				g = Group{Of: of, Prefixes: []netip.Prefix{c.Prefix}, Common: withoutComponent(m, of)}
 				break
 			}
 		}
-		k := key{g.Of, g.Rest.Key()}
+		k := key{g.Of, g.Common.Key()}
 		if i, ok := at[k]; ok {
 			out[i].Prefixes = append(out[i].Prefixes, g.Prefixes...)
 			continue

@@ -39,8 +39,8 @@ func TestGroups(t *testing.T) {
 				for _, p := range g.Prefixes {
 					text += p.String() + " "
 				}
-				if len(g.Rest.Components) > 0 {
-					text += strings.TrimPrefix(g.Rest.String(), map[bool]string{true: "ipv4 "}[g.Of != 0])
+				if len(g.Common.Components) > 0 {
+					text += strings.TrimPrefix(g.Common.String(), map[bool]string{true: "ipv4 "}[g.Of != 0])
 				}
 				got = append(got, text)
 			}

@@ -17,21 +17,21 @@ type ObservationPoint struct{ Exporter, Input string }
 // SeriesDetector uses stored records to find observation points that are in series, meaning that
 // they sample the same traffic one after the other. Two points are in series if at least a fifth of
 // the recurring 5-tuples at one point also appear at the other.
-type Series struct {
+type SeriesDetector struct {
 	Bytes     map[ObservationPoint]uint64
 	recurring map[ObservationPoint]uint64
 	shared    map[[2]ObservationPoint]uint64
 }
 
 // NewSeriesDetector returns an empty SeriesDetector.
-func NewSeries() *Series {
-	return &Series{make(map[ObservationPoint]uint64), make(map[ObservationPoint]uint64), make(map[[2]ObservationPoint]uint64)}
+func NewSeriesDetector() *SeriesDetector {
+	return &SeriesDetector{make(map[ObservationPoint]uint64), make(map[ObservationPoint]uint64), make(map[[2]ObservationPoint]uint64)}
 }
 
 // Add counts 5-tuples that were sampled at least twice at the point at, and were also seen at the
 // point other. The caller must also add each such 5-tuple with other equal to at, which yields the
 // total for that point.
-func (s *Series) Add(at, other ObservationPoint, tuples uint64) {
+func (s *SeriesDetector) Add(at, other ObservationPoint, tuples uint64) {
 	if at == other {
 		s.recurring[at] += tuples
 	} else if at.Exporter != other.Exporter {
@@ -42,7 +42,7 @@ func (s *Series) Add(at, other ObservationPoint, tuples uint64) {
 // Duplicates returns the observation points whose records must be excluded so that traffic counts
 // once. Among points in series it keeps the side with more bytes, which is either one router or all
 // the routers that feed it.
-func (s *Series) Copies() map[ObservationPoint]bool {
+func (s *SeriesDetector) Duplicates() map[ObservationPoint]bool {
 	linked := make(map[ObservationPoint][]ObservationPoint)
 	for pair, tuples := range s.shared {
 		if a, b := pair[0], pair[1]; 5*tuples >= s.recurring[a] {
@@ -105,7 +105,7 @@ func (q SumQuery) Destinations() []flowspec.Match {
 }
 
 // AsSumQuery returns the SumQuery that selects the same records as q.
-func (q SampleQuery) AsQuestion() SumQuery {
+func (q SampleQuery) AsSumQuery() SumQuery {
 	out := SumQuery{From: q.From, To: q.To}
 	for _, p := range q.Targets {
 		out.Where = append(out.Where, flowspec.Match{Family: space.FamilyOf(p), Components: []flowspec.Component{flowspec.Destination(p.Masked())}})

@@ -20,7 +20,7 @@ func TestSeriesCountsEachPathOnce(t *testing.T) {
 		"two edges, two PEs":  {"e1 pe1", "e1 pe2", "e2 pe1", "e2 pe2"},
 		"two separate chains": {"e1 pe1", "pe1", "e2 pe2", "e2"},
 	} {
-		s := flow.NewSeries()
+		s := flow.NewSeriesDetector()
 		for _, path := range paths {
 			for at := range strings.FieldsSeq(path) {
 				s.Bytes[flow.ObservationPoint{Exporter: at}] += 100
@@ -29,7 +29,7 @@ func TestSeriesCountsEachPathOnce(t *testing.T) {
 				}
 			}
 		}
-		copies, total := s.Copies(), uint64(0)
+		copies, total := s.Duplicates(), uint64(0)
 		for at, bytes := range s.Bytes {
 			if !copies[at] {
 				total += bytes

@@ -42,7 +42,7 @@ func Dimension(name string) string {
 
 // TrafficPart formats a part of some traffic by its share of the packets and its bit rate, such as
 // "97 %, 3.4Gbps". It returns "unknown" if share is nil.
-func Part(share *float64, bits float64) string {
+func TrafficPart(share *float64, bits float64) string {
 	switch {
 	case share == nil:
 		return "unknown"

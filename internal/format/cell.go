@@ -4,7 +4,7 @@ import "strings"
 
 // SpreadsheetCell collapses text into one line, and prefixes an apostrophe if a spreadsheet would
 // interpret the text as a formula.
-func Cell(text string) string {
+func SpreadsheetCell(text string) string {
 	text = strings.Join(strings.Fields(text), " ")
 	if text != "" && strings.ContainsRune("=+-@", rune(text[0])) {
 		return "'" + text

@@ -28,7 +28,7 @@ func Event(kind, text string) (string, string) {
 
 // ChangeKind returns the display text for a kind of change in the raft log. For example,
 // "PutMitigation" becomes "mitigation updated".
-func Change(kind string) string {
+func ChangeKind(kind string) string {
 	if text, ok := map[string]string{"PutAttack": "attack report", "PutResult": "request result stored", "NoteMailed": "mail sent", "PutLetter": "link email", "NoteDifferences": "differences recorded"}[kind]; ok {
 		return text
 	}
@@ -47,14 +47,14 @@ func Change(kind string) string {
 
 // EventHeading is like Event, but returns the titles that the web UI and reports use (see
 // EventTitle).
-func Heading(kind, text string) (string, string) {
+func EventHeading(kind, text string) (string, string) {
 	kinds, text := cutNoticeKinds(kind, text)
-	return Happened(kind) + kinds, text
+	return EventTitle(kind) + kinds, text
 }
 
 // EventTitle returns the title for a kind of event, or for the reason why a mitigation ended, in
 // the web UI and in reports. It returns an unknown kind unchanged.
-func Happened(kind string) string {
+func EventTitle(kind string) string {
 	return cmp.Or(map[string]string{
 		"started":      "Started",
 		"merged":       "Another report merged",
@@ -100,9 +100,9 @@ func Happened(kind string) string {
 // AuditReason returns the display text for the reason in an audit record that the principal by
 // wrote. The leader's own reasons are reworded here, because their stored text is part of the hash
 // chain and cannot change.
-func Reason(by, reason string) string {
+func AuditReason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
-		return Words(by, reason)
+		return RoundRatesUnlessQuoted(by, reason)
 	}
 	return leaderReason(reason)
 }

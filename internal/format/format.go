@@ -61,7 +61,7 @@ func Plural(n int, noun string) string {
 }
 
 // ListAtMost joins at most n items of a list and counts the rest, such as "a, b and 3 more".
-func Some(all []string, n int) string {
+func ListAtMost(all []string, n int) string {
 	if len(all) <= n {
 		return strings.Join(all, ", ")
 	}

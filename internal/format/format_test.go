@@ -48,7 +48,7 @@ func TestRoundRatesUnlessQuoted(t *testing.T) {
 		"operator/alice": text, "customer/uni-a": text, "approver/bob": text,
 		"detector/flows": "1.54Mbps", "member/n1": "1.54Mbps",
 	} {
-		if got := Words(by, text); got != want {
+		if got := RoundRatesUnlessQuoted(by, text); got != want {
 			t.Errorf("RoundRatesUnlessQuoted(%q, %q) = %q, want %q", by, text, got, want)
 		}
 	}

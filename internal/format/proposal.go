@@ -56,7 +56,7 @@ func SignatureCost(attack float64, worstService *float64) string {
 // DeliveredShare formats the share of a service's traffic that arrives. For a congested line it
 // returns "line full" instead of a number, because TCP backs off by far more than the share that is
 // dropped.
-func Gets(share float64, congested bool) string {
+func DeliveredShare(share float64, congested bool) string {
 	if congested {
 		return "line full"
 	}

@@ -38,7 +38,7 @@ func RoundRates(text string) string {
 
 // RoundRatesUnlessQuoted rounds the rates in a text that was stored for the principal by. If by is
 // a person, the text may quote that person, so it is returned unchanged.
-func Words(by, text string) string {
+func RoundRatesUnlessQuoted(by, text string) string {
 	role, _, _ := strings.Cut(by, "/")
 	if role == "operator" || role == "admin" || role == "approver" || role == "customer" {
 		return text

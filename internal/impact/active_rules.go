@@ -15,7 +15,7 @@ import (
 
 // ActiveRules describes the rules that routers and upstream providers apply to a victim's traffic.
 // It must not be modified once it is in use.
-type Acting struct {
+type ActiveRules struct {
 	Rules
 	// Upstream is the mitigation, if any, that requests an upstream provider to discard traffic.
 	// That traffic is dropped before it can be sampled.
@@ -30,7 +30,7 @@ type Acting struct {
 }
 
 // Equal reports whether r and o have the same effect on every packet.
-func (r *Acting) Equal(o *Acting) bool {
+func (r *ActiveRules) Equal(o *ActiveRules) bool {
 	sameUpstream := r.Upstream == o.Upstream && r.Offline == o.Offline && slices.Equal(r.Hidden, o.Hidden)
 	return sameUpstream && maps.Equal(r.Lacking, o.Lacking) && slices.EqualFunc(r.Rules.Rules, o.Rules.Rules, func(a, b signature.Rule) bool {
 		return a.Owner == b.Owner && a.Limit == b.Limit && a.Packets == b.Packets && a.Routers == b.Routers && a.Redirect == b.Redirect &&
@@ -40,11 +40,11 @@ func (r *Acting) Equal(o *Acting) bool {
 
 // ActiveRulesFor returns the rules of the mitigations that apply to the targets. It includes the
 // rules for other destinations that share a rate limit with the targets.
-func ActingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *Acting {
+func ActiveRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *ActiveRules {
 	out := announcedRules(s, mitigations, targets)
 	shared := slices.Clone(targets)
 	for _, r := range out.Rules.Rules {
-		if Limits(r) {
+		if IsRateLimit(r) {
 			shared = append(shared, destinationPrefix(r.Match))
 		}
 	}
@@ -64,8 +64,8 @@ func destinationPrefix(m flowspec.Match) netip.Prefix {
 
 // announcedRules returns the rules that the mitigations announce for the given destinations.
 // Blackholes come first, followed by FlowSpec rules in the order of RFC 8955 section 5.1.
-func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *Acting {
-	out := &Acting{Deliberate: map[policy.MitigationID]bool{}}
+func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *ActiveRules {
+	out := &ActiveRules{Deliberate: map[policy.MitigationID]bool{}}
 	var blackholes, flowSpec []signature.Rule
 	for _, m := range mitigations {
 		if !Overlap(m.Targets, to) {

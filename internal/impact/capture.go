@@ -157,6 +157,6 @@ func recordFromPacket(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.
 			r.Unknown |= missingfields.Protocol
 		}
 	}
-	r.Unknown |= capture.Unknown(p)
+	r.Unknown |= capture.MissingFields(p)
 	return r
 }

@@ -58,7 +58,7 @@ func (e *estimator) addDeliveries(out *pb.Impact) error {
 
 // DoubtfulDropRate returns the rate, in bits per second, of new traffic that the rules drop
 // although it may be legitimate. It returns 0 if that traffic is a negligible part of the attack.
-func Doubtful(e *signature.Effect) float64 {
+func DoubtfulDropRate(e *signature.Effect) float64 {
 	const noise = 0.05 // Any flood contains a few packets of another kind.
 	if !e.Sampled() || e.Doubtful.Packets <= noise*e.Attack.Packets {
 		return 0

@@ -65,11 +65,11 @@ func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, er
 	if len(e.unknownComponents) == 0 {
 		e.mildest = e.expected
 	}
-	if len(e.unknownComponents) > 0 || slices.ContainsFunc(rules, Limits) {
+	if len(e.unknownComponents) > 0 || slices.ContainsFunc(rules, IsRateLimit) {
 		mayGrow := !q.Reported.IsZero() && t.Current.To.Sub(q.Reported) < attackGrowthPeriod
 		e.harshestRules = mapRules(e.harshestRules, func(r *signature.Rule) {
 			r.Routers = 1 // All traffic may enter at a single router.
-			if mayGrow && Limits(*r) {
+			if mayGrow && IsRateLimit(*r) {
 				r.Limit = 0
 			}
 		})
@@ -125,7 +125,7 @@ func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error)
 			out.Service = ServiceName(e.expected.Service)
 		}
 	}
-	out.DoubtfulBitsPerSecond = Doubtful(&e.expected)
+	out.DoubtfulBitsPerSecond = DoubtfulDropRate(&e.expected)
 	return out, e.addDeliveries(out)
 }
 
@@ -206,7 +206,7 @@ func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
 	}
 	// Measure spreads client ports beyond the sampled ones, but a discard may well hit exactly the
 	// sampled ports again.
-	if !slices.ContainsFunc(e.harshestRules, Limits) {
+	if !slices.ContainsFunc(e.harshestRules, IsRateLimit) {
 		seen, _ := tallyRecords(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
 		lost.high = max(lost.high, seen.bits)
 	}

@@ -233,7 +233,7 @@ func (c *baselineComparison) describeUnusual(h *Health, rules Rules) {
 		if c.sources[r.Source] {
 			known += load
 		}
-		if n := c.policers.ruleFor(r); n >= 0 && Limits(c.policers.rules[n]) {
+		if n := c.policers.ruleFor(r); n >= 0 && IsRateLimit(c.policers.rules[n]) {
 			limited += load
 		}
 		download := r.SourcePort == webPort && len(c.current.Records) < minRecurrenceRecords

@@ -93,7 +93,7 @@ func CustomerLoads(ctx context.Context, store flow.Store, s *policy.State, from,
 		if len(targets) == 0 {
 			break
 		}
-		q := flow.SampleQuery{From: from, To: to, Targets: targets}.AsQuestion()
+		q := flow.SampleQuery{From: from, To: to, Targets: targets}.AsSumQuery()
 		q.By = []flow.Column{column}
 		q.Most = maxLoadRows
 		answer, err := store.Sum(ctx, q)

@@ -21,13 +21,13 @@ type policerLoads struct {
 
 func (v *Victim) policerLoadsFor(rules []signature.Rule, s *flow.Samples) *policerLoads {
 	p := &policerLoads{rules: rules, load: make([]map[netip.Addr]float64, len(rules))}
-	if !slices.ContainsFunc(rules, Limits) {
+	if !slices.ContainsFunc(rules, IsRateLimit) {
 		return p
 	}
 	for i := range s.Records {
 		r := &s.Records[i]
 		n := p.ruleFor(r)
-		if n < 0 || !Limits(rules[n]) {
+		if n < 0 || !IsRateLimit(rules[n]) {
 			continue
 		}
 		if p.load[n] == nil {

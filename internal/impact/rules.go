@@ -96,7 +96,7 @@ func RuleOf(r flowspec.Rule, owner uint64, routers int) signature.Rule {
 }
 
 // DiscardAllRules returns one blackhole rule for each prefix, which discards all packets to it.
-func Everything(to []netip.Prefix) []flowspec.Rule {
+func DiscardAllRules(to []netip.Prefix) []flowspec.Rule {
 	out := make([]flowspec.Rule, len(to))
 	for i, p := range to {
 		out[i].Match = flowspec.Match{Family: space.FamilyOf(p), Components: []flowspec.Component{flowspec.Destination(p)}}
@@ -105,7 +105,7 @@ func Everything(to []netip.Prefix) []flowspec.Rule {
 }
 
 // IsRateLimit reports whether the rule has a finite rate limit above 0.
-func Limits(r signature.Rule) bool { return r.Limit > 0 && !math.IsInf(r.Limit, 1) }
+func IsRateLimit(r signature.Rule) bool { return r.Limit > 0 && !math.IsInf(r.Limit, 1) }
 
 // dropsOrRedirects reports whether the rule discards, rate-limits or redirects the packets that it
 // matches.

@@ -54,7 +54,7 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	}
 	var services []string
 	for _, s := range out.GetLegitimate() {
-		services = append(services, fmt.Sprintf("%s (%s)", TakenName(s), format.Rate(s.GetBitsPerSecond())))
+		services = append(services, fmt.Sprintf("%s (%s)", AffectedServiceName(s), format.Rate(s.GetBitsPerSecond())))
 	}
 	if len(services) > 0 {
 		attack.Checked = append(attack.Checked,

@@ -17,7 +17,7 @@ import (
 
 // SummaryLines returns a few lines of text that summarize the estimated impact i of mitigation m.
 // It returns nil if i is nil.
-func Lines(i *pb.Impact, m *pb.Mitigation) []string {
+func SummaryLines(i *pb.Impact, m *pb.Mitigation) []string {
 	if i == nil {
 		return nil
 	}
@@ -60,7 +60,7 @@ func deliveryLines(i *pb.Impact) []string {
 	}
 	both := func(d *pb.Delivery) string {
 		return fmt.Sprintf("%s with the rules, %s without",
-			format.Gets(d.GetWithRules(), d.GetCongested()), format.Gets(d.GetWithoutRules(), d.GetCongestedWithoutRules()))
+			format.DeliveredShare(d.GetWithRules(), d.GetCongested()), format.DeliveredShare(d.GetWithoutRules(), d.GetCongestedWithoutRules()))
 	}
 	lines := []string{fmt.Sprintf("legitimate traffic delivered at %s: %s", format.Rate(i.GetCapacityBitsPerSecond()), both(all))}
 	for _, s := range i.GetServices() {
@@ -105,14 +105,14 @@ func legitimateLossText(i *pb.Impact, customer string) string {
 	}
 	text := fmt.Sprintf("legitimate traffic hit: %s of %s's", formatPercentInterval(i.GetWantedPercent()), customer)
 	if most := i.GetMost(); len(most) > 0 && i.GetWanted().GetHigh() > 0 {
-		text += ", mostly " + TakenName(most[0])
+		text += ", mostly " + AffectedServiceName(most[0])
 	}
 	return text
 }
 
 // AffectedServiceName returns a readable name for a service that rules affect, such as "udp/53
 // answers".
-func TakenName(s *pb.TakenService) string {
+func AffectedServiceName(s *pb.TakenService) string {
 	if s.GetAnswers() {
 		return s.GetService() + " answers"
 	}

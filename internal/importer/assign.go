@@ -37,11 +37,11 @@ func (c *Collection) assignPrefixes() {
 		case len(owners) == 0:
 			c.Block(p)
 		case len(owners) > 1:
-			c.Doubt(l.places[owners[1]], "link %s is assigned to %s; it is protected by a block until it has only one customer",
+			c.Warnf(l.places[owners[1]], "link %s is assigned to %s; it is protected by a block until it has only one customer",
 				p, strings.Join(owners, " and "))
 			c.Block(p)
 		case len(others) > 0:
-			c.Doubt(l.places[owners[0]], "link %s of %s contains links of %s; it is protected by a block until its length is corrected", p, owners[0],
+			c.Warnf(l.places[owners[0]], "link %s of %s contains links of %s; it is protected by a block until its length is corrected", p, owners[0],
 				strings.Join(slices.Sorted(maps.Keys(others)), ", "))
 			c.Block(p)
 		default:
@@ -82,7 +82,7 @@ func (c *Collection) inferNesting() {
 		outer := slices.Sorted(maps.Keys(around[id]))
 		if n := c.customers[id]; len(outer) == 1 && outer[0] != "" && n.GetWithin() == "" {
 			n.Within = outer[0]
-			c.Doubt(c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place,
+			c.Warnf(c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place,
 				"the official prefixes of %s lie inside those of %s, so it is imported as a customer within that one", id, outer[0])
 		}
 	}

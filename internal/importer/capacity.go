@@ -81,7 +81,7 @@ func splitBundle(text string) (links int, speed string) {
 // title, the name of its column or field. Without such a unit it is an error, because inventories
 // use bit/s, kbit/s and Mbit/s alike. An ambiguous value is also an error, unless mark or title
 // resolves the ambiguity.
-func Capacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, error) {
+func ParseCapacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, error) {
 	written := spelling.Short(text)
 	links, text := splitBundle(text)
 	if m := ambiguousSeparatorPattern().FindStringSubmatch(text); m != nil {

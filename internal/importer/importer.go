@@ -52,12 +52,12 @@ type Collection struct {
 
 	// Errors lists the input that is unreadable or ambiguous. If there are errors, the documents
 	// must not be used, because they would be incomplete.
-	Wrong []Finding
+	Errors []Finding
 	// Doubts lists the warnings, which describe interpretations of the input that an operator
 	// should check.
 	Doubts []Finding
 	// DroppedWarnings counts the warnings that exceeded MaxWarnings.
-	MoreDoubts int
+	DroppedWarnings int
 	// Incomplete is true if part of the source was not understood. The documents are then valid,
 	// but may lack links.
 	Incomplete bool
@@ -68,20 +68,20 @@ type Collection struct {
 
 // These constants limit the number of errors, warnings and prefixes in a Collection.
 const (
-	MaxWrong    = 100
-	MaxDoubts   = 1000
+	MaxErrors   = 100
+	MaxWarnings = 1000
 	MaxPrefixes = 500_000
 )
 
 // Full reports whether c has reached its limit of errors or prefixes. Further errors are then
 // dropped, and the source should stop reading.
-func (c *Collection) Full() bool { return len(c.Wrong) >= MaxWrong || c.prefixes > MaxPrefixes }
+func (c *Collection) Full() bool { return len(c.Errors) >= MaxErrors || c.prefixes > MaxPrefixes }
 
 // countPrefix counts one more prefix and reports whether the total is within MaxPrefixes. It
 // records an error when the limit is first exceeded.
 func (c *Collection) countPrefix(place string) bool {
 	if c.prefixes == MaxPrefixes {
-		c.Refuse(place, "the source has more than %d prefixes; import it in parts, each with its own --source", MaxPrefixes)
+		c.Errorf(place, "the source has more than %d prefixes; import it in parts, each with its own --source", MaxPrefixes)
 	}
 	c.prefixes++
 	return c.prefixes <= MaxPrefixes
@@ -112,33 +112,33 @@ func New(name string, fields ...string) *Collection {
 
 // SourceTag returns the tag that marks the customers that were imported from source. The notes of
 // the source's protected blocks start with the same string.
-func Mark(source string) string { return "import-" + source }
+func SourceTag(source string) string { return "import-" + source }
 
 // IsName reports whether source is a valid source name. It must also yield valid tags and block
 // names.
 func IsName(source string) bool {
-	return inventory.IsName(source) && inventory.IsName(Mark(source)+"-links")
+	return inventory.IsName(source) && inventory.IsName(SourceTag(source)+"-links")
 }
 
 // Warnf records a warning about a location in the source.
-func (c *Collection) Doubt(place, format string, args ...any) {
-	if len(c.Doubts) >= MaxDoubts {
-		c.MoreDoubts++
+func (c *Collection) Warnf(place, format string, args ...any) {
+	if len(c.Doubts) >= MaxWarnings {
+		c.DroppedWarnings++
 		return
 	}
 	c.Doubts = append(c.Doubts, Finding{place, fmt.Sprintf(format, args...)})
 }
 
 // Errorf records an error at a location in the source. It does nothing if c is full.
-func (c *Collection) Refuse(place, format string, args ...any) {
+func (c *Collection) Errorf(place, format string, args ...any) {
 	if !c.Full() {
-		c.Wrong = append(c.Wrong, Finding{place, fmt.Sprintf(format, args...)})
+		c.Errors = append(c.Errors, Finding{place, fmt.Sprintf(format, args...)})
 	}
 }
 
 // IsNoWiderThan reports whether the prefix length of p is at least v4 for IPv4, or at least v6 for
 // IPv6.
-func Narrow(p netip.Prefix, v4, v6 int) bool {
+func IsNoWiderThan(p netip.Prefix, v4, v6 int) bool {
 	if p.Addr().Is4() {
 		return p.Bits() >= v4
 	}
@@ -146,7 +146,7 @@ func Narrow(p netip.Prefix, v4, v6 int) bool {
 }
 
 // LinkSized reports whether p has the size of a point-to-point subnet: /30, /31, /126 or /127.
-func LinkSized(p netip.Prefix) bool { return Narrow(p, 30, 126) && !p.IsSingleIP() }
+func LinkSized(p netip.Prefix) bool { return IsNoWiderThan(p, 30, 126) && !p.IsSingleIP() }
 
 // LinkRoles returns the role names that IPAM systems commonly use for links.
 func LinkRoles() []string {
@@ -167,7 +167,7 @@ func (c *Collection) Has(id string) bool { return c.customers[id] != nil }
 
 // AddOfficial adds p as an official prefix of customer. It records an error if another customer
 // already has the same prefix.
-func (c *Collection) Official(customer string, p netip.Prefix, place string) {
+func (c *Collection) AddOfficial(customer string, p netip.Prefix, place string) {
 	if !c.countPrefix(place) {
 		return
 	}
@@ -175,7 +175,7 @@ func (c *Collection) Official(customer string, p netip.Prefix, place string) {
 	if first, taken := c.official[p.Masked()]; !taken {
 		c.official[p.Masked()] = prefixOwner{customer, place}
 	} else if first.customer != customer {
-		c.Refuse(place, "%s is an official prefix of both %s and %s (%s); a prefix can have only one owner: remove it from one of them",
+		c.Errorf(place, "%s is an official prefix of both %s and %s (%s); a prefix can have only one owner: remove it from one of them",
 			p.Masked(), customer, first.customer, first.place)
 	}
 }
@@ -259,11 +259,11 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			}
 			continue
 		case len(n.GetOfficial())+len(n.GetLinks()) == 0:
-			c.Doubt("", "customer %s has neither official prefixes nor links, and is skipped", id)
+			c.Warnf("", "customer %s has neither official prefixes nor links, and is skipped", id)
 			continue
-		case old != nil && !slices.Contains(old.GetTags(), Mark(c.name)):
-			c.Doubt("", "customer %s was not created by an import of %q and is not changed; links that it lacks are protected by a block; "+
-				"to let this source manage the customer, add the tag %s to it", id, c.name, Mark(c.name))
+		case old != nil && !slices.Contains(old.GetTags(), SourceTag(c.name)):
+			c.Warnf("", "customer %s was not created by an import of %q and is not changed; links that it lacks are protected by a block; "+
+				"to let this source manage the customer, add the tag %s to it", id, c.name, SourceTag(c.name))
 			for _, l := range n.GetLinks() {
 				if !slices.ContainsFunc(old.GetLinks(), func(o *pb.Link) bool { return o.GetPrefix() == l.GetPrefix() }) {
 					c.Block(netip.MustParsePrefix(l.GetPrefix()))
@@ -274,8 +274,8 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			c.warnOfLostOfficial(n, old)
 			c.mergeExisting(n, old, &sourceLinks)
 		}
-		if !slices.Contains(n.GetTags(), Mark(c.name)) {
-			n.Tags = append(n.GetTags(), Mark(c.name))
+		if !slices.Contains(n.GetTags(), SourceTag(c.name)) {
+			n.Tags = append(n.GetTags(), SourceTag(c.name))
 		}
 		c.validateCustomer(n)
 		written["Customer/"+id] = true
@@ -293,7 +293,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 	out.Documents = append(out.Documents, customers...)
 	for _, d := range known {
 		ref := &pb.DocumentRef{Kind: "Customer", Name: d.GetCustomer().GetId()}
-		ours := slices.Contains(d.GetCustomer().GetTags(), Mark(c.name))
+		ours := slices.Contains(d.GetCustomer().GetTags(), SourceTag(c.name))
 		if b := d.GetProtectedBlock(); b != nil {
 			ref = &pb.DocumentRef{Kind: "ProtectedBlock", Name: b.GetName()}
 			ours = c.ownsBlock(b)
@@ -338,7 +338,7 @@ func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 			}
 		}
 		if len(stay) > 0 {
-			c.Doubt("block "+b.GetName(), "these prefixes are no longer in the source, but are still protected: %s; "+
+			c.Warnf("block "+b.GetName(), "these prefixes are no longer in the source, but are still protected: %s; "+
 				"to stop protecting them, remove them from the block manually", reason.List(stay, netip.Prefix.String))
 		}
 	}
@@ -379,7 +379,7 @@ func (c *Collection) mergeExisting(n, old *pb.Customer, sourceLinks *bart.Lite) 
 			}
 		}
 		if len(stay) > 0 {
-			c.Doubt("customer "+n.GetId(), "these links are not in the source, but are kept: %s; "+
+			c.Warnf("customer "+n.GetId(), "these links are not in the source, but are kept: %s; "+
 				"to remove one, delete it from the documents manually", reason.List(stay, strings.Clone))
 		}
 	}
@@ -409,13 +409,13 @@ func (c *Collection) validateCustomer(n *pb.Customer) {
 		d.Links = append(d.Links, inventory.Link{Prefix: netip.MustParsePrefix(l.GetPrefix()), PE: l.GetPe(), Interface: l.GetInterface(), Block: l.GetBlock(), State: inventory.LinkState(l.GetState())})
 	}
 	for _, v := range d.Validate() {
-		c.Refuse("customer "+n.GetId(), "%s: %s; %s", v.Field, v.Problem, v.Fix)
+		c.Errorf("customer "+n.GetId(), "%s: %s; %s", v.Field, v.Problem, v.Fix)
 	}
 }
 
 // ownsBlock reports whether b was written by an earlier import of this source.
 func (c *Collection) ownsBlock(b *pb.ProtectedBlock) bool {
-	return strings.HasPrefix(b.GetNote(), Mark(c.name)+":")
+	return strings.HasPrefix(b.GetNote(), SourceTag(c.name)+":")
 }
 
 // maxBlockPrefixes is the maximum number of prefixes in a protected block.
@@ -436,7 +436,7 @@ func (c *Collection) buildProtectedBlocks(known []*pb.Document) []*pb.ProtectedB
 		}
 		number := 0
 		for part := range slices.Chunk(byKind[kind], maxBlockPrefixes) {
-			b := &pb.ProtectedBlock{Name: c.name + "-" + name, Purpose: string(kind), Note: Mark(c.name) + ": " + note}
+			b := &pb.ProtectedBlock{Name: c.name + "-" + name, Purpose: string(kind), Note: SourceTag(c.name) + ": " + note}
 			if number++; number > 1 {
 				b.Name += fmt.Sprintf("-%d", number)
 			}
@@ -447,7 +447,7 @@ func (c *Collection) buildProtectedBlocks(known []*pb.Document) []*pb.ProtectedB
 				old := d.GetProtectedBlock()
 				return old.GetName() == b.GetName() && !c.ownsBlock(old)
 			}) {
-				c.Refuse("block "+b.GetName(), "this block was not created by an import of %q and would be replaced; "+
+				c.Errorf("block "+b.GetName(), "this block was not created by an import of %q and would be replaced; "+
 					"rename it, or choose another --source", c.name)
 			}
 			out = append(out, b)

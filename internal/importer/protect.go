@@ -82,7 +82,7 @@ func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.D
 			}
 			switch {
 			case before.ContainsPrefix(p):
-			case containsOfficial && !Narrow(p, 30, 126):
+			case containsOfficial && !IsNoWiderThan(p, 30, 126):
 				needReview = append(needReview, p)
 			default:
 				more.Protect(kind, p)
@@ -96,8 +96,8 @@ func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.D
 	for _, b := range more.buildProtectedBlocks(known) {
 		blocks = append(blocks, &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: b}})
 	}
-	if len(more.Wrong) > 0 {
-		return nil, needReview, fmt.Errorf("cannot add to the protected blocks: %s", more.Wrong[0])
+	if len(more.Errors) > 0 {
+		return nil, needReview, fmt.Errorf("cannot add to the protected blocks: %s", more.Errors[0])
 	}
 	return blocks, needReview, nil
 }

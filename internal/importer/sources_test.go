@@ -22,7 +22,7 @@ func collect(t *testing.T, fields string, lines ...string) *Collection {
 		p := netip.MustParsePrefix(word[len(word)-1])
 		switch word[0] {
 		case "official":
-			c.Official(word[1], p, line)
+			c.AddOfficial(word[1], p, line)
 		case "link":
 			c.Link(strings.Trim(word[1], "-"), p, &pb.Link{Pe: "pe1"}, line)
 		case "block":
@@ -92,8 +92,8 @@ func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			c := collect(t, "official links", row.lines...)
-			if diff := cmp.Diff(row.want, toYAML(t, c.Documents(nil).Documents)); diff != "" || len(c.Wrong) > 0 {
-				t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
+			if diff := cmp.Diff(row.want, toYAML(t, c.Documents(nil).Documents)); diff != "" || len(c.Errors) > 0 {
+				t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Errors)
 			}
 			if len(c.Doubts) > 0 != (row.doubt != "") || len(c.Doubts) > 0 && !strings.Contains(c.Doubts[0].Text, row.doubt) {
 				t.Errorf("doubts %v, want %q", c.Doubts, row.doubt)
@@ -154,8 +154,8 @@ services:
   ports:
   - '443'
 `
-	if diff := cmp.Diff(want, toYAML(t, r.Documents)); diff != "" || len(c.Wrong) > 0 {
-		t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
+	if diff := cmp.Diff(want, toYAML(t, r.Documents)); diff != "" || len(c.Errors) > 0 {
+		t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Errors)
 	}
 	var gone []string
 	for _, ref := range r.Gone {

@@ -20,7 +20,7 @@ func endOfTime() *timestamppb.Timestamp { return &timestamppb.Timestamp{Seconds:
 // Consolidate merges the in-memory and the stored copy of an incident into the form that users see,
 // in which each event, attack and source appears once. It takes ownership of both arguments. Either
 // may be nil.
-func Present(live, stored *pb.Incident) *pb.Incident {
+func Consolidate(live, stored *pb.Incident) *pb.Incident {
 	out := cmp.Or(live, stored)
 	if out == nil {
 		return nil
@@ -142,7 +142,7 @@ func continuesAttack(later, earlier *pb.AttackSummary) bool {
 		return false
 	}
 	if a.GetSource() == b.GetSource() && a.GetAttackId() == b.GetAttackId() {
-		return space.Covered(Prefixes(b.GetTargets()), space.Fewest(Prefixes(a.GetTargets())))
+		return space.Covered(ParsePrefixes(b.GetTargets()), space.Fewest(ParsePrefixes(a.GetTargets())))
 	}
 	return a.GetVector() == b.GetVector() && slices.Equal(a.GetTargets(), b.GetTargets())
 }

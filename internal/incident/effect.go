@@ -89,7 +89,7 @@ const UnmatchedExporter = "a router lacks the rules, and the flow exporter's add
 // MarkIngressUnknown clears the estimates that assume that the attack enters at a router that has
 // the rules. If a leak was found, its estimates remain, because it is a leak wherever the attack
 // enters.
-func (e *Effect) DoubtIngress() {
+func (e *Effect) MarkIngressUnknown() {
 	e.LineBits = 0
 	e.DroppedBits = Unknown
 	if e.Leaks {
@@ -125,7 +125,7 @@ func PendingEffect() *Effect {
 
 // DescribeLeak describes how much of the attack passes the rules. The text continues a sentence
 // that begins with the mitigation's ID.
-func (e *Effect) Leak() string {
+func (e *Effect) DescribeLeak() string {
 	if e.Leaks && e.PassedBits < 0 {
 		return "let too much traffic through at the last estimate, and " + e.NoAttack
 	}
@@ -137,7 +137,7 @@ func (e *Effect) Leak() string {
 		return "lets " + amount + " through (estimate): " + e.Contradiction
 	}
 	if e.Stopped && e.Doubtful > 0 {
-		return "lets " + amount + " through, and " + e.Doubt()
+		return "lets " + amount + " through, and " + e.DescribeDoubtfulDrops()
 	}
 	if e.PassedVector == "" || e.Stopped {
 		return "lets " + amount + " through (estimate)"
@@ -147,7 +147,7 @@ func (e *Effect) Leak() string {
 
 // DescribeDoubtfulDrops describes the dropped traffic that may be legitimate. The text continues a
 // sentence that begins with the mitigation's ID.
-func (e *Effect) Doubt() string {
+func (e *Effect) DescribeDoubtfulDrops() string {
 	return "drops " + format.Rate(e.Doubtful) + " of new traffic that may be legitimate (estimate)"
 }
 
@@ -192,7 +192,7 @@ func (e Effects) orDefault(one *Effect) *Effect {
 
 // PublishEffects replaces the stored estimates. The leader's analyzer calls it, and followers call
 // it through Apply.
-func (store *Store) Publish(e Effects) {
+func (store *Store) PublishEffects(e Effects) {
 	defer store.edits.Add(1)
 	store.effects.Store(&e)
 }
@@ -202,7 +202,7 @@ func (store *Store) Effects() Effects { return *store.effects.Load() }
 
 // UnreportedMitigations returns the mitigations that have active rules and an estimate, but belong
 // to none of the given attacks. The result is sorted by ID.
-func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy.Mitigation) {
+func (store *Store) UnreportedMitigations(s *policy.State, attacks []Listed) (out []*policy.Mitigation) {
 	estimated := maps.Clone(store.Effects().Mitigations)
 	for i := range attacks {
 		delete(estimated, attacks[i].Mitigation)
@@ -217,7 +217,7 @@ func (store *Store) Unreported(s *policy.State, attacks []Listed) (out []*policy
 
 // LargeAttackThreshold returns the rate, in bits per second, from which an attack is assumed to
 // affect the customer.
-func Large(s *policy.State, id inventory.CustomerID) float64 {
+func LargeAttackThreshold(s *policy.State, id inventory.CustomerID) float64 {
 	if c, ok := s.Customer(id); ok {
 		return largeAttackThresholdFor(8 * float64(c.Bottleneck()))
 	}
@@ -257,7 +257,7 @@ func (out *Status) applyEstimate(s *policy.State, a *SignalRecord, e *Effect) {
 		out.State = Open
 		out.Share = e.Passed
 		out.Estimated = true
-		out.Why = GetsThroughCode.Textf("M%d %s", m.ID, e.Leak())
+		out.Why = GetsThroughCode.Textf("M%d %s", m.ID, e.DescribeLeak())
 		if m.Awaits.Kind == policy.AskStep {
 			out.State = Awaiting
 		}
@@ -273,12 +273,12 @@ func (out *Status) applyEstimate(s *policy.State, a *SignalRecord, e *Effect) {
 		out.State = Held
 		out.Share = e.Passed
 		out.Estimated = true
-		out.Why = HeldCode.Textf("M%d %s", out.Mitigation, e.Leak())
+		out.Why = HeldCode.Textf("M%d %s", out.Mitigation, e.DescribeLeak())
 	case hasPassedShare && (announced || e.Matched > 0):
 		out.Share = e.Passed
 		out.Estimated = true
 		if out.State == Unproven {
-			out.Why.Text = fmt.Sprintf("M%d %s", out.Mitigation, e.Leak())
+			out.Why.Text = fmt.Sprintf("M%d %s", out.Mitigation, e.DescribeLeak())
 		}
 	}
 }
@@ -325,7 +325,7 @@ func markLargeObservedAttacks(s *policy.State, all []Listed) {
 		}
 		if load > 0 {
 			sums[k] += load
-			large[l.Customer] = large[l.Customer] || sums[k] >= Large(s, l.Customer)
+			large[l.Customer] = large[l.Customer] || sums[k] >= LargeAttackThreshold(s, l.Customer)
 		}
 	}
 	for i := range all {

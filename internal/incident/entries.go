@@ -17,7 +17,7 @@ import (
 const minLeadToAdopt = 20 * time.Second
 
 // NewHistoryEntry wraps an incident in a history entry.
-func Entry(in *pb.Incident) *pb.HistoryEntry {
+func NewHistoryEntry(in *pb.Incident) *pb.HistoryEntry {
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Incident{Incident: in}}
 }
 
@@ -44,12 +44,12 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	for _, in := range store.incidents.retired {
-		out = append(out, Entry(in))
+		out = append(out, NewHistoryEntry(in))
 	}
 	store.incidents.retired = nil
 	for _, r := range store.incidents.open {
 		if r.needsPromptSave || all && r.dirty {
-			out = append(out, Entry(r.toStored()))
+			out = append(out, NewHistoryEntry(r.toStored()))
 			r.needsPromptSave = false
 			r.dirty = false
 		}
@@ -110,11 +110,11 @@ func (r *incidentRecord) mergeFrom(in *pb.Incident) {
 }
 
 // IncidentKeyString returns a key that is equal for all incidents of the same kind and victim.
-func Subject(in *pb.Incident) string { return incidentKeyOf(in).String() }
+func IncidentKeyString(in *pb.Incident) string { return incidentKeyOf(in).String() }
 
 // IsDuplicateOf reports whether in records an attack that is also part of earlier, an incident with
 // the same kind and victim. Duplicates arise when a node misses the beginning of an incident.
-func Duplicates(in, earlier *pb.Incident) bool {
+func IsDuplicateOf(in, earlier *pb.Incident) bool {
 	if earlier.GetMark().GetNotAnAttack() && !in.GetMark().GetNotAnAttack() {
 		return false // A "not an attack" mark must not spread to other traffic.
 	}

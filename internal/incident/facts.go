@@ -30,7 +30,7 @@ func FactsOf(s *pb.Signal) Facts {
 		ObserveMode: s.GetDrill() && s.GetObserveMode(), AllVectors: s.GetAllVectors(),
 		Doubtful: s.GetDoubtful(), Harmful: s.GetHarmful(), NeedsPerson: s.GetNeedsPerson(),
 	}
-	if Contradicted(s.GetContradiction(), 0) != "" {
+	if DescribeContradiction(s.GetContradiction(), 0) != "" {
 		f.Contradiction = s.GetContradiction()
 	}
 	if capacity := s.GetMeasuredCapacityBitsPerSecond(); capacity > 0 && !math.IsInf(capacity, 1) {

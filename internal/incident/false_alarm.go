@@ -137,7 +137,7 @@ func WithholdLegitimate(from, marked *pb.Incident) {
 			continue
 		}
 		for _, in := range []*pb.Incident{from, marked} {
-			fits := senderMatcher(s, marked, Prefixes(in.GetTargets()))
+			fits := senderMatcher(s, marked, ParsePrefixes(in.GetTargets()))
 			for _, source := range in.GetSources().GetSources() {
 				senders[source.GetAddress()] = senders[source.GetAddress()] || fits(source)
 			}
@@ -164,9 +164,9 @@ func isLegitimateAttack(in *pb.Incident, a *pb.Attack) bool {
 func senderMatcher(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func(*pb.SampledSource) bool {
 	const icmp, icmpV6 = 1, 58
 	a := s.GetAttack()
-	targets := Prefixes(a.GetTargets())
+	targets := ParsePrefixes(a.GetTargets())
 	if int(a.GetTargetCount()) > len(targets) {
-		targets = Prefixes(in.GetTargets())
+		targets = ParsePrefixes(in.GetTargets())
 	}
 	targetSampled := impact.Overlap(targets, sampled)
 	// An unknown vector matches all packets.

@@ -162,7 +162,7 @@ func ApportionRates(reports []*SignalRecord) []*SignalRecord {
 
 // TotalRate returns the total bits and packets per second of the reported attacks. It uses the
 // highest sum of any one detector, so that no attack is counted twice.
-func Total(reports []*SignalRecord) (bits, packets float64) {
+func TotalRate(reports []*SignalRecord) (bits, packets float64) {
 	bitsOf := map[string]float64{}
 	packetsOf := map[string]float64{}
 	for _, a := range ApportionRates(reports) {

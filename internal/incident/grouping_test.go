@@ -58,7 +58,7 @@ func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 			if diff := cmp.Diff(tc.rows, rows); diff != "" {
 				t.Errorf("rows (-want +got):\n%s", diff)
 			}
-			if bits, _ := incident.Total(w.store.Attacks(w.State(), w.now)); bits != tc.total*1e9 {
+			if bits, _ := incident.TotalRate(w.store.Attacks(w.State(), w.now)); bits != tc.total*1e9 {
 				t.Errorf("TotalRate() = %v bit/s, want %v Gbit/s", bits, tc.total)
 			}
 		})

@@ -23,11 +23,11 @@ const (
 
 // IsUnverified reports whether a finding of the harm check means only that the customer could not
 // be shown to be online.
-func Unverified(h *pb.Harm) bool { return h.GetCause() == pb.HarmCause_HARM_CAUSE_UNVERIFIED }
+func IsUnverified(h *pb.Harm) bool { return h.GetCause() == pb.HarmCause_HARM_CAUSE_UNVERIFIED }
 
 // HarmCode returns the reason code for a finding of the harm check: UnverifiedCode or HarmedCode.
 func HarmCode(h *pb.Harm) reason.Code {
-	if Unverified(h) {
+	if IsUnverified(h) {
 		return UnverifiedCode
 	}
 	return HarmedCode
@@ -52,10 +52,10 @@ func (store *Store) Harms() []*pb.Harm {
 
 // SetHarmCheckFailure records why the harm check does not cover all customers, as a clause. An
 // empty string means that it covers all of them.
-func (store *Store) SetUnchecked(why string) { store.harmCheckFailure.Store(&why) }
+func (store *Store) SetHarmCheckFailure(why string) { store.harmCheckFailure.Store(&why) }
 
 // HarmCheckFailure returns why the harm check does not cover all customers, or "" if it does.
-func (store *Store) Unchecked() string {
+func (store *Store) HarmCheckFailure() string {
 	if why := store.harmCheckFailure.Load(); why != nil {
 		return *why
 	}
@@ -65,7 +65,7 @@ func (store *Store) Unchecked() string {
 // AllMergedAttacks returns the result of Rows, preceded by a synthetic attack for each finding of
 // the harm check whose traffic no detector reports. Such traffic is thus listed and recorded like
 // any attack. The caller must not modify the result.
-func (store *Store) AllRows(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
+func (store *Store) AllMergedAttacks(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
 	rows := store.trackedAttacks(s, customer, now)
 	lingers := func(row MergedAttack) bool { return row.lingers }
 	if slices.ContainsFunc(rows, lingers) {
@@ -81,7 +81,7 @@ func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerI
 	rows := store.Rows(s, customer, now)
 	var unreported []MergedAttack
 	for _, h := range store.Harms() {
-		targets := Prefixes([]string{h.GetTarget()})
+		targets := ParsePrefixes([]string{h.GetTarget()})
 		selected := customer == "" || h.GetCustomer() == string(customer)
 		if !selected || len(targets) == 0 || slices.ContainsFunc(rows, func(row MergedAttack) bool { return impact.Overlap(row.Targets, targets) }) {
 			continue
@@ -99,14 +99,14 @@ func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerI
 			State: Open, Why: HarmCode(h).Textf("no detector reports this traffic"), Share: 1, Hit: !h.GetRecovering(),
 			Effect: effect, Inbound: h.GetUnusualBitsPerSecond(),
 		}
-		if Unverified(h) {
+		if IsUnverified(h) {
 			report.Doubtful = true
 			status.State = Observed
 			status.Hit = false
 		}
 		if by := effect.stoppingMitigation(s, report); by != 0 {
 			status.Mitigation = by
-			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.Leak())
+			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.DescribeLeak())
 			store.addRuleStatus(s, &status)
 		}
 		unreported = append(unreported, MergedAttack{
@@ -126,7 +126,7 @@ func (store *Store) hasReportedIncident(harm *SignalRecord) bool {
 	isDetector := func(name string) bool { return name != harmCheckDetector }
 	return slices.ContainsFunc(store.Snapshot(), func(in *pb.Incident) bool {
 		open := in.GetCustomer() == string(harm.Customer) && in.GetKind() == kindAttack && in.GetEnded() == nil
-		return open && slices.ContainsFunc(in.GetDetectors(), isDetector) && impact.Overlap(Prefixes(in.GetTargets()), harm.Targets)
+		return open && slices.ContainsFunc(in.GetDetectors(), isDetector) && impact.Overlap(ParsePrefixes(in.GetTargets()), harm.Targets)
 	})
 }
 
@@ -146,7 +146,7 @@ func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 			row.Harm = harmed[row.Customer]
 		}
 		found := row.Harm != nil
-		stillHarmed := found && !Unverified(row.Harm) && !row.Harm.GetRecovering()
+		stillHarmed := found && !IsUnverified(row.Harm) && !row.Harm.GetRecovering()
 		row.Hit = row.Hit || stillHarmed
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
 		onlyObserved := row.State == Observed && len(row.Mitigations) == 0
@@ -157,7 +157,7 @@ func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	}
 	for i := range rows {
 		row := &rows[i]
-		row.Harmless = row.Harmless && loads[row.Customer] < Large(s, row.Customer)
+		row.Harmless = row.Harmless && loads[row.Customer] < LargeAttackThreshold(s, row.Customer)
 	}
 }
 
@@ -179,7 +179,7 @@ func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Har
 		suffers := harmed[row.Customer] != nil || row.Effect.Health == Harmed
 		if suffers && row.Link.IsValid() && max(row.Inbound, 0) < largest[row.Customer] {
 			// Rules may have stopped the larger attack, so the finding's own target decides.
-			blamed := Prefixes([]string{harmed[row.Customer].GetTarget()})
+			blamed := ParsePrefixes([]string{harmed[row.Customer].GetTarget()})
 			row.bystander = !impact.Overlap(row.Targets, blamed)
 		}
 	}

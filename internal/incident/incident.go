@@ -69,7 +69,7 @@ func (a *SignalRecord) incidentKey(kind pb.IncidentKind) incidentKey {
 }
 
 func incidentKeyOf(in *pb.Incident) incidentKey {
-	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: Prefixes(in.GetTargets())}
+	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: ParsePrefixes(in.GetTargets())}
 	a.Link, _ = netip.ParsePrefix(in.GetLink()) // The prefix stays invalid if there is no link.
 	return a.incidentKey(in.GetKind())
 }

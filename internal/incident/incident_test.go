@@ -252,7 +252,7 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 		e := incident.NoEffect("") // On a follower, each report has its own copy of the estimate.
 		e.Bits = 2e9
 		effects[incident.Key{Source: "d", ID: id}] = e
-		w.store.Publish(incident.Effects{Attacks: maps.Clone(effects)})
+		w.store.PublishEffects(incident.Effects{Attacks: maps.Clone(effects)})
 	}
 	estimate("a", attack.VectorDNSAmplification, victim)
 	estimate("b", attack.VectorNTPAmplification, victim)

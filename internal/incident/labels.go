@@ -31,7 +31,7 @@ func CongestionLoss(a *pb.Attack) string {
 
 // DescribeContradiction returns the explanation for a value of Facts.Contradiction, or "" if the
 // value is empty or unknown.
-func Contradicted(contradiction string, measuredCapacity float64) string {
+func DescribeContradiction(contradiction string, measuredCapacity float64) string {
 	var text string
 	switch contradiction {
 	case "capacity_too_low":

@@ -109,7 +109,7 @@ func addLegacyOutcome(in *pb.Incident) {
 	}
 	code := reason.Code(in.GetWhyCode())
 	harm := in.GetHarm()
-	harmedLater := harm != nil && !Unverified(harm) && harm.GetSince().AsTime().After(in.GetMitigated().AsTime())
+	harmedLater := harm != nil && !IsUnverified(harm) && harm.GetSince().AsTime().After(in.GetMitigated().AsTime())
 	in.Undelivered = code == UnreachedCode
 	in.HarmedUnderRules = harmedLater || code == GetsThroughCode || code == HarmsCode
 }

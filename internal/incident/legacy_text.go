@@ -58,7 +58,7 @@ func ParseMissingCause(text string) MissingCause {
 
 // DefaultEffect returns the Effect of the attacks for which the leader has sent no estimate, given
 // the leader's explanation. Settling is set if the leader is still waiting for samples.
-func Awaited(why string) *Effect {
+func DefaultEffect(why string) *Effect {
 	e := NoEffect(why)
 	e.Cause = ParseMissingCause(why)
 	e.Settling = e.Cause == SamplesPending

@@ -38,8 +38,8 @@ func (k incidentKey) withMarkedID(id string) incidentKey {
 // rekeyMarkedIncidents records new false alarms, moves each incident whose mark has changed to its
 // new key, and rebuilds markedByVictim. It returns the identities of the moved incidents by their
 // new keys.
-func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Name, leads bool) map[string]Name {
-	moved := map[string]Name{}
+func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Identity, leads bool) map[string]Identity {
+	moved := map[string]Identity{}
 	t.markedByVictim = map[incidentKey][]*incidentRecord{}
 	for k, r := range maps.Clone(t.open) {
 		// A follower waits for the leader's mark. It may have missed a real attack, which its own
@@ -59,7 +59,7 @@ func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Name,
 			to = k.withMarkedID(r.overview.GetId())
 			t.markedByVictim[victim] = append(t.markedByVictim[victim], r)
 			r.superseded = slices.ContainsFunc(harms, func(h *pb.Harm) bool {
-				return h.GetCustomer() == string(k.customer) && Unverified(h) && compareTimes(h.GetSince(), mark.GetAt()) > 0
+				return h.GetCustomer() == string(k.customer) && IsUnverified(h) && compareTimes(h.GetSince(), mark.GetAt()) > 0
 			})
 		}
 		if t.open[to] == nil {
@@ -121,7 +121,7 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 			continue
 		}
 		sameVector := a.GetVector() == "" || slices.Contains(vectors, a.GetVector())
-		sameTargets := unlistedTargets || impact.Overlap(Prefixes(a.GetTargets()), Prefixes(targets))
+		sameTargets := unlistedTargets || impact.Overlap(ParsePrefixes(a.GetTargets()), ParsePrefixes(targets))
 		grown := peak > 0 && a.GetPeakBitsPerSecond() > maxGrowthAfterMark*peak
 		mitigatedAgain := len(in.GetFalseAlarms()) > 0 && len(a.GetMitigations()) > 0 && !intersects(a.GetMitigations(), in.GetFalseAlarms())
 		if !sameVector || !sameTargets || grown || mitigatedAgain {
@@ -134,7 +134,7 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 // findVictimsAwaitingMarks fills t.awaitingMark with the victims for which the leader has a mark
 // that this follower lacks. Recording pauses for those victims, because it would mix the traffic of
 // two incidents.
-func (t *tickPass) findVictimsAwaitingMarks(names map[string]Name) {
+func (t *tickPass) findVictimsAwaitingMarks(names map[string]Identity) {
 	t.awaitingMark = map[string]bool{}
 	for key := range names {
 		if victim, id, marked := strings.Cut(key, markedSeparator); marked {
@@ -166,7 +166,7 @@ func (all *incidentSet) keyForAttack(k incidentKey, row *MergedAttack) incidentK
 // markCovers reports whether an attack is the same traffic that the operator saw when marking the
 // incident as not an attack.
 func (r *incidentRecord) markCovers(row *MergedAttack) bool {
-	targets := Prefixes(r.overview.GetTargets())
+	targets := ParsePrefixes(r.overview.GetTargets())
 	if !impact.Overlap(row.Targets, targets) {
 		return false
 	}
@@ -197,9 +197,9 @@ func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
 		switch customer := in.GetCustomer(); {
 		case in.GetEnded() != nil || in.GetKind() != kindAttack:
 		case in.GetMark().GetNotAnAttack():
-			marked[customer] = append(marked[customer], Prefixes(in.GetTargets())...)
+			marked[customer] = append(marked[customer], ParsePrefixes(in.GetTargets())...)
 		default: // Traffic that outgrows a mark opens a new, unmarked incident.
-			attacked[customer] = append(attacked[customer], Prefixes(in.GetTargets())...)
+			attacked[customer] = append(attacked[customer], ParsePrefixes(in.GetTargets())...)
 		}
 	}
 	for i := range rows {

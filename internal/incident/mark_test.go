@@ -130,7 +130,7 @@ func TestFalseAlarmIsExcludedFromPeakAndSources(t *testing.T) {
 	w.runFor(incident.Step)
 	checkPeaks(t, w.store, "2")
 
-	in := incident.Present(onlyIncident(t, w.store), nil)
+	in := incident.Consolidate(onlyIncident(t, w.store), nil)
 	now := timestamppb.New(w.now)
 	for i, port := range []uint32{53, 123, 0} {
 		in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{

@@ -89,7 +89,7 @@ func mitigationMergeRules() []mergeRule[*pb.MitigationHistory] {
 // commutative, associative and idempotent.
 func MergeEntries(a, b *pb.HistoryEntry) *pb.HistoryEntry {
 	if a.GetIncident() != nil {
-		return Entry(mergeIncidents(a.GetIncident(), b.GetIncident()))
+		return NewHistoryEntry(mergeIncidents(a.GetIncident(), b.GetIncident()))
 	}
 	merged := mergeMessages(a.GetMitigation(), b.GetMitigation(), mitigationMergeRules())
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: proto.CloneOf(merged)}}
@@ -161,7 +161,7 @@ func laterMark(a, b *pb.IncidentMark) *pb.IncidentMark {
 func compareHarms(a, b *pb.Harm) int {
 	return cmp.Or(
 		compareBools(a != nil, b != nil),
-		compareBools(!Unverified(a), !Unverified(b)),
+		compareBools(!IsUnverified(a), !IsUnverified(b)),
 		compareTimes(a.GetSince(), b.GetSince()),
 		cmp.Compare(a.GetUnusualBitsPerSecond(), b.GetUnusualBitsPerSecond()),
 	)

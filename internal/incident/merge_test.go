@@ -124,7 +124,7 @@ func (g generator) incident(elements int) *pb.HistoryEntry {
 			Origin: name(), Ended: g.time(9), Sampled: g.time(9), Attack: &pb.Attack{PeakBitsPerSecond: float64(2 + g.IntN(4))},
 		})
 	}
-	return Entry(in)
+	return NewHistoryEntry(in)
 }
 
 func (g generator) mitigation() *pb.HistoryEntry {
@@ -160,7 +160,7 @@ func TestPropertyMergeEntriesLaws(t *testing.T) {
 	}
 	for seed := range seeds {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
-		Present(nil, checkMergeLaws(t, seed, g.incident(0), g.incident(0), g.incident(0)).GetIncident())
+		Consolidate(nil, checkMergeLaws(t, seed, g.incident(0), g.incident(0), g.incident(0)).GetIncident())
 		checkMergeLaws(t, seed, g.mitigation(), g.mitigation(), g.mitigation())
 		if seed%150 != 0 {
 			continue
@@ -171,7 +171,7 @@ func TestPropertyMergeEntriesLaws(t *testing.T) {
 		if want := []int{maxListLength, storedVersions * maxListLength, storedVersions * maxEvents, storedVersions * maxSources}; !slices.Equal(got, want) {
 			t.Errorf("seed %d: numbers of targets, attacks, events and sources = %v, want the limits %v", seed, got, want)
 		}
-		if shown := len(Present(nil, full).GetSources().GetSources()); shown != maxSources {
+		if shown := len(Consolidate(nil, full).GetSources().GetSources()); shown != maxSources {
 			t.Errorf("seed %d: Consolidate() has %d sources, want %d", seed, shown, maxSources)
 		}
 	}
@@ -187,7 +187,7 @@ func TestConsolidatePrefersSampledPoints(t *testing.T) {
 		return &pb.Incident{Attacks: []*pb.AttackSummary{{Attack: &pb.Attack{AttackId: "a"}, Traffic: chart.proto(sampled)}}}
 	}
 	var got []float64
-	for _, s := range Present(record(6, 3, true), record(12, 9, false)).GetAttacks() {
+	for _, s := range Consolidate(record(6, 3, true), record(12, 9, false)).GetAttacks() {
 		for _, p := range s.GetTraffic().GetPoints() {
 			got = append(got, p.GetArrives())
 		}
@@ -214,7 +214,7 @@ func TestEffectiveMarkIsIndependentOfMergeOrder(t *testing.T) {
 	again := attackAt(3, "203.0.113.1/32")
 	other := attackAt(3, "203.0.113.2/32")
 	part := func(mark *pb.IncidentMark, attacks ...*pb.AttackSummary) *pb.HistoryEntry {
-		return Entry(&pb.Incident{Mark: mark, Attacks: attacks})
+		return NewHistoryEntry(&pb.Incident{Mark: mark, Attacks: attacks})
 	}
 	marked := part(&pb.IncidentMark{NotAnAttack: true, By: "marker", At: atMinute(1)}, original)
 	for want, parts := range map[string][2]*pb.HistoryEntry{
@@ -223,7 +223,7 @@ func TestEffectiveMarkIsIndependentOfMergeOrder(t *testing.T) {
 		"undoer":  {part(nil, original, other), part(&pb.IncidentMark{By: "undoer", At: atMinute(2)}, original)},
 	} {
 		all := MergeEntries(checkMergeLaws(t, 0, marked, parts[0], parts[1]), parts[1])
-		if got := Present(nil, all.GetIncident()).GetMark(); got.GetBy() != want {
+		if got := Consolidate(nil, all.GetIncident()).GetMark(); got.GetBy() != want {
 			t.Errorf("mark after merging = %v, want one by %s", got, want)
 		}
 	}
@@ -234,7 +234,7 @@ func TestEffectiveMarkIsIndependentOfMergeOrder(t *testing.T) {
 // peaks are kept in both cases.
 func TestConsolidateHandlesLegacyAutomaticMarks(t *testing.T) {
 	for why, falseAlarms := range map[string]int{"the traffic has grown to 9 Gbit/s": 0, "a new attack began: UDP flood": 1} {
-		in := Present(nil, &pb.Incident{
+		in := Consolidate(nil, &pb.Incident{
 			PeakBitsPerSecond: 9, PeakPacketsPerSecond: 2, Attacks: []*pb.AttackSummary{attackAt(0, "203.0.113.1/32")},
 			Mark: &pb.IncidentMark{By: "tidegate", At: atMinute(1), Reason: why},
 		})
@@ -257,7 +257,7 @@ func TestSourceIsWithheldIfAnyNodeSawItAsLegitimate(t *testing.T) {
 	}
 	for _, smaller := range []*pb.SampledSource{{Destination: "203.0.113.1"}, {Destination: "203.0.113.2", OtherDestinations: true}} {
 		smaller.FirstSeen = atMinute(0)
-		in := Present(part(smaller), part(&pb.SampledSource{Destination: "203.0.113.2", FirstSeen: atMinute(3), Bytes: 9000}))
+		in := Consolidate(part(smaller), part(&pb.SampledSource{Destination: "203.0.113.2", FirstSeen: atMinute(3), Bytes: 9000}))
 		WithholdLegitimate(in, in)
 		if got := in.GetSources(); got.GetWithheld() != 1 || len(got.GetSources()) > 0 {
 			t.Errorf("sources = %v, want 1 withheld and none listed", got)

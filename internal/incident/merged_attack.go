@@ -127,7 +127,7 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 		combined.TargetCount = 0 // A wider prefix has replaced the targets that were not listed.
 	}
 	combined.TargetCount = max(combined.TargetCount, len(targets))
-	combined.Bits, combined.Packets = Total(out.Reports)
+	combined.Bits, combined.Packets = TotalRate(out.Reports)
 	combined.Peak = max(combined.Peak, combined.Bits)
 	if out.Effect.Bits < 0 {
 		out.Inbound = max(out.Inbound, combined.Bits)

@@ -35,7 +35,7 @@ type missingRulesSnapshot struct {
 
 // SetMissingRules stores which routers lack which rules, and takes ownership of found. It keeps the
 // start times from the previous call. The leader calls it once per step.
-func (store *Store) SetLacking(found Lacking, now time.Time) {
+func (store *Store) SetMissingRules(found Lacking, now time.Time) {
 	defer store.edits.Add(1)
 	before := store.missingRules.Load().Lacking
 	for id, routers := range found {

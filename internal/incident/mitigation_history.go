@@ -33,7 +33,7 @@ type mitigationHistory struct {
 
 // setIfHigher sets *figure to value if value is known and higher, and reports whether it did.
 func setIfHigher(figure **float64, value float64) bool {
-	if value < 0 || value <= FigureFrom(*figure) {
+	if value < 0 || value <= FloatOrUnknown(*figure) {
 		return false
 	}
 	*figure = &value

@@ -85,7 +85,7 @@ func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	for _, step := range [][2]float64{{9e9, 1}, {5e9, incident.Unknown}, {1e9, 0.5}} {
 		e := incident.NoEffect("")
 		e.Bits, e.Matched = step[0], step[1]
-		w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
+		w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
 		w.step(nil)
 	}
 	if s := w.mitigationHistory(w.restartedStore(), 1).GetSummary(); math.Abs(s.GetMatchedShare()-0.95) > 1e-9 {
@@ -165,7 +165,7 @@ func TestSmallObservedAttacksAddUp(t *testing.T) {
 			effects[incident.Key{Source: s.Source, ID: id}] = e
 		}
 		if e.Bits = row.estimate; e.Bits > 0 {
-			w.store.Publish(incident.Effects{Attacks: effects})
+			w.store.PublishEffects(incident.Effects{Attacks: effects})
 		}
 		if got := w.store.List(w.State(), "", w.now); got[0].Hit != row.want || got[1].Hit != row.want {
 			t.Errorf("%s: Hit = %v and %v, want %v for both", row.name, got[0].Hit, got[1].Hit, row.want)
@@ -188,7 +188,7 @@ func TestEstimatedLeakOverridesRouterCounters(t *testing.T) {
 	}{{0.01, incident.Held, false, "10/0"}, {0.8, incident.Open, true, "10/8"}} {
 		e := incident.NoEffect("")
 		e.At, e.Bits, e.Passed, e.PassedBits, e.Leaks, e.Stopped, e.StoppedBy = w.now.Add(time.Second), 10e9, row.passed, 10e9*row.passed, row.estimated, !row.estimated, 1
-		w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
+		w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
 		follower := incident.New(incident.Config{})
 		follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
 		got, points := follower.List(w.State(), "", w.now)[0], formatCurve(follower, "", 1, incident.Step, w.now)

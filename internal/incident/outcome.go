@@ -98,7 +98,7 @@ func wasOnlineDuringAttack(in *pb.Incident) bool {
 
 // FirstDeliveryTime returns the time at which the first rules of an incident reached a router. It
 // returns nil if none did, or if the time was not recorded.
-func Delivered(in *pb.Incident) *timestamppb.Timestamp {
+func FirstDeliveryTime(in *pb.Incident) *timestamppb.Timestamp {
 	if in.GetUndelivered() {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 	if in.GetUndelivered() {
 		in.UndeliveredUntil = now
 	}
-	seemsHarmed := row.Effect.Health == Harmed && Attention(v.Status) >= Attention(Checking) && v.Reason != RecoveringCode
+	seemsHarmed := row.Effect.Health == Harmed && StatusRank(v.Status) >= StatusRank(Checking) && v.Reason != RecoveringCode
 	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || seemsHarmed
 	notStopped := v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode
 	passes := v.Status == NeedsYou && notStopped

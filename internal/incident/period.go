@@ -113,7 +113,7 @@ func (r *incidentRecord) quietSince(a *incidentActivity, urgent *MergedAttack) *
 // ForDisplay returns a copy of an incident as the API presents it, or nil if in is nil. The copy
 // ends, with the status Over, when the traffic stopped, although the record stays open for as long
 // as a detector keeps the rules active.
-func Shown(in *pb.Incident) *pb.Incident {
+func ForDisplay(in *pb.Incident) *pb.Incident {
 	if in == nil {
 		return nil
 	}
@@ -126,14 +126,14 @@ func Shown(in *pb.Incident) *pb.Incident {
 		out.Assessment = endedAssessment(out.GetEnded())
 	}
 	for _, summary := range out.GetAttacks() {
-		ShowEnd(summary)
+		SetDisplayedEnd(summary)
 	}
 	return out
 }
 
 // SetDisplayedEnd sets the end of an attack summary to the time at which its traffic stopped. If it
 // has stopped, the status becomes Over.
-func ShowEnd(s *pb.AttackSummary) {
+func SetDisplayedEnd(s *pb.AttackSummary) {
 	a := s.GetAttack()
 	s.Ended = AttackEnd(s)
 	if a != nil && s.GetEnded() != nil {

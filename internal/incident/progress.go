@@ -55,7 +55,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 // harm.
 func (r *incidentRecord) addHarm(harm *pb.Harm) {
 	in := r.overview
-	if !Unverified(harm) || in.GetHarm() == nil || Unverified(in.GetHarm()) {
+	if !IsUnverified(harm) || in.GetHarm() == nil || IsUnverified(in.GetHarm()) {
 		in.Harm = harm
 	}
 }

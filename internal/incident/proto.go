@@ -21,7 +21,7 @@ import (
 
 // OptionalFloat converts a rate or share to an optional protobuf field. It returns nil if v is
 // Unknown.
-func FigureProto(v float64) *float64 {
+func OptionalFloat(v float64) *float64 {
 	if v >= 0 {
 		return &v
 	}
@@ -29,7 +29,7 @@ func FigureProto(v float64) *float64 {
 }
 
 // FloatOrUnknown returns the value of an optional protobuf field, or Unknown if v is nil.
-func FigureFrom(v *float64) float64 {
+func FloatOrUnknown(v *float64) float64 {
 	if v == nil {
 		return Unknown
 	}
@@ -40,11 +40,11 @@ func FigureFrom(v *float64) float64 {
 func (e *Effect) Proto() *pb.Effect {
 	return &pb.Effect{
 		Unknown: e.NoAttack, LegitimateUnknown: e.NoLegitimate, AsOf: TimeProto(e.At),
-		AttackBitsPerSecond: FigureProto(e.Bits), AttackPacketsPerSecond: FigureProto(e.Packets),
-		MatchedShare: FigureProto(e.Matched), PassedShare: FigureProto(e.Passed), PassedVector: string(e.PassedVector),
-		PassedBitsPerSecond: FigureProto(e.PassedBits), DroppedBitsPerSecond: FigureProto(e.DroppedBits),
-		LegitimateBitsPerSecond: FigureProto(e.LegitimateBits), LegitimateLostShare: FigureProto(e.Lost),
-		Service: e.Service, ServiceLostShare: FigureProto(e.ServiceLost),
+		AttackBitsPerSecond: OptionalFloat(e.Bits), AttackPacketsPerSecond: OptionalFloat(e.Packets),
+		MatchedShare: OptionalFloat(e.Matched), PassedShare: OptionalFloat(e.Passed), PassedVector: string(e.PassedVector),
+		PassedBitsPerSecond: OptionalFloat(e.PassedBits), DroppedBitsPerSecond: OptionalFloat(e.DroppedBits),
+		LegitimateBitsPerSecond: OptionalFloat(e.LegitimateBits), LegitimateLostShare: OptionalFloat(e.Lost),
+		Service: e.Service, ServiceLostShare: OptionalFloat(e.ServiceLost),
 		DoubtfulBitsPerSecond: e.Doubtful, Contradiction: e.Contradiction, Overblocks: e.Overblocks, Paused: e.Paused, Unconfirmed: e.Unconfirmed,
 		ForwardingStatus: e.ForwardingStatus, Stopped: e.Stopped, Leaks: e.Leaks, Harms: e.Harms,
 		StoppedBy: formatMitigationID(e.StoppedBy), HarmedBy: formatMitigationID(e.HarmedBy), Line: e.Line,
@@ -69,11 +69,11 @@ func LineProto(a congestion.Assessment) *pb.Line {
 func EffectFrom(in *pb.Effect) *Effect {
 	e := &Effect{
 		NoAttack: in.GetUnknown(), NoLegitimate: in.GetLegitimateUnknown(), Cause: ParseMissingCause(in.GetUnknown()),
-		Bits: FigureFrom(in.AttackBitsPerSecond), Packets: FigureFrom(in.AttackPacketsPerSecond),
-		Matched: FigureFrom(in.MatchedShare), Passed: FigureFrom(in.PassedShare), PassedVector: attack.Vector(in.GetPassedVector()),
-		PassedBits: FigureFrom(in.PassedBitsPerSecond), DroppedBits: FigureFrom(in.DroppedBitsPerSecond),
-		LegitimateBits: FigureFrom(in.LegitimateBitsPerSecond), Lost: FigureFrom(in.LegitimateLostShare),
-		Service: in.GetService(), ServiceLost: FigureFrom(in.ServiceLostShare),
+		Bits: FloatOrUnknown(in.AttackBitsPerSecond), Packets: FloatOrUnknown(in.AttackPacketsPerSecond),
+		Matched: FloatOrUnknown(in.MatchedShare), Passed: FloatOrUnknown(in.PassedShare), PassedVector: attack.Vector(in.GetPassedVector()),
+		PassedBits: FloatOrUnknown(in.PassedBitsPerSecond), DroppedBits: FloatOrUnknown(in.DroppedBitsPerSecond),
+		LegitimateBits: FloatOrUnknown(in.LegitimateBitsPerSecond), Lost: FloatOrUnknown(in.LegitimateLostShare),
+		Service: in.GetService(), ServiceLost: FloatOrUnknown(in.ServiceLostShare),
 		Doubtful: in.GetDoubtfulBitsPerSecond(), Contradiction: in.GetContradiction(), Overblocks: in.GetOverblocks(), Paused: in.GetPaused(),
 		Unconfirmed:      in.GetUnconfirmed(),
 		ForwardingStatus: in.GetForwardingStatus(), Stopped: in.GetStopped(), Leaks: in.GetLeaks(), Harms: in.GetHarms(),
@@ -132,7 +132,7 @@ func signatureEffectProto(e *SignatureEffect) *pb.SignatureEffect {
 	if e == nil {
 		return nil
 	}
-	return &pb.SignatureEffect{AttackShare: e.AttackShare, LegitimateShare: FigureProto(e.LegitimateShare)}
+	return &pb.SignatureEffect{AttackShare: e.AttackShare, LegitimateShare: OptionalFloat(e.LegitimateShare)}
 }
 
 func signatureEffectFrom(e *pb.SignatureEffect) *SignatureEffect {
@@ -170,7 +170,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	if !row.isQuiet() {
 		out.InboundBitsPerSecond = row.Inbound
 	}
-	out.PassedShare = FigureProto(row.Share)
+	out.PassedShare = OptionalFloat(row.Share)
 	for _, id := range row.Mitigations {
 		out.Mitigations = append(out.Mitigations, formatMitigationID(id))
 	}
@@ -197,7 +197,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 }
 
 // ReplicationProto converts the report to the message that the leader sends to its followers.
-func (a *SignalRecord) Shared() *pb.ReportedAttack {
+func (a *SignalRecord) ReplicationProto() *pb.ReportedAttack {
 	one := a.proto()
 	one.Mitigation = formatMitigationID(a.Verdict.Mitigation)
 	one.WhyCode = string(a.Verdict.Reason.Code)
@@ -216,13 +216,13 @@ func (a *SignalRecord) Shared() *pb.ReportedAttack {
 
 // SignalRecordFrom is the inverse of SignalRecord.ReplicationProto. It returns an error if a target
 // or the link is not a valid prefix.
-func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
+func SignalRecordFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 	in := r.GetAttack()
 	a := &SignalRecord{
 		Key: Key{Source: in.GetSource(), ID: in.GetAttackId()}, Customer: inventory.CustomerID(in.GetCustomer()),
 		First: in.GetFirstReported().AsTime(), Last: in.GetLastReported().AsTime(), Measured: TimeFrom(r.GetMeasured()),
 		Vector: attack.Vector(in.GetVector()), Bits: in.GetBitsPerSecond(), Packets: in.GetPacketsPerSecond(), Peak: in.GetPeakBitsPerSecond(),
-		Targets: Prefixes(in.GetTargets()), Unlisted: Prefixes(in.GetPrepared().GetTargets()), TargetCount: int(in.GetTargetCount()),
+		Targets: ParsePrefixes(in.GetTargets()), Unlisted: ParsePrefixes(in.GetPrepared().GetTargets()), TargetCount: int(in.GetTargetCount()),
 		Explanation: in.GetExplanation(), Confidence: in.GetConfidence(), PartOf: in.GetPartOf(), ReportedEnded: r.GetUnseen(),
 		Signatures: in.GetSignatures(), Proposal: proposalFrom(in.GetProposal()), SignatureEffect: signatureEffectFrom(in.GetSignatureEffect()),
 		Transits: in.GetTransits(),
@@ -249,7 +249,7 @@ func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 
 // Proto converts the point to its protobuf message.
 func (p Point) Proto() *pb.TrafficPoint {
-	return &pb.TrafficPoint{Arrives: FigureProto(p.Arrives), Through: FigureProto(p.Through)}
+	return &pb.TrafficPoint{Arrives: OptionalFloat(p.Arrives), Through: OptionalFloat(p.Through)}
 }
 
 // PointFrom is the inverse of Point.Proto. If p is nil, both rates are Unknown.
@@ -257,7 +257,7 @@ func PointFrom(p *pb.TrafficPoint) Point {
 	if p == nil {
 		return Point{Unknown, Unknown}
 	}
-	return Point{FigureFrom(p.Arrives), FigureFrom(p.Through)}
+	return Point{FloatOrUnknown(p.Arrives), FloatOrUnknown(p.Through)}
 }
 
 // TimeProto converts t to a protobuf timestamp. It returns nil for the zero time.
@@ -277,7 +277,7 @@ func TimeFrom(t *timestamppb.Timestamp) time.Time {
 }
 
 // ParsePrefixes parses texts as IP prefixes, and skips those that are invalid.
-func Prefixes(texts []string) []netip.Prefix {
+func ParsePrefixes(texts []string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range texts {
 		if p, err := netip.ParsePrefix(text); err == nil {

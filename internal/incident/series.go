@@ -121,8 +121,8 @@ func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
 	}
 	for _, p := range s.points {
 		out.Points = append(out.Points, &pb.TrafficPoint{
-			Arrives: FigureProto(float64(p[0])), Through: FigureProto(float64(p[1])),
-			LegitimateLostShare: FigureProto(float64(p[2])), ServiceLostShare: FigureProto(float64(p[3])),
+			Arrives: OptionalFloat(float64(p[0])), Through: OptionalFloat(float64(p[1])),
+			LegitimateLostShare: OptionalFloat(float64(p[2])), ServiceLostShare: OptionalFloat(float64(p[3])),
 		})
 	}
 	return out
@@ -139,8 +139,8 @@ func seriesFrom(in *pb.GetTrafficResponse, peaks bool) series {
 	out.stepsPerPoint = int64(in.GetStep().AsDuration() / Step)
 	for _, p := range in.GetPoints() {
 		out.points = append(out.points, seriesPoint{
-			float32(FigureFrom(p.Arrives)), float32(FigureFrom(p.Through)),
-			float32(FigureFrom(p.LegitimateLostShare)), float32(FigureFrom(p.ServiceLostShare)),
+			float32(FloatOrUnknown(p.Arrives)), float32(FloatOrUnknown(p.Through)),
+			float32(FloatOrUnknown(p.LegitimateLostShare)), float32(FloatOrUnknown(p.ServiceLostShare)),
 		})
 	}
 	return out

@@ -128,7 +128,7 @@ func (all *sourceSet) proto() *pb.SampledSources {
 // DeleteSources removes all source addresses from an incident, including those that appear in rules
 // and explanations.
 func DeleteSources(in *pb.Incident) {
-	own := Prefixes(append([]string{in.GetLink()}, in.GetTargets()...))
+	own := ParsePrefixes(append([]string{in.GetLink()}, in.GetTargets()...))
 	redact := func(text string) string {
 		return addressLike.ReplaceAllStringFunc(text, func(found string) string {
 			p, err := netip.ParsePrefix(found)

@@ -136,7 +136,7 @@ func (store *Store) placeholderAttack(s *policy.State, customer string, id polic
 	}
 	if e.Leaks {
 		status.State = Open
-		status.Why = GetsThroughCode.Textf("M%d %s", id, e.Leak())
+		status.Why = GetsThroughCode.Textf("M%d %s", id, e.DescribeLeak())
 	}
 	if e.Harms {
 		status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
@@ -325,7 +325,7 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	switch m.End {
 	case policy.EndExpired:
 		out.State = Open
-		if a.Last.Before(m.EndedAt.Add(-StillReported)) {
+		if a.Last.Before(m.EndedAt.Add(-ReportValidity)) {
 			out.State = Gone
 		}
 	case policy.EndNothingLeft, policy.EndNotApproved:

@@ -36,7 +36,7 @@ func (c Count) Add(o Count) Count {
 
 // RouterCounts returns the rates that routers counted at a mitigation's rules in the last step.
 // Counts are stored only while this node is the leader.
-func (store *Store) Counted(id policy.MitigationID) Count {
+func (store *Store) RouterCounts(id policy.MitigationID) Count {
 	if counts := store.counts.Load(); counts != nil {
 		return (*counts)[id]
 	}
@@ -63,8 +63,8 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	maps.Copy(ids, store.changedNames)
 	clear(store.changedNames)
 	return Update{
-		At: now, Whole: true, Attacks: attacks, Sums: sums, Unreached: unreached.byID, Effects: effects, Incidents: ids,
-		Harms: store.Harms(), Unchecked: store.Unchecked(), Lacking: store.missingRules.Load().Lacking,
+		At: now, Full: true, Attacks: attacks, Sums: sums, Unreached: unreached.byID, Effects: effects, Incidents: ids,
+		Harms: store.Harms(), HarmCheckFailure: store.HarmCheckFailure(), MissingRules: store.missingRules.Load().Lacking,
 	}
 }
 

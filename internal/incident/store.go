@@ -31,7 +31,7 @@ const (
 	maxPendingChanges = 1000
 	// ReportValidity is how long after its last report an attack is assumed to continue, when its
 	// mitigation has expired or the cluster had no leader.
-	StillReported = 5 * time.Minute
+	ReportValidity = 5 * time.Minute
 	// rateValidity is how long a reported rate is used in the traffic curves. Detectors average
 	// over up to a minute.
 	rateValidity = time.Minute
@@ -126,10 +126,10 @@ type Store struct {
 	unreached unreachedSnapshot
 	// leaderNames holds the leader's identities of the open incidents by incident key. It is nil on
 	// the leader, and if the leader is an older version.
-	leaderNames map[string]Name
+	leaderNames map[string]Identity
 	// changedNames holds the identities of the incidents that this leader has opened or changed
 	// since the last step.
-	changedNames map[string]Name
+	changedNames map[string]Identity
 	lastTick     time.Time
 	// shortLived holds the reports that both began and ended since the last tick.
 	shortLived []*SignalRecord
@@ -164,7 +164,7 @@ func New(cfg Config) *Store {
 	if cfg.MaxThrough <= 0 {
 		cfg.MaxThrough = DefaultMaxThrough
 	}
-	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), changedNames: map[string]Name{}}
+	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), changedNames: map[string]Identity{}}
 	store.curves.byKey = map[curveKey]*formatCurve{}
 	store.histories.byID = map[policy.MitigationID]*mitigationHistory{}
 	store.incidents.open = map[incidentKey]*incidentRecord{}
@@ -403,7 +403,7 @@ func (store *Store) deleteReports(shouldDelete func(*SignalRecord) bool) {
 func (store *Store) Lead(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	if now.Sub(store.asOf) > StillReported {
+	if now.Sub(store.asOf) > ReportValidity {
 		store.deleteReports(func(a *SignalRecord) bool { return !a.Last.After(store.asOf) && !a.isDiscardedUpstream(s) })
 	}
 }

@@ -127,7 +127,7 @@ func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
 	checkList(w.store, "a step", "50Gbps held")
 	checkList(follower, "an update from the leader", "50Gbps held")
-	w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
+	w.store.SetUnreached(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
 	checkList(w.store, "SetUnreached", "50Gbps unreached")
 	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
@@ -253,7 +253,7 @@ func TestLeadDropsReportsAfterLongLeaderlessPeriod(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
 	w.step(nil)
-	w.now = w.now.Add(incident.StillReported + time.Second)
+	w.now = w.now.Add(incident.ReportValidity + time.Second)
 	w.report("a", "2", "gre_flood", 2, attack.SignalStart, "203.0.113.12/32")
 	if got := w.store.Attacks(w.State(), w.now); len(got) != 2 {
 		t.Errorf("before Lead: got %d attacks, want 2", len(got))
@@ -488,7 +488,7 @@ func TestUndeliveredRulesLeaveAttackOpenAfterGrace(t *testing.T) {
 			t.Parallel()
 			w, follower := newTestLeader(t), incident.New(incident.Config{})
 			w.report("a", "1", "dns_amplification", 1, attack.SignalStart, "203.0.113.10/32")
-			if got := w.store.Announced(w.State(), w.now); len(got) != 1 || got[0].ID != 1 {
+			if got := w.store.AnnouncedMitigations(w.State(), w.now); len(got) != 1 || got[0].ID != 1 {
 				t.Fatalf("AnnouncedMitigations() = %v, want only M1", got)
 			}
 			var got, others []incident.State
@@ -498,7 +498,7 @@ func TestUndeliveredRulesLeaveAttackOpenAfterGrace(t *testing.T) {
 				if since >= 0 {
 					found[1] = incident.Unreached{Since: at.Add(-since), Why: down}
 				}
-				w.store.Reach(found, at)
+				w.store.SetUnreached(found, at)
 				follower.Apply(w.State(), w.step(nil))
 				a := w.store.Attacks(w.State(), w.now)[0]
 				status := w.store.Status(w.State(), a)

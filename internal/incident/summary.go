@@ -39,7 +39,7 @@ type attackRecord struct {
 
 func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
 	a := &attackRecord{
-		summary: s, targets: space.Fewest(Prefixes(s.GetAttack().GetTargets())), lastSeen: s.GetEnded().AsTime(),
+		summary: s, targets: space.Fewest(ParsePrefixes(s.GetAttack().GetTargets())), lastSeen: s.GetEnded().AsTime(),
 		chart: seriesFrom(s.GetTraffic(), true),
 	}
 	if s.GetTraffic().GetEstimated() {

@@ -29,7 +29,7 @@ func TestNarrowedAttackDoesNotInheritWiderSamples(t *testing.T) {
 	stored := r.toStored()
 
 	r.updateAttack(policy.NewState(), a, row, host, now.Add(Step))
-	for _, s := range Present(r.withDetails(), stored).GetAttacks() {
+	for _, s := range Consolidate(r.withDetails(), stored).GetAttacks() {
 		if wide := s.GetAttack().GetTargets()[0] != host[0].String(); wide != (s.GetSampled() != nil) {
 			t.Errorf("summary = %v, want Sampled set for the /24 and unset for the single host", s)
 		}

@@ -70,7 +70,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t := tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
 
 	t.mu.Lock()
-	var opened map[string]Name
+	var opened map[string]Identity
 	if informed {
 		opened = t.rekeyMarkedIncidents(store.Harms(), names, leads)
 		if !leads {
@@ -122,7 +122,7 @@ func (store *Store) CatchingUp() bool {
 
 // beginTick returns the leader's incident identities, and removes and returns the reports that both
 // began and ended since the last tick.
-func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name, shortLived []*SignalRecord) {
+func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Identity, shortLived []*SignalRecord) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	names = maps.Clone(store.leaderNames)
@@ -136,7 +136,7 @@ func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name,
 }
 
 // queueNames queues new and changed incident identities for sending to the followers.
-func (store *Store) queueNames(opened map[string]Name) {
+func (store *Store) queueNames(opened map[string]Identity) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if len(store.changedNames) < maxPendingChanges {
@@ -146,10 +146,10 @@ func (store *Store) queueNames(opened map[string]Name) {
 }
 
 // names returns the identity of each open incident by its key.
-func (all *incidentSet) names() map[string]Name {
+func (all *incidentSet) names() map[string]Identity {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	out := make(map[string]Name, len(all.open))
+	out := make(map[string]Identity, len(all.open))
 	for k, r := range all.open {
 		if k.markedID == "" || r.overview.GetMark().GetNotAnAttack() {
 			out[k.String()] = identityOf(r.overview)
@@ -257,8 +257,8 @@ func (a *incidentActivity) addMitigation(m *policy.Mitigation) {
 // names, and returns the identities of the new incidents. An open incident whose ID differs from
 // the leader's is replaced. If names has no ID, a new one is generated if mayName is true, and
 // otherwise the incident is not opened yet.
-func (t *tickPass) openIncidents(names map[string]Name, mayName bool) (opened map[string]Name) {
-	opened = map[string]Name{}
+func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opened map[string]Identity) {
+	opened = map[string]Identity{}
 	for _, k := range t.activeKeys {
 		key := k.String()
 		if t.awaitingMark[key] {
@@ -311,8 +311,8 @@ func (t *tickPass) elapsed() time.Duration { return min(max(t.now.Sub(t.lastTick
 
 // updateIncidents updates or ends each open incident. It returns the identities of those whose page
 // has changed.
-func (t *tickPass) updateIncidents() (repaged map[string]Name) {
-	repaged = map[string]Name{}
+func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
+	repaged = map[string]Identity{}
 	elapsed := t.elapsed()
 	for k, r := range t.open {
 		if len(t.awaitingMark) > 0 && t.awaitingMark[k.String()] {

@@ -59,7 +59,7 @@ func findSaturatedCircuits(s *policy.State, reports []*SignalRecord, full []*pb.
 	groups := slices.Collect(maps.Values(byCustomer))
 	excess := make([]float64, len(groups))
 	for i, group := range groups {
-		bits, packets := Total(group)
+		bits, packets := TotalRate(group)
 		excess[i] = signature.Rate{Bits: bits, Packets: packets}.Wire()
 	}
 	fills := map[Key][]string{}

@@ -38,7 +38,7 @@ func (u unreachedSnapshot) isPersistent(id policy.MitigationID) (why string, las
 
 // AnnouncedMitigations returns the mitigations with active rules that belong to a reported attack,
 // or to a customer with a harm finding. Those of the largest attacks come first.
-func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigation {
+func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*policy.Mitigation {
 	type sized struct {
 		id   policy.MitigationID
 		bits float64
@@ -71,7 +71,7 @@ func (store *Store) Announced(s *policy.State, now time.Time) []*policy.Mitigati
 
 // SetUnreached stores which of the AnnouncedMitigations no router receives. It keeps earlier start
 // times from the previous call. The leader calls it once per step.
-func (store *Store) Reach(found map[policy.MitigationID]Unreached, now time.Time) {
+func (store *Store) SetUnreached(found map[policy.MitigationID]Unreached, now time.Time) {
 	defer store.edits.Add(1)
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -87,7 +87,7 @@ func (store *Store) Reach(found map[policy.MitigationID]Unreached, now time.Time
 
 // ReachesRouters reports whether any router receives a mitigation, or did so within the time that a
 // BGP session needs to reconnect.
-func (store *Store) Reached(id policy.MitigationID) bool {
+func (store *Store) ReachesRouters(id policy.MitigationID) bool {
 	_, lasts := store.currentUnreached().isPersistent(id)
 	return !lasts
 }

@@ -14,29 +14,31 @@ type Update struct {
 	At time.Time
 	// Full is true if Attacks is the complete set and Sums covers the step that ended at At.
 	// Otherwise Attacks holds only the attacks that began since the last step.
-	Whole   bool
+	Full    bool
 	Attacks []*SignalRecord
 	Ended   []Key // empty in a full update
 	Sums    []Sum
 	// Unreached holds the mitigations that no router receives. It is set only in a full update.
-	Unreached map[policy.MitigationID]Unreached
-	Lacking   Lacking    // set only in a full update
-	Effects   Effects    // set only in a full update
-	Harms     []*pb.Harm // set only in a full update
-	Unchecked string     // set only in a full update
+	Unreached        map[policy.MitigationID]Unreached
+	MissingRules     Lacking    // set only in a full update
+	Effects          Effects    // set only in a full update
+	Harms            []*pb.Harm // set only in a full update
+	HarmCheckFailure string     // set only in a full update
 	// Incidents holds the identities of the open incidents by incident key. A partial update has
 	// only the new and changed ones. It is nil if the leader is an older version.
-	Incidents map[string]Name
+	Incidents map[string]Identity
 }
 
 // Identity holds the ID, the group and the paged need that the leader has assigned to an incident.
 // Alerts include all three, so a new leader that used other values would page again.
-type Name struct {
+type Identity struct {
 	ID, Group string
 	PagedFor  pb.IncidentNeed
 }
 
-func identityOf(in *pb.Incident) Name { return Name{in.GetId(), in.GetGroup(), in.GetPagedFor()} }
+func identityOf(in *pb.Incident) Identity {
+	return Identity{in.GetId(), in.GetGroup(), in.GetPagedFor()}
+}
 
 // Changes returns a partial update with the attacks that began or ended, and the incident
 // identities that changed, since the last step.
@@ -57,27 +59,27 @@ func (store *Store) Changes(now time.Time) Update {
 // Apply applies an update from the leader to a follower's Store.
 func (store *Store) Apply(s *policy.State, update Update) {
 	defer store.edits.Add(1)
-	if update.Whole {
+	if update.Full {
 		store.curves.recordStep(s, lastCompletedStep(update.At), update.Sums, store.cfg.MaxThrough, unreachedSnapshot{update.At, update.Unreached})
 		update.Effects.Others = cmp.Or(update.Effects.Others, NoEffect("the leader runs an older version than this node: upgrade it"))
 		store.histories.recordStep(s, lastCompletedStep(update.At), update.Sums, update.Effects)
-		store.Publish(update.Effects)
-		store.missingRules.Store(&missingRulesSnapshot{update.Lacking, update.At})
+		store.PublishEffects(update.Effects)
+		store.missingRules.Store(&missingRulesSnapshot{update.MissingRules, update.At})
 		store.SetHarms(update.Harms)
-		store.SetUnchecked(update.Unchecked)
+		store.SetHarmCheckFailure(update.HarmCheckFailure)
 	}
 	for _, a := range update.Attacks {
 		store.histories.recordReportedPeak(s, a)
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	if update.Whole {
+	if update.Full {
 		clear(store.attacks)
 		store.asOf = update.At
 		store.namesKnownAt = update.At
 		store.unreached = unreachedSnapshot{update.At, update.Unreached}
 	}
-	if update.Whole || store.leaderNames == nil {
+	if update.Full || store.leaderNames == nil {
 		store.leaderNames = maps.Clone(update.Incidents)
 	} else {
 		maps.Copy(store.leaderNames, update.Incidents)

@@ -69,11 +69,11 @@ func (row *MergedAttack) Judge() StatusWithReason {
 	e := row.Effect
 	problem := row.unresolvedProblem()
 	switch {
-	case row.Harm != nil && !Unverified(row.Harm) && !row.Harm.GetRecovering():
+	case row.Harm != nil && !IsUnverified(row.Harm) && !row.Harm.GetRecovering():
 		return StatusWithReason{NeedsYou, HarmedCode}
 	case problem != "" && !row.canDeferPage(problem):
 		return StatusWithReason{NeedsYou, problem}
-	case Unverified(row.Harm):
+	case IsUnverified(row.Harm):
 		return StatusWithReason{NeedsYou, UnverifiedCode}
 	case row.ChangeAwaited:
 		return StatusWithReason{NeedsYou, ApprovalCode}
@@ -218,7 +218,7 @@ func (v StatusWithReason) need() pb.IncidentNeed {
 
 // StatusRank returns a higher number for a status that needs more attention. It returns -1 for an
 // unknown status.
-func Attention(status string) int {
+func StatusRank(status string) int {
 	return slices.Index([]string{Over, Watching, Protected, Checking, NeedsYou}, status)
 }
 
@@ -231,5 +231,5 @@ func (v StatusWithReason) compare(o StatusWithReason) int {
 		}
 		return v.need()
 	}
-	return cmp.Or(cmp.Compare(Attention(v.Status), Attention(o.Status)), cmp.Compare(rank(v), rank(o)))
+	return cmp.Or(cmp.Compare(StatusRank(v.Status), StatusRank(o.Status)), cmp.Compare(rank(v), rank(o)))
 }

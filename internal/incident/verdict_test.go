@@ -116,7 +116,7 @@ func TestHarmDoesNotPageRightAfterApproval(t *testing.T) {
 func TestMarkDismissesReviewUntilNewIncidentOpens(t *testing.T) {
 	targets := []string{"192.0.2.1/32"}
 	marked := &pb.Incident{Kind: kindAttack, Customer: "a", Targets: targets, Mark: &pb.IncidentMark{NotAnAttack: true}}
-	rows := []MergedAttack{{Listed: Listed{SignalRecord: &SignalRecord{Customer: "a", Targets: Prefixes(targets)}}}}
+	rows := []MergedAttack{{Listed: Listed{SignalRecord: &SignalRecord{Customer: "a", Targets: ParsePrefixes(targets)}}}}
 	markDismissed(rows, []*pb.Incident{marked})
 	if !rows[0].dismissed {
 		t.Error("with a marked incident: dismissed = false, want true")

@@ -17,7 +17,7 @@ func (c Config) collectorsFile() string { return filepath.Join(c.DataDir, "colle
 // Caution, because a node works without collectors.
 func (c *checker) checkCollectors() {
 	const subject = "detection"
-	summary, at, err := collectorhealth.Saved(c.cfg.collectorsFile())
+	summary, at, err := collectorhealth.ReadSavedSummary(c.cfg.collectorsFile())
 	switch {
 	case err != nil:
 		c.add(Caution, subject, "%s", err)

@@ -87,7 +87,7 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 		sub.Bad("tls", "is %q; write starttls, implicit or none", m.TLS)
 	case m.CA != "" || m.ServerName != "":
 		sub.Bad("tls", "is none, so no certificate is checked; remove it, or ca and server_name")
-	case m.User != "" && !mail.Loopback(host):
+	case m.User != "" && !mail.IsLoopback(host):
 		sub.Bad("tls", "is none, which would send the password unencrypted; remove it, or user and secret")
 	}
 }

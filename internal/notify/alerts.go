@@ -120,7 +120,7 @@ func heartbeatAlert() Alert {
 // the Notifier and replays use it.
 func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Alert {
 	incidents := store.Snapshot()
-	return slices.Concat(pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllRows(s, "", now)), incidentAlerts(incidents, now), noRouterAlerts(store))
+	return slices.Concat(pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllMergedAttacks(s, "", now)), incidentAlerts(incidents, now), noRouterAlerts(store))
 }
 
 // conditionAlerts returns the alerts about individual conditions, such as an unmitigated attack or
@@ -176,7 +176,7 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 		out = append(out, largeObservedAlert(s, observed[c]))
 	}
 	out = slices.Concat(out, unreportedLeakAlerts(s, store, leaks, now), customerHarmAlerts(s, store.Harms()), mitigationHarmAlerts(s, store.Effects()), doubtfulTrafficAlerts(s, store.Effects()))
-	out = append(out, harmCheckAlerts(store.Unchecked())...)
+	out = append(out, harmCheckAlerts(store.HarmCheckFailure())...)
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", severityPage, "approval "+id,
@@ -312,7 +312,7 @@ func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[stri
 	if len(all) == 0 {
 		return nil
 	}
-	asked := upstream.Asked(s)
+	asked := upstream.RequestedRoutes(s)
 	var out []Alert
 	for _, u := range all {
 		load, known := upstream.LoadOf(u, loads, now)

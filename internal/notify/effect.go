@@ -69,7 +69,7 @@ func doubtfulTrafficAlerts(s *policy.State, effects incident.Effects) (out []Ale
 			continue
 		}
 		alerted[m.Customer] = true
-		summary := fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), id, e.Doubt())
+		summary := fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), id, e.DescribeDoubtfulDrops())
 		advice := fmt.Sprintf("If the customer expects this traffic, withdraw the rules: tidegate mitigation show M%d", id)
 		out = append(out, newAlert("TidegateMitigationDoubtful", severityInfo, customerIncidentLabel(m.Customer), summary, advice).withLabel("customer", string(m.Customer)))
 	}
@@ -84,12 +84,12 @@ func unreportedLeakAlerts(s *policy.State, store *incident.Store, alerted map[in
 	if len(effects.Mitigations) == 0 {
 		return nil
 	}
-	for _, m := range store.Unreported(s, store.List(s, "", now)) {
+	for _, m := range store.UnreportedMitigations(s, store.List(s, "", now)) {
 		e := effects.OfMitigation(m.ID)
 		hasAlert := alerted[m.Customer].SignalRecord != nil || done[m.Customer]
 		if e.Leaks && !e.Settling && !hasAlert {
 			done[m.Customer] = true
-			out = append(out, estimatedLeakAlert(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), m.ID, e.Leak())))
+			out = append(out, estimatedLeakAlert(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), m.ID, e.DescribeLeak())))
 		}
 	}
 	return out
@@ -130,7 +130,7 @@ func customerHarmAlerts(s *policy.State, harms []*pb.Harm) (out []Alert) {
 		}
 		name := alertCustomerHarmed
 		summary := fmt.Sprintf("%s is harmed: %s.", customerName(s, c), h.GetText())
-		if incident.Unverified(h) {
+		if incident.IsUnverified(h) {
 			name = "TidegateCustomerUnverified"
 			summary = fmt.Sprintf("%s may be offline: %s.", customerName(s, c), h.GetText())
 			advice = "Check its port, or call the customer. " + advice

@@ -38,7 +38,7 @@ func TestCustomerHarmPagesWithoutDetectorSignal(t *testing.T) {
 func TestFailingHarmCheckRaisesAlert(t *testing.T) {
 	store := incident.New(incident.Config{})
 	for why, want := range map[string]bool{"": false, "the flow store does not answer": true} {
-		store.SetUnchecked(why)
+		store.SetHarmCheckFailure(why)
 		warns := func(a Alert) bool { return a.Labels["alertname"] == "TidegateHarmCheckFailing" }
 		if got := slices.ContainsFunc(conditionAlerts(policy.NewState(), store, time.Now()), warns); got != want {
 			t.Errorf("with harm check failure %q: TidegateHarmCheckFailing fires = %t, want %t", why, got, want)

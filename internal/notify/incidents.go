@@ -65,7 +65,7 @@ func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 		}
 		what := victimName(one) + ": " + attackDescription(one)
 		details := fmt.Sprintf("It began at %s. Status and peak are as of %s. %s Details: tidegate attack show %s",
-			clockText(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.Shown(one).GetAssessment().GetSentence(), one.GetId())
+			clockText(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.ForDisplay(one).GetAssessment().GetSentence(), one.GetId())
 		summary := what + ". " + responseDescription(one) + " Status: " + incident.StatusText(one.GetStatus()) + "."
 		if one.GetStatus() == incident.Over {
 			summary = incidentOutcome(one)
@@ -151,11 +151,11 @@ func attackDescription(one *pb.Incident) string {
 	for _, v := range one.GetVectors() {
 		vectors = append(vectors, attack.Vector(v).Words())
 	}
-	text := cmp.Or(format.Some(vectors, maxNamedInAlert), "unusual traffic")
+	text := cmp.Or(format.ListAtMost(vectors, maxNamedInAlert), "unusual traffic")
 	if one.GetLink() != "" {
 		text += " on link " + one.GetLink()
 	} else if len(one.GetTargets()) > 0 {
-		text += " on " + format.Some(one.GetTargets(), maxNamedInAlert)
+		text += " on " + format.ListAtMost(one.GetTargets(), maxNamedInAlert)
 	}
 	if one.GetPeakBitsPerSecond() > 0 {
 		text += ", peak " + format.Rate(one.GetPeakBitsPerSecond())
@@ -170,7 +170,7 @@ func responseDescription(one *pb.Incident) string {
 	case one.GetUndelivered():
 		return "The rules reached no router."
 	case one.GetMitigated() != nil:
-		return "Rules were announced: " + format.Some(one.GetMitigations(), maxNamedInAlert) + "."
+		return "Rules were announced: " + format.ListAtMost(one.GetMitigations(), maxNamedInAlert) + "."
 	case one.GetObserveMode():
 		return "No rule was announced (observe mode)."
 	default:

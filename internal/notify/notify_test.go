@@ -142,7 +142,7 @@ func TestConditionAlerts(t *testing.T) {
 		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, observed but not mitigated."}},
 		{"flow analysis estimates a leak and collateral damage", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
+			w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: {
 				Bits: 9e9, Passed: 0.4, PassedVector: "syn_flood", Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 0.98,
 			}}})
 		}, []string{
@@ -151,7 +151,7 @@ func TestConditionAlerts(t *testing.T) {
 		}},
 		{"a manual rule without a signal leaks and blocks a service", func(w *fixture) {
 			w.write(&decide.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
-			w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
+			w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
 				Passed: incident.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
 			}}})
 		}, []string{
@@ -160,7 +160,7 @@ func TestConditionAlerts(t *testing.T) {
 		}},
 		{"the rules drop traffic that may be legitimate", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
+			w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
 		}, []string{"info customer uni-a: University A: M1 drops 200Mbps of new traffic that may be legitimate (estimate)."}},
 		{"too much of the attack passes for only two steps", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
@@ -176,12 +176,12 @@ func TestConditionAlerts(t *testing.T) {
 		}, []string{"page customer uni-a: University A: UDP flood 3Gbps, not mitigated."}},
 		{"no router receives the rules", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
+			w.store.SetUnreached(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated: no router has a session (M1 is for edge1)."}},
 		{"a session is lost for a moment", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			now := w.State().At()
-			w.store.Reach(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
+			w.store.SetUnreached(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
 		}, nil},
 		{"a link is attacked", func(w *fixture) { w.sendSignal("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
 			"page customer uni-a: University A: its link 100.64.0.0/30 is under attack, UDP flood 2Gbps. Filter it on the routers.",

@@ -38,7 +38,7 @@ const alertGetsThrough = "TidegateAttackGetsThrough"
 
 // publishEffect sets the estimated effect of the mitigation on attack "a".
 func (w *fixture) publishEffect(e incident.Effect) {
-	w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: &e}})
+	w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: &e}})
 }
 
 // TestIncidentPagesOnce checks that an incident keeps the alert name of its first page while the
@@ -66,14 +66,14 @@ func TestLosingAllRoutersPages(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	now := w.State().At()
-	w.store.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now)
+	w.store.SetMissingRules(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now)
 	w.wantPages("the only router has just lost its session")
-	w.store.SetLacking(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
+	w.store.SetMissingRules(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
 	w.wantPages("no session for 30 s", "TidegateRouterWithoutSession")
 	if router := noRouterAlerts(w.store)[0].Labels["router"]; router != "edge1" {
 		t.Errorf("label router = %q, want \"edge1\"", router)
 	}
-	w.store.SetLacking(nil, now.Add(time.Minute))
+	w.store.SetMissingRules(nil, now.Add(time.Minute))
 	w.wantPages("the session is restored")
 }
 
@@ -138,9 +138,9 @@ func TestHarmfulRulePagesAfterAttackEnds(t *testing.T) {
 		w.sendSignal("a", "dns_amplification", 42, kind, "203.0.113.10/32")
 		w.wantPages("the rule is harmless")
 	}
-	w.store.Publish(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
+	w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
 	w.wantPages("the rule drops legitimate traffic", "TidegateMitigationHarms")
-	if status := incident.Shown(w.store.Snapshot()[0]).GetStatus(); status != incident.NeedsYou {
+	if status := incident.ForDisplay(w.store.Snapshot()[0]).GetStatus(); status != incident.NeedsYou {
 		t.Errorf("displayed incident status = %s, want %s", status, incident.NeedsYou)
 	}
 }
@@ -189,7 +189,7 @@ func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 		e.Line = incident.LineProto(congested)
 		e.Line.ProbeLossShare = new(0.8)
 		e.At = w.State().At()
-		w.store.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: e, {Source: "flowmon", ID: "b"}: e}})
+		w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "flowmon", ID: "a"}: e, {Source: "flowmon", ID: "b"}: e}})
 		w.store.SetHarms([]*pb.Harm{{Customer: "uni-a", Target: c.blamed}})
 		w.wantPages(name, alertCustomerHarmed)
 		for _, in := range w.store.Snapshot() {

@@ -204,7 +204,7 @@ func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (
 	if effect != nil {
 		e.AttackMatched = new(effect.AttackShare)
 		if e.DeliveredWith == nil {
-			e.LegitimateMatched = incident.FigureProto(effect.LegitimateShare)
+			e.LegitimateMatched = incident.OptionalFloat(effect.LegitimateShare)
 		}
 	}
 	return matches

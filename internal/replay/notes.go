@@ -45,7 +45,7 @@ func (p *player) noteGaps() {
 	for _, e := range status.Exporters {
 		p.noteExporter(e)
 	}
-	states := map[detect.CustomerState]int{}
+	states := map[detect.MonitoringState]int{}
 	for _, customer := range status.Customers {
 		states[customer.State]++
 	}

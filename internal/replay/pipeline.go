@@ -95,8 +95,8 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 		return nil, err
 	}
 	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, onVerdict: cfg.Judged, probes: cfg.Probes, recorded: cfg.Recorded}
-	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, hashSeed, p.Detector.Calm)
-	p.Ports = ports.New(p.Detector.AddPort)
+	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, hashSeed, p.Detector.CanDownsample)
+	p.Ports = ports.New(p.Detector.AddPortReading)
 	cfg.Decode.Counters = p.Ports.Add
 	cfg.Decode.HashSeed = hashSeed
 	p.Decoder = decode.New(cfg.Decode, log, p.processFlow)

@@ -190,7 +190,7 @@ func (p *player) tick(ctx context.Context) error {
 	p.result.Duplicates = p.pipeline.Duplicates
 	p.list.update(p.pipeline)
 	p.result.recordAlerts(p.pipeline)
-	p.harmCheckFailure = cmp.Or(p.harmCheckFailure, p.pipeline.Incidents.Unchecked())
+	p.harmCheckFailure = cmp.Or(p.harmCheckFailure, p.pipeline.Incidents.HarmCheckFailure())
 	p.result.Harmless = p.list.harmless
 	p.result.Attacks = p.list.attacks
 	if p.Progress != nil {

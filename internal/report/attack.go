@@ -94,19 +94,19 @@ func (a *Attack) ConfidenceText() string { return format.Confidence(a.Confidence
 func (p Part) Heading() string { return format.Dimension(p.Dimension) }
 
 // During returns the part's share and rate during the attack, as display text.
-func (p Part) During() string { return format.Part(&p.Share, p.Bits) }
+func (p Part) During() string { return format.TrafficPart(&p.Share, p.Bits) }
 
 // Usual returns the part's share and rate in the baseline traffic, as display text.
 func (p Part) Usual() string {
 	if p.UsualBits == nil {
 		return unknown
 	}
-	return format.Part(p.UsualShare, *p.UsualBits)
+	return format.TrafficPart(p.UsualShare, *p.UsualBits)
 }
 
 // With returns the share of the service's traffic that arrived with the rules, as display text.
-func (s Service) With() string { return format.Gets(s.WithRules, s.Congested) }
+func (s Service) With() string { return format.DeliveredShare(s.WithRules, s.Congested) }
 
 // Without returns the share of the service's traffic that would have arrived without the rules, as
 // display text.
-func (s Service) Without() string { return format.Gets(s.WithoutRules, s.WithoutRules < 1) }
+func (s Service) Without() string { return format.DeliveredShare(s.WithoutRules, s.WithoutRules < 1) }

@@ -30,7 +30,7 @@ type API struct {
 }
 
 // Query specifies the subject of a report: either some mitigations or a period.
-type Question struct {
+type Query struct {
 	IDs []string // mitigation IDs
 	// Since is the start of the period, if IDs is empty. The report covers the mitigations that had
 	// not ended by then.
@@ -46,20 +46,20 @@ type Question struct {
 }
 
 // hasEndedAt reports whether the period has ended at time t.
-func (q Question) hasEndedAt(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
+func (q Query) hasEndedAt(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
 
 // WrongCustomerError is the error for a requested mitigation that belongs to customer Of instead of
 // Customer.
-type NotOfError struct{ ID, Customer, Of string }
+type WrongCustomerError struct{ ID, Customer, Of string }
 
 // Error implements error.
-func (e *NotOfError) Error() string {
+func (e *WrongCustomerError) Error() string {
 	return fmt.Sprintf("mitigation %s belongs to customer %s, not to %s", e.ID, e.Of, e.Customer)
 }
 
 // Collect fetches the data that q selects from the API, and builds the report. With a customer's
 // credentials, it returns that customer's version.
-func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, error) {
+func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, error) {
 	st, err := api.Cluster.Status(ctx, &pb.StatusRequest{})
 	full, pause := maxDetailed, time.Duration(0)
 	if status.Code(err) == codes.PermissionDenied {
@@ -123,7 +123,7 @@ func Collect(ctx context.Context, api API, q Question, now time.Time) (*Report, 
 
 // addPeriod adds the parts that only a report on a period has: incidents, attacked links and
 // unmitigated attacks. c is the customer if q selects a customer's version.
-func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer, pause time.Duration) (err error) {
+func (api API) addPeriod(ctx context.Context, r *Report, q Query, c Customer, pause time.Duration) (err error) {
 	r.OverviewOnly = q.OverviewOnly
 	if !q.Until.IsZero() {
 		r.Until = new(q.Until.UTC())
@@ -145,7 +145,7 @@ func (api API) addPeriod(ctx context.Context, r *Report, q Question, c Customer,
 
 // fetchLinkAttacks returns the attacks on links from the day of q.Since to the end of the period,
 // oldest first.
-func (api API) fetchLinkAttacks(ctx context.Context, q Question) ([]LinkAttack, error) {
+func (api API) fetchLinkAttacks(ctx context.Context, q Query) ([]LinkAttack, error) {
 	var out []LinkAttack
 	since := q.Since.UTC().Format(time.DateOnly)
 	for req := (&pb.ListLinksRequest{Customer: q.Customer}); ; {
@@ -233,7 +233,7 @@ func (api API) addEffect(ctx context.Context, s *Source) error {
 
 // fetchMitigations returns the mitigations that q.IDs names. Without IDs, it returns those that
 // overlap the period, oldest first, or none for an overview.
-func (api API) fetchMitigations(ctx context.Context, q Question) ([]*pb.Mitigation, error) {
+func (api API) fetchMitigations(ctx context.Context, q Query) ([]*pb.Mitigation, error) {
 	var out []*pb.Mitigation
 	for _, id := range q.IDs {
 		r, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
@@ -241,7 +241,7 @@ func (api API) fetchMitigations(ctx context.Context, q Question) ([]*pb.Mitigati
 			return nil, err
 		}
 		if of := r.GetMitigation().GetCustomer(); q.Customer != "" && of != q.Customer {
-			return nil, &NotOfError{ID: id, Customer: q.Customer, Of: of}
+			return nil, &WrongCustomerError{ID: id, Customer: q.Customer, Of: of}
 		}
 		out = append(out, r.GetMitigation())
 	}

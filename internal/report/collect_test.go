@@ -131,7 +131,7 @@ func TestCollectListsAllMitigationsWithinCallLimit(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			n := &fakeNode{mitigations: row.mitigations, noPageTokens: row.old}
-			r, err := Collect(t.Context(), API{Mitigations: n, Inventory: n, Cluster: n, Audit: fakeAudit{fakeNode: n}, Traffic: n}, Question{Since: time.Now().Add(-time.Hour)}, time.Now())
+			r, err := Collect(t.Context(), API{Mitigations: n, Inventory: n, Cluster: n, Audit: fakeAudit{fakeNode: n}, Traffic: n}, Query{Since: time.Now().Add(-time.Hour)}, time.Now())
 			if err != nil {
 				t.Fatal(err)
 			}

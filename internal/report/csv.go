@@ -87,7 +87,7 @@ func writeRows(w io.Writer, rows [][]string, missing []string) error {
 	}
 	for _, row := range rows {
 		for i := range row {
-			row[i] = format.Cell(row[i])
+			row[i] = format.SpreadsheetCell(row[i])
 		}
 	}
 	if _, err := io.WriteString(w, "\ufeff"); err != nil {

@@ -95,7 +95,7 @@ func incidentOf(in *pb.Incident) Incident {
 	if in.GetBack() != nil {
 		out.SecondsToBack = new(max(in.GetBack().AsTime().Sub(out.Began).Seconds(), 0))
 	}
-	if at := incident.Delivered(in); at != nil {
+	if at := incident.FirstDeliveryTime(in); at != nil {
 		out.SecondsToMitigate = new(max(at.AsTime().Sub(incident.FirstReported(in)).Seconds(), 0))
 	}
 	return out
@@ -148,7 +148,7 @@ func (in Incident) Harm() string {
 
 // addIncidents adds the incidents of the period and their overview to r, together with the harm of
 // the previous period for comparison. c is the customer if q selects a customer's version.
-func (api API) addIncidents(ctx context.Context, r *Report, q Question, c Customer) error {
+func (api API) addIncidents(ctx context.Context, r *Report, q Query, c Customer) error {
 	if err := api.addOverview(ctx, r, q, c); err != nil || r.Overview == nil || q.Since.IsZero() {
 		return err
 	}
@@ -178,7 +178,7 @@ func previousPeriodStart(since, until time.Time) time.Time {
 }
 
 // addOverview fetches the incidents of the period, and sets r.Incidents and r.Overview.
-func (api API) addOverview(ctx context.Context, r *Report, q Question, c Customer) error {
+func (api API) addOverview(ctx context.Context, r *Report, q Query, c Customer) error {
 	req := &pb.ListIncidentsRequest{Customer: q.Customer, Limit: incidentsPerPage}
 	if !q.Since.IsZero() {
 		req.Since = timestamppb.New(q.Since)

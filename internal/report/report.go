@@ -133,7 +133,7 @@ type Traffic struct {
 
 // trafficOf returns the traffic series of a mitigation, or nil if no traffic is known.
 func trafficOf(s Source) *Traffic {
-	t := &Traffic{curve: plot.Of(s.Traffic)}
+	t := &Traffic{curve: plot.FromTraffic(s.Traffic)}
 	if t.curve.Top() == 0 {
 		return nil
 	}
@@ -300,7 +300,7 @@ func baseMitigation(s Source) Mitigation {
 	out.Manual = strings.HasPrefix(m.GetBy(), "customer/") || withoutAttack
 	out.Matches, _ = distinctMatches(m.GetRules())
 	out.FalseAlarm = m.GetFalseAlarm()
-	out.CutOff = out.started && CutsOff(m)
+	out.CutOff = out.started && DiscardsAllTraffic(m)
 	if !out.started {
 		out.Done = "nothing"
 	} else if m.GetPhase() != "over" && m.GetPolicy() == "" && m.GetExpires() != nil {
@@ -318,7 +318,7 @@ func baseMitigation(s Source) Mitigation {
 
 // DiscardsAllTraffic reports whether the action of a mitigation discards all traffic to its
 // targets.
-func CutsOff(m *pb.Mitigation) bool {
+func DiscardsAllTraffic(m *pb.Mitigation) bool {
 	if m.GetAction().GetDiscard() {
 		_, all := distinctMatches(m.GetRules())
 		return all

@@ -52,7 +52,7 @@ func (r *Report) Summary() []string {
 	out := []string{totals + "."}
 	add := func(text string, ids []string) {
 		if len(ids) > 0 {
-			out = append(out, text+": "+format.Some(ids, maxNamedIDs)+".")
+			out = append(out, text+": "+format.ListAtMost(ids, maxNamedIDs)+".")
 		}
 	}
 	add("All traffic to the targets was discarded", cutOff)

@@ -43,7 +43,7 @@ func (u Unmitigated) Label() string {
 // addUnmitigated adds the attacks of the period that had no mitigation to r, oldest first. It omits
 // harmless surges, attacks that r.LinkAttacks already lists, and traffic that was declared
 // legitimate. c is the customer if q selects a customer's version.
-func (api API) addUnmitigated(ctx context.Context, r *Report, q Question, c Customer, pause time.Duration) error {
+func (api API) addUnmitigated(ctx context.Context, r *Report, q Query, c Customer, pause time.Duration) error {
 	req := &pb.ListAttacksRequest{Customer: q.Customer, Limit: 1, Since: timestamppb.New(q.Since), HideHarmless: true}
 	if !q.Until.IsZero() {
 		req.Until = timestamppb.New(q.Until)

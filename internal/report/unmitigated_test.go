@@ -58,7 +58,7 @@ func TestUnmitigatedAttacks(t *testing.T) {
 	uni := Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
 	for _, customer := range []string{"", "uni"} {
 		collected := &Report{LinkAttacks: []LinkAttack{{Link: "203.0.113.2/31", Began: time.Unix(0, 0)}}}
-		err := api.addUnmitigated(t.Context(), collected, Question{Customer: customer}, uni, 0)
+		err := api.addUnmitigated(t.Context(), collected, Query{Customer: customer}, uni, 0)
 		got := collected.Unmitigated
 		if err != nil || len(got) != 1 || *got[0].Peak != 2e9 || got[0].Ended == nil {
 			t.Fatalf("addUnmitigated(customer %q) = %+v, %v; want one ended attack with a peak of 2 Gbit/s", customer, got, err)
@@ -103,7 +103,7 @@ func TestUnmitigatedAttacksOfAPastPeriod(t *testing.T) {
 	n := &truncatingTrafficClient{}
 	r := &Report{Overview: &Overview{}}
 	until := november(31, 0).AsTime()
-	err := API{Traffic: n}.addUnmitigated(t.Context(), r, Question{Until: until}, Customer{}, 0)
+	err := API{Traffic: n}.addUnmitigated(t.Context(), r, Query{Until: until}, Customer{}, 0)
 	if err != nil || !n.request.GetUntil().AsTime().Equal(until) || len(r.Overview.Missing) != 1 {
 		t.Errorf("got request %v, Missing %q and error %v; want Until %v, one note and no error", n.request, r.Overview.Missing, err, until)
 	}

@@ -35,12 +35,12 @@ func templateFuncs() map[string]any {
 		"bytes":  bytesText,
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
 		"md":     format.Markdown,
-		"some":   func(l []string) string { return format.Some(l, maxNamedPerCell) },
+		"some":   func(l []string) string { return format.ListAtMost(l, maxNamedPerCell) },
 		"plot":   func(t *Traffic) template.HTML { return t.curve.Draw() },
 		"legend": func(t *Traffic) string { return t.curve.Legend() },
 		"rate":   func(bits *float64) string { return Outcome{Peak: bits}.PeakText() },
 		"event": func(e Event) Event {
-			e.What, e.Why = format.Heading(e.What, e.Why)
+			e.What, e.Why = format.EventHeading(e.What, e.Why)
 			return e
 		},
 	}

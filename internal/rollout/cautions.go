@@ -50,7 +50,7 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 		collectorhealth.NewAdvice("", customersKeepingMode(s, applied, detectors),
 			"These customers keep the mode set by an earlier tidegate detector live or observe command: %s. See tidegate detector trial."),
 		collectorhealth.UnusedSettings(applied, detectors),
-		collectors.Overrides(customersRequestedLive(s, applied, detectors)),
+		collectors.OverrideWarnings(customersRequestedLive(s, applied, detectors)),
 	)
 	for _, advice := range all {
 		out = append(out, strings.TrimSuffix(advice.GetText(), ".")) // clients add the full stop

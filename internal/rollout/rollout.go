@@ -170,7 +170,7 @@ func (f Facts) detectionAdvice(customers []*pb.CustomerTrial) []*pb.Advice {
 	advice := collectorhealth.NewAdvice("not_watched", unwatched,
 		"Customers whose baseline traffic is not known yet: %s. Rules cannot exempt services that have not been seen. "+
 			"See tidegate detector status.")
-	return append(advice, f.Collectors.Overrides(all)...)
+	return append(advice, f.Collectors.OverrideWarnings(all)...)
 }
 
 func allPolicies(s *policy.State) (out []*inventory.Policy) {

@@ -26,7 +26,7 @@ func Matches(text string) []string { return separator().Split(text, maxMatches) 
 // returns no warning. If necessary, it prefixes each match with the family. It does not use "or",
 // because nodes of earlier versions reject that.
 func JoinMatches(family flowspec.Family, matches []string) string {
-	if text := strings.Join(matches, "; "); MatchDoubt(text) == "" {
+	if text := strings.Join(matches, "; "); MatchWarning(text) == "" {
 		return text
 	}
 	word := strings.ToLower(family.String()) + " "
@@ -47,7 +47,7 @@ func OneMatch(text string) string {
 // MatchWarning returns a warning if the user may have meant alternative matches as conditions of
 // one rule. That is the case if two adjacent matches would also be valid as a single match and have
 // no "or" between them. Otherwise it returns "".
-func MatchDoubt(text string) string {
+func MatchWarning(text string) string {
 	all := trimmedMatches(text)
 	separators := separator().FindAllString(text, maxMatches)
 	matches := Matches(text)

@@ -23,7 +23,7 @@ const minPlausibleRate = 1e6
 
 // RateWarning returns a warning if text is a valid rate that may not mean what the user intended.
 // field is the default unit of the field. It returns "" if the text is unambiguous or invalid.
-func RateDoubt(text string, field spelling.Unit) string {
+func RateWarning(text string, field spelling.Unit) string {
 	text = strings.TrimSpace(text)
 	value, unit, err := spelling.Rate(text, field)
 	if err != nil || value == 0 {

@@ -31,8 +31,8 @@ type Time struct {
 	At time.Time
 	// End is the end of the day, month or year that the input names. It is zero if the input
 	// denotes a point in time.
-	End   time.Time
-	Doubt string
+	End     time.Time
+	Warning string
 }
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
@@ -75,7 +75,7 @@ func (c Clock) Time(text string) (Time, error) {
 		t.End = sameWallClockIn(wall.End, zone)
 	}
 	if advice := daylightSavingAdvice(wall.At, zoneName, t.At); advice != "" {
-		t.Doubt = t.Reading(text) + "; " + advice
+		t.Warning = t.Interpretation(text) + "; " + advice
 	}
 	return t, nil
 }
@@ -102,14 +102,14 @@ func (c Clock) TimeOrDuration(text string) (Time, error) {
 		t.At = c.From.Add(d)
 	}
 	if m := timeOfDay().FindStringSubmatch(strings.TrimSpace(text)); m != nil {
-		t.Doubt = fmt.Sprintf("%q is read as a duration of %s, which gives %s; for the time of day write %s",
+		t.Warning = fmt.Sprintf("%q is read as a duration of %s, which gives %s; for the time of day write %s",
 			text, d, t.At.Format(Layout), strings.TrimSuffix(m[0], m[2]))
 	}
 	return t, nil
 }
 
 // Interpretation returns a sentence for the user that states that text was parsed as the time t.
-func (t Time) Reading(text string) string {
+func (t Time) Interpretation(text string) string {
 	return fmt.Sprintf("%q is read as %s", spelling.Short(text), t.At.Format(Layout))
 }
 
@@ -120,7 +120,7 @@ func (t Time) AsEnd(text string) Time {
 	// A common way to end the previous month.
 	firstOfMonth := t.At.Day() == 1 && strings.Count(text, "-") == 2
 	if !t.End.IsZero() && !firstOfMonth {
-		t.Doubt = t.Reading(text) + ", so it is not included; to include it, write " + t.End.Format("2006-01-02T15:04")
+		t.Warning = t.Interpretation(text) + ", so it is not included; to include it, write " + t.End.Format("2006-01-02T15:04")
 	}
 	return t
 }

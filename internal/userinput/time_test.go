@@ -57,8 +57,8 @@ func TestClockParsesTimesAndWarns(t *testing.T) {
 		{"end", "2027-02-01", "2027-02-01 00:00", ""},
 	} {
 		got, err := fields[row.field](row.text)
-		if err != nil || got.At.Format("2006-01-02 15:04") != row.want || !warningMatches(got.Doubt, row.doubt) {
-			t.Errorf("%s %q = %s, warning %q, error %v; want %s, warning %q", row.field, row.text, got.At, got.Doubt, err, row.want, row.doubt)
+		if err != nil || got.At.Format("2006-01-02 15:04") != row.want || !warningMatches(got.Warning, row.doubt) {
+			t.Errorf("%s %q = %s, warning %q, error %v; want %s, warning %q", row.field, row.text, got.At, got.Warning, err, row.want, row.doubt)
 		}
 	}
 	for _, text := range []string{"", "2200", "24:30", "10:00 PM", "10:00 IST", "01/02/2027", "2027-02-30", "02-29 10:00", "2027-01-01 10:00+01 EST"} {
@@ -97,7 +97,7 @@ func TestPropertyPrintedTimes(t *testing.T) {
 				got, err := c.Time(text)
 				coarse := !strings.Contains(layout, "15:04")
 				same := got.At.Format(layout) == text && (coarse || at.Sub(got.At).Abs() < time.Minute)
-				questioned := got.Doubt != "" && layout != Layout
+				questioned := got.Warning != "" && layout != Layout
 				if err != nil || !same && !questioned {
 					t.Errorf("zone %s, now %s: Time(%q) = %s, %v; want %s at the layout's precision", name, c.Now, text, got.At, err, at)
 				}

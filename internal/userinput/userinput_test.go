@@ -29,7 +29,7 @@ func TestMatchWarning(t *testing.T) {
 		"proto udp;":                           "",
 		"":                                     "",
 	} {
-		if got := MatchDoubt(text); !warningMatches(got, want) {
+		if got := MatchWarning(text); !warningMatches(got, want) {
 			t.Errorf("MatchWarning(%q) = %q, want substring %q", text, got, want)
 		}
 	}
@@ -39,7 +39,7 @@ func TestRateWarning(t *testing.T) {
 	for text, want := range map[string]string{
 		"8000": "write 8000Mbps", "8.000 Mbps": "write 8000 Mbps", "8 GB": "64Gbps", "8G": "", "8GB/s": "", "8000000000": "", "0": "", "fast": "",
 	} {
-		if got := RateDoubt(text, spelling.Bits); !warningMatches(got, want) {
+		if got := RateWarning(text, spelling.Bits); !warningMatches(got, want) {
 			t.Errorf("RateWarning(%q) = %q, want substring %q", text, got, want)
 		}
 	}
@@ -62,10 +62,10 @@ func FuzzUserInput(f *testing.F) {
 		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
 			t.Errorf("Time(%q) = %s, %v; want %s, as from spelling.Time", text, got.At, err, old)
 		}
-		if MatchDoubt(text) != "" && MatchDoubt(strings.Join(trimmedMatches(text), "; or ")) != "" {
+		if MatchWarning(text) != "" && MatchWarning(strings.Join(trimmedMatches(text), "; or ")) != "" {
 			t.Errorf("MatchWarning(%q) also warns about the spelling that it suggests, want no warning for that", text)
 		}
-		if _, _, err := spelling.Rate(strings.TrimSpace(text), spelling.Bits); RateDoubt(text, spelling.Bits) != "" && err != nil {
+		if _, _, err := spelling.Rate(strings.TrimSpace(text), spelling.Bits); RateWarning(text, spelling.Bits) != "" && err != nil {
 			t.Errorf("RateWarning(%q) is not empty, want no warning for an invalid rate (%v)", text, err)
 		}
 		if list := MailAddresses(text); strings.ContainsAny(strings.Join(list, ""), "\r\n<>") {

@@ -140,7 +140,7 @@ func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 
 // parseRateAction parses a rate limit. Its unit determines whether it limits bytes or packets.
 func (v *Violations) parseRateAction(field, s string) attack.Action {
-	bytes, packets, ok := v.Limit(field, s)
+	bytes, packets, ok := v.ParseRate(field, s)
 	switch {
 	case !ok:
 		return attack.Action{}
@@ -155,7 +155,7 @@ func (v *Violations) parseRateAction(field, s string) attack.Action {
 
 // ParseRate parses a rate with a unit of bits, bytes or packets per second. At most one of bytes
 // and packets is nonzero. If s is invalid, it adds a violation and ok is false.
-func (v *Violations) Limit(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
+func (v *Violations) ParseRate(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
 	_, unit, err := spelling.Rate(s, spelling.Anything)
 	if !v.Read(field, err) {
 		return 0, 0, false

@@ -392,13 +392,13 @@ func routerProto(x *inventory.Router) *pb.Router {
 		out.DiscardIpv6 = x.DiscardIPv6.String()
 	}
 	for _, f := range x.Families {
-		out.Families = append(out.Families, FamilyWord(f))
+		out.Families = append(out.Families, FamilyName(f))
 	}
 	return out
 }
 
 // FamilyName returns the API name of an address family: "ipv4" or "ipv6".
-func FamilyWord(f flowspec.Family) string {
+func FamilyName(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ipv6"
 	}

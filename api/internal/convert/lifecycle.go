@@ -104,13 +104,13 @@ func historyProto(m *policy.Mitigation) []*pb.Event {
 	for _, ev := range m.History {
 		out = append(out, &pb.Event{
 			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code),
-			Text: format.Words(string(ev.By), ev.Text),
+			Text: format.RoundRatesUnlessQuoted(string(ev.By), ev.Text),
 		})
 	}
 	if m.Phase == policy.Over {
 		out = append(out, &pb.Event{
 			At: TimeProto(m.EndedAt), Index: uint64(m.Changed), What: "ended", By: string(m.EndedBy), Code: string(m.End),
-			Text: format.Words(string(m.EndedBy), m.EndNote),
+			Text: format.RoundRatesUnlessQuoted(string(m.EndedBy), m.EndNote),
 		})
 	}
 	return out
@@ -149,7 +149,7 @@ func firstEventText(m *policy.Mitigation) string {
 		text = fmt.Sprintf("step 1 of %d, %s", len(m.Ladder), text)
 	}
 	if m.Reason.Text != "" {
-		text += ": " + format.Words(string(m.By), m.Reason.Text)
+		text += ": " + format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
 	return text
 }

@@ -34,7 +34,7 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	}
 	family := space.FamilyOfFirst(out.Targets)
 	texts := userinput.Matches(in.GetMatch())
-	if doubt := userinput.MatchDoubt(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
+	if doubt := userinput.MatchWarning(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
 		v.Add("match", "it ends with a semicolon", doubt)
 		texts = texts[:1]
 	}
@@ -181,7 +181,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 		Expires:     TimeProto(m.Expires),
 		By:          string(m.By),
 		ReasonCode:  string(m.Reason.Code),
-		Reason:      format.Words(string(m.By), m.Reason.Text),
+		Reason:      format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text),
 		Phase:       PhaseText(m.Phase),
 		End:         string(m.End),
 		EndedAt:     TimeProto(m.EndedAt),
@@ -265,7 +265,7 @@ func setRateFields(out *pb.Mitigation, m *policy.Mitigation, routers int) {
 
 // ReceivingRouters returns the routers that receive routes of kind k and family f for the given
 // router groups. An empty list of groups selects all groups.
-func Hearing(s *policy.State, k wanted.Kind, groups []string, f flowspec.Family) []*inventory.Router {
+func ReceivingRouters(s *policy.State, k wanted.Kind, groups []string, f flowspec.Family) []*inventory.Router {
 	var out []*inventory.Router
 	for r := range s.Routers() {
 		if r.Hears(k, groups, f) {

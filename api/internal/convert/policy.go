@@ -58,7 +58,7 @@ func (v *Violations) parseOptionalBitRate(field, s string) flowspec.BytesPerSeco
 	if s == "" {
 		return 0
 	}
-	r, packets, ok := v.Limit(field, s)
+	r, packets, ok := v.ParseRate(field, s)
 	if ok && packets > 0 {
 		v.Add(field, Quote(s)+" is a packet rate", "write a bit rate, such as 500Mbps")
 	}
@@ -71,7 +71,7 @@ func (v *Violations) parseOptionalPacketRate(field, s string) flowspec.PacketsPe
 	if s == "" {
 		return 0
 	}
-	bytes, r, ok := v.Limit(field, s)
+	bytes, r, ok := v.ParseRate(field, s)
 	if ok && bytes > 0 {
 		v.Add(field, Quote(s)+" is not a packet rate", "write one such as 100kpps")
 	}

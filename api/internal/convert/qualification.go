@@ -50,7 +50,7 @@ func (v *Violations) parseTestRules(field string, texts []string) (rules []flows
 		return nil
 	}
 	for i, text := range texts {
-		if v.TooLong(indexedField(field, i), text, maxTestRuleText) {
+		if v.RejectIfTooLong(indexedField(field, i), text, maxTestRuleText) {
 			continue
 		}
 		rule, err := flowspec.ParseRule(text)
@@ -109,7 +109,7 @@ func QualificationChecks(st *policy.State, r *inventory.Router) (out []*pb.Quali
 	for _, c := range last.Checks {
 		check := &pb.QualificationCheck{
 			Name:      c.Name,
-			Family:    FamilyWord(c.Family),
+			Family:    FamilyName(c.Family),
 			Outcome:   string(c.Outcome),
 			Detail:    c.Detail,
 			Caveat:    c.Caveat,

@@ -209,7 +209,7 @@ func textWithoutRootCause(err error) string {
 }
 
 // RejectIfTooLong adds a violation if s is longer than most bytes, and reports whether it is.
-func (v *Violations) TooLong(field, s string, most int) bool {
+func (v *Violations) RejectIfTooLong(field, s string, most int) bool {
 	if len(s) > most {
 		v.Add(field, fmt.Sprintf("it has %d bytes", len(s)), fmt.Sprintf("use at most %d", most))
 	}
@@ -270,7 +270,7 @@ func FormatID(id policy.MitigationID) string {
 }
 
 // AddInvalidPageToken adds a violation for an invalid page_token field.
-func (v *Violations) PageToken() {
+func (v *Violations) AddInvalidPageToken() {
 	v.Add("page_token", "it is not a valid page token", "use next_page_token from the previous response, or omit it")
 }
 

@@ -6,7 +6,7 @@ import "testing"
 // errors of other packages.
 func TestProblemsFromParsers(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
-	rate := func(v *Violations, s string) { v.Limit("f", s) }
+	rate := func(v *Violations, s string) { v.ParseRate("f", s) }
 	address := func(v *Violations, s string) { v.Address("f", s) }
 	tests := []struct {
 		read        func(*Violations, string)

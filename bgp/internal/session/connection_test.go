@@ -45,7 +45,7 @@ func FuzzMessageScanner(f *testing.F) {
 			c.scanner.scan(part, func(kind byte, body []byte) {
 				got = append(got, append([]byte{kind}, body...))
 				c.inspectMessage(kind, body)
-				c.receivedNotification.Load().Communication()
+				c.receivedNotification.Load().ShutdownCommunication()
 			})
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

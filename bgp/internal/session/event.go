@@ -46,7 +46,7 @@ type Ended struct {
 }
 
 // ClosedSilently reports whether the router closed the connection without a NOTIFICATION.
-func (ev *Ended) Closed() bool {
+func (ev *Ended) ClosedSilently() bool {
 	return ev.DialError == nil && ev.Failed == nil && ev.Received == nil && ev.Sent == nil && !ev.Malformed
 }
 
@@ -114,7 +114,7 @@ func (n *Notification) Codes() string { return fmt.Sprintf("%d/%d", n.Code, n.Su
 
 // ShutdownCommunication returns the operator's message in an Administrative Shutdown or Reset (RFC
 // 9003), or "" if there is none.
-func (n *Notification) Communication() string {
+func (n *Notification) ShutdownCommunication() string {
 	if !n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET) || len(n.Data) == 0 {
 		return ""
 	}
@@ -127,7 +127,7 @@ func (n *Notification) String() string {
 }
 
 // IsCease reports whether n has the error code Cease. It returns false if n is nil.
-func (n *Notification) Cease() bool { return n.hasCode(gobgp.BGP_ERROR_CEASE) }
+func (n *Notification) IsCease() bool { return n.hasCode(gobgp.BGP_ERROR_CEASE) }
 
 // HoldTimerExpired reports whether n has the error code Hold Timer Expired. It returns false if n
 // is nil.
@@ -151,21 +151,21 @@ func (n *Notification) RejectsMessage() bool {
 }
 
 // IsMaxPrefix reports whether n is a Cease because the router's max-prefix limit was exceeded.
-func (n *Notification) MaxPrefix() bool {
+func (n *Notification) IsMaxPrefix() bool {
 	return n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED)
 }
 
 // IsAdministrative reports whether n is a Cease caused by an operator of the router: a shutdown, a
 // reset, the removal of the peer or another configuration change.
-func (n *Notification) Administrative() bool {
+func (n *Notification) IsAdministrative() bool {
 	return n.hasCode(gobgp.BGP_ERROR_CEASE, gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, gobgp.BGP_ERROR_SUB_PEER_DECONFIGURED,
 		gobgp.BGP_ERROR_SUB_ADMINISTRATIVE_RESET, gobgp.BGP_ERROR_SUB_OTHER_CONFIGURATION_CHANGE)
 }
 
 // PrefixLimit returns the address family and the limit that a max-prefix Cease may include (RFC
 // 4486 section 4). known is false if n does not include them.
-func (n *Notification) Limit() (f flowspec.Family, most int, known bool) {
-	if !n.MaxPrefix() || len(n.Data) < 7 {
+func (n *Notification) PrefixLimit() (f flowspec.Family, most int, known bool) {
+	if !n.IsMaxPrefix() || len(n.Data) < 7 {
 		return 0, 0, false
 	}
 	f = flowspec.Family(binary.BigEndian.Uint16(n.Data))

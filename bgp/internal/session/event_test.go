@@ -44,8 +44,8 @@ func TestNotificationClassification(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			n := parseNotification(append([]byte{row.code, row.subcode}, row.data...))
-			got := meaning{Complains: n.RejectsMessage(), OverLimit: n.MaxPrefix(), ByOperator: n.Administrative()}
-			if f, most, known := n.Limit(); known {
+			got := meaning{Complains: n.RejectsMessage(), OverLimit: n.IsMaxPrefix(), ByOperator: n.IsAdministrative()}
+			if f, most, known := n.PrefixLimit(); known {
 				got.Family, got.Most = f, most
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
@@ -53,7 +53,7 @@ func TestNotificationClassification(t *testing.T) {
 			}
 		})
 	}
-	if n := parseNotification([]byte{3}); n != nil || n.RejectsMessage() || n.MaxPrefix() {
+	if n := parseNotification([]byte{3}); n != nil || n.RejectsMessage() || n.IsMaxPrefix() {
 		t.Errorf("parseNotification(one octet) = %+v, want nil, which is neither a rejection nor a max-prefix Cease", n)
 	}
 }

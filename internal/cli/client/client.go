@@ -30,7 +30,7 @@ type Config struct {
 	TLSDir  string   // holds ca.pem, cert.pem and key.pem
 	// RetryFor is how long a call is retried while every server returns Unavailable. A leader
 	// election takes one or two seconds. If it is zero, each server is tried once.
-	Patience time.Duration
+	RetryFor time.Duration
 	// Timeout is how long a call waits for its response to begin, and how long a stream waits for
 	// its next message. A response that has begun may take as long as the network needs, because
 	// gRPC's keepalive detects dead connections. If Timeout is zero, only the context limits the
@@ -97,7 +97,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &serverPool{retryFor: cfg.Patience, timeout: cfg.Timeout, servers: cfg.Servers, tlsDir: cfg.TLSDir, onSlowServer: cfg.Notice, onAttempt: cfg.Waiting}
+	p := &serverPool{retryFor: cfg.RetryFor, timeout: cfg.Timeout, servers: cfg.Servers, tlsDir: cfg.TLSDir, onSlowServer: cfg.Notice, onAttempt: cfg.Waiting}
 	opts := append(api.DialOptions(tlsConfig), grpc.WithStatsHandler(responseHeaderHandler{}))
 	if bearer != "" {
 		opts = append(opts, grpc.WithPerRPCCredentials(bearer))

@@ -37,7 +37,7 @@ func withDetails(t *testing.T, c codes.Code, text string, details ...protoadapt.
 
 func TestExitCodeFor(t *testing.T) {
 	verdict := func(k pb.VerdictKind, fields ...*pb.FieldViolation) error {
-		return Judge(&pb.Verdict{Kind: k, Code: "c", Text: "t", Violations: fields})
+		return VerdictError(&pb.Verdict{Kind: k, Code: "c", Text: "t", Violations: fields})
 	}
 	rows := []struct {
 		name string
@@ -83,7 +83,7 @@ func TestExitCodeFor(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			if got := ExitOf(r.err); got != r.want || !known[got] {
+			if got := ExitCodeFor(r.err); got != r.want || !known[got] {
 				t.Errorf("ExitCodeFor(%v) = %d (listed in ExitCodes: %t), want the listed code %d", r.err, got, known[got], r.want)
 			}
 		})
@@ -103,7 +103,7 @@ func TestExplain(t *testing.T) {
 		{"too many removals", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: api.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); to confirm, pass that number with --allow-removals"}},
 		{"one field", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits", one), Explanation{Text: "malformed: targets[0]: has host bits"}},
 		{"two fields", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits (and 1 more)", one, two), Explanation{Text: "malformed: 2 problems found:", Fields: []*pb.FieldViolation{one, two}}},
-		{"a verdict", Judge(&pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: "c", Text: "no", Violations: []*pb.FieldViolation{two}}), Explanation{Text: "refused (c): no", Fields: []*pb.FieldViolation{two}}},
+		{"a verdict", VerdictError(&pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: "c", Text: "no", Violations: []*pb.FieldViolation{two}}), Explanation{Text: "refused (c): no", Fields: []*pb.FieldViolation{two}}},
 		{"an unknown outcome", status.Error(codes.DeadlineExceeded, "no answer in time"), Explanation{Text: "no answer in time (a write may or may not have been applied): no answer in time"}},
 	}
 	for _, r := range rows {
@@ -134,8 +134,8 @@ func TestLocate(t *testing.T) {
 	if want := "a.yaml:3:12: official[0]: has host bits; write 203.0.113.0/24"; got.Error() != want {
 		t.Errorf("Locate() = %q, want %q", got, want)
 	}
-	if ExitOf(got) != ExitUsage {
-		t.Errorf("ExitCodeFor(Locate()) = %d, want %d", ExitOf(got), ExitUsage)
+	if ExitCodeFor(got) != ExitUsage {
+		t.Errorf("ExitCodeFor(Locate()) = %d, want %d", ExitCodeFor(got), ExitUsage)
 	}
 	other := status.Error(codes.Unavailable, "x")
 	if got := Locate(other, docs); !errors.Is(got, other) {
@@ -311,8 +311,8 @@ func TestNewRejectsIncompleteConfig(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			_, err := New(r.cfg)
-			if err == nil || !strings.Contains(err.Error(), r.want) || ExitOf(err) != ExitUsage {
-				t.Errorf("New() = %v with exit code %d, want an error that names %s with exit code %d", err, ExitOf(err), r.want, ExitUsage)
+			if err == nil || !strings.Contains(err.Error(), r.want) || ExitCodeFor(err) != ExitUsage {
+				t.Errorf("New() = %v with exit code %d, want an error that names %s with exit code %d", err, ExitCodeFor(err), r.want, ExitUsage)
 			}
 		})
 	}

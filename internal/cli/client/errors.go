@@ -82,16 +82,16 @@ func (e *PendingError) Error() string {
 
 // RequestError is like VerdictError, but also returns a *PendingError if the request awaits
 // approval. It is meant for operator requests, which have no effect until they are approved.
-func Await(v *pb.Verdict) error {
+func RequestError(v *pb.Verdict) error {
 	if v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
 		return &PendingError{Verdict: v}
 	}
-	return Judge(v)
+	return VerdictError(v)
 }
 
 // VerdictError returns a *RefusedError for a refusal, a *RetryError for a verdict that asks for a
 // retry, and nil for any other verdict.
-func Judge(v *pb.Verdict) error {
+func VerdictError(v *pb.Verdict) error {
 	switch v.GetKind() {
 	case pb.VerdictKind_VERDICT_KIND_REFUSED:
 		return &RefusedError{Verdict: v}
@@ -103,7 +103,7 @@ func Judge(v *pb.Verdict) error {
 }
 
 // ExitCodeFor returns the exit code for err. It returns ExitDone if err is nil.
-func ExitOf(err error) int {
+func ExitCodeFor(err error) int {
 	if err == nil {
 		return ExitDone
 	}

@@ -11,7 +11,7 @@ import (
 
 // ToUTF8 converts an argument from a Latin-1 or Windows-1252 terminal to UTF-8, because gRPC
 // refuses to send invalid strings. It returns valid UTF-8 unchanged.
-func UTF8(s string) string {
+func ToUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
 	}
@@ -31,14 +31,14 @@ func convertStringsToUTF8(request any) {
 		switch v := v.Interface().(type) {
 		case string:
 			if !utf8.ValidString(v) {
-				m.Set(f, protoreflect.ValueOfString(UTF8(v)))
+				m.Set(f, protoreflect.ValueOfString(ToUTF8(v)))
 			}
 		case protoreflect.Message:
 			convertStringsToUTF8(v.Interface())
 		case protoreflect.List:
 			for i := 0; f.Kind() == protoreflect.StringKind && i < v.Len(); i++ {
 				if s := v.Get(i).String(); !utf8.ValidString(s) {
-					v.Set(i, protoreflect.ValueOfString(UTF8(s)))
+					v.Set(i, protoreflect.ValueOfString(ToUTF8(s)))
 				}
 			}
 		}

@@ -119,7 +119,7 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 		}
 	}
 	p.PlainQueries = !p.canAuthenticateQueries(cfg)
-	authority := p.Authority()
+	authority := p.CADir()
 	if cfg.TLS == (node.TLSFiles{}) {
 		authority = cfg.OwnPKI().Authority
 	}

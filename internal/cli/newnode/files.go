@@ -57,7 +57,7 @@ api: %q # for people, detectors and the other nodes
 http: %q # metrics and readiness, without a certificate
 %s
 `, n.Name, data, p.hostPort(n.Address, 0), p.hostPort(local, httpPortOffset), tlsLine)
-	text += fmt.Sprintf("desk: {listen: %q} # web UI\n", p.WebUI(n))
+	text += fmt.Sprintf("desk: {listen: %q} # web UI\n", p.WebUIAddress(n))
 	if len(p.Exporters) > 0 {
 		text += p.FlowsLine(n) + "\n"
 	}

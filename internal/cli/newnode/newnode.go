@@ -79,13 +79,13 @@ type ClusterSpec struct {
 }
 
 // ConfigFile returns the path of the local node's config file.
-func (p *ClusterSpec) File() string { return filepath.Join(p.Dir, FileName) }
+func (p *ClusterSpec) ConfigFile() string { return filepath.Join(p.Dir, FileName) }
 
 // AdminDir returns the directory with the administrator's certificate, for use as --tls-dir.
-func (p *ClusterSpec) Admin() string { return filepath.Join(p.Dir, "admin") }
+func (p *ClusterSpec) AdminDir() string { return filepath.Join(p.Dir, "admin") }
 
 // CADir returns the directory of the certificate authority.
-func (p *ClusterSpec) Authority() string { return filepath.Join(p.Dir, "pki") }
+func (p *ClusterSpec) CADir() string { return filepath.Join(p.Dir, "pki") }
 
 // tlsDir returns the directory with the local node's certificate.
 func (p *ClusterSpec) tlsDir() string { return filepath.Join(p.Dir, "tls") }
@@ -94,11 +94,13 @@ func (p *ClusterSpec) tlsDir() string { return filepath.Join(p.Dir, "tls") }
 func (p *ClusterSpec) API(n Node) string { return p.hostPort(n.Address, 0) }
 
 // WebUIAddress returns the host:port of n's web UI, which listens on the loopback interface.
-func (p *ClusterSpec) WebUI(n Node) string { return p.hostPort(localAddress(n), webUIPortOffset) }
+func (p *ClusterSpec) WebUIAddress(n Node) string {
+	return p.hostPort(localAddress(n), webUIPortOffset)
+}
 
 // CreateCluster writes the certificates and config files for a new cluster. It writes the local
 // node's config file last, so that an interrupted run can be repeated.
-func (p *ClusterSpec) Make() error {
+func (p *ClusterSpec) CreateCluster() error {
 	if err := p.validateNewNodes(nil); err != nil {
 		return err
 	}
@@ -107,7 +109,7 @@ func (p *ClusterSpec) Make() error {
 		members = append(members, p.member(n))
 	}
 	text := p.configText(p.Self, members, false)
-	cfg, err := node.ParseConfig(p.File(), p.Dir, []byte(text))
+	cfg, err := node.ParseConfig(p.ConfigFile(), p.Dir, []byte(text))
 	if err != nil {
 		return fmt.Errorf("the resulting node configuration is invalid: %w", err)
 	}
@@ -121,9 +123,9 @@ func (p *ClusterSpec) Make() error {
 	if err := checkLocalMachine(cfg); err != nil {
 		return err
 	}
-	if err := pki.Provide(p.Authority(), p.Cluster,
+	if err := pki.Provide(p.CADir(), p.Cluster,
 		pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: p.Self.Name, Hosts: cfg.Hosts()},
-		pki.Holder{Dir: p.Admin(), Role: auth.Admin, Name: p.Person},
+		pki.Holder{Dir: p.AdminDir(), Role: auth.Admin, Name: p.Person},
 	); err != nil {
 		return err
 	}
@@ -135,51 +137,51 @@ func (p *ClusterSpec) Make() error {
 		}
 	}
 	for _, n := range p.Others {
-		if err := p.writeRemoteNode(own, p.Authority(), n, members, false); err != nil {
+		if err := p.writeRemoteNode(own, p.CADir(), n, members, false); err != nil {
 			return err
 		}
 	}
-	if err := p.writeCollectorFiles(own, p.Authority(), p.Dir, p.Self); err != nil {
+	if err := p.writeCollectorFiles(own, p.CADir(), p.Dir, p.Self); err != nil {
 		return err
 	}
-	return errors.Join(own.chownAll(p.tlsDir()), own.writeNewFile(p.File(), text))
+	return errors.Join(own.chownAll(p.tlsDir()), own.writeNewFile(p.ConfigFile(), text))
 }
 
 // RequiredConfig holds the settings that must be added to an existing node's config file before
 // other nodes can reach it.
-type Lack struct {
+type RequiredConfig struct {
 	Text string // YAML lines; empty if none are needed
 	// AffectsSpeaker is true if Text changes the BGP speaker's settings. In that case the speaker
 	// has no session with a router yet.
-	Speaker bool
+	AffectsSpeaker bool
 }
 
 // AddNodes writes the files for nodes that will join the local node, which has the configuration
 // cfg. It returns any settings that the local node needs first.
-func (p *ClusterSpec) Add(cfg *node.Config) (required Lack, err error) {
+func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err error) {
 	if err := p.validateNewNodes(cfg); err != nil {
-		return Lack{}, err
+		return RequiredConfig{}, err
 	}
-	authority := p.Authority()
+	authority := p.CADir()
 	if cfg.TLS == (node.TLSFiles{}) {
 		authority = cfg.OwnPKI().Authority
 	}
 	if _, err := pki.ReadCA(authority); err != nil {
-		return Lack{}, fmt.Errorf("%w; issue the new nodes' certificates from the CA that issued the certificate of %s, "+
+		return RequiredConfig{}, fmt.Errorf("%w; issue the new nodes' certificates from the CA that issued the certificate of %s, "+
 			"and write their files manually", err, cfg.Node)
 	}
 	own, err := lookupFileOwner()
 	if err != nil {
-		return Lack{}, err
+		return RequiredConfig{}, err
 	}
 	if p.needsMemberAddress(cfg) {
 		if required, err = p.prepareExistingNode(own, authority, *cfg); err != nil {
-			return Lack{}, err
+			return RequiredConfig{}, err
 		}
 	}
 	for _, n := range p.Others {
 		if err := p.writeRemoteNode(own, authority, n, []node.Member{p.member(n)}, true); err != nil {
-			return Lack{}, err
+			return RequiredConfig{}, err
 		}
 	}
 	return required, nil
@@ -193,16 +195,16 @@ func (p *ClusterSpec) needsMemberAddress(cfg *node.Config) bool {
 
 // prepareExistingNode provides a certificate for an existing node that other nodes could not reach
 // so far. It returns the settings to add to the node's config file.
-func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg node.Config) (Lack, error) {
+func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg node.Config) (RequiredConfig, error) {
 	cfg.API = p.API(p.Self)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
-		return Lack{}, err
+		return RequiredConfig{}, err
 	}
-	required := Lack{Text: fmt.Sprintf("api: %q\n%s\n", cfg.API, tlsLine)}
+	required := RequiredConfig{Text: fmt.Sprintf("api: %q\n%s\n", cfg.API, tlsLine)}
 	if cfg.BGP.LocalAddress.IsLoopback() && !p.Self.Address.IsLoopback() {
 		// The speaker could not reach any router from a loopback address.
 		required.Text += p.bgpConfigLine(p.Self)
-		required.Speaker = true
+		required.AffectsSpeaker = true
 	}
 	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self)
 	return required, own.chownAll(p.tlsDir())
@@ -274,7 +276,7 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		case addresses[api] != "":
 			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it",
 				n.Address, addresses[api])
-		case err == nil, slices.Contains([]string{p.File(), p.Admin(), p.Authority(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
+		case err == nil, slices.Contains([]string{p.ConfigFile(), p.AdminDir(), p.CADir(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
 			return fmt.Errorf("the name %s is in use: its directory %q already holds other files; "+
 				"choose another name, as in n9=%s, or move the directory away",
 				n.Name, dir, n.Address)

@@ -80,7 +80,7 @@ func TestCreateClusterWritesValidNodes(t *testing.T) {
 	p := newSpec(t)
 	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
 	p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}, {"n3", netip.MustParseAddr("127.99.0.3")}}
-	if err := p.Make(); err != nil {
+	if err := p.CreateCluster(); err != nil {
 		t.Fatal(err)
 	}
 	ids := map[netip.Addr]bool{}
@@ -127,15 +127,15 @@ func TestAddNodes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newSpec(t)
 			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
-			if err := p.Make(); err != nil {
+			if err := p.CreateCluster(); err != nil {
 				t.Fatal(err)
 			}
 			if tt.file != "" {
-				if err := os.WriteFile(p.File(), []byte(tt.file), 0o600); err != nil {
+				if err := os.WriteFile(p.ConfigFile(), []byte(tt.file), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
-			cfg, err := node.ReadConfig(p.File())
+			cfg, err := node.ReadConfig(p.ConfigFile())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -149,9 +149,9 @@ func TestAddNodes(t *testing.T) {
 					err = q.Set(answer)
 				}
 			}
-			var lacks Lack
+			var lacks RequiredConfig
 			if err == nil {
-				lacks, err = again.Add(&cfg)
+				lacks, err = again.AddNodes(&cfg)
 			}
 			if tt.says != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.says) {
@@ -162,11 +162,11 @@ func TestAddNodes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if (lacks.Text != "") != tt.lacks || lacks.Speaker {
-				t.Errorf("AddNodes() = settings %q, AffectsSpeaker %t; want settings: %t, AffectsSpeaker false", lacks.Text, lacks.Speaker, tt.lacks)
+			if (lacks.Text != "") != tt.lacks || lacks.AffectsSpeaker {
+				t.Errorf("AddNodes() = settings %q, AffectsSpeaker %t; want settings: %t, AffectsSpeaker false", lacks.Text, lacks.AffectsSpeaker, tt.lacks)
 			}
 			if lacks.Text != "" {
-				if _, err := node.ParseConfig(p.File(), p.Dir, []byte("node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"+lacks.Text)); err != nil {
+				if _, err := node.ParseConfig(p.ConfigFile(), p.Dir, []byte("node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"+lacks.Text)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -194,20 +194,20 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newSpec(t)
 			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
-			if err := p.Make(); err != nil {
+			if err := p.CreateCluster(); err != nil {
 				t.Fatal(err)
 			}
-			cfg, err := node.ReadConfig(p.File())
+			cfg, err := node.ReadConfig(p.ConfigFile())
 			if err != nil {
 				t.Fatal(err)
 			}
 			there := &cfg
 			p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}}
-			if _, err := p.Add(there); err != nil {
+			if _, err := p.AddNodes(there); err != nil {
 				t.Fatal(err)
 			}
 			if tt.gone {
-				if err := os.Remove(p.File()); err != nil {
+				if err := os.Remove(p.ConfigFile()); err != nil {
 					t.Fatal(err)
 				}
 				there = nil
@@ -219,7 +219,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 				member := slices.IndexFunc(questions, func(q Question) bool { return q.Flag == "member" })
 				err = questions[member].Set("127.99.0.2")
 			} else {
-				err = again.Make()
+				err = again.CreateCluster()
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.says) {
 				t.Errorf("got error %v, want one containing %q", err, tt.says)
@@ -233,21 +233,21 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 func TestAddNodesMovesBGPOffLoopback(t *testing.T) {
 	p := newSpec(t)
 	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
-	if err := p.Make(); err != nil {
+	if err := p.CreateCluster(); err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := node.ReadConfig(p.File())
+	cfg, err := node.ReadConfig(p.ConfigFile())
 	if err != nil {
 		t.Fatal(err)
 	}
 	p.Self.Address, p.Others = netip.MustParseAddr("192.0.2.1"), []Node{{"n2", netip.MustParseAddr("192.0.2.2")}}
-	lacks, err := p.Add(&cfg)
+	lacks, err := p.AddNodes(&cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	now, err := node.ParseConfig(p.File(), p.Dir, []byte("node: n1\ndata_dir: data\n"+lacks.Text))
-	if err != nil || !lacks.Speaker || now.BGP.LocalAddress != p.Self.Address {
-		t.Errorf("BGP local address = %s (error %v), AffectsSpeaker = %t; want %s and true", now.BGP.LocalAddress, err, lacks.Speaker, p.Self.Address)
+	now, err := node.ParseConfig(p.ConfigFile(), p.Dir, []byte("node: n1\ndata_dir: data\n"+lacks.Text))
+	if err != nil || !lacks.AffectsSpeaker || now.BGP.LocalAddress != p.Self.Address {
+		t.Errorf("BGP local address = %s (error %v), AffectsSpeaker = %t; want %s and true", now.BGP.LocalAddress, err, lacks.AffectsSpeaker, p.Self.Address)
 	}
 }
 

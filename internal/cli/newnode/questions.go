@@ -26,8 +26,8 @@ type Need int
 
 // These are the values of Need.
 const (
-	Must     Need = iota // must be answered
-	Offer                // asked along with required questions
+	Required Need = iota // must be answered
+	Optional             // asked along with required questions
 	FlagOnly             // accepted as a flag, never asked
 )
 
@@ -84,7 +84,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		},
 	}
 	members := Question{
-		Flag: "member", Need: Offer, Prompt: "Addresses of two more machines",
+		Flag: "member", Need: Optional, Prompt: "Addresses of two more machines",
 		Why: "A cluster of three nodes keeps working when one fails. You can add nodes later.",
 		Set: func(answer string) error { return p.setOthers(answer, cfg) },
 	}
@@ -94,14 +94,14 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		asn.Need, asn.Set = FlagOnly, p.requireUnchanged(asn.Set, func() bool { return p.ASN == cfg.BGP.ASN }, cfg)
 		switch {
 		case len(cfg.Cluster.Members) == 1 && p.Self.Address.IsLoopback():
-			address.Need = Offer // Other machines cannot reach the node at its loopback address.
+			address.Need = Optional // Other machines cannot reach the node at its loopback address.
 		case len(cfg.Cluster.Members) > 0:
 			address.Need = FlagOnly
 		}
 		if len(cfg.Cluster.Members) > 1 {
 			address.Set = p.requireUnchanged(address.Set, func() bool { return !p.needsMemberAddress(cfg) }, cfg)
 		}
-		members.Need = Must
+		members.Need = Required
 	}
 	all := []Question{name, asn, address, members}
 	if cfg == nil && len(p.Exporters) == 0 {
@@ -115,7 +115,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 
 func (p *ClusterSpec) exporterQuestion() Question {
 	return Question{
-		Flag: "exporter", Need: Offer, Prompt: "Addresses of the routers that export flows",
+		Flag: "exporter", Need: Optional, Prompt: "Addresses of the routers that export flows",
 		Why: "tidegate detects attacks in sFlow, NetFlow or IPFIX from these addresses or prefixes. You can add them later.",
 		Set: func(answer string) error {
 			p.Exporters = nil
@@ -145,7 +145,7 @@ func splitList(answer string) []string {
 // without a prompt only the flag enables the mode.
 func (p *ClusterSpec) observeQuestion() Question {
 	return Question{
-		Flag: "observe", Need: Offer, Prompt: "Start in observe mode", Default: "yes",
+		Flag: "observe", Need: Optional, Prompt: "Start in observe mode", Default: "yes",
 		Why:  "In observe mode attacks are listed with their rules, and nothing is announced. It is recommended for the first days.",
 		Skip: func() bool { return len(p.Exporters) == 0 },
 		Set: func(answer string) error {
@@ -174,7 +174,7 @@ func (p *ClusterSpec) requireUnchanged(set func(string) error, unchanged func() 
 		}
 		return fmt.Errorf("%q differs from the value in %s, the config file of node %s; omit it to add members to that node, "+
 			"correct the file if the node never ran, or choose another --dir for a new node",
-			answer, p.File(), cfg.Node)
+			answer, p.ConfigFile(), cfg.Node)
 	}
 }
 

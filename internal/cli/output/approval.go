@@ -24,7 +24,7 @@ func (p *Printer) Approvals(r *pb.ListApprovalsResponse) error {
 		t.head = slices.Insert(t.head, 6, "ASKED", "DECIDED")
 	}
 	for _, a := range r.GetApprovals() {
-		left := cell{Short(max(0, a.GetUntil().AsTime().Sub(p.Now))), normal}
+		left := cell{FormatDuration(max(0, a.GetUntil().AsTime().Sub(p.Now))), normal}
 		if a.GetStatus() != "pending" {
 			left = cell{a.GetStatus(), dim}
 		}
@@ -72,7 +72,7 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	for i, m := range after {
 		notes[i] = p.printCautions(r.GetVerdict(), m)
 	}
-	p.printListField("impact", impact.Lines(r.GetImpact(), r.GetMitigation()), maxShownRules)
+	p.printListField("impact", impact.SummaryLines(r.GetImpact(), r.GetMitigation()), maxShownRules)
 	p.printApprovalDetails(a)
 	p.Sentence("\nApproving it now would do this:")
 	if a.GetKind() != "apply" || showsReasonCode(r.GetVerdict().GetKind()) {
@@ -120,7 +120,7 @@ func (p *Printer) printApprovalDetails(a *pb.Approval) {
 
 // ApprovalResult is the response to an approval, or to a request that bypassed approval.
 type ApprovalResult interface {
-	Order
+	MitigationResult
 	GetIds() []string
 	GetPlan() *pb.Plan
 }
@@ -171,7 +171,7 @@ func (p *Printer) printApprovalState(m *pb.Mitigation) {
 // remainingTimeCell returns the LEFT cell of a mitigation list. It shows the remaining time and any
 // special state, or how the mitigation ended.
 func (p *Printer) remainingTimeCell(m *pb.Mitigation) cell {
-	time := Short(max(0, expectedEnd(m).AsTime().Sub(p.Now)))
+	time := FormatDuration(max(0, expectedEnd(m).AsTime().Sub(p.Now)))
 	switch {
 	case m.GetPhase() == "over":
 		return cell{m.GetEnd(), dim}

@@ -117,14 +117,14 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 		hasRow := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetCustomer() == harm.GetCustomer() && a.GetStatus() != "" })
 		switch {
 		case hasRow || harm.GetRecovering():
-		case incident.Unverified(harm):
+		case incident.IsUnverified(harm):
 			p.printWrapped(yellow, "%s may be offline: %s.", harm.GetCustomer(), harm.GetText())
 		default:
 			p.printWrapped(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
 		}
 	}
 	for _, a := range r.GetAttacks() {
-		if text := incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
+		if text := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
 			p.printWrapped(yellow, "%s, %s: %s.", a.GetCustomer(), summarizeTargets(a), text)
 		}
 	}
@@ -144,7 +144,7 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 		// If the node itself is out of date, warnIfStale prints a more useful warning.
 		if age := p.Now.Sub(r.GetAsOf().AsTime()); age >= staleAttackListAge {
 			p.Caution(fmt.Sprintf("node %s last received the attack list %s ago; this output may be stale.",
-				r.GetRead().GetNode(), Short(age)))
+				r.GetRead().GetNode(), FormatDuration(age)))
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 		p.printField("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
 	}
 	p.printField("Capacity", format.KnownRate(s.GetCapacityBitsPerSecond()))
-	p.printField("Check", incident.Contradicted(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()))
+	p.printField("Check", incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()))
 	p.printField("Detector", oneLine(strings.Join(a.GetDetectors(), ", ")))
 	p.printField("Why", oneLine(a.GetExplanation()))
 	p.printField("Confidence", format.Confidence(a.GetConfidence()))
@@ -102,7 +102,7 @@ func (p *Printer) printAttackChart(s *pb.AttackSummary) {
 	p.printField("Offered", string(offered))
 	p.printField("Passed", string(passed))
 	p.printField("Actions", string(marks))
-	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means unknown", Short(step), format.Rate(top)))
+	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means unknown", FormatDuration(step), format.Rate(top)))
 }
 
 // rateBar returns the block character whose height represents rate relative to top, or '?' if rate
@@ -128,7 +128,7 @@ func (p *Printer) printServiceDelivery(services []*pb.Delivery, mitigated bool) 
 	}
 	for _, s := range services {
 		row := plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),
-			format.Gets(s.GetWithRules(), s.GetCongested()), format.Gets(s.GetWithoutRules(), s.GetWithoutRules() < 1))
+			format.DeliveredShare(s.GetWithRules(), s.GetCongested()), format.DeliveredShare(s.GetWithoutRules(), s.GetWithoutRules() < 1))
 		t.add(row[:len(t.head)]...)
 	}
 	p.Sentence("")
@@ -150,8 +150,8 @@ func (p *Printer) printBreakdowns(period string, all []*pb.Breakdown) {
 	for _, b := range all {
 		heading := format.Dimension(b.GetDimension())
 		for _, part := range b.GetParts() {
-			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.Part(new(part.GetShare()), part.GetBitsPerSecond())},
-				cell{text: format.Part(part.UsualShare, part.GetUsualBitsPerSecond())})
+			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.TrafficPart(new(part.GetShare()), part.GetBitsPerSecond())},
+				cell{text: format.TrafficPart(part.UsualShare, part.GetUsualBitsPerSecond())})
 			heading = ""
 		}
 	}

@@ -27,7 +27,7 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 				text += fmt.Sprintf("*%d", c.GetCount())
 			}
 			kinds = append(kinds, text)
-			words = append(words, format.Change(c.GetKind()))
+			words = append(words, format.ChangeKind(c.GetKind()))
 		}
 		at, changes := p.formatShortTime(rec.GetAt()), strings.Join(kinds, " ")
 		outcome, _ := format.Event(rec.GetOutcome(), "")
@@ -38,7 +38,7 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 		if rec.GetMore() > 0 {
 			objects += fmt.Sprintf(" +%d", rec.GetMore())
 		}
-		t.add(plainCells(fmt.Sprint(rec.GetSeq()), at, rec.GetBy(), cmp.Or(outcome, firstAndCount(words)), changes, orDash(objects), orDash(format.Reason(rec.GetBy(), rec.GetReason())))...)
+		t.add(plainCells(fmt.Sprint(rec.GetSeq()), at, rec.GetBy(), cmp.Or(outcome, firstAndCount(words)), changes, orDash(objects), orDash(format.AuditReason(rec.GetBy(), rec.GetReason())))...)
 	}
 	p.printTable(t)
 	for _, rec := range r.GetRecords() {

@@ -59,7 +59,7 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 
 // WarnFailingCounters prints one warning about the routers whose counters cannot be polled. It
 // prints nothing in the JSON and YAML formats.
-func (p *Printer) Unpolled(sources []*pb.CounterSource) {
+func (p *Printer) WarnFailingCounters(sources []*pb.CounterSource) {
 	var names []string
 	for _, s := range sources {
 		if s.GetState() == "failing" {

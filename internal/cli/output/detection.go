@@ -69,7 +69,7 @@ func (p *Printer) printDetectionProblems(s *pb.DetectionSummary) {
 
 // WarnDetectionLost warns that a list of attacks may be incomplete, if detection is in the state
 // Lost.
-func (p *Printer) Blind(s *pb.DetectionSummary) {
+func (p *Printer) WarnDetectionLost(s *pb.DetectionSummary) {
 	if s.GetState() == collectorhealth.Lost {
 		p.printWrapped(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
 	}

@@ -20,7 +20,7 @@ func describePolicyAction(q *pb.Policy) string {
 	for _, s := range q.GetLadder() {
 		text := DescribeAction(s.GetAction())
 		if d := s.GetAfter().AsDuration(); d > 0 {
-			text += " after " + Short(d)
+			text += " after " + FormatDuration(d)
 		}
 		if s.GetMode() == "approve" {
 			text += " with approval"
@@ -44,7 +44,7 @@ func (p *Printer) printEscalation(m *pb.Mitigation) {
 		p.printStyledField("quiet", cell{fmt.Sprintf("the attack has ended; announced until %s in case it resumes",
 			p.formatTime(m.GetEndsAt())), yellow})
 	case m.GetQuietTime() != nil && m.GetPhase() == "active":
-		p.printField("quiet", "after the attack ends, the rules stay announced for "+Short(m.GetQuietTime().AsDuration()))
+		p.printField("quiet", "after the attack ends, the rules stay announced for "+FormatDuration(m.GetQuietTime().AsDuration()))
 	}
 	if n := m.GetPulses(); n > 0 {
 		p.printField("pulses", fmt.Sprintf("%d (the attack resumed); each of the first three doubled the hold-down time", n))

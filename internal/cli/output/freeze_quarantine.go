@@ -98,7 +98,7 @@ func (p *Printer) RulesReleased(r *pb.ReleaseRulesResponse) error {
 }
 
 // DetectorReleased prints the result of releasing a detector from quarantine.
-func (p *Printer) Released(r *pb.ReleaseDetectorResponse) error {
+func (p *Printer) DetectorReleased(r *pb.ReleaseDetectorResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}

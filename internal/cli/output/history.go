@@ -50,7 +50,7 @@ func (p *Printer) describeLifetime(m *pb.Mitigation) string {
 		return fmt.Sprintf("%s; started %s", m.GetPhase(), p.formatTimeAndDistance(began))
 	}
 	lasted := m.GetEndedAt().AsTime().Sub(began.AsTime())
-	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), Short(lasted), p.formatTimeAndDistance(m.GetEndedAt()))
+	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), FormatDuration(lasted), p.formatTimeAndDistance(m.GetEndedAt()))
 }
 
 // printHistory prints m's events in time order, grouped by day, each with the time elapsed since
@@ -71,7 +71,7 @@ func (p *Printer) printHistory(m *pb.Mitigation) {
 		}
 		passed := ""
 		if i > 0 {
-			passed = "+" + Short(at.Sub(events[0].GetAt().AsTime()).Truncate(time.Second))
+			passed = "+" + FormatDuration(at.Sub(events[0].GetAt().AsTime()).Truncate(time.Second))
 		}
 		head := fmt.Sprintf("%s %s", at.Format(time.TimeOnly), passed)
 		for _, part := range wrap(p.localizeTimes(describeEvent(ev)), p.width()-indent) {

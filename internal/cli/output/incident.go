@@ -24,7 +24,7 @@ func (p *Printer) printIncidents(all []*pb.Incident) {
 		lasted := "ongoing"
 		outcome := incident.Outcome(in)
 		if in.GetEnded() != nil {
-			lasted = Short(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime()))
+			lasted = FormatDuration(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime()))
 		} else if in.GetStatus() != "" && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !in.GetMark().GetNotAnAttack() {
 			outcome = incident.StatusText(in.GetStatus())
 		}
@@ -73,14 +73,14 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	}
 	p.printField("Outcome", incident.Outcome(in))
 	if in.GetHarmedFor() != nil {
-		p.printField("Harm", fmt.Sprintf("for %s; unknown for %s", Short(in.GetHarmedFor().AsDuration()), Short(in.GetUnknownFor().AsDuration())))
+		p.printField("Harm", fmt.Sprintf("for %s; unknown for %s", FormatDuration(in.GetHarmedFor().AsDuration()), FormatDuration(in.GetUnknownFor().AsDuration())))
 	}
 	if mark := in.GetMark(); mark.GetBy() != "" {
 		p.printField("Marked", oneLine("by "+mark.GetBy()+": "+mark.GetReason()))
 	}
 	p.printField("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
-	if at := incident.Delivered(in); at != nil {
-		p.printField("First rule", Short(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
+	if at := incident.FirstDeliveryTime(in); at != nil {
+		p.printField("First rule", FormatDuration(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
 	}
 	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
 	var events []string

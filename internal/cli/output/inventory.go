@@ -296,13 +296,13 @@ func (p *Printer) DocumentPages(pages iter.Seq2[*pb.ListDocumentsResponse, error
 	}
 	t := &table{head: []string{"KIND", "NAME", "WHAT"}, emptyText: "No documents.", truncatable: []string{"WHAT"}}
 	return p.printDocumentTable(t, pages, func(d *pb.Document) {
-		kind, name, what := Describe(d)
+		kind, name, what := DescribeDocument(d)
 		t.add(cell{text: kind}, cell{name, bold}, cell{text: what})
 	})
 }
 
 // DescribeDocument returns the kind and name of d, and a one-line summary of its contents.
-func Describe(d *pb.Document) (kind, name, summary string) {
+func DescribeDocument(d *pb.Document) (kind, name, summary string) {
 	switch v := d.GetDocument().(type) {
 	case *pb.Document_Customer:
 		c := v.Customer

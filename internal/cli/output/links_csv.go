@@ -60,7 +60,7 @@ func linkCSVRow(l *pb.LinkRecord) []string {
 		fmt.Sprint(l.GetCleanDays()), fmt.Sprint(l.GetLetters()), letter, l.GetNote(),
 	}
 	for i := range out {
-		out[i] = format.Cell(out[i])
+		out[i] = format.SpreadsheetCell(out[i])
 	}
 	return out
 }

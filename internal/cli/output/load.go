@@ -70,7 +70,7 @@ func (p *Printer) printLoadChart(chart *pb.GetTrafficResponse) {
 	p.Sentence("")
 	p.printField("Chart", string(bars))
 	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means no samples",
-		Short(chart.GetStep().AsDuration()), format.Rate(top)))
+		FormatDuration(chart.GetStep().AsDuration()), format.Rate(top)))
 }
 
 // FullestLines prints the load of customer lines and shared circuits.

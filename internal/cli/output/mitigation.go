@@ -333,7 +333,7 @@ func (p *Printer) printUnprotected(m *pb.Mitigation) {
 func describeExemptions(m *pb.Mitigation) []string {
 	var out []string
 	for _, e := range m.GetExempt() {
-		out = append(out, Exemption(e))
+		out = append(out, DescribeExemption(e))
 	}
 	return out
 }
@@ -423,7 +423,7 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 
 // CombinedUnreachedWarning is like UnreachedWarning for several mitigations, and returns a single
 // sentence. It considers only mitigations that are active or ending.
-func UnreachedAll(ms []*pb.Mitigation, peers []*pb.Peer) string {
+func CombinedUnreachedWarning(ms []*pb.Mitigation, peers []*pb.Peer) string {
 	var none, partly, routers []string
 	var announced int
 	var text, partial string
@@ -588,7 +588,7 @@ func describeEntryCosts(entries []uint32) string {
 
 // DescribeExemption returns the prefix of an exemption, followed by its kind and name in
 // parentheses.
-func Exemption(e *pb.Exemption) string {
+func DescribeExemption(e *pb.Exemption) string {
 	if e.GetName() == "" {
 		return fmt.Sprintf("%s (%s)", e.GetPrefix(), e.GetKind())
 	}
@@ -615,11 +615,11 @@ func (p *Printer) warnIfStale(r *pb.ReadInfo) {
 	age := r.GetAge().AsDuration()
 	if r.GetNoLeaderSinceStart() {
 		p.Caution(fmt.Sprintf("node %s has had no contact with a leader since it started %s ago; recent changes may be missing.",
-			r.GetNode(), Short(age)))
+			r.GetNode(), FormatDuration(age)))
 		return
 	}
 	if age.Seconds() >= 2 {
-		p.Caution(fmt.Sprintf("node %s last had contact with a leader %s ago; this output may be stale.", r.GetNode(), Short(age)))
+		p.Caution(fmt.Sprintf("node %s last had contact with a leader %s ago; this output may be stale.", r.GetNode(), FormatDuration(age)))
 	}
 }
 

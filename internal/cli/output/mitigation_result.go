@@ -17,7 +17,7 @@ import (
 const maxBriefLines = 2
 
 // MitigationResult is the response to a request that starts or changes a mitigation.
-type Order interface {
+type MitigationResult interface {
 	proto.Message
 	GetVerdict() *pb.Verdict
 	GetMitigation() *pb.Mitigation
@@ -27,7 +27,7 @@ type Order interface {
 
 // Started prints the result of starting or changing a mitigation: the outcome, the cautions, and
 // then the rules.
-func (p *Printer) Started(r Order) error {
+func (p *Printer) Started(r MitigationResult) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -56,7 +56,7 @@ func (p *Printer) Previewed(r *pb.PreviewResponse) error {
 
 func (p *Printer) printPreview(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact) {
 	notes := p.printOutcome(v, m, true)
-	p.printListField("impact", impact.Lines(estimate, m), maxShownRules)
+	p.printListField("impact", impact.SummaryLines(estimate, m), maxShownRules)
 	p.printBriefCard(m, notes, maxShownRules)
 	if !p.Wide {
 		p.printListField("table use", tableUsageLines(m), maxBriefLines)

@@ -354,7 +354,7 @@ func goldenCases() map[string]func(p *Printer) error {
 			return p.Quarantined(&pb.QuarantineDetectorResponse{Write: &pb.WriteInfo{Index: 32}, Text: "flowmon is in quarantine until it is released"})
 		},
 		"released": func(p *Printer) error {
-			return p.Released(&pb.ReleaseDetectorResponse{Text: "\"flowmon\" is in no quarantine", Write: &pb.WriteInfo{}})
+			return p.DetectorReleased(&pb.ReleaseDetectorResponse{Text: "\"flowmon\" is in no quarantine", Write: &pb.WriteInfo{}})
 		},
 		"approvals-decided": func(p *Printer) error {
 			return p.Approvals(&pb.ListApprovalsResponse{Read: read, Approvals: []*pb.Approval{
@@ -528,7 +528,7 @@ func goldenCases() map[string]func(p *Printer) error {
 		},
 		"condition-variables": func(p *Printer) error { return p.ConditionVariables() },
 		"rehearsed": func(p *Printer) error {
-			return p.Rehearsed([]policycheck.Result{
+			return p.PolicyTestResults([]policycheck.Result{
 				{Name: "as expected", Place: "cases.yaml:1:3", Verdict: "mitigated", Code: "mitigated", Policy: "reflected", Rules: []string{"dst 203.0.113.9/32 => discard"}},
 				{Name: "otherwise", Place: "cases.yaml:7:3", Verdict: "observed", Code: "no_policy", Text: "there is no policy at all, so that nothing is done about any signal: tidegate policy defaults prints some", Differences: []string{`verdict: expected "mitigated", got "observed"`}},
 				{Name: "with its story", Place: "cases.yaml:13:3", Verdict: "ended", Code: "attack_over", Mitigation: endedMitigation(), Now: stamp(0).AsTime()},
@@ -627,7 +627,7 @@ func TestFormatDuration(t *testing.T) {
 		time.Hour: "1h", 25*time.Hour + 2*time.Minute + 3*time.Second: "25h2m", -time.Minute: "-1m",
 		365*24*time.Hour - time.Second: "365d", 58 * time.Hour: "2d10h",
 	} {
-		if got := Short(d); got != want {
+		if got := FormatDuration(d); got != want {
 			t.Errorf("FormatDuration(%v) = %q, want %q", d, got, want)
 		}
 	}

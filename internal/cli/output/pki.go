@@ -18,7 +18,7 @@ type issuedCertificate struct {
 // IssuedCertificates prints the certificates that a CA has issued. Unless all is true, it prints
 // only the newest one of each identity. The argument known supplies the cluster's revocations. If
 // it is nil, certificates are shown as "issued" instead of "valid".
-func (p *Printer) Issued(list []pki.Issued, known *pb.ListCertificatesResponse, all bool, now time.Time) error {
+func (p *Printer) IssuedCertificates(list []pki.Issued, known *pb.ListCertificatesResponse, all bool, now time.Time) error {
 	var rows []issuedCertificate
 	for i, c := range list {
 		renewed := i+1 < len(list) && list[i+1].Who == c.Who

@@ -101,7 +101,7 @@ func (p *Printer) ConditionVariables() error {
 
 // PolicyTestResults prints the result of each policy test case, with its differences from the
 // expectation. If withHistory is true, it also prints the history of the case's mitigation.
-func (p *Printer) Rehearsed(results []policycheck.Result, withHistory bool) error {
+func (p *Printer) PolicyTestResults(results []policycheck.Result, withHistory bool) error {
 	if done, err := p.Value(results); done {
 		return err
 	}
@@ -131,6 +131,6 @@ func (p *Printer) Rehearsed(results []policycheck.Result, withHistory bool) erro
 			p.Sentence("")
 		}
 	}
-	p.Sentence("%s, %d with differences.", format.Plural(len(results), "case"), policycheck.Failed(results))
+	p.Sentence("%s, %d with differences.", format.Plural(len(results), "case"), policycheck.CountFailed(results))
 	return nil
 }

@@ -32,7 +32,7 @@ func (p *Printer) Replay(r *replay.Result) error {
 		if a.Doubtful {
 			verdict = "doubtful"
 		}
-		t.add(plainCells(fmt.Sprint(i+1), p.dateTime(a.Start), Short(a.End.Sub(a.Start)), a.Customer, target, a.Vector,
+		t.add(plainCells(fmt.Sprint(i+1), p.dateTime(a.Start), FormatDuration(a.End.Sub(a.Start)), a.Customer, target, a.Vector,
 			format.Rate(a.PeakBits), verdict, fmt.Sprint(len(a.Rules)), incident.StatusText(a.Status))...)
 	}
 	p.printTable(t)
@@ -55,7 +55,7 @@ func (p *Printer) Replay(r *replay.Result) error {
 // printReplayedPages prints the pages that on-call staff would have received for the replayed
 // traffic.
 func (p *Printer) printReplayedPages(r *replay.Paging) {
-	period := Short(time.Duration(r.Seconds) * time.Second)
+	period := FormatDuration(time.Duration(r.Seconds) * time.Second)
 	if r.PageCount == 0 {
 		p.Sentence("\nThis traffic would have caused no pages in %s.", period)
 	} else {
@@ -67,7 +67,7 @@ func (p *Printer) printReplayedPages(r *replay.Paging) {
 		if page.Uncertain {
 			alerts += " (uncertain)"
 		}
-		p.Sentence("%s for %s: %s", p.dateTime(page.Start), Short(page.End.Sub(page.Start)), alerts)
+		p.Sentence("%s for %s: %s", p.dateTime(page.Start), FormatDuration(page.End.Sub(page.Start)), alerts)
 		p.Sentence("   %s", page.Summary)
 	}
 	if r.UncertainPages > 0 {

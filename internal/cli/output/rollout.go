@@ -69,7 +69,7 @@ func (p *Printer) ModeSet(r *pb.SetModeResponse) error {
 	if len(r.GetRunning()) > 0 {
 		const named = 10 // This many IDs fit on one line.
 		p.printWrapped(yellow, "Still announced: %s. To end one now: tidegate mitigation withdraw %s --reason TEXT",
-			format.Some(r.GetRunning(), named), r.GetRunning()[0])
+			format.ListAtMost(r.GetRunning(), named), r.GetRunning()[0])
 	}
 	return nil
 }

@@ -256,7 +256,7 @@ func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 			p.printWrapped(red, "%s with %s: %s.", s.GetNode(), s.GetRouter(), text)
 		}
 	}
-	p.Unpolled(r.GetCounterSources())
+	p.WarnFailingCounters(r.GetCounterSources())
 	p.warnSilentNodes(r.GetSilent())
 	p.warnStillAnnouncing(r.GetStillCarried())
 	p.warnIfStale(r.GetRead())
@@ -265,7 +265,7 @@ func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 
 // WarnIncompleteSessions prints the caution of each session that is up but does not carry all the
 // routes that it should. It prints nothing in the JSON and YAML formats.
-func (p *Printer) Lacking(peers []*pb.Peer) {
+func (p *Printer) WarnIncompleteSessions(peers []*pb.Peer) {
 	for _, s := range peers {
 		if p.Format == Table && s.GetCaution() != "" {
 			p.Caution(fmt.Sprintf("%s with %s: %s.", s.GetNode(), s.GetRouter(), s.GetCaution()))

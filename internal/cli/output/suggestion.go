@@ -74,7 +74,7 @@ func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 // servicesInUse returns one line for each legitimate service in s, with its name and rate.
 func servicesInUse(s *pb.Suggestion) (out []string) {
 	for _, service := range s.GetLegitimate() {
-		out = append(out, fmt.Sprintf("%s, %s", impact.TakenName(service), format.Rate(service.GetBitsPerSecond())))
+		out = append(out, fmt.Sprintf("%s, %s", impact.AffectedServiceName(service), format.Rate(service.GetBitsPerSecond())))
 	}
 	return out
 }

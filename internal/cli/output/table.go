@@ -241,10 +241,10 @@ func Paragraph(w io.Writer, prefix, text string, width int) {
 }
 
 // FormatDuration formats d compactly with at most two units, such as 350ms, 9m58s, 1h2m or 365d.
-func Short(d time.Duration) string {
+func FormatDuration(d time.Duration) string {
 	switch {
 	case d < 0:
-		return "-" + Short(-d)
+		return "-" + FormatDuration(-d)
 	case d == 0:
 		return "0s"
 	case d < time.Second:
@@ -277,7 +277,7 @@ func formatProtoDuration(d *durationpb.Duration) string {
 	if d == nil {
 		return ""
 	}
-	return Short(d.AsDuration())
+	return FormatDuration(d.AsDuration())
 }
 
 // formatTime formats t as a time of day with its zone, and adds the date if it differs from that of
@@ -327,7 +327,7 @@ func (p *Printer) formatTimeAndDistance(t *timestamppb.Timestamp) string {
 		return ""
 	}
 	if d := t.AsTime().Sub(p.Now); d >= 0 {
-		return fmt.Sprintf("%s (in %s)", p.formatTime(t), Short(d))
+		return fmt.Sprintf("%s (in %s)", p.formatTime(t), FormatDuration(d))
 	}
 	return fmt.Sprintf("%s (%s ago)", p.formatTime(t), p.formatAge(t))
 }
@@ -337,7 +337,7 @@ func (p *Printer) formatAge(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
-	return Short(max(0, p.Now.Sub(t.AsTime())))
+	return FormatDuration(max(0, p.Now.Sub(t.AsTime())))
 }
 
 // firstAndCount returns the first value and the number of further values, such as "a +2". It

@@ -4,7 +4,7 @@ import pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 
 // TokenCreated prints the result of creating a token. The argument token is the secret, which is
 // shown this one time. If it is empty, the secret has been written to the directory dir instead.
-func (p *Printer) TokenMade(r *pb.CreateTokenResponse, token, dir string) error {
+func (p *Printer) TokenCreated(r *pb.CreateTokenResponse, token, dir string) error {
 	t := r.GetToken()
 	if token != "" {
 		if done, err := p.Value(map[string]any{"name": t.GetName(), "principal": t.GetPrincipal(), "expires": t.GetExpires().AsTime(), "token": token}); done {

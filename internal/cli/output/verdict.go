@@ -9,7 +9,7 @@ import (
 )
 
 // VerdictName returns the lowercase name of a verdict kind, such as "refused".
-func VerdictWord(k pb.VerdictKind) string {
+func VerdictName(k pb.VerdictKind) string {
 	return strings.ToLower(strings.TrimPrefix(k.String(), "VERDICT_KIND_"))
 }
 
@@ -42,7 +42,7 @@ func (p *Printer) printVerdict(v *pb.Verdict) {
 	if v == nil || v.GetKind() == pb.VerdictKind_VERDICT_KIND_UNSPECIFIED {
 		return
 	}
-	word := VerdictWord(v.GetKind())
+	word := VerdictName(v.GetKind())
 	if v.GetCode() != "" && showsReasonCode(v.GetKind()) {
 		word += " (" + v.GetCode() + ")"
 	}
@@ -50,7 +50,7 @@ func (p *Printer) printVerdict(v *pb.Verdict) {
 	p.printField(" ", v.GetText())
 	for _, f := range v.GetViolations() {
 		if !strings.Contains(v.GetText(), f.GetProblem()) {
-			p.printField(" ", Violation(f))
+			p.printField(" ", DescribeViolation(f))
 		}
 	}
 	if v.GetCaution() != "" {
@@ -59,7 +59,7 @@ func (p *Printer) printVerdict(v *pb.Verdict) {
 }
 
 // DescribeViolation returns one line with the problem of a field and how to fix it.
-func Violation(f *pb.FieldViolation) string {
+func DescribeViolation(f *pb.FieldViolation) string {
 	return reason.Violation{Document: f.GetDocument(), Field: f.GetField(), Problem: f.GetProblem(), Fix: f.GetFix()}.String()
 }
 

@@ -316,7 +316,7 @@ func sameRule(a, b string) bool {
 }
 
 // CountFailed returns the number of results that differ from their expectation.
-func Failed(results []Result) int {
+func CountFailed(results []Result) int {
 	n := 0
 	for _, r := range results {
 		if len(r.Differences) > 0 {

@@ -98,7 +98,7 @@ func TestRunReportsDifferences(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("differences (-want +got):\n%s", d)
 	}
-	if n := policycheck.Failed(results); n != 1 {
+	if n := policycheck.CountFailed(results); n != 1 {
 		t.Errorf("CountFailed() = %d, want 1", n)
 	}
 }

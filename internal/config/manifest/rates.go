@@ -28,7 +28,7 @@ func (d *Document) AmbiguousRates() (warnings []string) {
 		} else if field.TextName() == "rate" { // an action's rate has no default unit
 			unit = spelling.Anything
 		}
-		if doubt := userinput.RateDoubt(text, unit); doubt != "" {
+		if doubt := userinput.RateWarning(text, unit); doubt != "" {
 			belowKind := strings.TrimPrefix(p.Path[2:].String(), ".")
 			warnings = append(warnings, fmt.Sprintf("%s: %s %s", d.Ref(), belowKind, doubt))
 		}

@@ -81,7 +81,7 @@ func (l *Bottleneck) capAtPeak(load Rate) Rate {
 
 // WithAssumedCapacity returns a copy of the bottleneck in which a missing bit or packet capacity is
 // replaced by an assumed one.
-func (l *Bottleneck) Assumed() Bottleneck {
+func (l *Bottleneck) WithAssumedCapacity() Bottleneck {
 	out := *l
 	if out.Capacity.Bits == 0 {
 		out.Capacity.Bits = max(congestion.AssumedCapacity, usualHeadroom*l.Usual.Wire())

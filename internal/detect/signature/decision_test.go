@@ -68,11 +68,11 @@ func TestBoundsAndCapacitiesMatchDocumentation(t *testing.T) {
 		"the longest frames":             {gigabit.Utilization(Rate{81274 * 8 * 1500, 81274}), 1},
 		"a limit on small packets":       {gigabit.Free(Rate{Bits: 4e8}, Rate{8 * 60, 1}), 550e6 * 60 / 98},
 		"the smallest limit":             {gigabit.Free(Rate{Bits: 2e9}, Rate{8 * 1500, 1}), 19.5e6},
-		"assumed bits":                   {quiet.Assumed().Capacity.Bits, 1e9},
-		"assumed packets":                {quiet.Assumed().Capacity.Packets, 500e3},
-		"assumed bits, busy":             {busy.Assumed().Capacity.Bits, 4 * 2.06e9},
-		"assumed packets, busy":          {busy.Assumed().Capacity.Packets, 800e3},
-		"assumed packets, 100 Gbps":      {large.Assumed().Capacity.Packets, 8.9e6},
+		"assumed bits":                   {quiet.WithAssumedCapacity().Capacity.Bits, 1e9},
+		"assumed packets":                {quiet.WithAssumedCapacity().Capacity.Packets, 500e3},
+		"assumed bits, busy":             {busy.WithAssumedCapacity().Capacity.Bits, 4 * 2.06e9},
+		"assumed packets, busy":          {busy.WithAssumedCapacity().Capacity.Packets, 800e3},
+		"assumed packets, 100 Gbps":      {large.WithAssumedCapacity().Capacity.Packets, 8.9e6},
 	} {
 		if math.Abs(tt.got/tt.want-1) > 0.005 {
 			t.Errorf("%s: got %g, want %g", name, tt.got, tt.want)

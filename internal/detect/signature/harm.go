@@ -20,7 +20,7 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals) harmLevel
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
 	tooEarlyToDecide := d.Learning && mayBeConnections
 	blamed := d.isBlamed(t)
-	causesMeasuredCongestion := blamed && d.Account.Measures(congestion.Congested)
+	causesMeasuredCongestion := blamed && d.Assessment.MeasuredAs(congestion.Congested)
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless
 	}
@@ -34,7 +34,7 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals) harmLevel
 		}
 		return l.isBurdenedBy(t, load.rate) && isHarmful(t.senders, d.loadOn(l, t, load))
 	}
-	assumed := lines[0].Assumed()
+	assumed := lines[0].WithAssumedCapacity()
 	exceedsAssumed := d.isUnexpectedFlowless(t) && assumed.Utilization(t.provenExcess()) > 1
 	switch {
 	case blamed && lines[0].mayBeCongestedBy(t, load.rate), slices.ContainsFunc(lines, overloads):
@@ -67,10 +67,10 @@ func (d *derivation) isBlamed(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
 	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
-	if hostile && d.Account.Surged && !d.Account.Unharmed() {
+	if hostile && d.Assessment.Surged && !d.Assessment.Unharmed() {
 		return true
 	}
-	return d.Account.Blames(t.trafficKind())
+	return d.Assessment.Blames(t.trafficKind())
 }
 
 // mayBeCongestedBy reports whether the traffic t is large enough to have caused congestion on l.
@@ -132,7 +132,7 @@ func (d *derivation) fullestBottleneck(load Rate) Bottleneck {
 	lines := d.bottlenecks(d.usesSearchedCapacity)
 	fullest := lines[0]
 	if d.assumesCapacity {
-		fullest = fullest.Assumed()
+		fullest = fullest.WithAssumedCapacity()
 	}
 	for _, l := range lines[1:] {
 		if l.Utilization(load, l.Elsewhere) > fullest.Utilization(load, fullest.Elsewhere) {

@@ -241,7 +241,7 @@ func TestRulesFitRouterEntryBudget(t *testing.T) {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				const thrifty = 64
 				r := router(t, name)
-				r.Thrifty = thrifty
+				r.EntryBudget = thrifty
 				in := input(0, flood...)
 				in.Routers = []signature.Router{r}
 				result := signature.Derive(in)
@@ -460,8 +460,8 @@ func TestTransferLikeFloodIsAtMostListed(t *testing.T) {
 		in.Line = line(3e9)
 		in.Health = tt.health
 		if tt.health == signature.Impaired {
-			in.Account.State = "congested"
-			in.Account.Severe = true
+			in.Assessment.State = "congested"
+			in.Assessment.Severe = true
 		}
 		in.BothDirections = tt.outbound != nil
 		in.Outbound = reversed(tt.outbound...)
@@ -474,8 +474,8 @@ func TestTransferLikeFloodIsAtMostListed(t *testing.T) {
 		if len(r.Proposals) > 0 && !tt.reviews {
 			t.Errorf("%s: Proposals = %+v, want none for a transfer", name, r.Proposals)
 		}
-		if r.Verdict != want || r.ListOnly != tt.listed || r.NeedsPerson() != tt.reviews {
-			t.Errorf("%s: verdict %s, ListOnly = %t, NeedsOperator() = %t; want %s, %t, %t: %s", name, r.Verdict, r.ListOnly, r.NeedsPerson(), want, tt.listed, tt.reviews, r.Explanation)
+		if r.Verdict != want || r.ListOnly != tt.listed || r.NeedsOperator() != tt.reviews {
+			t.Errorf("%s: verdict %s, ListOnly = %t, NeedsOperator() = %t; want %s, %t, %t: %s", name, r.Verdict, r.ListOnly, r.NeedsOperator(), want, tt.listed, tt.reviews, r.Explanation)
 		}
 	}
 }

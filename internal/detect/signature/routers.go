@@ -18,7 +18,7 @@ type Router struct {
 	// EntryBudget is the number of table entries that an attack should use, to leave room for other
 	// attacks. Above it, conditions that spare no baseline traffic are removed. If it is 0, only
 	// Entries applies.
-	Thrifty int
+	EntryBudget int
 }
 
 // routerCapabilities describes the match conditions that all routers support.
@@ -131,7 +131,7 @@ func (d *derivation) fitsRouters(matches []flowspec.Match) bool {
 func (d *derivation) fitsEntryBudget(matches []flowspec.Match) bool {
 	for _, r := range d.Routers {
 		_, entries, ok := r.cost(matches)
-		if !ok || exceedsLimit(entries, r.Thrifty) || exceedsLimit(entries, r.Entries) {
+		if !ok || exceedsLimit(entries, r.EntryBudget) || exceedsLimit(entries, r.Entries) {
 			return false
 		}
 	}

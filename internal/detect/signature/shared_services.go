@@ -47,7 +47,7 @@ type extentKey struct {
 
 // DescribeServices returns a match for each service in the baseline window w, the best sampled
 // first. Each match is the narrowest one that covers the service's hosts, ports and lengths.
-func Describe(w Window) []flowspec.Match {
+func DescribeServices(w Window) []flowspec.Match {
 	samples := w.annotatedSamples()
 	if len(samples) == 0 {
 		return nil

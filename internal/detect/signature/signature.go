@@ -80,7 +80,7 @@ type Input struct {
 	Line     Bottleneck
 	Circuits []Bottleneck
 	// Assessment is the assessed state of the customer's line.
-	Account congestion.Assessment
+	Assessment congestion.Assessment
 	// SearchedCapacity is the line's estimated capacity, in bits per second, if the stated capacity
 	// is missing or does not explain the assessment.
 	SearchedCapacity float64
@@ -237,7 +237,7 @@ const (
 // NeedsOperator reports whether the result requires an operator's attention. That is the case if no
 // rule helps against a flood, if the rules deliver too little of the legitimate traffic, or if the
 // traffic is Unacknowledged. A rate limit that keeps the customer online needs no attention.
-func (r *Result) NeedsPerson() bool {
+func (r *Result) NeedsOperator() bool {
 	// leastDelivered is the delivered share of the baseline traffic below which TCP hardly works,
 	// because it backs off by far more than the share that is dropped.
 	const leastDelivered = 0.75
@@ -478,13 +478,13 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	imitates := imitation.sampled >= minSamples/2 && d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable))) != harmless
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
 	// operators.
-	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
+	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
 	unfamiliarConnections := t.connections && !t.familiar
 	checkReplies := r.Displaces || d.Unacknowledged
 	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)
-	unstated := (&Bottleneck{Usual: d.Line.Usual}).Assumed()
+	unstated := (&Bottleneck{Usual: d.Line.Usual}).WithAssumedCapacity()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
-	displacesSeverely := r.Displaces && d.Account.Severe && large
+	displacesSeverely := r.Displaces && d.Assessment.Severe && large
 	planner := d.newPlanner(c.signatures)
 	switch {
 	case imitates || len(c.limitable) > 0:

@@ -49,8 +49,8 @@ func TestLimitAtAssumedCapacityNeedsMeasuredHarm(t *testing.T) {
 	for health, wantLimit := range map[Health]bool{Healthy: false, Unmeasured: false, Impaired: true} {
 		in := clientLikeSYNFlood(1, 10e9)
 		in.Health = health
-		if r := Derive(in); (len(r.Proposals) > 0) != wantLimit || r.NeedsPerson() == wantLimit {
-			t.Errorf("health %d: got %d proposals, NeedsOperator() = %t; want proposals: %t, NeedsOperator() = %t: %s", health, len(r.Proposals), r.NeedsPerson(), wantLimit, !wantLimit, r.Explanation)
+		if r := Derive(in); (len(r.Proposals) > 0) != wantLimit || r.NeedsOperator() == wantLimit {
+			t.Errorf("health %d: got %d proposals, NeedsOperator() = %t; want proposals: %t, NeedsOperator() = %t: %s", health, len(r.Proposals), r.NeedsOperator(), wantLimit, !wantLimit, r.Explanation)
 		}
 	}
 }

@@ -105,7 +105,7 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		bottleneck = "the transit circuit from " + transit
 	}
 	overloads := "It overloads " + bottleneck
-	unproven := d.usesSearchedCapacity && !r.Overloaded && !d.Account.Observed()
+	unproven := d.usesSearchedCapacity && !r.Overloaded && !d.Assessment.CongestionObserved()
 	if unproven {
 		overloads = "It may overload " + bottleneck
 	}

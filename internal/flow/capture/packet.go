@@ -36,7 +36,7 @@ const (
 )
 
 // IsSupportedLinkType reports whether this package can parse packets with the given link type.
-func Known(link uint32) bool {
+func IsSupportedLinkType(link uint32) bool {
 	switch link {
 	case linkNull, LinkEthernet, linkRawBSD, linkRawOpenBSD, LinkRaw, linkLoop, linkCooked, LinkMPLS, linkIPv4, linkIPv6, linkCooked2:
 		return true
@@ -55,7 +55,7 @@ func (r *Record) Packet() (flowspec.Packet, Seen) {
 }
 
 func (r *Record) parseHeaders() (flowspec.Packet, Seen) {
-	b := r.Network()
+	b := r.NetworkLayer()
 	if len(b) == 0 {
 		return flowspec.Packet{}, NotIP
 	}
@@ -72,7 +72,7 @@ func (r *Record) parseHeaders() (flowspec.Packet, Seen) {
 // NetworkLayer returns the data after the link-layer header, VLAN tags and MPLS labels. It returns
 // nil if the link type is unsupported, or if the link layer is truncated or carries a protocol
 // other than IP.
-func (r *Record) Network() []byte {
+func (r *Record) NetworkLayer() []byte {
 	b := r.Data
 	typeOffset, headerLength := 0, 0
 	switch r.Link {
@@ -131,7 +131,7 @@ func FlowPorts(p *flowspec.Packet) (source, destination uint16) {
 
 // MissingFields returns the header fields that cannot be determined from the captured part of a
 // packet.
-func Unknown(p *flowspec.Packet) missingfields.Fields {
+func MissingFields(p *flowspec.Packet) missingfields.Fields {
 	fields := missingfields.OfProtocol(p.Protocol, p.Dst.Is6()) | missingfields.OfLength(p.Protocol, p.Length)
 	if p.HasPorts || p.Fragment&flowspec.IsFragment != 0 {
 		return fields

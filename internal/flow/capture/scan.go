@@ -29,7 +29,7 @@ func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (not
 		switch p, seen = record.Packet(); {
 		case record.Time.IsZero():
 			withoutTime++
-		case !Known(record.Link):
+		case !IsSupportedLinkType(record.Link):
 			link, unsupported = record.Link, unsupported+1
 		case seen != NotIP:
 			if err := visit(record.Time, &p, seen); err != nil {

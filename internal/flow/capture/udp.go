@@ -142,7 +142,7 @@ func (r *Record) udpFragment() (p ipFragment, isUDP bool) {
 	if seen == NotIP || packet.Protocol != udp {
 		return p, false
 	}
-	b := r.Network()
+	b := r.NetworkLayer()
 	p = ipFragment{id: datagramID{source: packet.Src, destination: packet.Dst}, truncated: uint64(packet.Length) > uint64(len(b))}
 	header := ipv6Header
 	if packet.Src.Is4() {

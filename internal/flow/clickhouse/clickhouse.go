@@ -129,7 +129,7 @@ func canUseHourlyTable(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
 	// A narrow group selects by more than the address family.
 	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool {
-		return len(g.Rest.Components) > 0 || g.Of != 0 && g.Prefixes[0].Bits() > 0
+		return len(g.Common.Components) > 0 || g.Of != 0 && g.Prefixes[0].Bits() > 0
 	})
 	wholePeriod := whole(q.From) && whole(q.To)
 	wholeSteps := q.Step%time.Hour == 0 || !slices.Contains(q.By, flow.Time)

@@ -77,7 +77,7 @@ func (s *Store) excludeDuplicates(ctx context.Context, t *table, q flow.SumQuery
 
 // findDuplicatePoints returns the observation points whose traffic another router has also counted.
 func (s *Store) findDuplicatePoints(ctx context.Context, t table, q flow.SumQuery) (map[flow.ObservationPoint]bool, error) {
-	series := flow.NewSeries()
+	series := flow.NewSeriesDetector()
 	sides := make(map[flow.ObservationPoint]cell)
 	records := uint64(0)
 	text := fmt.Sprintf("SELECT %s, any(%s), sum(Bytes * %s), count()%s GROUP BY %[1]s", t.observationPointExpr(), t.columnOr(boundaryColumn, "''"), samplingRateExpr, t.fromWhereClause(q))
@@ -127,7 +127,7 @@ func (s *Store) findDuplicatePoints(ctx context.Context, t table, q flow.SumQuer
 			series.Add(a, b, n[0])
 		}
 	})
-	return series.Copies(), err
+	return series.Duplicates(), err
 }
 
 func observationPointOf(c []cell) flow.ObservationPoint {

@@ -29,7 +29,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if q.From, q.To, err = s.flowTimeRange(ctx, t, q.From, q.To); err != nil || q.To.IsZero() {
 		return nil, cmp.Or(err, flow.ErrNoFlows)
 	}
-	out, sumQuery := &flow.Samples{From: q.From, To: q.To}, q.AsQuestion()
+	out, sumQuery := &flow.Samples{From: q.From, To: q.To}, q.AsSumQuery()
 	if out.Duplicates, err = s.excludeDuplicates(ctx, &t, sumQuery); err != nil {
 		return nil, err
 	}

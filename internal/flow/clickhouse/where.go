@@ -75,15 +75,15 @@ func (w *whereBuilder) matchesCondition(ms []flowspec.Match) string {
 	var choices []string
 	for _, g := range flow.Groups(ms) {
 		ethernet := ethernetIPv4
-		if g.Rest.Family == flowspec.IPv6 {
+		if g.Common.Family == flowspec.IPv6 {
 			ethernet = ethernetIPv6
 		}
 		all := []string{fmt.Sprintf("EType = %d", ethernet)}
 		if g.Of != 0 && g.Prefixes[0].Bits() > 0 {
 			all = append(all, w.prefixCondition(g.Of, g.Prefixes))
 		}
-		for _, c := range g.Rest.Components {
-			all = append(all, w.componentCondition(g.Rest, c))
+		for _, c := range g.Common.Components {
+			all = append(all, w.componentCondition(g.Common, c))
 		}
 		choices = append(choices, strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), " AND "))
 	}

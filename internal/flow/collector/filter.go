@@ -38,15 +38,15 @@ type flagTable struct{ singlePacket, multiPacket [256]bool }
 func newFilter(where []flowspec.Match) *filter {
 	f := &filter{matchesAll: len(where) == 0}
 	for _, from := range flow.Groups(where) {
-		g := matchGroup{prefixType: from.Of, family: from.Rest.Family}
+		g := matchGroup{prefixType: from.Of, family: from.Common.Family}
 		if from.Of != 0 {
 			g.prefixes = &bart.Lite{}
 			for _, p := range from.Prefixes {
 				g.prefixes.Insert(p)
 			}
 		}
-		g.common.Family = from.Rest.Family
-		for _, c := range from.Rest.Components {
+		g.common.Family = from.Common.Family
+		for _, c := range from.Common.Components {
 			switch c.Type {
 			case flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
 				if u := (flow.Unknown{Component: c.Type}); !slices.Contains(f.unknown, u) {

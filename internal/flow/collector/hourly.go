@@ -66,11 +66,11 @@ func shapeOf(q *flow.SumQuery) (queryShape, []netip.Prefix, error) {
 	s := queryShape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
 	var prefixes []netip.Prefix
 	for i, g := range flow.Groups(q.Where) {
-		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Rest.Components, s.Rest, flowspec.Component.Equal))
+		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Common.Components, s.Rest, flowspec.Component.Equal))
 		if differs || g.Of == 0 {
 			return s, nil, errors.New("the matches in a query for past hours may differ only in their prefixes")
 		}
-		s.Of, s.Rest = g.Of, g.Rest.Components
+		s.Of, s.Rest = g.Of, g.Common.Components
 		prefixes = append(prefixes, g.Prefixes...)
 	}
 	if len(s.By) == 0 {

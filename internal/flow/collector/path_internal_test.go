@@ -31,7 +31,7 @@ func BenchmarkPath(b *testing.B) {
 			now := noon
 			own := shard.Shard{Index: 1, Count: row.shards}
 			detector := detect.New(detect.Config{Memory: memory, Shard: own, Settings: detect.Settings{Learn: 15 * time.Second}}, log)
-			cfg := Config{Dir: b.TempDir(), Minutes: 30, Memory: memory, Tap: detector.AddAll, Calm: detector.Calm}
+			cfg := Config{Dir: b.TempDir(), Minutes: 30, Memory: memory, Tap: detector.AddAll, Calm: detector.CanDownsample}
 			c, err := NewWithClock(cfg, log, func() time.Time { return now })
 			if err != nil {
 				b.Fatal(err)

@@ -37,6 +37,6 @@ func readFrame(f *Flow, protocol uint32, b []byte, length uint32) bool {
 	f.TCPFlags = uint8(p.TCPFlags)
 	f.Fragment = p.Fragment
 	f.FragmentKnown = true
-	f.Unknown = capture.Unknown(&p)
+	f.Unknown = capture.MissingFields(&p)
 	return true
 }

@@ -29,21 +29,21 @@ func newFilter(where []flowspec.Match) *filter {
 	f := &filter{groups: make([]matchGroup, len(groups))}
 	for i, from := range groups {
 		g := &f.groups[i]
-		g.Of, g.Rest.Family = from.Of, from.Rest.Family
+		g.Of, g.Common.Family = from.Of, from.Common.Family
 		for _, p := range from.Prefixes {
 			g.prefixes.Insert(p)
 		}
-		for _, c := range from.Rest.Components {
+		for _, c := range from.Common.Components {
 			switch c.Type {
 			case flowspec.TCPFlags:
-				g.flags = f.tcpFlagsPredicate(from.Rest)
+				g.flags = f.tcpFlagsPredicate(from.Common)
 			case flowspec.Fragment:
-				g.laterFragmentsOnly = !slices.ContainsFunc(from.Rest.TakesFragments(), func(bits uint8) bool { return bits&flowspec.IsFragment == 0 })
+				g.laterFragmentsOnly = !slices.ContainsFunc(from.Common.TakesFragments(), func(bits uint8) bool { return bits&flowspec.IsFragment == 0 })
 				f.addUnknown(c.Type)
 			case flowspec.FlowLabel:
 				f.addUnknown(c.Type)
 			default:
-				g.Rest.Components = append(g.Rest.Components, c)
+				g.Common.Components = append(g.Common.Components, c)
 			}
 		}
 	}
@@ -74,10 +74,10 @@ func (f *filter) tcpFlagsPredicate(m flowspec.Match) func(*record) bool {
 func (f *filter) matches(r *record) bool {
 	for i := range f.groups {
 		switch g := &f.groups[i]; {
-		case r.Dst.Is6() != (g.Rest.Family == flowspec.IPv6):
+		case r.Dst.Is6() != (g.Common.Family == flowspec.IPv6):
 		case g.Of == flowspec.DestinationPrefix && !g.prefixes.Contains(r.Dst), g.Of == flowspec.SourcePrefix && !g.prefixes.Contains(r.Src):
 		case g.laterFragmentsOnly && r.SrcPort|r.DstPort != 0, g.flags != nil && !g.flags(r):
-		case len(g.Rest.Components) == 0 || g.Rest.Matches(&r.Packet):
+		case len(g.Common.Components) == 0 || g.Common.Matches(&r.Packet):
 			return true
 		}
 	}

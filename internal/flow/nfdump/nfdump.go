@@ -144,7 +144,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	records := make([]flow.Record, q.Limit)
 	points := make([]flow.ObservationPoint, q.Limit)
 	seen := 0
-	result, err := s.scan(ctx, q.AsQuestion(), func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
+	result, err := s.scan(ctx, q.AsSumQuery(), func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		i := seen
 		if seen++; i >= q.Limit {
 			i = rand.IntN(seen)

@@ -123,7 +123,7 @@ func TestSum(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			got, err := newTestStore(t, tt.files).Sum(t.Context(), victimQuery(tt.from, tt.to).AsQuestion())
+			got, err := newTestStore(t, tt.files).Sum(t.Context(), victimQuery(tt.from, tt.to).AsSumQuery())
 			if diff := cmp.Diff(&tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || diff != "" {
 				t.Errorf("Sum (error: %v) (-want +got):\n%s", err, diff)
 			}
@@ -153,7 +153,7 @@ func TestSumAndCheckReportErrors(t *testing.T) {
 	s := newTestStore(t, map[string][]byte{"pe/nfcapd.202412211200": encodeFile(0), "pe/nfcapd.202412211205": encodeFile(0)[:60], "pe/nfcapd.202412211210": encodeFile(0)})
 	expect := func(ctx context.Context, from int, want string) {
 		t.Helper()
-		if _, err := s.Sum(ctx, victimQuery(from, from+5).AsQuestion()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := s.Sum(ctx, victimQuery(from, from+5).AsSumQuery()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Sum from minute %d: error = %v, want one containing %q", from, err, want)
 		}
 	}
@@ -202,7 +202,7 @@ func BenchmarkSum(b *testing.B) {
 	s, q := newTestStore(b, files), victimQuery(0, 10)
 	q.Targets[0] = netip.MustParsePrefix("192.0.2.2/32")
 	for b.Loop() {
-		if _, err := s.Sum(b.Context(), q.AsQuestion()); err != nil {
+		if _, err := s.Sum(b.Context(), q.AsSumQuery()); err != nil {
 			b.Fatal(err)
 		}
 	}

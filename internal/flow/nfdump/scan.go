@@ -132,7 +132,7 @@ const maxTuples = 50_000
 // in order to find points that see the same traffic.
 type tupleTracker struct {
 	scope  *filter
-	series *flow.Series // nil if routers are not compared
+	series *flow.SeriesDetector // nil if routers are not compared
 	seed   maphash.Seed
 	// minTrailingZeros is the number of trailing zero bits that a 5-tuple's hash needs to be
 	// tracked. It grows to keep the number of tuples within maxTuples.
@@ -148,7 +148,7 @@ type sighting struct {
 func newTupleTracker(destinations []flowspec.Match, routers int) *tupleTracker {
 	p := &tupleTracker{scope: newFilter(destinations), seed: maphash.MakeSeed(), tuples: make(map[uint64][]sighting)}
 	if len(destinations) > 0 && routers > 1 {
-		p.series = flow.NewSeries()
+		p.series = flow.NewSeriesDetector()
 	}
 	return p
 }
@@ -188,5 +188,5 @@ func (p *tupleTracker) duplicatePoints() map[flow.ObservationPoint]bool {
 			}
 		}
 	}
-	return p.series.Copies()
+	return p.series.Duplicates()
 }

@@ -235,14 +235,14 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 	}
 	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, ids: map[string]string{}, roles: map[string]int{}, linksBySize: map[string]int{}, skipped: map[string]int{}, addresses: map[netip.Prefix]int{}}
 	if c.base.Scheme == "http" {
-		r.Doubt("", "%s is not encrypted: the token can be intercepted; use https", c.base)
+		r.Warnf("", "%s is not encrypted: the token can be intercepted; use https", c.base)
 	}
 	systems, err := listAll[autonomousSystem](ctx, c, "ipam/asns")
 	if status.Code(err) == codes.Unavailable {
 		return nil, err
 	}
 	if err != nil {
-		r.Doubt("", "cannot read the customers' AS numbers: %v", err)
+		r.Warnf("", "cannot read the customers' AS numbers: %v", err)
 	}
 	r.validateLinkSelectors(prefixes)
 	if len(r.choice.Links) == 0 {
@@ -257,7 +257,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 			continue
 		}
 		if !inventory.IsName(t.Slug) {
-			r.Refuse("tenant "+t.Name, "slug %q is not a valid customer id; "+
+			r.Errorf("tenant "+t.Name, "slug %q is not a valid customer id; "+
 				"use at most 64 letters, digits, dashes and underscores, starting with a letter or digit", t.Slug)
 			continue
 		}
@@ -296,7 +296,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 func (r *reader) validateLinkSelectors(all []prefix) {
 	for _, s := range r.choice.Links {
 		if !slices.ContainsFunc(all, func(p prefix) bool { return matchesAny([]Selector{s}, p.commonFields, map[string]*ref{"role": p.Role}) }) {
-			r.Refuse("--links "+s.String(), "the selector matches no prefix, so links could become official prefixes; correct or remove it")
+			r.Errorf("--links "+s.String(), "the selector matches no prefix, so links could become official prefixes; correct or remove it")
 		}
 	}
 }
@@ -304,9 +304,9 @@ func (r *reader) validateLinkSelectors(all []prefix) {
 // readCapacities sets each customer's capacity from its tenant's custom field. An invalid value is
 // an error if the user named the field, and a warning otherwise.
 func (r *reader) readCapacities(all []tenant) {
-	titles, complain := []string{"capacity", "capacity_bps", "capacity_kbps", "capacity_mbps", "capacity_gbps"}, r.Doubt
+	titles, complain := []string{"capacity", "capacity_bps", "capacity_kbps", "capacity_mbps", "capacity_gbps"}, r.Warnf
 	if r.choice.Capacity != "" {
-		titles, complain = []string{r.choice.Capacity}, r.Refuse
+		titles, complain = []string{r.choice.Capacity}, r.Errorf
 	}
 	exists := false
 	for _, t := range all {
@@ -324,7 +324,7 @@ func (r *reader) readCapacities(all []tenant) {
 			if _, typed := value.(string); !typed {
 				mark = "." // JSON numbers always use a decimal point.
 			}
-			if rate, err := importer.Capacity(fmt.Sprint(value), title, mark); err != nil {
+			if rate, err := importer.ParseCapacity(fmt.Sprint(value), title, mark); err != nil {
 				complain("tenant "+t.Name, "%v, or set --capacity cf.%s:UNIT", err, name)
 			} else if rate > 0 {
 				r.Customer(t.Slug).Capacity = rate.String()
@@ -332,7 +332,7 @@ func (r *reader) readCapacities(all []tenant) {
 		}
 	}
 	if !exists && r.choice.Capacity != "" {
-		r.Refuse("--capacity "+r.choice.Capacity, "tenants have no such custom field; write its name as cf.NAME")
+		r.Errorf("--capacity "+r.choice.Capacity, "tenants have no such custom field; write its name as cf.NAME")
 	}
 }
 
@@ -341,7 +341,7 @@ func (r *reader) readCapacities(all []tenant) {
 func (r *reader) parsePrefix(text, place string) (netip.Prefix, bool) {
 	p, err := spelling.Prefix(text)
 	if err != nil {
-		r.Refuse(place, "%v", err)
+		r.Errorf(place, "%v", err)
 	}
 	return p, err == nil
 }
@@ -372,7 +372,7 @@ func (r *reader) classifyPrefix(o prefix) {
 	}
 	privateInVRF := !r.inCustomerRoutingTable(o.commonFields) && p.Addr().IsPrivate()
 	switch {
-	case matchesAny(r.choice.Links, o.commonFields, own) && (o.Status.Value == "container" || !importer.Narrow(p, 24, 48)):
+	case matchesAny(r.choice.Links, o.commonFields, own) && (o.Status.Value == "container" || !importer.IsNoWiderThan(p, 24, 48)):
 		r.Block(p) // The prefix is a pool from which links are allocated.
 	case matchesAny(r.choice.Links, o.commonFields, own):
 		r.Link(customer, p, &pb.Link{}, place)
@@ -381,7 +381,7 @@ func (r *reader) classifyPrefix(o prefix) {
 		r.Link(customer, p, &pb.Link{}, place)
 		r.linksBySize[role]++
 		if customer != "" {
-			r.Doubt(place, "this prefix of %s is treated as a link because of its size, so no rule applies to it; "+
+			r.Warnf(place, "this prefix of %s is treated as a link because of its size, so no rule applies to it; "+
 				"if it is an official prefix, select it with --official", customer)
 		}
 	case len(r.choice.Official) > 0 && !matchesAny(r.choice.Official, o.commonFields, own):
@@ -394,16 +394,16 @@ func (r *reader) classifyPrefix(o prefix) {
 		r.skipped["with the status "+o.Status.Value]++
 	case r.connectsTwoDevices(p) && !matchesAny(r.choice.Official, o.commonFields, own):
 		r.Link(customer, p, &pb.Link{}, place)
-		r.Doubt(place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
+		r.Warnf(place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
 			"if it is an official prefix, select it with --official", strings.Join(r.devices[p], " and "))
 	default:
 		if len(r.devices[p]) > 0 && !importer.LinkSized(p) {
-			r.Doubt(place, "this prefix is on an interface of %s and is treated as an official prefix; "+
+			r.Warnf(place, "this prefix is on an interface of %s and is treated as an official prefix; "+
 				"if it is a link, give it a role such as p2p", r.devices[p][0])
-		} else if importer.Narrow(p, 29, 64) && !p.IsSingleIP() {
+		} else if importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP() {
 			r.small = append(r.small, p)
 		}
-		r.Official(customer, p, place)
+		r.AddOfficial(customer, p, place)
 		r.official.Insert(p.Masked(), customer)
 		r.roles[role]++
 	}
@@ -440,9 +440,9 @@ func (r *reader) collectInterfaceAddresses(all []address) []interfaceAddress {
 		o := &all[i]
 		if p, ok := r.parsePrefix(o.Address, "address "+o.Address); ok && !p.IsSingleIP() {
 			r.addresses[p.Masked()]++
-			onDevice := o.Type == "dcim.interface" && importer.Narrow(p, 29, 64)
+			onDevice := o.Type == "dcim.interface" && importer.IsNoWiderThan(p, 29, 64)
 			// A virtual machine may also be a router, but its wider subnets are server networks.
-			onVirtualMachine := o.Type == "virtualization.vminterface" && importer.Narrow(p, 30, 126)
+			onVirtualMachine := o.Type == "virtualization.vminterface" && importer.IsNoWiderThan(p, 30, 126)
 			if onDevice || onVirtualMachine {
 				ends = append(ends, interfaceAddress{p, o})
 				r.devices[p.Masked()] = append(r.devices[p.Masked()], o.device())
@@ -469,16 +469,16 @@ func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 			place += fmt.Sprintf(" of %s %s", l.GetPe(), l.GetInterface())
 		}
 		around, owner, inside := r.official.LookupPrefixLPM(subnet)
-		if inside && !importer.Narrow(subnet, 30, 126) {
+		if inside && !importer.IsNoWiderThan(subnet, 30, 126) {
 			switch {
 			case around == subnet:
 				continue
 			case r.addresses[subnet] > 2:
-				r.Doubt(place, "%s lies in an official prefix of %s and has more than two addresses, so it is not treated as a link; "+
+				r.Warnf(place, "%s lies in an official prefix of %s and has more than two addresses, so it is not treated as a link; "+
 					"if it is one, give its prefix a link role", subnet, owner)
 				continue
 			}
-			r.Doubt(place, "%s lies in an official prefix of %s and is treated as a link, so no rule applies to it; "+
+			r.Warnf(place, "%s lies in an official prefix of %s and is treated as a link, so no rule applies to it; "+
 				"if it is not a link, add a prefix for it with its role and tenant", subnet, owner)
 		}
 		customer := ""
@@ -502,16 +502,16 @@ func (r *reader) addSummaryWarnings() {
 		return strings.Join(out, ", ")
 	}
 	if len(r.roles) > 0 {
-		r.Doubt("", "prefixes treated as official prefixes, by role: %s; select others with --official", counts(r.roles))
+		r.Warnf("", "prefixes treated as official prefixes, by role: %s; select others with --official", counts(r.roles))
 	}
 	if len(r.linksBySize) > 0 {
-		r.Doubt("", "prefixes treated as links because they hold only two addresses, by role: %s; "+
+		r.Warnf("", "prefixes treated as links because they hold only two addresses, by role: %s; "+
 			"if one is an official prefix, select it with --official", counts(r.linksBySize))
 	}
 	if len(r.small) > 0 {
-		r.Doubt("", "official prefixes that are as small as a link: %s; select any links with --links", reason.List(r.small, netip.Prefix.String))
+		r.Warnf("", "official prefixes that are as small as a link: %s; select any links with --links", reason.List(r.small, netip.Prefix.String))
 	}
 	if len(r.skipped) > 0 {
-		r.Doubt("", "prefixes not imported: %s", counts(r.skipped))
+		r.Warnf("", "prefixes not imported: %s", counts(r.skipped))
 	}
 }

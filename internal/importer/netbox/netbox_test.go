@@ -367,7 +367,7 @@ func TestWideLinksAndCapacity(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := fmt.Sprint(docs, c.Doubts, "wrong: ", c.Wrong); !strings.Contains(got, tt.want) {
+			if got := fmt.Sprint(docs, c.Doubts, "wrong: ", c.Errors); !strings.Contains(got, tt.want) {
 				t.Errorf("want %q in the result, got:\n%s", tt.want, got)
 			}
 		})

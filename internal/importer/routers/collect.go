@@ -18,25 +18,27 @@ import (
 func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Collection {
 	c := importer.New(source)
 	c.LinksOnly = true
-	others := importer.Protected(known, func(b *pb.ProtectedBlock) bool { return !strings.HasPrefix(b.GetNote(), importer.Mark(source)+":") })
+	others := importer.Protected(known, func(b *pb.ProtectedBlock) bool {
+		return !strings.HasPrefix(b.GetNote(), importer.SourceTag(source)+":")
+	})
 	in := newCustomerIndex(known)
 	for _, s := range subnets {
-		narrow := importer.Narrow(s.Prefix, 30, 126)
+		narrow := importer.IsNoWiderThan(s.Prefix, 30, 126)
 		var kind inventory.BlockKind
 		switch s.Kind {
 		case Link:
 			if s.disputed {
-				c.Doubt(s.place, "%s", s.String())
+				c.Warnf(s.place, "%s", s.String())
 			}
 			around, _, inside := in.links.LookupPrefixLPM(s.Prefix)
 			if s.Official && !s.Protected && !narrow {
-				c.Doubt(s.place, "%s lies in an official prefix and is treated as a link, so no rule applies to it; "+
+				c.Warnf(s.place, "%s lies in an official prefix and is treated as a link, so no rule applies to it; "+
 					"remove it if it contains hosts", s.Prefix)
 			}
 			if s.Customer == "" {
-				c.Doubt(s.place, "cannot determine the customer of link %s", s.String())
+				c.Warnf(s.place, "cannot determine the customer of link %s", s.String())
 			} else if narrower := narrowerLink(in.links, s.Prefix); narrower != "" {
-				c.Doubt(s.place, "%s is listed as %s in the inventory; it is protected by a block until that is corrected", s.Prefix, narrower)
+				c.Warnf(s.place, "%s is listed as %s in the inventory; it is protected by a block until that is corrected", s.Prefix, narrower)
 			} else {
 				if !inside || around == s.Prefix {
 					c.Link(s.Customer, s.Prefix, &pb.Link{Pe: s.Router, Interface: s.Interface}, s.place)
@@ -51,11 +53,11 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 		case Edge:
 			kind = inventory.BlockCustomerEdge
 			if !s.Protected {
-				c.Doubt(s.place, "%s; if the router has addresses that are configured elsewhere, protect their subnet, too", s.String())
+				c.Warnf(s.place, "%s; if the router has addresses that are configured elsewhere, protect their subnet, too", s.String())
 			}
 		case Network:
 			if !s.Official && !s.Protected {
-				c.Doubt(s.place, "%s is large enough for hosts and is not treated as a link; "+
+				c.Warnf(s.place, "%s is large enough for hosts and is not treated as a link; "+
 					"add it to the official prefixes of its customer, or protect it", s.Prefix)
 			}
 			continue
@@ -63,7 +65,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 		switch {
 		case others.ContainsPrefix(s.Prefix):
 		case s.keepsHostsMitigable && in.official.OverlapsPrefix(s.Prefix):
-			c.Doubt(s.place, "%s (%s) contains official prefixes, so this import does not protect it: attacks on them could not be mitigated; "+
+			c.Warnf(s.place, "%s (%s) contains official prefixes, so this import does not protect it: attacks on them could not be mitigated; "+
 				"protect the necessary addresses manually", s.Prefix, s.Why)
 		default:
 			c.Protect(kind, s.Prefix)
@@ -85,6 +87,6 @@ func narrowerLink(links *bart.Table[string], p netip.Prefix) string {
 // Unresolved returns the subnets that are neither protected nor a customer's host network within an
 // official prefix. Either rules could affect them although they should not, or the inventory does
 // not describe them.
-func Open(subnets []Subnet) []Subnet {
+func Unresolved(subnets []Subnet) []Subnet {
 	return slices.DeleteFunc(slices.Clone(subnets), func(s Subnet) bool { return s.Protected || s.Kind == Network && s.Official })
 }

@@ -20,7 +20,7 @@ func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 	all, findings, err := Read("x", text)
 	docs := testInventory()
 	docs = append(docs, Collect("routers", Find(all, docs), docs).Documents(docs).Documents...)
-	return importer.Protected(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(Open(Find(all, docs))) == 0
+	return importer.Protected(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(Unresolved(Find(all, docs))) == 0
 }
 
 // TestPropertyTruncation truncates random configurations after each byte. It checks that --check

@@ -141,7 +141,7 @@ func (f *finder) addDynamicNeighbourRanges(s *routerIndex) {
 		}
 		seen[l] = true
 		for p := range nets.Subnets(l.Prefix) {
-			if l.Prefix.Bits() > 0 || importer.Narrow(p, 29, 64) {
+			if l.Prefix.Bits() > 0 || importer.IsNoWiderThan(p, 29, 64) {
 				f.dynamic[p] = append(f.dynamic[p], p)
 			}
 		}

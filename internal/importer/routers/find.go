@@ -185,7 +185,7 @@ func (f *finder) classifySubnet(p netip.Prefix, ends []subnetInterface) {
 		s.Customer = owner
 		s.Why = "room for hosts"
 	}
-	containsOfficialHosts := s.Kind != Link && !importer.Narrow(p, 30, 126) && f.official.OverlapsPrefix(p)
+	containsOfficialHosts := s.Kind != Link && !importer.IsNoWiderThan(p, 30, 126) && f.official.OverlapsPrefix(p)
 	s.keepsHostsMitigable = s.Kind == Network || containsOfficialHosts
 	f.add(s)
 	if s.keepsHostsMitigable {
@@ -196,13 +196,13 @@ func (f *finder) classifySubnet(p netip.Prefix, ends []subnetInterface) {
 // isLink reports whether a subnet that is not infrastructure is a link, which is protected as a
 // whole.
 func (f *finder) isLink(p netip.Prefix, c *evidence, official bool) bool {
-	if importer.Narrow(p, 29, 64) {
+	if importer.IsNoWiderThan(p, 29, 64) {
 		routed := p.Addr().Is4() && c.routed4 || p.Addr().Is6() && c.routed6
 		hasRouter := routed || len(c.farAddresses)+len(f.dynamic[p]) > 0
-		return importer.Narrow(p, 30, 126) || !official || hasRouter
+		return importer.IsNoWiderThan(p, 30, 126) || !official || hasRouter
 	}
 	// If dynamic neighbours may use the whole subnet, any address in it may belong to a router.
-	return importer.Narrow(p, 24, 48) && slices.Contains(f.dynamic[p], p)
+	return importer.IsNoWiderThan(p, 24, 48) && slices.Contains(f.dynamic[p], p)
 }
 
 // addFarEnds adds an Edge for each known router address and dynamic neighbour range in s, which is
@@ -220,7 +220,7 @@ func (f *finder) addFarEnds(s Subnet, far []netip.Addr) {
 	for _, p := range f.dynamic[around] {
 		s.Prefix = p
 		s.Why = "dynamic BGP neighbours in " + around.String()
-		s.keepsHostsMitigable = !importer.Narrow(p, 24, 48)
+		s.keepsHostsMitigable = !importer.IsNoWiderThan(p, 24, 48)
 		f.add(s)
 	}
 }
@@ -228,7 +228,7 @@ func (f *finder) addFarEnds(s Subnet, far []netip.Addr) {
 // infrastructureKind returns Infrastructure or Exchange, with the evidence, if the subnet belongs
 // to the operator or to an Internet exchange. Otherwise it returns empty strings.
 func infrastructureKind(p netip.Prefix, first *Interface, all *evidence, routers []string) (kind Kind, why string) {
-	narrow := importer.Narrow(p, 30, 126)
+	narrow := importer.IsNoWiderThan(p, 30, 126)
 	switch {
 	case isManagement(first):
 		return Infrastructure, "management"

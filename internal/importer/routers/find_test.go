@@ -265,7 +265,7 @@ ip route 203.0.113.0/24 198.51.100.2
 		t.Errorf("imported blocks and links (-want +got):\n%s", diff)
 	}
 	docs = append(result.Documents, docs[1:]...)
-	if open := Open(Find(routers, docs)); len(open) > 0 {
+	if open := Unresolved(Find(routers, docs)); len(open) > 0 {
 		t.Errorf("after the import: Unresolved() = %v, want none", open)
 	}
 	for _, d := range Collect("routers", Find(routers, docs), docs).Documents(docs).Documents {

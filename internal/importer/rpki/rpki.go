@@ -41,7 +41,7 @@ type vrp struct {
 }
 
 // OperatorASNs returns the distinct AS numbers of the Router documents in docs.
-func Operators(docs []*pb.Document) []uint32 {
+func OperatorASNs(docs []*pb.Document) []uint32 {
 	var out []uint32
 	for _, d := range docs {
 		if asn := d.GetRouter().GetAsn(); asn != 0 && !slices.Contains(out, asn) {

@@ -45,7 +45,7 @@ func FuzzCheck(f *testing.F) {
 	f.Add(rpkiClientJSON)
 	f.Add(`{"roas": [{"asn": "AS0", "prefix": "::/0"}]}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		found, err := Check(strings.NewReader(text), all, Operators(all))
+		found, err := Check(strings.NewReader(text), all, OperatorASNs(all))
 		if err != nil && found != nil {
 			t.Errorf("Check() = %v, %v; want no findings with an error", found, err)
 		}
@@ -69,7 +69,7 @@ func TestCheck(t *testing.T) {
 	}
 	for name, file := range map[string]string{"rpki-client": rpkiClientJSON, "a byte-order mark": "\ufeff" + rpkiClientJSON, "UTF-16": "\xff\xfe" + wide.String(), "Routinator": regexp.MustCompile(`"asn": ([0-9]+)`).ReplaceAllString(rpkiClientJSON, `"asn": "AS$1"`)} {
 		t.Run(name, func(t *testing.T) {
-			found, err := Check(strings.NewReader(file), all, Operators(all))
+			found, err := Check(strings.NewReader(file), all, OperatorASNs(all))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -64,7 +64,7 @@ func (c *columnStats) add(text string) {
 			p, _ := netip.ParsePrefix(word) // IsNoWiderThan returns false for an invalid prefix.
 			address = true
 			subnet = subnet || slash
-			small = small && importer.Narrow(p, 29, 64)
+			small = small && importer.IsNoWiderThan(p, 29, 64)
 		}
 	}
 	if address {
@@ -168,9 +168,9 @@ func (r *reader) reportUnreadRows(t table) {
 		switch {
 		case n < 0:
 		case i == t.row:
-			r.Refuse(t.cellLocation(i, nil), "this row is used as the header, but has the prefix %s; insert a row of titles above it", row[n].text)
+			r.Errorf(t.cellLocation(i, nil), "this row is used as the header, but has the prefix %s; insert a row of titles above it", row[n].text)
 		default:
-			r.Doubt(t.cellLocation(i, nil), "this row has the prefix %s but is not read, because the header is in row %d; "+
+			r.Warnf(t.cellLocation(i, nil), "this row has the prefix %s but is not read, because the header is in row %d; "+
 				"give each table its own sheet", row[n].text, t.row+1)
 		}
 	}
@@ -184,20 +184,20 @@ func (r *reader) reportUnreadColumns(t table) {
 		c := column{index: i, title: cellAt(t.rows[t.row], i).text}
 		switch f := t.fieldAt(i); {
 		case f == Link && slices.Contains(t.columns, column{index: i, field: Link}):
-			r.Doubt(t.cellLocation(t.row, &c), "this column is read as links, like the column before it")
+			r.Warnf(t.cellLocation(t.row, &c), "this column is read as links, like the column before it")
 		case f != "", i == t.role, i == t.vrf, i == t.status:
 		case c.title == "" && has.subnets > 0:
-			r.Refuse(t.cellLocation(t.row, &c), "this column has subnets but no title; give it a title, or add --column %s=link, =official or =ignore",
+			r.Errorf(t.cellLocation(t.row, &c), "this column has subnets but no title; give it a title, or add --column %s=link, =official or =ignore",
 				columnLetters(i))
 		case has.addresses > 0:
-			r.Doubt(t.cellLocation(t.row, &c), "this column has addresses and is not read; "+
+			r.Warnf(t.cellLocation(t.row, &c), "this column has addresses and is not read; "+
 				"if they are official prefixes or links, add --column %s=official or =link", columnLetters(i))
 		case c.title != "":
 			unread = append(unread, c.location())
 		}
 	}
 	if len(unread) > 0 {
-		r.Doubt(t.sheet.location(), "not read: %s", strings.Join(unread, ", "))
+		r.Warnf(t.sheet.location(), "not read: %s", strings.Join(unread, ", "))
 	}
 }
 

@@ -164,12 +164,12 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 	privateInVRF := inVRF && p.Addr().IsPrivate()
 	bySize := !stated && importer.LinkSized(p) && !privateInVRF
 	switch {
-	case byRole && (status == "container" || !importer.Narrow(p, 24, 48)):
+	case byRole && (status == "container" || !importer.IsNoWiderThan(p, 24, 48)):
 		r.Block(p)
-		r.Doubt(place, "%s has the role %q and is protected as a pool of links", p, role)
+		r.Warnf(place, "%s has the role %q and is protected as a pool of links", p, role)
 	case byRole, bySize:
 		r.Link(id, p, l, place)
-		r.Doubt(place, "%s is treated as a link because of its size or role; if it is an official prefix, put it in a column titled Official", p)
+		r.Warnf(place, "%s is treated as a link because of its size or role; if it is an official prefix, put it in a column titled Official", p)
 	case inVRF:
 		r.recordSkipped(p, "in a VRF (to import them, add --column VRF=ignore)")
 	case id == "":
@@ -177,18 +177,18 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 	case slices.Contains([]string{"container", "reserved", "deprecated"}, status):
 		r.recordSkipped(p, "with the status "+status)
 	default:
-		smallSubnet := importer.Narrow(p, 29, 64) && !p.IsSingleIP()
+		smallSubnet := importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP()
 		if importer.LinkSized(p) || !stated && smallSubnet {
-			r.Doubt(place, "%s is as small as a link and is treated as an official prefix; if it is a link, put it in a column titled Link", p)
+			r.Warnf(place, "%s is as small as a link and is treated as an official prefix; if it is a link, put it in a column titled Link", p)
 		}
-		r.Official(id, p, place)
+		r.AddOfficial(id, p, place)
 	}
 }
 
 // isLinkRole reports whether role is a common role name for links. For a subnet no wider than a /29
 // or /64, a role that only hints at a link, such as "Customer WAN", is enough.
 func isLinkRole(role string, p netip.Prefix) bool {
-	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-")) || importer.Narrow(p, 29, 64) && linkHintPattern().MatchString(role)
+	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-")) || importer.IsNoWiderThan(p, 29, 64) && linkHintPattern().MatchString(role)
 }
 
 // recordSkipped records that p is not imported, grouped by cause.

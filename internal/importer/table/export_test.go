@@ -86,8 +86,8 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 				t.Fatal(err)
 			}
 			got, says := summary(c.Documents(nil).Documents), fmt.Sprint(c.Doubts)
-			if len(c.Wrong) > 0 {
-				got, says = "", fmt.Sprint(c.Wrong)
+			if len(c.Errors) > 0 {
+				got, says = "", fmt.Sprint(c.Errors)
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" || !strings.Contains(says, tt.says) {
 				t.Errorf("(-want +got):\n%s\nmessages %s, want %q", diff, says, tt.says)
@@ -127,7 +127,7 @@ func TestReadEnforcesTableSizeLimits(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if _, wrong, _ := importYAML(t, []byte(head+strings.Repeat("a;wrong\n", 1000)), nil); strings.Count(wrong, "\n")+1 != importer.MaxWrong {
-		t.Errorf("%d errors, want %d", strings.Count(wrong, "\n")+1, importer.MaxWrong)
+	if _, wrong, _ := importYAML(t, []byte(head+strings.Repeat("a;wrong\n", 1000)), nil); strings.Count(wrong, "\n")+1 != importer.MaxErrors {
+		t.Errorf("%d errors, want %d", strings.Count(wrong, "\n")+1, importer.MaxErrors)
 	}
 }

@@ -62,14 +62,14 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	r.Collection = importer.New(source, fields...)
 	for name, f := range mapped {
 		if !found[normalizeName(name)] && !found[name] {
-			r.Refuse("", "there is no column %q for %s; use its title as it appears in the table, or its letter", name, f)
+			r.Errorf("", "there is no column %q for %s; use its title as it appears in the table, or its letter", name, f)
 		}
 	}
 	if legacy {
-		r.Doubt("", "the file is not UTF-8 and was read as Windows-1252: check letters with accents")
+		r.Warnf("", "the file is not UTF-8 and was read as Windows-1252: check letters with accents")
 	}
 	for _, s := range hidden {
-		r.Doubt(s.location(), "this sheet is hidden and is not read; if it contains links or customers, unhide it and save the file again")
+		r.Warnf(s.location(), "this sheet is hidden and is not read; if it contains links or customers, unhide it and save the file again")
 	}
 	for _, t := range r.unread {
 		r.reportUnreadTable(t)
@@ -81,7 +81,7 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 		r.importTable(t)
 	}
 	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
-		r.Doubt("", "not imported, %s: %s", why, reason.List(r.skipped[why], netip.Prefix.String))
+		r.Warnf("", "not imported, %s: %s", why, reason.List(r.skipped[why], netip.Prefix.String))
 	}
 	return r.Collection, nil
 }
@@ -116,14 +116,14 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 func (r *reader) reportUnreadTable(t table) {
 	switch {
 	case len(r.tables) == 0 && t.hasField(Official):
-		r.Refuse(t.cellLocation(t.row, nil), "no column identifies the customer; export one, or choose one with --column TITLE=name")
+		r.Errorf(t.cellLocation(t.row, nil), "no column identifies the customer; export one, or choose one with --column TITLE=name")
 	case t.ipam && len(t.columns) == 0:
-		r.Refuse(t.cellLocation(t.row, nil), "the header row for this type of network is missing; export the file again")
+		r.Errorf(t.cellLocation(t.row, nil), "the header row for this type of network is missing; export the file again")
 	case len(r.tables) == 0:
-		r.Refuse(t.location(), "no header row found; the first row needs titles for at least a customer and a prefix, "+
+		r.Errorf(t.location(), "no header row found; the first row needs titles for at least a customer and a prefix, "+
 			"such as id;name;prefix;link or name;first;last")
 	case len(t.rows) > 0:
-		r.Doubt(t.location(), "not read, because no header row was found")
+		r.Warnf(t.location(), "not read, because no header row was found")
 	}
 }
 
@@ -209,7 +209,7 @@ func (r *reader) markSeen(id string, f Field, value string) bool {
 	case r.seen[fieldValue{id, f, value}]:
 		return false
 	case len(r.seen) >= maxValues:
-		r.Refuse("customer "+id, "%v", limitError(maxValues, "names, tags and contacts"))
+		r.Errorf("customer "+id, "%v", limitError(maxValues, "names, tags and contacts"))
 		return false
 	}
 	r.seen[fieldValue{id, f, value}] = true
@@ -228,7 +228,7 @@ func (r *reader) registerIDs(t table) {
 		r.explicitIDs[id] = true
 		if name, _ := t.firstValue(row, Name); name != "" && r.markSeen(id, Name, normalizeName(name)) {
 			if same := r.names[normalizeName(name)]; len(same) == 1 {
-				r.Doubt(t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids are row numbers, add --column %s=ignore",
+				r.Warnf(t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids are row numbers, add --column %s=ignore",
 					spelling.Short(name), same[0], id, columnLetters(column.index))
 			}
 			r.names[normalizeName(name)] = append(r.names[normalizeName(name)], id)
@@ -260,11 +260,11 @@ func (r *reader) makeID(text, place string) string {
 	}
 	switch before := r.ids[out]; {
 	case !inventory.IsName(out):
-		r.Refuse(place, "%q is not a valid customer id; use at most 64 letters, digits, dots, dashes and underscores", spelling.Short(text))
+		r.Errorf(place, "%q is not a valid customer id; use at most 64 letters, digits, dots, dashes and underscores", spelling.Short(text))
 	case before == "":
 		r.ids[out] = text
 	case before != text:
-		r.Refuse(place, "%q and %q would both get the customer id %s; give each its own id", spelling.Short(text), spelling.Short(before), out)
+		r.Errorf(place, "%q and %q would both get the customer id %s; give each its own id", spelling.Short(text), spelling.Short(before), out)
 		// Remember the new text, so that the collision is not reported again for each row.
 		r.ids[out] = text
 	}
@@ -280,7 +280,7 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 	case idColumn != nil:
 		place := t.cellLocation(i, idColumn)
 		if cellAt(row, idColumn.index).date || scientificNotationPattern().MatchString(id) {
-			r.Refuse(place, "the spreadsheet converted the id to %q; format the column as text, and type the id again", id)
+			r.Errorf(place, "the spreadsheet converted the id to %q; format the column as text, and type the id again", id)
 			return ""
 		}
 		id = r.makeID(id, place)
@@ -289,7 +289,7 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 		case r.explicitIDs[name]:
 			return name // A table of links may hold customer IDs in its name column.
 		case len(same) > 1:
-			r.Refuse(t.cellLocation(i, nameColumn), "%s both have the name %q; use the id instead", strings.Join(same[:2], " and "), spelling.Short(name))
+			r.Errorf(t.cellLocation(i, nameColumn), "%s both have the name %q; use the id instead", strings.Join(same[:2], " and "), spelling.Short(name))
 			return ""
 		case len(same) == 1:
 			return same[0]
@@ -312,7 +312,7 @@ func (r *reader) importTable(t table) {
 	})
 	hasRouterColumn := t.hasField(PE) || t.hasField(Interface)
 	if unsure && !t.hasField(Link) && hasRouterColumn {
-		r.Refuse(t.cellLocation(t.row, nil), "there is a column for a router or an interface, but none for links; "+
+		r.Errorf(t.cellLocation(t.row, nil), "there is a column for a router or an interface, but none for links; "+
 			"if the prefixes are links, name their column Link, otherwise name it Official")
 		return
 	}
@@ -333,10 +333,10 @@ func (r *reader) importTable(t table) {
 		followsCustomerRow := last != "" && lastRow == i-1
 		if id == "" && followsCustomerRow && !t.ipam {
 			id = last
-			r.Doubt(t.cellLocation(i, nil), "this row has no customer and is treated as another row of %s", id)
+			r.Warnf(t.cellLocation(i, nil), "this row has no customer and is treated as another row of %s", id)
 		}
 		if id == "" && official != nil && !t.ipam {
-			r.Refuse(t.cellLocation(i, official), "this prefix has no customer; add the customer to the row")
+			r.Errorf(t.cellLocation(i, official), "this prefix has no customer; add the customer to the row")
 			return
 		}
 		last, lastRow = id, i
@@ -356,7 +356,7 @@ func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 	}
 	hasPrefixColumn := t.hasField(Official) || t.hasField(Link)
 	if filled == 1 && !hasPrefix && hasPrefixColumn {
-		r.Doubt(t.cellLocation(i, nil), "this row is skipped as a comment: %q", spelling.Short(row[len(row)-1].text))
+		r.Warnf(t.cellLocation(i, nil), "this row is skipped as a comment: %q", spelling.Short(row[len(row)-1].text))
 		return true
 	}
 	prefix, _ := t.firstValue(row, Official)
@@ -372,7 +372,7 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 	l.State, _ = t.firstValue(row, State)
 	if port, c := t.firstValue(row, Interface); c != nil {
 		if cellAt(row, c.index).date {
-			r.Doubt(t.cellLocation(i, c), "the spreadsheet converted the interface to a date (%s), so it is ignored; "+
+			r.Warnf(t.cellLocation(i, c), "the spreadsheet converted the interface to a date (%s), so it is ignored; "+
 				"format the column as text, and type it again", port)
 		} else {
 			l.Interface = port
@@ -392,14 +392,14 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 				r.addProperty(id, c, value.text, place)
 			}
 		case strings.HasPrefix(value.text, "#"):
-			r.Refuse(place, "the spreadsheet shows the error %s here; correct the formula", spelling.Short(value.text))
+			r.Errorf(place, "the spreadsheet shows the error %s here; correct the formula", spelling.Short(value.text))
 		case c.field == Link: // A mask column applies only to official prefixes, not to links.
 			for _, p := range r.parsePrefixes(value, "", Link, place) {
 				r.Link(id, p, l, place)
 			}
 		case t.maskFor(row, j) == "" && !strings.ContainsAny(value.text, "/ -") && t.lengthColumn(row, value.text) != nil:
 			lengths := t.lengthColumn(row, value.text)
-			r.Refuse(place, "%s has no prefix length; if %s holds it, add --column %s=mask, otherwise =ignore",
+			r.Errorf(place, "%s has no prefix length; if %s holds it, add --column %s=mask, otherwise =ignore",
 				spelling.Short(value.text), lengths.location(), columnLetters(lengths.index))
 		default:
 			for _, p := range r.parsePrefixes(value, t.maskFor(row, j), Official, place) {
@@ -422,7 +422,7 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 				continue
 			}
 			if d := (&inventory.Customer{ID: "x", Contacts: []string{s}}); len(d.Validate()) > 0 {
-				r.Doubt(place, "%q is neither an email address nor a telephone number, and is ignored", spelling.Short(s))
+				r.Warnf(place, "%q is neither an email address nor a telephone number, and is ignored", spelling.Short(s))
 			} else {
 				r.Customer(id).Contacts = append(r.Customer(id).GetContacts(), s)
 			}
@@ -433,12 +433,12 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 		}
 	case ASN:
 		if thousandsCommaPattern().MatchString(text) {
-			r.Refuse(place, "%q may be one AS number or several; remove the comma, or add a space after it", spelling.Short(text))
+			r.Errorf(place, "%q may be one AS number or several; remove the comma, or add a space after it", spelling.Short(text))
 			return
 		}
 		for _, s := range splitValues(withoutDecimals(text)) {
 			if asn, err := spelling.ASN(withoutDecimals(s)); err != nil {
-				r.Refuse(place, "%v", err)
+				r.Errorf(place, "%v", err)
 			} else {
 				r.addTag(id, importer.ASTag(asn))
 			}
@@ -484,15 +484,15 @@ func (r *reader) setCapacity(id string, c *column, value cell, place string) {
 	if value.fraction {
 		mark = "."
 	}
-	rate, err := importer.Capacity(value.text, c.title, mark)
+	rate, err := importer.ParseCapacity(value.text, c.title, mark)
 	switch before := r.capacities[id]; {
 	case err != nil && c.userMapped:
-		r.Refuse(place, "%v", err)
+		r.Errorf(place, "%v", err)
 	case err != nil:
-		r.Doubt(place, "value ignored: %v", err)
+		r.Warnf(place, "value ignored: %v", err)
 	case rate > 0:
 		if before > 0 && before != rate {
-			r.Doubt(place, "%s has the capacities %s and %s; the larger one is used", id, before, rate)
+			r.Warnf(place, "%s has the capacities %s and %s; the larger one is used", id, before, rate)
 		}
 		r.capacities[id] = max(before, rate)
 		r.Customer(id).Capacity = r.capacities[id].String()
@@ -521,7 +521,7 @@ func splitValues(text string) []string {
 // ones. mask comes from a separate column and applies to addresses without a prefix length.
 func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) []netip.Prefix {
 	if value.date {
-		r.Refuse(place, "the spreadsheet converted this value to a date (%s); format the column as text, and type the prefix again", value.text)
+		r.Errorf(place, "the spreadsheet converted this value to a date (%s); format the column as text, and type the prefix again", value.text)
 		return nil
 	}
 	var out []netip.Prefix
@@ -533,7 +533,7 @@ func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) [
 					continue
 				}
 				if _, err := netip.ParseAddr(cmp.Or(from, to)); err == nil {
-					r.Refuse(place, "%q is not a range; write its first and its last address, in that order", spelling.Short(s))
+					r.Errorf(place, "%q is not a range; write its first and its last address, in that order", spelling.Short(s))
 					continue
 				}
 			}
@@ -547,21 +547,21 @@ func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) [
 			}
 			p, err := spelling.Prefix(s)
 			if err != nil {
-				r.Refuse(place, "%v%s", err, numericAddressHint(s))
+				r.Errorf(place, "%v%s", err, numericAddressHint(s))
 				continue
 			}
 			looksLikeIPv4Network := p.Addr().Is4() && p.Addr().As4()[3] == 0
 			needsIPv6Length := p.Addr().Is6() && (f == Link || strings.HasSuffix(s, "::"))
 			switch {
 			case bare && f == Link && !p.Addr().Is6():
-				r.Refuse(place, "link %s has no prefix length, so its other end is unknown; write the subnet, such as %s/30",
+				r.Errorf(place, "link %s has no prefix length, so its other end is unknown; write the subnet, such as %s/30",
 					s, netip.PrefixFrom(p.Addr(), 30).Masked().Addr())
 				continue
 			case bare && looksLikeIPv4Network, bare && needsIPv6Length:
-				r.Refuse(place, "%s has no prefix length; add it after a slash, such as %s", s, map[bool]string{true: s + "/24", false: s + "/64"}[p.Addr().Is4()])
+				r.Errorf(place, "%s has no prefix length; add it after a slash, such as %s", s, map[bool]string{true: s + "/24", false: s + "/64"}[p.Addr().Is4()])
 				continue
 			case p != p.Masked() && f == Official:
-				r.Doubt(place, "%s has host bits set and is treated as %s", s, p.Masked())
+				r.Warnf(place, "%s has host bits set and is treated as %s", s, p.Masked())
 			}
 			out = append(out, p.Masked())
 		}

@@ -33,7 +33,7 @@ func importYAML(t *testing.T, data []byte, mapped map[string]Field) (text, wrong
 		}
 		return strings.Join(out, "\n")
 	}
-	return b.String(), lines(c.Wrong), lines(c.Doubts)
+	return b.String(), lines(c.Errors), lines(c.Doubts)
 }
 
 const plain = "ID;Name;Prefix;Link;PE;Interface\nuni-a;Universität A;203.0.113.0/24;198.51.100.4/30;pe1;xe-0/0/1\n"
@@ -109,8 +109,8 @@ func TestUnambiguousCellsAreAccepted(t *testing.T) {
 			for _, d := range c.Documents(nil).Documents {
 				got = append(got, d.GetCustomer().GetOfficial()...)
 			}
-			if diff := cmp.Diff(row.want, strings.Join(got, " ")); diff != "" || len(c.Wrong) > 0 {
-				t.Errorf("official prefixes (-want +got):\n%s\nerrors: %v, want none", diff, c.Wrong)
+			if diff := cmp.Diff(row.want, strings.Join(got, " ")); diff != "" || len(c.Errors) > 0 {
+				t.Errorf("official prefixes (-want +got):\n%s\nerrors: %v, want none", diff, c.Errors)
 			}
 			if doubts := fmt.Sprint(c.Doubts); !strings.Contains(doubts, row.doubt) || row.doubt == "" && len(c.Doubts) > 0 {
 				t.Errorf("doubts %s, want %q", doubts, row.doubt)
@@ -311,8 +311,8 @@ func TestReadTableOf2000Customers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r := c.Documents(nil); r.Customers != 2000 || r.Official != 2000 || r.Links != 2000 || len(c.Wrong) > 0 {
-				t.Errorf("got %d customers, %d prefixes, %d links and errors %v; want 2000 of each and no errors", r.Customers, r.Official, r.Links, c.Wrong)
+			if r := c.Documents(nil); r.Customers != 2000 || r.Official != 2000 || r.Links != 2000 || len(c.Errors) > 0 {
+				t.Errorf("got %d customers, %d prefixes, %d links and errors %v; want 2000 of each and no errors", r.Customers, r.Official, r.Links, c.Errors)
 			}
 		})
 	}
@@ -331,7 +331,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		first := c.Documents(nil)
-		if len(c.Wrong) > 0 {
+		if len(c.Errors) > 0 {
 			return
 		}
 		var b bytes.Buffer

@@ -21,14 +21,14 @@ const minConfirmedShare = 0.5
 // sumRouterCounts adds up the router counters of all mitigations in r. complete is true only if
 // every router that has a rule reports its rate, because the attack may enter at a router that does
 // not.
-func sumRouterCounts(r *impact.Acting, store *incident.Store) (sum incident.Count, complete bool) {
+func sumRouterCounts(r *impact.ActiveRules, store *incident.Store) (sum incident.Count, complete bool) {
 	seen := map[uint64]bool{}
 	for _, rule := range r.Rules.Rules {
 		if seen[rule.Owner] {
 			continue
 		}
 		seen[rule.Owner] = true
-		c := store.Counted(policy.MitigationID(rule.Owner))
+		c := store.RouterCounts(policy.MitigationID(rule.Owner))
 		if c.Routers < max(rule.Routers, 1) || c.Passed < 0 {
 			return sum, false
 		}
@@ -40,7 +40,7 @@ func sumRouterCounts(r *impact.Acting, store *incident.Store) (sum incident.Coun
 // applyRouterContradiction corrects the estimate once router counters or the exported forwarding
 // status have contradicted it for latchDelay. The estimate uses the same samples as the rule, so it
 // cannot detect an exporter that reports wrong packet lengths or flags.
-func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measurement, r *impact.Acting, store *incident.Store, now time.Time) {
+func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
 	if out.Bits <= 0 || out.Matched <= 0 {
 		v.contradicted.set(false, now)
 		return
@@ -75,12 +75,12 @@ func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measur
 // rules match in the samples for latchDelay. This happens when a router ignores a FlowSpec
 // component, which the samples cannot show. The counters of one router are sufficient, because
 // other routers can only add to them.
-func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *impact.Acting, store *incident.Store, now time.Time) {
+func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
 	var dropped, most float64
 	var by policy.MitigationID
 	for _, id := range slices.Sorted(maps.Keys(r.Deliberate)) {
 		mitigation, ok := s.Mitigation(id)
-		count := store.Counted(id)
+		count := store.RouterCounts(id)
 		if !ok || !count.Known() || !space.Covered(mitigation.Targets, v.Targets) {
 			// The counters of a wider mitigation include traffic to other targets.
 			continue

@@ -410,7 +410,7 @@ func TestManualMitigationIsMeasuredWithoutReport(t *testing.T) {
 		w.incidents.Step(w.State(), nil, time.Now())
 		m, _ := w.State().Mitigation(1)
 		h := w.incidents.History(m).GetSummary()
-		if h.GetPeakBitsPerSecond() < 2.3e9 || incident.FigureFrom(h.PassedShare) != 0 || h.GetServiceLostShare() != 1 ||
+		if h.GetPeakBitsPerSecond() < 2.3e9 || incident.FloatOrUnknown(h.PassedShare) != 0 || h.GetServiceLostShare() != 1 ||
 			h.GetHarmed().AsDuration() != incident.Step || !h.GetEstimated() {
 			t.Errorf("summary = %v, want an estimate with peak >= 2.3e9, passed share 0, service lost share 1 and one step of harm", h)
 		}
@@ -623,7 +623,7 @@ func TestLimitsActAtEachIngressRouter(t *testing.T) {
 				if capacity := w.summary().GetCapacityBitsPerSecond(); e.Leaks != (row.megabits > 1000) || capacity != 1e9 {
 					t.Errorf("capacity = %g, effect = %+v; want capacity 1e9 and Leaks = %t", capacity, e, row.megabits > 1000)
 				}
-				if large := incident.Large(w.State(), "uni-a"); large != 0.5e9 {
+				if large := incident.LargeAttackThreshold(w.State(), "uni-a"); large != 0.5e9 {
 					t.Errorf("LargeAttackThreshold() = %g, want 0.5e9", large)
 				}
 			})

@@ -42,7 +42,7 @@ func (l *latch) set(on bool, now time.Time) bool {
 
 // estimateEffect derives an Effect from a measurement, leaving Unknown the values that the samples
 // cannot establish. It also updates the victim's leak and harm latches.
-func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Acting, now time.Time) *incident.Effect {
+func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.ActiveRules, now time.Time) *incident.Effect {
 	v.peak = maxRate(v.peak, v.reported)
 	// Routers that sample after filtering export only the traffic that passes.
 	mayHide := len(r.Rules.Rules) > 0 && !v.samplesBeforeFilter && !m.BeforeFilter
@@ -67,7 +67,7 @@ func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Act
 	}
 	out.Paused = m.Paused && v.sawAttack && !mayHide
 	// A discarded transfer soon stops sending, so the highest rate is kept until the rules change.
-	v.doubtful = max(v.doubtful, impact.Doubtful(&m.Effect))
+	v.doubtful = max(v.doubtful, impact.DoubtfulDropRate(&m.Effect))
 	out.Doubtful = v.doubtful
 	leaks := v.estimateAttack(out, cfg, m, r, mayHide)
 	harms := v.estimateLegitimateLoss(out, cfg, m, r, mayHide)
@@ -82,7 +82,7 @@ func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Act
 
 // unusableReason explains why no estimate can be derived from a measurement. It returns "" if the
 // measurement is usable.
-func (v *victim) unusableReason(m *impact.Measurement, r *impact.Acting) string {
+func (v *victim) unusableReason(m *impact.Measurement, r *impact.ActiveRules) string {
 	switch {
 	case len(m.Silent) > 0:
 		// The exporter is not named, because customers read this text.
@@ -99,7 +99,7 @@ func (v *victim) unusableReason(m *impact.Measurement, r *impact.Acting) string 
 
 // estimateAttack sets the rates and shares of the attack traffic in out, and reports whether too
 // much of the attack passes the rules.
-func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (leaks bool) {
+func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
 	if !m.Sampled() {
 		out.NoAttack = "too few samples of attack traffic"
@@ -151,7 +151,7 @@ func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Meas
 
 // estimateLegitimateLoss sets the rate and the lost shares of the legitimate traffic in out, and
 // reports whether a service certainly loses too much.
-func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.Acting, mayHide bool) (harms bool) {
+func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (harms bool) {
 	switch {
 	case r.Offline:
 		out.Lost = 1
@@ -174,7 +174,7 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 		}
 		// If datagrams were lost, a rate limit is fuller than the samples show, so it may drop
 		// more. Only the upper bounds change, because any harm that the samples show is real.
-		skewed := m.Gaps > flow.MaxLost && slices.ContainsFunc(r.Rules.Rules, impact.Limits)
+		skewed := m.Gaps > flow.MaxLost && slices.ContainsFunc(r.Rules.Rules, impact.IsRateLimit)
 		if skewed {
 			m.Loss.High += (1 - m.Loss.High) * m.Gaps
 			m.Worst.High += (1 - m.Worst.High) * m.Gaps
@@ -204,7 +204,7 @@ const fullUseUtilization = 0.75
 
 // isWorseThanNoRule reports whether the worst-affected service certainly receives much less traffic
 // under the rules than it would on the congested line without any rule.
-func (v *victim) isWorseThanNoRule(cfg Config, m *impact.Measurement, r *impact.Acting) bool {
+func (v *victim) isWorseThanNoRule(cfg Config, m *impact.Measurement, r *impact.ActiveRules) bool {
 	loadWith := v.line.Utilization(m.Passing, v.line.Elsewhere)
 	loadWithout := v.line.Utilization(m.Total, v.line.Elsewhere)
 	with := (1 - m.Worst.Low) / max(loadWith, 1)

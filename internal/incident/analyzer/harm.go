@@ -78,7 +78,7 @@ func (e *harmEvidence) utilization() (unusual, all float64) {
 		if understated && e.UsualTCP && line.Utilization(e.Kept) > busyLoad {
 			// TCP could not sustain this load on a line of the configured capacity.
 			unknown := signature.Bottleneck{Capacity: signature.Rate{Bits: e.lineHistory.port.Speed}, Usual: e.Kept, Elsewhere: line.Elsewhere}
-			line = unknown.Assumed()
+			line = unknown.WithAssumedCapacity()
 		}
 		own := line.Utilization(e.Unusual)
 		if total := line.Utilization(e.Unusual, e.Kept, line.Elsewhere); own >= minCauseShare && total > all {
@@ -152,7 +152,7 @@ func (e *harmEvidence) hasSubstantialExcess() bool {
 func (e *harmEvidence) isBaselineDisplaced() bool {
 	_, load := e.utilization()
 	// The line assessment considers neither packet rates nor shared circuits.
-	congested := e.assessLine().Observed() || load >= congestion.NearlyFull
+	congested := e.assessLine().CongestionObserved() || load >= congestion.NearlyFull
 	if !e.recentBaseline || !e.hasSubstantialExcess() || !congested {
 		return false
 	}
@@ -184,9 +184,9 @@ func (e *harmEvidence) rulesSeemIgnored() bool {
 	// It is unknown whether the filtered traffic reaches the line, so that load must not be used to
 	// corroborate probe loss here.
 	assessment := e.assessLine()
-	measured := assessment.Measures(congestion.Congested) || e.probes.Queue
-	fallen := e.baselineState() >= congestion.Fallen && e.recentRules && !assessment.Measures(congestion.Clear)
-	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).Wire()).Observed()
+	measured := assessment.MeasuredAs(congestion.Congested) || e.probes.Queue
+	fallen := e.baselineState() >= congestion.Fallen && e.recentRules && !assessment.MeasuredAs(congestion.Clear)
+	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).Wire()).CongestionObserved()
 }
 
 // describeCongestion returns a clause that describes the evidence of a congested line.
@@ -233,13 +233,13 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	switch _, load := e.utilization(); {
 	case e.isDownUnderAttack(assessment):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttackText
-	case e.rulesSeemIgnored() && (assessment.Measures(congestion.Congested) || !rulesCauseLoss):
+	case e.rulesSeemIgnored() && (assessment.MeasuredAs(congestion.Congested) || !rulesCauseLoss):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
 			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.describeCongestion(), format.Rate(e.Filtered.Wire()))
 	case e.isOverloaded():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overloads the line: "+
 			"the offered load is %.1f times its capacity (estimate)", unusual, load)
-	case assessment.Measures(congestion.Congested) && blamed && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire():
+	case assessment.MeasuredAs(congestion.Congested) && blamed && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.describeCongestion() + " under " + unusual
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,

@@ -73,7 +73,7 @@ type suspect struct {
 	// lastRequested is the last time at which there was a reason to check the customer.
 	lastRequested time.Time
 	session       *impact.Session
-	rules         *impact.Acting
+	rules         *impact.ActiveRules
 	due           time.Time
 	lastChecked   time.Time // time of the last successful check
 	// baselineConfirmed is the last time at which the customer's normal traffic was close to the
@@ -158,7 +158,7 @@ func (h *harmCheck) tick(now time.Time) {
 		}
 	}
 	h.deps.Incidents.SetHarms(harms)
-	h.deps.Incidents.SetUnchecked(h.failureReason(now))
+	h.deps.Incidents.SetHarmCheckFailure(h.failureReason(now))
 }
 
 // failureReason returns a clause that explains why harm may go unnoticed. It returns "" if the
@@ -191,7 +191,7 @@ func (h *harmCheck) failureReason(now time.Time) string {
 func (h *harmCheck) inheritFindings(now time.Time) {
 	h.suspects = map[inventory.CustomerID]*suspect{}
 	h.lines = map[inventory.CustomerID]*lineHistory{}
-	h.screening.failure = h.deps.Incidents.Unchecked()
+	h.screening.failure = h.deps.Incidents.HarmCheckFailure()
 	h.screening.lastSuccess = time.Time{}
 	if h.screening.failure == "" {
 		h.screening.lastSuccess = now
@@ -199,7 +199,7 @@ func (h *harmCheck) inheritFindings(now time.Time) {
 	for _, harm := range h.deps.Incidents.Harms() {
 		switch c := h.addSuspect(inventory.CustomerID(harm.GetCustomer()), harm.GetSince().AsTime(), now); {
 		case c == nil:
-		case incident.Unverified(harm):
+		case incident.IsUnverified(harm):
 			on := debounce{credit: unverifiedAfter, since: c.since, on: true}
 			c.verification = verification{lastUnverified: now, listed: on, paged: on, finding: harm}
 		default:
@@ -413,7 +413,7 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 
 // samplesMayPredate reports whether the samples may still show a drop in the baseline traffic that
 // the rules have since ended. Under a rate limit, senders need longer to recover.
-func (e *harmEvidence) samplesMayPredate(rules *impact.Acting) bool {
+func (e *harmEvidence) samplesMayPredate(rules *impact.ActiveRules) bool {
 	if _, load := e.utilization(); e.Limited && load >= fullUseUtilization && e.fitsStatedCapacity() {
 		// The limit is sized for the configured capacity.
 		return e.From.Before(rules.Since.Add(checkInterval))

@@ -390,7 +390,7 @@ func TestFailingHarmCheckIsReported(t *testing.T) {
 			t.Helper()
 			w.withLock(func() { w.storeHangs = hangs })
 			w.wait(period)
-			if why := w.incidents.Unchecked(); (why != "") != reported {
+			if why := w.incidents.HarmCheckFailure(); (why != "") != reported {
 				t.Fatalf("after %v with a hung store = %v: HarmCheckFailure() = %q, want non-empty = %t", period, hangs, why, reported)
 			}
 		}

@@ -50,7 +50,7 @@ func (h *harmCheck) updateLineHistory(id inventory.CustomerID, surging bool, now
 	case end.Sub(m.intervalEnd) > load.GetInterval().AsDuration()/2:
 		// This reading has not been added yet.
 		m.intervalStart = end.Add(-load.GetInterval().AsDuration())
-		discards := func(r signature.Rule) bool { return !impact.Limits(r) }
+		discards := func(r signature.Rule) bool { return !impact.IsRateLimit(r) }
 		rulesChanged := c != nil && c.rules != nil && c.rules.Since.After(m.intervalStart)
 		newDiscards := rulesChanged && slices.ContainsFunc(c.rules.Rules.Rules, discards)
 		if newDiscards && m.port.Saturated == 0 {
@@ -92,7 +92,7 @@ func (e *harmEvidence) addLineMeasurements(m *lineHistory, probes congestion.Pro
 	if e.Pulses { // The mean load of a pulsing flood does not show the capacity.
 		e.lineHistory.port.Saturated = 0
 	}
-	*capacity = e.lineHistory.port.Corrects(*capacity)
+	*capacity = e.lineHistory.port.CorrectedCapacity(*capacity)
 	lossless := m.port.Counted && m.port.Discards == 0
 	if lossless && e.UsualTCP && m.port.Exceeds(*capacity) {
 		*capacity = m.port.Speed
@@ -145,7 +145,7 @@ func (e *harmEvidence) assessLine() *congestion.Assessment {
 // assessLineWithLoad assesses the state of the line, assuming that the given rate of anomalous
 // traffic (in bits per second) reaches it.
 func (e *harmEvidence) assessLineWithLoad(unusual float64) *congestion.Assessment {
-	return new(congestion.Judge(congestion.Evidence{
+	return new(congestion.Assess(congestion.Evidence{
 		Probes: e.probes, Port: e.lineHistory.port, Usual: e.baselineState(), Carried: e.lineHistory.peak.Carried(), Stated: e.line.Capacity.Bits,
 		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
 	}))
@@ -185,18 +185,18 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	if customer, ok := s.Customer(c.id); ok {
 		e.line = impact.CustomerVictim(s, customer).Line()
 	}
-	assessment := congestion.Judge(congestion.Evidence{Probes: e.probes, Port: e.lineHistory.port, Stated: e.line.Capacity.Bits})
+	assessment := congestion.Assess(congestion.Evidence{Probes: e.probes, Port: e.lineHistory.port, Stated: e.line.Capacity.Bits})
 	c.withoutFlows = &assessment
 	text := ""
 	switch {
-	case assessment.Measures(congestion.Down):
+	case assessment.MeasuredAs(congestion.Down):
 		text = downUnderAttackText
-	case assessment.Measures(congestion.Congested):
+	case assessment.MeasuredAs(congestion.Congested):
 		text = e.describeCongestion() + " during an attack"
 	}
 	fails := text != "" && (h.hasRulesAgainstAttack(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
 	lasts := c.lineFails.set(fails, now)
-	recovered := c.lineClear.set(assessment.Measures(congestion.Clear), now)
+	recovered := c.lineClear.set(assessment.MeasuredAs(congestion.Clear), now)
 	noActiveHarm := c.harm == nil || c.harm.GetRecovering()
 	switch {
 	case fails && lasts && noActiveHarm:

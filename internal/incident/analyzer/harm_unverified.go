@@ -60,7 +60,7 @@ func (e *harmEvidence) fitsStatedCapacity() bool {
 // customer without a configured one.
 func (e *harmEvidence) exceedsAssumedCapacity() bool {
 	unknown := signature.Bottleneck{Usual: e.Usual}
-	return e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
+	return e.Unusual.Plus(e.Kept).Wire() > unknown.WithAssumedCapacity().Capacity.Bits
 }
 
 // isUnverified reports whether no measurement shows the customer to be online although its load is
@@ -168,7 +168,7 @@ func (c *suspect) applyMark(in *pb.Incident) {
 	if in.GetMark().GetNotAnAttack() && !predatesPage {
 		recorded := max(in.GetHarm().GetUnusualBitsPerSecond(), in.GetPeakBitsPerSecond())
 		v.dismissed.load = cmp.Or(v.finding.GetUnusualBitsPerSecond(), recorded)
-		v.dismissed.targets = incident.Prefixes(append([]string{in.GetHarm().GetTarget()}, in.GetTargets()...))
+		v.dismissed.targets = incident.ParsePrefixes(append([]string{in.GetHarm().GetTarget()}, in.GetTargets()...))
 		v.paged = debounce{}
 		v.finding = nil
 	}
@@ -225,7 +225,7 @@ func (h *harmCheck) unconfirmedReason(v *victim, m *impact.Measurement) string {
 	verified := c.verification.lastVerified
 	verifiedUnderLimit := verified.Sub(v.limitedSince) >= minHarmDuration && c.lastChecked.Sub(verified) < unverifiedAfter
 	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.lastChecked.After(v.rules.Since))
-	measuredClear := c.health == incident.Online && c.assessment.Measures(congestion.Clear) && c.lastChecked.Sub(v.limitedSince) >= checkInterval
+	measuredClear := c.health == incident.Online && c.assessment.MeasuredAs(congestion.Clear) && c.lastChecked.Sub(v.limitedSince) >= checkInterval
 	switch {
 	case measuredClear && !c.seemsLow:
 		return ""

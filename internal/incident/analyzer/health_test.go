@@ -20,7 +20,7 @@ import (
 func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.Incident {
 	w.t.Helper()
 	w.wait(after)
-	in := incident.Shown(w.incident())
+	in := incident.ForDisplay(w.incident())
 	if in.GetStatus() != status {
 		w.t.Fatalf("incident status = %s, want %s; assessment: %v", in.GetStatus(), status, in.GetAssessment())
 	}
@@ -70,7 +70,7 @@ func withoutRuleOnEdge1(t *testing.T, exporter netip.Addr, tcpLoss float64) *tes
 	w.setFloodWithTCPLoss(tcpLoss, spoofedFlood(2))
 	w.report(host, 2)
 	w.startMitigation(host, chargen, discard)
-	w.incidents.SetLacking(incident.Lacking{1: {"edge1": time.Now().Add(-time.Hour)}}, time.Now())
+	w.incidents.SetMissingRules(incident.Lacking{1: {"edge1": time.Now().Add(-time.Hour)}}, time.Now())
 	return w
 }
 
@@ -107,7 +107,7 @@ func TestIncidentPeriodFollowsTrafficNotReports(t *testing.T) {
 		end := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalEnd}
 		w.incidents.Add(w.State(), &end, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
 		w.wait(5 * time.Second)
-		if rows := w.incidents.AllRows(w.State(), "", time.Now()); len(rows) > 0 || len(w.incidents.Harms()) == 0 {
+		if rows := w.incidents.AllMergedAttacks(w.State(), "", time.Now()); len(rows) > 0 || len(w.incidents.Harms()) == 0 {
 			t.Errorf("after the end signal: findings = %v, attacks = %v; want a finding and no attack", w.incidents.Harms(), rows)
 		}
 		in := w.waitAndCheckStatus(3*time.Minute, incident.Over)
@@ -247,7 +247,7 @@ func TestTransferIsNotHarmDespiteOldManualRule(t *testing.T) {
 		w.startMitigation(host, chargen, discard)
 		w.wait(10 * time.Minute)
 		w.setFlood(bulkTransfer(6, 0.9))
-		surge := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalStart, Targets: incident.Prefixes([]string{host}), BitsPerSecond: 9e8}
+		surge := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalStart, Targets: incident.ParsePrefixes([]string{host}), BitsPerSecond: 9e8}
 		w.incidents.Add(w.State(), &surge, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{Doubtful: true})
 		w.wait(20 * time.Second)
 		w.withLock(func() { w.storeHangs = true })

@@ -97,13 +97,13 @@ func NewLimiter(now func() time.Time, log *slog.Logger) *Limiter {
 // the failure. It returns as soon as ctx is done, but the slot stays occupied until query returns.
 // A store on a hung disk may never return, so this limits the leaked goroutines to the number of
 // slots.
-func Ask[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, unknown string) {
-	value, _, unknown = AskWithCause(ctx, l, query)
+func RunQuery[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, unknown string) {
+	value, _, unknown = RunQueryWithCause(ctx, l, query)
 	return value, unknown
 }
 
 // RunQueryWithCause is like RunQuery, but also classifies the failure.
-func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, cause incident.MissingCause, unknown string) {
+func RunQueryWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, cause incident.MissingCause, unknown string) {
 	if l.isBackingOff() {
 		return nil, incident.StoreSilent, NoAnswer
 	}

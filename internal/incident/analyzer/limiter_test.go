@@ -21,7 +21,7 @@ func TestRunQueryBoundsCallsToHungStore(t *testing.T) {
 		for range 3 * maxConcurrentQueries {
 			start := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, unknown := Ask(ctx, a, func() (*impact.Traffic, error) {
+			_, unknown := RunQuery(ctx, a, func() (*impact.Traffic, error) {
 				calls.Add(1)
 				<-release
 				return nil, context.Canceled
@@ -37,7 +37,7 @@ func TestRunQueryBoundsCallsToHungStore(t *testing.T) {
 		}
 		close(release)
 		synctest.Wait()
-		if _, unknown := Ask(t.Context(), a, func() (*impact.Traffic, error) { return &impact.Traffic{}, nil }); unknown != "" {
+		if _, unknown := RunQuery(t.Context(), a, func() (*impact.Traffic, error) { return &impact.Traffic{}, nil }); unknown != "" {
 			t.Errorf("RunQuery() after the store has recovered gave %q, want no failure", unknown)
 		}
 	})

@@ -115,7 +115,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 			harming[a.Effect.HarmedBy] = true
 		}
 	}
-	for _, m := range c.store.Unreported(s, attacks) {
+	for _, m := range c.store.UnreportedMitigations(s, attacks) {
 		e := c.store.Effects().OfMitigation(m.ID)
 		if collect(m.Customer, m.Targets, m.ID, e); e.Leaks {
 			leaking[m.ID] = true
@@ -127,7 +127,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	var harmed, unverified int
 	for _, h := range c.store.Harms() {
-		if incident.Unverified(h) {
+		if incident.IsUnverified(h) {
 			unverified++
 			continue
 		}
@@ -142,7 +142,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	counts[c.failing] = 0
-	if c.store.Unchecked() != "" {
+	if c.store.HarmCheckFailure() != "" {
 		counts[c.failing] = 1
 	}
 	for desc, n := range counts {

@@ -214,9 +214,9 @@ func TestRefinerAvoidsLengthAfterContradiction(t *testing.T) {
 		if !doubtful() {
 			w.t.Fatalf("signal before the contradiction = %+v, want a signature with a packet length or TCP flags", w.latest.Load())
 		}
-		w.incidents.Publish(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
+		w.incidents.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "fnm", ID: "a"}: {Contradiction: "routers count nothing"}}})
 		w.advance(6)
-		w.incidents.Publish(incident.Effects{})
+		w.incidents.PublishEffects(incident.Effects{})
 		w.advance(10)
 		if doubtful() {
 			w.t.Errorf("signal after the contradiction = %+v, want no signature with a packet length or TCP flags", w.latest.Load())

@@ -27,7 +27,7 @@ type victim struct {
 	// since is the time before which the baseline is sampled.
 	since   time.Time
 	session *impact.Session
-	rules   *impact.Acting
+	rules   *impact.ActiveRules
 	// limitedSince is the time since which the rules have included a rate limit. It is zero if they
 	// include none.
 	limitedSince time.Time
@@ -146,7 +146,7 @@ func (w *watcher) syncVictims(s *policy.State, now time.Time) {
 		w.deps.Scheduler.touchSession(key, now)
 		v.Victim = one
 		v.rank = rank
-		v.largeThreshold = incident.Large(s, one.Customer)
+		v.largeThreshold = incident.LargeAttackThreshold(s, one.Customer)
 		v.reported = signature.Rate{}
 		for _, row := range one.Rows {
 			v.reported = maxRate(v.reported, signature.Rate{Bits: row.Bits, Packets: row.Packets})
@@ -220,7 +220,7 @@ func (w *watcher) syncRules(s *policy.State, now time.Time) {
 		next.Since = now
 		v.rules = next
 		v.limitedSince = cmp.Or(v.limitedSince, now)
-		if !slices.ContainsFunc(next.Rules.Rules, impact.Limits) {
+		if !slices.ContainsFunc(next.Rules.Rules, impact.IsRateLimit) {
 			v.limitedSince = time.Time{}
 		}
 		v.contradicted = latch{}

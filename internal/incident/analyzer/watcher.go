@@ -65,14 +65,14 @@ type Deps struct {
 // deliveredMitigations returns the customer's announced mitigations that routers receive.
 func (d *Deps) deliveredMitigations(s *policy.State, customer inventory.CustomerID) []*policy.Mitigation {
 	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *policy.Mitigation) bool {
-		return !m.Announced() || !d.Incidents.Reached(m.ID)
+		return !m.Announced() || !d.Incidents.ReachesRouters(m.ID)
 	})
 }
 
 // activeRulesFor is like impact.ActiveRulesFor, but also records which routers lack the rules. Flow
 // exporters are matched to routers by address.
-func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.Acting {
-	out := impact.ActingOn(s, mitigations, targets)
+func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.ActiveRules {
+	out := impact.ActiveRulesFor(s, mitigations, targets)
 	out.Lacking = map[impact.RuleAt]bool{}
 	for id := range out.Deliberate {
 		for _, name := range d.Incidents.RoutersWithout(id) {
@@ -169,7 +169,7 @@ func (w *watcher) publishEffects(now time.Time) {
 	same := w.published.Others != nil && w.published.Others.NoAttack == next.Others.NoAttack
 	if !same || !maps.Equal(next.Attacks, w.published.Attacks) || !maps.Equal(next.Mitigations, w.published.Mitigations) {
 		w.published = next
-		w.deps.Incidents.Publish(next)
+		w.deps.Incidents.PublishEffects(next)
 	}
 }
 
@@ -179,7 +179,7 @@ type measurement struct {
 	victim  *impact.Victim
 	// official is true if the targets are official addresses, on which a mitigation can act.
 	official bool
-	rules    *impact.Acting
+	rules    *impact.ActiveRules
 	began    time.Time
 	// chartFrom is the start of the chart to query. It is zero unless the attack is to be described
 	// too, in which case customerRules holds the rules on the customer's whole address space.
@@ -288,7 +288,7 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 	v.effect.Line = incident.LineProto(assessment)
 	w.addHealth(v, now)
 	if err == nil && m.official && m.MayBypass {
-		v.effect.DoubtIngress()
+		v.effect.MarkIngressUnknown()
 	}
 }
 

@@ -109,7 +109,7 @@ func readExport(r io.Reader, visit func(*pb.HistoryEntry) error) error {
 
 // CountExported returns the number of incidents in an export, and clauses that explain why the
 // export is incomplete, if it is.
-func Count(export io.Reader) (incidents int, missing []string, err error) {
+func CountExported(export io.Reader) (incidents int, missing []string, err error) {
 	err = readExport(export, func(e *pb.HistoryEntry) error {
 		if e.GetIncident() != nil {
 			incidents++

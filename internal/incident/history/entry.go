@@ -81,11 +81,11 @@ func newIndexEntry(sequence uint64, e *pb.HistoryEntry) (indexEntry, error) {
 	return appendChecksum(out), err
 }
 
-func targetsOf(in *pb.Incident) []netip.Prefix { return incident.Prefixes(in.GetTargets()) }
+func targetsOf(in *pb.Incident) []netip.Prefix { return incident.ParsePrefixes(in.GetTargets()) }
 
 // overviewOf returns a consolidated copy of an incident without its details, or nil if in is nil.
 func overviewOf(in *pb.Incident) *pb.Incident {
-	brief := incident.Present(nil, proto.CloneOf(in))
+	brief := incident.Consolidate(nil, proto.CloneOf(in))
 	if brief != nil {
 		incident.StripDetails(brief)
 	}

@@ -74,7 +74,7 @@ func storeIncidents(t testing.TB, h *History, n int, period time.Duration) []*pb
 	var entries []*pb.HistoryEntry
 	for i := range n {
 		all = append(all, endedIncident(i, time.Hour+period/time.Duration(n)*time.Duration(i)))
-		entries = append(entries, incident.Entry(all[i]))
+		entries = append(entries, incident.NewHistoryEntry(all[i]))
 	}
 	must(t, h.storeEntries(entries))
 	return all
@@ -160,7 +160,7 @@ func TestSourcesAndIncidentsExpireOnSchedule(t *testing.T) {
 		h = openHistory(t, dir, today.Add(row.days*day))
 		must(t, h.Expire())
 		// The copy may come from a node that was down, or from a backup.
-		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
+		must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 		got := h.Incident(in.GetId(), true)
 		if (got != nil) != row.kept || strings.Contains(got.String(), sourceAddress) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: incident = %v, Missing() = %q; want kept = %t, sources = %t, and Missing empty only if kept",
@@ -177,7 +177,7 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 	b := openHistory(t, t.TempDir(), today)
 	want := storeIncidents(t, a, 2000, 20*day) // These need more than one response.
 	want[0].Followed = durationpb.New(time.Hour)
-	must(t, b.storeEntries([]*pb.HistoryEntry{incident.Entry(want[0])}))
+	must(t, b.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(want[0])}))
 	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
 	must(t, a.Mark(want[0].GetId(), want[0].GetMark()))
 	for range 2 {
@@ -192,7 +192,7 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 
 	replaced := openHistory(t, t.TempDir(), today)
 	want = append(want, endedIncident(0, 25*day))
-	must(t, replaced.storeEntries([]*pb.HistoryEntry{incident.Entry(want[len(want)-1])}))
+	must(t, replaced.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(want[len(want)-1])}))
 	pullAll(t, a, replaced) // This pull starts with the cursor of the node that was replaced.
 	pullAll(t, replaced, a)
 	checkSameIncidents(t, want, allIncidents(a))
@@ -206,10 +206,10 @@ func TestExportAndImport(t *testing.T) {
 	must(t, h.storeEntries([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
 	var whole, cut bytes.Buffer
 	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
-	if n, missing, err := Count(bytes.NewReader(whole.Bytes())); n != len(want) || missing != nil || err != nil {
+	if n, missing, err := CountExported(bytes.NewReader(whole.Bytes())); n != len(want) || missing != nil || err != nil {
 		t.Errorf("CountExported(full export) = %d, %q, %v; want %d, nothing missing and no error", n, missing, err, len(want))
 	}
-	if _, missing, err := Count(bytes.NewReader(cut.Bytes())); missing == nil || err != nil {
+	if _, missing, err := CountExported(bytes.NewReader(cut.Bytes())); missing == nil || err != nil {
 		t.Errorf("CountExported(truncated export): missing = %q, error %v; want a reason and no error", missing, err)
 	}
 	restored := openHistory(t, t.TempDir(), today)
@@ -305,7 +305,7 @@ func TestIncidentIsKeptUntilDiskIsWritable(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "not yet")
 	h := openHistory(t, dir, today)
 	in := endedIncident(0, time.Minute)
-	h.deps.Incidents.Resume(incident.Entry(in), today)
+	h.deps.Incidents.Resume(incident.NewHistoryEntry(in), today)
 	// The incident leaves the in-memory store.
 	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour))
 	h.Save(false)
@@ -368,7 +368,7 @@ func BenchmarkList(b *testing.B) {
 
 func TestMissingReportsPeriodBeforeFirstRecord(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(endedIncident(0, 7*day))}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
 		if got := h.Missing(today.Add(-ago)); !slices.Equal(got, want) {
 			t.Errorf("Missing(%s ago) = %q, want %q", ago, got, want)
@@ -443,7 +443,7 @@ func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
 	survey := endedIncident(0, day)
 	survey.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
 	survey.Attacks = []*pb.AttackSummary{{Attack: &pb.Attack{Targets: survey.GetTargets(), FirstReported: survey.GetBegan()}, Ended: survey.GetEnded()}}
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(survey)}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(survey)}))
 	for i, want := range []int{1, 2} { // The first pass sets the mark, and the second undoes it.
 		must(t, h.Mark(survey.GetId(), &pb.IncidentMark{NotAnAttack: i == 0, At: &timestamppb.Timestamp{Seconds: int64(i)}}))
 		in := endedIncident(0, time.Hour)
@@ -460,7 +460,7 @@ func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
 
 func TestRunningNodePurgesExpiredSourcesWithinADay(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(endedIncident(0, DefaultKeepSources-time.Minute))}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, DefaultKeepSources-time.Minute))}))
 	for after := time.Duration(0); after < day; after += expireInterval {
 		h.deps.Now = func() time.Time { return today.Add(after) }
 		must(t, h.Expire())
@@ -480,7 +480,7 @@ func TestLegitimateSendersAreWithheldWithoutMark(t *testing.T) {
 		earlier.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: earlier.GetEnded()}
 		survey := &pb.Attack{Targets: earlier.GetTargets(), FirstReported: earlier.GetBegan(), Mitigations: earlier.GetFalseAlarms(), WhyCode: earlier.GetWhyCode()}
 		earlier.Attacks = append(earlier.Attacks, &pb.AttackSummary{Attack: survey, Ended: earlier.GetEnded()})
-		must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(earlier)}))
+		must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(earlier)}))
 		in := endedIncident(0, time.Hour)
 		in.Sources.Sources = nil
 		for _, address := range []string{"192.0.2.1", sourceAddress} {

@@ -158,7 +158,7 @@ func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 		summaries = append(summaries, s)
 	}
 	for _, in := range incident.FromSummaries(summaries) {
-		entries = append(entries, incident.Entry(in))
+		entries = append(entries, incident.NewHistoryEntry(in))
 	}
 	return entries, damaged
 }
@@ -192,7 +192,7 @@ func ratio(a, b float64) *float64 {
 	if b <= 0 {
 		return nil
 	}
-	return incident.FigureProto(a / b)
+	return incident.OptionalFloat(a / b)
 }
 
 func (old *oldHistory) proto() *pb.MitigationHistory {
@@ -203,7 +203,7 @@ func (old *oldHistory) proto() *pb.MitigationHistory {
 	timeOf := func(step uint32) *timestamppb.Timestamp {
 		return &timestamppb.Timestamp{Seconds: int64(step) * int64(incident.Step/time.Second)}
 	}
-	figure := incident.FigureProto
+	figure := incident.OptionalFloat
 	traffic := &pb.GetTrafficResponse{
 		Start: timeOf(old.First), Step: durationpb.New(time.Duration(old.Width) * incident.Step), Estimated: old.Estimated,
 		Summary: &pb.TrafficSummary{

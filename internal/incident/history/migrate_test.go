@@ -70,7 +70,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	entries, _ := readSummaries(data)
 	want := entries[0].GetIncident()
 	h := openHistory(t, dir, today)
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(overviewOf(want))}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(overviewOf(want))}))
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
 	}))
@@ -80,7 +80,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	h = openHistory(t, dir, today)
 	reopened := overviewOf(want) // A mitigation that is still active reopens the incident.
 	reopened.Ended = timestamppb.New(today)
-	h.deps.Incidents.Resume(incident.Entry(reopened), today)
+	h.deps.Incidents.Resume(incident.NewHistoryEntry(reopened), today)
 	got := h.Incident(want.GetId(), false)
 	checkSameIncidents(t, []*pb.Incident{{Attacks: want.GetAttacks()}}, []*pb.Incident{{Attacks: got.GetAttacks()}})
 }
@@ -96,7 +96,7 @@ func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 		}})
 	}
 	in := incident.FromSummaries(summaries)[0]
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 	return in.GetId()
 }
 

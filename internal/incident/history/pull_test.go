@@ -113,7 +113,7 @@ func (c *cluster) storeRandomIncident(i int) string {
 		Ended: in.GetEnded(), Sampled: &timestamppb.Timestamp{Seconds: c.Int64N(1000)},
 		Attack: &pb.Attack{AttackId: target, Targets: in.GetTargets(), FirstReported: in.GetBegan(), PeakBitsPerSecond: c.Float64()},
 	}}
-	must(c.t, c.nodes[i].storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
+	must(c.t, c.nodes[i].storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 	return in.GetId()
 }
 
@@ -275,7 +275,7 @@ func TestMissingReportsUnreachablePeers(t *testing.T) {
 	checkMissing(t, h, "no contact with 2 since 2027-01-02T03:05:00Z,")
 	var backup bytes.Buffer
 	must(t, h.Export(&backup, math.MaxInt))
-	if _, missing, err := Count(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {
+	if _, missing, err := CountExported(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {
 		t.Errorf("CountExported(backup): missing = %q, error %v; want %q and no error", missing, err, h.Missing(time.Time{}))
 	}
 	h.RemovePeer("2")
@@ -303,7 +303,7 @@ func TestCopiedDoesNotFireWithUnsavedChanges(t *testing.T) {
 	in := endedIncident(0, time.Minute)
 	c.storeRandomIncident(0)
 	// The entry stays pending, as on a full disk.
-	c.nodes[0].pending[in.GetId()] = incident.Entry(in)
+	c.nodes[0].pending[in.GetId()] = incident.NewHistoryEntry(in)
 	copied := c.nodes[0].Copied()
 	c.syncAll()
 	select {

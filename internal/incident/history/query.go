@@ -44,7 +44,7 @@ func (f *Filter) overlapsPeriod(began, ended, closed *timestamppb.Timestamp) boo
 }
 
 func (f *Filter) matchesAnyTarget(targets []string) bool {
-	return !f.Target.IsValid() || slices.ContainsFunc(incident.Prefixes(targets), f.Target.Overlaps)
+	return !f.Target.IsValid() || slices.ContainsFunc(incident.ParsePrefixes(targets), f.Target.Overlaps)
 }
 
 func (f *Filter) matchesIncident(in *pb.Incident) bool {
@@ -133,7 +133,7 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 // node's own record with those copied from other nodes. For the ID of a duplicate, it returns the
 // original incident.
 func (h *History) Incident(id string, withSources bool) *pb.Incident {
-	in := incident.Present(h.deps.Incidents.Incident(id, withSources), h.loadEntry([]byte(id), withSources).GetIncident())
+	in := incident.Consolidate(h.deps.Incidents.Incident(id, withSources), h.loadEntry([]byte(id), withSources).GetIncident())
 	if isDuplicate(in) {
 		return h.Incident(in.GetDuplicateOf(), withSources)
 	}

@@ -56,7 +56,7 @@ func (h *History) review(s *policy.State) {
 				continue
 			}
 			incident.AddFalseAlarm(in, h.Incident(id, false).GetAttacks(), m)
-			err = errors.Join(err, h.storeEntries([]*pb.HistoryEntry{incident.Entry(in)}))
+			err = errors.Join(err, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 		}
 	}
 	if err != nil { // Retry later. Save reports any problem with the file.
@@ -82,12 +82,12 @@ func (h *History) findReviewCandidates(s *policy.State, since time.Time) (overla
 			if len(incident.NewFalseAlarms(s, in)) > 0 && in.GetDuplicateOf() == "" {
 				falseAlarmIDs = append(falseAlarmIDs, in.GetId())
 			}
-			earlier := longest[incident.Subject(in)]
+			earlier := longest[incident.IncidentKeyString(in)]
 			if earlier != nil && !in.GetBegan().AsTime().After(earlier.GetEnded().AsTime()) {
 				overlapping = append(overlapping, [2]string{in.GetId(), earlier.GetId()})
 			}
 			if in.GetEnded().AsTime().After(earlier.GetEnded().AsTime()) {
-				longest[incident.Subject(in)] = &pb.Incident{Id: in.GetId(), Ended: in.GetEnded()}
+				longest[incident.IncidentKeyString(in)] = &pb.Incident{Id: in.GetId(), Ended: in.GetEnded()}
 			}
 		}
 		return nil
@@ -103,7 +103,7 @@ func (h *History) mergeDuplicate(id, earlierID string) error {
 		return nil
 	}
 	if in.GetDuplicateOf() == "" {
-		if !incident.Duplicates(in, h.loadEntry([]byte(earlierID), false).GetIncident()) {
+		if !incident.IsDuplicateOf(in, h.loadEntry([]byte(earlierID), false).GetIncident()) {
 			return nil
 		}
 		in.DuplicateOf = earlierID
@@ -112,5 +112,5 @@ func (h *History) mergeDuplicate(id, earlierID string) error {
 	moved.Id = in.GetDuplicateOf()
 	moved.DuplicateOf = ""
 	moved.Mark = nil // The mark does not apply to the other attacks of the earlier incident.
-	return h.storeEntries([]*pb.HistoryEntry{incident.Entry(moved), incident.Entry(in)})
+	return h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(moved), incident.NewHistoryEntry(in)})
 }

@@ -41,7 +41,7 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 			if e.GetIncident() != nil && req.GetSince() == nil {
 				// An older node cannot consolidate incidents, and would show each version of an
 				// attack.
-				e = incident.Entry(incident.Present(nil, e.GetIncident()))
+				e = incident.NewHistoryEntry(incident.Consolidate(nil, e.GetIncident()))
 			}
 			if e != nil && !entryEndTime(e).Before(since) {
 				out.Entries = append(out.Entries, e)

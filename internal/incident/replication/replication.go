@@ -34,7 +34,7 @@ const (
 func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 	var out []*pb.ShareTrafficRequest
 	next := func() *pb.ShareTrafficRequest {
-		out = append(out, &pb.ShareTrafficRequest{At: incident.TimeProto(u.At), Whole: u.Whole})
+		out = append(out, &pb.ShareTrafficRequest{At: incident.TimeProto(u.At), Whole: u.Full})
 		return out[len(out)-1]
 	}
 	first := next()
@@ -48,7 +48,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 		first.IncidentPages[key] = name.PagedFor
 	}
 	first.Harmed = u.Harms
-	first.Unchecked = u.Unchecked
+	first.Unchecked = u.HarmCheckFailure
 	for _, k := range u.Ended {
 		first.Ended = append(first.Ended, &pb.Attack{Source: k.Source, AttackId: k.ID})
 	}
@@ -64,7 +64,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 	for some := range slices.Chunk(u.Attacks, maxItemsPerMessage) {
 		r := next()
 		for _, report := range some {
-			one := report.Shared()
+			one := report.ReplicationProto()
 			if e := u.Effects.Attacks[report.Key]; e != nil {
 				one.Attack.Effect = e.Proto()
 			}
@@ -79,7 +79,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 		}
 	}
 	var lacking []*pb.UnreachedMitigation
-	for id, routers := range u.Lacking {
+	for id, routers := range u.MissingRules {
 		for name, since := range routers {
 			lacking = append(lacking, &pb.UnreachedMitigation{Mitigation: uint64(id), Router: name, Since: incident.TimeProto(since)})
 		}
@@ -114,20 +114,20 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 		return fmt.Errorf("cannot accept more than %d attacks", incident.MaxAttacks)
 	}
 	u.At = r.GetAt().AsTime()
-	u.Whole = r.GetWhole()
+	u.Full = r.GetWhole()
 	u.Harms = append(u.Harms, r.GetHarmed()...)
-	u.Unchecked = cmp.Or(u.Unchecked, r.GetUnchecked())
+	u.HarmCheckFailure = cmp.Or(u.HarmCheckFailure, r.GetUnchecked())
 	if r.GetNamesIncidents() {
-		u.Incidents = map[string]incident.Name{}
+		u.Incidents = map[string]incident.Identity{}
 		for key, id := range r.GetIncidents() {
-			u.Incidents[key] = incident.Name{ID: id, Group: r.GetIncidentGroups()[key], PagedFor: r.GetIncidentPages()[key]}
+			u.Incidents[key] = incident.Identity{ID: id, Group: r.GetIncidentGroups()[key], PagedFor: r.GetIncidentPages()[key]}
 		}
 	}
 	for _, k := range r.GetEnded() {
 		u.Ended = append(u.Ended, incident.Key{Source: k.GetSource(), ID: k.GetAttackId()})
 	}
 	for _, in := range r.GetAttacks() {
-		report, err := incident.ReportFrom(in)
+		report, err := incident.SignalRecordFrom(in)
 		if err != nil {
 			return err
 		}
@@ -143,10 +143,10 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 		u.Unreached[policy.MitigationID(in.GetMitigation())] = incident.Unreached{Since: incident.TimeFrom(in.GetSince()), Why: in.GetWhy()}
 	}
 	for _, in := range r.GetLacking() {
-		if u.Lacking == nil {
-			u.Lacking = incident.Lacking{}
+		if u.MissingRules == nil {
+			u.MissingRules = incident.Lacking{}
 		}
-		u.Lacking.Add(policy.MitigationID(in.GetMitigation()), in.GetRouter(), incident.TimeFrom(in.GetSince()))
+		u.MissingRules.Add(policy.MitigationID(in.GetMitigation()), in.GetRouter(), incident.TimeFrom(in.GetSince()))
 	}
 	for _, sum := range r.GetSums() {
 		u.Sums = append(u.Sums, incident.Sum{
@@ -161,7 +161,7 @@ func decodeEffects(to *incident.Effects, r *pb.ShareTrafficRequest) error {
 	if r.GetEffectUnknown() != "" {
 		*to = incident.Effects{
 			Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{},
-			Others: incident.Awaited(r.GetEffectUnknown()),
+			Others: incident.DefaultEffect(r.GetEffectUnknown()),
 		}
 	}
 	if to.Others == nil {

@@ -30,7 +30,7 @@ func TestEncodeAndDecode(t *testing.T) {
 		Measured: now, Customer: "uni-a", Link: netip.MustParsePrefix("100.64.0.0/30"),
 		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected, Text: "it is a link"}, Mitigation: 7, Omitted: "one"},
 	}
-	whole := incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1", PagedFor: 2}}, Whole: true, Sums: []incident.Sum{
+	whole := incident.Update{At: now, Incidents: map[string]incident.Identity{"1 uni-a ": {ID: "I2", Group: "I1", PagedFor: 2}}, Full: true, Sums: []incident.Sum{
 		{Mitigation: 7, Customer: "uni-a", Point: incident.Point{Arrives: 42e9, Through: 0}, Estimated: true}, {Customer: "uni-b", Point: incident.Point{Arrives: incident.Unknown, Through: incident.Unknown}},
 	}}
 	effect := &incident.Effect{
@@ -50,7 +50,7 @@ func TestEncodeAndDecode(t *testing.T) {
 		messages int
 	}{
 		{"empty update", incident.Update{At: now}, 1},
-		{"incremental update", incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.SignalRecord{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
+		{"incremental update", incident.Update{At: now, Incidents: map[string]incident.Identity{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.SignalRecord{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
 		{"full update", whole, 5},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -28,7 +28,7 @@ func (d *demo) reportAttack(ctx context.Context, a *attack, sessions int) (*pb.M
 	// retry is then merged into that mitigation.
 	mitigated := v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED || a.retried && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MERGED
 	if err := d.screen.check(mitigated && a.mitigation != "", "%s %s, %s after the signal: %s",
-		output.VerdictWord(v.GetKind()), a.mitigation, formatMillis(a.verdictAt.Sub(a.sentAt)), v.GetText()); err != nil {
+		output.VerdictName(v.GetKind()), a.mitigation, formatMillis(a.verdictAt.Sub(a.sentAt)), v.GetText()); err != nil {
 		return nil, nil, err
 	}
 	d.attacks = append(d.attacks, *a)
@@ -92,7 +92,7 @@ func (d *demo) runLinkAttack(ctx context.Context) error {
 	d.screen.printFact("Signal link-1: dns_amplification toward 203.0.113.5, an address of the link.")
 	link := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: udp, HasPorts: true, SrcPort: 53, DstPort: 40000, Length: 1400}
 	acted, _ := d.countMatchedAddresses(netip.MustParsePrefix("203.0.113.4/30"), link)
-	if err := d.screen.check(v.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED && acted == 0, "%s (%s): %s", output.VerdictWord(v.GetKind()), v.GetCode(), v.GetText()); err != nil {
+	if err := d.screen.check(v.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED && acted == 0, "%s (%s): %s", output.VerdictName(v.GetKind()), v.GetCode(), v.GetText()); err != nil {
 		return err
 	}
 	_, err = d.detector.reportEnd(ctx, a)
@@ -118,7 +118,7 @@ func (d *demo) runCarpetBombing(ctx context.Context) error {
 	}
 	var exempt []string
 	for _, e := range m.GetExempt() {
-		exempt = append(exempt, output.Exemption(e))
+		exempt = append(exempt, output.DescribeExemption(e))
 	}
 	d.screen.printFact("Exempt: %s.", joinWithCommas(exempt))
 	if m.GetRatePerRule() != "" {
@@ -164,7 +164,7 @@ func (d *demo) endReportedAttacks(ctx context.Context) error {
 			return err
 		}
 		// waitWithdrawn checks the router below.
-		d.screen.printFact("%s: %s", output.VerdictWord(v.GetKind()), v.GetText())
+		d.screen.printFact("%s: %s", output.VerdictName(v.GetKind()), v.GetText())
 	}
 	for _, id := range d.manualIDs {
 		r, err := d.operator.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "demo-withdraw-" + id, Reason: "demo is over", Id: id})

@@ -163,7 +163,7 @@ func (d *demo) waitReady(ctx context.Context, m *member) error {
 
 // waitWithdrawn waits until the router's table contains none of the given rules.
 func (d *demo) waitWithdrawn(ctx context.Context, keys []flowspec.Key) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("the router still has rules %s after their mitigations ended", output.Short(waitTimeout)))
+	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("the router still has rules %s after their mitigations ended", output.FormatDuration(waitTimeout)))
 	defer cancel()
 	return d.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return !slices.ContainsFunc(keys, t.Has) })
 }

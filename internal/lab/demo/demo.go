@@ -169,7 +169,7 @@ func chapters() []chapter {
 func (d *demo) connect() error {
 	var err error
 	to := func(r auth.Role) client.Config {
-		return client.Config{Servers: d.lab.servers(), TLSDir: d.lab.tlsDir(r), Patience: waitTimeout}
+		return client.Config{Servers: d.lab.servers(), TLSDir: d.lab.tlsDir(r), RetryFor: waitTimeout}
 	}
 	if d.admin, err = client.New(to(auth.Admin)); err != nil {
 		return err

@@ -34,7 +34,7 @@ type attack struct {
 }
 
 func newDetector(ctx context.Context, node *member, tlsDir string) (*detector, error) {
-	c, err := client.New(client.Config{Servers: []string{node.API}, TLSDir: tlsDir, Patience: waitTimeout})
+	c, err := client.New(client.Config{Servers: []string{node.API}, TLSDir: tlsDir, RetryFor: waitTimeout})
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func waitUntil(ctx context.Context, description string, done func(context.Contex
 // poll calls done at the given interval until it returns true or an error, for at most waitTimeout.
 // The description appears in the timeout error.
 func poll(ctx context.Context, interval time.Duration, description string, done func(context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("timed out after %s waiting for %s", output.Short(waitTimeout), description))
+	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("timed out after %s waiting for %s", output.FormatDuration(waitTimeout), description))
 	defer cancel()
 	t := time.NewTicker(interval)
 	defer t.Stop()
@@ -150,7 +150,7 @@ func (d *demo) checkLookup(ctx context.Context, address, customer string, protec
 
 // waitSessions waits until every node has established a BGP session with the router.
 func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("not every node has a session with the router after %s", output.Short(waitTimeout)))
+	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("not every node has a session with the router after %s", output.FormatDuration(waitTimeout)))
 	defer cancel()
 	for _, m := range d.lab.members {
 		if _, err := d.router.WaitSession(ctx, netip.MustParseAddr(m.RouterID)); err != nil {

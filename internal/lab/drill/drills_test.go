@@ -40,7 +40,7 @@ func tidegateBinary(t *testing.T) string {
 // it fails the test instead.
 func requireLab(t *testing.T) {
 	t.Helper()
-	if err := topology.Possible(); err != nil {
+	if err := topology.CheckRequirements(); err != nil {
 		routers.Missing(t, strings.TrimPrefix(err.Error(), "cannot create a lab on this machine: it needs "))
 	}
 	for _, each := range []string{"fastnetmon", "bird"} {
@@ -155,7 +155,7 @@ func TestLabGuideScenarioAndCommandsWork(t *testing.T) {
 
 func TestParseTargetsRejectsInvalidPairs(t *testing.T) {
 	for _, bad := range []string{"203.0.113.10", "203.0.113.10=x", "203.0.113.0/24=192.0.2.0/25", "203.0.113.10=2001:db8::1"} {
-		if _, err := drill.ParseTargets([]string{bad}); client.ExitOf(err) != client.ExitUsage {
+		if _, err := drill.ParseTargets([]string{bad}); client.ExitCodeFor(err) != client.ExitUsage {
 			t.Errorf("ParseTargets(%q) error = %v, want a usage error", bad, err)
 		}
 	}

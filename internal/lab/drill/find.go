@@ -89,7 +89,7 @@ func List(lab Lab) ([]output.Scenario, error) {
 	}
 	out := make([]output.Scenario, 0, len(all))
 	for _, s := range all {
-		out = append(out, output.Scenario{Name: s.Name, Title: s.Title, Lasts: output.Short(s.Lasts), Detector: s.Detector.description()})
+		out = append(out, output.Scenario{Name: s.Name, Title: s.Title, Lasts: output.FormatDuration(s.Lasts), Detector: s.Detector.description()})
 	}
 	return out, nil
 }

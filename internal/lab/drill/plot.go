@@ -127,5 +127,5 @@ func sparkline(scores []int) template.HTML {
 	for _, s := range scores {
 		c.Arrives = append(c.Arrives, float64(s))
 	}
-	return c.Small()
+	return c.Sparkline()
 }

@@ -78,7 +78,7 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 // checkRequirements returns an error if the host lacks something that the lab or a scenario needs,
 // or if a scenario cannot run in a deployed lab.
 func (s *Session) checkRequirements(t *topology.Topology) error {
-	if err := topology.Possible(); err != nil {
+	if err := topology.CheckRequirements(); err != nil {
 		return err
 	}
 	needed := map[string]string{}

@@ -52,7 +52,7 @@ func (p *scenarioRun) watchStatus(ctx context.Context) {
 }
 
 func byAttention(a, b *pb.Incident) int {
-	return cmp.Compare(incident.Attention(a.GetStatus()), incident.Attention(b.GetStatus()))
+	return cmp.Compare(incident.StatusRank(a.GetStatus()), incident.StatusRank(b.GetStatus()))
 }
 
 // evaluateStatus checks, for each second of the run, that the incident status agrees with the loss

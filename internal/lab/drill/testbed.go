@@ -149,7 +149,7 @@ func (a *Testbed) connect(role string, servers ...string) (*client.Client, error
 	if len(servers) == 0 {
 		servers = a.servers
 	}
-	return client.New(client.Config{Servers: servers, TLSDir: a.net.TLSDir(role), Patience: rpcTimeout, Dial: a.dial})
+	return client.New(client.Config{Servers: servers, TLSDir: a.net.TLSDir(role), RetryFor: rpcTimeout, Dial: a.dial})
 }
 
 // dial connects to an address in the management network from vantageNode, which scenarios may not

@@ -238,7 +238,7 @@ type counterReading struct {
 func (t *transitLink) rateSince(m *counterReading) (flowspec.BytesPerSecond, error) {
 	before := *m
 	err := t.edge.Do(func() (err error) {
-		m.octets, err = netns.Received(t.port)
+		m.octets, err = netns.ReceivedBytes(t.port)
 		return err
 	})
 	m.at = time.Now()
@@ -251,7 +251,7 @@ func (t *transitLink) rateSince(m *counterReading) (flowspec.BytesPerSecond, err
 // blackholedPrefixes returns the prefixes for which n has a blackhole route.
 func blackholedPrefixes(n *topology.Node) (out []netip.Prefix, err error) {
 	err = n.Do(func() (err error) {
-		out, err = netns.Discarded()
+		out, err = netns.BlackholedPrefixes()
 		return err
 	})
 	return out, err

@@ -79,7 +79,7 @@ func Current() (*Namespace, error) {
 
 // OfProcess returns a Namespace for the network of the process with the given ID. Closing it
 // neither deletes the namespace nor kills any process.
-func Of(pid int) (*Namespace, error) {
+func OfProcess(pid int) (*Namespace, error) {
 	ns := &Namespace{path: fmt.Sprintf("/proc/%d/ns/net", pid), work: make(chan func()), done: make(chan struct{})}
 	return ns, ns.startWorker()
 }

@@ -23,7 +23,7 @@ func New() (*Namespace, error) { return nil, errNeedsLinux }
 func Current() (*Namespace, error) { return &Namespace{}, nil }
 
 // OfProcess returns an error, because network namespaces require Linux.
-func Of(int) (*Namespace, error) { return nil, errNeedsLinux }
+func OfProcess(int) (*Namespace, error) { return nil, errNeedsLinux }
 
 // RemoveLeftovers returns an error, because network namespaces require Linux.
 func RemoveLeftovers() error { return errNeedsLinux }
@@ -68,10 +68,10 @@ func (*Namespace) Kill() error { return errNeedsLinux }
 func (*Namespace) Batch(...string) error { return errNeedsLinux }
 
 // ReceivedBytes returns an error, because reading interface counters requires Linux.
-func Received(string) (uint64, error) { return 0, errNeedsLinux }
+func ReceivedBytes(string) (uint64, error) { return 0, errNeedsLinux }
 
 // BlackholedPrefixes returns an error, because reading routes requires Linux.
-func Discarded() ([]netip.Prefix, error) { return nil, errNeedsLinux }
+func BlackholedPrefixes() ([]netip.Prefix, error) { return nil, errNeedsLinux }
 
 // Run calls f directly on this platform.
 func (n *Namespace) Run(f func() error) error { return n.Do(f) }

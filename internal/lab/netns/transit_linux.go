@@ -10,7 +10,7 @@ import (
 
 // ReceivedBytes returns the number of bytes that an interface in the current network namespace has
 // received since it was created.
-func Received(name string) (uint64, error) {
+func ReceivedBytes(name string) (uint64, error) {
 	l, err := interfaceNamed(name)
 	if err != nil {
 		return 0, err
@@ -20,7 +20,7 @@ func Received(name string) (uint64, error) {
 
 // BlackholedPrefixes returns the IPv4 prefixes that have a blackhole route in the current network
 // namespace.
-func Discarded() ([]netip.Prefix, error) {
+func BlackholedPrefixes() ([]netip.Prefix, error) {
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Type: unix.RTN_BLACKHOLE}, netlink.RT_FILTER_TYPE)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the routes: %w", err)

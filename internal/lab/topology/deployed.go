@@ -50,7 +50,7 @@ type container struct {
 //
 // Up attaches to such a lab instead of creating one, and Network.Close leaves it running.
 func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
-	if err := Possible(); err != nil {
+	if err := CheckRequirements(); err != nil {
 		return nil, err
 	}
 	all, err := listContainers(ctx, lab)
@@ -203,7 +203,7 @@ func attachToDeployed(t *Topology, o Options) (*Network, error) {
 			continue
 		}
 		var err error
-		if node.ns, err = netns.Of(t.deployed[spec.Name][0].State.Pid); err != nil {
+		if node.ns, err = netns.OfProcess(t.deployed[spec.Name][0].State.Pid); err != nil {
 			node.ns = nil
 			return nil, errors.Join(fmt.Errorf("node %s: %w", spec.Name, err), n.Close())
 		}

@@ -41,7 +41,7 @@ type Network struct {
 // Up first removes the leftovers of killed runs. On an error, it undoes its own work. ctx limits
 // only the startup.
 func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
-	if err := Possible(); err != nil {
+	if err := CheckRequirements(); err != nil {
 		return nil, err
 	}
 	if err := netns.RemoveLeftovers(); err != nil {
@@ -71,7 +71,7 @@ func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
 // Clean removes the namespaces, processes and temporary directories that killed labs have left
 // behind.
 func Clean() error {
-	if err := Possible(); err != nil {
+	if err := CheckRequirements(); err != nil {
 		return err
 	}
 	return netns.RemoveLeftovers()
@@ -79,7 +79,7 @@ func Clean() error {
 
 // CheckRequirements returns an error that lists the missing prerequisites if this machine cannot
 // run a lab.
-func Possible() error {
+func CheckRequirements() error {
 	missing := missingRequirements()
 	if len(missing) == 0 {
 		return nil

@@ -211,7 +211,7 @@ func testLimit(t *testing.T, n *Network) {
 	arrived := func() uint64 {
 		count := func() (octets uint64) {
 			err := n.Node("edge1").Do(func() (err error) {
-				octets, err = netns.Received("eth1")
+				octets, err = netns.ReceivedBytes("eth1")
 				return err
 			})
 			if err != nil {

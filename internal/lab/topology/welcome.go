@@ -7,7 +7,7 @@ import (
 )
 
 // SupportedKeysHelp returns help text that lists the keys that a topology file may contain.
-func Subset() string {
+func SupportedKeysHelp() string {
 	return `A topology has name, mgmt (network, ipv4-subnet, ipv4-gw) and topology (defaults, kinds with linux, nodes,
 links). A node, of kind linux, has mgmt-ipv4, entrypoint, cmd, exec, env, binds, sysctls, ports and labels; defaults and linux accept
 all but mgmt-ipv4, exec, binds and ports. A link has two endpoints, NODE:INTERFACE. Anything else is refused. These keys apply only to containers:
@@ -15,7 +15,7 @@ all but mgmt-ipv4, exec, binds and ports. A link has two endpoints, NODE:INTERFA
 }
 
 // ApplyCommand returns the command line that applies the lab's inventory to its cluster.
-func (t *Topology) Apply() string {
+func (t *Topology) ApplyCommand() string {
 	return fmt.Sprintf(`tidegate apply -f %s --reason "inventory of the lab"`, filepath.Join(t.Dir, "inventory"))
 }
 

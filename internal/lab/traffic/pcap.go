@@ -33,13 +33,13 @@ func (p *pcapReader) next() (time.Time, []byte, error) {
 			return time.Time{}, nil, errors.New("the file is damaged")
 		case err != nil:
 			return time.Time{}, nil, err
-		case !capture.Known(r.Link):
+		case !capture.IsSupportedLinkType(r.Link):
 			return time.Time{}, nil, fmt.Errorf("link type %d is not supported: record with Ethernet or raw IP", r.Link)
 		}
 		frame := make([]byte, r.Length)
 		copy(frame, r.Data)
 		r.Data = frame
-		b := r.Network()
+		b := r.NetworkLayer()
 		// Skip a packet whose IP length field exceeds its real length, because it cannot be sent.
 		if parsed, ok := Parse(b); ok && int(parsed.Length) <= len(b) && parsed.Length >= ipv4Header {
 			return r.Time, b[:parsed.Length], nil

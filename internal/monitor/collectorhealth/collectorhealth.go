@@ -167,7 +167,7 @@ func (r *Registry) isForgotten(name string, lastHeard *timestamppb.Timestamp) bo
 }
 
 // HasName reports whether name is the name of a known collector or the address of a known exporter.
-func (r *Registry) Knows(name string) bool {
+func (r *Registry) HasName(name string) bool {
 	named := func(e *pb.Exporter) bool { return e.GetAddress() == name }
 	return slices.ContainsFunc(r.sortedCollectors(), func(c *pb.Collector) bool {
 		return c.GetName() == name || slices.ContainsFunc(c.GetExporters(), named)

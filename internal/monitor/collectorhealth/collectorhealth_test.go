@@ -60,7 +60,7 @@ func wantSummary(t *testing.T, r *Registry, stateAndProblems ...string) {
 	}
 }
 
-func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.Newer(to.Digest()))) }
+func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.NewerThan(to.Digest()))) }
 
 // TestFaultsPageUnlessCovered checks that each collector fault pages, but is only a warning if a
 // healthy collector that is not in observe mode covers the same exporters.
@@ -155,7 +155,7 @@ func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	wantSummary(t, b, OK)
 	for range 8 { // Slow exchanges must not keep a silent collector alive.
 		for _, pair := range [][2]*Registry{{a, b}, {b, a}} {
-			news := proto.CloneOf(pair[0].Newer(&pb.CollectorMemory{}))
+			news := proto.CloneOf(pair[0].NewerThan(&pb.CollectorMemory{}))
 			first.advance(2)
 			second.advance(2)
 			pair[1].Merge(news)
@@ -164,8 +164,8 @@ func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	wantSummary(t, a, Lost, "collector_down page")
 	wantSummary(t, b, Lost, "collector_down page")
 
-	if !b.Knows("a") || !b.Knows("192.0.2.1") || b.Knows("nobody") {
-		t.Errorf("Knows = %t for the collector, %t for its exporter, %t for an unknown name; want true, true, false", b.Knows("a"), b.Knows("192.0.2.1"), b.Knows("nobody"))
+	if !b.HasName("a") || !b.HasName("192.0.2.1") || b.HasName("nobody") {
+		t.Errorf("Knows = %t for the collector, %t for its exporter, %t for an unknown name; want true, true, false", b.HasName("a"), b.HasName("192.0.2.1"), b.HasName("nobody"))
 	}
 	b.Forget("a")
 	exchange(a, b)
@@ -203,7 +203,7 @@ func TestRestartedNode(t *testing.T) {
 	wantSummary(t, r, Lost, "collector_down page")
 	restart()
 	wantSummary(t, r, Lost, "collector_down page")
-	if s, _, err := Saved(path); err != nil || s.GetState() != Lost {
+	if s, _, err := ReadSavedSummary(path); err != nil || s.GetState() != Lost {
 		t.Errorf("Saved() = state %q, %v; want %q", s.GetState(), err, Lost)
 	}
 

@@ -41,7 +41,7 @@ func OpenFile(r *Registry, path string, log *slog.Logger) *File {
 
 // ReadSavedSummary returns the detection summary as of the time at which a node last wrote the file
 // at path, and that time. The summary does not include quarantines.
-func Saved(path string) (*pb.DetectionSummary, time.Time, error) {
+func ReadSavedSummary(path string) (*pb.DetectionSummary, time.Time, error) {
 	r := New(time.Now)
 	if err := r.load(path); err != nil {
 		return nil, time.Time{}, err

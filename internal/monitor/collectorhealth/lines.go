@@ -14,7 +14,7 @@ import (
 // LineEvidence returns the measurements of each customer's line from port counters and collectors,
 // keyed by customer ID. If collectors have measured different capacities it uses the highest,
 // because a collector may see only part of the traffic.
-func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
+func (r *Registry) LineEvidence(s *policy.State) map[string]congestion.Evidence {
 	out := map[string]congestion.Evidence{}
 	for id, l := range r.allLines() {
 		if l.load == nil {
@@ -46,7 +46,7 @@ func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
 }
 
 // LineDescription is the human-readable assessment of a line. Unknown values are empty.
-type LineWords struct {
+type LineDescription struct {
 	State  string // such as "congested (measured by probes)"
 	Probes string // such as "25 % lost, 48.0 ms of added delay"
 	// Capacity is empty if it is the configured capacity.
@@ -57,8 +57,8 @@ type LineWords struct {
 }
 
 // DescribeLine formats the assessment of a line for display. l may be nil.
-func DescribeLine(l *pb.Line) LineWords {
-	var out LineWords
+func DescribeLine(l *pb.Line) LineDescription {
+	var out LineDescription
 	if l.GetSource() != "" {
 		out.State = fmt.Sprintf("%s (%s)", l.GetState(), describeSource(congestion.Source(l.GetSource())))
 	}

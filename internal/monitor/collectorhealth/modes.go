@@ -33,7 +33,7 @@ func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advi
 	if len(names) == 0 {
 		return nil
 	}
-	args = append([]any{format.Some(names, maxNamesInText)}, args...)
+	args = append([]any{format.ListAtMost(names, maxNamesInText)}, args...)
 	return []*pb.Advice{{Kind: kind, Text: fmt.Sprintf(text, args...), Names: names[:min(len(names), maxNames)]}}
 }
 
@@ -127,7 +127,7 @@ func forcedObserveFunc(c *pb.Collector, views []*pb.CustomerDetection) func(cust
 
 // OverrideWarnings returns a warning for each collector whose local settings would keep any of the
 // given customers in observe mode.
-func (r *Registry) Overrides(customers []string) (out []*pb.Advice) {
+func (r *Registry) OverrideWarnings(customers []string) (out []*pb.Advice) {
 	for _, c := range r.sortedCollectors() {
 		forces := forcedObserveFunc(c, c.GetCustomers())
 		forced := slices.DeleteFunc(slices.Clone(customers), func(id string) bool { return !forces(id) })
@@ -184,7 +184,7 @@ func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Ad
 			unused = append(unused, d.Ref().String())
 		}
 	}
-	fix := "A Detector document must have the name that is in the collectors' certificate: " + format.Some(detectors, maxNamesInText) + "."
+	fix := "A Detector document must have the name that is in the collectors' certificate: " + format.ListAtMost(detectors, maxNamesInText) + "."
 	if len(detectors) == 0 {
 		fix = "No collector has reported yet; collectors from tidegate init use the Detector document named flows."
 	}

@@ -139,7 +139,7 @@ func (l *customerLine) updateFindings(now time.Time, hasRules, hasNested bool) {
 // capacity. It returns an empty string if they do not.
 func (l *customerLine) capacityMismatchText(hasRules bool) string {
 	stated := 8 * float64(l.customer.Bottleneck())
-	other := l.port.Contradicts(stated)
+	other := l.port.ContradictingCapacity(stated)
 	// A shared circuit can also be filled by other customers' traffic.
 	ownLine := l.customer.Circuit.Name == ""
 	claim := "its capacity is " + format.Rate(stated)

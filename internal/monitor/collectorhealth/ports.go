@@ -24,7 +24,7 @@ const portPollInterval = 2 * time.Second
 
 // Poller reads outbound interface counters. It is implemented by *snmp.Meter.
 type Poller interface {
-	Ask(ctx context.Context, ports []snmp.Port)
+	Poll(ctx context.Context, ports []snmp.Port)
 	Load(p snmp.Port, now time.Time) (snmp.Load, string)
 	Close()
 }
@@ -78,7 +78,7 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 		lines[id] = l
 	}
 	if poller != nil {
-		poller.Ask(ctx, polled)
+		poller.Poll(ctx, polled)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

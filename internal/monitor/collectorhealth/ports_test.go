@@ -110,8 +110,8 @@ func TestWrongCapacityIsReportedUntilCorrected(t *testing.T) {
 // port has been polled.
 type fullPortPoller struct{ asked []snmp.Port }
 
-func (f *fullPortPoller) Ask(_ context.Context, ports []snmp.Port) { f.asked = ports }
-func (f *fullPortPoller) Close()                                   {}
+func (f *fullPortPoller) Poll(_ context.Context, ports []snmp.Port) { f.asked = ports }
+func (f *fullPortPoller) Close()                                    {}
 
 func (f *fullPortPoller) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	if len(f.asked) == 0 || f.asked[0] != p {

@@ -22,7 +22,7 @@ func (r *Registry) Digest() *pb.CollectorMemory {
 
 // NewerThan returns the forgotten names, and the collector reports that are newer or more complete
 // than those in another node's digest. The caller must not modify the result.
-func (r *Registry) Newer(digest *pb.CollectorMemory) *pb.CollectorMemory {
+func (r *Registry) NewerThan(digest *pb.CollectorMemory) *pb.CollectorMemory {
 	out := r.newMemoryMessage()
 	skew := out.GetSentAt().AsTime().Sub(digest.GetSentAt().AsTime())
 	theirs := map[collectorKey]*pb.Collector{}

@@ -101,7 +101,7 @@ func (w *fixture) start(text string, a attack.Action) {
 // packets.
 func (w *fixture) rule(text string, packets uint64) telemetry.Rule {
 	m := w.match(text)
-	r := telemetry.Named(text, m.Family, m.Components, nil)
+	r := telemetry.NewRule(text, m.Family, m.Components, nil)
 	r.Matched = telemetry.Count{Packets: packets, Bytes: 100 * packets}
 	return r
 }
@@ -143,7 +143,7 @@ func TestPollDerivesRuleStateFromTable(t *testing.T) {
 	const ours = "dst 2001:db8::7/128 proto udp sport 53|54 len >=1000"
 	w := newFixture(t)
 	with := func(r telemetry.Rule, change func(*telemetry.Rule)) telemetry.Rule { change(&r); return r }
-	cut := telemetry.Named("cut", flowspec.IPv6, w.match(ours).Components[:1], errors.New("cut"))
+	cut := telemetry.NewRule("cut", flowspec.IPv6, w.match(ours).Components[:1], errors.New("cut"))
 	for _, row := range []struct {
 		name         string
 		action       attack.Action
@@ -160,7 +160,7 @@ func TestPollDerivesRuleStateFromTable(t *testing.T) {
 		{"omitted", discard, telemetry.Table{Omits: func(flowspec.Match) string { return "too long" }}, "unknown", "too long"},
 		{"a truncated name", discard, tableOf(cut), "unknown", "truncated"},
 		{"a truncated name that still parses", discard, tableOf(w.rule("dst 2001:db8::7/128 proto udp sport 5", 5)), "unknown", "truncated"},
-		{"an unreadable name", discard, tableOf(telemetry.Named("?", flowspec.IPv6, nil, errors.New("no"))), "unknown", "cannot be parsed"},
+		{"an unreadable name", discard, tableOf(telemetry.NewRule("?", flowspec.IPv6, nil, errors.New("no"))), "unknown", "cannot be parsed"},
 		{"listed twice", discard, tableOf(w.rule(ours, 5), w.rule(ours, 6)), "unknown", "cannot be distinguished"},
 		{"no policer", limit, tableOf(w.rule(ours, 5)), "unknown", "no policer"},
 		{"an old policer", discard, tableOf(with(w.rule(ours, 5), func(r *telemetry.Rule) { r.Policers, r.HasDropped = 1, true })), "unknown", "lists a policer"},

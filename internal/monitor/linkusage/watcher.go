@@ -149,7 +149,7 @@ func (w *Watcher) check(ctx context.Context) {
 		w.metrics.errors.Inc()
 		w.pausedUntil = time.Now().Add(initialBackoff)
 		w.setProblem("the flow store has no flows yet (it needs one full minute); if this persists, run tidegate check. " +
-			"Once flows arrive, " + FirstVerdict(began))
+			"Once flows arrive, " + FirstVerdictText(began))
 	case err != nil:
 		w.metrics.errors.Inc()
 		w.backoff = min(max(2*w.backoff, initialBackoff), maxBackoff)
@@ -167,7 +167,7 @@ func (w *Watcher) check(ctx context.Context) {
 
 // FirstVerdictText returns a text that states when the first results are expected from a flow store
 // without history.
-func FirstVerdict(now time.Time) string {
+func FirstVerdictText(now time.Time) string {
 	tomorrow := ledger.DayOf(now.Add(-exportDelay)) + 1
 	return fmt.Sprintf("links that send traffic are listed after the first full hour. "+
 		"The first daily result is due on %s UTC, and the first clean link on %s at the earliest",

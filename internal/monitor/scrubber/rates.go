@@ -34,7 +34,7 @@ func diversionRates(st *policy.State, incidents *incident.Store, complete bool, 
 	var out []policy.DiversionRate
 	for _, m := range all {
 		if len(carried[m.ID]) > 0 || complete || m.Phase != policy.Active {
-			bits, _ := incident.Total(carried[m.ID])
+			bits, _ := incident.TotalRate(carried[m.ID])
 			out = append(out, policy.DiversionRate{ID: m.ID, Rate: flowspec.BytesPerSecond(bits / 8)})
 		}
 	}

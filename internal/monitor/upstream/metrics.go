@@ -42,7 +42,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	if len(all) == 0 {
 		return
 	}
-	asked, loads := Asked(st), c.cluster.Loads()
+	asked, loads := RequestedRoutes(st), c.cluster.Loads()
 	_, leads, _ := c.cluster.Leader()
 	for _, u := range all {
 		gauge := func(d *prometheus.Desc, v float64) {

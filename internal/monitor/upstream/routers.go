@@ -19,7 +19,7 @@ const routerPollInterval = time.Second
 // On a follower it stops the polling.
 func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
-		w.deps.Routers.Ask(ctx, nil)
+		w.deps.Routers.Poll(ctx, nil)
 		return
 	}
 	st := w.deps.Cluster.State()
@@ -33,7 +33,7 @@ func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 		load, ports, problem := w.sumInterfaceLoads(u, addresses, now)
 		all = append(all, ports...)
 		switch {
-		case Absurd(u, load.Rate):
+		case IsImplausible(u, load.Rate):
 			problems[u.Name] = fmt.Sprintf("router counters show %s inbound, more than twice the capacity of %s; "+
 				"correct the capacity or the interfaces", load.Rate, u.Capacity)
 		case problem == "" || st.Fills(load):
@@ -44,7 +44,7 @@ func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 		}
 	}
 	w.setProblems(FromRouters, problems)
-	w.deps.Routers.Ask(ctx, all)
+	w.deps.Routers.Poll(ctx, all)
 }
 
 // sumInterfaceLoads returns the total inbound rate on the interfaces that connect to u, and the

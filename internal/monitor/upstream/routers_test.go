@@ -23,7 +23,7 @@ type fakeRouters struct {
 	asked    []snmp.Port
 }
 
-func (r *fakeRouters) Ask(_ context.Context, ports []snmp.Port) { r.asked = append(r.asked, ports...) }
+func (r *fakeRouters) Poll(_ context.Context, ports []snmp.Port) { r.asked = append(r.asked, ports...) }
 
 func (r *fakeRouters) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	rate, known := r.gigabits[p.Agent.String()+" "+p.Interface]

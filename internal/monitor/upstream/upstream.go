@@ -35,7 +35,7 @@ type Cluster interface {
 
 // IsImplausible reports whether rate exceeds twice the configured capacity of u. It returns false
 // if no capacity is configured.
-func Absurd(u *inventory.Upstream, rate flowspec.BytesPerSecond) bool {
+func IsImplausible(u *inventory.Upstream, rate flowspec.BytesPerSecond) bool {
 	return u.Capacity > 0 && rate > maxPlausibleLoadFactor*u.Capacity
 }
 
@@ -67,7 +67,7 @@ type Route struct {
 }
 
 // RequestedRoutes returns the routes that ask upstreams to discard traffic, keyed by upstream name.
-func Asked(st *policy.State) map[string][]Route {
+func RequestedRoutes(st *policy.State) map[string][]Route {
 	out := make(map[string][]Route)
 	for _, first := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		for k, r := range st.RoutesAfter(wanted.UpstreamKey(netip.PrefixFrom(first, 0))) {

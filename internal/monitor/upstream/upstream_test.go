@@ -100,7 +100,7 @@ func TestAskedMergesMitigationsPerAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []string
-	for name, routes := range upstream.Asked(c.State()) {
+	for name, routes := range upstream.RequestedRoutes(c.State()) {
 		for _, r := range routes {
 			var ids []string
 			for _, m := range r.For {

@@ -41,7 +41,7 @@ const (
 
 // Routers polls the interface counters of routers. It is implemented by *snmp.Meter.
 type Routers interface {
-	Ask(ctx context.Context, ports []snmp.Port)
+	Poll(ctx context.Context, ports []snmp.Port)
 	Load(p snmp.Port, now time.Time) (l snmp.Load, why string)
 	Close()
 }
@@ -247,7 +247,7 @@ func (e *ingressTraffic) upstreamRate(st *policy.State, u *inventory.Upstream) (
 		counted[places[i]] = true
 	}
 	switch {
-	case Absurd(u, rate):
+	case IsImplausible(u, rate):
 		return 0, fmt.Sprintf("the flow store shows %s inbound, more than twice the capacity of %s; "+
 			"correct the capacity or the sampling rate", rate, u.Capacity)
 	case st.Fills(policy.LinkLoad{Upstream: u.Name, Rate: rate}):

@@ -57,7 +57,7 @@ func attackedLinks(all []*incident.SignalRecord) []links.Attack {
 	var out []links.Attack
 	index := make(map[netip.Prefix]int)
 	for _, a := range all {
-		if !a.Link.IsValid() || a.Verdict.Reason.Code != reason.TargetProtected || time.Since(a.Last) > incident.StillReported {
+		if !a.Link.IsValid() || a.Verdict.Reason.Code != reason.TargetProtected || time.Since(a.Last) > incident.ReportValidity {
 			continue
 		}
 		one := links.Attack{Link: a.Link, Began: a.First.UTC(), Vector: string(a.Vector), BitsPerSecond: uint64(min(a.Bits, 1<<62))}

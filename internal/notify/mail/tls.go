@@ -28,7 +28,7 @@ func (c *Config) tlsMode(host string, port int) TLSMode {
 		return c.TLS
 	case port == tlsPort:
 		return ImplicitTLS
-	case Loopback(host) && c.Roots == nil && c.ServerName == "":
+	case IsLoopback(host) && c.Roots == nil && c.ServerName == "":
 		return NoTLS
 	}
 	return StartTLS
@@ -58,7 +58,7 @@ func tlsAdvice(err error) string {
 }
 
 // IsLoopback reports whether host is "localhost" or a loopback address.
-func Loopback(host string) bool {
+func IsLoopback(host string) bool {
 	a, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && a.IsLoopback()
 }

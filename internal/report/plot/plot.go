@@ -299,13 +299,13 @@ func (c Curve) Window(from, until time.Time, steps int) Curve {
 }
 
 // Sparkline returns the curve as a small SVG element without axes or labels.
-func (c Curve) Small() template.HTML {
+func (c Curve) Sparkline() template.HTML {
 	// The alt text is escaped here, and the rest consists of numbers.
 	return template.HTML(c.innerSVG(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, ""))
 }
 
 // FromTraffic converts a traffic response of the API into a Curve.
-func Of(t *pb.GetTrafficResponse) Curve {
+func FromTraffic(t *pb.GetTrafficResponse) Curve {
 	c := Curve{Start: t.GetStart().AsTime(), Step: t.GetStep().AsDuration()}
 	known := func(v *float64) float64 {
 		if v == nil {

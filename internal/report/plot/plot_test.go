@@ -32,7 +32,7 @@ func TestSVGPaths(t *testing.T) {
 // marks.
 func TestDrawEscapesText(t *testing.T) {
 	c := Curve{Arrives: []float64{1, 2}, Step: time.Second, Start: time.Unix(0, 0), Alt: `"<script>`, Marks: []Mark{{At: time.Unix(0, 0), Text: "<script>"}}}
-	if got := string(c.Draw() + c.Small()); strings.Contains(got, "<script") {
+	if got := string(c.Draw() + c.Sparkline()); strings.Contains(got, "<script") {
 		t.Errorf("SVG contains \"<script\", want it escaped:\n%s", got)
 	}
 }

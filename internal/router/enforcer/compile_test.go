@@ -193,7 +193,7 @@ func TestPropertyValueLookupsMatchEvaluate(t *testing.T) {
 	r := flowspectest.New(1)
 	seen, lookedUp := map[string]int{}, 0
 	for range 1000 {
-		set := enforcertest.Crowd(r, 1+r.IntN(60))
+		set := enforcertest.RulesForOneHost(r, 1+r.IntN(60))
 		plan := enforcer.Compile(set, nil)
 		for _, c := range plan.Chains {
 			for i := range c.Lines {

@@ -24,7 +24,7 @@ func TestKernelTableMatchesEvaluate(t *testing.T) {
 	for round := range 300 {
 		set := enforcertest.Rules(r, 1+r.IntN(25))
 		if round%3 == 0 {
-			set = enforcertest.Crowd(r, 1+r.IntN(60))
+			set = enforcertest.RulesForOneHost(r, 1+r.IntN(60))
 		}
 		plan := enforcer.Compile(set, nil)
 		inRouter(t, c, func() error { _, err := table.Program(&plan); return err })

@@ -73,7 +73,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 	for round := range rounds {
 		set := enforcertest.Rules(r, 25)
 		if round%4 == 0 {
-			set = enforcertest.Crowd(r, 80)
+			set = enforcertest.RulesForOneHost(r, 80)
 		}
 		if round == 1 {
 			set = ruleSet(t,

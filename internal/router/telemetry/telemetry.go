@@ -72,7 +72,7 @@ type Rule struct {
 // NewRule returns the Rule for a name that was parsed into components. If err is not nil,
 // components is the part that was parsed before the error, and the rule has a Problem instead of a
 // Match.
-func Named(name string, f flowspec.Family, components []flowspec.Component, err error) Rule {
+func NewRule(name string, f flowspec.Family, components []flowspec.Component, err error) Rule {
 	r := Rule{Name: name}
 	for _, c := range components {
 		if c.Type == flowspec.DestinationPrefix && c.Offset == 0 {
@@ -89,7 +89,7 @@ func Named(name string, f flowspec.Family, components []flowspec.Component, err 
 }
 
 // ParseNumericOp parses a comparison such as ">=1024".
-func NumericOp(term string) (flowspec.Op, error) {
+func ParseNumericOp(term string) (flowspec.Op, error) {
 	digits := strings.TrimLeft(term, "<>=!")
 	var op flowspec.Op
 	switch term[:len(term)-len(digits)] {
@@ -116,7 +116,7 @@ func NumericOp(term string) (flowspec.Op, error) {
 // CutBitmaskOp parses the operator at the start of a bitmask term and returns its flags and the
 // rest of the term. The operator is an optional "!" followed by "=" (all bits) or by the vendor's
 // anySign (any bit).
-func BitmaskOp(term, anySign string) (flags flowspec.OpFlags, value string, ok bool) {
+func CutBitmaskOp(term, anySign string) (flags flowspec.OpFlags, value string, ok bool) {
 	term, not := strings.CutPrefix(term, "!")
 	if not {
 		flags = flowspec.Not
@@ -129,7 +129,7 @@ func BitmaskOp(term, anySign string) (flags flowspec.OpFlags, value string, ok b
 }
 
 // ParseConjunction parses terms that are joined by "&", calling parse for each term.
-func Conjunction(text string, parse func(term string) (flowspec.Op, error)) ([]flowspec.Op, error) {
+func ParseConjunction(text string, parse func(term string) (flowspec.Op, error)) ([]flowspec.Op, error) {
 	var ops []flowspec.Op
 	for term := range strings.SplitSeq(text, "&") {
 		op, err := parse(term)

@@ -48,7 +48,7 @@ func Rules(r *rand.Rand, n int) flowspec.RuleSet {
 // RulesForOneHost returns up to n random rules for one destination that differ in protocol, port
 // and length. Many have unique values, and some overlap. Unlike with Rules, no rule both marks or
 // samples a packet and continues the evaluation.
-func Crowd(r *rand.Rand, n int) flowspec.RuleSet {
+func RulesForOneHost(r *rand.Rand, n int) flowspec.RuleSet {
 	seen := map[flowspec.Key]bool{}
 	var rules []flowspec.Rule
 	values := func(many uint64) flowspec.Range {

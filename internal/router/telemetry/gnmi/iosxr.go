@@ -237,7 +237,7 @@ func (a *subscriptionResult) toTable(summary *subscriptionResult, parse func(flo
 		}
 		e := a.entries[at]
 		components, err := parse(at.family(), at.rule)
-		r := telemetry.Named(at.rule, at.family(), components, err)
+		r := telemetry.NewRule(at.rule, at.family(), components, err)
 		number := func(leaf string) uint64 {
 			n, err := strconv.ParseUint(e.leaves[leaf], 10, 64)
 			if err != nil {

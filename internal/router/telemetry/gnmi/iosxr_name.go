@@ -53,7 +53,7 @@ func parseNotation(_ flowspec.Family, text string) ([]flowspec.Component, error)
 }
 
 func parseComponent(t flowspec.ComponentType, text string) (flowspec.Component, error) {
-	c, parse := flowspec.Component{Type: t}, telemetry.NumericOp
+	c, parse := flowspec.Component{Type: t}, telemetry.ParseNumericOp
 	if t.IsPrefix() {
 		return parsePrefix(t, text)
 	}
@@ -61,7 +61,7 @@ func parseComponent(t flowspec.ComponentType, text string) (flowspec.Component, 
 		parse = parseBits
 	}
 	for alternative := range strings.SplitSeq(text, "|") {
-		ops, err := telemetry.Conjunction(alternative, parse)
+		ops, err := telemetry.ParseConjunction(alternative, parse)
 		if err != nil {
 			return c, err
 		}
@@ -88,7 +88,7 @@ func parsePrefix(t flowspec.ComponentType, text string) (flowspec.Component, err
 
 // parseBits parses TCP flags in hex, or fragment bits by name.
 func parseBits(term string) (flowspec.Op, error) {
-	flags, value, ok := telemetry.BitmaskOp(term, "~")
+	flags, value, ok := telemetry.CutBitmaskOp(term, "~")
 	op := flowspec.Op{Flags: flags}
 	if digits, isHex := strings.CutPrefix(value, "0x"); isHex {
 		var err error

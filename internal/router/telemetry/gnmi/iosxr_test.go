@@ -46,7 +46,7 @@ func parseRuleName(name string, parse func(flowspec.Family, string) ([]flowspec.
 		f = flowspec.IPv6
 	}
 	components, err := parse(f, name)
-	return telemetry.Named(name, f, components, err)
+	return telemetry.NewRule(name, f, components, err)
 }
 
 func TestParseNotation(t *testing.T) {
@@ -72,7 +72,7 @@ func FuzzIOSXRName(f *testing.F) {
 				continue
 			}
 			components, err := parseNLRI(r.Match.Family, r.Match.Key().String()[2:])
-			if again := telemetry.Named("", r.Match.Family, components, err); again.Match.Key() != r.Match.Key() {
+			if again := telemetry.NewRule("", r.Match.Family, components, err); again.Match.Key() != r.Match.Key() {
 				t.Errorf("name %q parses to %q, but its NLRI parses to %q (problem %q); want the same match", name, r.Match, again.Match, again.Problem)
 			}
 		}

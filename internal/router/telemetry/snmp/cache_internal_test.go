@@ -25,7 +25,7 @@ func TestOutboundLoadWithCachedCounters(t *testing.T) {
 			port := Port{Interface: "ae20"}
 			const interval = 2 * time.Second
 			for after := time.Duration(0); after < 8*refresh; after += interval {
-				m.Ask(t.Context(), []Port{port})
+				m.Poll(t.Context(), []Port{port})
 				time.Sleep(interval)
 				l, why := m.Load(port, time.Now())
 				switch expired := after%refresh >= maxRateWindow; {

@@ -290,7 +290,7 @@ func junosRules(f flowspec.Family, rows []counterRow, maxNameLen int) []telemetr
 			} else {
 				err = errors.New("it may be truncated")
 			}
-			rules = append(rules, telemetry.Named(name, f, components, err))
+			rules = append(rules, telemetry.NewRule(name, f, components, err))
 			hasCounter = append(hasCounter, false)
 		}
 		r := &rules[i]

@@ -58,7 +58,7 @@ func familyOf(name string) flowspec.Family {
 
 func parseRuleName(name string) telemetry.Rule {
 	components, err := parseJunosName(familyOf(name), name)
-	return telemetry.Named(name, familyOf(name), components, err)
+	return telemetry.NewRule(name, familyOf(name), components, err)
 }
 
 func TestParseJunosName(t *testing.T) {
@@ -81,7 +81,7 @@ func FuzzJunosName(f *testing.F) {
 			return
 		}
 		components, err := parseJunosName(r.Match.Family, junosName(r.Match))
-		again := telemetry.Named("", r.Match.Family, components, err)
+		again := telemetry.NewRule("", r.Match.Family, components, err)
 		if _, hasLength := r.Match.Component(flowspec.PacketLength); hasLength && r.Match.Family == flowspec.IPv6 {
 			return // a name cannot express "longer than 65535"
 		}

@@ -48,11 +48,11 @@ func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error
 		case at != 0 || i == 0: // Other parts continue the previous component.
 			return out, fmt.Errorf("%.40q is not a component", part)
 		}
-		c, parse := &out[len(out)-1], telemetry.NumericOp
+		c, parse := &out[len(out)-1], telemetry.ParseNumericOp
 		if c.Type.IsBitmask() {
 			parse = parseJunosBits
 		}
-		ops, err := telemetry.Conjunction(part[at:], parse)
+		ops, err := telemetry.ParseConjunction(part[at:], parse)
 		if err != nil {
 			return out, err
 		}
@@ -81,7 +81,7 @@ func parseJunosPrefix(f flowspec.Family, text string) (netip.Prefix, error) {
 }
 
 func parseJunosBits(term string) (flowspec.Op, error) {
-	flags, digits, ok := telemetry.BitmaskOp(term, ":")
+	flags, digits, ok := telemetry.CutBitmaskOp(term, ":")
 	value, err := strconv.ParseUint(digits, 16, 16)
 	if !ok || err != nil || len(digits) < 2 {
 		return flowspec.Op{}, fmt.Errorf("%.40q is not a bitmask", term)

@@ -60,7 +60,7 @@ func NewOutbound(c Config) *Meter {
 // Poll starts one poll of each router in ports, and discards the state of all other ports. It does
 // not wait for the responses, and skips routers whose previous poll is still in progress. Call it
 // every second: the polling interval determines how precisely counter changes are timed.
-func (m *Meter) Ask(ctx context.Context, ports []Port) {
+func (m *Meter) Poll(ctx context.Context, ports []Port) {
 	names := make(map[netip.AddrPort][]string)
 	for _, p := range ports {
 		names[p.Agent] = append(names[p.Agent], p.Interface)

@@ -175,7 +175,7 @@ func TestMeterLoad(t *testing.T) {
 				var known time.Duration
 				var why string
 				for range 120 {
-					m.Ask(t.Context(), []Port{{netip.MustParseAddrPort("192.0.2.2:161"), "ae20"}, {port.Agent, "ae21"}, port})
+					m.Poll(t.Context(), []Port{{netip.MustParseAddrPort("192.0.2.2:161"), "ae20"}, {port.Agent, "ae21"}, port})
 					time.Sleep(time.Second)
 					var l Load
 					if l, why = m.Load(port, time.Now()); why != "" {
@@ -223,7 +223,7 @@ func TestMeterExplainsUnreachableAgent(t *testing.T) {
 			t.Run(row.want+" "+c.Community, func(t *testing.T) {
 				t.Parallel()
 				m, port := New(c), Port{netip.MustParseAddrPort(row.at), "ae20"}
-				m.Ask(t.Context(), []Port{port})
+				m.Poll(t.Context(), []Port{port})
 				m.Close()
 				if _, why := m.Load(port, time.Now()); !strings.Contains(why, row.want) {
 					t.Errorf("Load() reason = %q, want substring %q", why, row.want)
@@ -256,7 +256,7 @@ func TestOutboundLoad(t *testing.T) {
 		m.open = func(context.Context, netip.AddrPort) (session, error) { return &fakeAgent{begin: time.Now()}, nil }
 		p := Port{Agent: netip.MustParseAddrPort("192.0.2.1:161"), Interface: "ae20"}
 		for range 25 {
-			m.Ask(t.Context(), []Port{p})
+			m.Poll(t.Context(), []Port{p})
 			time.Sleep(2 * time.Second)
 		}
 		got, why := m.Load(p, time.Now())
