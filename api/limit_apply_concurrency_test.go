@@ -53,11 +53,11 @@ func planJSON(t *testing.T, c *http.Client, url, body string, sized bool) func()
 	}
 }
 
-// TestGreedyPrincipal checks that concurrent large requests from one principal, over gRPC and REST,
-// use little more memory than a single request.
+// TestConcurrentLargeRequestsUseBoundedMemory checks that concurrent large requests from one
+// principal, over gRPC and REST, use little more memory than a single request.
 //
 //suite:slow
-func TestGreedyPrincipal(t *testing.T) {
+func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
 	const most, open, customers = 80 << 20, 4, 11_000 // One request uses 30 MB.
 	l := newLab(t, "n1")
 	l.loadSample()

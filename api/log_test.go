@@ -127,9 +127,9 @@ func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
 	}
 }
 
-// TestForeignPages checks that the gateway rejects cross-site browser requests, although the
-// browser presents its user's valid client certificate.
-func TestForeignPages(t *testing.T) {
+// TestGatewayRejectsCrossSiteRequests checks that the gateway rejects cross-site browser requests,
+// although the browser presents its user's valid client certificate.
+func TestGatewayRejectsCrossSiteRequests(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient(auth.Viewer, "eve")

@@ -21,7 +21,7 @@ import (
 // rolesByMethod lists the roles that may call each RPC, in the order of auth.AllRoles: m member, a
 // admin, o operator, v viewer, d detector, p approver, c customer, r router. An f in place of the c
 // means that the call is filtered to the customer's own data. Each such RPC has cases in
-// TestCustomerSees.
+// TestCustomerSeesOnlyOwnDataInEveryRPC.
 var rolesByMethod = map[string]string{
 	"/tidegate.v1.SignalService/Report":                              "....d...",
 	"/tidegate.v1.SignalService/StreamSignals":                       "....d...",

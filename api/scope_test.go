@@ -157,9 +157,10 @@ func protoText(m proto.Message) string {
 	return strings.Join(strings.Fields(prototext.MarshalOptions{}.Format(m)), " ")
 }
 
-// TestCustomerSees checks that each RPC that is filtered for customers returns the caller's own
-// data, rejects requests for other data, and reveals nothing about others in responses or errors.
-func TestCustomerSees(t *testing.T) {
+// TestCustomerSeesOnlyOwnDataInEveryRPC checks that each RPC that is filtered for customers returns
+// the caller's own data, rejects requests for other data, and reveals nothing about others in
+// responses or errors.
+func TestCustomerSeesOnlyOwnDataInEveryRPC(t *testing.T) {
 	const callsPerNode = 30 // below one node's burst limit for a customer
 	l, bob := newCustomerLab(t)
 	rows := map[string]int{}
@@ -195,9 +196,9 @@ func TestCustomerSees(t *testing.T) {
 	}
 }
 
-// TestCustomerCannotTell checks that a customer cannot detect another customer: the responses to
-// uni-a are identical before and after far-c and its mitigation are added.
-func TestCustomerCannotTell(t *testing.T) {
+// TestCustomerCannotDetectOtherCustomers checks that a customer cannot detect another customer: the
+// responses to uni-a are identical before and after far-c and its mitigation are added.
+func TestCustomerCannotDetectOtherCustomers(t *testing.T) {
 	l, bob := newCustomerLab(t)
 	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	list, err := inventory.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})

@@ -101,14 +101,14 @@ func unaudited() map[string]string {
 		pb.ClusterService_Join_FullMethodName:                      "needs a joining node: see TestMembership",
 		pb.ClusterService_Remove_FullMethodName:                    "the same",
 		pb.ClusterService_TransferLeader_FullMethodName:            "the same",
-		pb.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestOldClusterBeginsOnDemand",
+		pb.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestFinalizeStartsAuditChainOnOldLog",
 		pb.LinkService_NotifyLinks_FullMethodName:                  "needs contacts and link traffic: see TestNotifyLinks",
 		pb.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestExceptions",
 		pb.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedException",
 		pb.QualificationService_SetTestRules_FullMethodName:        "needs level 6: see TestQualifyCommand",
 		pb.QualificationService_FinishQualification_FullMethodName: "needs level 6: see TestQualifyCommand",
-		pb.RolloutService_SetMode_FullMethodName:                   "needs level 6: see TestGoingLive",
-		pb.RuleService_ReleaseRules_FullMethodName:                 "needs a quarantined rule: see TestConvictions",
+		pb.RolloutService_SetMode_FullMethodName:                   "needs level 6: see TestSetModeIsPublishedAndEnforced",
+		pb.RuleService_ReleaseRules_FullMethodName:                 "needs a quarantined rule: see TestRuleQuarantineIsRecordedAndReleased",
 	}
 }
 

@@ -13,10 +13,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestEvidence checks that the rule counters that a router reports to one node are shown by the
-// other nodes under the router's name, that newer reports replace older ones, and that reports
-// expire.
-func TestEvidence(t *testing.T) {
+// TestRouterCountersAreSharedAndExpire checks that the rule counters that a router reports to one
+// node are shown by the other nodes under the router's name, that newer reports replace older ones,
+// and that reports expire.
+func TestRouterCountersAreSharedAndExpire(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	m := startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")

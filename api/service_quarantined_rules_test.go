@@ -35,10 +35,10 @@ func (l *lab) waitUntil(what string, cond func() bool) {
 	}
 }
 
-// TestConvictions checks that a rule quarantined by a follower's speaker is recorded in the raft
-// log under that follower's name, that ListRules shows the quarantine, and that an operator can
-// release it.
-func TestConvictions(t *testing.T) {
+// TestRuleQuarantineIsRecordedAndReleased checks that a rule quarantined by a follower's speaker is
+// recorded in the raft log under that follower's name, that ListRules shows the quarantine, and
+// that an operator can release it.
+func TestRuleQuarantineIsRecordedAndReleased(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	alice := l.dial("n3", auth.Operator, "alice")

@@ -9,9 +9,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestGoingLive checks that a detection mode set through a follower is passed on to collectors, and
-// that the leader enforces observe mode for a collector that ignores it.
-func TestGoingLive(t *testing.T) {
+// TestSetModeIsPublishedAndEnforced checks that a detection mode set through a follower is passed
+// on to collectors, and that the leader enforces observe mode for a collector that ignores it.
+func TestSetModeIsPublishedAndEnforced(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	rollout := pb.NewRolloutServiceClient(l.dial("n2", auth.Operator, "alice"))

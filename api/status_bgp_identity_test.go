@@ -11,9 +11,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestTellApart checks that a node that shares a BGP source address or router ID with another node
-// gets a warning in its status and on its sessions, because routers cannot distinguish the two.
-func TestTellApart(t *testing.T) {
+// TestWarnOfDuplicateBGPIdentities checks that a node that shares a BGP source address or router ID
+// with another node gets a warning in its status and on its sessions, because routers cannot
+// distinguish the two.
+func TestWarnOfDuplicateBGPIdentities(t *testing.T) {
 	const (
 		address = "shares the BGP address 192.0.2.1 with n2: a router keeps a session with only one of them; give each node its own bgp.%s"
 		id      = "shares the BGP router ID 192.0.2.1 with n2: a router may treat them as one peer; give each node its own bgp.router_id"

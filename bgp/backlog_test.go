@@ -12,9 +12,10 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestBacklogLeavesInTurns checks that the backlog of a paced router is sent only while its worker
-// holds a turn (see turnQueue), and that an urgent rule and a withdrawal are sent without a turn.
-func TestBacklogLeavesInTurns(t *testing.T) {
+// TestPacedBacklogIsSentOnlyDuringTurns checks that the backlog of a paced router is sent only
+// while its worker holds a turn (see turnQueue), and that an urgent rule and a withdrawal are sent
+// without a turn.
+func TestPacedBacklogIsSentOnlyDuringTurns(t *testing.T) {
 	const pace, all = 1500, 6000
 	r := startRouter(t)
 	b := startParallelSpeaker(t)

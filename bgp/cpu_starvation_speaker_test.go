@@ -10,12 +10,12 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestShortOfProcessor checks that a speaker that gets only a small share of one CPU reports that
-// it is starved, and does not reset any session on the assumption that the router has stopped
-// reading.
+// TestCPUStarvationIsReportedAndResetsNoSession checks that a speaker that gets only a small share
+// of one CPU reports that it is starved, and does not reset any session on the assumption that the
+// router has stopped reading.
 //
 //suite:slow
-func TestShortOfProcessor(t *testing.T) {
+func TestCPUStarvationIsReportedAndResetsNoSession(t *testing.T) {
 	var routers []*bgprouter.Router
 	w := baseSet(1)
 	w.Routes = hosts(100)

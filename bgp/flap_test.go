@@ -14,9 +14,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestManyFlap checks that twelve routers that lose their sessions together all get their rules
-// back, and that the session of another router is not affected.
-func TestManyFlap(t *testing.T) {
+// TestManyFlappingRoutersRecoverTheirRules checks that twelve routers that lose their sessions
+// together all get their rules back, and that the session of another router is not affected.
+func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	calm := startRouter(t)
 	var flapping []*bgprouter.Router
 	w := baseSet(1, routerConfig("calm", calm))
@@ -142,9 +142,9 @@ func TestBrokenSessionIsReportedWithoutTurn(t *testing.T) {
 	waitRoutes(t, r, "all rules again", has(keysOf(w.Routes...)...))
 }
 
-// TestRouterThatDoesNotReadKeepsNoTurn checks that routers that never read their initial table do
-// not prevent another router from getting a turn and its rules.
-func TestRouterThatDoesNotReadKeepsNoTurn(t *testing.T) {
+// TestStuckRouterDoesNotBlockOtherRouters checks that routers that never read their initial table
+// do not prevent another router from getting a turn and its rules.
+func TestStuckRouterDoesNotBlockOtherRouters(t *testing.T) {
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ResetAfter = time.Hour })
 	w := baseSet(1)
 	w.Routes = hosts(60_000) // at one UPDATE each, they overflow the kernel's socket buffers

@@ -20,9 +20,9 @@ func prefixes(list ...string) []netip.Prefix {
 	return out
 }
 
-// TestSelfTestBites checks that selfTestGuard accepts the real guard, and detects each of several
-// deliberately broken guards.
-func TestSelfTestBites(t *testing.T) {
+// TestGuardSelfTestDetectsBrokenGuards checks that selfTestGuard accepts the real guard, and
+// detects each of several deliberately broken guards.
+func TestGuardSelfTestDetectsBrokenGuards(t *testing.T) {
 	if err := selfTestGuard((*guard).check); err != nil {
 		t.Fatalf("selfTestGuard(real guard) = %v, want nil", err)
 	}
@@ -183,8 +183,9 @@ func TestGuardAgreesWithNaiveImplementation(t *testing.T) {
 	}
 }
 
-// TestJudge checks the refusal code that checkRoute returns for valid and invalid FlowSpec routes.
-func TestJudge(t *testing.T) {
+// TestCheckRouteFlowSpec checks the refusal code that checkRoute returns for valid and invalid
+// FlowSpec routes.
+func TestCheckRouteFlowSpec(t *testing.T) {
 	g, err := newGuard(prefixes("203.0.113.0/24", "2001:db8::/32"), prefixes("203.0.113.64/31"), wanted.Lengths{})
 	if err != nil {
 		t.Fatal(err)

@@ -158,9 +158,9 @@ func testMovingHole(t *testing.T, n uint64) {
 	witness.check(t)
 }
 
-// TestBudget checks that a router never has more than MaxRoutes rules, even while all of them are
-// replaced, and that it gets the most urgent ones.
-func TestBudget(t *testing.T) {
+// TestRouterNeverExceedsMaxRoutes checks that a router never has more than MaxRoutes rules, even
+// while all of them are replaced, and that it gets the most urgent ones.
+func TestRouterNeverExceedsMaxRoutes(t *testing.T) {
 	const budget = 20
 	var mu sync.Mutex
 	most := 0

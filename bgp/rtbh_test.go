@@ -154,10 +154,10 @@ func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
 	set()
 }
 
-// TestKindsNeverShareASession uses a FlowSpec session and an RTBH session in the same group. Each
-// must carry only its own kind of route, and routes of different kinds for the same destination
-// must not affect each other.
-func TestKindsNeverShareASession(t *testing.T) {
+// TestFlowSpecAndRTBHUseSeparateSessions uses a FlowSpec session and an RTBH session in the same
+// group. Each must carry only its own kind of route, and routes of different kinds for the same
+// destination must not affect each other.
+func TestFlowSpecAndRTBHUseSeparateSessions(t *testing.T) {
 	rules, holes := startRouter(t, offersUnicast), startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("rules", rules), routerConfig("holes", holes, carriesRTBH))
@@ -201,9 +201,10 @@ func TestKindsNeverShareASession(t *testing.T) {
 	}
 }
 
-// TestRTBHEnds checks that RTBH routes are withdrawn for the same reasons as FlowSpec rules: at
-// NotAfter, when the lease expires, when the guard refuses them, and when the speaker stops.
-func TestRTBHEnds(t *testing.T) {
+// TestRTBHWithdrawnOnExpiryRefusalOrStop checks that RTBH routes are withdrawn for the same reasons
+// as FlowSpec rules: at NotAfter, when the lease expires, when the guard refuses them, and when the
+// speaker stops.
+func TestRTBHWithdrawnOnExpiryRefusalOrStop(t *testing.T) {
 	r := startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
 	to := routerConfig("r1", r, carriesRTBH)
@@ -286,10 +287,10 @@ func TestRTBHBudgetAndPace(t *testing.T) {
 	}
 }
 
-// TestRTBHLocalOnly checks that unicast routes from routers are neither used nor propagated, and do
-// not displace our routes. An iBGP neighbour announces our prefixes with a higher LOCAL_PREF, and
-// another router announces a large table.
-func TestRTBHLocalOnly(t *testing.T) {
+// TestUnicastRoutesFromRoutersAreIgnored checks that unicast routes from routers are neither used
+// nor propagated, and do not displace our routes. An iBGP neighbour announces our prefixes with a
+// higher LOCAL_PREF, and another router announces a large table.
+func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 	const many = 20_000
 	rival, full := startRouter(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN }), startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)

@@ -40,9 +40,10 @@ func TestRoutersAreDialledWithoutDelay(t *testing.T) {
 	}
 }
 
-// TestStartOfASession checks that a session begins with the most urgent rule. End-of-RIB must be
-// sent once per family, after all rules, and only if graceful restart was negotiated.
-func TestStartOfASession(t *testing.T) {
+// TestSessionSendsUrgentRuleFirstEndOfRIBLast checks that a session begins with the most urgent
+// rule. End-of-RIB must be sent once per family, after all rules, and only if graceful restart was
+// negotiated.
+func TestSessionSendsUrgentRuleFirstEndOfRIBLast(t *testing.T) {
 	restarts := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 	plain := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })

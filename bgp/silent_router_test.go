@@ -49,10 +49,11 @@ func silentRouter(t *testing.T, greeting []byte) (netip.AddrPort, <-chan struct{
 	return l.Addr().(*net.TCPAddr).AddrPort(), dialled
 }
 
-// TestSilentRouters uses routers that accept the connection but send no OPEN, no KEEPALIVE, or only
-// a NOTIFICATION. Each must be dialled again, at the latest after the hold time (RFC 4271 section
-// 8.2.2), and the status must state the cause. GoBGP by itself would wait for minutes, or forever.
-func TestSilentRouters(t *testing.T) {
+// TestFailedHandshakeIsExplainedAndRedialled uses routers that accept the connection but send no
+// OPEN, no KEEPALIVE, or only a NOTIFICATION. Each must be dialled again, at the latest after the
+// hold time (RFC 4271 section 8.2.2), and the status must state the cause. GoBGP by itself would
+// wait for minutes, or forever.
+func TestFailedHandshakeIsExplainedAndRedialled(t *testing.T) {
 	open := append(bytes.Repeat([]byte{0xff}, 16), 0, 29, 1, 4, 0xfd, 0xf2, 0, 90, 192, 0, 2, 9, 0) // AS 65010, 90 s (section 4.2)
 	refusal := append(bytes.Repeat([]byte{0xff}, 16), 0, 21, 3, 2, 2)                               // Bad Peer AS (section 4.5)
 	closed := append(append(bytes.Repeat([]byte{0xff}, 16), 0, 31, 3, 6, 2, 9), "back at 4"...)     // Administrative Shutdown (RFC 9003)

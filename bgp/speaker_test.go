@@ -20,9 +20,10 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestAttributes checks the path attributes of FlowSpec routes over eBGP and iBGP. They include
-// NO_EXPORT, the tidegate community, and the MED that makes the routes of a stale node lose.
-func TestAttributes(t *testing.T) {
+// TestFlowSpecPathAttributes checks the path attributes of FlowSpec routes over eBGP and iBGP. They
+// include NO_EXPORT, the tidegate community, and the MED that makes the routes of a stale node
+// lose.
+func TestFlowSpecPathAttributes(t *testing.T) {
 	rows := []struct {
 		name string
 		asn  flowspec.ASN
@@ -182,9 +183,9 @@ func TestRoutesReachOnlyTheirGroupsAndFamilies(t *testing.T) {
 	waitSettled(t, b, 4)
 }
 
-// TestDeadlines checks that routes are withdrawn at their NotAfter and when the lease expires,
-// without a further call of Set.
-func TestDeadlines(t *testing.T) {
+// TestRoutesExpireAtNotAfterAndLeaseEnd checks that routes are withdrawn at their NotAfter and when
+// the lease expires, without a further call of Set.
+func TestRoutesExpireAtNotAfterAndLeaseEnd(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	to := routerConfig("r1", r)
@@ -333,9 +334,9 @@ func TestStoppedReaderIsNoticed(t *testing.T) {
 	})
 }
 
-// TestSessionLoss checks that the whole table is soon sent again after a reset by the router and
-// after a lost connection.
-func TestSessionLoss(t *testing.T) {
+// TestTableIsResentAfterSessionLoss checks that the whole table is soon sent again after a reset by
+// the router and after a lost connection.
+func TestTableIsResentAfterSessionLoss(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
@@ -511,9 +512,9 @@ func TestStaleNodeLoses(t *testing.T) {
 	}
 }
 
-// TestStopsClean checks that a stopped speaker leaves no rules at the router, no registered metrics
-// and no goroutines, and rejects further calls of Set and Run.
-func TestStopsClean(t *testing.T) {
+// TestStopLeavesNoRulesMetricsOrGoroutines checks that a stopped speaker leaves no rules at the
+// router, no registered metrics and no goroutines, and rejects further calls of Set and Run.
+func TestStopLeavesNoRulesMetricsOrGoroutines(t *testing.T) {
 	r := startRouter(t)
 	before := runtime.NumGoroutine()
 	reg := prometheus.NewRegistry()

@@ -18,10 +18,10 @@ import (
 // searchTimeout allows for several trials of 5 s each on a busy machine.
 const searchTimeout = 5 * time.Minute
 
-// TestRuleThatEndsTheSession uses a router that ends the session when it receives either of two
-// rules out of twelve. The two must be quarantined and reported, the router must get the other ten,
-// and another router must get all twelve.
-func TestRuleThatEndsTheSession(t *testing.T) {
+// TestRuleThatEndsSessionIsQuarantined uses a router that ends the session when it receives either
+// of two rules out of twelve. The two must be quarantined and reported, the router must get the
+// other ten, and another router must get all twelve.
+func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	routes := hosts(12)
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
 	var mended atomic.Bool
@@ -72,9 +72,9 @@ func TestRuleThatEndsTheSession(t *testing.T) {
 	waitRoutes(t, choking, "everything", has(keysOf(w.Routes...)...))
 }
 
-// TestEndsThatBlameNoRule checks that no rule is withheld after a session ends with a Cease, an
-// expired hold timer or a lost connection.
-func TestEndsThatBlameNoRule(t *testing.T) {
+// TestUnrelatedPeerResetDoesNotWithholdRules checks that no rule is withheld after a session ends
+// with a Cease, an expired hold timer or a lost connection.
+func TestUnrelatedPeerResetDoesNotWithholdRules(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
@@ -101,10 +101,11 @@ func TestEndsThatBlameNoRule(t *testing.T) {
 	}
 }
 
-// TestKeptOff checks that a rule in Set.Withheld is not sent to that router, not even for a trial,
-// that other routers still get it, and that it is announced once the entry is removed.
-// OwnQuarantined reports a rule that the speaker quarantined itself, until the Set withholds it.
-func TestKeptOff(t *testing.T) {
+// TestWithheldRuleIsNotSentToItsRouter checks that a rule in Set.Withheld is not sent to that
+// router, not even for a trial, that other routers still get it, and that it is announced once the
+// entry is removed. OwnQuarantined reports a rule that the speaker quarantined itself, until the
+// Set withholds it.
+func TestWithheldRuleIsNotSentToItsRouter(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[2].Key
 	var mended atomic.Bool

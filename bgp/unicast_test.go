@@ -68,8 +68,9 @@ func rtbhRoute(p netip.Prefix) wanted.Route {
 	}
 }
 
-// TestJudgeRTBH checks the refusal code that checkRoute returns for valid and invalid RTBH routes.
-func TestJudgeRTBH(t *testing.T) {
+// TestCheckRouteRTBH checks the refusal code that checkRoute returns for valid and invalid RTBH
+// routes.
+func TestCheckRouteRTBH(t *testing.T) {
 	official, protected := prefixes("203.0.113.0/24", "2001:db8::/32"), prefixes("203.0.113.64/31", "2001:db8:ffff::/64")
 	hosts, err := newGuard(official, protected, wanted.Lengths{})
 	if err != nil {

@@ -62,9 +62,9 @@ func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 	})
 }
 
-// TestOldClusterBeginsOnDemand checks that a log from before the audit feature has no audit chain,
-// and that finalizing the cluster starts one.
-func TestOldClusterBeginsOnDemand(t *testing.T) {
+// TestFinalizeStartsAuditChainOnOldLog checks that a log from before the audit feature has no audit
+// chain, and that finalizing the cluster starts one.
+func TestFinalizeStartsAuditChainOnOldLog(t *testing.T) {
 	f := testFSM(t)
 	x := &fixture{t: t, f: f}
 	x.add(&policy.PutLease{})

@@ -100,10 +100,10 @@ func TestDivergentNodeFreezes(t *testing.T) {
 	}
 }
 
-// TestTwoNodesThatDifferBothSaySo checks that if the two nodes of a cluster diverge, both keep
-// serving and report the divergence in their status, because no majority shows which state is
-// correct.
-func TestTwoNodesThatDifferBothSaySo(t *testing.T) {
+// TestDivergenceWithoutMajorityIsOnlyReported checks that if the two nodes of a cluster diverge,
+// both keep serving and report the divergence in their status, because no majority shows which
+// state is correct.
+func TestDivergenceWithoutMajorityIsOnlyReported(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 2, func(c *Config) { c.CheckEvery = 16 }).start()
 		defer cl.stop()

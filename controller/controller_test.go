@@ -379,9 +379,10 @@ func TestLeaseOnlyWithLiveLeader(t *testing.T) {
 	})
 }
 
-// TestLoneRestartedNode checks that a node that restarts without a quorum loads its state but does
-// not update its speaker. Once the other nodes return, all speakers are updated.
-func TestLoneRestartedNode(t *testing.T) {
+// TestRestartedNodeAnnouncesNothingWithoutLeader checks that a node that restarts without a quorum
+// loads its state but does not update its speaker. Once the other nodes return, all speakers are
+// updated.
+func TestRestartedNodeAnnouncesNothingWithoutLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()

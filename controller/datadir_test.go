@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestRemedy checks that withRemedy adds recovery instructions to ErrCorrupt that depend on whether
-// the node has peers, and returns other errors unchanged.
-func TestRemedy(t *testing.T) {
+// TestWithRemedyAddsRecoveryInstructions checks that withRemedy adds recovery instructions to
+// ErrCorrupt that depend on whether the node has peers, and returns other errors unchanged.
+func TestWithRemedyAddsRecoveryInstructions(t *testing.T) {
 	three := []Member{{ID: "n1", RaftAddress: "a:1"}, {ID: "n2", RaftAddress: "b:1"}, {ID: "n3", RaftAddress: "c:1"}}
 	for _, tt := range []struct {
 		name string

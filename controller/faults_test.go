@@ -106,9 +106,10 @@ func hangLeader(t *testing.T, busy bool) {
 	cl.isolate(l)
 }
 
-// TestHungDiskOfALoneNode checks that the only node of a cluster keeps running while its disk
-// hangs. No other node could take over, and exiting would withdraw every rule from the routers.
-func TestHungDiskOfALoneNode(t *testing.T) {
+// TestHungDiskDoesNotStopSingleNode checks that the only node of a cluster keeps running while its
+// disk hangs. No other node could take over, and exiting would withdraw every rule from the
+// routers.
+func TestHungDiskDoesNotStopSingleNode(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		n := cl.nodes[0]
@@ -180,9 +181,9 @@ func TestFollowerFullDiskDoesNotStopLeader(t *testing.T) {
 	})
 }
 
-// TestFollowerWithAFullDiskSaysSo checks that a follower that cannot write its log reports in
+// TestFollowerWithFullDiskReportsLag checks that a follower that cannot write its log reports in
 // Status.Behind that it lacks committed entries, and why, until it can write again.
-func TestFollowerWithAFullDiskSaysSo(t *testing.T) {
+func TestFollowerWithFullDiskReportsLag(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		disks := map[*node]*fullDisk{}
 		cl := newCluster(t, 3, nil)

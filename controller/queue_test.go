@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestLanesAreFair checks that fairQueue alternates between sources, so that a quiet source does
-// not wait behind the backlog of a flooding one.
-func TestLanesAreFair(t *testing.T) {
+// TestFairQueueAlternatesBetweenSources checks that fairQueue alternates between sources, so that a
+// quiet source does not wait behind the backlog of a flooding one.
+func TestFairQueueAlternatesBetweenSources(t *testing.T) {
 	var l fairQueue[string]
 	for i := range 100 {
 		l.push("detector/flood", "flood"+itoa(i), 1, 1000)

@@ -233,10 +233,10 @@ func TestRetryOfNoOpWriteReturnsStoredResult(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderRefusesNothing checks that a partitioned leader returns NotLeaderError instead
-// of refusing a write. A refusal needs no log entry, but only the current leader knows that its
-// state is up to date.
-func TestDeposedLeaderRefusesNothing(t *testing.T) {
+// TestPartitionedLeaderReturnsNotLeaderError checks that a partitioned leader returns
+// NotLeaderError instead of refusing a write. A refusal needs no log entry, but only the current
+// leader knows that its state is up to date.
+func TestPartitionedLeaderReturnsNotLeaderError(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		cl.isolate(l)
 		synctest.Wait() // a response still in flight would confirm its leadership

@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// TestDeadControllerFollows kills a node's controller process while its speaker keeps running. The
-// speaker must still follow the cluster: it withdraws a rule that overlaps a newly protected
-// prefix, announces the rest of that rule, and drops a withdrawn mitigation. It must exit when its
-// node is removed from the cluster.
+// TestSpeakerFollowsClusterWithoutController kills a node's controller process while its speaker
+// keeps running. The speaker must still follow the cluster: it withdraws a rule that overlaps a
+// newly protected prefix, announces the rest of that rule, and drops a withdrawn mitigation. It
+// must exit when its node is removed from the cluster.
 //
 //suite:slow
-func TestDeadControllerFollows(t *testing.T) {
+func TestSpeakerFollowsClusterWithoutController(t *testing.T) {
 	c := startClusterWith(t, "supervised")
 	const wide, kept = "dst 203.0.113.200/30 => discard", "dst 203.0.113.10/32 => discard"
 	c.as("operator").startMitigation("--target", "203.0.113.200/30", "--discard")

@@ -83,10 +83,11 @@ func TestLeaderKilled(t *testing.T) {
 	c.checkAnnouncedDestinations()
 }
 
-// TestNodeHeldBack suspends the node with the lowest router ID while a rule's action changes from a
-// rate limit to discard. The routers keep that node's path with the old action, but must select the
-// new action because its MED is lower. Without the MED, the lowest router ID would win.
-func TestNodeHeldBack(t *testing.T) {
+// TestNewActionWinsByMEDOverStalledNode suspends the node with the lowest router ID while a rule's
+// action changes from a rate limit to discard. The routers keep that node's path with the old
+// action, but must select the new action because its MED is lower. Without the MED, the lowest
+// router ID would win.
+func TestNewActionWinsByMEDOverStalledNode(t *testing.T) {
 	c := startCluster(t)
 	held := c.members[0]
 	others := remaining(c.members, held)

@@ -139,14 +139,14 @@ type upstreamModel struct {
 	requests int
 }
 
-// TestProviderHearsNothingWrong sends 1,000 random upstream blackhole requests, extensions and
-// withdrawals to a cluster. BIRD runs as the edge router and as two providers. The targets include
-// customer addresses, link addresses, foreign addresses and whole prefixes. After each batch, the
-// providers must have exactly the accepted, unexpired host routes. Finally all nodes but one are
-// killed, and the remaining routes must still expire.
+// TestProvidersGetOnlyAcceptedBlackholes sends 1,000 random upstream blackhole requests, extensions
+// and withdrawals to a cluster. BIRD runs as the edge router and as two providers. The targets
+// include customer addresses, link addresses, foreign addresses and whole prefixes. After each
+// batch, the providers must have exactly the accepted, unexpired host routes. Finally all nodes but
+// one are killed, and the remaining routes must still expire.
 //
 //suite:slow
-func TestProviderHearsNothingWrong(t *testing.T) {
+func TestProvidersGetOnlyAcceptedBlackholes(t *testing.T) {
 	c := newCluster(t)
 	a := &upstreamModel{cluster: c, r: rand.New(rand.NewPCG(9, 20261221)), live: map[string]*acceptedRequest{}, outcomes: map[string]int{}}
 	c.startNodes("in-process")

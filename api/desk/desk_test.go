@@ -245,9 +245,9 @@ func TestWithdrawAll(t *testing.T) {
 	}
 }
 
-// TestStrangers checks that an unauthenticated user is redirected to the sign-in page with a return
-// path, and that cross-site form posts are rejected.
-func TestStrangers(t *testing.T) {
+// TestSignInRedirectAndCrossSiteRejection checks that an unauthenticated user is redirected to the
+// sign-in page with a return path, and that cross-site form posts are rejected.
+func TestSignInRedirectAndCrossSiteRejection(t *testing.T) {
 	s := newSite(t)
 	if code, _, to := s.do("", http.MethodGet, "/attacks/M1", nil); code != http.StatusSeeOther || to != signin.Path+"?next=%2Fattacks%2FM1" {
 		t.Errorf("GET /attacks/M1 without a user = %d to %s, want 303 to the sign-in page with next=/attacks/M1", code, to)

@@ -17,9 +17,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestGoingLive checks that an operator, but no viewer or customer, can switch customers between
-// observe and mitigate mode, and that pages show how many customers are in mitigate mode.
-func TestGoingLive(t *testing.T) {
+// TestRolloutFormSetsMode checks that an operator, but no viewer or customer, can switch customers
+// between observe and mitigate mode, and that pages show how many customers are in mitigate mode.
+func TestRolloutFormSetsMode(t *testing.T) {
 	s := newSite(t)
 	if err := s.cluster.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)

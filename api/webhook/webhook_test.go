@@ -250,9 +250,9 @@ func (l *lab) verifiedTLSState(role auth.Role, name string) *tls.ConnectionState
 
 const flat = `{"id":"a1","seq":"7","state":"start","ips":["203.0.113.20"]}`
 
-// TestProof checks webhook authentication. Credentials that are missing, wrong, expired, replayed
-// or another identity's must be rejected with an HTTP status and an explanation.
-func TestProof(t *testing.T) {
+// TestWebhookAuthentication checks webhook authentication. Credentials that are missing, wrong,
+// expired, replayed or another identity's must be rejected with an HTTP status and an explanation.
+func TestWebhookAuthentication(t *testing.T) {
 	l := newLab(t)
 	stamp := strconv.FormatInt(startTime.Unix(), 10)
 	signed := `{"events":[{"severity":5,"id":"s1","ip":"203.0.113.30"}]}`

@@ -201,8 +201,9 @@ func TestHungDiskDoesNotBlockWithdrawals(t *testing.T) {
 	}
 }
 
-// TestSetIsKeptSoon checks that each set that adds a route is saved without waiting for a timer.
-func TestSetIsKeptSoon(t *testing.T) {
+// TestStoreSavesAddedRoutesPromptly checks that each set that adds a route is saved without waiting
+// for a timer.
+func TestStoreSavesAddedRoutesPromptly(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "set")
 		st := storeAt(path, &fakeAnnouncer{})

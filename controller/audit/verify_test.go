@@ -69,9 +69,9 @@ func verify(t testing.TB, files ...[]byte) *audit.Report {
 	return r
 }
 
-// TestTampering checks that Verify detects each kind of modification to an audit file and reports
-// the affected line. Line 1 is the header and line 2 is record 1.
-func TestTampering(t *testing.T) {
+// TestVerifyDetectsTampering checks that Verify detects each kind of modification to an audit file
+// and reports the affected line. Line 1 is the header and line 2 is record 1.
+func TestVerifyDetectsTampering(t *testing.T) {
 	lines := func(b []byte) [][]byte { return bytes.SplitAfter(bytes.TrimSuffix(b, []byte("\n")), []byte("\n")) }
 	good := encodeFile(t, appendRecords(t, policy.NewState(), 6))
 	other := encodeFile(t, appendRecords(t, appendRecords(t, policy.NewState(), 1), 5))

@@ -73,9 +73,9 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 	}
 }
 
-// TestJudge checks how the observer's evaluation counts pages, and which events make a run miss its
-// target.
-func TestJudge(t *testing.T) {
+// TestObserverScoresPagesAndMissedTargets checks how the observer's evaluation counts pages, and
+// which events make a run miss its target.
+func TestObserverScoresPagesAndMissedTargets(t *testing.T) {
 	n := networkOf(t, "-floods 1200 -for 40m")
 	at := func(what, id string, from int) *event {
 		return &event{eventKey: eventKey{kind: what, id: id, customer: n.floods[0].victim.id}, from: from, until: from + 10}

@@ -172,9 +172,10 @@ func TestSuggestionHasRulesForDoubtfulTraffic(t *testing.T) {
 	}
 }
 
-// TestLink checks that the suggestion for an attack on a link address has an access list and lists
-// the legitimate traffic, but has no command or option that would start a mitigation.
-func TestLink(t *testing.T) {
+// TestLinkSuggestionHasOnlyAccessLists checks that the suggestion for an attack on a link address
+// has an access list and lists the legitimate traffic, but has no command or option that would
+// start a mitigation.
+func TestLinkSuggestionHasOnlyAccessLists(t *testing.T) {
 	req := victim()
 	req.Without = filter.Lacking()
 	r, err := impact.NewSession(reflectionStore(-300)).Derive(t.Context(), req, at(30))

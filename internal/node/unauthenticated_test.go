@@ -24,13 +24,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestStrangers checks how the node treats unauthenticated clients. Once a token exists, clients
-// without a certificate reach the interceptors. Without a token, every method must reject them
-// before they send a message, and the calls must not flood the log.
+// TestNodeRejectsStrangersAndKeepsFilesPrivate checks how the node treats unauthenticated clients.
+// Once a token exists, clients without a certificate reach the interceptors. Without a token, every
+// method must reject them before they send a message, and the calls must not flood the log.
 //
 // It also checks that only the node's user can access the files that the node creates, even in an
 // existing world-readable data directory.
-func TestStrangers(t *testing.T) {
+func TestNodeRejectsStrangersAndKeepsFilesPrivate(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	if err := os.Mkdir(cfg.DataDir, 0o755); err != nil {
 		t.Fatal(err)

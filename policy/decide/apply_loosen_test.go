@@ -13,10 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestLoosening checks that an apply that weakens an approval requirement, in the safeguards or in
-// a policy, needs approval itself and cannot use break-glass. Other changes are applied
-// immediately.
-func TestLoosening(t *testing.T) {
+// TestWeakeningApprovalsNeedsApproval checks that an apply that weakens an approval requirement, in
+// the safeguards or in a policy, needs approval itself and cannot use break-glass. Other changes
+// are applied immediately.
+func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 	guarded := func(change func(*inventory.Safeguards)) *inventory.Safeguards {
 		return safeguardsWith(func(sg *inventory.Safeguards) {
 			sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalRemovals, sg.BreakGlassLifetime = 100, 5, 50, 10*time.Minute

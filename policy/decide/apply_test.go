@@ -27,9 +27,9 @@ func customerWithLinks(n int) *inventory.Customer {
 	return c
 }
 
-// TestBrake checks that an apply must state the exact number of removals if it removes more than 2
-// % of all links, or any address space of a protected block.
-func TestBrake(t *testing.T) {
+// TestApplyRemovalsNeedExactCount checks that an apply must state the exact number of removals if
+// it removes more than 2 % of all links, or any address space of a protected block.
+func TestApplyRemovalsNeedExactCount(t *testing.T) {
 	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c", "lb-7"}, customerWithLinks(100),
 		&inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("100.65.0.0/16")},
 		&inventory.ProtectedBlock{Name: "b2", Kind: inventory.BlockIXPLAN, Prefixes: pfxs("100.66.0.0/24", "100.67.0.0/24")})

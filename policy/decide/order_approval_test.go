@@ -520,9 +520,10 @@ func TestWithdrawAllAwaitsApproval(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "approved by approver/bob")
 }
 
-// TestSamePerson checks that a requester cannot approve their own request in another role. People
-// are identified by name, and a detector or node of the same name is not the same person.
-func TestSamePerson(t *testing.T) {
+// TestRequesterCannotApproveInAnotherRole checks that a requester cannot approve their own request
+// in another role. People are identified by name, and a detector or node of the same name is not
+// the same person.
+func TestRequesterCannotApproveInAnotherRole(t *testing.T) {
 	docs := append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.ApprovalWithdrawals = 2, 1 }))
 	for _, row := range []struct {
 		asks, approves policy.Principal

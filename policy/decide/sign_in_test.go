@@ -72,10 +72,10 @@ func TestRevokeSignInsNeedsLevel(t *testing.T) {
 	w.must(policy.Refused, reason.Level, &decide.RevokeSignInsRequest{Name: "alice"})
 }
 
-// TestAccountIsAPerson checks when a requester and an approver count as the same person. Two
-// accounts of the same identity provider client are distinguished by account, not by name.
-// Otherwise, as with an account and a certificate, the same name also means the same person.
-func TestAccountIsAPerson(t *testing.T) {
+// TestApproverIsIdentifiedByAccountOrName checks when a requester and an approver count as the same
+// person. Two accounts of the same identity provider client are distinguished by account, not by
+// name. Otherwise, as with an account and a certificate, the same name also means the same person.
+func TestApproverIsIdentifiedByAccountOrName(t *testing.T) {
 	for _, row := range []struct {
 		name         string
 		asks, answer policy.Principal

@@ -121,10 +121,10 @@ func TestTokenLimit(t *testing.T) {
 	w.must(policy.Refused, reason.TokenLimit, tokenRequest("more"))
 }
 
-// TestTokenIsNoSecondPerson checks that a request made with a token cannot be approved by the
-// token's creator, even after a revocation, nor by its user or by a principal of the same name. A
-// token that is no longer stored cannot approve either.
-func TestTokenIsNoSecondPerson(t *testing.T) {
+// TestTokenCreatorOrUserCannotApprove checks that a request made with a token cannot be approved by
+// the token's creator, even after a revocation, nor by its user or by a principal of the same name.
+// A token that is no longer stored cannot approve either.
+func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		first []decide.Request // requests by admin/root before the approval

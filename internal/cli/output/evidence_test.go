@@ -12,9 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestEvidence checks that the rule list and a mitigation's details show the state that each router
-// reports for a rule, and omit a router whose state is unknown.
-func TestEvidence(t *testing.T) {
+// TestRouterEvidenceOmitsUnknownRouters checks that the rule list and a mitigation's details show
+// the state that each router reports for a rule, and omit a router whose state is unknown.
+func TestRouterEvidenceOmitsUnknownRouters(t *testing.T) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	says := []*pb.RouterEvidence{
 		{Router: "edge1", State: pb.EvidenceState_EVIDENCE_STATE_HITTING, Packets: 7, Bytes: 700, DiscardedPackets: 7, LastHit: timestamppb.New(now.Add(-2 * time.Second))},

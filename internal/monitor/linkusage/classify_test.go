@@ -12,10 +12,10 @@ import (
 	ledger "github.com/tidegate/tidegate/policy/links"
 )
 
-// TestJudge checks how classifyDay classifies a customer's link as sending, clean or unknown.
+// TestClassifyDay checks how classifyDay classifies a customer's link as sending, clean or unknown.
 // Unless a case changes it, the customer sends 1 Mbit/s from its official prefix, as on the five
 // preceding days.
-func TestJudge(t *testing.T) {
+func TestClassifyDay(t *testing.T) {
 	const mbit = 1e6 / 8 * 3600 // bytes per hour at 1 Mbit/s
 	prefix, other := netip.MustParsePrefix("198.18.0.0/31"), netip.MustParsePrefix("198.18.0.2/31")
 	address := netip.MustParseAddr("198.18.0.1")
