@@ -324,6 +324,7 @@ var layers = []layer{
 	{path: "internal/docstest"},
 	// The check of encoded field names, for the tests of all packages.
 	{path: "internal/encodingtest"},
+	{path: "internal/record", may: []string{"proto/tidegate/v1"}},
 	// All other packages below integration are tests.
 	{path: "integration", may: []string{anything}},
 }

@@ -10,10 +10,10 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/record"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/detect"
+	"github.com/tidegate/tidegate/internal/record"
 	"github.com/tidegate/tidegate/internal/replay"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

@@ -3,9 +3,9 @@ package detect
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/integration/record"
-	"github.com/tidegate/tidegate/integration/record/recordtest"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/record"
+	"github.com/tidegate/tidegate/internal/record/recordtest"
 )
 
 // recordedScenarios cover what integration/defence does not simulate: restarts, full transit

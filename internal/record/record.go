@@ -1,6 +1,7 @@
 // Package record writes the decisions of a simulation as text that can be compared between builds.
-// The text contains times, codes, matches and rounded numbers, but no sentences. README.md
-// describes the format and its use.
+// The text contains times, codes, matches and rounded numbers, but no sentences. The simulations in
+// integration/defence and integration/calm and the tests of the detector use it.
+// integration/record/README.md describes the format.
 package record
 
 import (

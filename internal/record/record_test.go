@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/integration/record"
+	"github.com/tidegate/tidegate/internal/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/tidegate/tidegate/integration/record/recordtest"
+	"github.com/tidegate/tidegate/internal/record/recordtest"
 )
 
 func TestDiff(t *testing.T) {
