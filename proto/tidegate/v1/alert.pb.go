@@ -23,7 +23,7 @@ const (
 
 type TestAlertRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of info, warning and page. Empty means info.
+	// The alert's severity: info, warning or page. The default is info.
 	Severity      string `protobuf:"bytes,1,opt,name=severity,proto3" json:"severity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -70,7 +70,7 @@ type TestAlertResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node that sent the alert.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Empty if that node has no receiver.
+	// The delivery result for each receiver. The list is empty if the node has no receivers.
 	Deliveries    []*AlertDelivery `protobuf:"bytes,2,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -120,14 +120,14 @@ func (x *TestAlertResponse) GetDeliveries() []*AlertDelivery {
 	return nil
 }
 
-// AlertDelivery says whether a receiver accepted an alert.
+// AlertDelivery reports whether one receiver accepted an alert.
 type AlertDelivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of alertmanager, webhook and mail.
+	// The type of the receiver: alertmanager, webhook or mail.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The host and port of a server, or a mail address.
+	// The receiver's host and port, or its email address.
 	Receiver string `protobuf:"bytes,2,opt,name=receiver,proto3" json:"receiver,omitempty"`
-	// Empty if the alert was accepted.
+	// The delivery error, or empty if the receiver accepted the alert.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,9 +26,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AlertService checks that alerts reach the staff.
+// AlertService tests whether alerts reach the operations staff.
 type AlertServiceClient interface {
-	// TestAlert has the leader send the alert TidegateTest to every receiver in its config file.
+	// TestAlert makes the leader send the alert TidegateTest to every receiver in its configuration
+	// file.
 	TestAlert(ctx context.Context, in *TestAlertRequest, opts ...grpc.CallOption) (*TestAlertResponse, error)
 }
 
@@ -54,9 +55,10 @@ func (c *alertServiceClient) TestAlert(ctx context.Context, in *TestAlertRequest
 // All implementations must embed UnimplementedAlertServiceServer
 // for forward compatibility.
 //
-// AlertService checks that alerts reach the staff.
+// AlertService tests whether alerts reach the operations staff.
 type AlertServiceServer interface {
-	// TestAlert has the leader send the alert TidegateTest to every receiver in its config file.
+	// TestAlert makes the leader send the alert TidegateTest to every receiver in its configuration
+	// file.
 	TestAlert(context.Context, *TestAlertRequest) (*TestAlertResponse, error)
 	mustEmbedUnimplementedAlertServiceServer()
 }

@@ -22,25 +22,28 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Approval is one request that awaits approval, or did.
+// Approval is a request that awaits approval, or that has been decided or has expired.
 type Approval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id, e.g. "M17" or "A3".
+	// The ID of the mitigation or the request, such as "M17" or "A3".
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Kind is start, step, relax or extend of a mitigation, or the request withdraw-all or apply.
+	// The type of the request: start, step, relax or extend for a mitigation, and otherwise
+	// withdraw-all or apply.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Status is pending, approved, rejected, lapsed or break-glass. Of mitigations only what is pending is listed.
+	// The status: pending, approved, rejected, lapsed (expired) or break-glass. Requests for
+	// mitigations are listed only while they are pending.
 	Status   string `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
 	Customer string `protobuf:"bytes,4,opt,name=customer,proto3" json:"customer,omitempty"`
-	// What would be done, in one line.
+	// A one-line description of the requested action.
 	What string `protobuf:"bytes,5,opt,name=what,proto3" json:"what,omitempty"`
-	// Why it needs approval.
+	// The reason why the request needs approval.
 	Why string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
-	// Who asked for it, and why.
-	By     string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
+	// The principal that made the request.
+	By string `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
+	// The reason that the requester gave.
 	Reason string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	At     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
-	// When it lapses.
+	// The time at which the request expires unless it is decided.
 	Until         *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=until,proto3" json:"until,omitempty"`
 	DecidedBy     string                 `protobuf:"bytes,11,opt,name=decided_by,json=decidedBy,proto3" json:"decided_by,omitempty"`
 	DecidedAt     *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
@@ -172,7 +175,7 @@ func (x *Approval) GetNote() string {
 
 type ListApprovalsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Include the requests that were decided or lapsed, as far as they are remembered.
+	// If true, the response also includes the decided and expired requests that are still stored.
 	IncludeDecided bool `protobuf:"varint,1,opt,name=include_decided,json=includeDecided,proto3" json:"include_decided,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -270,7 +273,7 @@ func (x *ListApprovalsResponse) GetRead() *ReadInfo {
 type GetApprovalRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// As in PreviewRequest.
+	// If true, the response includes an impact estimate. See PreviewRequest.
 	WithImpact    bool `protobuf:"varint,2,opt,name=with_impact,json=withImpact,proto3" json:"with_impact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -323,14 +326,15 @@ func (x *GetApprovalRequest) GetWithImpact() bool {
 type GetApprovalResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Approval *Approval              `protobuf:"bytes,1,opt,name=approval,proto3" json:"approval,omitempty"`
-	// The mitigation as it is.
+	// The mitigation in its current state.
 	Mitigation *Mitigation `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// What approving it would say and do now, judged on the present state.
-	Verdict *Verdict      `protobuf:"bytes,3,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	After   []*Mitigation `protobuf:"bytes,4,rep,name=after,proto3" json:"after,omitempty"`
-	Plan    *Plan         `protobuf:"bytes,5,opt,name=plan,proto3" json:"plan,omitempty"`
-	Read    *ReadInfo     `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
-	// What the rules would take that approving it would add; as in PreviewResponse.
+	// The verdict that approving the request would yield in the current state.
+	Verdict *Verdict `protobuf:"bytes,3,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// The affected mitigations as they would be after approval.
+	After []*Mitigation `protobuf:"bytes,4,rep,name=after,proto3" json:"after,omitempty"`
+	Plan  *Plan         `protobuf:"bytes,5,opt,name=plan,proto3" json:"plan,omitempty"`
+	Read  *ReadInfo     `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
+	// The traffic that the rules added by the approval would match. See PreviewResponse.
 	Impact        *Impact `protobuf:"bytes,7,opt,name=impact,proto3" json:"impact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -478,12 +482,13 @@ func (x *ApproveRequest) GetId() string {
 type ApproveResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Verdict *Verdict               `protobuf:"bytes,1,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	// The mitigation that was approved; for another request the ids of those that ended.
+	// The approved mitigation, if the request concerned one.
 	Mitigation *Mitigation `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	Ids        []string    `protobuf:"bytes,3,rep,name=ids,proto3" json:"ids,omitempty"`
-	Plan       *Plan       `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
-	Write      *WriteInfo  `protobuf:"bytes,5,opt,name=write,proto3" json:"write,omitempty"`
-	// Nodes from which routers may still hold the rules that this replaced, shortened or ended.
+	// For other requests, the IDs of the mitigations that ended.
+	Ids   []string   `protobuf:"bytes,3,rep,name=ids,proto3" json:"ids,omitempty"`
+	Plan  *Plan      `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
+	Write *WriteInfo `protobuf:"bytes,5,opt,name=write,proto3" json:"write,omitempty"`
+	// The nodes that may still announce rules that this request replaced, shortened or ended.
 	StillCarried  []*Carrier `protobuf:"bytes,210,rep,name=still_carried,json=stillCarried,proto3" json:"still_carried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -748,7 +753,7 @@ type BreakGlassResponse struct {
 	Ids        []string               `protobuf:"bytes,3,rep,name=ids,proto3" json:"ids,omitempty"`
 	Plan       *Plan                  `protobuf:"bytes,4,opt,name=plan,proto3" json:"plan,omitempty"`
 	Write      *WriteInfo             `protobuf:"bytes,5,opt,name=write,proto3" json:"write,omitempty"`
-	// Nodes from which routers may still hold the rules that this replaced, shortened or ended.
+	// The nodes that may still announce rules that this request replaced, shortened or ended.
 	StillCarried  []*Carrier `protobuf:"bytes,210,rep,name=still_carried,json=stillCarried,proto3" json:"still_carried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

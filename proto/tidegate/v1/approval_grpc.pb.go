@@ -30,18 +30,22 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ApprovalService lists the requests that await approval, and takes the decision: mitigations that are pending, steps,
-// relaxations and extensions of active ones ("M17"), and requests that are no mitigation ("A3"). Who asked for something
-// cannot approve it.
+// ApprovalService lists, approves and rejects requests that need approval. These are pending
+// mitigations and the escalations, de-escalations and extensions of active ones (IDs such as
+// "M17"), and other operator requests (IDs such as "A3"). A requester cannot approve their own
+// request.
 type ApprovalServiceClient interface {
+	// ListApprovals returns the requests that await approval.
 	ListApprovals(ctx context.Context, in *ListApprovalsRequest, opts ...grpc.CallOption) (*ListApprovalsResponse, error)
-	// GetApproval shows one of them, and what approving it would do now.
+	// GetApproval returns one request and the effect that approving it would have now.
 	GetApproval(ctx context.Context, in *GetApprovalRequest, opts ...grpc.CallOption) (*GetApprovalResponse, error)
-	// Approve judges it anew and lets it happen.
+	// Approve evaluates a pending request against the current state and applies it.
 	Approve(ctx context.Context, in *ApproveRequest, opts ...grpc.CallOption) (*ApproveResponse, error)
+	// Reject refuses a pending request.
 	Reject(ctx context.Context, in *RejectRequest, opts ...grpc.CallOption) (*RejectResponse, error)
-	// BreakGlass carries it out without approval. What that starts is time-boxed, and no protection, budget or guard
-	// is passed by it.
+	// BreakGlass applies a pending request without approval. A mitigation that it starts has a
+	// limited lifetime, and all protections, budgets and other safeguards still apply. It refuses to
+	// extend or relax a mitigation, or to weaken approval requirements.
 	BreakGlass(ctx context.Context, in *BreakGlassRequest, opts ...grpc.CallOption) (*BreakGlassResponse, error)
 }
 
@@ -107,18 +111,22 @@ func (c *approvalServiceClient) BreakGlass(ctx context.Context, in *BreakGlassRe
 // All implementations must embed UnimplementedApprovalServiceServer
 // for forward compatibility.
 //
-// ApprovalService lists the requests that await approval, and takes the decision: mitigations that are pending, steps,
-// relaxations and extensions of active ones ("M17"), and requests that are no mitigation ("A3"). Who asked for something
-// cannot approve it.
+// ApprovalService lists, approves and rejects requests that need approval. These are pending
+// mitigations and the escalations, de-escalations and extensions of active ones (IDs such as
+// "M17"), and other operator requests (IDs such as "A3"). A requester cannot approve their own
+// request.
 type ApprovalServiceServer interface {
+	// ListApprovals returns the requests that await approval.
 	ListApprovals(context.Context, *ListApprovalsRequest) (*ListApprovalsResponse, error)
-	// GetApproval shows one of them, and what approving it would do now.
+	// GetApproval returns one request and the effect that approving it would have now.
 	GetApproval(context.Context, *GetApprovalRequest) (*GetApprovalResponse, error)
-	// Approve judges it anew and lets it happen.
+	// Approve evaluates a pending request against the current state and applies it.
 	Approve(context.Context, *ApproveRequest) (*ApproveResponse, error)
+	// Reject refuses a pending request.
 	Reject(context.Context, *RejectRequest) (*RejectResponse, error)
-	// BreakGlass carries it out without approval. What that starts is time-boxed, and no protection, budget or guard
-	// is passed by it.
+	// BreakGlass applies a pending request without approval. A mitigation that it starts has a
+	// limited lifetime, and all protections, budgets and other safeguards still apply. It refuses to
+	// extend or relax a mitigation, or to weaken approval requirements.
 	BreakGlass(context.Context, *BreakGlassRequest) (*BreakGlassResponse, error)
 	mustEmbedUnimplementedApprovalServiceServer()
 }

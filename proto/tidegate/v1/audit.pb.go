@@ -22,18 +22,18 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// AuditMatch is whether a record is one of the cluster's.
+// AuditMatch is the result of comparing a record with the cluster's audit chain.
 type AuditMatch int32
 
 const (
 	AuditMatch_AUDIT_MATCH_UNSPECIFIED AuditMatch = 0
-	// The cluster has that record.
+	// The cluster has the same record.
 	AuditMatch_AUDIT_MATCH_SAME AuditMatch = 1
-	// The cluster has another record of that number: one of the two was changed.
+	// The cluster has a different record with that sequence number, so one of the two was altered.
 	AuditMatch_AUDIT_MATCH_OTHER AuditMatch = 2
-	// The record is older than what the state holds.
+	// The record is older than the oldest record in the replicated state.
 	AuditMatch_AUDIT_MATCH_TOO_OLD AuditMatch = 3
-	// The cluster has no record of that number yet.
+	// The cluster has no record with that sequence number yet.
 	AuditMatch_AUDIT_MATCH_AHEAD AuditMatch = 4
 )
 
@@ -82,33 +82,34 @@ func (AuditMatch) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{0}
 }
 
-// AuditRecord is one change of the replicated state.
+// AuditRecord describes one change of the replicated state.
 type AuditRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Seq counts from 1 without a hole.
+	// The record's sequence number. The numbers start at 1 and have no gaps.
 	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	// Index of the log entry.
+	// The index of the raft log entry that made the change.
 	Index uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
-	// By is ROLE/NAME.
+	// The principal that made the change, as ROLE/NAME.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	// Request_id is empty for signals and for what the leader does by itself.
+	// The caller's request ID. It is empty for signals and for the leader's automatic actions.
 	RequestId string         `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string         `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Changes   []*AuditChange `protobuf:"bytes,7,rep,name=changes,proto3" json:"changes,omitempty"`
-	// Objects are what was changed, KIND/NAME, at most 8.
+	// Up to 8 of the changed objects, each as KIND/NAME.
 	Objects []string `protobuf:"bytes,8,rep,name=objects,proto3" json:"objects,omitempty"`
-	// More counts the objects beyond those.
+	// The number of changed objects that the objects field omits.
 	More uint32 `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`
-	// Digest is the SHA-256 of the record of the log, in hexadecimal digits.
+	// The SHA-256 digest of the raft log record, in hexadecimal.
 	Digest string `protobuf:"bytes,10,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Prev is the hash of the record before.
+	// The hash of the previous audit record.
 	Prev string `protobuf:"bytes,11,opt,name=prev,proto3" json:"prev,omitempty"`
 	Hash string `protobuf:"bytes,12,opt,name=hash,proto3" json:"hash,omitempty"`
-	// Outcome is the reason code of what was answered, or what happened to the mitigation or request: approved, break_glass, extended.
-	// The node adds it from its state while that remembers it; it is not part of what is hashed, which digest covers.
+	// The reason code of the verdict, or the event that happened to the mitigation or request, such
+	// as approved, break_glass or extended. The node adds it while its state still has the
+	// information. It is not an input of the hash, because digest already covers it.
 	Outcome string `protobuf:"bytes,13,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// Differences are the fields of documents that changed, as KIND/NAME FIELD: BEFORE -> AFTER, at most 100.
+	// Up to 100 changed document fields, each as "KIND/NAME FIELD: BEFORE -> AFTER".
 	Differences   []string `protobuf:"bytes,14,rep,name=differences,proto3" json:"differences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -242,7 +243,7 @@ func (x *AuditRecord) GetDifferences() []string {
 	return nil
 }
 
-// AuditChange is a kind of change and how many there are.
+// AuditChange counts the changes of one kind in an audit record.
 type AuditChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -297,19 +298,21 @@ func (x *AuditChange) GetCount() uint32 {
 
 type AuditServiceListRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// After leaves out records up to this sequence number.
+	// Selects records whose sequence number is greater than this value.
 	After uint64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
-	// Limit is the most records of one answer; 0: 100. At most 10,000.
+	// The maximum number of records to return, up to 10,000. Zero means 100.
 	Limit uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// By is ROLE/NAME, or a role, as in "operator"; empty: everybody.
+	// Selects records by principal (ROLE/NAME) or by role, such as "operator". Empty selects all.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	// Change is a kind of change, such as "PutDocument"; empty: every kind.
+	// Selects records with this kind of change, such as "PutDocument". Empty selects all.
 	Change string `protobuf:"bytes,5,opt,name=change,proto3" json:"change,omitempty"`
-	// Object is KIND/NAME, such as "Mitigation/M12"; empty: every one.
+	// Selects records that changed this object (KIND/NAME), such as "Mitigation/M12". Empty selects
+	// all.
 	Object      string `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`
 	NewestFirst bool   `protobuf:"varint,7,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
-	// Without_leases leaves out what the leader writes every 30 seconds to say that it is alive.
+	// If true, omits the lease records that the leader writes every 30 seconds to show that it is
+	// alive.
 	WithoutLeases bool `protobuf:"varint,8,opt,name=without_leases,json=withoutLeases,proto3" json:"without_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -404,11 +407,11 @@ func (x *AuditServiceListRequest) GetWithoutLeases() bool {
 type AuditServiceListResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Records []*AuditRecord         `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
-	// More says that limit cut the answer: ask again after the last one.
+	// True if the limit truncated the result. To continue, request the records after the last one.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	// Oldest is the first sequence number that the state still holds.
+	// The sequence number of the oldest record in the replicated state.
 	Oldest uint64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// Newest is the sequence number of the head of the chain; 0: it has not begun.
+	// The sequence number of the newest record, or 0 if the chain has not begun.
 	Newest        uint64    `protobuf:"varint,4,opt,name=newest,proto3" json:"newest,omitempty"`
 	Read          *ReadInfo `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -482,7 +485,8 @@ func (x *AuditServiceListResponse) GetRead() *ReadInfo {
 
 type VerifyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Seq and hash are those of a record of a file; without them only the node's own records are checked.
+	// The sequence number and the hash of a record from an audit file. If both are unset, Verify
+	// checks only the node's own records.
 	Seq           uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Hash          string `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -536,16 +540,17 @@ func (x *VerifyRequest) GetHash() string {
 type VerifyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Match AuditMatch             `protobuf:"varint,1,opt,name=match,proto3,enum=tidegate.v1.AuditMatch" json:"match,omitempty"`
-	// The head of the chain.
+	// The newest record of the chain.
 	Head   *AuditRecord `protobuf:"bytes,2,opt,name=head,proto3" json:"head,omitempty"`
 	Oldest uint64       `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// Checked counts the records of the state whose hashes were computed again, and which follow each other.
+	// The number of consecutive records whose hashes the node recomputed and verified.
 	Checked uint64 `protobuf:"varint,4,opt,name=checked,proto3" json:"checked,omitempty"`
-	// Problem is what is wrong with the records that the node holds; empty: nothing.
+	// A description of the defect in the node's records, or empty if they are intact.
 	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
-	// File_seq is the sequence number of the last record in the files of the node that answers.
+	// The sequence number of the last record in the responding node's audit files.
 	FileSeq uint64 `protobuf:"varint,6,opt,name=file_seq,json=fileSeq,proto3" json:"file_seq,omitempty"`
-	// File_problem is what keeps that node from writing its files; empty: nothing.
+	// The error that prevents the responding node from writing its audit files, or empty if there is
+	// none.
 	FileProblem   string    `protobuf:"bytes,7,opt,name=file_problem,json=fileProblem,proto3" json:"file_problem,omitempty"`
 	Read          *ReadInfo `protobuf:"bytes,8,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -27,12 +27,14 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AuditService shows the audit chain: who changed what, when and why, each record bound to the one before by its hash.
-// A node answers from the replicated state, which holds the last 10,000 records; the files of the nodes go further back.
+// AuditService gives access to the audit log, which records who changed what, when and why. The
+// records form a hash chain. A node responds from the replicated state, which holds the last 10,000
+// records. The audit files on the nodes reach further back.
 type AuditServiceClient interface {
-	// List shows records, the oldest first unless newest_first is set.
+	// List returns audit records, oldest first unless newest_first is set.
 	List(ctx context.Context, in *AuditServiceListRequest, opts ...grpc.CallOption) (*AuditServiceListResponse, error)
-	// Verify checks what the node holds, and says whether a record is one of the cluster's chain.
+	// Verify checks the hash chain of the records that the node holds, and reports whether a given
+	// record belongs to the cluster's chain.
 	Verify(ctx context.Context, in *VerifyRequest, opts ...grpc.CallOption) (*VerifyResponse, error)
 }
 
@@ -68,12 +70,14 @@ func (c *auditServiceClient) Verify(ctx context.Context, in *VerifyRequest, opts
 // All implementations must embed UnimplementedAuditServiceServer
 // for forward compatibility.
 //
-// AuditService shows the audit chain: who changed what, when and why, each record bound to the one before by its hash.
-// A node answers from the replicated state, which holds the last 10,000 records; the files of the nodes go further back.
+// AuditService gives access to the audit log, which records who changed what, when and why. The
+// records form a hash chain. A node responds from the replicated state, which holds the last 10,000
+// records. The audit files on the nodes reach further back.
 type AuditServiceServer interface {
-	// List shows records, the oldest first unless newest_first is set.
+	// List returns audit records, oldest first unless newest_first is set.
 	List(context.Context, *AuditServiceListRequest) (*AuditServiceListResponse, error)
-	// Verify checks what the node holds, and says whether a record is one of the cluster's chain.
+	// Verify checks the hash chain of the records that the node holds, and reports whether a given
+	// record belongs to the cluster's chain.
 	Verify(context.Context, *VerifyRequest) (*VerifyResponse, error)
 	mustEmbedUnimplementedAuditServiceServer()
 }

@@ -24,14 +24,14 @@ const (
 
 type Certificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ROLE/NAME.
+	// The certificate's identity, as ROLE/NAME.
 	Identity string `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	// Hexadecimal.
+	// The serial number, in hexadecimal.
 	Serial string `protobuf:"bytes,2,opt,name=serial,proto3" json:"serial,omitempty"`
-	// Of a certificate that is not revoked.
+	// The expiry time. This field and last_used apply to certificates that are not revoked.
 	Expires  *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
 	LastUsed *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=last_used,json=lastUsed,proto3" json:"last_used,omitempty"`
-	// Of a revoked certificate.
+	// The time of the revocation. This field and revoked_by apply to revoked certificates.
 	Revoked       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	RevokedBy     string                 `protobuf:"bytes,6,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -202,9 +202,9 @@ type RevokeCertificatesRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// ROLE/NAME, as in the certificates.
+	// The identity in the certificates, as ROLE/NAME.
 	Identity string `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
-	// Serial numbers in hexadecimal, with or without colons; 1 to 1000.
+	// Between 1 and 1000 serial numbers in hexadecimal, with or without colons.
 	Serials       []string `protobuf:"bytes,4,rep,name=serials,proto3" json:"serials,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

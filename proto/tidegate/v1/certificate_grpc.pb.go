@@ -31,7 +31,8 @@ const (
 type CertificateServiceClient interface {
 	// ListCertificates returns the certificates in use at all reachable nodes, and all revoked ones.
 	ListCertificates(ctx context.Context, in *ListCertificatesRequest, opts ...grpc.CallOption) (*ListCertificatesResponse, error)
-	// RevokeCertificates makes every node refuse certificates, and ends their connections and web sign-ins. It cannot be undone.
+	// RevokeCertificates makes every node reject the given certificates, and ends their connections
+	// and web UI sessions. A revocation cannot be undone.
 	RevokeCertificates(ctx context.Context, in *RevokeCertificatesRequest, opts ...grpc.CallOption) (*RevokeCertificatesResponse, error)
 }
 
@@ -71,7 +72,8 @@ func (c *certificateServiceClient) RevokeCertificates(ctx context.Context, in *R
 type CertificateServiceServer interface {
 	// ListCertificates returns the certificates in use at all reachable nodes, and all revoked ones.
 	ListCertificates(context.Context, *ListCertificatesRequest) (*ListCertificatesResponse, error)
-	// RevokeCertificates makes every node refuse certificates, and ends their connections and web sign-ins. It cannot be undone.
+	// RevokeCertificates makes every node reject the given certificates, and ends their connections
+	// and web UI sessions. A revocation cannot be undone.
 	RevokeCertificates(context.Context, *RevokeCertificatesRequest) (*RevokeCertificatesResponse, error)
 	mustEmbedUnimplementedCertificateServiceServer()
 }

@@ -60,7 +60,7 @@ func (*CreateLinkRequest) Descriptor() ([]byte, []int) {
 
 type CreateLinkResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Url is good for one sign-in. Whoever has it is the caller: keep it secret.
+	// A single-use sign-in URL. Keep it secret, because it signs its holder in as the caller.
 	Url           string                 `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
 	Expires       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires,proto3" json:"expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -115,7 +115,8 @@ type RevokeSignInsRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Name is that of the person without role, in any role; of somebody of a customer CUSTOMER/NAME.
+	// The user's name without a role, which covers the sessions in all roles. For a customer's user,
+	// the format is CUSTOMER/NAME.
 	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

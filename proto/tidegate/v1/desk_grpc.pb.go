@@ -27,11 +27,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// DeskService signs people in to the desk, the pages that a node serves to browsers, and out of it.
+// DeskService signs users in to and out of the web UI (the "desk") that each node serves.
 type DeskServiceClient interface {
-	// CreateLink makes a link that signs the caller in at the node that is asked. The call is never forwarded.
+	// CreateLink returns a URL that signs the caller in to the web UI of the responding node. The
+	// call is never forwarded to another node.
 	CreateLink(ctx context.Context, in *CreateLinkRequest, opts ...grpc.CallOption) (*CreateLinkResponse, error)
-	// RevokeSignIns signs somebody out on all nodes. Every node must run a version that knows it.
+	// RevokeSignIns ends a user's web UI sessions on all nodes. Every node must run a version that
+	// supports this call.
 	RevokeSignIns(ctx context.Context, in *RevokeSignInsRequest, opts ...grpc.CallOption) (*RevokeSignInsResponse, error)
 }
 
@@ -67,11 +69,13 @@ func (c *deskServiceClient) RevokeSignIns(ctx context.Context, in *RevokeSignIns
 // All implementations must embed UnimplementedDeskServiceServer
 // for forward compatibility.
 //
-// DeskService signs people in to the desk, the pages that a node serves to browsers, and out of it.
+// DeskService signs users in to and out of the web UI (the "desk") that each node serves.
 type DeskServiceServer interface {
-	// CreateLink makes a link that signs the caller in at the node that is asked. The call is never forwarded.
+	// CreateLink returns a URL that signs the caller in to the web UI of the responding node. The
+	// call is never forwarded to another node.
 	CreateLink(context.Context, *CreateLinkRequest) (*CreateLinkResponse, error)
-	// RevokeSignIns signs somebody out on all nodes. Every node must run a version that knows it.
+	// RevokeSignIns ends a user's web UI sessions on all nodes. Every node must run a version that
+	// supports this call.
 	RevokeSignIns(context.Context, *RevokeSignInsRequest) (*RevokeSignInsResponse, error)
 	mustEmbedUnimplementedDeskServiceServer()
 }

@@ -25,11 +25,11 @@ const (
 
 type GetDetectionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only this customer; empty: all.
+	// Selects one customer by ID. Empty selects all.
 	Customer string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// At most this many customers; 0 means 1,000.
+	// The maximum number of customers to return. Zero means 1,000.
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// How many customers to skip.
+	// The number of customers to skip, for pagination.
 	Offset        uint32 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -90,16 +90,20 @@ type GetDetectionResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Summary    *DetectionSummary      `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
 	Collectors []*Collector           `protobuf:"bytes,2,rep,name=collectors,proto3" json:"collectors,omitempty"`
-	// By the working collector that knows each best. Unseen ones come first, then learning ones, then the fullest.
+	// The state of each customer, from the working collector with the best data on it. Unseen
+	// customers come first, then those in the learning state, then those with the highest line
+	// utilization.
 	Customers []*CustomerDetection `protobuf:"bytes,3,rep,name=customers,proto3" json:"customers,omitempty"`
-	// How many of the selected customers are in each state.
+	// The numbers of selected customers in the states watched, learning and unseen.
 	Watched  uint32    `protobuf:"varint,4,opt,name=watched,proto3" json:"watched,omitempty"`
 	Learning uint32    `protobuf:"varint,5,opt,name=learning,proto3" json:"learning,omitempty"`
 	Unseen   uint32    `protobuf:"varint,6,opt,name=unseen,proto3" json:"unseen,omitempty"`
 	Read     *ReadInfo `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
-	// For how many of the selected customers probes or port counters measure the line; unset: the node is too old to say.
+	// The number of selected customers whose line is measured by probes or port counters. It is unset
+	// if the node's version does not report it.
 	LinesMeasured *uint32 `protobuf:"varint,8,opt,name=lines_measured,json=linesMeasured,proto3,oneof" json:"lines_measured,omitempty"`
-	// The other customers, the most frequent reason first.
+	// The customers whose lines are not measured, grouped by reason, with the most frequent reason
+	// first.
 	Unmeasured    []*UnmeasuredLines `protobuf:"bytes,9,rep,name=unmeasured,proto3" json:"unmeasured,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -198,13 +202,13 @@ func (x *GetDetectionResponse) GetUnmeasured() []*UnmeasuredLines {
 	return nil
 }
 
-// UnmeasuredLines is the customers whose lines are not measured for the same reason.
+// UnmeasuredLines is a group of customers whose lines are not measured for the same reason.
 type UnmeasuredLines struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why, and what to do about it.
+	// The reason why the lines are not measured, and the remedy.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	Count  uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// The first few.
+	// The first few customers of the group.
 	Customers     []string `protobuf:"bytes,3,rep,name=customers,proto3" json:"customers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -261,22 +265,24 @@ func (x *UnmeasuredLines) GetCustomers() []string {
 	return nil
 }
 
-// DetectionSummary says whether attacks are detected.
+// DetectionSummary describes the overall health of attack detection.
 type DetectionSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "none": no collector has reported. "ok". "unknown": the node has just started. "degraded": there are warnings. "lost": some
-	// problem pages.
+	// The overall state: "none" (no collector has reported), "ok", "unknown" (the node has just
+	// started), "degraded" (there are warnings) or "lost" (a problem has the severity page).
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	// Those that page come first.
+	// The current problems. Those with the severity page come first.
 	Problems []*DetectionProblem `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
-	// No customer is live: attacks are listed, and not mitigated.
+	// True if all customers are in observe mode, in which attacks are listed but not mitigated.
 	Observe           bool   `protobuf:"varint,3,opt,name=observe,proto3" json:"observe,omitempty"`
 	Collectors        uint32 `protobuf:"varint,4,opt,name=collectors,proto3" json:"collectors,omitempty"`
 	CollectorsWorking uint32 `protobuf:"varint,5,opt,name=collectors_working,json=collectorsWorking,proto3" json:"collectors_working,omitempty"`
-	// How many customers there are, and for how many a collector is set to ask for rules. The others are in observe mode.
-	Customers     uint32 `protobuf:"varint,360,opt,name=customers,proto3" json:"customers,omitempty"`
+	// The total number of customers.
+	Customers uint32 `protobuf:"varint,360,opt,name=customers,proto3" json:"customers,omitempty"`
+	// The number of customers for which a collector is configured to request mitigations. The others
+	// are in observe mode.
 	CustomersLive uint32 `protobuf:"varint,361,opt,name=customers_live,json=customersLive,proto3" json:"customers_live,omitempty"`
-	// Settings that do not have the effect that they state. They raise no alert.
+	// Warnings about settings that do not have their stated effect. They raise no alert.
 	Warnings      []*Advice `protobuf:"bytes,362,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -368,16 +374,17 @@ func (x *DetectionSummary) GetWarnings() []*Advice {
 	return nil
 }
 
-// Advice is something that an operator should set up or correct.
+// Advice describes a setting that an operator should add or correct.
 type Advice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// unused_settings, mode_overridden, modes_differ, no_collector, not_watched, no_capacity, no_policy, no_proposal_policy,
-	// high_confidence, legacy_confidence, no_router, unqualified_routers, no_alert_receiver, frozen, history_failing, missed_harm
-	// or observed_by_document.
+	// The type of the advice: unused_settings, mode_overridden, modes_differ, no_collector,
+	// not_watched, no_capacity, no_policy, no_proposal_policy, high_confidence, legacy_confidence,
+	// no_router, unqualified_routers, no_alert_receiver, frozen, history_failing, missed_harm or
+	// observed_by_document.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// What is wrong and what to do, in sentences.
+	// A description of the problem and its remedy, in full sentences.
 	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	// The customers, documents, routers or collectors concerned; at most 1,000.
+	// The names of up to 1,000 affected customers, documents, routers or collectors.
 	Names         []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -434,20 +441,23 @@ func (x *Advice) GetNames() []string {
 	return nil
 }
 
-// DetectionProblem is a fault that alerts.
+// DetectionProblem is a fault in attack detection that raises an alert.
 type DetectionProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// collector_down, collector_hung, no_flows, no_customers, loss, exporter_silent, exporter_unused, kafka, shard_unserved,
-	// stale_inventory, quarantine, port_counters, capacity or sampling_rate.
+	// The type of the problem: collector_down, collector_hung, no_flows, no_customers, loss,
+	// exporter_silent, exporter_unused, kafka, shard_unserved, stale_inventory, quarantine,
+	// port_counters, capacity or sampling_rate.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// "page": detection is lost, for some traffic or for all. "warning": it is not, for example thanks to another collector.
+	// The severity is "page" if detection has failed for some or all traffic. It is "warning" if
+	// detection still works, for example because of another collector.
 	Severity string `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"`
-	// What it is about; each may be empty.
+	// The affected detector, collector and exporter. Each may be empty.
 	Detector  string `protobuf:"bytes,3,opt,name=detector,proto3" json:"detector,omitempty"`
 	Collector string `protobuf:"bytes,4,opt,name=collector,proto3" json:"collector,omitempty"`
 	Exporter  string `protobuf:"bytes,5,opt,name=exporter,proto3" json:"exporter,omitempty"`
-	// What is wrong, as a clause, and what to do, in sentences.
-	Text          string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
+	// A description of the problem, as a clause.
+	Text string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
+	// The remedy, in full sentences.
 	Advice        string `protobuf:"bytes,7,opt,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -532,43 +542,55 @@ func (x *DetectionProblem) GetAdvice() string {
 	return ""
 }
 
-// Collector is a collector as of its last report. Times are by the clock of the sender of the message.
+// Collector is the state of a flow collector as of its last report. Timestamps use the clock of the
+// message's sender.
 type Collector struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Tells apart the collectors of one detector: --name, or else a generated name that it keeps in --data.
+	// The name that distinguishes the collectors of one detector. It is the value of --name, or a
+	// generated name that the collector stores in its --data directory.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Set by the node: the name in its certificate, when it last reported, and "working", "hung", "down" or "unknown".
-	Detector    string                 `protobuf:"bytes,2,opt,name=detector,proto3" json:"detector,omitempty"`
+	// The name in the collector's certificate. The node sets this field.
+	Detector string `protobuf:"bytes,2,opt,name=detector,proto3" json:"detector,omitempty"`
+	// The time of the collector's last report. The node sets this field.
 	LastContact *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
-	State       string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
-	Version     string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
-	Started     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=started,proto3" json:"started,omitempty"`
-	// When its detector last finished a pass over the flows; unset: never.
+	// The collector's state: "working", "hung", "down" or "unknown". The node sets this field.
+	State   string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	Version string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
+	Started *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=started,proto3" json:"started,omitempty"`
+	// The time at which the detector last finished a pass over the flows, or unset if it never has.
 	LastTick *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_tick,json=lastTick,proto3" json:"last_tick,omitempty"`
 	Observe  bool                   `protobuf:"varint,8,opt,name=observe,proto3" json:"observe,omitempty"`
-	// What its own flags and file say for all customers: "observe" whatever the cluster says, observe "until-live", or follow the
-	// "cluster". Empty for older collectors.
+	// The mode that the collector's own flags and configuration file set for all customers: "observe"
+	// (regardless of the cluster's setting), "until-live" (observe until the customer is switched to
+	// live) or "cluster" (follow the cluster's setting). Older collectors leave it empty.
 	LocalMode string `protobuf:"bytes,360,opt,name=local_mode,json=localMode,proto3" json:"local_mode,omitempty"`
-	// The share of the time in which its busiest part works, 0 to 1.
+	// The fraction of time, from 0 to 1, in which the collector's busiest component is working.
 	Load float64 `protobuf:"fixed64,9,opt,name=load,proto3" json:"load,omitempty"`
-	// The share of datagrams that its kernel dropped in the last 30 seconds, and since when that is too much.
-	LostShare  float64                `protobuf:"fixed64,10,opt,name=lost_share,json=lostShare,proto3" json:"lost_share,omitempty"`
+	// The fraction of datagrams that the collector's kernel dropped in the last 30 seconds.
+	LostShare float64 `protobuf:"fixed64,10,opt,name=lost_share,json=lostShare,proto3" json:"lost_share,omitempty"`
+	// The time since which the datagram loss has been too high.
 	LossySince *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=lossy_since,json=lossySince,proto3" json:"lossy_since,omitempty"`
 	Exporters  []*Exporter            `protobuf:"bytes,12,rep,name=exporters,proto3" json:"exporters,omitempty"`
-	// Not in GetDetectionResponse, which merges them.
+	// The collector's state for each customer. GetDetectionResponse omits this field and merges the
+	// states of all collectors instead.
 	Customers []*CustomerDetection `protobuf:"bytes,13,rep,name=customers,proto3" json:"customers,omitempty"`
-	// It watches part `shard` of `shards` parts of the customers, counted from 1; both 0: all customers.
+	// The collector watches shard number `shard` (counted from 1) of `shards` shards of the
+	// customers. If both are 0, it watches all customers.
 	Shard  uint32 `protobuf:"varint,14,opt,name=shard,proto3" json:"shard,omitempty"`
 	Shards uint32 `protobuf:"varint,15,opt,name=shards,proto3" json:"shards,omitempty"`
-	// How old the messages are that it reads from Kafka; unset: it does not read Kafka.
+	// The age of the messages that the collector reads from Kafka, or unset if it does not use Kafka.
 	KafkaLag *durationpb.Duration `protobuf:"bytes,16,opt,name=kafka_lag,json=kafkaLag,proto3" json:"kafka_lag,omitempty"`
-	// Why it cannot read all of the topic, as a clause; empty: it can.
+	// The reason why the collector cannot read the whole Kafka topic, as a clause, or empty if it
+	// can.
 	KafkaProblem string `protobuf:"bytes,17,opt,name=kafka_problem,json=kafkaProblem,proto3" json:"kafka_problem,omitempty"`
-	// The next part of the services that it has learned, while another collector needs them. Not in GetDetectionResponse.
+	// The next batch of the services that the collector has learned. It is sent while another
+	// collector needs them. GetDetectionResponse omits this field.
 	Services []*ZoneServices `protobuf:"bytes,18,rep,name=services,proto3" json:"services,omitempty"`
-	// The log index of the inventory that it uses; 0: it has none from a node, or is too old to say.
+	// The raft log index of the inventory that the collector uses. It is 0 if the collector has no
+	// inventory from a node, or if its version does not report the index.
 	InventoryIndex uint64 `protobuf:"varint,340,opt,name=inventory_index,json=inventoryIndex,proto3" json:"inventory_index,omitempty"`
-	// When a node that is up to date last confirmed that inventory, or else when the collector started.
+	// The time at which an up-to-date node last confirmed the collector's inventory, or otherwise the
+	// collector's start time.
 	InventoryConfirmed *timestamppb.Timestamp `protobuf:"bytes,341,opt,name=inventory_confirmed,json=inventoryConfirmed,proto3" json:"inventory_confirmed,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -751,13 +773,14 @@ func (x *Collector) GetInventoryConfirmed() *timestamppb.Timestamp {
 	return nil
 }
 
-// ZoneServices is the legitimate traffic that a collector has learned for a prefix.
+// ZoneServices describes the legitimate traffic that a collector has learned for one prefix.
 type ZoneServices struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// One match for each service, such as "ipv4 dst 192.0.2.1/32 proto udp dport 51820 sport 1024-65535 len 60-1400".
+	// One match for each service, such as "ipv4 dst 192.0.2.1/32 proto udp dport 51820 sport
+	// 1024-65535 len 60-1400".
 	Services []string `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
-	// Set by the node: who knows them.
+	// The collector that learned the services. The node sets this field.
 	Collector     string `protobuf:"bytes,3,opt,name=collector,proto3" json:"collector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -814,40 +837,47 @@ func (x *ZoneServices) GetCollector() string {
 	return ""
 }
 
-// Exporter is a router as one collector sees it.
+// Exporter is the state of a flow-exporting router, as seen by one collector.
 type Exporter struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// Set by the node: "ok", "silent", "idle" (datagrams without flows), "unused" (no sample reaches a customer), "lossy" or "unknown".
+	// The exporter's state: "ok", "silent", "idle" (its datagrams contain no flows), "unused" (none
+	// of its samples reaches a customer), "lossy" or "unknown". The node sets this field.
 	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
-	// Such as "sFlow v5".
+	// The export protocol, such as "sFlow v5".
 	Protocol       string                 `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	LastDatagram   *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=last_datagram,json=lastDatagram,proto3" json:"last_datagram,omitempty"`
 	LastFlow       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_flow,json=lastFlow,proto3" json:"last_flow,omitempty"`
 	FlowsPerSecond float64                `protobuf:"fixed64,6,opt,name=flows_per_second,json=flowsPerSecond,proto3" json:"flows_per_second,omitempty"`
-	// The lowest and highest sampling rate 1:N of its recent flows; 0: unknown.
+	// The lowest and the highest sampling rate (1 in N) of the exporter's recent flows, or 0 if
+	// unknown.
 	MinSamplingRate uint32 `protobuf:"varint,7,opt,name=min_sampling_rate,json=minSamplingRate,proto3" json:"min_sampling_rate,omitempty"`
 	MaxSamplingRate uint32 `protobuf:"varint,8,opt,name=max_sampling_rate,json=maxSamplingRate,proto3" json:"max_sampling_rate,omitempty"`
-	// unknown, exported, configured, overridden or sample-pool.
+	// The origin of the sampling rate: unknown, exported, configured, overridden or sample-pool.
 	SamplingOrigin string `protobuf:"bytes,9,opt,name=sampling_origin,json=samplingOrigin,proto3" json:"sampling_origin,omitempty"`
-	// The timeouts that it exports, and its longest recent flow; unset: none.
+	// The active and inactive flow timeouts that the exporter announces. Each is unset if it
+	// announces none.
 	ActiveTimeout   *durationpb.Duration `protobuf:"bytes,10,opt,name=active_timeout,json=activeTimeout,proto3" json:"active_timeout,omitempty"`
 	InactiveTimeout *durationpb.Duration `protobuf:"bytes,11,opt,name=inactive_timeout,json=inactiveTimeout,proto3" json:"inactive_timeout,omitempty"`
-	LongestFlow     *durationpb.Duration `protobuf:"bytes,12,opt,name=longest_flow,json=longestFlow,proto3" json:"longest_flow,omitempty"`
-	// The octets that it counts for each packet beside the IP packet; unset: not known yet.
+	// The duration of the exporter's longest recent flow, or unset if there is none.
+	LongestFlow *durationpb.Duration `protobuf:"bytes,12,opt,name=longest_flow,json=longestFlow,proto3" json:"longest_flow,omitempty"`
+	// The number of bytes that the exporter counts for each packet in addition to the IP packet, or
+	// unset if not yet known.
 	LengthOverhead *uint32 `protobuf:"varint,13,opt,name=length_overhead,json=lengthOverhead,proto3,oneof" json:"length_overhead,omitempty"`
-	// What most of its flows lack, such as "TCP flags".
+	// The fields that are missing from most of the exporter's flows, such as "TCP flags".
 	MissingFields []string `protobuf:"bytes,14,rep,name=missing_fields,json=missingFields,proto3" json:"missing_fields,omitempty"`
-	// The share of its recent samples that are to or from a customer; unset: it sent none.
+	// The fraction of the exporter's recent samples that are to or from a customer, or unset if it
+	// sent none.
 	CustomerShare *float64 `protobuf:"fixed64,15,opt,name=customer_share,json=customerShare,proto3,oneof" json:"customer_share,omitempty"`
-	// Since when it sends flows, and detection can use none of them.
+	// The time since which the exporter has sent only flows that detection cannot use.
 	UnusedSince *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"`
-	// The share of its export that did not arrive in the last 30 seconds, and since when that is too much.
-	LostShare  float64                `protobuf:"fixed64,17,opt,name=lost_share,json=lostShare,proto3" json:"lost_share,omitempty"`
+	// The fraction of the exported data that was lost in the last 30 seconds.
+	LostShare float64 `protobuf:"fixed64,17,opt,name=lost_share,json=lostShare,proto3" json:"lost_share,omitempty"`
+	// The time since which the export loss has been too high.
 	LossySince *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=lossy_since,json=lossySince,proto3" json:"lossy_since,omitempty"`
-	// Rates are raised to make up for the loss.
+	// True if the collector scales up the traffic rates to compensate for the loss.
 	LossCorrected bool `protobuf:"varint,19,opt,name=loss_corrected,json=lossCorrected,proto3" json:"loss_corrected,omitempty"`
-	// What to change, one sentence each.
+	// Recommended configuration changes, one sentence each.
 	Advice        []string `protobuf:"bytes,20,rep,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1023,32 +1053,40 @@ func (x *Exporter) GetAdvice() []string {
 	return nil
 }
 
-// CustomerDetection says whether an attack on a customer would be found.
+// CustomerDetection describes whether an attack on one customer would be detected.
 type CustomerDetection struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// "learning", "watched", or "unseen": no working collector has had a sample of its traffic for an hour.
+	// The detection state: "learning", "watched" or "unseen". Unseen means that no working collector
+	// has received a sample of the customer's traffic for an hour.
 	State   string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	Observe bool   `protobuf:"varint,3,opt,name=observe,proto3" json:"observe,omitempty"`
-	// Its usual inbound traffic; 0: not known.
+	// The customer's baseline inbound traffic, or 0 if unknown.
 	UsualBitsPerSecond    float64 `protobuf:"fixed64,4,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3" json:"usual_bits_per_second,omitempty"`
 	UsualPacketsPerSecond float64 `protobuf:"fixed64,5,opt,name=usual_packets_per_second,json=usualPacketsPerSecond,proto3" json:"usual_packets_per_second,omitempty"`
-	// Set by the node. A capacity of 0 is not stated.
-	Name                  string  `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	// The customer's name. The node sets this field.
+	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	// The customer's capacity, or 0 if it is not stated. The node sets this field.
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,7,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	// What the counters of its ports show; unset: it names no ports, or their counters are missing or stale.
+	// The load measured by the customer's port counters. It is unset if the customer lists no ports,
+	// or if their counters are missing or stale.
 	Port *PortLoad `protobuf:"bytes,20,opt,name=port,proto3" json:"port,omitempty"`
-	// Why the counters are missing, and what they contradict, one clause each.
+	// The reasons why port counters are missing, and the values that they contradict, one clause
+	// each.
 	PortProblems []string `protobuf:"bytes,21,rep,name=port_problems,json=portProblems,proto3" json:"port_problems,omitempty"`
-	// Its inbound traffic on the wire, estimated from the last samples. Only in collectors' reports.
+	// The customer's inbound traffic on the wire, estimated from the latest samples. It is set only
+	// in collector reports.
 	SampledBitsPerSecond *float64 `protobuf:"fixed64,22,opt,name=sampled_bits_per_second,json=sampledBitsPerSecond,proto3,oneof" json:"sampled_bits_per_second,omitempty"`
-	// In a collector's report: for how many seconds it has watched the customer, up to a day.
+	// The number of seconds for which the collector has watched the customer, up to one day. It is
+	// set in collector reports.
 	WatchedSeconds uint32 `protobuf:"varint,340,opt,name=watched_seconds,json=watchedSeconds,proto3" json:"watched_seconds,omitempty"`
-	// The collector's flags or file keep it in observe mode, whatever the cluster says. Only in collectors' reports.
+	// True if the collector's flags or configuration file keep the customer in observe mode,
+	// regardless of the cluster's setting. It is set only in collector reports.
 	ObserveForced bool `protobuf:"varint,360,opt,name=observe_forced,json=observeForced,proto3" json:"observe_forced,omitempty"`
-	// A collector's report has only the capacity, and only if the collector has measured it.
+	// The state of the customer's line. In a collector report, it holds only the capacity, and only
+	// if the collector has measured it.
 	Line *Line `protobuf:"bytes,23,opt,name=line,proto3" json:"line,omitempty"`
-	// Set by the node: why probes do not measure the line; empty: they do.
+	// The reason why probes do not measure the line, or empty if they do. The node sets this field.
 	Unprobed      string `protobuf:"bytes,24,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1182,20 +1220,22 @@ func (x *CustomerDetection) GetUnprobed() string {
 	return ""
 }
 
-// PortLoad is the traffic toward a customer, measured by the counters of all of its ports. Rates are means over the interval.
+// PortLoad is the traffic toward a customer, measured by the counters of all of its ports. Rates
+// are averages over the interval.
 type PortLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// On the wire, with Ethernet's framing.
+	// The bit rate on the wire, including Ethernet framing.
 	BitsPerSecond    float64 `protobuf:"fixed64,1,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
 	PacketsPerSecond float64 `protobuf:"fixed64,2,opt,name=packets_per_second,json=packetsPerSecond,proto3" json:"packets_per_second,omitempty"`
-	// Of the ports that are up; 0: not known.
+	// The total speed of the ports that are up, or 0 if unknown.
 	SpeedBitsPerSecond float64 `protobuf:"fixed64,3,opt,name=speed_bits_per_second,json=speedBitsPerSecond,proto3" json:"speed_bits_per_second,omitempty"`
-	// The share of the offered packets that the ports discarded, 0 to 1; unset: they do not count discards.
+	// The fraction of the offered packets that the ports discarded, from 0 to 1. It is unset if the
+	// ports do not count discards.
 	DiscardShare      *float64             `protobuf:"fixed64,4,opt,name=discard_share,json=discardShare,proto3,oneof" json:"discard_share,omitempty"`
 	DiscardsPerSecond *float64             `protobuf:"fixed64,5,opt,name=discards_per_second,json=discardsPerSecond,proto3,oneof" json:"discards_per_second,omitempty"`
 	PortsDown         uint32               `protobuf:"varint,6,opt,name=ports_down,json=portsDown,proto3" json:"ports_down,omitempty"`
 	Interval          *durationpb.Duration `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"`
-	// How long before this message the interval ended.
+	// The time between the end of the interval and the creation of this message.
 	Age           *durationpb.Duration `protobuf:"bytes,8,opt,name=age,proto3" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1290,7 +1330,8 @@ func (x *PortLoad) GetAge() *durationpb.Duration {
 type ReportCollectorRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Collector *Collector             `protobuf:"bytes,1,opt,name=collector,proto3" json:"collector,omitempty"`
-	// The collector's clock. The node converts all times to its own.
+	// The current time on the collector's clock. The node uses it to convert all timestamps to its
+	// own clock.
 	SentAt        *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1342,17 +1383,22 @@ func (x *ReportCollectorRequest) GetSentAt() *timestamppb.Timestamp {
 
 type ReportCollectorResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Another collector lacks some of this one's exporters, and needs its services.
+	// True if another collector lacks some of this collector's exporters, and therefore needs the
+	// services that this collector has learned.
 	ServicesWanted bool `protobuf:"varint,1,opt,name=services_wanted,json=servicesWanted,proto3" json:"services_wanted,omitempty"`
-	// From the last reports of the collectors that have exporters which this one lacks. Its rules must spare them.
+	// The services last reported by collectors that have exporters which this collector lacks. This
+	// collector's rules must not match them.
 	Services []*ZoneServices `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
-	// The ports that the node polls by SNMP, by customer.
+	// The load of the ports that the node polls by SNMP, keyed by customer ID.
 	Ports map[string]*PortLoad `protobuf:"bytes,20,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Services that came earlier no longer count if they are from these detectors (quarantined, or with a trust of 0), or from
-	// collectors of these names (tidegate detector forget).
-	UntrustedDetectors  []string `protobuf:"bytes,4,rep,name=untrusted_detectors,json=untrustedDetectors,proto3" json:"untrusted_detectors,omitempty"`
+	// The detectors that are quarantined or have a trust of 0. The collector must ignore the services
+	// that it received from them earlier.
+	UntrustedDetectors []string `protobuf:"bytes,4,rep,name=untrusted_detectors,json=untrustedDetectors,proto3" json:"untrusted_detectors,omitempty"`
+	// The collectors that were removed with `tidegate detector forget`. The collector must ignore the
+	// services that it received from them earlier.
 	ForgottenCollectors []string `protobuf:"bytes,5,rep,name=forgotten_collectors,json=forgottenCollectors,proto3" json:"forgotten_collectors,omitempty"`
-	// Customers of this shard that their former shard still defends, with a longer baseline. The collector only learns them.
+	// The customers of this shard that their former shard still defends, because it has a longer
+	// baseline. This collector only learns their traffic.
 	DefendedElsewhere []string `protobuf:"bytes,340,rep,name=defended_elsewhere,json=defendedElsewhere,proto3" json:"defended_elsewhere,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1519,13 +1565,14 @@ func (x *ForgetCollectorResponse) GetText() string {
 	return ""
 }
 
-// CollectorMemory is what a node knows of collectors. Nodes exchange it, and keep it in a file.
+// CollectorMemory holds a node's knowledge of the collectors. Nodes exchange it and store it in a
+// file.
 type CollectorMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The sender's clock.
+	// The current time on the sender's clock.
 	SentAt     *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	Collectors []*Collector           `protobuf:"bytes,2,rep,name=collectors,proto3" json:"collectors,omitempty"`
-	// When each collector or exporter was forgotten, by name or address.
+	// The time at which each collector or exporter was forgotten, keyed by name or address.
 	Forgotten     map[string]*timestamppb.Timestamp `protobuf:"bytes,3,rep,name=forgotten,proto3" json:"forgotten,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -28,14 +28,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// DetectionService shows whether the collectors (`tidegate flows --detect`) would see an attack. Every node keeps their states,
-// outside the log, and answers without a leader.
+// DetectionService reports whether the flow collectors (`tidegate flows --detect`) are able to
+// detect attacks. Every node keeps the collectors' states outside the raft log, so the service
+// works without a leader.
 type DetectionServiceClient interface {
-	// GetDetection shows collectors, exporters and customers.
+	// GetDetection returns the state of the collectors, their exporters and the customers.
 	GetDetection(ctx context.Context, in *GetDetectionRequest, opts ...grpc.CallOption) (*GetDetectionResponse, error)
-	// ReportCollector takes the state of a collector, every 5 seconds.
+	// ReportCollector receives a collector's state. Each collector calls it every 5 seconds.
 	ReportCollector(ctx context.Context, in *ReportCollectorRequest, opts ...grpc.CallOption) (*ReportCollectorResponse, error)
-	// ForgetCollector ends the alerts about a retired collector or exporter. One that sends again is watched again.
+	// ForgetCollector stops the alerts about a retired collector or exporter. Monitoring resumes if
+	// it sends data again.
 	ForgetCollector(ctx context.Context, in *ForgetCollectorRequest, opts ...grpc.CallOption) (*ForgetCollectorResponse, error)
 }
 
@@ -81,14 +83,16 @@ func (c *detectionServiceClient) ForgetCollector(ctx context.Context, in *Forget
 // All implementations must embed UnimplementedDetectionServiceServer
 // for forward compatibility.
 //
-// DetectionService shows whether the collectors (`tidegate flows --detect`) would see an attack. Every node keeps their states,
-// outside the log, and answers without a leader.
+// DetectionService reports whether the flow collectors (`tidegate flows --detect`) are able to
+// detect attacks. Every node keeps the collectors' states outside the raft log, so the service
+// works without a leader.
 type DetectionServiceServer interface {
-	// GetDetection shows collectors, exporters and customers.
+	// GetDetection returns the state of the collectors, their exporters and the customers.
 	GetDetection(context.Context, *GetDetectionRequest) (*GetDetectionResponse, error)
-	// ReportCollector takes the state of a collector, every 5 seconds.
+	// ReportCollector receives a collector's state. Each collector calls it every 5 seconds.
 	ReportCollector(context.Context, *ReportCollectorRequest) (*ReportCollectorResponse, error)
-	// ForgetCollector ends the alerts about a retired collector or exporter. One that sends again is watched again.
+	// ForgetCollector stops the alerts about a retired collector or exporter. Monitoring resumes if
+	// it sends data again.
 	ForgetCollector(context.Context, *ForgetCollectorRequest) (*ForgetCollectorResponse, error)
 	mustEmbedUnimplementedDetectionServiceServer()
 }

@@ -23,23 +23,25 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// EvidenceState is how far a router says that a rule has come.
+// EvidenceState is the enforcement state of a rule on one router, according to that router.
 type EvidenceState int32
 
 const (
 	EvidenceState_EVIDENCE_STATE_UNSPECIFIED EvidenceState = 0
-	// The router reports no counters, its report has expired, or its answer does not tell: detail then says why. The counters
-	// are not zero but unknown.
+	// The state is unknown, because the router reports no counters, its report has expired, or its
+	// response is inconclusive. The detail field gives the reason. The counters are unknown rather
+	// than zero.
 	EvidenceState_EVIDENCE_STATE_UNKNOWN EvidenceState = 1
-	// The router gives evidence, and does not have the rule.
+	// The router reports its rules, and this rule is not among them.
 	EvidenceState_EVIDENCE_STATE_ABSENT EvidenceState = 2
-	// Heard, and not enforced: detail says why.
+	// The router received the rule but does not enforce it. The detail field gives the reason.
 	EvidenceState_EVIDENCE_STATE_REFUSED EvidenceState = 3
-	// Heard, and not known to be enforced. A polled router lists the rule, and its counter is still zero.
+	// The router received the rule, but enforcement is unconfirmed. A polled router lists the rule,
+	// and its counter is still zero.
 	EvidenceState_EVIDENCE_STATE_ACCEPTED EvidenceState = 4
-	// Enforced.
+	// The router enforces the rule.
 	EvidenceState_EVIDENCE_STATE_INSTALLED EvidenceState = 5
-	// Enforced, and packets met it within the last seconds.
+	// The router enforces the rule, and packets matched it within the last few seconds.
 	EvidenceState_EVIDENCE_STATE_HITTING EvidenceState = 6
 )
 
@@ -92,21 +94,25 @@ func (EvidenceState) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_evidence_proto_rawDescGZIP(), []int{0}
 }
 
-// RuleEvidence is what a router says of one rule. Times are ages, because its clock may be another.
+// RuleEvidence is a router's report on one rule. It uses ages instead of timestamps, because the
+// router's clock may differ from the node's.
 type RuleEvidence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Key of the route: the AFI octet and the NLRI octets, in hex, as in Rule.
+	// The route's key, which is the AFI octet followed by the NLRI octets, in hexadecimal, as in
+	// Rule.
 	Key    string        `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	State  EvidenceState `protobuf:"varint,2,opt,name=state,proto3,enum=tidegate.v1.EvidenceState" json:"state,omitempty"`
 	Detail string        `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
-	// Packets and bytes that met the rule, and those of them that it discarded.
-	Packets          uint64 `protobuf:"varint,4,opt,name=packets,proto3" json:"packets,omitempty"`
-	Bytes            uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The numbers of packets and bytes that matched the rule.
+	Packets uint64 `protobuf:"varint,4,opt,name=packets,proto3" json:"packets,omitempty"`
+	Bytes   uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The numbers of matched packets and bytes that the rule discarded.
 	DiscardedPackets uint64 `protobuf:"varint,6,opt,name=discarded_packets,json=discardedPackets,proto3" json:"discarded_packets,omitempty"`
 	DiscardedBytes   uint64 `protobuf:"varint,7,opt,name=discarded_bytes,json=discardedBytes,proto3" json:"discarded_bytes,omitempty"`
-	// How long ago the last packet met it; unset when none did.
+	// The time since the last packet matched the rule, or unset if none has.
 	SinceHit *durationpb.Duration `protobuf:"bytes,8,opt,name=since_hit,json=sinceHit,proto3" json:"since_hit,omitempty"`
-	// Set by the node that keeps the report; what a router sends here is ignored.
+	// The rates derived from the counters. The node that stores the report sets this field, and
+	// ignores a value that the router sends.
 	Rates         *CounterRates `protobuf:"bytes,9,opt,name=rates,proto3" json:"rates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -205,16 +211,16 @@ func (x *RuleEvidence) GetRates() *CounterRates {
 	return nil
 }
 
-// CounterRates are derived from the changes of a rule's counters on one router.
+// CounterRates holds the rates derived from the changes of a rule's counters on one router.
 type CounterRates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What matched the rule.
+	// The rate of the traffic that matched the rule.
 	BitsPerSecond    float64 `protobuf:"fixed64,1,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
 	PacketsPerSecond float64 `protobuf:"fixed64,2,opt,name=packets_per_second,json=packetsPerSecond,proto3" json:"packets_per_second,omitempty"`
-	// The part of it that was discarded.
+	// The rate of the matched traffic that was discarded.
 	DiscardedBitsPerSecond    float64 `protobuf:"fixed64,3,opt,name=discarded_bits_per_second,json=discardedBitsPerSecond,proto3" json:"discarded_bits_per_second,omitempty"`
 	DiscardedPacketsPerSecond float64 `protobuf:"fixed64,4,opt,name=discarded_packets_per_second,json=discardedPacketsPerSecond,proto3" json:"discarded_packets_per_second,omitempty"`
-	// The time over which they are averaged.
+	// The period over which the rates are averaged.
 	Window        *durationpb.Duration `protobuf:"bytes,5,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -287,11 +293,13 @@ func (x *CounterRates) GetWindow() *durationpb.Duration {
 
 type ReportEvidenceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// All rules that the router has.
+	// All rules that the router holds.
 	Rules []*RuleEvidence `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Why rules may be missing from the list. If set, a rule that is not listed is UNKNOWN instead of ABSENT.
+	// The reason why rules may be missing from the list. If it is set, an unlisted rule is UNKNOWN
+	// instead of ABSENT.
 	Incomplete string `protobuf:"bytes,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	// The counters come from a cache that the router refreshes at its own pace, so rates need a longer window.
+	// True if the counters come from a cache that the router refreshes on its own schedule, so that
+	// rates need a longer averaging window.
 	CachedCounters bool `protobuf:"varint,3,opt,name=cached_counters,json=cachedCounters,proto3" json:"cached_counters,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -384,7 +392,7 @@ func (*ReportEvidenceResponse) Descriptor() ([]byte, []int) {
 	return file_tidegate_v1_evidence_proto_rawDescGZIP(), []int{3}
 }
 
-// RouterEvidence is what is known from one router about one rule.
+// RouterEvidence holds the enforcement state and the counters of one rule on one router.
 type RouterEvidence struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Router           string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
@@ -394,11 +402,12 @@ type RouterEvidence struct {
 	Bytes            uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	DiscardedPackets uint64                 `protobuf:"varint,6,opt,name=discarded_packets,json=discardedPackets,proto3" json:"discarded_packets,omitempty"`
 	DiscardedBytes   uint64                 `protobuf:"varint,7,opt,name=discarded_bytes,json=discardedBytes,proto3" json:"discarded_bytes,omitempty"`
-	// Unset when no packet met the rule.
+	// The time at which a packet last matched the rule, or unset if none has.
 	LastHit *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_hit,json=lastHit,proto3" json:"last_hit,omitempty"`
-	// When the router said so; unset when it says nothing.
+	// The time of the router's report, or unset if there is none.
 	Reported *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=reported,proto3" json:"reported,omitempty"`
-	// Unset when the rates are unknown: the counters are new, were reset, or do not change.
+	// The rates derived from the counters. They are unset if the counters are new, were reset or do
+	// not change.
 	Rates         *CounterRates `protobuf:"bytes,10,opt,name=rates,proto3" json:"rates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -504,17 +513,19 @@ func (x *RouterEvidence) GetRates() *CounterRates {
 	return nil
 }
 
-// RouterReport is a router's last report, as the node that took it tells the others.
+// RouterReport is a router's latest report, in the form in which the receiving node shares it with
+// the other nodes.
 type RouterReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
 	Age    *durationpb.Duration   `protobuf:"bytes,2,opt,name=age,proto3" json:"age,omitempty"`
 	Rules  []*RuleEvidence        `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Why a rule that is not listed is UNKNOWN; empty: it is ABSENT.
+	// The reason why an unlisted rule is UNKNOWN. If it is empty, an unlisted rule is ABSENT.
 	Incomplete string `protobuf:"bytes,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	// The route reflector through which the router receives rules; empty: it has sessions of its own.
+	// The route reflector through which the router receives rules, or empty if the router has its own
+	// sessions with the nodes.
 	Via string `protobuf:"bytes,5,opt,name=via,proto3" json:"via,omitempty"`
-	// The age at which the report expires; unset: 30 s.
+	// The age at which the report expires. The default is 30 seconds.
 	MaxAge        *durationpb.Duration `protobuf:"bytes,6,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -592,27 +603,31 @@ func (x *RouterReport) GetMaxAge() *durationpb.Duration {
 	return nil
 }
 
-// CounterSource is how the counters of one router are obtained. A router without one reports no counters.
+// CounterSource describes how the rule counters of one router are obtained. A router without a
+// CounterSource reports no counters.
 type CounterSource struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
-	// The node that polls the router, or that it reports to.
+	// The node that polls the router or receives its reports.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// junos-snmp, iosxr-gnmi, or report for a router that calls ReportEvidence.
+	// The collection method: junos-snmp, iosxr-gnmi, or report for a router that calls
+	// ReportEvidence.
 	Reader string `protobuf:"bytes,3,opt,name=reader,proto3" json:"reader,omitempty"`
-	// Where it is polled.
+	// The address at which the router is polled.
 	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
-	// As in RouterReport.
+	// The route reflector through which the router receives rules. See RouterReport.via.
 	Via string `protobuf:"bytes,5,opt,name=via,proto3" json:"via,omitempty"`
-	// ok, incomplete (some rules are UNKNOWN), failing (all are) or waiting (for the first poll).
+	// The state of the source: ok, incomplete (some rules are UNKNOWN), failing (all rules are
+	// UNKNOWN) or waiting (the first poll is pending).
 	State string `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
-	// Why it is incomplete or failing, and what to do.
+	// The reason why the source is incomplete or failing, and the remedy.
 	Problem string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
-	// When the router last answered; unset: never.
+	// The time of the router's last response, or unset if it has never responded.
 	LastAnswer *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_answer,json=lastAnswer,proto3" json:"last_answer,omitempty"`
-	// How long the last poll took.
+	// The duration of the last poll.
 	PollDuration *durationpb.Duration `protobuf:"bytes,9,opt,name=poll_duration,json=pollDuration,proto3" json:"poll_duration,omitempty"`
-	// How many of tidegate's rules the router lists, is known to lack, and leaves unknown.
+	// The numbers of tidegate's rules that the router lists, that it is known to lack, and whose
+	// state is unknown.
 	RulesListed   uint32 `protobuf:"varint,10,opt,name=rules_listed,json=rulesListed,proto3" json:"rules_listed,omitempty"`
 	RulesAbsent   uint32 `protobuf:"varint,11,opt,name=rules_absent,json=rulesAbsent,proto3" json:"rules_absent,omitempty"`
 	RulesUnknown  uint32 `protobuf:"varint,12,opt,name=rules_unknown,json=rulesUnknown,proto3" json:"rules_unknown,omitempty"`
@@ -734,7 +749,7 @@ func (x *CounterSource) GetRulesUnknown() uint32 {
 	return 0
 }
 
-// RuleOnRouters is what is known from the routers about one rule of a mitigation.
+// RuleOnRouters holds the evidence of all routers for one rule of a mitigation.
 type RuleOnRouters struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rule          string                 `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`

@@ -26,11 +26,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// EvidenceService is for routers that can say what they made of the rules that they received. BGP itself gives no such answer.
+// EvidenceService lets routers report whether they enforce the rules that they received, and their
+// counters. BGP itself provides no such feedback.
 type EvidenceServiceClient interface {
-	// ReportEvidence replaces all that the calling router has said before; its name is that of its Router document. Any node
-	// takes it, keeps it in memory, and tells the others when they ask. After 30 s without a new report nothing is known any
-	// more.
+	// ReportEvidence replaces the calling router's previous report. The caller's name must be that of
+	// its Router document. Any node accepts the report, keeps it in memory, and shares it with the
+	// other nodes on request. A report expires after 30 seconds.
 	ReportEvidence(ctx context.Context, in *ReportEvidenceRequest, opts ...grpc.CallOption) (*ReportEvidenceResponse, error)
 }
 
@@ -56,11 +57,12 @@ func (c *evidenceServiceClient) ReportEvidence(ctx context.Context, in *ReportEv
 // All implementations must embed UnimplementedEvidenceServiceServer
 // for forward compatibility.
 //
-// EvidenceService is for routers that can say what they made of the rules that they received. BGP itself gives no such answer.
+// EvidenceService lets routers report whether they enforce the rules that they received, and their
+// counters. BGP itself provides no such feedback.
 type EvidenceServiceServer interface {
-	// ReportEvidence replaces all that the calling router has said before; its name is that of its Router document. Any node
-	// takes it, keeps it in memory, and tells the others when they ask. After 30 s without a new report nothing is known any
-	// more.
+	// ReportEvidence replaces the calling router's previous report. The caller's name must be that of
+	// its Router document. Any node accepts the report, keeps it in memory, and shares it with the
+	// other nodes on request. A report expires after 30 seconds.
 	ReportEvidence(context.Context, *ReportEvidenceRequest) (*ReportEvidenceResponse, error)
 	mustEmbedUnimplementedEvidenceServiceServer()
 }

@@ -23,25 +23,28 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// AddExceptionRequest describes planned traffic. It needs a match, sources, or both.
+// AddExceptionRequest describes planned traffic. It must specify a match, sources, or both.
 type AddExceptionRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Official addresses or prefixes of one customer and address family.
+	// The destination addresses or prefixes. They must lie in the official prefixes of one customer
+	// and belong to one address family.
 	Targets []string `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
 	// A FlowSpec match without a destination, such as "proto udp dport 33001".
 	Match string `protobuf:"bytes,4,opt,name=match,proto3" json:"match,omitempty"`
-	// The addresses or prefixes of the senders, at most 16. Empty means any sender.
+	// Up to 16 source addresses or prefixes. Empty means any source.
 	Sources []string `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
-	// Unset means at once.
+	// The time at which the exception takes effect. If it is unset, the exception takes effect
+	// immediately.
 	Starts *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=starts,proto3" json:"starts,omitempty"`
-	// The end, as a time or as a duration from the start. Exactly one is required, and an exception lasts at most 90 days.
+	// The end of the exception, either as a time (expires) or as a duration from the start
+	// (lifetime). Exactly one is required, and an exception lasts at most 90 days.
 	Expires  *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expires,proto3" json:"expires,omitempty"`
 	Lifetime *durationpb.Duration   `protobuf:"bytes,8,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
-	// The highest rate that is legitimate. It is required.
+	// The highest rate at which the traffic counts as legitimate. This field is required.
 	MaxBitsPerSecond float64 `protobuf:"fixed64,9,opt,name=max_bits_per_second,json=maxBitsPerSecond,proto3" json:"max_bits_per_second,omitempty"`
-	// As in Exception.
+	// See Exception.max_sources.
 	MaxSources    uint32 `protobuf:"varint,10,opt,name=max_sources,json=maxSources,proto3" json:"max_sources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -151,7 +154,7 @@ type AddExceptionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Write *WriteInfo             `protobuf:"bytes,1,opt,name=write,proto3" json:"write,omitempty"`
 	Text  string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	// Unset in the answer to a repeated request.
+	// The stored exception. It is unset in the response to a repeated request.
 	Exception     *Exception `protobuf:"bytes,3,opt,name=exception,proto3" json:"exception,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,9 +26,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ExceptionService declares traffic legitimate in advance. MitigationService lists and removes exceptions.
+// ExceptionService declares traffic legitimate in advance. Use MitigationService to list and remove
+// exceptions.
 type ExceptionServiceClient interface {
-	// AddException stores an exception for planned traffic, such as a large transfer. It withdraws no running mitigation.
+	// AddException stores an exception for planned traffic, such as a large transfer. It does not
+	// withdraw active mitigations.
 	AddException(ctx context.Context, in *AddExceptionRequest, opts ...grpc.CallOption) (*AddExceptionResponse, error)
 }
 
@@ -54,9 +56,11 @@ func (c *exceptionServiceClient) AddException(ctx context.Context, in *AddExcept
 // All implementations must embed UnimplementedExceptionServiceServer
 // for forward compatibility.
 //
-// ExceptionService declares traffic legitimate in advance. MitigationService lists and removes exceptions.
+// ExceptionService declares traffic legitimate in advance. Use MitigationService to list and remove
+// exceptions.
 type ExceptionServiceServer interface {
-	// AddException stores an exception for planned traffic, such as a large transfer. It withdraws no running mitigation.
+	// AddException stores an exception for planned traffic, such as a large transfer. It does not
+	// withdraw active mitigations.
 	AddException(context.Context, *AddExceptionRequest) (*AddExceptionResponse, error)
 	mustEmbedUnimplementedExceptionServiceServer()
 }

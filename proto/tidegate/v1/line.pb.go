@@ -22,20 +22,23 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Line is the account of a customer's line. The sources "probes" and "port_counters" are measurements. "usual_traffic", "detector", "inventory" and
-// "port_speed" give estimates.
+// Line describes the congestion state and the capacity of a customer's access line, with the source
+// of each. The sources "probes" and "port_counters" are measurements. The sources "usual_traffic",
+// "detector", "inventory" and "port_speed" are estimates.
 type Line struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "clear", "congested", "down" or "unknown".
+	// The line's state: "clear", "congested", "down" or "unknown".
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	// The source of the state; empty if that is unknown.
+	// The source of the state, or empty if the state is unknown.
 	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
-	// With Ethernet framing; 0: unknown.
+	// The line's capacity including Ethernet framing, or 0 if unknown.
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,3,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
 	CapacitySource        string  `protobuf:"bytes,4,opt,name=capacity_source,json=capacitySource,proto3" json:"capacity_source,omitempty"`
-	// The share of the latest echo requests that were lost, from 0 to 1; unset: probes do not measure the line.
+	// The fraction of the latest echo requests that were lost, from 0 to 1. It is unset if probes do
+	// not measure the line.
 	ProbeLossShare *float64 `protobuf:"fixed64,5,opt,name=probe_loss_share,json=probeLossShare,proto3,oneof" json:"probe_loss_share,omitempty"`
-	// The median delay of their replies beyond the calibrated round-trip time; unset: there is no reply.
+	// The median delay of the echo replies beyond the calibrated round-trip time. It is unset if
+	// there were no replies.
 	ProbeDelay    *durationpb.Duration `protobuf:"bytes,6,opt,name=probe_delay,json=probeDelay,proto3" json:"probe_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -22,18 +22,18 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// LinkUse says whether a link sends traffic from its own address.
+// LinkUse is the state of a link with respect to traffic from its own addresses.
 type LinkUse int32
 
 const (
 	LinkUse_LINK_USE_UNSPECIFIED LinkUse = 0
-	// No store of flows has said enough yet.
+	// There is not yet enough flow data to determine the state.
 	LinkUse_LINK_USE_UNKNOWN LinkUse = 1
 	LinkUse_LINK_USE_SENDING LinkUse = 2
-	// It still sends, and the customer agreed on a date.
+	// The link still sends traffic, and the customer has agreed to a deadline.
 	LinkUse_LINK_USE_AGREED LinkUse = 3
 	LinkUse_LINK_USE_CLEAN  LinkUse = 4
-	// A filter at the edge discards what is sent to it.
+	// A filter at the network edge discards traffic to the link.
 	LinkUse_LINK_USE_FILTERED LinkUse = 5
 )
 
@@ -84,7 +84,7 @@ func (LinkUse) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_link_proto_rawDescGZIP(), []int{0}
 }
 
-// LinkRecord is what the ledger knows of a link.
+// LinkRecord holds the usage state and the renumbering progress of one link.
 type LinkRecord struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Prefix       string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
@@ -92,33 +92,39 @@ type LinkRecord struct {
 	CustomerName string                 `protobuf:"bytes,3,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
 	Pe           string                 `protobuf:"bytes,4,opt,name=pe,proto3" json:"pe,omitempty"`
 	Interface    string                 `protobuf:"bytes,5,opt,name=interface,proto3" json:"interface,omitempty"`
-	// Name of the protected block that it lies in; empty: none.
+	// The name of the protected block that contains the link, or empty if there is none.
 	Block string  `protobuf:"bytes,6,opt,name=block,proto3" json:"block,omitempty"`
 	Use   LinkUse `protobuf:"varint,7,opt,name=use,proto3,enum=tidegate.v1.LinkUse" json:"use,omitempty"`
-	// The first day of this use.
+	// The first day on which the link had its current state.
 	Since string `protobuf:"bytes,8,opt,name=since,proto3" json:"since,omitempty"`
-	// The last day on which it was seen sending; empty: never.
+	// The last day on which the link was seen sending, or empty if it never was.
 	LastSent string `protobuf:"bytes,9,opt,name=last_sent,json=lastSent,proto3" json:"last_sent,omitempty"`
-	// Mean of the last day on which it was seen sending.
+	// The link's average rate on the day last_sent.
 	BitsPerSecond float64 `protobuf:"fixed64,10,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
-	// What it sent on that day, the most first, e.g. "tcp/443" for connections that it opened, "from udp/4500" for a service on it.
+	// The services that caused the traffic on the day last_sent, largest first. "tcp/443" denotes
+	// outgoing connections, and "from udp/4500" a service that runs on the link address.
 	Services []string `protobuf:"bytes,11,rep,name=services,proto3" json:"services,omitempty"`
-	// When the customer means to be done; empty: nothing is agreed.
+	// The deadline that the customer has agreed to, or empty if there is none.
 	Agreed string `protobuf:"bytes,12,opt,name=agreed,proto3" json:"agreed,omitempty"`
-	// Days since it was last seen sending on which it can be said that it did not.
+	// The number of days since last_sent on which the link is known to have been idle.
 	CleanDays uint32 `protobuf:"varint,13,opt,name=clean_days,json=cleanDays,proto3" json:"clean_days,omitempty"`
-	// Why nothing can be said, or what a low sampling rate may hide.
+	// The reason why the link's state is unknown, or a caveat about traffic that a low sampling rate
+	// may hide.
 	Note string `protobuf:"bytes,14,opt,name=note,proto3" json:"note,omitempty"`
-	// The last letter about it, and how many there were.
+	// The time of the last email to the customer about the link.
 	LastLetter *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=last_letter,json=lastLetter,proto3" json:"last_letter,omitempty"`
-	Letters    uint32                 `protobuf:"varint,16,opt,name=letters,proto3" json:"letters,omitempty"`
-	// Who of the operator looks after the customer, and when the block has to be free; empty: nobody, no date.
+	// The number of emails to the customer about the link.
+	Letters uint32 `protobuf:"varint,16,opt,name=letters,proto3" json:"letters,omitempty"`
+	// The person at the operator who is responsible for the customer, or empty if there is none.
 	Owner string `protobuf:"bytes,17,opt,name=owner,proto3" json:"owner,omitempty"`
-	Due   string `protobuf:"bytes,18,opt,name=due,proto3" json:"due,omitempty"`
-	// Qualifies bits_per_second. "unscaled": a lower bound, since the sampling rate is unknown. "inbound": what the link received, since its
-	// outbound traffic is not sampled. Empty: what it sent.
+	// The day by which the link's block must be free of customer traffic, or empty if no day is set.
+	Due string `protobuf:"bytes,18,opt,name=due,proto3" json:"due,omitempty"`
+	// A qualifier for bits_per_second. "unscaled" means that the rate is a lower bound, because the
+	// sampling rate is unknown. "inbound" means that it is the rate that the link received, because
+	// its outbound traffic is not sampled. Empty means that it is the rate that the link sent.
 	RateBasis string `protobuf:"bytes,19,opt,name=rate_basis,json=rateBasis,proto3" json:"rate_basis,omitempty"`
-	// Recent attacks on its addresses, which no rule mitigates: one entry for each day, the oldest first.
+	// Recent attacks on the link's addresses, which no rule mitigates. There is one entry per day,
+	// oldest first.
 	Attacks       []*LinkAttack `protobuf:"bytes,20,rep,name=attacks,proto3" json:"attacks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -294,15 +300,15 @@ func (x *LinkRecord) GetAttacks() []*LinkAttack {
 	return nil
 }
 
-// LinkAttack is what detectors reported of attacks on a link on one day.
+// LinkAttack summarizes the attacks on a link that detectors reported on one day.
 type LinkAttack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The day, in UTC.
 	Day string `protobuf:"bytes,1,opt,name=day,proto3" json:"day,omitempty"`
-	// When it was first reported, which may be on an earlier day.
+	// The time of the attack's first report, which may be on an earlier day.
 	Began  *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=began,proto3" json:"began,omitempty"`
 	Vector string                 `protobuf:"bytes,3,opt,name=vector,proto3" json:"vector,omitempty"`
-	// The highest reported rate, to within 10 %; unset: none was reported.
+	// The highest reported rate, accurate to 10 %, or unset if no rate was reported.
 	PeakBitsPerSecond *float64 `protobuf:"fixed64,4,opt,name=peak_bits_per_second,json=peakBitsPerSecond,proto3,oneof" json:"peak_bits_per_second,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -366,7 +372,7 @@ func (x *LinkAttack) GetPeakBitsPerSecond() float64 {
 	return 0
 }
 
-// LinkCounts are numbers of links.
+// LinkCounts holds the number of links in each state.
 type LinkCounts struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Unknown  uint32                 `protobuf:"varint,1,opt,name=unknown,proto3" json:"unknown,omitempty"`
@@ -374,7 +380,7 @@ type LinkCounts struct {
 	Agreed   uint32                 `protobuf:"varint,3,opt,name=agreed,proto3" json:"agreed,omitempty"`
 	Clean    uint32                 `protobuf:"varint,4,opt,name=clean,proto3" json:"clean,omitempty"`
 	Filtered uint32                 `protobuf:"varint,5,opt,name=filtered,proto3" json:"filtered,omitempty"`
-	// Filtered links that still send. They are also counted in filtered.
+	// The number of filtered links that still send traffic. They are also counted in filtered.
 	CutOff        uint32 `protobuf:"varint,6,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -452,21 +458,24 @@ func (x *LinkCounts) GetCutOff() uint32 {
 	return 0
 }
 
-// LinkBlock is a protected block of links.
+// LinkBlock is the renumbering status of a protected block of links.
 type LinkBlock struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Prefixes []string               `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
-	// When it has to be free; empty: no date is set.
+	// The day by which the block must be free of customer traffic, or empty if no day is set.
 	Due   string      `protobuf:"bytes,3,opt,name=due,proto3" json:"due,omitempty"`
 	Links *LinkCounts `protobuf:"bytes,4,opt,name=links,proto3" json:"links,omitempty"`
-	// Customers that still send, those that send the most first; at most 10, and how many there are.
+	// Up to 10 of the customers that still send from the block, largest sender first.
 	HeldBackBy []string `protobuf:"bytes,5,rep,name=held_back_by,json=heldBackBy,proto3" json:"held_back_by,omitempty"`
-	HeldBack   uint32   `protobuf:"varint,6,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
-	// The day from which on no link in it was seen sending; empty: some still do, or too little is known.
+	// The total number of customers that still send from the block.
+	HeldBack uint32 `protobuf:"varint,6,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
+	// The day since which no link in the block has been seen sending. It is empty if a link still
+	// sends, or if there is too little data.
 	CleanSince string `protobuf:"bytes,7,opt,name=clean_since,json=cleanSince,proto3" json:"clean_since,omitempty"`
-	// The day on which a filter was recorded: counting or denying.
-	Filter        string `protobuf:"bytes,8,opt,name=filter,proto3" json:"filter,omitempty"`
+	// The recorded edge filter: counting or denying.
+	Filter string `protobuf:"bytes,8,opt,name=filter,proto3" json:"filter,omitempty"`
+	// The day on which the filter was recorded.
 	FilterSince   string `protobuf:"bytes,9,opt,name=filter_since,json=filterSince,proto3" json:"filter_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -604,11 +613,12 @@ func (*GetLinkSummaryRequest) Descriptor() ([]byte, []int) {
 type GetLinkSummaryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Links *LinkCounts            `protobuf:"bytes,1,opt,name=links,proto3" json:"links,omitempty"`
-	// Those that are not free first, in the order in which they are due.
+	// The blocks of links. Those that are not yet free come first, ordered by due date.
 	Blocks []*LinkBlock `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	// The last day for which flows were judged; empty: none.
+	// The last day for which flow data was evaluated, or empty if there is none.
 	Judged string `protobuf:"bytes,3,opt,name=judged,proto3" json:"judged,omitempty"`
-	// Why nothing newer is known, e.g. that no store of flows is configured; empty: all is well.
+	// The reason why no newer data is available, for example that no flow store is configured. It is
+	// empty if there is no problem.
 	Problem       string    `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
 	Read          *ReadInfo `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -680,13 +690,13 @@ func (x *GetLinkSummaryResponse) GetRead() *ReadInfo {
 	return nil
 }
 
-// ListLinksRequest selects links; what is empty selects all.
+// ListLinksRequest selects links. An empty filter selects all.
 type ListLinksRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	Block    string                 `protobuf:"bytes,2,opt,name=block,proto3" json:"block,omitempty"`
 	Uses     []LinkUse              `protobuf:"varint,3,rep,packed,name=uses,proto3,enum=tidegate.v1.LinkUse" json:"uses,omitempty"`
-	// At most this many; 0 means 1,000.
+	// The maximum number of links to return. Zero means 1,000.
 	PageSize      uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -760,7 +770,7 @@ func (x *ListLinksRequest) GetPageToken() string {
 
 type ListLinksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those that send the most first.
+	// The selected links, largest sender first.
 	Links         []*LinkRecord `protobuf:"bytes,1,rep,name=links,proto3" json:"links,omitempty"`
 	NextPageToken string        `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Total         uint32        `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
@@ -829,7 +839,7 @@ func (x *ListLinksResponse) GetRead() *ReadInfo {
 
 type GetLinkRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The link's prefix, or an address in it.
+	// The link's prefix, or an address within it.
 	Link          string `protobuf:"bytes,1,opt,name=link,proto3" json:"link,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -875,11 +885,11 @@ func (x *GetLinkRequest) GetLink() string {
 type GetLinkResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Link  *LinkRecord            `protobuf:"bytes,1,opt,name=link,proto3" json:"link,omitempty"`
-	// The latest days for which there is something to say.
+	// The most recent days for which the link has an entry.
 	Days []*LinkDay `protobuf:"bytes,2,rep,name=days,proto3" json:"days,omitempty"`
-	// The customer's plan; unset: none.
+	// The customer's plan, or unset if there is none.
 	Plan *LinkPlan `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
-	// What changed, the latest last.
+	// The link's change history, oldest first.
 	Events        []*LinkEvent `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`
 	Read          *ReadInfo    `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -951,13 +961,13 @@ func (x *GetLinkResponse) GetRead() *ReadInfo {
 	return nil
 }
 
-// LinkDay is what was found out about a day.
+// LinkDay is the usage of a link on one day.
 type LinkDay struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Day   string                 `protobuf:"bytes,1,opt,name=day,proto3" json:"day,omitempty"`
-	// Sent from the link's address; 0: nothing was seen.
+	// The number of bytes sent from the link's addresses, or 0 if no traffic was seen.
 	Bytes float64 `protobuf:"fixed64,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Why the day is unknown; empty: it is known.
+	// The reason why the usage on this day is unknown, or empty if it is known.
 	Unknown       string `protobuf:"bytes,3,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1074,16 +1084,16 @@ func (x *LinkEvent) GetText() string {
 	return ""
 }
 
-// LinkPlan is what was agreed with a customer about all of its links.
+// LinkPlan is the agreement with a customer on moving its traffic off all of its link addresses.
 type LinkPlan struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// Who of the operator looks after it.
+	// The person at the operator who is responsible for the plan.
 	Owner string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
-	// When the customer means to be done, e.g. 2027-01-31.
+	// The day by which the customer intends to finish, such as 2027-01-31.
 	Deadline string `protobuf:"bytes,3,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	Notes    string `protobuf:"bytes,4,opt,name=notes,proto3" json:"notes,omitempty"`
-	// Where it sends from then on, such as the pool of its NAT. No policy ever makes a blackhole route for it.
+	// The customer's new source prefixes, such as its NAT pool. Policies never blackhole them.
 	MovesTo       []string `protobuf:"bytes,5,rep,name=moves_to,json=movesTo,proto3" json:"moves_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1154,7 +1164,8 @@ func (x *LinkPlan) GetMovesTo() []string {
 	return nil
 }
 
-// PlanLinksRequest has a customer's plan, or the date of a block. A plan takes the place of the one before.
+// PlanLinksRequest holds either a customer's plan or a block's due date. A new plan replaces the
+// previous one.
 type PlanLinksRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -1288,7 +1299,7 @@ type FilterLinksRequest struct {
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Block     string                 `protobuf:"bytes,3,opt,name=block,proto3" json:"block,omitempty"`
-	// What stands at the edge: none, counting or denying.
+	// The filter that is installed at the network edge: none, counting or denying.
 	Filter        string `protobuf:"bytes,4,opt,name=filter,proto3" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1408,14 +1419,16 @@ type NotifyLinksRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Whom to write to; empty: everybody in the block, or in all blocks, to whom there is something to say.
+	// The customers to email. If it is empty, the request covers every customer that is due an email,
+	// in the given block or in all blocks.
 	Customers []string `protobuf:"bytes,3,rep,name=customers,proto3" json:"customers,omitempty"`
 	Block     string   `protobuf:"bytes,4,opt,name=block,proto3" json:"block,omitempty"`
-	// Only say what would be sent.
+	// If true, the response shows the emails, but none is sent.
 	Preview bool `protobuf:"varint,5,opt,name=preview,proto3" json:"preview,omitempty"`
-	// At most this many letters, those that send the most first; 0: all.
+	// The maximum number of emails. Customers whose link addresses send the most traffic come first.
+	// Zero means no limit.
 	Limit uint32 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Also to customers that had a letter in the last two weeks.
+	// If true, customers that received an email in the last two weeks are included too.
 	Again         bool `protobuf:"varint,7,opt,name=again,proto3" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1503,7 +1516,7 @@ func (x *NotifyLinksRequest) GetAgain() bool {
 type NotifyLinksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Letters []*LinkLetter          `protobuf:"bytes,1,rep,name=letters,proto3" json:"letters,omitempty"`
-	// Who gets none, and why.
+	// The customers that receive no email, each with the reason.
 	Without       []string   `protobuf:"bytes,2,rep,name=without,proto3" json:"without,omitempty"`
 	Write         *WriteInfo `protobuf:"bytes,3,opt,name=write,proto3" json:"write,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1561,14 +1574,14 @@ func (x *NotifyLinksResponse) GetWrite() *WriteInfo {
 	return nil
 }
 
-// LinkLetter is a mail about the links of a customer.
+// LinkLetter is an email to a customer about its links.
 type LinkLetter struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// first, reminder or clean.
+	// The type of the email: first, reminder or clean.
 	Kind string   `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	To   []string `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`
-	// Only in a preview, as the node that answers writes it.
+	// The subject and the body, as the responding node renders them. They are set only in a preview.
 	Subject       string `protobuf:"bytes,4,opt,name=subject,proto3" json:"subject,omitempty"`
 	Text          string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	unknownFields protoimpl.UnknownFields

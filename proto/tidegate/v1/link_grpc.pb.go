@@ -31,20 +31,24 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LinkService keeps the ledger of links: which customers still send traffic from the address of their own link, and how far
-// each is with moving it. Days are calendar days in UTC, such as 2026-12-21.
+// LinkService tracks which customers still send traffic from their point-to-point link addresses,
+// and their progress in moving that traffic to official prefixes. Days are UTC calendar days in the
+// format YYYY-MM-DD.
 type LinkServiceClient interface {
-	// GetLinkSummary counts links by state, in all and for each block.
+	// GetLinkSummary returns the number of links in each state, in total and for each block.
 	GetLinkSummary(ctx context.Context, in *GetLinkSummaryRequest, opts ...grpc.CallOption) (*GetLinkSummaryResponse, error)
+	// ListLinks returns the links that match the request's filters.
 	ListLinks(ctx context.Context, in *ListLinksRequest, opts ...grpc.CallOption) (*ListLinksResponse, error)
-	// GetLink shows one link with its days, letters and changes.
+	// GetLink returns one link with its daily usage, its emails and its changes.
 	GetLink(ctx context.Context, in *GetLinkRequest, opts ...grpc.CallOption) (*GetLinkResponse, error)
-	// PlanLinks records what was agreed with a customer, or when a block has to be free.
+	// PlanLinks records the agreement with a customer, or the date by which a block must be free of
+	// customer traffic.
 	PlanLinks(ctx context.Context, in *PlanLinksRequest, opts ...grpc.CallOption) (*PlanLinksResponse, error)
-	// FilterLinks records that a filter for a block stands at the edge, or that it is gone.
+	// FilterLinks records that a packet filter for a block was installed at the network edge, or was
+	// removed.
 	FilterLinks(ctx context.Context, in *FilterLinksRequest, opts ...grpc.CallOption) (*FilterLinksResponse, error)
-	// NotifyLinks sends letters to customers that still send from link addresses, and to those that were written to and stopped, or shows
-	// which it would send.
+	// NotifyLinks emails the customers that still send from link addresses, and those that were
+	// notified earlier and have stopped. It can also preview the emails without sending them.
 	NotifyLinks(ctx context.Context, in *NotifyLinksRequest, opts ...grpc.CallOption) (*NotifyLinksResponse, error)
 }
 
@@ -120,20 +124,24 @@ func (c *linkServiceClient) NotifyLinks(ctx context.Context, in *NotifyLinksRequ
 // All implementations must embed UnimplementedLinkServiceServer
 // for forward compatibility.
 //
-// LinkService keeps the ledger of links: which customers still send traffic from the address of their own link, and how far
-// each is with moving it. Days are calendar days in UTC, such as 2026-12-21.
+// LinkService tracks which customers still send traffic from their point-to-point link addresses,
+// and their progress in moving that traffic to official prefixes. Days are UTC calendar days in the
+// format YYYY-MM-DD.
 type LinkServiceServer interface {
-	// GetLinkSummary counts links by state, in all and for each block.
+	// GetLinkSummary returns the number of links in each state, in total and for each block.
 	GetLinkSummary(context.Context, *GetLinkSummaryRequest) (*GetLinkSummaryResponse, error)
+	// ListLinks returns the links that match the request's filters.
 	ListLinks(context.Context, *ListLinksRequest) (*ListLinksResponse, error)
-	// GetLink shows one link with its days, letters and changes.
+	// GetLink returns one link with its daily usage, its emails and its changes.
 	GetLink(context.Context, *GetLinkRequest) (*GetLinkResponse, error)
-	// PlanLinks records what was agreed with a customer, or when a block has to be free.
+	// PlanLinks records the agreement with a customer, or the date by which a block must be free of
+	// customer traffic.
 	PlanLinks(context.Context, *PlanLinksRequest) (*PlanLinksResponse, error)
-	// FilterLinks records that a filter for a block stands at the edge, or that it is gone.
+	// FilterLinks records that a packet filter for a block was installed at the network edge, or was
+	// removed.
 	FilterLinks(context.Context, *FilterLinksRequest) (*FilterLinksResponse, error)
-	// NotifyLinks sends letters to customers that still send from link addresses, and to those that were written to and stopped, or shows
-	// which it would send.
+	// NotifyLinks emails the customers that still send from link addresses, and those that were
+	// notified earlier and have stopped. It can also preview the emails without sending them.
 	NotifyLinks(context.Context, *NotifyLinksRequest) (*NotifyLinksResponse, error)
 	mustEmbedUnimplementedLinkServiceServer()
 }

@@ -23,14 +23,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// GetLoadRequest needs a customer, a target, or both.
+// GetLoadRequest must specify a customer, a target, or both.
 type GetLoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Customer's id. The traffic of customers that are nested in its prefixes is left out.
+	// The customer's ID. Traffic to customers that are nested in its prefixes is excluded.
 	Customer string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// An address or a prefix.
+	// The destination address or prefix.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
-	// The period of the chart, from 5 minutes to 12 hours. Unset means 1 hour.
+	// The period of the chart, from 5 minutes to 12 hours. The default is 1 hour.
 	Last          *durationpb.Duration `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -89,34 +89,40 @@ func (x *GetLoadRequest) GetLast() *durationpb.Duration {
 
 type GetLoadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty if the target belongs to no customer.
+	// The customer's ID, or empty if the target belongs to no customer.
 	Customer     string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	CustomerName string `protobuf:"bytes,2,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
 	// The prefixes whose traffic is shown.
 	Targets []string `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
-	// Why the current load is unknown, as a clause. Empty if it is known.
+	// The reason why the current load is unknown, as a clause, or empty if it is known.
 	Unknown string `protobuf:"bytes,4,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The end of the period that the current load and the composition describe.
 	Sampled *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=sampled,proto3" json:"sampled,omitempty"`
-	// The current load. Bit rates count Ethernet framing, except in the composition.
+	// The current load. Bit rates in this message include Ethernet framing, except in the
+	// composition.
 	BitsPerSecond    *float64 `protobuf:"fixed64,6,opt,name=bits_per_second,json=bitsPerSecond,proto3,oneof" json:"bits_per_second,omitempty"`
 	PacketsPerSecond *float64 `protobuf:"fixed64,7,opt,name=packets_per_second,json=packetsPerSecond,proto3,oneof" json:"packets_per_second,omitempty"`
-	// Unset if there is no baseline.
+	// The baseline rate, or unset if there is no baseline.
 	UsualBitsPerSecond *float64 `protobuf:"fixed64,8,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3,oneof" json:"usual_bits_per_second,omitempty"`
-	// The customer's line or its shared circuit, whichever is smaller. 0 means not stated.
+	// The smaller of the capacities of the customer's line and its shared circuit, or 0 if neither is
+	// stated.
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,9,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	// The chart. Only `arrives` is set in its points.
+	// The traffic over time. Only the field `arrives` is set in its points.
 	Traffic *GetTrafficResponse `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
-	// By host, service, source, source_network, source_as and protocol. Here, shares are of the bytes.
+	// The traffic broken down by host, service, source, source_network, source_as and protocol. Here,
+	// shares are fractions of the bytes.
 	Composition []*Breakdown `protobuf:"bytes,11,rep,name=composition,proto3" json:"composition,omitempty"`
-	// What the figures miss, as clauses: lost flows, a full shared circuit, discards at the port.
+	// Caveats about traffic that the values miss, as clauses, such as lost flows, a saturated shared
+	// circuit or discards at the port.
 	Missing []string  `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
 	Read    *ReadInfo `protobuf:"bytes,13,opt,name=read,proto3" json:"read,omitempty"`
-	// The customer's line; unset: the target belongs to no customer.
+	// The state of the customer's line, or unset if the target belongs to no customer.
 	Line *Line `protobuf:"bytes,14,opt,name=line,proto3" json:"line,omitempty"`
-	// Why probes do not measure the line; empty: they do. Customers are not told.
+	// The reason why probes do not measure the line, or empty if they do. This field is hidden from
+	// customers.
 	Unprobed string `protobuf:"bytes,15,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
-	// The part of bits_per_second that reaches the line: what the rules pass, up to the capacity; unset: unknown.
+	// The part of bits_per_second that reaches the line, which is the traffic that the rules pass,
+	// limited to the capacity. It is unset if unknown.
 	DeliveredBitsPerSecond *float64 `protobuf:"fixed64,20,opt,name=delivered_bits_per_second,json=deliveredBitsPerSecond,proto3,oneof" json:"delivered_bits_per_second,omitempty"`
 	unknownFields          protoimpl.UnknownFields
 	sizeCache              protoimpl.SizeCache
@@ -266,7 +272,7 @@ func (x *GetLoadResponse) GetDeliveredBitsPerSecond() float64 {
 
 type ListLinesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most this many; 0 means 10.
+	// The maximum number of lines to return. Zero means 10.
 	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -311,9 +317,11 @@ func (x *ListLinesRequest) GetLimit() uint32 {
 
 type ListLinesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The fullest first. Lines without a capacity follow, the busiest first. Lines without sampled traffic are left out.
+	// The lines, highest utilization first. Lines without a stated capacity follow, ordered by
+	// traffic. Lines without sampled traffic are omitted.
 	Lines []*LineLoad `protobuf:"bytes,1,rep,name=lines,proto3" json:"lines,omitempty"`
-	// Why the load is unknown or, if there are lines, incomplete. Empty if it is known.
+	// The reason why the load is unknown or, if lines is not empty, incomplete. It is empty if the
+	// load is known.
 	Unknown string `protobuf:"bytes,2,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The end of the measured period.
 	Sampled       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=sampled,proto3" json:"sampled,omitempty"`
@@ -383,16 +391,17 @@ func (x *ListLinesResponse) GetRead() *ReadInfo {
 // LineLoad is the inbound traffic of a customer's line, or of a circuit that customers share.
 type LineLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For a shared circuit, this is its busiest customer.
+	// The customer's ID. For a shared circuit, this is the customer with the most traffic.
 	Customer     string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	CustomerName string `protobuf:"bytes,2,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
-	// Set for a shared circuit.
+	// The name of the shared circuit, or empty for a customer's own line.
 	Circuit string `protobuf:"bytes,3,opt,name=circuit,proto3" json:"circuit,omitempty"`
-	// With Ethernet framing.
+	// The inbound rate, including Ethernet framing.
 	BitsPerSecond float64 `protobuf:"fixed64,4,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
-	// 0 means not stated.
+	// The capacity, or 0 if it is not stated.
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	// The part of bits_per_second that reaches the line: what the rules pass, up to the capacity; unset: unknown.
+	// The part of bits_per_second that reaches the line, which is the traffic that the rules pass,
+	// limited to the capacity. It is unset if unknown.
 	DeliveredBitsPerSecond *float64 `protobuf:"fixed64,20,opt,name=delivered_bits_per_second,json=deliveredBitsPerSecond,proto3,oneof" json:"delivered_bits_per_second,omitempty"`
 	unknownFields          protoimpl.UnknownFields
 	sizeCache              protoimpl.SizeCache

@@ -27,12 +27,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LoadService shows the inbound traffic of customers, attacked or not. All figures are estimates from the answering node's flow store.
-// They are what the exporters sampled, which is usually before any rule acts.
+// LoadService reports the inbound traffic of customers, whether or not they are under attack. All
+// values are estimates from the responding node's flow store. They reflect the exporters' samples,
+// which are usually taken before any rule acts.
 type LoadServiceClient interface {
-	// GetLoad shows the traffic to one customer, address or prefix.
+	// GetLoad returns the traffic to one customer, address or prefix.
 	GetLoad(ctx context.Context, in *GetLoadRequest, opts ...grpc.CallOption) (*GetLoadResponse, error)
-	// ListLines shows the fullest customer lines and shared circuits.
+	// ListLines returns the customer lines and shared circuits with the highest utilization.
 	ListLines(ctx context.Context, in *ListLinesRequest, opts ...grpc.CallOption) (*ListLinesResponse, error)
 }
 
@@ -68,12 +69,13 @@ func (c *loadServiceClient) ListLines(ctx context.Context, in *ListLinesRequest,
 // All implementations must embed UnimplementedLoadServiceServer
 // for forward compatibility.
 //
-// LoadService shows the inbound traffic of customers, attacked or not. All figures are estimates from the answering node's flow store.
-// They are what the exporters sampled, which is usually before any rule acts.
+// LoadService reports the inbound traffic of customers, whether or not they are under attack. All
+// values are estimates from the responding node's flow store. They reflect the exporters' samples,
+// which are usually taken before any rule acts.
 type LoadServiceServer interface {
-	// GetLoad shows the traffic to one customer, address or prefix.
+	// GetLoad returns the traffic to one customer, address or prefix.
 	GetLoad(context.Context, *GetLoadRequest) (*GetLoadResponse, error)
-	// ListLines shows the fullest customer lines and shared circuits.
+	// ListLines returns the customer lines and shared circuits with the highest utilization.
 	ListLines(context.Context, *ListLinesRequest) (*ListLinesResponse, error)
 	mustEmbedUnimplementedLoadServiceServer()
 }

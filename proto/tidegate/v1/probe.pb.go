@@ -24,7 +24,7 @@ const (
 
 type PollProbesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Ids, at most 256.
+	// The IDs of up to 256 customers.
 	Customers     []string `protobuf:"bytes,1,rep,name=customers,proto3" json:"customers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -69,9 +69,9 @@ func (x *PollProbesRequest) GetCustomers() []string {
 
 type PollProbesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Probes are enabled on the leader.
+	// True if probes are enabled on the leader.
 	Enabled bool `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
-	// By customer. Those without a measured link are left out.
+	// The results, keyed by customer ID. Customers without a measured link are omitted.
 	Probes        map[string]*LinkProbes `protobuf:"bytes,2,rep,name=probes,proto3" json:"probes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -121,16 +121,17 @@ func (x *PollProbesResponse) GetProbes() map[string]*LinkProbes {
 	return nil
 }
 
-// LinkProbes is the latest echo requests to a calibrated link.
+// LinkProbes holds the results of the latest echo requests to a calibrated link.
 type LinkProbes struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The oldest first.
+	// The results, oldest first.
 	Echoes []*Echo `protobuf:"bytes,1,rep,name=echoes,proto3" json:"echoes,omitempty"`
-	// The share of the requests that the link may lose without congestion, above 0 and below 1.
+	// The fraction of requests that the link may lose without being congested. It is above 0 and
+	// below 1.
 	SteadyLossShare float64 `protobuf:"fixed64,2,opt,name=steady_loss_share,json=steadyLossShare,proto3" json:"steady_loss_share,omitempty"`
-	// For how long requests have been lost or late.
+	// The length of the current period in which requests have been lost or late.
 	Troubled *durationpb.Duration `protobuf:"bytes,3,opt,name=troubled,proto3" json:"troubled,omitempty"`
-	// The customer has another link that is not measured.
+	// True if the customer has another link that is not measured.
 	Partial       bool `protobuf:"varint,4,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -199,11 +200,12 @@ type Echo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Age   *durationpb.Duration   `protobuf:"bytes,1,opt,name=age,proto3" json:"age,omitempty"`
 	Lost  bool                   `protobuf:"varint,2,opt,name=lost,proto3" json:"lost,omitempty"`
-	// Beyond the calibrated round-trip time.
+	// The reply's delay beyond the calibrated round-trip time.
 	Delay *durationpb.Duration `protobuf:"bytes,3,opt,name=delay,proto3" json:"delay,omitempty"`
-	// The delay exceeds the calibrated jitter.
+	// True if the delay exceeds the calibrated jitter.
 	Late bool `protobuf:"varint,4,opt,name=late,proto3" json:"late,omitempty"`
-	// The fault may lie in front of the line.
+	// True if the fault may lie on the path before the customer's line, for example because the
+	// control probe to the operator's end of the link was lost too.
 	ControlLost   bool `protobuf:"varint,5,opt,name=control_lost,json=controlLost,proto3" json:"control_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -274,10 +276,11 @@ func (x *Echo) GetControlLost() bool {
 	return false
 }
 
-// ProbeMemory is what followers copy from the leader, so that they can answer and take over.
+// ProbeMemory is the probe state that followers copy from the leader, so that they can respond to
+// queries and take over probing.
 type ProbeMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Probes are enabled on the leader.
+	// True if probes are enabled on the leader.
 	Enabled       bool            `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
 	Customers     []*ProbeSummary `protobuf:"bytes,2,rep,name=customers,proto3" json:"customers,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -328,20 +331,23 @@ func (x *ProbeMemory) GetCustomers() []*ProbeSummary {
 	return nil
 }
 
-// ProbeSummary is what the latest probes of a customer show.
+// ProbeSummary summarizes the latest probes of one customer.
 type ProbeSummary struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// Why they do not measure its line; empty: they do.
-	Unprobed      string               `protobuf:"bytes,2,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
-	Sent          uint32               `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`
-	Lost          uint32               `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
-	Delay         *durationpb.Duration `protobuf:"bytes,5,opt,name=delay,proto3" json:"delay,omitempty"`
-	Lossy         bool                 `protobuf:"varint,6,opt,name=lossy,proto3" json:"lossy,omitempty"`
-	Queue         bool                 `protobuf:"varint,7,opt,name=queue,proto3" json:"queue,omitempty"`
-	Silent        bool                 `protobuf:"varint,8,opt,name=silent,proto3" json:"silent,omitempty"`
-	Clean         bool                 `protobuf:"varint,9,opt,name=clean,proto3" json:"clean,omitempty"`
-	Links         []*LinkCalibration   `protobuf:"bytes,10,rep,name=links,proto3" json:"links,omitempty"`
+	// The reason why probes do not measure the customer's line, or empty if they do.
+	Unprobed string               `protobuf:"bytes,2,opt,name=unprobed,proto3" json:"unprobed,omitempty"`
+	Sent     uint32               `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`
+	Lost     uint32               `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
+	Delay    *durationpb.Duration `protobuf:"bytes,5,opt,name=delay,proto3" json:"delay,omitempty"`
+	// True if more requests were lost than the link's steady loss explains.
+	Lossy bool `protobuf:"varint,6,opt,name=lossy,proto3" json:"lossy,omitempty"`
+	// True if nearly all replies were late, which indicates a standing queue.
+	Queue bool `protobuf:"varint,7,opt,name=queue,proto3" json:"queue,omitempty"`
+	// True if enough requests were sent to be conclusive, and none got a reply.
+	Silent        bool               `protobuf:"varint,8,opt,name=silent,proto3" json:"silent,omitempty"`
+	Clean         bool               `protobuf:"varint,9,opt,name=clean,proto3" json:"clean,omitempty"`
+	Links         []*LinkCalibration `protobuf:"bytes,10,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -446,24 +452,27 @@ func (x *ProbeSummary) GetLinks() []*LinkCalibration {
 	return nil
 }
 
-// LinkCalibration is how a link answers without congestion.
+// LinkCalibration describes how a link responds to probes when it is not congested.
 type LinkCalibration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The address of the customer's end.
+	// The address of the customer's end of the link.
 	Far string `protobuf:"bytes,1,opt,name=far,proto3" json:"far,omitempty"`
-	// Our end answers reliably.
+	// True if the operator's end of the link replies reliably, so that it can serve as a control.
 	Controlled bool `protobuf:"varint,2,opt,name=controlled,proto3" json:"controlled,omitempty"`
-	// The two ends cannot be told apart.
+	// True if the customer's end cannot be distinguished from the operator's end.
 	Ambiguous bool `protobuf:"varint,3,opt,name=ambiguous,proto3" json:"ambiguous,omitempty"`
-	// The link needs smaller, or fewer, requests.
+	// True if the link needs smaller requests.
 	Small bool `protobuf:"varint,4,opt,name=small,proto3" json:"small,omitempty"`
-	Slow  bool `protobuf:"varint,5,opt,name=slow,proto3" json:"slow,omitempty"`
-	// The usual round-trip time beyond that of our end, and the delay from which a reply is late.
-	RoundTrip       *durationpb.Duration `protobuf:"bytes,6,opt,name=round_trip,json=roundTrip,proto3" json:"round_trip,omitempty"`
+	// True if the link needs a lower request rate.
+	Slow bool `protobuf:"varint,5,opt,name=slow,proto3" json:"slow,omitempty"`
+	// The normal round-trip time to the customer's end, minus that to the operator's end.
+	RoundTrip *durationpb.Duration `protobuf:"bytes,6,opt,name=round_trip,json=roundTrip,proto3" json:"round_trip,omitempty"`
+	// The additional delay above which a reply counts as late.
 	Jitter          *durationpb.Duration `protobuf:"bytes,7,opt,name=jitter,proto3" json:"jitter,omitempty"`
 	SteadyLossShare float64              `protobuf:"fixed64,8,opt,name=steady_loss_share,json=steadyLossShare,proto3" json:"steady_loss_share,omitempty"`
-	RenewIn         *durationpb.Duration `protobuf:"bytes,9,opt,name=renew_in,json=renewIn,proto3" json:"renew_in,omitempty"`
-	// As in LinkProbes.
+	// The time until the link is calibrated again.
+	RenewIn *durationpb.Duration `protobuf:"bytes,9,opt,name=renew_in,json=renewIn,proto3" json:"renew_in,omitempty"`
+	// See LinkProbes.troubled.
 	Troubled      *durationpb.Duration `protobuf:"bytes,10,opt,name=troubled,proto3" json:"troubled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

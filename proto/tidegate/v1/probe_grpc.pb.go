@@ -26,9 +26,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ProbeService gives detectors the results of the echo requests that the leader sends to customers' links.
+// ProbeService gives detectors the results of the echo requests (probes) that the leader sends to
+// customers' links.
 type ProbeServiceClient interface {
-	// PollProbes returns the latest echoes of some customers, and raises the rate of their probes for 15 seconds.
+	// PollProbes returns the latest probe results for the given customers, and raises their probe
+	// rate for 15 seconds.
 	PollProbes(ctx context.Context, in *PollProbesRequest, opts ...grpc.CallOption) (*PollProbesResponse, error)
 }
 
@@ -54,9 +56,11 @@ func (c *probeServiceClient) PollProbes(ctx context.Context, in *PollProbesReque
 // All implementations must embed UnimplementedProbeServiceServer
 // for forward compatibility.
 //
-// ProbeService gives detectors the results of the echo requests that the leader sends to customers' links.
+// ProbeService gives detectors the results of the echo requests (probes) that the leader sends to
+// customers' links.
 type ProbeServiceServer interface {
-	// PollProbes returns the latest echoes of some customers, and raises the rate of their probes for 15 seconds.
+	// PollProbes returns the latest probe results for the given customers, and raises their probe
+	// rate for 15 seconds.
 	PollProbes(context.Context, *PollProbesRequest) (*PollProbesResponse, error)
 	mustEmbedUnimplementedProbeServiceServer()
 }

@@ -23,26 +23,30 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Qualification is a router's last measurement, held against its current profile.
+// Qualification is a router's latest measurement, evaluated against its current profile.
 type Qualification struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Router  string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
 	Profile string                 `protobuf:"bytes,2,opt,name=profile,proto3" json:"profile,omitempty"`
-	// One of qualified, not-qualified (never measured), failed (the profile permits rules that the router gets wrong) and
-	// incomplete (it permits rules that were not measured).
+	// The result: qualified, not-qualified (never measured), failed (the profile permits rules that
+	// the router enforces incorrectly) or incomplete (the profile permits rules that were not
+	// measured).
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	// Unset if it was never measured.
+	// The time of the measurement, or unset if the router was never measured.
 	Measured *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=measured,proto3" json:"measured,omitempty"`
 	By       string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
-	// The median time from a request to the first dropped probe; unset if no rule took effect.
+	// The median time from requesting a rule to the first dropped probe, or unset if no rule took
+	// effect.
 	InstallTime *durationpb.Duration `protobuf:"bytes,6,opt,name=install_time,json=installTime,proto3" json:"install_time,omitempty"`
-	// The numbers of checks that were not exact, among those whose rules the profile permits.
+	// The numbers of checks that differed, were not measured, or passed with a caveat. Only checks
+	// whose rules the profile permits are counted.
 	Differences uint32 `protobuf:"varint,7,opt,name=differences,proto3" json:"differences,omitempty"`
 	Unmeasured  uint32 `protobuf:"varint,8,opt,name=unmeasured,proto3" json:"unmeasured,omitempty"`
 	Caveats     uint32 `protobuf:"varint,9,opt,name=caveats,proto3" json:"caveats,omitempty"`
-	// Who is qualifying the router now; empty if nobody is.
+	// The principal that is qualifying the router now, or empty if no run is in progress.
 	RunningBy string `protobuf:"bytes,10,opt,name=running_by,json=runningBy,proto3" json:"running_by,omitempty"`
-	// A route reflector cannot be qualified, since all its clients would receive the test rules.
+	// True if the router is a route reflector. It then cannot be qualified, because all its clients
+	// would receive the test rules.
 	Reflector     bool `protobuf:"varint,11,opt,name=reflector,proto3" json:"reflector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -155,22 +159,25 @@ func (x *Qualification) GetReflector() bool {
 	return false
 }
 
-// QualificationCheck is the measurement of one form of rule.
+// QualificationCheck is the measured result for one form of rule.
 type QualificationCheck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Either ipv4 or ipv6; ignored in a request, where the rules tell.
+	// The address family, ipv4 or ipv6. It is ignored in a request, where the rules determine it.
 	Family string `protobuf:"bytes,2,opt,name=family,proto3" json:"family,omitempty"`
 	// The rules that were announced together, in text form.
 	Rules []string `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
-	// One of exact, drops-too-much, drops-too-little, stops-updates, resets-session and not-measured.
+	// The result: exact, drops-too-much, drops-too-little, stops-updates, resets-session or
+	// not-measured.
 	Outcome string `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Detail  string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
-	// The difference costs less than giving up the match would, and does not fail the router.
+	// True if the deviation does less harm than giving up the match would, so that it does not fail
+	// the router.
 	Caveat bool `protobuf:"varint,6,opt,name=caveat,proto3" json:"caveat,omitempty"`
-	// Whether the router's current profile permits such rules; ignored in a request.
+	// True if the router's current profile permits such rules. It is ignored in a request.
 	Permitted bool `protobuf:"varint,7,opt,name=permitted,proto3" json:"permitted,omitempty"`
-	// The length of the rule is the cause, so only max_rule_octets excludes such rules.
+	// True if the rule's length caused the failure, so that only max_rule_octets can exclude such
+	// rules.
 	TooLong       bool `protobuf:"varint,8,opt,name=too_long,json=tooLong,proto3" json:"too_long,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -269,9 +276,11 @@ type SetTestRulesRequest struct {
 	Router    string                 `protobuf:"bytes,3,opt,name=router,proto3" json:"router,omitempty"`
 	// A name that the client chooses for the run.
 	Run string `protobuf:"bytes,4,opt,name=run,proto3" json:"run,omitempty"`
-	// Set in the first request. Later ones are refused if the run has ended meanwhile.
+	// True in the first request of a run. Later requests are refused if the run has ended in the
+	// meantime.
 	Start bool `protobuf:"varint,5,opt,name=start,proto3" json:"start,omitempty"`
-	// In text form, for the first 16 addresses of the router's test prefixes.
+	// The test rules in text form. Their destinations must lie in the first 16 addresses of the
+	// router's test prefixes.
 	Rules         []string `protobuf:"bytes,6,rep,name=rules,proto3" json:"rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -352,7 +361,7 @@ func (x *SetTestRulesRequest) GetRules() []string {
 type SetTestRulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Write *WriteInfo             `protobuf:"bytes,1,opt,name=write,proto3" json:"write,omitempty"`
-	// How many test rules the router may hold at once.
+	// The maximum number of test rules that the router may hold at once.
 	MaxRules      uint32 `protobuf:"varint,2,opt,name=max_rules,json=maxRules,proto3" json:"max_rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -409,7 +418,7 @@ type FinishQualificationRequest struct {
 	Router      string                 `protobuf:"bytes,3,opt,name=router,proto3" json:"router,omitempty"`
 	Run         string                 `protobuf:"bytes,4,opt,name=run,proto3" json:"run,omitempty"`
 	InstallTime *durationpb.Duration   `protobuf:"bytes,5,opt,name=install_time,json=installTime,proto3" json:"install_time,omitempty"`
-	// Empty cancels the run.
+	// The measured results. An empty list cancels the run.
 	Checks        []*QualificationCheck `protobuf:"bytes,6,rep,name=checks,proto3" json:"checks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -28,13 +28,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// QualificationService announces test rules for tidegate router qualify, and keeps what was measured.
+// QualificationService announces test rules for `tidegate router qualify`, and stores the measured
+// results.
 type QualificationServiceClient interface {
-	// SetTestRules replaces the test rules of one router. They expire after a minute, and at once when the router gets a mitigation.
+	// SetTestRules replaces the test rules of one router. They expire after a minute, or immediately
+	// when the router receives a mitigation.
 	SetTestRules(ctx context.Context, in *SetTestRulesRequest, opts ...grpc.CallOption) (*SetTestRulesResponse, error)
 	// FinishQualification withdraws the test rules, and stores the results if anything was measured.
 	FinishQualification(ctx context.Context, in *FinishQualificationRequest, opts ...grpc.CallOption) (*FinishQualificationResponse, error)
-	// GetQualification returns the last results of a router.
+	// GetQualification returns the latest qualification results of a router.
 	GetQualification(ctx context.Context, in *GetQualificationRequest, opts ...grpc.CallOption) (*GetQualificationResponse, error)
 }
 
@@ -80,13 +82,15 @@ func (c *qualificationServiceClient) GetQualification(ctx context.Context, in *G
 // All implementations must embed UnimplementedQualificationServiceServer
 // for forward compatibility.
 //
-// QualificationService announces test rules for tidegate router qualify, and keeps what was measured.
+// QualificationService announces test rules for `tidegate router qualify`, and stores the measured
+// results.
 type QualificationServiceServer interface {
-	// SetTestRules replaces the test rules of one router. They expire after a minute, and at once when the router gets a mitigation.
+	// SetTestRules replaces the test rules of one router. They expire after a minute, or immediately
+	// when the router receives a mitigation.
 	SetTestRules(context.Context, *SetTestRulesRequest) (*SetTestRulesResponse, error)
 	// FinishQualification withdraws the test rules, and stores the results if anything was measured.
 	FinishQualification(context.Context, *FinishQualificationRequest) (*FinishQualificationResponse, error)
-	// GetQualification returns the last results of a router.
+	// GetQualification returns the latest qualification results of a router.
 	GetQualification(context.Context, *GetQualificationRequest) (*GetQualificationResponse, error)
 	mustEmbedUnimplementedQualificationServiceServer()
 }

@@ -24,13 +24,14 @@ const (
 
 type GetTrialRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: all customers.
+	// The IDs of the customers to include. Empty selects all.
 	Customers []string `protobuf:"bytes,1,rep,name=customers,proto3" json:"customers,omitempty"`
-	// Unset: 30 days ago.
+	// The start of the period. The default is 30 days ago.
 	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
-	// List at most this many customers; 0 means 1,000. The tally covers all selected customers.
+	// The maximum number of customers to return. Zero means 1,000. The tally covers all selected
+	// customers regardless of this limit.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// How many customers to skip.
+	// The number of customers to skip, for pagination.
 	Offset        uint32 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -99,13 +100,13 @@ type GetTrialResponse struct {
 	Summary *DetectionSummary      `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
 	Since   *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
 	Tally   *TrialTally            `protobuf:"bytes,3,opt,name=tally,proto3" json:"tally,omitempty"`
-	// Why the tally may be incomplete, one clause each.
+	// The reasons why the tally may be incomplete, one clause each.
 	HistoryGaps []string `protobuf:"bytes,4,rep,name=history_gaps,json=historyGaps,proto3" json:"history_gaps,omitempty"`
-	// What to set up before going live.
+	// The settings to add before going live.
 	Missing []*Advice `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
-	// In the order of their IDs.
+	// The results per customer, ordered by customer ID.
 	Customers []*CustomerTrial `protobuf:"bytes,6,rep,name=customers,proto3" json:"customers,omitempty"`
-	// How many customers are selected.
+	// The total number of selected customers.
 	Total         uint32    `protobuf:"varint,7,opt,name=total,proto3" json:"total,omitempty"`
 	Read          *ReadInfo `protobuf:"bytes,8,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -198,16 +199,17 @@ func (x *GetTrialResponse) GetRead() *ReadInfo {
 	return nil
 }
 
-// TrialTally counts the incidents whose latest report was in observe mode. Each incident is in one field.
+// TrialTally counts the incidents whose latest report was made in observe mode. Each incident is
+// counted in exactly one field.
 type TrialTally struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Attacks on official prefixes.
+	// The number of attacks on official prefixes.
 	Attacks uint32 `protobuf:"varint,1,opt,name=attacks,proto3" json:"attacks,omitempty"`
-	// Attacks on links or infrastructure, which get no rule in any mode.
+	// The number of attacks on links or infrastructure, which get no rule in any mode.
 	OnProtected uint32 `protobuf:"varint,2,opt,name=on_protected,json=onProtected,proto3" json:"on_protected,omitempty"`
-	// Incidents that a person has marked as not an attack.
+	// The number of incidents that a person has marked as not an attack.
 	FalseAlarms uint32 `protobuf:"varint,3,opt,name=false_alarms,json=falseAlarms,proto3" json:"false_alarms,omitempty"`
-	// Unusual traffic that did no harm.
+	// The number of incidents in which anomalous traffic did no harm.
 	Harmless      uint32 `protobuf:"varint,4,opt,name=harmless,proto3" json:"harmless,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -271,7 +273,7 @@ func (x *TrialTally) GetHarmless() uint32 {
 	return 0
 }
 
-// CustomerTrial is one customer's part of a trial.
+// CustomerTrial holds the observe-mode results for one customer.
 type CustomerTrial struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Detection     *CustomerDetection     `protobuf:"bytes,1,opt,name=detection,proto3" json:"detection,omitempty"`
@@ -328,10 +330,11 @@ type SetModeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Reason    string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Either mitigate (live) or observe.
+	// The new mode: mitigate (live) or observe.
 	Mode      string   `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	Customers []string `protobuf:"bytes,4,rep,name=customers,proto3" json:"customers,omitempty"`
-	// Instead of customers: all of them, including those that are added later.
+	// If true, the mode applies to all customers, including those added later. Use it instead of the
+	// customers field.
 	All           bool `protobuf:"varint,5,opt,name=all,proto3" json:"all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -407,7 +410,8 @@ type SetModeResponse struct {
 	Write   *WriteInfo             `protobuf:"bytes,1,opt,name=write,proto3" json:"write,omitempty"`
 	Text    string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
 	Summary *DetectionSummary      `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
-	// With observe: the automatic mitigations of these customers that are still announced.
+	// When switching to observe mode, the IDs of the customers' automatic mitigations that are still
+	// announced.
 	Running       []string `protobuf:"bytes,4,rep,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

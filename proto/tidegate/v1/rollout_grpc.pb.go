@@ -27,11 +27,14 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// RolloutService takes customers from observe mode to automatic mitigation ("live"), and back. It concerns the built-in detector only.
+// RolloutService switches customers between observe mode and automatic mitigation ("live"). It
+// affects only the built-in detector.
 type RolloutServiceClient interface {
-	// GetTrial shows what observe mode has found, and what is missing before going live.
+	// GetTrial returns the incidents found in observe mode, and the setup that is missing before
+	// going live.
 	GetTrial(ctx context.Context, in *GetTrialRequest, opts ...grpc.CallOption) (*GetTrialResponse, error)
-	// SetMode stores a mode. It overrides detection.mode in a document until that field gets a new value.
+	// SetMode stores a detection mode. The mode overrides detection.mode in a document until that
+	// field is changed.
 	SetMode(ctx context.Context, in *SetModeRequest, opts ...grpc.CallOption) (*SetModeResponse, error)
 }
 
@@ -67,11 +70,14 @@ func (c *rolloutServiceClient) SetMode(ctx context.Context, in *SetModeRequest, 
 // All implementations must embed UnimplementedRolloutServiceServer
 // for forward compatibility.
 //
-// RolloutService takes customers from observe mode to automatic mitigation ("live"), and back. It concerns the built-in detector only.
+// RolloutService switches customers between observe mode and automatic mitigation ("live"). It
+// affects only the built-in detector.
 type RolloutServiceServer interface {
-	// GetTrial shows what observe mode has found, and what is missing before going live.
+	// GetTrial returns the incidents found in observe mode, and the setup that is missing before
+	// going live.
 	GetTrial(context.Context, *GetTrialRequest) (*GetTrialResponse, error)
-	// SetMode stores a mode. It overrides detection.mode in a document until that field gets a new value.
+	// SetMode stores a detection mode. The mode overrides detection.mode in a document until that
+	// field is changed.
 	SetMode(context.Context, *SetModeRequest) (*SetModeResponse, error)
 	mustEmbedUnimplementedRolloutServiceServer()
 }

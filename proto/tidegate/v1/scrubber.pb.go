@@ -114,19 +114,22 @@ func (x *ListScrubbersResponse) GetRead() *ReadInfo {
 type ScrubberStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// State is up, full, down, unknown or disabled.
+	// The scrubber's state: up, full, down, unknown or disabled.
 	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
-	// When its health last changed; unset before the first result.
+	// The time at which the scrubber's health last changed, or unset before the first health check
+	// result.
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// Why it is not up.
+	// The reason why the scrubber is not up.
 	Problem               string  `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	// The reported rates of the diverted attacks; unset if none of them has one.
+	// The sum of the reported rates of the diverted attacks, or unset if none of them has a rate.
 	BitsPerSecond *float64 `protobuf:"fixed64,6,opt,name=bits_per_second,json=bitsPerSecond,proto3,oneof" json:"bits_per_second,omitempty"`
-	// Diverted mitigations without a reported rate, which bits_per_second lacks.
+	// The number of diverted mitigations without a reported rate. They are missing from
+	// bits_per_second.
 	Unmeasured uint32 `protobuf:"varint,7,opt,name=unmeasured,proto3" json:"unmeasured,omitempty"`
-	// Ids of the mitigations that are diverted to it, and of those that wait for it.
-	Diverted      []string `protobuf:"bytes,8,rep,name=diverted,proto3" json:"diverted,omitempty"`
+	// The IDs of the mitigations that divert traffic to the scrubber.
+	Diverted []string `protobuf:"bytes,8,rep,name=diverted,proto3" json:"diverted,omitempty"`
+	// The IDs of the mitigations that have fallen back to another action and wait for the scrubber.
 	FallenBack    []string `protobuf:"bytes,9,rep,name=fallen_back,json=fallenBack,proto3" json:"fallen_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,9 +26,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ScrubberService shows the state of scrubbers.
+// ScrubberService reports the state of the scrubbers.
 type ScrubberServiceClient interface {
-	// ListScrubbers shows the health and load of each scrubber, and the mitigations that use it.
+	// ListScrubbers returns the health and load of each scrubber, and the mitigations that use it.
 	ListScrubbers(ctx context.Context, in *ListScrubbersRequest, opts ...grpc.CallOption) (*ListScrubbersResponse, error)
 }
 
@@ -54,9 +54,9 @@ func (c *scrubberServiceClient) ListScrubbers(ctx context.Context, in *ListScrub
 // All implementations must embed UnimplementedScrubberServiceServer
 // for forward compatibility.
 //
-// ScrubberService shows the state of scrubbers.
+// ScrubberService reports the state of the scrubbers.
 type ScrubberServiceServer interface {
-	// ListScrubbers shows the health and load of each scrubber, and the mitigations that use it.
+	// ListScrubbers returns the health and load of each scrubber, and the mitigations that use it.
 	ListScrubbers(context.Context, *ListScrubbersRequest) (*ListScrubbersResponse, error)
 	mustEmbedUnimplementedScrubberServiceServer()
 }

@@ -23,19 +23,20 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Token is a bearer token, without what it is known by.
+// Token describes a bearer token. It contains neither the secret nor its hash.
 type Token struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Role is viewer, operator, detector or customer.
+	// The token's role: viewer, operator, detector or customer.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	// Customer is set with role customer.
+	// The customer's ID. It is set if the role is customer.
 	Customer string `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
-	// Source is the detector that it reports as, with role detector; empty: the name.
+	// The detector name under which a token with the role detector reports. If it is empty, the
+	// token's name is used.
 	Source string `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
-	// Calls per second on each node; 0: what the role has.
+	// The token's rate limit, in calls per second on each node. If it is 0, the role's limit applies.
 	PerSecond uint32 `protobuf:"varint,5,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
-	// Principal is who calls with it, as the audit has it.
+	// The identity under which the audit log records calls with this token.
 	Principal string                 `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
 	By        string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
 	Reason    string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -43,9 +44,9 @@ type Token struct {
 	Expires   *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=expires,proto3" json:"expires,omitempty"`
 	Revoked   *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	RevokedBy string                 `protobuf:"bytes,12,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
-	// State is good, expired or revoked.
+	// The token's state: good (valid), expired or revoked.
 	State string `protobuf:"bytes,13,opt,name=state,proto3" json:"state,omitempty"`
-	// Person is the name of whoever uses it, if that is not who made it.
+	// The name of the token's user, if that is not its creator.
 	Person        string `protobuf:"bytes,14,opt,name=person,proto3" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -188,11 +189,13 @@ type CreateTokenRequest struct {
 	Customer  string                 `protobuf:"bytes,5,opt,name=customer,proto3" json:"customer,omitempty"`
 	Source    string                 `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
 	PerSecond uint32                 `protobuf:"varint,7,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
-	// At most 366 days.
+	// The token's lifetime, at most 366 days.
 	Lifetime *durationpb.Duration `protobuf:"bytes,8,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
-	// SHA-256 of the token, which is "tdg~CLUSTER~NAME~" and 43 characters of base64url: 32 random bytes.
+	// The SHA-256 hash of the token. A token consists of "tdg~CLUSTER~NAME~" followed by 32 random
+	// bytes, encoded as 43 base64url characters.
 	Hash string `protobuf:"bytes,9,opt,name=hash,proto3" json:"hash,omitempty"`
-	// Person is the name of whoever uses the token, if that is not who makes it: neither approves what was asked with it.
+	// The name of the token's user, if that is not its creator. Neither of the two may approve a
+	// request that was made with the token.
 	Person        string `protobuf:"bytes,10,opt,name=person,proto3" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

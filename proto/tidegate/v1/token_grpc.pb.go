@@ -28,14 +28,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TokenService makes, shows and revokes bearer tokens. Whoever makes one draws it, and sends its hash: no node sees it before
-// it is used.
+// TokenService creates, lists and revokes bearer tokens. The client generates a token and sends
+// only its hash, so no node sees the token before it is used.
 type TokenServiceClient interface {
-	// CreateToken makes a token known. Every node must run a version that knows tokens.
+	// CreateToken registers a token by its hash. Every node must run a version that supports tokens.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
-	// ListTokens shows the tokens, and for 30 days those that are not valid any more.
+	// ListTokens returns the valid tokens, and those that expired or were revoked within the last 30
+	// days.
 	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error)
-	// RevokeToken ends a token at once; streams that were opened with it end too.
+	// RevokeToken invalidates a token immediately, and closes the streams that were opened with it.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
 }
 
@@ -81,14 +82,15 @@ func (c *tokenServiceClient) RevokeToken(ctx context.Context, in *RevokeTokenReq
 // All implementations must embed UnimplementedTokenServiceServer
 // for forward compatibility.
 //
-// TokenService makes, shows and revokes bearer tokens. Whoever makes one draws it, and sends its hash: no node sees it before
-// it is used.
+// TokenService creates, lists and revokes bearer tokens. The client generates a token and sends
+// only its hash, so no node sees the token before it is used.
 type TokenServiceServer interface {
-	// CreateToken makes a token known. Every node must run a version that knows tokens.
+	// CreateToken registers a token by its hash. Every node must run a version that supports tokens.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)
-	// ListTokens shows the tokens, and for 30 days those that are not valid any more.
+	// ListTokens returns the valid tokens, and those that expired or were revoked within the last 30
+	// days.
 	ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error)
-	// RevokeToken ends a token at once; streams that were opened with it end too.
+	// RevokeToken invalidates a token immediately, and closes the streams that were opened with it.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
 	mustEmbedUnimplementedTokenServiceServer()
 }

@@ -23,20 +23,21 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// AttackState says whether an attack is held.
+// AttackState specifies whether an attack is being stopped ("held").
 type AttackState int32
 
 const (
 	AttackState_ATTACK_STATE_UNSPECIFIED AttackState = 0
-	// Nothing holds it, or too much gets through.
+	// No mitigation stops the attack, or too much of it passes the rules.
 	AttackState_ATTACK_STATE_OPEN AttackState = 1
-	// What would hold it awaits approval.
+	// The mitigation that would stop the attack awaits approval.
 	AttackState_ATTACK_STATE_AWAITING AttackState = 2
-	// Routers count and discard it, or providers do; with Attack.estimated, flow samples show that the rules stop it.
+	// Router counters show that the attack is discarded, or providers discard it. If Attack.estimated
+	// is set, flow samples show that the rules stop it.
 	AttackState_ATTACK_STATE_HELD AttackState = 3
-	// Rules are announced, and no router says that it counts packets, or Effect.unconfirmed is set.
+	// Rules are announced, but no router reports matching packets, or Effect.unconfirmed is set.
 	AttackState_ATTACK_STATE_UNPROVEN AttackState = 4
-	// Nothing is done about it, as a policy, a customer or an operator chose.
+	// The attack is deliberately not mitigated, by the choice of a policy, a customer or an operator.
 	AttackState_ATTACK_STATE_OBSERVED AttackState = 5
 )
 
@@ -87,16 +88,16 @@ func (AttackState) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{0}
 }
 
-// IncidentKind says what opened an incident.
+// IncidentKind specifies the event that opened an incident.
 type IncidentKind int32
 
 const (
 	IncidentKind_INCIDENT_KIND_UNSPECIFIED IncidentKind = 0
-	// A detector's report, or the harm check.
+	// A detector's report or the harm check opened the incident.
 	IncidentKind_INCIDENT_KIND_ATTACK IncidentKind = 1
-	// Reports that have Attack.harmless. Nobody is notified.
+	// Reports with Attack.harmless set opened the incident. No notifications are sent.
 	IncidentKind_INCIDENT_KIND_HARMLESS IncidentKind = 2
-	// A manual mitigation without a reported attack.
+	// A manual mitigation without a reported attack opened the incident.
 	IncidentKind_INCIDENT_KIND_MANUAL IncidentKind = 3
 )
 
@@ -143,24 +144,28 @@ func (IncidentKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{1}
 }
 
-// IncidentNeed says why an incident needs a person. Of several reasons, the highest number is given.
+// IncidentNeed is the reason why an incident needs a person to act. If several reasons apply, the
+// one with the highest number is reported.
 type IncidentNeed int32
 
 const (
 	IncidentNeed_INCIDENT_NEED_UNSPECIFIED IncidentNeed = 0
-	// The detector asks for a review: it limits senders that may be legitimate, or has no rule against a harm.
+	// The detector requests a review, because it rate-limits sources that may be legitimate or has no
+	// rule against a harmful attack.
 	IncidentNeed_INCIDENT_NEED_REVIEW IncidentNeed = 1
-	// No rule acts on an attack, and nobody chose that. This includes links.
+	// No rule acts on an attack, and that was not a deliberate choice. This includes attacks on
+	// links.
 	IncidentNeed_INCIDENT_NEED_NOT_MITIGATED IncidentNeed = 2
-	// Too much of an attack gets through the rules.
+	// Too much of an attack passes the rules.
 	IncidentNeed_INCIDENT_NEED_LEAKS IncidentNeed = 3
 	// A mitigation awaits approval.
 	IncidentNeed_INCIDENT_NEED_APPROVAL IncidentNeed = 4
 	// The rules leave a service worse off than no rule would.
 	IncidentNeed_INCIDENT_NEED_RULE_HARMS IncidentNeed = 5
-	// The harm check finds the customer harmed.
+	// The harm check finds that the customer is harmed.
 	IncidentNeed_INCIDENT_NEED_HARMED IncidentNeed = 6
-	// The harm check cannot tell whether the customer is online. Any other reason takes precedence.
+	// The harm check cannot determine whether the customer is online. Any other reason takes
+	// precedence over this one.
 	IncidentNeed_INCIDENT_NEED_UNVERIFIED IncidentNeed = 7
 )
 
@@ -215,18 +220,20 @@ func (IncidentNeed) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{2}
 }
 
-// HarmCause is the evidence of a harm.
+// HarmCause is the evidence on which a Harm finding is based.
 type HarmCause int32
 
 const (
 	HarmCause_HARM_CAUSE_UNSPECIFIED HarmCause = 0
-	// Unusual traffic and the usual traffic together exceed the line or the shared circuit.
+	// Anomalous and baseline traffic together exceed the capacity of the line or the shared circuit.
 	HarmCause_HARM_CAUSE_OVERLOAD HarmCause = 1
-	// The usual traffic has collapsed beside unusual traffic, whatever the stated capacity.
+	// The baseline traffic has collapsed while anomalous traffic arrives, regardless of the stated
+	// capacity.
 	HarmCause_HARM_CAUSE_COLLAPSE HarmCause = 2
-	// The usual traffic has collapsed under the rules, or they drop most of it.
+	// The baseline traffic has collapsed under the rules, or the rules drop most of it.
 	HarmCause_HARM_CAUSE_RULES HarmCause = 3
-	// No harm is proven. Much unusual traffic arrives, and neither port counters nor the usual traffic show that the customer is online.
+	// No harm is proven, but much anomalous traffic arrives, and neither port counters nor baseline
+	// traffic show that the customer is online.
 	HarmCause_HARM_CAUSE_UNVERIFIED HarmCause = 4
 )
 
@@ -275,22 +282,24 @@ func (HarmCause) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{3}
 }
 
-// ListAttacksRequest selects attacks; what is empty selects all.
+// ListAttacksRequest selects attacks. An empty filter selects all.
 type ListAttacksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Customer's id.
+	// Selects attacks on the customer with this ID.
 	Customer string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// Mitigation's id, e.g. "M17".
+	// Selects the attacks of the mitigation with this ID, such as "M17".
 	Mitigation string `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// At most this many; 0 means 1,000.
+	// The maximum number of attacks to return. Zero means 1,000.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// With mitigation: also the attacks on addresses within its targets that it was not started for.
+	// If true and mitigation is set, also selects the other attacks on addresses within the
+	// mitigation's targets.
 	Overlapping bool `protobuf:"varint,4,opt,name=overlapping,proto3" json:"overlapping,omitempty"`
-	// Also fill in recorded, from this time on.
+	// If set, the response also lists the recorded attacks from this time onward, in
+	// ListAttacksResponse.recorded.
 	Since *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
-	// Leave out the attacks that have Attack.harmless.
+	// If true, omits the attacks that have Attack.harmless set.
 	HideHarmless bool `protobuf:"varint,6,opt,name=hide_harmless,json=hideHarmless,proto3" json:"hide_harmless,omitempty"`
-	// With since: only the recorded attacks that began before this time.
+	// If set together with since, selects only the recorded attacks that began before this time.
 	Until         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -378,28 +387,35 @@ func (x *ListAttacksRequest) GetUntil() *timestamppb.Timestamp {
 type ListAttacksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Attacks []*Attack              `protobuf:"bytes,1,rep,name=attacks,proto3" json:"attacks,omitempty"`
-	// How many the request selects, and how many of them are open.
-	Total     uint32 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	// The total number of attacks that the request selects.
+	Total uint32 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	// The number of selected attacks in the state ATTACK_STATE_OPEN.
 	TotalOpen uint32 `protobuf:"varint,3,opt,name=total_open,json=totalOpen,proto3" json:"total_open,omitempty"`
-	// When the answering node last heard of attacks from the leader, which detectors report to; unset: not yet.
+	// The time at which the responding node last received the attack list from the leader, to which
+	// detectors report. It is unset before the first update.
 	AsOf *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	Read *ReadInfo              `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
-	// How many of the selected attacks have Attack.hit.
+	// The number of selected attacks that have Attack.hit set.
 	TotalHit uint32 `protobuf:"varint,6,opt,name=total_hit,json=totalHit,proto3" json:"total_hit,omitempty"`
-	// Estimates for the selected mitigations that are announced without a reported attack, such as manual ones.
+	// Estimates for the selected mitigations that are announced without a reported attack, such as
+	// manual ones.
 	Unreported []*MitigationEffect `protobuf:"bytes,7,rep,name=unreported,proto3" json:"unreported,omitempty"`
-	// With since: the attacks that the answering node has recorded and that had not ended by then, the latest first, about 2,000 at most.
-	// Only attack and ended are set, without estimates and prepared rules: GetAttack has the rest.
+	// If the request sets since, up to about 2,000 attacks that the responding node has recorded and
+	// that had not ended by then, newest first. Only the fields attack and ended are set, without
+	// estimates and prepared rules. Use GetAttack for the details.
 	Recorded []*AttackSummary `protobuf:"bytes,8,rep,name=recorded,proto3" json:"recorded,omitempty"`
-	// How many current attacks hide_harmless has left out.
+	// The number of current attacks that hide_harmless omitted.
 	HiddenHarmless uint32 `protobuf:"varint,9,opt,name=hidden_harmless,json=hiddenHarmless,proto3" json:"hidden_harmless,omitempty"`
-	// The selected customers that the harm check finds harmed now or cannot verify, whether or not an attack is reported.
+	// The selected customers that the harm check currently finds harmed or cannot verify, whether or
+	// not an attack is reported.
 	Harmed []*Harm `protobuf:"bytes,10,rep,name=harmed,proto3" json:"harmed,omitempty"`
-	// Why the harm check does not cover all customers now, as a clause; empty: it does, or the leader has no flow store.
+	// The reason why the harm check does not currently cover all customers, as a clause. It is empty
+	// if the check covers all, or if the leader has no flow store.
 	Unchecked string `protobuf:"bytes,20,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
-	// With since: the incidents of the recorded attacks, and those without a report, as in ListIncidents.
+	// If the request sets since, the incidents of the recorded attacks and the incidents without a
+	// detector report, as in ListIncidents.
 	Incidents []*Incident `protobuf:"bytes,11,rep,name=incidents,proto3" json:"incidents,omitempty"`
-	// With since: what the history lacks, and why, as clauses.
+	// If the request sets since, the gaps in the history and their causes, one clause each.
 	Missing       []string `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -526,12 +542,12 @@ func (x *ListAttacksResponse) GetMissing() []string {
 	return nil
 }
 
-// MitigationEffect is the estimate for the targets of a mitigation.
+// MitigationEffect is the estimated effect of the rules on the traffic to one mitigation's targets.
 type MitigationEffect struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Mitigation string                 `protobuf:"bytes,1,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	Customer   string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
-	// The first targets.
+	// The mitigation's first targets. The list may be truncated.
 	Targets       []string `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
 	Effect        *Effect  `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -596,69 +612,93 @@ func (x *MitigationEffect) GetEffect() *Effect {
 	return nil
 }
 
-// Effect is an estimate from flow samples of what all announced rules do to the traffic toward some targets. A match does not prove that a
-// router enforces the rule. The attack is all traffic beyond the baseline from before it began, whatever its vector, so attacks on the same
-// targets have the same Effect. Shares are from 0 to 1, of packets or of bytes, whichever is worse. An unset figure is unknown, never zero.
+// Effect is an estimate, from flow samples, of how all announced rules affect the traffic to a set
+// of targets. A matching sample does not prove that a router enforces the rule.
+//
+// The attack is defined as all traffic above the baseline from before it began, regardless of its
+// vector, so attacks on the same targets have the same Effect. Shares are fractions from 0 to 1 of
+// the packets or of the bytes, whichever is worse. An unset value is unknown rather than zero.
 type Effect struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why passed_share is unset, as a clause.
+	// The reason why passed_share is unset, as a clause.
 	Unknown string `protobuf:"bytes,1,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The end of the sampled period.
 	AsOf *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	// The current rate of the attack.
 	AttackBitsPerSecond    *float64 `protobuf:"fixed64,3,opt,name=attack_bits_per_second,json=attackBitsPerSecond,proto3,oneof" json:"attack_bits_per_second,omitempty"`
 	AttackPacketsPerSecond *float64 `protobuf:"fixed64,4,opt,name=attack_packets_per_second,json=attackPacketsPerSecond,proto3,oneof" json:"attack_packets_per_second,omitempty"`
-	// The share of the attack that rules match, and the share that is left after discards and rate limits.
-	MatchedShare        *float64 `protobuf:"fixed64,5,opt,name=matched_share,json=matchedShare,proto3,oneof" json:"matched_share,omitempty"`
+	// The share of the attack that the rules match.
+	MatchedShare *float64 `protobuf:"fixed64,5,opt,name=matched_share,json=matchedShare,proto3,oneof" json:"matched_share,omitempty"`
+	// The share of the attack that remains after discards and rate limits.
 	PassedShare         *float64 `protobuf:"fixed64,6,opt,name=passed_share,json=passedShare,proto3,oneof" json:"passed_share,omitempty"`
 	PassedBitsPerSecond *float64 `protobuf:"fixed64,7,opt,name=passed_bits_per_second,json=passedBitsPerSecond,proto3,oneof" json:"passed_bits_per_second,omitempty"`
-	// The dominant vector of what is left; empty: next to nothing is.
+	// The dominant vector of the remaining attack traffic, or empty if almost none remains.
 	PassedVector string `protobuf:"bytes,8,opt,name=passed_vector,json=passedVector,proto3" json:"passed_vector,omitempty"`
-	// All traffic that the rules drop, attack or not. It needs no baseline.
+	// The rate of all traffic that the rules drop, whether or not it is attack traffic. This value
+	// needs no baseline.
 	DroppedBitsPerSecond *float64 `protobuf:"fixed64,9,opt,name=dropped_bits_per_second,json=droppedBitsPerSecond,proto3,oneof" json:"dropped_bits_per_second,omitempty"`
-	// Why legitimate_lost_share or service_lost_share is unset, as a clause.
+	// The reason why legitimate_lost_share or service_lost_share is unset, as a clause.
 	LegitimateUnknown string `protobuf:"bytes,10,opt,name=legitimate_unknown,json=legitimateUnknown,proto3" json:"legitimate_unknown,omitempty"`
-	// The baseline, and the share of it that the rules drop.
+	// The baseline rate of legitimate traffic.
 	LegitimateBitsPerSecond *float64 `protobuf:"fixed64,11,opt,name=legitimate_bits_per_second,json=legitimateBitsPerSecond,proto3,oneof" json:"legitimate_bits_per_second,omitempty"`
-	LegitimateLostShare     *float64 `protobuf:"fixed64,12,opt,name=legitimate_lost_share,json=legitimateLostShare,proto3,oneof" json:"legitimate_lost_share,omitempty"`
-	// The service that loses the most, such as "udp/53 replies" or "new tcp/443 connections", and its loss. Empty with share 0: none loses any.
-	Service          string   `protobuf:"bytes,13,opt,name=service,proto3" json:"service,omitempty"`
+	// The share of the baseline traffic that the rules drop.
+	LegitimateLostShare *float64 `protobuf:"fixed64,12,opt,name=legitimate_lost_share,json=legitimateLostShare,proto3,oneof" json:"legitimate_lost_share,omitempty"`
+	// The legitimate service that loses the most traffic, such as "udp/53 replies" or "new tcp/443
+	// connections". If it is empty and service_lost_share is 0, no service loses traffic.
+	Service string `protobuf:"bytes,13,opt,name=service,proto3" json:"service,omitempty"`
+	// The share of that service's traffic that is lost.
 	ServiceLostShare *float64 `protobuf:"fixed64,14,opt,name=service_lost_share,json=serviceLostShare,proto3,oneof" json:"service_lost_share,omitempty"`
-	// Routers exported the forwarding status of most matched packets, so the figures say what they did.
+	// True if routers exported the forwarding status of most matched packets, so that the values
+	// reflect what the routers actually did.
 	ForwardingStatus bool `protobuf:"varint,15,opt,name=forwarding_status,json=forwardingStatus,proto3" json:"forwarding_status,omitempty"`
-	// The rules stop the attack, apart from what a rate limit is meant to pass.
+	// True if the rules stop the attack, apart from the traffic that a rate limit is meant to pass.
 	Stopped bool `protobuf:"varint,16,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// For 20 s or more, too much of the attack has passed (alerts.max_through_percent), or a service has lost too much (alerts.max_loss_percent).
+	// True if too much of the attack (alerts.max_through_percent) has passed the rules for at least
+	// 20 seconds.
 	Leaks bool `protobuf:"varint,17,opt,name=leaks,proto3" json:"leaks,omitempty"`
+	// True if a legitimate service has lost too much traffic (alerts.max_loss_percent) for at least
+	// 20 seconds.
 	Harms bool `protobuf:"varint,18,opt,name=harms,proto3" json:"harms,omitempty"`
-	// The mitigations that drop the most of the attack and of the service; empty: none.
+	// The ID of the mitigation that drops the most attack traffic, or empty if there is none.
 	StoppedBy string `protobuf:"bytes,19,opt,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
-	HarmedBy  string `protobuf:"bytes,20,opt,name=harmed_by,json=harmedBy,proto3" json:"harmed_by,omitempty"`
-	// New traffic that the rules drop although it may be legitimate: it is not of a kind that nobody wants. It counts as attack above, and
-	// not as loss. 0: there is none, or that is not known.
+	// The ID of the mitigation that drops the most traffic of the affected service, or empty if there
+	// is none.
+	HarmedBy string `protobuf:"bytes,20,opt,name=harmed_by,json=harmedBy,proto3" json:"harmed_by,omitempty"`
+	// The rate of new traffic that the rules drop although it may be legitimate, because it is not of
+	// a clearly unwanted kind. The other fields count it as attack traffic rather than as loss. It is
+	// 0 if there is none or if it is unknown.
 	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,40,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
-	// What routers say against the estimate, as a clause; empty: nothing. The shares above then are those of the routers.
+	// A description, as a clause, of how router counters contradict the estimate, or empty if they do
+	// not. If it is set, the shares in this message come from the routers.
 	Contradiction string `protobuf:"bytes,41,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
-	// Router counters show that the rules drop far more than they match in the flow samples. Harms and contradiction are set too.
+	// True if router counters show that the rules drop far more traffic than they match in the flow
+	// samples. The fields harms and contradiction are then set too.
 	Overblocks bool `protobuf:"varint,42,opt,name=overblocks,proto3" json:"overblocks,omitempty"`
-	// The last seconds hold no samples of the attack. The rates above, if any, are means over a longer period.
+	// True if the last few seconds contain no samples of the attack. Any rates in this message are
+	// then averages over a longer period.
 	Paused bool `protobuf:"varint,43,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Why the customer may be offline whatever the rules stop, as a clause; empty: there is no such sign. While it is set, no attack is held
-	// or harmless.
+	// The reason why the customer may be offline even if the rules stop the attack, as a clause, or
+	// empty if there is no such sign. While it is set, no attack counts as held or harmless.
 	Unconfirmed string `protobuf:"bytes,44,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
-	// The customer's line, as the harm check last judged it; unset: it has not yet.
+	// The state of the customer's line according to the latest harm check, or unset before the first
+	// check.
 	Line *Line `protobuf:"bytes,45,opt,name=line,proto3" json:"line,omitempty"`
-	// What the latest harm check found: "online", "harmed", "busy" (with transfers), "crowded" or "unknown"; empty: there is no recent check.
+	// The result of the latest harm check: "online", "harmed", "busy" (large transfers), "crowded" (a
+	// flash crowd) or "unknown". It is empty if there is no recent check.
 	Health string `protobuf:"bytes,46,opt,name=health,proto3" json:"health,omitempty"`
-	// The attack or its rules are new, or the customer was online moments ago. A leak or a missing rule does not page yet.
+	// True if the attack or its rules are new, or if the customer was online moments ago. During this
+	// grace period, a leak or a missing rule does not page.
 	Settling bool `protobuf:"varint,47,opt,name=settling,proto3" json:"settling,omitempty"`
-	// Since when the attack is absent from evidence that would show it; unset: it goes on, or may.
+	// The time since which the attack has been absent from data that would show it. It is unset if
+	// the attack continues or may continue.
 	QuietSince *timestamppb.Timestamp `protobuf:"bytes,48,opt,name=quiet_since,json=quietSince,proto3" json:"quiet_since,omitempty"`
-	// Much of the attack enters at routers that lack the rules.
+	// True if much of the attack enters the network at routers that lack the rules.
 	Bypassed bool `protobuf:"varint,49,opt,name=bypassed,proto3" json:"bypassed,omitempty"`
-	// All traffic that the rules pass toward the customer's line, with Ethernet framing; 0: unknown.
+	// The rate of all traffic that the rules pass toward the customer's line, including Ethernet
+	// framing, or 0 if unknown.
 	LineBitsPerSecond float64 `protobuf:"fixed64,50,opt,name=line_bits_per_second,json=lineBitsPerSecond,proto3" json:"line_bits_per_second,omitempty"`
-	// Some routers lack the rules, and the flows do not show whether the attack enters there.
+	// True if some routers lack the rules, and the flow data does not show whether the attack enters
+	// there.
 	IngressUnknown bool `protobuf:"varint,51,opt,name=ingress_unknown,json=ingressUnknown,proto3" json:"ingress_unknown,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -918,87 +958,104 @@ func (x *Effect) GetIngressUnknown() bool {
 	return false
 }
 
-// Attack is an attack, however many collectors, detectors and signals report it. It has the highest rate among them, and the state of
-// the one that needs the most attention.
+// Attack is one attack, merged from all collectors, detectors and signals that report it. It has
+// the highest of their rates, and the state of the report that needs the most attention.
 type Attack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The detector, and its own name of the attack.
-	Source   string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// The name of the detector that reports the attack.
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// The detector's own ID for the attack.
 	AttackId string `protobuf:"bytes,2,opt,name=attack_id,json=attackId,proto3" json:"attack_id,omitempty"`
-	// Customer whose address or link is attacked; empty: nobody's.
+	// The ID of the customer whose address or link is attacked, or empty if the target belongs to no
+	// customer.
 	Customer     string `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
 	CustomerName string `protobuf:"bytes,4,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
-	// The link that is attacked; empty: none.
+	// The attacked link, or empty if the target is not a link.
 	Link   string `protobuf:"bytes,5,opt,name=link,proto3" json:"link,omitempty"`
 	Vector string `protobuf:"bytes,6,opt,name=vector,proto3" json:"vector,omitempty"`
-	// The first targets, and how many there are.
-	Targets     []string `protobuf:"bytes,7,rep,name=targets,proto3" json:"targets,omitempty"`
-	TargetCount uint32   `protobuf:"varint,17,opt,name=target_count,json=targetCount,proto3" json:"target_count,omitempty"`
-	// As the detector reported last; 0: not stated.
+	// The attack's first targets. The list may be truncated.
+	Targets []string `protobuf:"bytes,7,rep,name=targets,proto3" json:"targets,omitempty"`
+	// The total number of targets.
+	TargetCount uint32 `protobuf:"varint,17,opt,name=target_count,json=targetCount,proto3" json:"target_count,omitempty"`
+	// The rates in the detector's latest report, or 0 if it stated none.
 	BitsPerSecond    float64 `protobuf:"fixed64,8,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
 	PacketsPerSecond float64 `protobuf:"fixed64,9,opt,name=packets_per_second,json=packetsPerSecond,proto3" json:"packets_per_second,omitempty"`
-	// What gets through of bits_per_second, by router counters or because nothing is announced; unset: not known. See passed_share.
+	// The part of bits_per_second that passes the rules, known from router counters or because no
+	// rule is announced. It is unset if unknown. See also passed_share.
 	ThroughBitsPerSecond *float64               `protobuf:"fixed64,10,opt,name=through_bits_per_second,json=throughBitsPerSecond,proto3,oneof" json:"through_bits_per_second,omitempty"`
 	FirstReported        *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=first_reported,json=firstReported,proto3" json:"first_reported,omitempty"`
 	LastReported         *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=last_reported,json=lastReported,proto3" json:"last_reported,omitempty"`
 	State                AttackState            `protobuf:"varint,13,opt,name=state,proto3,enum=tidegate.v1.AttackState" json:"state,omitempty"`
-	// What holds it, or would; empty: nothing.
+	// The ID of the mitigation that stops the attack or would stop it, or empty if there is none.
 	Mitigation string `protobuf:"bytes,14,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// Why it is in this state: a reason code, or held, gets_through, harms, unreached, no_evidence or part (an upstream discards only a part);
-	// and a sentence.
+	// The reason for the state. It is a reason code, or one of held, gets_through, harms, unreached,
+	// no_evidence and part (an upstream discards only part of the attack).
 	WhyCode string `protobuf:"bytes,15,opt,name=why_code,json=whyCode,proto3" json:"why_code,omitempty"`
-	Why     string `protobuf:"bytes,16,opt,name=why,proto3" json:"why,omitempty"`
+	// The reason for the state, as a sentence.
+	Why string `protobuf:"bytes,16,opt,name=why,proto3" json:"why,omitempty"`
 	// The detector's one-line explanation, if any.
 	Explanation string `protobuf:"bytes,30,opt,name=explanation,proto3" json:"explanation,omitempty"`
-	// The estimate from flow samples; without a flow store only its unknown is set.
+	// The estimate from flow samples. Without a flow store, only Effect.unknown is set.
 	Effect *Effect `protobuf:"bytes,31,opt,name=effect,proto3" json:"effect,omitempty"`
-	// The customer is affected: the attack is open, awaits approval, or is large and only observed, or the rules harm a service.
+	// True if the customer is affected: the attack is open, awaits approval, or is large and only
+	// observed, or the rules harm a service.
 	Hit bool `protobuf:"varint,32,opt,name=hit,proto3" json:"hit,omitempty"`
-	// State and passed_share come from the estimate, not from router counters.
+	// True if state and passed_share come from the flow estimate rather than from router counters.
 	Estimated bool `protobuf:"varint,33,opt,name=estimated,proto3" json:"estimated,omitempty"`
-	// The rate to show: the estimate's, or else the detector's; 0: unknown.
+	// The attack rate to display, which is the estimated rate or otherwise the detector's. It is 0 if
+	// unknown.
 	InboundBitsPerSecond float64 `protobuf:"fixed64,34,opt,name=inbound_bits_per_second,json=inboundBitsPerSecond,proto3" json:"inbound_bits_per_second,omitempty"`
-	// The share of it that reaches the customer, from 0 to 1; unset: unknown.
+	// The share of inbound_bits_per_second that reaches the customer, from 0 to 1, or unset if
+	// unknown.
 	PassedShare *float64 `protobuf:"fixed64,35,opt,name=passed_share,json=passedShare,proto3,oneof" json:"passed_share,omitempty"`
-	// The highest rate that its detector reported.
+	// The highest rate that the detector has reported.
 	PeakBitsPerSecond float64 `protobuf:"fixed64,36,opt,name=peak_bits_per_second,json=peakBitsPerSecond,proto3" json:"peak_bits_per_second,omitempty"`
-	// All mitigations of the attack, and all detectors that report it.
+	// The IDs of all mitigations of the attack.
 	Mitigations []string `protobuf:"bytes,50,rep,name=mitigations,proto3" json:"mitigations,omitempty"`
-	Detectors   []string `protobuf:"bytes,51,rep,name=detectors,proto3" json:"detectors,omitempty"`
-	// The traffic is new and may be legitimate. It gets no automatic rule, and its state is observed.
+	// The names of all detectors that report the attack.
+	Detectors []string `protobuf:"bytes,51,rep,name=detectors,proto3" json:"detectors,omitempty"`
+	// True if the traffic is new and may be legitimate. It gets no automatic rule, and its state is
+	// observed.
 	Doubtful bool `protobuf:"varint,52,opt,name=doubtful,proto3" json:"doubtful,omitempty"`
-	// The detector's best option and its estimated cost, while no mitigation acts; unset: none.
+	// The detector's best proposed mitigation, with its estimated cost. It is set only while no
+	// mitigation is active.
 	Proposal *Proposal `protobuf:"bytes,53,opt,name=proposal,proto3" json:"proposal,omitempty"`
-	// The command that starts the proposal, or with observe_mode the signatures.
+	// The CLI commands that start the proposal or, in observe mode, a mitigation for the signatures.
 	StartCommands []string `protobuf:"bytes,54,rep,name=start_commands,json=startCommands,proto3" json:"start_commands,omitempty"`
-	// The request that does the same; it lacks request_id and reason. A rate is that of each router.
+	// The request that is equivalent to start_commands, without request_id and reason. A rate limit
+	// in it applies to each router.
 	Prepared *StartRequest `protobuf:"bytes,90,opt,name=prepared,proto3" json:"prepared,omitempty"`
-	// The target is the network's own protected space, which gets no rule.
+	// True if the target is in the network's own protected prefixes, which get no rule.
 	Infrastructure bool `protobuf:"varint,55,opt,name=infrastructure,proto3" json:"infrastructure,omitempty"`
-	// Its detector is in observe mode. Signatures are the matches that it would have had discarded.
-	ObserveMode bool     `protobuf:"varint,56,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
-	Signatures  []string `protobuf:"bytes,57,rep,name=signatures,proto3" json:"signatures,omitempty"`
-	// The attack_id of the first signal, if its detector sends several about this attack.
+	// True if the detector is in observe mode.
+	ObserveMode bool `protobuf:"varint,56,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
+	// In observe mode, the matches for which the detector would have requested a discard.
+	Signatures []string `protobuf:"bytes,57,rep,name=signatures,proto3" json:"signatures,omitempty"`
+	// The attack_id of the first signal, if the detector sends several signals for this attack.
 	PartOf string `protobuf:"bytes,58,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
-	// How sure its detector is, from 0 to 1; 0: not stated.
+	// The detector's confidence, from 0 to 1, or 0 if it stated none.
 	Confidence float64 `protobuf:"fixed64,70,opt,name=confidence,proto3" json:"confidence,omitempty"`
-	// What its detector estimates that signatures would do; unset: not stated.
+	// The detector's estimate of the effect of discarding the signatures, or unset if it stated none.
 	SignatureEffect *SignatureEffect `protobuf:"bytes,91,opt,name=signature_effect,json=signatureEffect,proto3" json:"signature_effect,omitempty"`
-	// The incident that it belongs to; empty during its first second.
+	// The ID of the incident that the attack belongs to. It is empty during the attack's first
+	// second.
 	Incident string `protobuf:"bytes,92,opt,name=incident,proto3" json:"incident,omitempty"`
-	// The traffic may be legitimate, is small for the customer's line, and does no measured harm.
+	// True if the traffic may be legitimate, is small for the customer's line, and does no measured
+	// harm.
 	Harmless bool `protobuf:"varint,93,opt,name=harmless,proto3" json:"harmless,omitempty"`
-	// The attack_id of each of its reports.
+	// The attack_id of each report that was merged into this attack.
 	AttackIds []string `protobuf:"bytes,94,rep,name=attack_ids,json=attackIds,proto3" json:"attack_ids,omitempty"`
-	// As in Signal.
+	// This field and the next two have the same meaning as in Signal.
 	NeedsPerson                   bool    `protobuf:"varint,95,opt,name=needs_person,json=needsPerson,proto3" json:"needs_person,omitempty"`
 	Contradiction                 string  `protobuf:"bytes,96,opt,name=contradiction,proto3" json:"contradiction,omitempty"`
 	MeasuredCapacityBitsPerSecond float64 `protobuf:"fixed64,97,opt,name=measured_capacity_bits_per_second,json=measuredCapacityBitsPerSecond,proto3" json:"measured_capacity_bits_per_second,omitempty"`
-	// The upstreams whose transit circuits it fills. Rules on our own routers cannot relieve those.
+	// The upstreams whose transit circuits are saturated, if the attacks on this customer are among
+	// the main causes. Rules on the operator's own routers cannot relieve those circuits.
 	Transits []string `protobuf:"bytes,320,rep,name=transits,proto3" json:"transits,omitempty"`
-	// A request to those providers to filter it, as plain text that is ready to send.
+	// A plain-text request to those providers to filter the attack, ready to be sent.
 	ProviderRequest string `protobuf:"bytes,321,opt,name=provider_request,json=providerRequest,proto3" json:"provider_request,omitempty"`
-	// "needs_you", "protected", "checking", "watching" or "over"; empty from an older node.
+	// The status for operators: "needs_you", "protected", "checking", "watching" or "over". Older
+	// nodes leave it empty.
 	Status        string      `protobuf:"bytes,100,opt,name=status,proto3" json:"status,omitempty"`
 	Assessment    *Assessment `protobuf:"bytes,101,opt,name=assessment,proto3" json:"assessment,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1357,25 +1414,32 @@ func (x *Attack) GetAssessment() *Assessment {
 	return nil
 }
 
-// Assessment explains a status. Customers do not see it.
+// Assessment explains the status of an attack or an incident. It is hidden from customers.
 type Assessment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With needs_you: approval, harmed, harms, unverified, unreached, gets_through, transit_full, no_rule or review.
-	// With protected: held or costly. With checking: recovering, settling, unreached or no_evidence.
-	// With watching: no_harm, busy or excepted. With over: quiet.
+	// The reason for the status. The possible values depend on the status:
+	//   - needs_you: approval, harmed, harms, unverified, unreached, gets_through, transit_full,
+	//     no_rule or review
+	//   - protected: held or costly
+	//   - checking: recovering, settling, unreached or no_evidence
+	//   - watching: no_harm, busy or excepted
+	//   - over: quiet
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// One finished sentence.
+	// The explanation of the status, as one complete sentence.
 	Sentence string `protobuf:"bytes,2,opt,name=sentence,proto3" json:"sentence,omitempty"`
-	// What shows how the customer fares, as a sentence, with probe loss and delay if there are probes.
+	// A sentence that describes the evidence for the customer's condition, including probe loss and
+	// delay if there are probes.
 	Evidence string `protobuf:"bytes,3,opt,name=evidence,proto3" json:"evidence,omitempty"`
-	// Probes or port counters are the evidence. Otherwise it is an estimate, or there is none.
+	// True if the evidence comes from probes or port counters. Otherwise it is an estimate, or there
+	// is none.
 	Measured bool `protobuf:"varint,4,opt,name=measured,proto3" json:"measured,omitempty"`
-	// The next action: approve, start_rule (Attack.prepared), suggest_rule, review_rule, check_routers, call_provider, filter_on_routers
-	// or check_line; empty: none.
+	// The recommended next action: approve, start_rule (see Attack.prepared), suggest_rule,
+	// review_rule, check_routers, call_provider, filter_on_routers or check_line. It is empty if no
+	// action is needed.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
-	// The same for people, ending with a command.
+	// The recommended action as text for people. It ends with a CLI command.
 	Advice string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
-	// What the action is about; each may be empty.
+	// The mitigation and the target that the action refers to. Each may be empty.
 	Mitigation    string `protobuf:"bytes,7,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	Target        string `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"`
 	Line          *Line  `protobuf:"bytes,9,opt,name=line,proto3" json:"line,omitempty"`
@@ -1476,12 +1540,14 @@ func (x *Assessment) GetLine() *Line {
 	return nil
 }
 
-// Series is one curve of an incident. A point of several steps has the highest of them.
+// Series is one named time series of an incident. A point that spans several steps has the highest
+// of their values.
 type Series struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "offered/" and a vector, or "delivered" (all that reaches the customer's line), in bits per second; or "probe_loss", from 0 to 1.
+	// The name of the series. "offered/VECTOR" and "delivered" (all traffic that reaches the
+	// customer's line) are in bits per second, and "probe_loss" is a fraction from 0 to 1.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The values are in `arrives`.
+	// The data points. Their values are in the field `arrives`.
 	Chart         *GetTrafficResponse `protobuf:"bytes,2,opt,name=chart,proto3" json:"chart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1531,11 +1597,12 @@ func (x *Series) GetChart() *GetTrafficResponse {
 	return nil
 }
 
-// SignatureEffect is what discarding the signatures of an attack would do. Shares are from 0 to 1.
+// SignatureEffect is the estimated effect of discarding the traffic that matches an attack's
+// signatures. Shares are fractions from 0 to 1.
 type SignatureEffect struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	AttackShare float64                `protobuf:"fixed64,1,opt,name=attack_share,json=attackShare,proto3" json:"attack_share,omitempty"`
-	// The most that any legitimate service would lose; unset: not measured.
+	// The largest share that any legitimate service would lose, or unset if it was not measured.
 	LegitimateShare *float64 `protobuf:"fixed64,2,opt,name=legitimate_share,json=legitimateShare,proto3,oneof" json:"legitimate_share,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1585,14 +1652,17 @@ func (x *SignatureEffect) GetLegitimateShare() float64 {
 	return 0
 }
 
-// GetTrafficRequest selects a customer or a mitigation; neither: all together.
+// GetTrafficRequest selects the traffic of one customer or one mitigation. If neither is set, it
+// selects the total traffic.
 type GetTrafficRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Customer   string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	Mitigation string                 `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// How far back; unset: 1 h, which is also the longest for a customer or a mitigation. All together are kept for 24 h.
+	// The length of the period, which ends now. The default is 1 hour, which is also the maximum for
+	// a customer or a mitigation. The total traffic is kept for 24 hours.
 	Last *durationpb.Duration `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
-	// With mitigation, instead of last: its whole life in at most 120 points. Nodes keep that as long as incidents.
+	// If true, returns the mitigation's whole lifetime in at most 120 points. Use it with mitigation,
+	// instead of last. Nodes keep this history as long as they keep incidents.
 	History       bool `protobuf:"varint,4,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1658,16 +1728,18 @@ func (x *GetTrafficRequest) GetHistory() bool {
 
 type GetTrafficResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the first point begins.
+	// The start time of the first point.
 	Start *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
-	// How long each point is: 10 s, or 5 min if more than 1 h is asked for. A history begins with 10 s, and doubles it as it grows.
+	// The duration of each point. It is 10 seconds, or 5 minutes if the requested period exceeds 1
+	// hour. A mitigation's history starts with 10 seconds, and doubles the step as it grows.
 	Step   *durationpb.Duration `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
 	Points []*TrafficPoint      `protobuf:"bytes,3,rep,name=points,proto3" json:"points,omitempty"`
-	// Some of what gets through is estimated from flow samples.
+	// True if some of the passing traffic is estimated from flow samples.
 	Estimated bool `protobuf:"varint,4,opt,name=estimated,proto3" json:"estimated,omitempty"`
-	// Of a mitigation that is announced: the current estimate.
+	// The current estimate, if the request selects an announced mitigation.
 	Effect *Effect `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
-	// Of a mitigation, over its whole life; unset: this node has no record of it.
+	// The summary of the selected mitigation's whole lifetime, or unset if this node has no record of
+	// it.
 	Summary       *TrafficSummary `protobuf:"bytes,6,opt,name=summary,proto3" json:"summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1745,27 +1817,31 @@ func (x *GetTrafficResponse) GetSummary() *TrafficSummary {
 	return nil
 }
 
-// TrafficSummary is the outcome of a mitigation. It survives a restart. An unset figure is unknown.
+// TrafficSummary summarizes the outcome of a mitigation. It survives a node restart. An unset value
+// is unknown.
 type TrafficSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The highest rate that was reported, counted or estimated, and when.
+	// The highest rate that was reported, counted or estimated. The field peak_at holds its time.
 	PeakBitsPerSecond    *float64               `protobuf:"fixed64,1,opt,name=peak_bits_per_second,json=peakBitsPerSecond,proto3,oneof" json:"peak_bits_per_second,omitempty"`
 	PeakAt               *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=peak_at,json=peakAt,proto3" json:"peak_at,omitempty"`
 	PeakPacketsPerSecond *float64               `protobuf:"fixed64,3,opt,name=peak_packets_per_second,json=peakPacketsPerSecond,proto3,oneof" json:"peak_packets_per_second,omitempty"`
-	// The share of the attack's bytes that got through, over the time in which that was known.
+	// The share of the attack's bytes that passed the rules, over the period in which that share was
+	// known.
 	PassedShare *float64 `protobuf:"fixed64,4,opt,name=passed_share,json=passedShare,proto3,oneof" json:"passed_share,omitempty"`
-	// Some of passed_share is estimated from flow samples. The figures below always are.
+	// True if passed_share is partly estimated from flow samples. The following fields are always
+	// estimates.
 	Estimated bool `protobuf:"varint,5,opt,name=estimated,proto3" json:"estimated,omitempty"`
-	// The highest losses of legitimate traffic, as in Effect.
+	// The highest losses of legitimate traffic. See the fields of the same names in Effect.
 	LegitimateLostShare *float64 `protobuf:"fixed64,6,opt,name=legitimate_lost_share,json=legitimateLostShare,proto3,oneof" json:"legitimate_lost_share,omitempty"`
 	Service             string   `protobuf:"bytes,7,opt,name=service,proto3" json:"service,omitempty"`
 	ServiceLostShare    *float64 `protobuf:"fixed64,8,opt,name=service_lost_share,json=serviceLostShare,proto3,oneof" json:"service_lost_share,omitempty"`
-	// For how long Effect.leaks and Effect.harms were set.
+	// The total time for which Effect.leaks was set.
 	Leaked *durationpb.Duration `protobuf:"bytes,9,opt,name=leaked,proto3" json:"leaked,omitempty"`
+	// The total time for which Effect.harms was set.
 	Harmed *durationpb.Duration `protobuf:"bytes,10,opt,name=harmed,proto3" json:"harmed,omitempty"`
 	// The mean of Effect.matched_share, weighted by the attack's rate.
 	MatchedShare *float64 `protobuf:"fixed64,11,opt,name=matched_share,json=matchedShare,proto3,oneof" json:"matched_share,omitempty"`
-	// The highest Effect.doubtful_bits_per_second.
+	// The highest value of Effect.doubtful_bits_per_second.
 	DoubtfulBitsPerSecond float64 `protobuf:"fixed64,40,opt,name=doubtful_bits_per_second,json=doubtfulBitsPerSecond,proto3" json:"doubtful_bits_per_second,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
@@ -1885,14 +1961,17 @@ func (x *TrafficSummary) GetDoubtfulBitsPerSecond() float64 {
 	return 0
 }
 
-// TrafficPoint is a mean, in bits per second. What is unset is not known: a gap in the curve, not a zero.
+// TrafficPoint holds the average rates over one step, in bits per second. An unset value is
+// unknown, and should be drawn as a gap rather than as zero.
 type TrafficPoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What flow samples show, or else what detectors report, or else what routers count.
+	// The arriving traffic. It comes from flow samples if available, otherwise from detector reports,
+	// and otherwise from router counters.
 	Arrives *float64 `protobuf:"fixed64,1,opt,name=arrives,proto3,oneof" json:"arrives,omitempty"`
-	// What gets through to the customer.
+	// The traffic that passes the rules and reaches the customer.
 	Through *float64 `protobuf:"fixed64,2,opt,name=through,proto3,oneof" json:"through,omitempty"`
-	// In a history only: the estimated losses of legitimate traffic, as in Effect.
+	// The estimated losses of legitimate traffic, as in Effect. They are set only in a mitigation's
+	// history.
 	LegitimateLostShare *float64 `protobuf:"fixed64,3,opt,name=legitimate_lost_share,json=legitimateLostShare,proto3,oneof" json:"legitimate_lost_share,omitempty"`
 	ServiceLostShare    *float64 `protobuf:"fixed64,4,opt,name=service_lost_share,json=serviceLostShare,proto3,oneof" json:"service_lost_share,omitempty"`
 	unknownFields       protoimpl.UnknownFields
@@ -1957,16 +2036,18 @@ func (x *TrafficPoint) GetServiceLostShare() float64 {
 	return 0
 }
 
-// GetAttackRequest selects the latest attack on a target, or of a mitigation. Exactly one of the two is required.
+// GetAttackRequest selects the latest attack on a target or of a mitigation. Exactly one of target
+// and mitigation is required.
 type GetAttackRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An address or a prefix that overlaps the attack's targets.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Mitigation's id, e.g. "M17".
+	// The ID of a mitigation, such as "M17".
 	Mitigation string `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// Only attacks that were first reported by then, to the second.
+	// If set, selects only attacks that were first reported at or before this time, compared to the
+	// second.
 	At *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
-	// Only attacks on this customer.
+	// If set, selects only attacks on this customer.
 	Customer      string `protobuf:"bytes,4,opt,name=customer,proto3" json:"customer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2033,12 +2114,14 @@ func (x *GetAttackRequest) GetCustomer() string {
 type GetAttackResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Summary *AttackSummary         `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
-	// When the previous attacks that the request selects were first reported, the latest first; at most 10.
+	// The times of the first reports of up to 10 earlier attacks that the request also selects,
+	// newest first.
 	Earlier []*timestamppb.Timestamp `protobuf:"bytes,2,rep,name=earlier,proto3" json:"earlier,omitempty"`
 	Read    *ReadInfo                `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
-	// The incident that the attack belongs to, with its timeline. Its attacks are brief, as in ListAttacksResponse.recorded.
+	// The incident that the attack belongs to, with its timeline. Its attacks are abbreviated, as in
+	// ListAttacksResponse.recorded.
 	Incident *Incident `protobuf:"bytes,4,opt,name=incident,proto3" json:"incident,omitempty"`
-	// What the history lacks, and why, as clauses.
+	// The gaps in the history and their causes, one clause each.
 	Missing       []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2109,30 +2192,34 @@ func (x *GetAttackResponse) GetMissing() []string {
 	return nil
 }
 
-// AttackSummary describes an attack. Each node makes it from its own flow store, and keeps it with its incident.
-// What comes from flow samples is an estimate.
+// AttackSummary describes the course of an attack. Each node builds it from its own flow store, and
+// stores it with the incident. Values that come from flow samples are estimates.
 type AttackSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As it was listed last, with all mitigations that acted on its targets.
+	// The attack as it was last listed, with all mitigations that acted on its targets.
 	Attack *Attack `protobuf:"bytes,1,opt,name=attack,proto3" json:"attack,omitempty"`
-	// Unset: it goes on.
+	// The time at which the attack ended, or unset if it continues.
 	Ended *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=ended,proto3" json:"ended,omitempty"`
-	// All traffic to the targets, before and during the attack. Without flow samples, it is the attack as its detector reports it.
+	// All traffic to the targets, before and during the attack. Without flow samples, it is the
+	// attack rate that the detector reported.
 	Traffic *GetTrafficResponse `protobuf:"bytes,3,opt,name=traffic,proto3" json:"traffic,omitempty"`
-	// The baseline of the targets; unset: unknown.
+	// The baseline rate of the targets, or unset if unknown.
 	UsualBitsPerSecond *float64 `protobuf:"fixed64,4,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3,oneof" json:"usual_bits_per_second,omitempty"`
-	// The customer's; 0: not stated.
+	// The customer's capacity, or 0 if it is not stated.
 	CapacityBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	// What happened to its mitigations, in order.
+	// The events of the attack's mitigations, in chronological order.
 	Actions []*AttackAction `protobuf:"bytes,6,rep,name=actions,proto3" json:"actions,omitempty"`
-	// The time of composition and services: the last at which the traffic was at least half of its peak. Unset: there are no samples.
+	// The time that composition and services describe, which is the last time at which the traffic
+	// was at least half of its peak. It is unset if there are no samples.
 	Sampled     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=sampled,proto3" json:"sampled,omitempty"`
 	Composition []*Breakdown           `protobuf:"bytes,8,rep,name=composition,proto3" json:"composition,omitempty"`
-	// The share of each legitimate service that gets through the customer's line, with the announced rules and without.
+	// The share of each legitimate service that gets through the customer's line, with and without
+	// the announced rules.
 	Services []*Delivery `protobuf:"bytes,9,rep,name=services,proto3" json:"services,omitempty"`
-	// What is missing or uncertain, and why, as clauses.
+	// The missing or uncertain data and the causes, one clause each.
 	Missing []string `protobuf:"bytes,10,rep,name=missing,proto3" json:"missing,omitempty"`
-	// An opaque value by which nodes recognize versions of this summary while its attack changes.
+	// An opaque value by which nodes match up the versions of this summary while the attack changes.
+	// Summaries with the same origin are merged.
 	Origin        string `protobuf:"bytes,60,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2245,83 +2332,104 @@ func (x *AttackSummary) GetOrigin() string {
 	return ""
 }
 
-// Incident is everything that happened to one victim without a break of 10 minutes, whatever the vectors, targets, detectors and mode.
-// The victim is a customer, one of its links, or an address that belongs to no customer.
+// Incident groups all attacks on one victim that follow each other with gaps of less than 10
+// minutes, regardless of their vectors, targets, detectors and mode. The victim is a customer, one
+// of its links, or an address that belongs to no customer.
 type Incident struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For example "I20261231-031500-4f2a9c07". It is the same on all nodes, and after a restore.
+	// The incident's ID, such as "I20261231-031500-4f2a9c07". It is the same on all nodes and after a
+	// restore.
 	Id           string       `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind         IncidentKind `protobuf:"varint,2,opt,name=kind,proto3,enum=tidegate.v1.IncidentKind" json:"kind,omitempty"`
 	Customer     string       `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
 	CustomerName string       `protobuf:"bytes,4,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
-	// The link that is attacked; empty: none.
+	// The attacked link, or empty if the victim is not a link.
 	Link string `protobuf:"bytes,5,opt,name=link,proto3" json:"link,omitempty"`
-	// When its traffic began according to flow samples, or else its first report.
+	// The time at which the attack traffic began according to flow samples, or otherwise the time of
+	// the first report.
 	Began *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=began,proto3" json:"began,omitempty"`
-	// When its traffic stopped, or else its last report; unset: it goes on. It is unset again if the attack resumes within 10 minutes.
+	// The time at which the attack traffic stopped, or otherwise the time of the last report. It is
+	// unset while the incident continues, and is cleared again if the attack resumes within 10
+	// minutes.
 	Ended *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=ended,proto3" json:"ended,omitempty"`
-	// All that it has had, in the order of their first appearance; at most 256 of each.
+	// All targets, vectors, mitigations and detectors of the incident, in the order of their first
+	// appearance. Each list has at most 256 entries.
 	Targets     []string `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
 	Vectors     []string `protobuf:"bytes,9,rep,name=vectors,proto3" json:"vectors,omitempty"`
 	Mitigations []string `protobuf:"bytes,10,rep,name=mitigations,proto3" json:"mitigations,omitempty"`
 	Detectors   []string `protobuf:"bytes,11,rep,name=detectors,proto3" json:"detectors,omitempty"`
-	// The latest state of the attack that needs the most attention, and the reason, as in Attack.
+	// The latest state of the attack that needs the most attention. The fields why_code and why give
+	// the reason, as in Attack.
 	State   AttackState `protobuf:"varint,12,opt,name=state,proto3,enum=tidegate.v1.AttackState" json:"state,omitempty"`
 	WhyCode string      `protobuf:"bytes,13,opt,name=why_code,json=whyCode,proto3" json:"why_code,omitempty"`
 	Why     string      `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"`
-	// Why a person has to act now; unspecified: nobody has to.
+	// The reason why a person has to act now, or unspecified if no action is needed.
 	Need IncidentNeed `protobuf:"varint,15,opt,name=need,proto3,enum=tidegate.v1.IncidentNeed" json:"need,omitempty"`
-	// Of all its attacks together, as reported or estimated; 0: unknown.
+	// The current and peak rates of all attacks of the incident together, as reported or estimated.
+	// They are 0 if unknown.
 	BitsPerSecond        float64 `protobuf:"fixed64,16,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
 	PeakBitsPerSecond    float64 `protobuf:"fixed64,17,opt,name=peak_bits_per_second,json=peakBitsPerSecond,proto3" json:"peak_bits_per_second,omitempty"`
 	PeakPacketsPerSecond float64 `protobuf:"fixed64,18,opt,name=peak_packets_per_second,json=peakPacketsPerSecond,proto3" json:"peak_packets_per_second,omitempty"`
-	// When its first rule was announced; unset: none was. The time to mitigate is from began until then.
+	// The time at which the first rule was announced, or unset if none was. The time to mitigate is
+	// the interval from began to this time.
 	Mitigated *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=mitigated,proto3" json:"mitigated,omitempty"`
-	// Its detector was in observe mode at the latest report.
+	// True if the detector was in observe mode at its latest report.
 	ObserveMode bool `protobuf:"varint,20,opt,name=observe_mode,json=observeMode,proto3" json:"observe_mode,omitempty"`
-	// The latest finding of the harm check; unset: it had none. It is current while need is INCIDENT_NEED_HARMED.
+	// The latest finding of the harm check, or unset if there was none. It is current while need is
+	// INCIDENT_NEED_HARMED.
 	Harm *Harm `protobuf:"bytes,21,opt,name=harm,proto3" json:"harm,omitempty"`
-	// Unset: nobody has marked it.
+	// An operator's mark on the incident, or unset if it was never marked.
 	Mark *IncidentMark `protobuf:"bytes,22,opt,name=mark,proto3" json:"mark,omitempty"`
-	// For how long a node has followed it.
+	// The total time for which a node has tracked the incident.
 	Followed *durationpb.Duration `protobuf:"bytes,23,opt,name=followed,proto3" json:"followed,omitempty"`
-	// Attack incidents that begin within 60 seconds of the first one share its ID here, so that they are notified together.
+	// The ID of the first incident of a group. Attack incidents that begin within 60 seconds of that
+	// incident share this value, so that they are notified together.
 	Group string `protobuf:"bytes,24,opt,name=group,proto3" json:"group,omitempty"`
-	// The victim is the network's own protected space.
+	// True if the victim is in the network's own protected prefixes.
 	Infrastructure bool `protobuf:"varint,25,opt,name=infrastructure,proto3" json:"infrastructure,omitempty"`
-	// The mitigations that were withdrawn as legitimate, if it has other attacks too. Its peak is then that of the largest other attack.
+	// The mitigations that were withdrawn because their traffic was legitimate, if the incident also
+	// has other attacks. The incident's peak is then that of the largest other attack.
 	FalseAlarms []string `protobuf:"bytes,60,rep,name=false_alarms,json=falseAlarms,proto3" json:"false_alarms,omitempty"`
-	// The earlier incident that has all of this one, if nodes recorded the same attack under two IDs. Lists show only that one.
+	// The ID of an earlier incident that fully contains this one, if nodes recorded the same attack
+	// under two IDs. Lists include only the earlier incident.
 	DuplicateOf string `protobuf:"bytes,61,opt,name=duplicate_of,json=duplicateOf,proto3" json:"duplicate_of,omitempty"`
-	// As in Attack, of the attack that needs the most attention.
+	// The status and the assessment of the attack that needs the most attention. See Attack.status.
 	Status     string      `protobuf:"bytes,70,opt,name=status,proto3" json:"status,omitempty"`
 	Assessment *Assessment `protobuf:"bytes,71,opt,name=assessment,proto3" json:"assessment,omitempty"`
-	// When its traffic stopped; unset: it goes on, or that is not known. Its rules may be held for longer.
+	// The time at which the attack traffic stopped, or unset if it continues or that is unknown. The
+	// rules may stay announced for longer.
 	QuietSince *timestamppb.Timestamp `protobuf:"bytes,72,opt,name=quiet_since,json=quietSince,proto3" json:"quiet_since,omitempty"`
-	// The need with which the current page began; unspecified: it has no page. Further needs do not page again.
+	// The need that triggered the current page, or unspecified if there is no page. Further needs do
+	// not page again.
 	PagedFor IncidentNeed `protobuf:"varint,73,opt,name=paged_for,json=pagedFor,proto3,enum=tidegate.v1.IncidentNeed" json:"paged_for,omitempty"`
-	// For how long the customer was harmed, and for how long nothing showed how it fared; unset: an older version recorded it.
-	HarmedFor  *durationpb.Duration `protobuf:"bytes,74,opt,name=harmed_for,json=harmedFor,proto3" json:"harmed_for,omitempty"`
+	// The total time for which the customer was harmed. It is unset if an older version recorded the
+	// incident.
+	HarmedFor *durationpb.Duration `protobuf:"bytes,74,opt,name=harmed_for,json=harmedFor,proto3" json:"harmed_for,omitempty"`
+	// The total time for which there was no evidence of the customer's condition. It is unset if an
+	// older version recorded the incident.
 	UnknownFor *durationpb.Duration `protobuf:"bytes,75,opt,name=unknown_for,json=unknownFor,proto3" json:"unknown_for,omitempty"`
-	// When evidence first showed the customer online after its latest harm; unset: it has not.
+	// The time at which evidence first showed the customer online after its latest harm, or unset if
+	// that has not happened.
 	Back *timestamppb.Timestamp `protobuf:"bytes,76,opt,name=back,proto3" json:"back,omitempty"`
-	// Until when no router had its first rules; unset: they were not found missing.
+	// The time until which no router had received the incident's first rules, or unset if they were
+	// not found missing.
 	UndeliveredUntil *timestamppb.Timestamp `protobuf:"bytes,77,opt,name=undelivered_until,json=undeliveredUntil,proto3" json:"undelivered_until,omitempty"`
-	// No router has had them yet.
+	// True if no router has received the incident's first rules yet.
 	Undelivered bool `protobuf:"varint,80,opt,name=undelivered,proto3" json:"undelivered,omitempty"`
-	// Harm, or a leak that needed a person, was recorded after the rules had had time to act.
+	// True if harm, or a leak that needed a person, was recorded after the rules had had time to take
+	// effect.
 	HarmedUnderRules bool `protobuf:"varint,78,opt,name=harmed_under_rules,json=harmedUnderRules,proto3" json:"harmed_under_rules,omitempty"`
-	// When it was first reported; unset: when it began.
+	// The time of the first report. If it is unset, it equals began.
 	FirstReported *timestamppb.Timestamp `protobuf:"bytes,81,opt,name=first_reported,json=firstReported,proto3" json:"first_reported,omitempty"`
-	// In order; at most 500 events, of which the first 100 are always kept.
+	// Up to 500 events in chronological order. The first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
-	// The attack traffic of all its attacks together, without the usual traffic.
+	// The combined traffic of all attacks of the incident, excluding baseline traffic.
 	Traffic *GetTrafficResponse `protobuf:"bytes,31,opt,name=traffic,proto3" json:"traffic,omitempty"`
-	// In the order in which they began; at most 256.
+	// Up to 256 attacks, ordered by their start time.
 	Attacks []*AttackSummary `protobuf:"bytes,32,rep,name=attacks,proto3" json:"attacks,omitempty"`
-	// Only with GetIncidentRequest.with_sources.
+	// The sampled source addresses. They are set only if GetIncidentRequest.with_sources is true.
 	Sources *SampledSources `protobuf:"bytes,33,opt,name=sources,proto3" json:"sources,omitempty"`
-	// Further charts, by name.
+	// Additional named time series.
 	Series        []*Series `protobuf:"bytes,79,rep,name=series,proto3" json:"series,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2658,17 +2766,18 @@ func (x *Incident) GetSeries() []*Series {
 	return nil
 }
 
-// IncidentEvent is an entry of a timeline.
+// IncidentEvent is one entry in an incident's timeline.
 type IncidentEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// attack (a new vector or target), mitigation, need, relief (the need is over), ended or resumed.
+	// The type of the event: attack (a new vector or target), mitigation, need, relief (the need has
+	// ended), ended or resumed.
 	What string `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`
-	// For people to read.
+	// A human-readable description of the event.
 	Text string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
-	// The mitigation that it is about; empty: none.
+	// The ID of the mitigation that the event concerns, or empty if there is none.
 	Mitigation string `protobuf:"bytes,4,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// The reason or the detector's words. Customers do not see it.
+	// The reason for the event, or the detector's explanation. This field is hidden from customers.
 	Detail        string `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2739,10 +2848,10 @@ func (x *IncidentEvent) GetDetail() string {
 	return ""
 }
 
-// IncidentMark is a person's judgement of an incident.
+// IncidentMark records an operator's assessment that an incident was not an attack.
 type IncidentMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False: the mark was taken back.
+	// True if the incident is marked as not an attack, and false if the mark was removed.
 	NotAnAttack   bool                   `protobuf:"varint,1,opt,name=not_an_attack,json=notAnAttack,proto3" json:"not_an_attack,omitempty"`
 	By            string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
@@ -2809,19 +2918,21 @@ func (x *IncidentMark) GetReason() string {
 	return ""
 }
 
-// Harm is a finding of the harm check, which reads flow samples and ignores what detectors say. Rates include Ethernet framing.
+// Harm is a finding of the harm check, which evaluates flow samples independently of detector
+// reports. Rates include Ethernet framing.
 type Harm struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Customer string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	Cause    HarmCause              `protobuf:"varint,2,opt,name=cause,proto3,enum=tidegate.v1.HarmCause" json:"cause,omitempty"`
 	Since    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// The finding with its figures, as a clause.
+	// A description of the finding with its measured values, as a clause.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// The unusual traffic that the rules pass.
+	// The rate of the anomalous traffic that passes the rules.
 	UnusualBitsPerSecond float64 `protobuf:"fixed64,5,opt,name=unusual_bits_per_second,json=unusualBitsPerSecond,proto3" json:"unusual_bits_per_second,omitempty"`
-	// The address that receives the most of it; empty: there is none.
+	// The address that receives the most anomalous traffic, or empty if there is none.
 	Target string `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
-	// The harm seems to have ended. The finding stays for about a minute, so that its page does not flap.
+	// True if the harm seems to have ended. The finding remains for about a minute, so that its page
+	// does not flap.
 	Recovering    bool `protobuf:"varint,7,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2906,16 +3017,17 @@ func (x *Harm) GetRecovering() bool {
 	return false
 }
 
-// SampledSources are the senders of an incident's unusual traffic, from flow samples. Sources of the usual traffic are left out.
+// SampledSources lists the sources of an incident's anomalous traffic, from flow samples. Sources
+// of baseline traffic are omitted.
 type SampledSources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The largest first; at most 1,000.
+	// Up to 1,000 sources, largest first.
 	Sources []*SampledSource `protobuf:"bytes,1,rep,name=sources,proto3" json:"sources,omitempty"`
-	// More sources were sampled than are kept.
+	// True if more sources were sampled than are stored.
 	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
-	// The sources were deleted at the end of their retention.
+	// True if the sources were deleted at the end of their retention period.
 	Expired bool `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"`
-	// How many sources are left out because their traffic was marked as legitimate.
+	// The number of sources that are omitted because their traffic was marked as legitimate.
 	Withheld      uint32 `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2979,32 +3091,35 @@ func (x *SampledSources) GetWithheld() uint32 {
 	return 0
 }
 
-// SampledSource is what one address sent with one protocol. The address may be spoofed.
+// SampledSource describes the traffic from one source address with one IP protocol. The address may
+// be spoofed.
 type SampledSource struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Address   string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	Protocol  uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	FirstSeen *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=first_seen,json=firstSeen,proto3" json:"first_seen,omitempty"`
 	LastSeen  *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
-	// Those of the sample at first_seen.
+	// The source port, destination address and destination port of the sample at first_seen.
 	SourcePort      uint32 `protobuf:"varint,5,opt,name=source_port,json=sourcePort,proto3" json:"source_port,omitempty"`
 	Destination     string `protobuf:"bytes,6,opt,name=destination,proto3" json:"destination,omitempty"`
 	DestinationPort uint32 `protobuf:"varint,7,opt,name=destination_port,json=destinationPort,proto3" json:"destination_port,omitempty"`
-	// The union over all samples.
+	// The union of the TCP flags of all samples.
 	TcpFlags uint32 `protobuf:"varint,8,opt,name=tcp_flags,json=tcpFlags,proto3" json:"tcp_flags,omitempty"`
-	// Sampled packets, and the highest sampling rate among them (1 in N).
-	Samples      uint64 `protobuf:"varint,9,opt,name=samples,proto3" json:"samples,omitempty"`
+	// The number of sampled packets.
+	Samples uint64 `protobuf:"varint,9,opt,name=samples,proto3" json:"samples,omitempty"`
+	// The highest sampling rate (1 in N) among the samples.
 	SamplingRate uint64 `protobuf:"varint,10,opt,name=sampling_rate,json=samplingRate,proto3" json:"sampling_rate,omitempty"`
-	// Estimated totals. Bytes are those of IP.
+	// The estimated total packets and bytes. Bytes are counted at the IP layer.
 	Packets float64 `protobuf:"fixed64,11,opt,name=packets,proto3" json:"packets,omitempty"`
 	Bytes   float64 `protobuf:"fixed64,12,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// 0: the flows do not say.
+	// The source ASN, or 0 if the flows do not include it.
 	SourceAs uint32 `protobuf:"varint,13,opt,name=source_as,json=sourceAs,proto3" json:"source_as,omitempty"`
-	// Later samples had another destination, or another source port.
+	// True if later samples had a different destination.
 	OtherDestinations bool `protobuf:"varint,14,opt,name=other_destinations,json=otherDestinations,proto3" json:"other_destinations,omitempty"`
-	OtherSourcePorts  bool `protobuf:"varint,15,opt,name=other_source_ports,json=otherSourcePorts,proto3" json:"other_source_ports,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// True if later samples had a different source port.
+	OtherSourcePorts bool `protobuf:"varint,15,opt,name=other_source_ports,json=otherSourcePorts,proto3" json:"other_source_ports,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SampledSource) Reset() {
@@ -3142,20 +3257,21 @@ func (x *SampledSource) GetOtherSourcePorts() bool {
 	return false
 }
 
-// ListIncidentsRequest selects incidents; what is empty selects all.
+// ListIncidentsRequest selects incidents. An empty filter selects all.
 type ListIncidentsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Customer's id. The customer may have been deleted since.
+	// Selects the incidents of the customer with this ID, even if the customer has since been
+	// deleted.
 	Customer string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
-	// An address or a prefix that overlaps a target.
+	// Selects incidents with a target that overlaps this address or prefix.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	Vector string `protobuf:"bytes,3,opt,name=vector,proto3" json:"vector,omitempty"`
-	// Those that had not ended by since, and began before until.
+	// Selects incidents that had not ended by the time since, and that began before the time until.
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	Until *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
-	// Also those of INCIDENT_KIND_HARMLESS.
+	// If true, includes incidents of the kind INCIDENT_KIND_HARMLESS.
 	WithHarmless bool `protobuf:"varint,6,opt,name=with_harmless,json=withHarmless,proto3" json:"with_harmless,omitempty"`
-	// At most this many, up to 10,000; 0 means 1,000.
+	// The maximum number of incidents to return, up to 10,000. Zero means 1,000.
 	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The next_page_token of the previous response.
 	PageToken     string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
@@ -3252,9 +3368,9 @@ func (x *ListIncidentsRequest) GetPageToken() string {
 type ListIncidentsResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Incidents []*Incident            `protobuf:"bytes,1,rep,name=incidents,proto3" json:"incidents,omitempty"`
-	// Empty on the last page.
+	// The token with which to request the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// What the history lacks, and why, as clauses.
+	// The gaps in the history and their causes, one clause each.
 	Missing       []string  `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	Read          *ReadInfo `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3323,7 +3439,7 @@ type GetIncidentRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	WithSources bool                   `protobuf:"varint,2,opt,name=with_sources,json=withSources,proto3" json:"with_sources,omitempty"`
-	// Only an incident of this customer.
+	// If set, the incident must belong to this customer.
 	Customer      string `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3384,7 +3500,7 @@ type GetIncidentResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Incident *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
 	Read     *ReadInfo              `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
-	// What the history lacks, and why, as clauses.
+	// The gaps in the history and their causes, one clause each.
 	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3444,9 +3560,9 @@ func (x *GetIncidentResponse) GetMissing() []string {
 type MarkIncidentRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// False takes the mark back.
+	// True marks the incident as not an attack, and false removes the mark.
 	NotAnAttack bool `protobuf:"varint,2,opt,name=not_an_attack,json=notAnAttack,proto3" json:"not_an_attack,omitempty"`
-	// Required.
+	// The reason for the change. This field is required.
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3506,9 +3622,9 @@ func (x *MarkIncidentRequest) GetReason() string {
 type MarkIncidentResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Incident *Incident              `protobuf:"bytes,1,opt,name=incident,proto3" json:"incident,omitempty"`
-	// Its mitigations that are still announced.
+	// The IDs of the incident's mitigations that are still announced.
 	Announced []string `protobuf:"bytes,2,rep,name=announced,proto3" json:"announced,omitempty"`
-	// What the history lacks, and why, as clauses.
+	// The gaps in the history and their causes, one clause each.
 	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3565,12 +3681,12 @@ func (x *MarkIncidentResponse) GetMissing() []string {
 	return nil
 }
 
-// AttackAction is a change of the rules against an attack.
+// AttackAction is one change of the rules that mitigate an attack.
 type AttackAction struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	At         *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Mitigation string                 `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	// As Event.what.
+	// The type of the change, with the same values as Event.what.
 	What          string `protobuf:"bytes,3,opt,name=what,proto3" json:"what,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3627,15 +3743,17 @@ func (x *AttackAction) GetWhat() string {
 	return ""
 }
 
-// Breakdown divides the traffic by one property.
+// Breakdown splits traffic by the values of one property.
 type Breakdown struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// protocol, source_port, destination_port, packet_size, tcp_flags, source, source_network, router or interface.
-	// Customers see neither router nor interface.
+	// The property: protocol, source_port, destination_port, packet_size, tcp_flags, source,
+	// source_network, router or interface. The breakdowns by router and interface are hidden from
+	// customers.
 	Dimension string `protobuf:"bytes,1,opt,name=dimension,proto3" json:"dimension,omitempty"`
-	// The largest parts of the attacked targets' traffic, then the largest of their baseline.
+	// The largest parts of the traffic to the attacked targets, followed by the largest parts of
+	// their baseline.
 	Parts []*TrafficPart `protobuf:"bytes,2,rep,name=parts,proto3" json:"parts,omitempty"`
-	// How many different values the samples have.
+	// The number of distinct values in the samples.
 	Distinct      uint32 `protobuf:"varint,3,opt,name=distinct,proto3" json:"distinct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3692,13 +3810,14 @@ func (x *Breakdown) GetDistinct() uint32 {
 	return 0
 }
 
-// TrafficPart is the traffic with one value of a property. Shares are of all packets to the targets, from 0 to 1.
+// TrafficPart is the traffic that has one value of a Breakdown's property. Shares are fractions of
+// all packets to the targets, from 0 to 1.
 type TrafficPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Value         string                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
 	BitsPerSecond float64                `protobuf:"fixed64,2,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
 	Share         float64                `protobuf:"fixed64,3,opt,name=share,proto3" json:"share,omitempty"`
-	// The same in the baseline; unset: unknown.
+	// The rate and the share of this value in the baseline, or unset if unknown.
 	UsualBitsPerSecond *float64 `protobuf:"fixed64,4,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3,oneof" json:"usual_bits_per_second,omitempty"`
 	UsualShare         *float64 `protobuf:"fixed64,5,opt,name=usual_share,json=usualShare,proto3,oneof" json:"usual_share,omitempty"`
 	unknownFields      protoimpl.UnknownFields

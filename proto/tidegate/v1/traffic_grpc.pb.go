@@ -28,13 +28,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TrafficService shows who is attacked, and how much of it arrives and gets through.
+// TrafficService reports which targets are under attack, how much attack traffic arrives, and how
+// much of it passes the rules.
 type TrafficServiceClient interface {
-	// ListAttacks shows the attacks that detectors report now, those that nothing holds first, then the largest.
+	// ListAttacks returns the attacks that detectors currently report. Unmitigated attacks come
+	// first, followed by the largest.
 	ListAttacks(ctx context.Context, in *ListAttacksRequest, opts ...grpc.CallOption) (*ListAttacksResponse, error)
-	// GetAttack shows one attack, current or past, as the answering node has recorded it.
+	// GetAttack returns one current or past attack, as recorded by the responding node.
 	GetAttack(ctx context.Context, in *GetAttackRequest, opts ...grpc.CallOption) (*GetAttackResponse, error)
-	// GetTraffic is traffic over time.
+	// GetTraffic returns a time series of attack traffic.
 	GetTraffic(ctx context.Context, in *GetTrafficRequest, opts ...grpc.CallOption) (*GetTrafficResponse, error)
 }
 
@@ -80,13 +82,15 @@ func (c *trafficServiceClient) GetTraffic(ctx context.Context, in *GetTrafficReq
 // All implementations must embed UnimplementedTrafficServiceServer
 // for forward compatibility.
 //
-// TrafficService shows who is attacked, and how much of it arrives and gets through.
+// TrafficService reports which targets are under attack, how much attack traffic arrives, and how
+// much of it passes the rules.
 type TrafficServiceServer interface {
-	// ListAttacks shows the attacks that detectors report now, those that nothing holds first, then the largest.
+	// ListAttacks returns the attacks that detectors currently report. Unmitigated attacks come
+	// first, followed by the largest.
 	ListAttacks(context.Context, *ListAttacksRequest) (*ListAttacksResponse, error)
-	// GetAttack shows one attack, current or past, as the answering node has recorded it.
+	// GetAttack returns one current or past attack, as recorded by the responding node.
 	GetAttack(context.Context, *GetAttackRequest) (*GetAttackResponse, error)
-	// GetTraffic is traffic over time.
+	// GetTraffic returns a time series of attack traffic.
 	GetTraffic(context.Context, *GetTrafficRequest) (*GetTrafficResponse, error)
 	mustEmbedUnimplementedTrafficServiceServer()
 }
@@ -216,13 +220,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// IncidentService is the record of attacks. Any node answers.
+// IncidentService gives access to the history of attacks. Any node can respond.
 type IncidentServiceClient interface {
-	// ListIncidents lists current and past incidents, the latest first.
+	// ListIncidents returns current and past incidents, newest first.
 	ListIncidents(ctx context.Context, in *ListIncidentsRequest, opts ...grpc.CallOption) (*ListIncidentsResponse, error)
 	// GetIncident returns one incident with its timeline and its attacks.
 	GetIncident(ctx context.Context, in *GetIncidentRequest, opts ...grpc.CallOption) (*GetIncidentResponse, error)
-	// MarkIncident records that an incident was not an attack, or takes that back. It changes no rule.
+	// MarkIncident marks an incident as not an attack, or removes that mark. It changes no rules.
 	MarkIncident(ctx context.Context, in *MarkIncidentRequest, opts ...grpc.CallOption) (*MarkIncidentResponse, error)
 }
 
@@ -268,13 +272,13 @@ func (c *incidentServiceClient) MarkIncident(ctx context.Context, in *MarkIncide
 // All implementations must embed UnimplementedIncidentServiceServer
 // for forward compatibility.
 //
-// IncidentService is the record of attacks. Any node answers.
+// IncidentService gives access to the history of attacks. Any node can respond.
 type IncidentServiceServer interface {
-	// ListIncidents lists current and past incidents, the latest first.
+	// ListIncidents returns current and past incidents, newest first.
 	ListIncidents(context.Context, *ListIncidentsRequest) (*ListIncidentsResponse, error)
 	// GetIncident returns one incident with its timeline and its attacks.
 	GetIncident(context.Context, *GetIncidentRequest) (*GetIncidentResponse, error)
-	// MarkIncident records that an incident was not an attack, or takes that back. It changes no rule.
+	// MarkIncident marks an incident as not an attack, or removes that mark. It changes no rules.
 	MarkIncident(context.Context, *MarkIncidentRequest) (*MarkIncidentResponse, error)
 	mustEmbedUnimplementedIncidentServiceServer()
 }

@@ -26,9 +26,11 @@ const (
 type ReportLoadRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Upstream string                 `protobuf:"bytes,1,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	// What arrives over all links to it together, e.g. "97Gbps": as it is on the wire. Counters of interfaces leave out 20 bytes of each packet.
+	// The total inbound rate on all circuits to the upstream, such as "97Gbps", as on the wire. Note
+	// that interface counters omit 20 bytes of each packet.
 	Rate string `protobuf:"bytes,2,opt,name=rate,proto3" json:"rate,omitempty"`
-	// The time before now of which it is the average; unset: it is what arrives at this moment.
+	// The period, ending now, over which the rate is averaged. If it is unset, the rate is
+	// instantaneous.
 	Over          *durationpb.Duration `protobuf:"bytes,3,opt,name=over,proto3" json:"over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -87,7 +89,7 @@ func (x *ReportLoadRequest) GetOver() *durationpb.Duration {
 
 type ReportLoadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One sentence: what follows from it.
+	// One sentence that describes the consequence of the report.
 	Text          string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -218,29 +220,34 @@ func (x *ListUpstreamsResponse) GetRead() *ReadInfo {
 	return nil
 }
 
-// UpstreamStatus is what is known of an upstream now.
+// UpstreamStatus is the current state of an upstream.
 type UpstreamStatus struct {
 	state                 protoimpl.MessageState `protogen:"open.v1"`
 	Name                  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Asn                   uint32                 `protobuf:"varint,2,opt,name=asn,proto3" json:"asn,omitempty"`
 	CapacityBitsPerSecond float64                `protobuf:"fixed64,3,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
-	// What arrived last, who said so ("detector/flowmon", "router" for the routers' own counters, "flows" for the store of flows) and when; unset:
-	// nobody said it within the last two minutes, and it is not known whether the links are full.
-	BitsPerSecond *float64               `protobuf:"fixed64,4,opt,name=bits_per_second,json=bitsPerSecond,proto3,oneof" json:"bits_per_second,omitempty"`
-	Source        string                 `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
-	Reported      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=reported,proto3" json:"reported,omitempty"`
-	// Its links are full: at least 90 % of the capacity arrives. Also false if that is not known: without bits_per_second or
-	// capacity_bits_per_second.
+	// The inbound rate. If several sources report it, the highest rate counts, and reports of the
+	// last 30 seconds take precedence over older ones. It is unset if there was no report in the last
+	// two minutes, and it is then unknown whether the circuits are saturated.
+	BitsPerSecond *float64 `protobuf:"fixed64,4,opt,name=bits_per_second,json=bitsPerSecond,proto3,oneof" json:"bits_per_second,omitempty"`
+	// The source of the rate: a principal such as "detector/flowmon", "router" for the routers' own
+	// counters, or "flows" for the flow store.
+	Source string `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
+	// The time at which the rate was reported.
+	Reported *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=reported,proto3" json:"reported,omitempty"`
+	// True if the circuits are saturated, that is, the inbound rate is at least 90 % of the capacity.
+	// It is false if the rate or the capacity is unknown.
 	Full bool `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`
-	// Addresses whose traffic it is asked to discard, and the most that it takes; 0: no limit.
-	Routes    uint32 `protobuf:"varint,8,opt,name=routes,proto3" json:"routes,omitempty"`
+	// The number of addresses that the upstream is requested to blackhole.
+	Routes uint32 `protobuf:"varint,8,opt,name=routes,proto3" json:"routes,omitempty"`
+	// The maximum number of blackhole routes that the upstream accepts, or 0 if there is no limit.
 	MaxRoutes uint32 `protobuf:"varint,9,opt,name=max_routes,json=maxRoutes,proto3" json:"max_routes,omitempty"`
-	// full or partial.
+	// The effect of a blackhole at this upstream: full or partial.
 	Effect   string             `protobuf:"bytes,10,opt,name=effect,proto3" json:"effect,omitempty"`
 	Sessions []*UpstreamSession `protobuf:"bytes,11,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	// What is wrong with it, a sentence; empty for nothing.
+	// A sentence that describes a problem with the upstream, or empty if there is none.
 	Caution string `protobuf:"bytes,12,opt,name=caution,proto3" json:"caution,omitempty"`
-	// The addresses, at most 1,000.
+	// Up to 1,000 of the addresses that the upstream is requested to blackhole.
 	Asked []*UpstreamRoute `protobuf:"bytes,13,rep,name=asked,proto3" json:"asked,omitempty"`
 	// The provider's FlowSpec peers.
 	Flowspec      []*ProviderPeer `protobuf:"bytes,320,rep,name=flowspec,proto3" json:"flowspec,omitempty"`
@@ -376,11 +383,11 @@ func (x *UpstreamStatus) GetFlowspec() []*ProviderPeer {
 	return nil
 }
 
-// UpstreamSession is the way to an upstream through one edge router.
+// UpstreamSession is the path to an upstream through one edge router.
 type UpstreamSession struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
-	// Nodes with an established session to the router.
+	// The nodes that have an established BGP session with the router.
 	Nodes         []string `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -430,16 +437,16 @@ func (x *UpstreamSession) GetNodes() []string {
 	return nil
 }
 
-// UpstreamRoute is an address whose traffic an upstream is asked to discard.
+// UpstreamRoute is an address whose traffic an upstream is requested to discard.
 type UpstreamRoute struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Prefix   string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Customer string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
-	// The mitigations that ask for it.
+	// The IDs of the mitigations that request the route.
 	Mitigations []string `protobuf:"bytes,3,rep,name=mitigations,proto3" json:"mitigations,omitempty"`
-	// When it is lifted or ends, if nothing else happens.
+	// The time at which the route is due to be suspended for a test or to expire.
 	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
-	// Classes of packets that it is asked to discard; empty: everything.
+	// The traffic classes that the upstream is requested to discard. Empty means all traffic.
 	Classes       []string `protobuf:"bytes,5,rep,name=classes,proto3" json:"classes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -510,14 +517,15 @@ func (x *UpstreamRoute) GetClasses() []string {
 	return nil
 }
 
-// ProviderPeer is a FlowSpec session with a provider, and the rules for it.
+// ProviderPeer describes a FlowSpec session with a provider, and the rules for that session.
 type ProviderPeer struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session *UpstreamSession       `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	// How many rules it may be sent, and how many it is.
+	// The maximum number of rules that may be sent to the peer.
 	Quota uint32 `protobuf:"varint,2,opt,name=quota,proto3" json:"quota,omitempty"`
-	Used  uint32 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
-	// Largest relief first, at most 1,000.
+	// The number of rules that are currently sent to the peer.
+	Used uint32 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	// Up to 1,000 rules, starting with those that relieve the circuit the most.
 	Rules         []*ProviderRule `protobuf:"bytes,4,rep,name=rules,proto3" json:"rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -581,15 +589,15 @@ func (x *ProviderPeer) GetRules() []*ProviderRule {
 	return nil
 }
 
-// ProviderRule is a rule that a provider is asked to enforce.
+// ProviderRule is a FlowSpec rule that a provider is requested to enforce.
 type ProviderRule struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Rule       string                 `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	Mitigation string                 `protobuf:"bytes,2,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	Customer   string                 `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
-	// When it is withdrawn for a probe or ends, if nothing else happens.
+	// The time at which the rule is due to be suspended for a test or to expire.
 	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
-	// Why the provider does not get it; empty if it does.
+	// The reason why the rule is not sent to the provider, or empty if it is sent.
 	Omitted       string `protobuf:"bytes,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -27,12 +27,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// UpstreamService knows how full the links to providers are, and what they are asked to discard.
+// UpstreamService tracks the load of the circuits to upstream providers, and the blackholes that
+// are requested from them.
 type UpstreamServiceClient interface {
-	// ReportLoad says how much arrives from an upstream now. Detectors and routers report every few seconds while the links are busy: a policy
-	// asks an upstream only while its links are full, and a report counts for 30 seconds.
+	// ReportLoad reports the current inbound rate from an upstream. A policy requests an upstream
+	// blackhole only while the circuits are saturated, and a report is valid for 30 seconds.
+	// Detectors and routers should therefore report every few seconds while the load is high.
 	ReportLoad(ctx context.Context, in *ReportLoadRequest, opts ...grpc.CallOption) (*ReportLoadResponse, error)
-	// ListUpstreams shows how full the links to each upstream are, and what it is asked to discard.
+	// ListUpstreams returns the circuit load of each upstream, and the traffic that it is requested
+	// to discard.
 	ListUpstreams(ctx context.Context, in *ListUpstreamsRequest, opts ...grpc.CallOption) (*ListUpstreamsResponse, error)
 }
 
@@ -68,12 +71,15 @@ func (c *upstreamServiceClient) ListUpstreams(ctx context.Context, in *ListUpstr
 // All implementations must embed UnimplementedUpstreamServiceServer
 // for forward compatibility.
 //
-// UpstreamService knows how full the links to providers are, and what they are asked to discard.
+// UpstreamService tracks the load of the circuits to upstream providers, and the blackholes that
+// are requested from them.
 type UpstreamServiceServer interface {
-	// ReportLoad says how much arrives from an upstream now. Detectors and routers report every few seconds while the links are busy: a policy
-	// asks an upstream only while its links are full, and a report counts for 30 seconds.
+	// ReportLoad reports the current inbound rate from an upstream. A policy requests an upstream
+	// blackhole only while the circuits are saturated, and a report is valid for 30 seconds.
+	// Detectors and routers should therefore report every few seconds while the load is high.
 	ReportLoad(context.Context, *ReportLoadRequest) (*ReportLoadResponse, error)
-	// ListUpstreams shows how full the links to each upstream are, and what it is asked to discard.
+	// ListUpstreams returns the circuit load of each upstream, and the traffic that it is requested
+	// to discard.
 	ListUpstreams(context.Context, *ListUpstreamsRequest) (*ListUpstreamsResponse, error)
 	mustEmbedUnimplementedUpstreamServiceServer()
 }

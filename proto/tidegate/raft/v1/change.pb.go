@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// LinkChangeKind says what a LinkChange is.
+// LinkChangeKind specifies the type of the record in a LinkChange.
 type LinkChangeKind int32
 
 const (
@@ -81,7 +81,7 @@ func (LinkChangeKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_change_proto_rawDescGZIP(), []int{0}
 }
 
-// Change is one step of the state.
+// Change is one modification of the replicated state.
 type Change struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Change:
@@ -567,17 +567,18 @@ type Change_Link struct {
 }
 
 type Change_PutScrubberStatus struct {
-	// Written as the fields of a StoredDocument are.
+	// A scrubber status, in the encoding of StoredDocument.fields.
 	PutScrubberStatus []byte `protobuf:"bytes,240,opt,name=put_scrubber_status,json=putScrubberStatus,proto3,oneof"`
 }
 
 type Change_PutException struct {
-	// Level 5; written in the same way.
+	// An exception, in the encoding of StoredDocument.fields. It requires cluster level 5.
 	PutException []byte `protobuf:"bytes,250,opt,name=put_exception,json=putException,proto3,oneof"`
 }
 
 type Change_PutMailedAlert struct {
-	// Level 6; written in the same way.
+	// This field and the following ones use the encoding of StoredDocument.fields, and require
+	// cluster level 6.
 	PutMailedAlert []byte `protobuf:"bytes,270,opt,name=put_mailed_alert,json=putMailedAlert,proto3,oneof"`
 }
 
@@ -806,14 +807,14 @@ func (x *PutMitigation) GetMitigation() *Mitigation {
 	return nil
 }
 
-// EndMitigation ends an active mitigation; the entry's time is the time of the end.
+// EndMitigation ends an active mitigation at the time of the log entry.
 type EndMitigation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Cause EndCause               `protobuf:"varint,2,opt,name=cause,proto3,enum=tidegate.raft.v1.EndCause" json:"cause,omitempty"`
-	// Empty: the item's.
+	// The principal that ended the mitigation. If it is empty, Item.by applies.
 	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
-	// Empty: the item's reason.
+	// The reason for ending the mitigation. If it is empty, Item.reason applies.
 	Note          string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -877,7 +878,7 @@ func (x *EndMitigation) GetNote() string {
 	return ""
 }
 
-// PutAttack adds or replaces what is remembered of an attack.
+// PutAttack adds or replaces the stored state of an attack.
 type PutAttack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attack        *Attack                `protobuf:"bytes,1,opt,name=attack,proto3" json:"attack,omitempty"`
@@ -922,7 +923,7 @@ func (x *PutAttack) GetAttack() *Attack {
 	return nil
 }
 
-// PutResult remembers the answer to a write.
+// PutResult stores the result of a write, so that a retried request gets the same response.
 type PutResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Result        *Result                `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
@@ -967,7 +968,7 @@ func (x *PutResult) GetResult() *Result {
 	return nil
 }
 
-// PutOrder adds or replaces an order that awaits a second person, or did.
+// PutOrder adds or replaces an operator request that needs approval.
 type PutOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Order         *Order                 `protobuf:"bytes,1,opt,name=order,proto3" json:"order,omitempty"`
@@ -1057,7 +1058,7 @@ func (x *PutFreeze) GetFreeze() *Freeze {
 	return nil
 }
 
-// EndFreeze ends the freeze.
+// EndFreeze ends a cluster freeze.
 type EndFreeze struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1094,7 +1095,7 @@ func (*EndFreeze) Descriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_change_proto_rawDescGZIP(), []int{9}
 }
 
-// PutQuarantine puts a detector into quarantine.
+// PutQuarantine quarantines a detector.
 type PutQuarantine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Quarantine    *Quarantine            `protobuf:"bytes,1,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
@@ -1139,7 +1140,7 @@ func (x *PutQuarantine) GetQuarantine() *Quarantine {
 	return nil
 }
 
-// EndQuarantine releases a detector.
+// EndQuarantine releases a detector from quarantine.
 type EndQuarantine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -1229,7 +1230,7 @@ func (x *PutToken) GetToken() *Token {
 	return nil
 }
 
-// RevokeToken ends a bearer token.
+// RevokeToken revokes a bearer token.
 type RevokeToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1274,7 +1275,7 @@ func (x *RevokeToken) GetName() string {
 	return ""
 }
 
-// Token is a bearer token: its hash, never itself.
+// Token is the record of a bearer token. It holds the token's hash, and never the token itself.
 type Token struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1282,7 +1283,7 @@ type Token struct {
 	Customer  string                 `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
 	Source    string                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
 	PerSecond int64                  `protobuf:"varint,5,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
-	// SHA-256.
+	// The SHA-256 hash of the token.
 	Hash          []byte                 `protobuf:"bytes,6,opt,name=hash,proto3" json:"hash,omitempty"`
 	By            string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
 	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -1416,7 +1417,7 @@ func (x *Token) GetPerson() string {
 	return ""
 }
 
-// NoteDifferences tells the audit record of its item what changes in documents, field by field.
+// NoteDifferences adds the field-by-field document differences to the audit record of its Item.
 type NoteDifferences struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lines         []string               `protobuf:"bytes,1,rep,name=lines,proto3" json:"lines,omitempty"`
@@ -1461,7 +1462,8 @@ func (x *NoteDifferences) GetLines() []string {
 	return nil
 }
 
-// LinkChange is a change of the ledger of links, field by field like a StoredDocument.
+// LinkChange is a change of the link usage ledger. Its fields use the encoding of
+// StoredDocument.fields.
 type LinkChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          LinkChangeKind         `protobuf:"varint,1,opt,name=kind,proto3,enum=tidegate.raft.v1.LinkChangeKind" json:"kind,omitempty"`
@@ -1583,11 +1585,11 @@ func (x *RevokeCertificate) GetAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// RevokeSignIns ends what somebody is signed in to in a browser.
+// RevokeSignIns ends a user's web UI sessions.
 type RevokeSignIns struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Of the entry, in a snapshot.
+	// The index of the log entry that made the revocation. It is set in snapshots.
 	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1645,7 +1647,7 @@ func (x *RevokeSignIns) GetAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// PutUnborne keeps a route off a router that does not bear it.
+// PutUnborne quarantines a route at a router that cannot handle it.
 type PutUnborne struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Unborne       *Unborne               `protobuf:"bytes,1,opt,name=unborne,proto3" json:"unborne,omitempty"`
@@ -1690,11 +1692,11 @@ func (x *PutUnborne) GetUnborne() *Unborne {
 	return nil
 }
 
-// EndUnborne lets a route in at a router again.
+// EndUnborne releases a route from quarantine at a router.
 type EndUnborne struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
-	// The AFI octet and the NLRI octets.
+	// The route's key, which is the AFI octet followed by the NLRI octets.
 	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1744,15 +1746,16 @@ func (x *EndUnborne) GetKey() []byte {
 	return nil
 }
 
-// Unborne is a route after which a router ended its session, and again when the route was tried alone.
+// Unborne is a route that is quarantined at a router. The router closed its BGP session after it
+// received the route, and again when the route was retried alone.
 type Unborne struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
-	// The AFI octet and the NLRI octets.
+	// The route's key, which is the AFI octet followed by the NLRI octets.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// What the router said.
+	// The error that the router reported.
 	Said string `protobuf:"bytes,3,opt,name=said,proto3" json:"said,omitempty"`
-	// The node that found out.
+	// The node that identified the route as the cause.
 	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
 	Until         *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
@@ -1832,7 +1835,7 @@ func (x *Unborne) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
-// BeginAudit begins the audit chain.
+// BeginAudit starts the audit hash chain.
 type BeginAudit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1906,7 +1909,7 @@ func (*PutLease) Descriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_change_proto_rawDescGZIP(), []int{23}
 }
 
-// PutLevel raises the level of the cluster.
+// PutLevel raises the cluster level, which is the version of the raft log format.
 type PutLevel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
@@ -1996,7 +1999,7 @@ func (x *PutMember) GetMember() *Member {
 	return nil
 }
 
-// RemoveMember ends a membership.
+// RemoveMember removes a node from the cluster.
 type RemoveMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2041,10 +2044,10 @@ func (x *RemoveMember) GetName() string {
 	return ""
 }
 
-// MoveLeader records that the leader had to give way.
+// MoveLeader records a request for the leader to transfer leadership.
 type MoveLeader struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: to whom did not matter.
+	// The requested new leader, or empty if any member will do.
 	To            string `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2087,7 +2090,7 @@ func (x *MoveLeader) GetTo() string {
 	return ""
 }
 
-// Member is a node of the cluster, or one that was.
+// Member is a current or former node of the cluster.
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2188,11 +2191,11 @@ func (x *Member) GetWhy() string {
 	return ""
 }
 
-// NoteMailed records what became of a mail to a customer.
+// NoteMailed records the delivery result of an email to a customer.
 type NoteMailed struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Notices []*NoticeKey           `protobuf:"bytes,1,rep,name=notices,proto3" json:"notices,omitempty"`
-	// Empty: all who are left.
+	// The recipient's address. Empty means all remaining recipients.
 	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	What          string `protobuf:"bytes,3,opt,name=what,proto3" json:"what,omitempty"`
 	Text          string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
@@ -2258,7 +2261,7 @@ func (x *NoteMailed) GetText() string {
 	return ""
 }
 
-// NoticeKey names a notice of a mitigation.
+// NoticeKey identifies a queued customer notice of a mitigation.
 type NoticeKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mitigation    uint64                 `protobuf:"varint,1,opt,name=mitigation,proto3" json:"mitigation,omitempty"`

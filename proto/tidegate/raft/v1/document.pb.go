@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// DocumentKind names a kind of document.
+// DocumentKind identifies the type of a document.
 type DocumentKind int32
 
 const (
@@ -93,7 +93,7 @@ func (DocumentKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_document_proto_rawDescGZIP(), []int{0}
 }
 
-// LinkState is how far a link is on its way to joining two routers only.
+// LinkState is the declared progress of moving a customer's traffic off its link addresses.
 type LinkState int32
 
 const (
@@ -149,7 +149,7 @@ func (LinkState) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_document_proto_rawDescGZIP(), []int{1}
 }
 
-// BlockKind says what a protected block is for.
+// BlockKind is the purpose of a protected block.
 type BlockKind int32
 
 const (
@@ -214,7 +214,8 @@ func (BlockKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_document_proto_rawDescGZIP(), []int{2}
 }
 
-// Validation is how a router is kept from dropping the rules of a central controller.
+// Validation specifies how a router is configured so that FlowSpec validation does not reject the
+// rules of a central controller.
 type Validation int32
 
 const (
@@ -386,12 +387,13 @@ type isDocument_Document interface {
 }
 
 type Document_Stored struct {
-	// From level 3 on.
+	// The encoding of all documents from cluster level 3 onward.
 	Stored *StoredDocument `protobuf:"bytes,7,opt,name=stored,proto3,oneof"`
 }
 
 type Document_Customer struct {
-	// Levels 1 and 2. These messages are read for ever, and get no new field.
+	// The following encodings are those of cluster levels 1 and 2. They must remain readable, and
+	// never get new fields.
 	Customer *Customer `protobuf:"bytes,1,opt,name=customer,proto3,oneof"`
 }
 
@@ -429,11 +431,13 @@ func (*Document_Safeguards) isDocument_Document() {}
 
 func (*Document_Detector) isDocument_Document() {}
 
-// StoredDocument is a document field by field, so that a new field needs no place here.
+// StoredDocument holds a document in a generic encoding, so that a new document field needs no
+// change to this file.
 type StoredDocument struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  DocumentKind           `protobuf:"varint,1,opt,name=kind,proto3,enum=tidegate.raft.v1.DocumentKind" json:"kind,omitempty"`
-	// A message whose fields have the numbers of their places in hashedFields of policy/state_hashed.go: see controller/codec_document.go.
+	// A protobuf message whose field numbers are the positions of the fields in hashedFields
+	// (policy/state_hashed.go). See controller/internal/codec/document.go.
 	Fields        []byte `protobuf:"bytes,2,opt,name=fields,proto3" json:"fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -483,7 +487,7 @@ func (x *StoredDocument) GetFields() []byte {
 	return nil
 }
 
-// Customer is an organisation and its space.
+// Customer is an organisation with its official prefixes and links.
 type Customer struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -495,11 +499,11 @@ type Customer struct {
 	MaxMitigations int64                  `protobuf:"varint,7,opt,name=max_mitigations,json=maxMitigations,proto3" json:"max_mitigations,omitempty"`
 	Tags           []string               `protobuf:"bytes,20,rep,name=tags,proto3" json:"tags,omitempty"`
 	MaxRules       int64                  `protobuf:"varint,21,opt,name=max_rules,json=maxRules,proto3" json:"max_rules,omitempty"`
-	// Empty, manual or none.
+	// Who may start mitigations: empty (policies and operators), manual or none.
 	Mitigation    string     `protobuf:"bytes,22,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	ManualVectors []string   `protobuf:"bytes,23,rep,name=manual_vectors,json=manualVectors,proto3" json:"manual_vectors,omitempty"`
 	Services      []*Service `protobuf:"bytes,25,rep,name=services,proto3" json:"services,omitempty"`
-	// start, withdraw.
+	// The customer's self-service permissions: start, withdraw or both.
 	SelfService   []string `protobuf:"bytes,80,rep,name=self_service,json=selfService,proto3" json:"self_service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -626,7 +630,7 @@ func (x *Customer) GetSelfService() []string {
 	return nil
 }
 
-// Service is packets that a customer goes on to receive.
+// Service describes traffic that a customer continues to receive during a mitigation.
 type Service struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prefixes      [][]byte               `protobuf:"bytes,1,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
@@ -695,7 +699,7 @@ func (x *Service) GetNote() string {
 	return ""
 }
 
-// PortRange is the ports from lo to hi, both included.
+// PortRange is the inclusive range of ports from lo to hi.
 type PortRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lo            uint64                 `protobuf:"varint,1,opt,name=lo,proto3" json:"lo,omitempty"`
@@ -748,7 +752,7 @@ func (x *PortRange) GetHi() uint64 {
 	return 0
 }
 
-// Link is the subnet that attaches a customer.
+// Link is the point-to-point subnet that connects a customer.
 type Link struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
@@ -825,7 +829,7 @@ func (x *Link) GetState() LinkState {
 	return LinkState_LINK_STATE_UNSPECIFIED
 }
 
-// ProtectedBlock is space in which no rule ever acts.
+// ProtectedBlock is a set of prefixes on which no rule ever acts.
 type ProtectedBlock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -898,7 +902,7 @@ func (x *ProtectedBlock) GetNote() string {
 type Router struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// 4 or 16 octets.
+	// The router's IP address, as 4 or 16 octets.
 	Address        []byte     `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	Port           uint32     `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
 	Asn            uint32     `protobuf:"varint,4,opt,name=asn,proto3" json:"asn,omitempty"`
@@ -912,7 +916,7 @@ type Router struct {
 	TtlSecurity    bool       `protobuf:"varint,12,opt,name=ttl_security,json=ttlSecurity,proto3" json:"ttl_security,omitempty"`
 	Multihop       uint32     `protobuf:"varint,13,opt,name=multihop,proto3" json:"multihop,omitempty"`
 	Carries        RouteKind  `protobuf:"varint,14,opt,name=carries,proto3,enum=tidegate.raft.v1.RouteKind" json:"carries,omitempty"`
-	// Next hops of blackhole routes: 4 and 16 octets.
+	// The next hops of IPv4 and IPv6 blackhole routes, as 4 and 16 octets.
 	DiscardIpv4    []byte `protobuf:"bytes,15,opt,name=discard_ipv4,json=discardIpv4,proto3" json:"discard_ipv4,omitempty"`
 	DiscardIpv6    []byte `protobuf:"bytes,16,opt,name=discard_ipv6,json=discardIpv6,proto3" json:"discard_ipv6,omitempty"`
 	AcceptUntested bool   `protobuf:"varint,17,opt,name=accept_untested,json=acceptUntested,proto3" json:"accept_untested,omitempty"`
@@ -1077,7 +1081,7 @@ func (x *Router) GetMaxEntries() int64 {
 	return 0
 }
 
-// Policy answers signals.
+// Policy specifies the response to attack signals.
 type Policy struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1085,25 +1089,25 @@ type Policy struct {
 	Vectors   []string               `protobuf:"bytes,3,rep,name=vectors,proto3" json:"vectors,omitempty"`
 	Customers []string               `protobuf:"bytes,4,rep,name=customers,proto3" json:"customers,omitempty"`
 	Sources   []string               `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
-	// Without a ladder.
+	// The policy's action, if it has no escalation steps in ladder.
 	Action   *Action              `protobuf:"bytes,6,opt,name=action,proto3" json:"action,omitempty"`
 	Lifetime *durationpb.Duration `protobuf:"bytes,7,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
 	Groups   []string             `protobuf:"bytes,8,rep,name=groups,proto3" json:"groups,omitempty"`
 	Tags     []string             `protobuf:"bytes,20,rep,name=tags,proto3" json:"tags,omitempty"`
-	// Bytes per second.
+	// The minimum attack rate, in bytes per second.
 	MinRate float64 `protobuf:"fixed64,21,opt,name=min_rate,json=minRate,proto3" json:"min_rate,omitempty"`
-	// Packets per second.
+	// The minimum attack rate, in packets per second.
 	MinPackets    float64 `protobuf:"fixed64,22,opt,name=min_packets,json=minPackets,proto3" json:"min_packets,omitempty"`
 	MinConfidence float64 `protobuf:"fixed64,23,opt,name=min_confidence,json=minConfidence,proto3" json:"min_confidence,omitempty"`
 	When          string  `protobuf:"bytes,24,opt,name=when,proto3" json:"when,omitempty"`
-	// Empty, observe or approve.
+	// The policy's mode: empty (automatic), observe or approve.
 	Mode           string               `protobuf:"bytes,25,opt,name=mode,proto3" json:"mode,omitempty"`
 	MatchOn        []string             `protobuf:"bytes,26,rep,name=match_on,json=matchOn,proto3" json:"match_on,omitempty"`
 	MaxMatches     int64                `protobuf:"varint,27,opt,name=max_matches,json=maxMatches,proto3" json:"max_matches,omitempty"`
 	MaxMitigations int64                `protobuf:"varint,28,opt,name=max_mitigations,json=maxMitigations,proto3" json:"max_mitigations,omitempty"`
 	Ladder         []*Step              `protobuf:"bytes,40,rep,name=ladder,proto3" json:"ladder,omitempty"`
 	Quiet          *durationpb.Duration `protobuf:"bytes,41,opt,name=quiet,proto3" json:"quiet,omitempty"`
-	// Empty, auto or approve.
+	// The de-escalation mode: empty (never), auto or approve.
 	Relax         string     `protobuf:"bytes,42,opt,name=relax,proto3" json:"relax,omitempty"`
 	MaxPerHour    int64      `protobuf:"varint,43,opt,name=max_per_hour,json=maxPerHour,proto3" json:"max_per_hour,omitempty"`
 	Quorum        int64      `protobuf:"varint,50,opt,name=quorum,proto3" json:"quorum,omitempty"`
@@ -1303,7 +1307,7 @@ func (x *Policy) GetAggregate() *Aggregate {
 	return nil
 }
 
-// Aggregate says when many targets are answered by a prefix.
+// Aggregate specifies when many targets are replaced by one covering prefix.
 type Aggregate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MinTargets    int64                  `protobuf:"varint,1,opt,name=min_targets,json=minTargets,proto3" json:"min_targets,omitempty"`
@@ -1372,14 +1376,14 @@ func (x *Aggregate) GetWidestIpv6() uint32 {
 	return 0
 }
 
-// Step is one step of a ladder.
+// Step is one escalation step of a policy.
 type Step struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action *Action                `protobuf:"bytes,1,opt,name=action,proto3" json:"action,omitempty"`
-	// Counted from the first step.
+	// The delay between the first step and this one.
 	After         *durationpb.Duration `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	MinConfidence float64              `protobuf:"fixed64,3,opt,name=min_confidence,json=minConfidence,proto3" json:"min_confidence,omitempty"`
-	// Empty, or approve.
+	// The step's mode: empty (automatic) or approve.
 	Mode          string `protobuf:"bytes,10,opt,name=mode,proto3" json:"mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1443,7 +1447,7 @@ func (x *Step) GetMode() string {
 	return ""
 }
 
-// Detector says how far a detection system is believed.
+// Detector specifies how much a detection system is trusted.
 type Detector struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1504,7 +1508,7 @@ func (x *Detector) GetNote() string {
 	return ""
 }
 
-// Safeguards bound every decision.
+// Safeguards sets global limits on every decision.
 type Safeguards struct {
 	state                  protoimpl.MessageState `protogen:"open.v1"`
 	Name                   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1515,12 +1519,13 @@ type Safeguards struct {
 	DefaultLifetime        *durationpb.Duration   `protobuf:"bytes,6,opt,name=default_lifetime,json=defaultLifetime,proto3" json:"default_lifetime,omitempty"`
 	MaxLifetime            *durationpb.Duration   `protobuf:"bytes,7,opt,name=max_lifetime,json=maxLifetime,proto3" json:"max_lifetime,omitempty"`
 	MaxRemovedLinksPercent float64                `protobuf:"fixed64,8,opt,name=max_removed_links_percent,json=maxRemovedLinksPercent,proto3" json:"max_removed_links_percent,omitempty"`
-	// Least length of a blackhole route; 0: a single address.
+	// The minimum prefix lengths of IPv4 and IPv6 blackhole routes. Zero means a single address.
 	ShortestRtbhIpv4 uint32 `protobuf:"varint,9,opt,name=shortest_rtbh_ipv4,json=shortestRtbhIpv4,proto3" json:"shortest_rtbh_ipv4,omitempty"`
 	ShortestRtbhIpv6 uint32 `protobuf:"varint,10,opt,name=shortest_rtbh_ipv6,json=shortestRtbhIpv6,proto3" json:"shortest_rtbh_ipv6,omitempty"`
-	// Blackhole routes of one mitigation; 0: 8.
+	// The maximum number of blackhole routes in one mitigation. Zero means 8.
 	MaxRtbhRoutes int64 `protobuf:"varint,11,opt,name=max_rtbh_routes,json=maxRtbhRoutes,proto3" json:"max_rtbh_routes,omitempty"`
-	// What awaits a second person, and how long; 0: the default.
+	// This field and the next four hold the approval timeouts and thresholds. Zero selects the
+	// default.
 	ApprovalTimeout     *durationpb.Duration `protobuf:"bytes,20,opt,name=approval_timeout,json=approvalTimeout,proto3" json:"approval_timeout,omitempty"`
 	ApprovalAddresses   int64                `protobuf:"varint,21,opt,name=approval_addresses,json=approvalAddresses,proto3" json:"approval_addresses,omitempty"`
 	ApprovalWithdrawals int64                `protobuf:"varint,22,opt,name=approval_withdrawals,json=approvalWithdrawals,proto3" json:"approval_withdrawals,omitempty"`
@@ -1529,14 +1534,15 @@ type Safeguards struct {
 	Widest              *WidestByAction      `protobuf:"bytes,30,opt,name=widest,proto3" json:"widest,omitempty"`
 	MinConfidence       *ConfidenceByAction  `protobuf:"bytes,31,opt,name=min_confidence,json=minConfidence,proto3" json:"min_confidence,omitempty"`
 	MaxRules            int64                `protobuf:"varint,32,opt,name=max_rules,json=maxRules,proto3" json:"max_rules,omitempty"`
-	// Percent.
+	// The percentage of each budget that is reserved for operators, and the percentage of the
+	// remainder that one detector may use.
 	OperatorShare               float64               `protobuf:"fixed64,33,opt,name=operator_share,json=operatorShare,proto3" json:"operator_share,omitempty"`
 	SourceShare                 float64               `protobuf:"fixed64,34,opt,name=source_share,json=sourceShare,proto3" json:"source_share,omitempty"`
 	MaxStartsPerMinute          int64                 `protobuf:"varint,35,opt,name=max_starts_per_minute,json=maxStartsPerMinute,proto3" json:"max_starts_per_minute,omitempty"`
 	MaxStartsPerMinutePerSource int64                 `protobuf:"varint,36,opt,name=max_starts_per_minute_per_source,json=maxStartsPerMinutePerSource,proto3" json:"max_starts_per_minute_per_source,omitempty"`
 	MaxRulesPerMinute           int64                 `protobuf:"varint,37,opt,name=max_rules_per_minute,json=maxRulesPerMinute,proto3" json:"max_rules_per_minute,omitempty"`
 	Quarantine                  *QuarantineThresholds `protobuf:"bytes,38,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
-	// 0: the default.
+	// The time for which the canary router must accept a rule. Zero selects the default.
 	CanaryTime    *durationpb.Duration `protobuf:"bytes,140,opt,name=canary_time,json=canaryTime,proto3" json:"canary_time,omitempty"`
 	CanaryRouter  string               `protobuf:"bytes,141,opt,name=canary_router,json=canaryRouter,proto3" json:"canary_router,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1762,7 +1768,7 @@ func (x *Safeguards) GetCanaryRouter() string {
 	return ""
 }
 
-// Widths are prefix lengths by family.
+// Widths holds a minimum prefix length for each address family.
 type Widths struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ipv4          uint32                 `protobuf:"varint,1,opt,name=ipv4,proto3" json:"ipv4,omitempty"`
@@ -1815,7 +1821,7 @@ func (x *Widths) GetIpv6() uint32 {
 	return 0
 }
 
-// WidestByAction bounds targets by what is done to them.
+// WidestByAction holds the minimum prefix lengths of a target for each action.
 type WidestByAction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Discard       *Widths                `protobuf:"bytes,1,opt,name=discard,proto3" json:"discard,omitempty"`
@@ -1892,7 +1898,7 @@ func (x *WidestByAction) GetMark() *Widths {
 	return nil
 }
 
-// ConfidenceByAction is a confidence for each action.
+// ConfidenceByAction holds the minimum signal confidence for each action.
 type ConfidenceByAction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Discard       float64                `protobuf:"fixed64,1,opt,name=discard,proto3" json:"discard,omitempty"`
@@ -1969,7 +1975,7 @@ func (x *ConfidenceByAction) GetMark() float64 {
 	return 0
 }
 
-// QuarantineThresholds say when a detector is put into quarantine.
+// QuarantineThresholds specifies when a detector is quarantined automatically.
 type QuarantineThresholds struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	WrongTargets   int64                  `protobuf:"varint,1,opt,name=wrong_targets,json=wrongTargets,proto3" json:"wrong_targets,omitempty"`

@@ -22,12 +22,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// EnvelopeType says what the body of an envelope is.
+// EnvelopeType specifies the type of the message in an envelope's body.
 type EnvelopeType int32
 
 const (
 	EnvelopeType_ENVELOPE_TYPE_UNSPECIFIED EnvelopeType = 0
-	// A Batch.
+	// The body is a Batch.
 	EnvelopeType_ENVELOPE_TYPE_BATCH EnvelopeType = 1
 )
 
@@ -70,13 +70,13 @@ func (EnvelopeType) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_envelope_proto_rawDescGZIP(), []int{0}
 }
 
-// Compression says how the body of an envelope is packed.
+// Compression specifies how an envelope's body is compressed.
 type Compression int32
 
 const (
 	Compression_COMPRESSION_UNSPECIFIED Compression = 0
 	Compression_COMPRESSION_NONE        Compression = 1
-	// RFC 8878.
+	// Zstandard (RFC 8878).
 	Compression_COMPRESSION_ZSTD Compression = 2
 )
 
@@ -121,15 +121,17 @@ func (Compression) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_envelope_proto_rawDescGZIP(), []int{1}
 }
 
-// Envelope is one command in raft's log.
+// Envelope is one command in the raft log.
 type Envelope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Type  EnvelopeType           `protobuf:"varint,1,opt,name=type,proto3,enum=tidegate.raft.v1.EnvelopeType" json:"type,omitempty"`
-	// The level of the writer's format: a reader of a lower level stops.
+	// The cluster level (format version) in which the entry was written. A node that supports only a
+	// lower level stops.
 	Level uint32 `protobuf:"varint,2,opt,name=level,proto3" json:"level,omitempty"`
-	// Index of the last command applied when this one was decided; on a node where it differs, this one does nothing.
+	// The index of the last applied command at the time of this decision. If a node's last applied
+	// index differs, this command has no effect.
 	Base uint64 `protobuf:"varint,3,opt,name=base,proto3" json:"base,omitempty"`
-	// The leader's time.
+	// The time on the leader's clock.
 	At            *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
 	Compression   Compression            `protobuf:"varint,5,opt,name=compression,proto3,enum=tidegate.raft.v1.Compression" json:"compression,omitempty"`
 	Body          []byte                 `protobuf:"bytes,6,opt,name=body,proto3" json:"body,omitempty"`
@@ -209,7 +211,7 @@ func (x *Envelope) GetBody() []byte {
 	return nil
 }
 
-// Batch is what was decided together; its items are applied in order, all or none.
+// Batch holds decisions that were made together. Its items are applied in order and atomically.
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*Item                `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
@@ -254,7 +256,7 @@ func (x *Batch) GetItems() []*Item {
 	return nil
 }
 
-// Item is one decision.
+// Item is one decision, with the state changes that it causes.
 type Item struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	By            string                 `protobuf:"bytes,1,opt,name=by,proto3" json:"by,omitempty"`

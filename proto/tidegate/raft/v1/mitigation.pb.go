@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Origin says who a mitigation belongs to.
+// Origin specifies whether a mitigation is automatic (a policy's) or manual (an operator's).
 type Origin int32
 
 const (
@@ -73,14 +73,14 @@ func (Origin) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{0}
 }
 
-// Phase is where a mitigation stands.
+// Phase is the lifecycle state of a mitigation.
 type Phase int32
 
 const (
 	Phase_PHASE_UNSPECIFIED Phase = 0
 	Phase_PHASE_ACTIVE      Phase = 1
 	Phase_PHASE_OVER        Phase = 2
-	// It awaits a second person and is not announced.
+	// The mitigation awaits approval and is not announced.
 	Phase_PHASE_PENDING Phase = 3
 	Phase_PHASE_ENDING  Phase = 4
 )
@@ -130,7 +130,7 @@ func (Phase) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{1}
 }
 
-// EndCause says why a mitigation is over; unspecified while it is active.
+// EndCause is the reason why a mitigation ended. It is unspecified while the mitigation is active.
 type EndCause int32
 
 const (
@@ -195,7 +195,7 @@ func (EndCause) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{2}
 }
 
-// ExemptionKind says why a part of the target is not acted on.
+// ExemptionKind is the reason why a prefix is excluded from a mitigation.
 type ExemptionKind int32
 
 const (
@@ -251,7 +251,7 @@ func (ExemptionKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{3}
 }
 
-// VerdictKind is an outcome.
+// VerdictKind is the outcome of a signal or a request.
 type VerdictKind int32
 
 const (
@@ -316,7 +316,7 @@ func (VerdictKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{4}
 }
 
-// AskKind says what awaits a second person.
+// AskKind is the type of a mitigation's action that awaits approval.
 type AskKind int32
 
 const (
@@ -372,7 +372,7 @@ func (AskKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{5}
 }
 
-// OrderKind says what an order is.
+// OrderKind is the type of an operator request that needs approval.
 type OrderKind int32
 
 const (
@@ -422,7 +422,7 @@ func (OrderKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{6}
 }
 
-// OrderStatus says what became of an order.
+// OrderStatus is the approval status of an operator request.
 type OrderStatus int32
 
 const (
@@ -481,7 +481,7 @@ func (OrderStatus) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_mitigation_proto_rawDescGZIP(), []int{7}
 }
 
-// Reason is a code and a sentence.
+// Reason explains a decision with a stable code and a sentence.
 type Reason struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
@@ -534,7 +534,7 @@ func (x *Reason) GetText() string {
 	return ""
 }
 
-// Exemption is a part of the target that is not acted on.
+// Exemption is a prefix that is excluded from a mitigation's rules.
 type Exemption struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
@@ -595,7 +595,8 @@ func (x *Exemption) GetName() string {
 	return ""
 }
 
-// Cut is how a target became destinations.
+// Cut holds the destination prefixes that remain of a mitigation's targets after protected prefixes
+// are excluded.
 type Cut struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pieces        [][]byte               `protobuf:"bytes,1,rep,name=pieces,proto3" json:"pieces,omitempty"`
@@ -664,7 +665,7 @@ func (x *Cut) GetUnprotected() [][]byte {
 	return nil
 }
 
-// Cause is one attack that keeps a mitigation alive.
+// Cause is one attack that keeps a mitigation active.
 type Cause struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -725,7 +726,7 @@ func (x *Cause) GetSince() *timestamppb.Timestamp {
 	return nil
 }
 
-// Event is one thing that happened to a mitigation.
+// Event is one entry in a mitigation's history.
 type Event struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -802,7 +803,7 @@ func (x *Event) GetReason() *Reason {
 	return nil
 }
 
-// Mitigation is an accepted decision.
+// Mitigation is the stored form of a mitigation, with its targets, rules, lifecycle and history.
 type Mitigation struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -829,61 +830,68 @@ type Mitigation struct {
 	EndedBy  string                 `protobuf:"bytes,22,opt,name=ended_by,json=endedBy,proto3" json:"ended_by,omitempty"`
 	EndNote  string                 `protobuf:"bytes,23,opt,name=end_note,json=endNote,proto3" json:"end_note,omitempty"`
 	Changed  uint64                 `protobuf:"varint,24,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Causes beyond those that are listed.
+	// The number of causes that the causes field omits.
 	MoreCauses int64 `protobuf:"varint,25,opt,name=more_causes,json=moreCauses,proto3" json:"more_causes,omitempty"`
-	// The steps of the policy as they were at the start; empty for one step only.
+	// The policy's escalation steps at the time the mitigation started. It is empty if there is only
+	// one step.
 	Ladder []*Step `protobuf:"bytes,40,rep,name=ladder,proto3" json:"ladder,omitempty"`
-	// The place in the ladder.
+	// The index of the current step in ladder.
 	Step      int64                  `protobuf:"varint,41,opt,name=step,proto3" json:"step,omitempty"`
 	StepSince *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=step_since,json=stepSince,proto3" json:"step_since,omitempty"`
-	// The variants of the steps before a blackhole.
+	// The destination-less matches of the steps before a blackhole or a scrubber.
 	Matches []*Match `protobuf:"bytes,43,rep,name=matches,proto3" json:"matches,omitempty"`
-	// Why the next step was refused.
+	// The reason why the next escalation step was refused.
 	Blocked *Reason              `protobuf:"bytes,44,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	History []*Event             `protobuf:"bytes,45,rep,name=history,proto3" json:"history,omitempty"`
 	Quiet   *durationpb.Duration `protobuf:"bytes,46,opt,name=quiet,proto3" json:"quiet,omitempty"`
 	Relax   string               `protobuf:"bytes,47,opt,name=relax,proto3" json:"relax,omitempty"`
 	Pulses  int64                `protobuf:"varint,48,opt,name=pulses,proto3" json:"pulses,omitempty"`
-	// When the quiet time is over; while it is ending only.
+	// The end of the hold-down time. It is set only in PHASE_ENDING.
 	EndsAt *timestamppb.Timestamp `protobuf:"bytes,49,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
-	// What of it awaits a second person.
+	// The action of the mitigation that awaits approval, if any.
 	Awaits     *Ask                   `protobuf:"bytes,50,opt,name=awaits,proto3" json:"awaits,omitempty"`
 	ApprovedBy string                 `protobuf:"bytes,51,opt,name=approved_by,json=approvedBy,proto3" json:"approved_by,omitempty"`
 	ApprovedAt *timestamppb.Timestamp `protobuf:"bytes,52,opt,name=approved_at,json=approvedAt,proto3" json:"approved_at,omitempty"`
-	// Nothing but an approval lets it live for longer; not set: it passed by nobody.
+	// The latest expiry time of a mitigation for which a required approval was bypassed. Only an
+	// approval can lift this limit. It is unset if no approval was bypassed.
 	BreakGlassUntil *timestamppb.Timestamp `protobuf:"bytes,53,opt,name=break_glass_until,json=breakGlassUntil,proto3" json:"break_glass_until,omitempty"`
-	// Why no more than it does will be asked for its attacks.
+	// The reason why no stronger action will be requested for the mitigation's attacks.
 	Capped *Reason `protobuf:"bytes,54,opt,name=capped,proto3" json:"capped,omitempty"`
-	// What the rules leave alone.
+	// The customer's allowed services, which the rules do not match.
 	Services []*Service `protobuf:"bytes,60,rep,name=services,proto3" json:"services,omitempty"`
-	// Of all detectors together, when it began or when one joined.
+	// The combined confidence of all detectors, as of the start or of the time at which a detector
+	// last joined.
 	Confidence float64 `protobuf:"fixed64,61,opt,name=confidence,proto3" json:"confidence,omitempty"`
-	// What was reported, where the targets stand for more.
+	// The targets as they were reported, if the targets field covers more addresses.
 	Reported   [][]byte    `protobuf:"bytes,62,rep,name=reported,proto3" json:"reported,omitempty"`
 	NearMisses []*NearMiss `protobuf:"bytes,70,rep,name=near_misses,json=nearMisses,proto3" json:"near_misses,omitempty"`
 	Source     string      `protobuf:"bytes,80,opt,name=source,proto3" json:"source,omitempty"`
-	// While one router alone has the rules.
+	// The canary state. It is set while only one router has the rules.
 	Canary *Canary `protobuf:"bytes,140,opt,name=canary,proto3" json:"canary,omitempty"`
-	// The mitigation whose place it takes as soon as all its routers may have its rules.
+	// The ID of the mitigation that this one replaces as soon as its rules may be announced to all
+	// its routers.
 	Replaces uint64 `protobuf:"varint,141,opt,name=replaces,proto3" json:"replaces,omitempty"`
-	// What the customer is still to be told.
+	// The queued notices to the customer.
 	Notices []*Notice `protobuf:"bytes,142,rep,name=notices,proto3" json:"notices,omitempty"`
-	// The edge routers of the upstreams that it asks.
+	// The edge routers of the upstreams from which the mitigation requests a blackhole.
 	Edges []string `protobuf:"bytes,143,rep,name=edges,proto3" json:"edges,omitempty"`
-	// How long a step holds that asks upstreams; not set: there was none.
+	// The timing of an upstream step, or unset if there has been no such step.
 	Hold     *Hold      `protobuf:"bytes,144,opt,name=hold,proto3" json:"hold,omitempty"`
 	Overlaps []*Overlap `protobuf:"bytes,170,rep,name=overlaps,proto3" json:"overlaps,omitempty"`
-	// Earlier escalation steps that stay in force.
+	// The earlier escalation steps that remain in force.
 	Kept []*KeptStep `protobuf:"bytes,171,rep,name=kept,proto3" json:"kept,omitempty"`
-	// When it narrows to the attacks that remain.
+	// The time at which the mitigation narrows to the remaining attacks.
 	NarrowAt *timestamppb.Timestamp `protobuf:"bytes,172,opt,name=narrow_at,json=narrowAt,proto3" json:"narrow_at,omitempty"`
-	// Its tie to a scrubber, written as the fields of a StoredDocument are.
+	// The mitigation's scrubber diversion, in the encoding of StoredDocument.fields.
 	Diversion []byte `protobuf:"bytes,173,opt,name=diversion,proto3" json:"diversion,omitempty"`
-	// It keeps the order that it had with other such mitigations below level 4.
+	// True if the mitigation overlapped another one before the cluster began to compose overlapping
+	// rules. Such mitigations keep their earlier order, so that finalizing an upgrade changes no
+	// rule.
 	Uncomposed bool `protobuf:"varint,190,opt,name=uncomposed,proto3" json:"uncomposed,omitempty"`
-	// Level 5.
+	// True if the mitigation was a false alarm. This field requires cluster level 5.
 	FalseAlarm bool `protobuf:"varint,191,opt,name=false_alarm,json=falseAlarm,proto3" json:"false_alarm,omitempty"`
-	// Level 6. The providers that enforce its rules, each written as the fields of a StoredDocument are.
+	// The providers that enforce the mitigation's rules, each in the encoding of
+	// StoredDocument.fields. This field requires cluster level 6.
 	Offloads      [][]byte `protobuf:"bytes,320,rep,name=offloads,proto3" json:"offloads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1318,7 +1326,7 @@ func (x *Mitigation) GetOffloads() [][]byte {
 	return nil
 }
 
-// Overlap is how a rule is composed with another mitigation at one destination.
+// Overlap describes how a rule is combined with another mitigation at one destination.
 type Overlap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -1472,12 +1480,12 @@ func (x *KeptStep) GetServices() []*Service {
 	return nil
 }
 
-// Notice is word to a customer that waits to be sent.
+// Notice is a queued email notification to a customer.
 type Notice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Due   *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=due,proto3" json:"due,omitempty"`
-	// The addresses that need it no more.
+	// The recipients that no longer need this notice.
 	Told          []string `protobuf:"bytes,3,rep,name=told,proto3" json:"told,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1534,7 +1542,8 @@ func (x *Notice) GetTold() []string {
 	return nil
 }
 
-// Canary is the one router that has a mitigation's rules, how long it must bear them, and until when that must be known.
+// Canary names the single router that tests a mitigation's rules, the time for which it must accept
+// them, and the deadline for a result.
 type Canary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Router        string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
@@ -1595,7 +1604,8 @@ func (x *Canary) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
-// Hold is a step that asks upstreams, how long it holds, and when it or the probe after it is over.
+// Hold is the timing of an upstream step. It holds the step's index, its duration, and the end of
+// the step or of the test period that follows it.
 type Hold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Step          int64                  `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"`
@@ -1656,7 +1666,7 @@ func (x *Hold) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
-// NearMiss is a policy that lacked one thing to take a signal.
+// NearMiss is a policy that would have matched a signal except for one condition.
 type NearMiss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Policy        string                 `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
@@ -1709,11 +1719,11 @@ func (x *NearMiss) GetWhy() string {
 	return ""
 }
 
-// Ask is one thing about a mitigation that awaits a second person.
+// Ask is a pending approval request for a mitigation.
 type Ask struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  AskKind                `protobuf:"varint,1,opt,name=kind,proto3,enum=tidegate.raft.v1.AskKind" json:"kind,omitempty"`
-	// The place in the ladder.
+	// The index of the requested escalation step.
 	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
 	Lifetime      *durationpb.Duration   `protobuf:"bytes,3,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
 	Why           *Reason                `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
@@ -1803,15 +1813,16 @@ func (x *Ask) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
-// Order is an order that is no mitigation and that awaits a second person, or did.
+// Order is an operator request, other than a mitigation, that awaits approval or has been decided.
 type Order struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind  OrderKind              `protobuf:"varint,2,opt,name=kind,proto3,enum=tidegate.raft.v1.OrderKind" json:"kind,omitempty"`
-	// Of a withdrawal of all: whose, and the last mitigation that was there when it was asked for.
+	// For a bulk withdrawal, the customer whose mitigations are withdrawn.
 	Customer string `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
-	UpTo     uint64 `protobuf:"varint,4,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
-	// Of an apply; gone when it is decided.
+	// For a bulk withdrawal, the ID of the newest mitigation at the time of the request.
+	UpTo uint64 `protobuf:"varint,4,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
+	// For an apply, the documents to store. They are cleared when the request is decided.
 	Documents []*Document            `protobuf:"bytes,5,rep,name=documents,proto3" json:"documents,omitempty"`
 	Prune     bool                   `protobuf:"varint,6,opt,name=prune,proto3" json:"prune,omitempty"`
 	Effect    *Effect                `protobuf:"bytes,7,opt,name=effect,proto3" json:"effect,omitempty"`
@@ -1825,7 +1836,7 @@ type Order struct {
 	DecidedAt *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
 	Note      string                 `protobuf:"bytes,16,opt,name=note,proto3" json:"note,omitempty"`
 	Changed   uint64                 `protobuf:"varint,17,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Of an apply: documents to remove; gone when it is decided.
+	// For an apply, the documents to remove. They are cleared when the request is decided.
 	Deletes       []*DocumentRef `protobuf:"bytes,18,rep,name=deletes,proto3" json:"deletes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1987,7 +1998,7 @@ func (x *Order) GetDeletes() []*DocumentRef {
 	return nil
 }
 
-// DocumentRef names a document.
+// DocumentRef identifies a document by its kind and name.
 type DocumentRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          DocumentKind           `protobuf:"varint,1,opt,name=kind,proto3,enum=tidegate.raft.v1.DocumentKind" json:"kind,omitempty"`
@@ -2040,16 +2051,16 @@ func (x *DocumentRef) GetName() string {
 	return ""
 }
 
-// Effect is what an order would do, in numbers.
+// Effect counts the changes that an operator request would make.
 type Effect struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Mitigations that end.
+	// The number of mitigations that would end.
 	Ended int64 `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
-	// Documents.
+	// The numbers of documents that would be added, changed and removed.
 	Added   int64 `protobuf:"varint,2,opt,name=added,proto3" json:"added,omitempty"`
 	Changed int64 `protobuf:"varint,3,opt,name=changed,proto3" json:"changed,omitempty"`
 	Removed int64 `protobuf:"varint,4,opt,name=removed,proto3" json:"removed,omitempty"`
-	// Links and prefixes of blocks.
+	// The number of links and protected prefixes that would be removed.
 	Removals      int64 `protobuf:"varint,5,opt,name=removals,proto3" json:"removals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2120,24 +2131,25 @@ func (x *Effect) GetRemovals() int64 {
 	return 0
 }
 
-// Attack is what is remembered of a detector's attack.
+// Attack is the stored state of an attack that a detector reported.
 type Attack struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Source   string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	AttackId string                 `protobuf:"bytes,2,opt,name=attack_id,json=attackId,proto3" json:"attack_id,omitempty"`
 	Seq      uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
-	// SHA-256.
+	// The SHA-256 digest of the signal.
 	Digest     []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"`
 	Mitigation uint64                 `protobuf:"varint,5,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	Ended      bool                   `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`
 	At         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=at,proto3" json:"at,omitempty"`
-	// What the last of its signals that was noted said.
+	// The targets, vector and confidence of the attack's last recorded signal.
 	Targets    [][]byte `protobuf:"bytes,20,rep,name=targets,proto3" json:"targets,omitempty"`
 	Vector     string   `protobuf:"bytes,21,opt,name=vector,proto3" json:"vector,omitempty"`
 	Confidence float64  `protobuf:"fixed64,22,opt,name=confidence,proto3" json:"confidence,omitempty"`
-	// Nothing was done about it.
+	// True if the attack led to no mitigation.
 	Unanswered bool `protobuf:"varint,23,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
-	// Level 5: what is remembered of its signatures, written as the fields of a StoredDocument are.
+	// The stored state of the attack's signatures, in the encoding of StoredDocument.fields. This
+	// field requires cluster level 5.
 	Signatures    []byte `protobuf:"bytes,24,opt,name=signatures,proto3" json:"signatures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2257,16 +2269,16 @@ func (x *Attack) GetSignatures() []byte {
 	return nil
 }
 
-// Verdict is the answer to a signal or a write.
+// Verdict is the outcome of a signal or a write request.
 type Verdict struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Kind       VerdictKind            `protobuf:"varint,1,opt,name=kind,proto3,enum=tidegate.raft.v1.VerdictKind" json:"kind,omitempty"`
 	Reason     *Reason                `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Mitigation uint64                 `protobuf:"varint,3,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
 	RetryAfter *durationpb.Duration   `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
-	// The order that awaits a second person.
+	// The ID of the Order that awaits approval.
 	Approval uint64 `protobuf:"varint,10,opt,name=approval,proto3" json:"approval,omitempty"`
-	// The warnings about signatures that got no rule. Level 6.
+	// The warnings about signatures that got no rule. This field requires cluster level 6.
 	Omitted       string `protobuf:"bytes,11,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2344,7 +2356,7 @@ func (x *Verdict) GetOmitted() string {
 	return ""
 }
 
-// Freeze says that policies start nothing.
+// Freeze is a period during which policies start no mitigations.
 type Freeze struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	By            string                 `protobuf:"bytes,1,opt,name=by,proto3" json:"by,omitempty"`
@@ -2413,7 +2425,7 @@ func (x *Freeze) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
-// Quarantine says that the signals of a detector are observed only.
+// Quarantine is a period during which a detector's signals are only observed.
 type Quarantine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -2498,12 +2510,12 @@ func (x *Quarantine) GetAutomatic() bool {
 	return false
 }
 
-// Result is the remembered answer to a write.
+// Result is the stored response to a write request, which makes retries idempotent.
 type Result struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	By        string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// SHA-256.
+	// The SHA-256 digest of the request.
 	Digest        []byte                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`

@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Family is an address family, by its AFI.
+// Family is an address family. The values are the AFI numbers.
 type Family int32
 
 const (
@@ -71,7 +71,7 @@ func (Family) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_rule_proto_rawDescGZIP(), []int{0}
 }
 
-// ActionKind is what a mitigation does.
+// ActionKind is the type of a mitigation's action.
 type ActionKind int32
 
 const (
@@ -136,22 +136,22 @@ func (ActionKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_rule_proto_rawDescGZIP(), []int{1}
 }
 
-// RuleActionType is what a rule does on the wire.
+// RuleActionType is the type of a FlowSpec action as encoded in BGP.
 type RuleActionType int32
 
 const (
 	RuleActionType_RULE_ACTION_TYPE_UNSPECIFIED RuleActionType = 0
-	// RFC 8955 section 7.1.
+	// The traffic-rate-bytes action (RFC 8955 section 7.1).
 	RuleActionType_RULE_ACTION_TYPE_TRAFFIC_RATE_BYTES RuleActionType = 1
-	// RFC 8955 section 7.2.
+	// The traffic-rate-packets action (RFC 8955 section 7.2).
 	RuleActionType_RULE_ACTION_TYPE_TRAFFIC_RATE_PACKETS RuleActionType = 2
-	// RFC 8955 section 7.3.
+	// The traffic-action flags (RFC 8955 section 7.3).
 	RuleActionType_RULE_ACTION_TYPE_TRAFFIC_ACTION RuleActionType = 3
-	// RFC 8955 section 7.4, RFC 8956 section 6.1.
+	// The rt-redirect action (RFC 8955 section 7.4, RFC 8956 section 6.1).
 	RuleActionType_RULE_ACTION_TYPE_RT_REDIRECT RuleActionType = 4
-	// RFC 8955 section 7.5.
+	// The traffic-marking action (RFC 8955 section 7.5).
 	RuleActionType_RULE_ACTION_TYPE_TRAFFIC_MARKING RuleActionType = 5
-	// draft-ietf-idr-flowspec-redirect-ip.
+	// The redirect-to-IP action (draft-ietf-idr-flowspec-redirect-ip).
 	RuleActionType_RULE_ACTION_TYPE_REDIRECT_TO_IP RuleActionType = 6
 )
 
@@ -204,18 +204,18 @@ func (RuleActionType) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_rule_proto_rawDescGZIP(), []int{2}
 }
 
-// RouteTargetForm tells the forms of a route target apart.
+// RouteTargetForm is the format of a route target.
 type RouteTargetForm int32
 
 const (
 	RouteTargetForm_ROUTE_TARGET_FORM_UNSPECIFIED RouteTargetForm = 0
-	// A two-octet AS, four octets of value.
+	// A two-octet ASN with a four-octet value.
 	RouteTargetForm_ROUTE_TARGET_FORM_AS2 RouteTargetForm = 1
-	// An IPv4 address, two octets of value.
+	// An IPv4 address with a two-octet value.
 	RouteTargetForm_ROUTE_TARGET_FORM_IPV4 RouteTargetForm = 2
-	// A four-octet AS, two octets of value.
+	// A four-octet ASN with a two-octet value.
 	RouteTargetForm_ROUTE_TARGET_FORM_AS4 RouteTargetForm = 3
-	// An IPv6 address, two octets of value.
+	// An IPv6 address with a two-octet value.
 	RouteTargetForm_ROUTE_TARGET_FORM_IPV6 RouteTargetForm = 4
 )
 
@@ -264,11 +264,11 @@ func (RouteTargetForm) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_rule_proto_rawDescGZIP(), []int{3}
 }
 
-// RouteKind tells what a route is on the wire.
+// RouteKind is the type of a BGP route that tidegate announces.
 type RouteKind int32
 
 const (
-	// FlowSpec, as it was before there was another.
+	// Means FlowSpec, which was the only kind when older entries were written.
 	RouteKind_ROUTE_KIND_UNSPECIFIED RouteKind = 0
 	RouteKind_ROUTE_KIND_FLOWSPEC    RouteKind = 1
 	RouteKind_ROUTE_KIND_RTBH        RouteKind = 2
@@ -318,12 +318,12 @@ func (RouteKind) EnumDescriptor() ([]byte, []int) {
 	return file_tidegate_raft_v1_rule_proto_rawDescGZIP(), []int{4}
 }
 
-// RouteTarget names a VRF. Of asn and address the form says which counts.
+// RouteTarget identifies a VRF. The form determines whether asn or address is used.
 type RouteTarget struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Form  RouteTargetForm        `protobuf:"varint,1,opt,name=form,proto3,enum=tidegate.raft.v1.RouteTargetForm" json:"form,omitempty"`
 	Asn   uint32                 `protobuf:"varint,2,opt,name=asn,proto3" json:"asn,omitempty"`
-	// 4 or 16 octets.
+	// The IP address, as 4 or 16 octets.
 	Address       []byte `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	Local         uint32 `protobuf:"varint,4,opt,name=local,proto3" json:"local,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -388,25 +388,25 @@ func (x *RouteTarget) GetLocal() uint32 {
 	return 0
 }
 
-// Action is what a mitigation does, as a whole.
+// Action is the overall action of a mitigation, from which the actions of its rules are derived.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  ActionKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=tidegate.raft.v1.ActionKind" json:"kind,omitempty"`
-	// In bytes per second.
+	// The rate limit, in bytes per second.
 	Rate float64 `protobuf:"fixed64,2,opt,name=rate,proto3" json:"rate,omitempty"`
-	// In packets per second.
+	// The rate limit, in packets per second.
 	Packets float64      `protobuf:"fixed64,3,opt,name=packets,proto3" json:"packets,omitempty"`
 	Target  *RouteTarget `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
-	// Where packets are redirected to: 4 or 16 octets.
+	// The next hop to which packets are redirected, as 4 or 16 octets.
 	Address []byte `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	Copy    bool   `protobuf:"varint,6,opt,name=copy,proto3" json:"copy,omitempty"`
 	Dscp    uint32 `protobuf:"varint,7,opt,name=dscp,proto3" json:"dscp,omitempty"`
 	Sample  bool   `protobuf:"varint,8,opt,name=sample,proto3" json:"sample,omitempty"`
-	// Later rules are evaluated too.
+	// True if routers also evaluate later rules for a matching packet.
 	Continue bool `protobuf:"varint,9,opt,name=continue,proto3" json:"continue,omitempty"`
-	// Names of upstreams, with a comma between them.
+	// The comma-separated names of the upstreams or of their services, such as "transit-a/ntp".
 	Upstreams string `protobuf:"bytes,10,opt,name=upstreams,proto3" json:"upstreams,omitempty"`
-	// Name of a scrubber.
+	// The name of the scrubber.
 	Scrubber      string `protobuf:"bytes,11,opt,name=scrubber,proto3" json:"scrubber,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -519,7 +519,7 @@ func (x *Action) GetScrubber() string {
 	return ""
 }
 
-// Op is one operator and value of a component.
+// Op is one operator and value pair of a FlowSpec component.
 type Op struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flags         uint32                 `protobuf:"varint,1,opt,name=flags,proto3" json:"flags,omitempty"`
@@ -572,10 +572,10 @@ func (x *Op) GetValue() uint64 {
 	return 0
 }
 
-// Component is one condition on a packet.
+// Component is one FlowSpec match condition.
 type Component struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The type octet of RFC 8955 section 4.2.2.
+	// The component type (RFC 8955 section 4.2.2).
 	Type          uint32 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
 	Prefix        []byte `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Offset        uint32 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -642,7 +642,7 @@ func (x *Component) GetOps() []*Op {
 	return nil
 }
 
-// Match is a set of packets.
+// Match is the match part (NLRI) of a FlowSpec rule.
 type Match struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Family        Family                 `protobuf:"varint,1,opt,name=family,proto3,enum=tidegate.raft.v1.Family" json:"family,omitempty"`
@@ -695,15 +695,15 @@ func (x *Match) GetComponents() []*Component {
 	return nil
 }
 
-// RuleAction is one action of a rule.
+// RuleAction is one action of a FlowSpec rule.
 type RuleAction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Type  RuleActionType         `protobuf:"varint,1,opt,name=type,proto3,enum=tidegate.raft.v1.RuleActionType" json:"type,omitempty"`
 	Asn   uint32                 `protobuf:"varint,2,opt,name=asn,proto3" json:"asn,omitempty"`
-	// In bytes or packets per second.
+	// The rate limit, in bytes or packets per second depending on the type.
 	Rate   float32      `protobuf:"fixed32,3,opt,name=rate,proto3" json:"rate,omitempty"`
 	Target *RouteTarget `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
-	// 4 or 16 octets.
+	// The redirect next hop, as 4 or 16 octets.
 	Address       []byte `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	Copy          bool   `protobuf:"varint,6,opt,name=copy,proto3" json:"copy,omitempty"`
 	Dscp          uint32 `protobuf:"varint,7,opt,name=dscp,proto3" json:"dscp,omitempty"`
@@ -806,7 +806,7 @@ func (x *RuleAction) GetContinue() bool {
 	return false
 }
 
-// Rule is a match and what is done to it.
+// Rule is a FlowSpec rule, which consists of a match and its actions.
 type Rule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Match         *Match                 `protobuf:"bytes,1,opt,name=match,proto3" json:"match,omitempty"`

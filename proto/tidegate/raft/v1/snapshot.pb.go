@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Record is one piece of a snapshot.
+// Record is one entry of a snapshot file.
 type Record struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Record:
@@ -169,7 +169,7 @@ func (*Record_Trailer) isRecord_Record() {}
 
 func (*Record_Audit) isRecord_Record() {}
 
-// SnapshotHeader begins a snapshot.
+// SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Format        uint32                 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
@@ -222,12 +222,13 @@ func (x *SnapshotHeader) GetLevel() uint32 {
 	return 0
 }
 
-// SnapshotTrailer ends a snapshot.
+// SnapshotTrailer is the last record of a snapshot, and allows its integrity to be checked.
 type SnapshotTrailer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Records before this one, the header included.
+	// The number of preceding records, including the header.
 	Count uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// SHA-256 over these records as they stand before compression, lengths included.
+	// The SHA-256 digest of the preceding records before compression, including their length
+	// prefixes.
 	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -277,7 +278,7 @@ func (x *SnapshotTrailer) GetDigest() []byte {
 	return nil
 }
 
-// Meta is the head of the state.
+// Meta holds the scalar fields of the replicated state, such as its log index and its ID counters.
 type Meta struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Index     uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -286,7 +287,7 @@ type Meta struct {
 	NextId    uint64                 `protobuf:"varint,4,opt,name=next_id,json=nextId,proto3" json:"next_id,omitempty"`
 	Count     uint64                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	NextOrder uint64                 `protobuf:"varint,10,opt,name=next_order,json=nextOrder,proto3" json:"next_order,omitempty"`
-	// 0: the first.
+	// The cluster level. Zero means the first level.
 	Level         uint32 `protobuf:"varint,100,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -371,12 +372,12 @@ func (x *Meta) GetLevel() uint32 {
 	return 0
 }
 
-// Route is what a route remembers beyond the mitigations it came from.
+// Route holds the state of a route that cannot be derived from its mitigations.
 type Route struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The AFI octet and the NLRI octets.
+	// The route's key, which is the AFI octet followed by the NLRI octets.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// Index of the entry that changed on the wire.
+	// The index of the log entry that last changed the route's BGP announcement.
 	Changed       uint64 `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -426,7 +427,7 @@ func (x *Route) GetChanged() uint64 {
 	return 0
 }
 
-// AuditRecord is one link of the audit chain.
+// AuditRecord is one record of the audit hash chain.
 type AuditRecord struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Seq       uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
@@ -438,7 +439,7 @@ type AuditRecord struct {
 	Kinds     []*AuditKind           `protobuf:"bytes,7,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	Objects   []string               `protobuf:"bytes,8,rep,name=objects,proto3" json:"objects,omitempty"`
 	More      uint64                 `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`
-	// SHA-256, all three.
+	// The fields digest, prev and hash are SHA-256 values.
 	Digest        []byte   `protobuf:"bytes,10,opt,name=digest,proto3" json:"digest,omitempty"`
 	Prev          []byte   `protobuf:"bytes,11,opt,name=prev,proto3" json:"prev,omitempty"`
 	Hash          []byte   `protobuf:"bytes,12,opt,name=hash,proto3" json:"hash,omitempty"`
@@ -568,7 +569,7 @@ func (x *AuditRecord) GetDifferences() []string {
 	return nil
 }
 
-// AuditKind is a kind of change and how many there are.
+// AuditKind counts the changes of one kind in an audit record.
 type AuditKind struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`

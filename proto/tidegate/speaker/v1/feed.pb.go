@@ -21,14 +21,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Head is what a set says beside its routes and its frame; it changes all the time.
+// Head holds the frequently changing metadata of a desired set.
 type Head struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 0 marks a set that nobody filled in, and is refused.
+	// The set's revision. Zero marks an uninitialized set, which the speaker rejects.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// In nanoseconds of the boot clock.
+	// The expiry time of the lease, in nanoseconds on the boot-time monotonic clock.
 	LeaseUntil int64 `protobuf:"varint,2,opt,name=lease_until,json=leaseUntil,proto3" json:"lease_until,omitempty"`
-	// Of the whole set, see Digest in the code; 32 octets.
+	// The 32-octet digest of the whole set.
 	Digest        []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -85,14 +85,16 @@ func (x *Head) GetDigest() []byte {
 	return nil
 }
 
-// Frame is what a set says of the surroundings; it changes with the inventory.
+// Frame holds the parts of a desired set that change only with the inventory: prefixes, routers and
+// upstreams.
 //
-// A speaker goes on while its controller is upgraded, so it may be older than what feeds it. It says which fields it
-// understands, and is sent no other ones: a new field of Frame, Route or a message in them needs nothing but its place in
-// the codec. What it must mean when it is missing is what an older speaker does.
+// A speaker keeps running while its controller is upgraded, so it may be the older of the two. It
+// reports the fields that it understands, and the controller sends no others. A new field in Frame,
+// Route or a nested message therefore only has to be added to the codec. The absence of a new field
+// must mean the behaviour of an older speaker.
 type Frame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As netip.Prefix marshals itself.
+	// The protected and the official prefixes, in the binary encoding of netip.Prefix.
 	Protected     [][]byte    `protobuf:"bytes,1,rep,name=protected,proto3" json:"protected,omitempty"`
 	Official      [][]byte    `protobuf:"bytes,2,rep,name=official,proto3" json:"official,omitempty"`
 	Routers       []*Router   `protobuf:"bytes,3,rep,name=routers,proto3" json:"routers,omitempty"`
@@ -175,11 +177,11 @@ func (x *Frame) GetUpstreams() []*Upstream {
 	return nil
 }
 
-// Upstream is a service of a provider.
+// Upstream is a blackhole service of a provider.
 type Upstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// In text form.
+	// The community that identifies the service to edge routers, in text form.
 	Tag           string   `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
 	Routers       []string `protobuf:"bytes,3,rep,name=routers,proto3" json:"routers,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -251,12 +253,12 @@ type Router struct {
 	DiscardIpv6    []byte                 `protobuf:"bytes,10,opt,name=discard_ipv6,json=discardIpv6,proto3" json:"discard_ipv6,omitempty"`
 	MaxRoutes      int64                  `protobuf:"varint,11,opt,name=max_routes,json=maxRoutes,proto3" json:"max_routes,omitempty"`
 	RulesPerSecond int64                  `protobuf:"varint,12,opt,name=rules_per_second,json=rulesPerSecond,proto3" json:"rules_per_second,omitempty"`
-	// Never printed and never logged.
+	// The TCP MD5 password. It must never be printed or logged.
 	Password    string `protobuf:"bytes,13,opt,name=password,proto3" json:"password,omitempty"`
 	TtlSecurity bool   `protobuf:"varint,14,opt,name=ttl_security,json=ttlSecurity,proto3" json:"ttl_security,omitempty"`
 	Multihop    uint32 `protobuf:"varint,15,opt,name=multihop,proto3" json:"multihop,omitempty"`
 	Unusable    string `protobuf:"bytes,16,opt,name=unusable,proto3" json:"unusable,omitempty"`
-	// In nanoseconds; 0 means the speaker's own.
+	// The BGP hold time, in nanoseconds. Zero selects the speaker's default.
 	HoldTime      int64 `protobuf:"varint,17,opt,name=hold_time,json=holdTime,proto3" json:"hold_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -823,15 +825,16 @@ func (x *RouteTarget) GetLocal() uint32 {
 	return 0
 }
 
-// ReplaceRequest is a part of a set. The first one has the head and the frame.
+// ReplaceRequest is one part of a desired set. The first part includes the head and the frame.
 type ReplaceRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Head   *Head                  `protobuf:"bytes,1,opt,name=head,proto3" json:"head,omitempty"`
 	Frame  *Frame                 `protobuf:"bytes,2,opt,name=frame,proto3" json:"frame,omitempty"`
 	Routes []*Route               `protobuf:"bytes,3,rep,name=routes,proto3" json:"routes,omitempty"`
-	// How many routes there are in all parts together; in the first one.
+	// The total number of routes in all parts. It is set in the first part.
 	Count uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// What single routers must not hear; in the first one. It is no part of the digest: it comes whole with each set.
+	// The routes to withhold from individual routers. It is set in the first part. The digest does
+	// not cover it, because it is sent in full with each set.
 	KeptOff       []*KeptOff `protobuf:"bytes,140,rep,name=kept_off,json=keptOff,proto3" json:"kept_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -938,16 +941,17 @@ func (*ReplaceResponse) Descriptor() ([]byte, []int) {
 	return file_tidegate_speaker_v1_feed_proto_rawDescGZIP(), []int{10}
 }
 
-// ChangeRequest turns the set whose digest is base into another one.
+// ChangeRequest is an incremental update of the set whose digest is base.
 type ChangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Base  []byte                 `protobuf:"bytes,1,opt,name=base,proto3" json:"base,omitempty"`
 	Head  *Head                  `protobuf:"bytes,2,opt,name=head,proto3" json:"head,omitempty"`
-	// Unset when it stays as it is.
+	// The new frame, or unset if it is unchanged.
 	Frame *Frame `protobuf:"bytes,3,opt,name=frame,proto3" json:"frame,omitempty"`
-	// In order, without overlap; the places are those of the set before.
+	// The edits of the route list, in order and without overlap. Their indexes refer to the previous
+	// set.
 	Splices []*Splice `protobuf:"bytes,4,rep,name=splices,proto3" json:"splices,omitempty"`
-	// What single routers must not hear, whole.
+	// The complete list of routes to withhold from individual routers.
 	KeptOff       []*KeptOff `protobuf:"bytes,140,rep,name=kept_off,json=keptOff,proto3" json:"kept_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1018,12 +1022,12 @@ func (x *ChangeRequest) GetKeptOff() []*KeptOff {
 	return nil
 }
 
-// KeptOff is a route that one router must not hear.
+// KeptOff is a route that must be withheld from one router.
 type KeptOff struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
 	Key    []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// A refusal code.
+	// The refusal code that explains why the route is withheld.
 	Code          string `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`
 	Why           string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1088,7 +1092,7 @@ func (x *KeptOff) GetWhy() string {
 	return ""
 }
 
-// Splice puts routes in the place of those from (with) to (without).
+// Splice replaces the routes in the index range [from, to) with new routes.
 type Splice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
@@ -1151,9 +1155,10 @@ func (x *Splice) GetRoutes() []*Route {
 
 type ChangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why the change was not made; empty if it was.
+	// The reason why the change was rejected, or empty if it was applied.
 	Refused string `protobuf:"bytes,1,opt,name=refused,proto3" json:"refused,omitempty"`
-	// The set in force is not the one that was changed: send the whole.
+	// True if the speaker's current set does not have the digest base. The controller must then send
+	// the complete set.
 	OtherBase     bool `protobuf:"varint,2,opt,name=other_base,json=otherBase,proto3" json:"other_base,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1242,16 +1247,17 @@ func (*StandingRequest) Descriptor() ([]byte, []int) {
 type StandingResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Of the set in force; empty before the first.
+	// The digest of the current set, or empty before the first set arrives.
 	Digest  []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	// Different for each process.
+	// An identifier that is unique to this speaker process.
 	Instance string `protobuf:"bytes,4,opt,name=instance,proto3" json:"instance,omitempty"`
-	// The order to stay out, as the code encodes it; empty for none.
+	// The encoded drain request (wanted.Out) that is in force, or empty if there is none.
 	Out []byte `protobuf:"bytes,5,opt,name=out,proto3" json:"out,omitempty"`
-	// What this speaker found routers not to bear, and was not told by its set.
+	// The routes that this speaker has quarantined on its own and that its set does not list yet.
 	Convictions []*KeptOff `protobuf:"bytes,140,rep,name=convictions,proto3" json:"convictions,omitempty"`
-	// The fields of Frame, Route and the messages in them that this speaker understands beyond the first ones.
+	// The fields of Frame, Route and their nested messages that this speaker understands, in addition
+	// to the original ones.
 	Understands   []string `protobuf:"bytes,200,rep,name=understands,proto3" json:"understands,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1338,7 +1344,7 @@ func (x *StandingResponse) GetUnderstands() []string {
 
 type ReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The routes to tell of; unset: all.
+	// The routes to include in the report. If it is unset, all routes are included.
 	Part          *Part `protobuf:"bytes,1,opt,name=part,proto3" json:"part,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1381,17 +1387,18 @@ func (x *ReportRequest) GetPart() *Part {
 	return nil
 }
 
-// Part is some of the routes, in the order of their keys.
+// Part selects and paginates routes in key order.
 type Part struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Routes with keys after the one and up to the other; empty: from the first, to the last.
+	// Selects the routes whose keys are greater than after and at most until. An empty bound is open.
 	After []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
 	Until []byte `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
-	// This many keys at most; 0: no route, only the numbers of each session.
+	// The maximum number of keys. If it is 0, the report has no routes, only the counts of each
+	// session.
 	Most uint64 `protobuf:"varint,3,opt,name=most,proto3" json:"most,omitempty"`
-	// At this router only; empty: at all.
+	// Selects the routes of this router. Empty selects all routers.
 	Router string `protobuf:"bytes,4,opt,name=router,proto3" json:"router,omitempty"`
-	// Of these keys only, which are in order; empty: of all.
+	// Selects only these keys, which must be sorted. Empty selects all keys.
 	Keys          [][]byte `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1464,7 +1471,7 @@ func (x *Part) GetKeys() [][]byte {
 
 type ReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A wanted.Status in the encoding of the gob package, of the same machine.
+	// The gob encoding of a wanted.Status. It is meaningful only on the same machine.
 	Status        []byte `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1545,7 +1552,7 @@ func (*MetricsRequest) Descriptor() ([]byte, []int) {
 
 type MetricsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Each an io.prometheus.client.MetricFamily.
+	// The metrics, each an encoded io.prometheus.client.MetricFamily.
 	Families      [][]byte `protobuf:"bytes,1,rep,name=families,proto3" json:"families,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1590,7 +1597,7 @@ func (x *MetricsResponse) GetFamilies() [][]byte {
 
 type ShutdownRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only if no controller feeds the speaker any more; else the call fails.
+	// If true, the call fails unless the speaker no longer has a controller.
 	IfOrphaned    bool `protobuf:"varint,1,opt,name=if_orphaned,json=ifOrphaned,proto3" json:"if_orphaned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1669,19 +1676,22 @@ func (*ShutdownResponse) Descriptor() ([]byte, []int) {
 	return file_tidegate_speaker_v1_feed_proto_rawDescGZIP(), []int{23}
 }
 
-// Kept is the file in which a speaker keeps the last set over its own crash.
+// Kept is the format of the file in which a speaker saves its last set, so that the set survives a
+// crash of the speaker.
 type Kept struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Head   *Head                  `protobuf:"bytes,1,opt,name=head,proto3" json:"head,omitempty"`
 	Frame  *Frame                 `protobuf:"bytes,2,opt,name=frame,proto3" json:"frame,omitempty"`
 	Routes []*Route               `protobuf:"bytes,3,rep,name=routes,proto3" json:"routes,omitempty"`
-	// When it was written: the boot and the boot clock, and the wall clock in nanoseconds since 1970, which counts only when
-	// the machine has been started since.
-	BootId  string     `protobuf:"bytes,4,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	Elapsed int64      `protobuf:"varint,5,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
+	// The boot ID at the time the file was written.
+	BootId string `protobuf:"bytes,4,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	// The boot-time monotonic clock at the time the file was written.
+	Elapsed int64 `protobuf:"varint,5,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
+	// The wall clock at the time the file was written, in nanoseconds since 1970. It is used only if
+	// the machine has rebooted since then.
 	Wall    int64      `protobuf:"varint,6,opt,name=wall,proto3" json:"wall,omitempty"`
 	KeptOff []*KeptOff `protobuf:"bytes,140,rep,name=kept_off,json=keptOff,proto3" json:"kept_off,omitempty"`
-	// Appended to the file since it was written, in order.
+	// The changes that were appended to the file after it was written, in order.
 	Changes       []*ChangeRequest `protobuf:"bytes,141,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,21 +31,24 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// FeedService is how a node's controller tells a speaker in another process what to announce. It is spoken over the same
-// socket as SpeakerService, between two processes of one node, and never over a network.
+// FeedService lets a node's controller send the desired set of routes to a BGP speaker that runs in
+// a separate process. It uses the same Unix socket as SpeakerService, and is never exposed on a
+// network.
 type FeedServiceClient interface {
-	// Replace sends a whole set, in parts.
+	// Replace sends a complete desired set, split over several messages.
 	Replace(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ReplaceRequest, ReplaceResponse], error)
-	// Change sends what differs from the set in force, again and again; each request has its response. It is one stream, since
-	// on it a change is with the speaker sooner than as a call of its own.
+	// Change streams incremental updates to the current set, and returns one response per request. It
+	// is a long-lived stream, because that delivers an update with less latency than a separate call.
 	Change(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ChangeRequest, ChangeResponse], error)
-	// Standing says which set is in force, cheaply.
+	// Standing returns the revision and the digest of the speaker's current set. It is cheap enough
+	// for frequent polling.
 	Standing(ctx context.Context, in *StandingRequest, opts ...grpc.CallOption) (*StandingResponse, error)
-	// Report is all that the speaker knows of itself.
+	// Report returns the speaker's full status.
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*ReportResponse, error)
-	// Metrics are the speaker's.
+	// Metrics returns the speaker's Prometheus metrics.
 	Metrics(ctx context.Context, in *MetricsRequest, opts ...grpc.CallOption) (*MetricsResponse, error)
-	// Shutdown ends the speaker's process in order: sessions are closed, upon which routers drop what they heard.
+	// Shutdown stops the speaker process gracefully. It closes the BGP sessions, so routers drop the
+	// routes that they received.
 	Shutdown(ctx context.Context, in *ShutdownRequest, opts ...grpc.CallOption) (*ShutdownResponse, error)
 }
 
@@ -127,21 +130,24 @@ func (c *feedServiceClient) Shutdown(ctx context.Context, in *ShutdownRequest, o
 // All implementations must embed UnimplementedFeedServiceServer
 // for forward compatibility.
 //
-// FeedService is how a node's controller tells a speaker in another process what to announce. It is spoken over the same
-// socket as SpeakerService, between two processes of one node, and never over a network.
+// FeedService lets a node's controller send the desired set of routes to a BGP speaker that runs in
+// a separate process. It uses the same Unix socket as SpeakerService, and is never exposed on a
+// network.
 type FeedServiceServer interface {
-	// Replace sends a whole set, in parts.
+	// Replace sends a complete desired set, split over several messages.
 	Replace(grpc.ClientStreamingServer[ReplaceRequest, ReplaceResponse]) error
-	// Change sends what differs from the set in force, again and again; each request has its response. It is one stream, since
-	// on it a change is with the speaker sooner than as a call of its own.
+	// Change streams incremental updates to the current set, and returns one response per request. It
+	// is a long-lived stream, because that delivers an update with less latency than a separate call.
 	Change(grpc.BidiStreamingServer[ChangeRequest, ChangeResponse]) error
-	// Standing says which set is in force, cheaply.
+	// Standing returns the revision and the digest of the speaker's current set. It is cheap enough
+	// for frequent polling.
 	Standing(context.Context, *StandingRequest) (*StandingResponse, error)
-	// Report is all that the speaker knows of itself.
+	// Report returns the speaker's full status.
 	Report(context.Context, *ReportRequest) (*ReportResponse, error)
-	// Metrics are the speaker's.
+	// Metrics returns the speaker's Prometheus metrics.
 	Metrics(context.Context, *MetricsRequest) (*MetricsResponse, error)
-	// Shutdown ends the speaker's process in order: sessions are closed, upon which routers drop what they heard.
+	// Shutdown stops the speaker process gracefully. It closes the BGP sessions, so routers drop the
+	// routes that they received.
 	Shutdown(context.Context, *ShutdownRequest) (*ShutdownResponse, error)
 	mustEmbedUnimplementedFeedServiceServer()
 }

@@ -23,14 +23,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Out is an order to withdraw everything and to stay out.
+// Out is a drain request, which makes the speaker withdraw all routes and announce no new ones.
 type Out struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Unset when the record of the order is damaged.
+	// The time of the request, or unset if its stored record is damaged.
 	Since  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
 	By     string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	Reason string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// What should be mended about the order itself, e.g. that it could not be written down; empty for nothing.
+	// A problem with the drain request itself, for example that it could not be saved to disk. It is
+	// empty if there is none.
 	Trouble       string `protobuf:"bytes,4,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -94,20 +95,21 @@ func (x *Out) GetTrouble() string {
 	return ""
 }
 
-// Session is one session with one router.
+// Session is the state of the BGP session with one router.
 type Session struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Router  string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Carries is flowspec or rtbh.
+	// The kind of routes that the session carries, such as flowspec or rtbh.
 	Carries string `protobuf:"bytes,3,opt,name=carries,proto3" json:"carries,omitempty"`
-	// State in plain words, e.g. established, connecting, stuck.
+	// The session's state in plain words, such as established, connecting or stuck.
 	State string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
-	// Announced counts the routes that the router may still hear on this session, those that are just being withdrawn too.
+	// The number of routes that the router may still hold from this session, including those that are
+	// being withdrawn.
 	Announced uint32 `protobuf:"varint,5,opt,name=announced,proto3" json:"announced,omitempty"`
-	// Wanted counts the routes that it should hear if nothing held them back.
+	// The number of routes that the router would receive if none were withheld.
 	Wanted uint32 `protobuf:"varint,6,opt,name=wanted,proto3" json:"wanted,omitempty"`
-	// Detail says what there is to know beyond that; empty for nothing.
+	// Additional information about the session, or empty if there is none.
 	Detail        string `protobuf:"bytes,7,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -192,12 +194,14 @@ func (x *Session) GetDetail() string {
 	return ""
 }
 
-// Other is a node that this speaker knows nothing of but that it is there.
+// Other identifies another node of the cluster. This speaker has no information about that node's
+// state.
 type Other struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Node       string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	ApiAddress string                 `protobuf:"bytes,2,opt,name=api_address,json=apiAddress,proto3" json:"api_address,omitempty"`
-	// Command to run on that node for the same there; the command line fills it in, and the speaker does not.
+	// The command that performs the same operation on that node. The CLI fills it in, and the speaker
+	// leaves it empty.
 	Command       string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -254,21 +258,23 @@ func (x *Other) GetCommand() string {
 	return ""
 }
 
-// Speaker is where the speaker stands.
+// Speaker is the current state of a node's BGP speaker.
 type Speaker struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Set while the speaker stays out.
+	// The drain request that is in force, or unset if the node is not drained.
 	Out      *Out       `protobuf:"bytes,2,opt,name=out,proto3" json:"out,omitempty"`
 	Sessions []*Session `protobuf:"bytes,3,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	// Revision of the state of which the speaker has been told last; 0: none since it started.
+	// The revision of the last desired state that the speaker received, or 0 if it has received none
+	// since it started.
 	Revision       uint64               `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	LeaseRemaining *durationpb.Duration `protobuf:"bytes,5,opt,name=lease_remaining,json=leaseRemaining,proto3" json:"lease_remaining,omitempty"`
-	// Others are the other nodes of the cluster, which announce what this one does not.
+	// The other nodes of the cluster, which keep announcing routes when this node is drained.
 	Others []*Other `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`
-	// Pid is the process that holds the sessions.
+	// The ID of the process that holds the BGP sessions.
 	Pid uint32 `protobuf:"varint,7,opt,name=pid,proto3" json:"pid,omitempty"`
-	// Own process is true when that process is not the controller's, so that it goes on when the controller ends.
+	// True if the speaker runs in a separate process, and therefore keeps running when the controller
+	// exits.
 	OwnProcess    bool `protobuf:"varint,8,opt,name=own_process,json=ownProcess,proto3" json:"own_process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -363,9 +369,10 @@ func (x *Speaker) GetOwnProcess() bool {
 type WithdrawAllRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The person for whom the caller acts, as sudo tells; it is noted beside the caller's own name.
+	// The person for whom the caller acts, as reported by sudo. It is recorded together with the
+	// caller's own name.
 	OnBehalfOf string `protobuf:"bytes,2,opt,name=on_behalf_of,json=onBehalfOf,proto3" json:"on_behalf_of,omitempty"`
-	// How long to wait at most until nothing is announced any more.
+	// The maximum time to wait until all routes are withdrawn.
 	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -425,11 +432,11 @@ func (x *WithdrawAllRequest) GetWait() *durationpb.Duration {
 type WithdrawAllResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Speaker *Speaker               `protobuf:"bytes,1,opt,name=speaker,proto3" json:"speaker,omitempty"`
-	// The speaker was out already; the first order stands.
+	// True if the node was already drained. The earlier request then remains in force.
 	Already bool `protobuf:"varint,2,opt,name=already,proto3" json:"already,omitempty"`
-	// Routes that were announced when the order came, in text form.
+	// The routes that were announced when the request arrived, in text form.
 	Withdrawn []string `protobuf:"bytes,3,rep,name=withdrawn,proto3" json:"withdrawn,omitempty"`
-	// Nothing is announced on any session any more.
+	// True if no route is announced on any session any more.
 	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -540,7 +547,7 @@ func (x *ResumeRequest) GetOnBehalfOf() string {
 type ResumeResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Speaker *Speaker               `protobuf:"bytes,1,opt,name=speaker,proto3" json:"speaker,omitempty"`
-	// The order that was ended; unset when there was none.
+	// The drain request that was ended, or unset if there was none.
 	Ended         *Out `protobuf:"bytes,2,opt,name=ended,proto3" json:"ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -592,7 +599,7 @@ func (x *ResumeResponse) GetEnded() *Out {
 
 type UnquarantineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Router by its name or address.
+	// The router's name or address.
 	Router        string `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
 	OnBehalfOf    string `protobuf:"bytes,2,opt,name=on_behalf_of,json=onBehalfOf,proto3" json:"on_behalf_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -646,7 +653,7 @@ func (x *UnquarantineRequest) GetOnBehalfOf() string {
 type UnquarantineResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Speaker *Speaker               `protobuf:"bytes,1,opt,name=speaker,proto3" json:"speaker,omitempty"`
-	// What was known of the router's crashes, in words, and is forgotten; empty if nothing was.
+	// A description of the crash history that was cleared for the router, or empty if there was none.
 	Known         string `protobuf:"bytes,2,opt,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

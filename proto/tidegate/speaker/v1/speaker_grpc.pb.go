@@ -29,17 +29,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// SpeakerService is the BGP speaker of one node, over the unix socket in that node's data directory: what works there
-// needs no leader, no other node and no network. Only root and the user that the node runs as may call it.
+// SpeakerService controls the BGP speaker of one node through the Unix socket in the node's data
+// directory. It works without a leader, other nodes or a network. Only root and the user that runs
+// the node may call it.
 type SpeakerServiceClient interface {
-	// WithdrawAll withdraws every rule and every blackhole from all BGP sessions of this node, and keeps it out, over
-	// restarts too, until Resume. Sessions stay up. The other nodes are not told.
+	// WithdrawAll drains the node. It withdraws all rules and blackhole routes from the node's BGP
+	// sessions, and announces none until Resume is called, even after a restart. The sessions stay
+	// up, and the other nodes are not notified.
 	WithdrawAll(ctx context.Context, in *WithdrawAllRequest, opts ...grpc.CallOption) (*WithdrawAllResponse, error)
-	// Resume ends what WithdrawAll began: what is wanted by then is announced again.
+	// Resume ends the drain that WithdrawAll started, and announces the currently desired routes
+	// again.
 	Resume(ctx context.Context, in *ResumeRequest, opts ...grpc.CallOption) (*ResumeResponse, error)
-	// Unquarantine lets a router be dialled again whose messages have crashed the speaker.
+	// Unquarantine lets the speaker reconnect to a router that was quarantined because its messages
+	// crashed the speaker.
 	Unquarantine(ctx context.Context, in *UnquarantineRequest, opts ...grpc.CallOption) (*UnquarantineResponse, error)
-	// Status shows the speaker.
+	// Status returns the state of the speaker and its sessions.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 }
 
@@ -95,17 +99,21 @@ func (c *speakerServiceClient) Status(ctx context.Context, in *StatusRequest, op
 // All implementations must embed UnimplementedSpeakerServiceServer
 // for forward compatibility.
 //
-// SpeakerService is the BGP speaker of one node, over the unix socket in that node's data directory: what works there
-// needs no leader, no other node and no network. Only root and the user that the node runs as may call it.
+// SpeakerService controls the BGP speaker of one node through the Unix socket in the node's data
+// directory. It works without a leader, other nodes or a network. Only root and the user that runs
+// the node may call it.
 type SpeakerServiceServer interface {
-	// WithdrawAll withdraws every rule and every blackhole from all BGP sessions of this node, and keeps it out, over
-	// restarts too, until Resume. Sessions stay up. The other nodes are not told.
+	// WithdrawAll drains the node. It withdraws all rules and blackhole routes from the node's BGP
+	// sessions, and announces none until Resume is called, even after a restart. The sessions stay
+	// up, and the other nodes are not notified.
 	WithdrawAll(context.Context, *WithdrawAllRequest) (*WithdrawAllResponse, error)
-	// Resume ends what WithdrawAll began: what is wanted by then is announced again.
+	// Resume ends the drain that WithdrawAll started, and announces the currently desired routes
+	// again.
 	Resume(context.Context, *ResumeRequest) (*ResumeResponse, error)
-	// Unquarantine lets a router be dialled again whose messages have crashed the speaker.
+	// Unquarantine lets the speaker reconnect to a router that was quarantined because its messages
+	// crashed the speaker.
 	Unquarantine(context.Context, *UnquarantineRequest) (*UnquarantineResponse, error)
-	// Status shows the speaker.
+	// Status returns the state of the speaker and its sessions.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	mustEmbedUnimplementedSpeakerServiceServer()
 }
