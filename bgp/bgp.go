@@ -96,7 +96,7 @@ func New(cfg Config, deps Deps) (*Speaker, error) {
 		return nil, err
 	}
 	if deps.Elapsed == nil {
-		return nil, fmt.Errorf("%w: no elapsed clock", ErrConfig)
+		return nil, fmt.Errorf("%w: Deps.Elapsed is nil", ErrConfig)
 	}
 	if deps.Now == nil {
 		deps.Now = time.Now
@@ -129,7 +129,7 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 		return fmt.Errorf("cannot set revision %d: %w", w.Revision, err)
 	}
 	if w.Revision == 0 {
-		return fmt.Errorf("cannot set: %w", ErrUnset)
+		return fmt.Errorf("cannot set the desired routes: %w", ErrUnset)
 	}
 	s.setMu.Lock() // setMu serialises callers, so that mu need not be held while w is validated.
 	defer s.setMu.Unlock()

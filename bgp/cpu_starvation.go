@@ -66,7 +66,7 @@ func (l *starvationMonitor) recordWait(wait time.Duration, now time.Time) {
 	switch {
 	case wait > starvationThreshold:
 		if l.longestWait == 0 {
-			l.log.Warn("CPU-starved: changes reach routers late", "late_by", wait.Round(time.Millisecond))
+			l.log.Warn("speaker is CPU-starved; route changes reach routers late", "late_by", wait.Round(time.Millisecond))
 		}
 		l.longestWait, l.lastStarvedAt = max(l.longestWait, wait), now
 	case l.longestWait > 0 && now.Sub(l.lastStarvedAt) > starvationHoldTime:
@@ -90,5 +90,6 @@ func (l *starvationMonitor) statusText() string {
 	if by == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the speaker is CPU-starved: its work waited up to %s, and changes reach routers late", by.Round(100*time.Millisecond))
+	return fmt.Sprintf("the speaker is CPU-starved: it waited up to %s for a CPU, so route changes reach routers late",
+		by.Round(100*time.Millisecond))
 }

@@ -99,7 +99,8 @@ func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 		return nil, fmt.Errorf("cannot use route %d: it is nil: %w", i, ErrInvalidSet)
 	}
 	if s := w.ShortestRTBH; s.IPv4 > 32 || s.IPv6 > 128 {
-		return nil, fmt.Errorf("cannot use RTBH prefixes of /%d and /%d at least: %w", s.IPv4, s.IPv6, ErrInvalidSet)
+		return nil, fmt.Errorf("cannot use /%d and /%d as the shortest IPv4 and IPv6 RTBH prefix lengths: %w",
+			s.IPv4, s.IPv6, ErrInvalidSet)
 	}
 	if last != nil && last.ordered {
 		var few bool

@@ -45,11 +45,11 @@ func (s *Speaker) StayOut(o wanted.Out) (inForce wanted.Out, already bool) {
 	}
 	o.Since = o.Since.UTC().Round(0)
 	s.setDrainRequest(&o)
-	s.log.Warn("everything is withdrawn, and this node announces nothing until tidegate speaker resume", "by", o.By, "reason", o.Reason)
+	s.log.Warn("speaker drained: all routes are withdrawn until you run tidegate speaker resume", "by", o.By, "reason", o.Reason)
 	if err := writeDrainFile(s.cfg.OutFile, o); err != nil {
-		s.log.Error("the request to stay out will be lost at a restart", "err", err)
+		s.log.Error("cannot save the drain request; it will be lost at a restart", "err", err)
 		kept := o
-		kept.Trouble = "the request will be lost at a restart: " + err.Error()
+		kept.Trouble = "the drain request was not saved and will be lost at a restart: " + err.Error()
 		o = kept
 		s.setDrainRequest(&kept)
 	}
@@ -68,10 +68,10 @@ func (s *Speaker) Resume() (ended wanted.Out, was bool, err error) {
 		return wanted.Out{}, false, nil
 	}
 	if err := removeDrainFile(s.cfg.OutFile); err != nil {
-		return *o, true, fmt.Errorf("cannot resume, everything stays withdrawn: %w", err)
+		return *o, true, fmt.Errorf("cannot resume, so all routes stay withdrawn: %w", err)
 	}
 	s.setDrainRequest(nil)
-	s.log.Warn("this node announces again", "out_since", o.Since, "by", o.By, "reason", o.Reason)
+	s.log.Warn("speaker resumed; this node announces routes again", "out_since", o.Since, "by", o.By, "reason", o.Reason)
 	return *o, true, nil
 }
 
@@ -109,7 +109,8 @@ func (b *planner) applyDrainRequest(out *wanted.Out, now wanted.Instant) {
 		return
 	}
 	b.lastReminderAt = now
-	b.speaker.log.Warn("this node is out at an operator's request and announces nothing; to announce again, run here: tidegate speaker resume",
+	b.speaker.log.Warn("this node is drained at an operator's request and announces no routes; "+
+		"to resume, run on this node: tidegate speaker resume",
 		"since", b.drain.Since, "by", b.drain.By, "reason", b.drain.Reason, "trouble", b.drain.Trouble)
 }
 
@@ -153,8 +154,8 @@ func readDrainFile(path string) *wanted.Out {
 	}
 	if err != nil {
 		return &wanted.Out{
-			Reason:  "unknown: a request to stay out was recorded, but cannot be read",
-			Trouble: fmt.Sprintf("cannot read the request to stay out in %q, so this node stays out: %v", path, err),
+			Reason:  "unknown: a drain request was saved, but cannot be read",
+			Trouble: fmt.Sprintf("cannot read the drain request in %q, so this node stays drained: %v", path, err),
 		}
 	}
 	return &o
@@ -167,15 +168,16 @@ func parseDrainRecord(data []byte) (wanted.Out, error) {
 	d.DisallowUnknownFields()
 	var r drainRecord
 	if err := d.Decode(&r); err != nil {
-		return wanted.Out{}, fmt.Errorf("it is damaged: %w", err)
+		return wanted.Out{}, fmt.Errorf("the file is damaged: %w", err)
 	}
 	switch {
 	case d.More():
-		return wanted.Out{}, errors.New("it is damaged: there is more in it than one request")
+		return wanted.Out{}, errors.New("the file is damaged: unexpected data after the request")
 	case r.Version != drainRecordVersion:
-		return wanted.Out{}, fmt.Errorf("it has version %d, and this program knows version %d", r.Version, drainRecordVersion)
+		return wanted.Out{}, fmt.Errorf("the file has format version %d, but this program supports only version %d",
+			r.Version, drainRecordVersion)
 	case r.By == "" || r.Since.IsZero():
-		return wanted.Out{}, errors.New("it is damaged: it does not say who made the request and when")
+		return wanted.Out{}, errors.New("the file is damaged: the user or the time of the request is missing")
 	}
 	return wanted.Out{Since: r.Since, By: r.By, Reason: r.Reason}, nil
 }
@@ -209,7 +211,7 @@ func removeDrainFile(path string) error {
 		return nil
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cannot remove the request to stay out: %w", err)
+		return fmt.Errorf("cannot remove the drain request: %w", err)
 	}
 	return atomicfile.SyncDir(filepath.Dir(path))
 }

@@ -82,7 +82,7 @@ func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstr
 // guard refuses every route.
 func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) *refusal {
 	if g == nil || !g.hasOfficial {
-		return newRefusal(wanted.RefusedNotOfficial, "there is no official space, so that nothing may be acted on")
+		return newRefusal(wanted.RefusedNotOfficial, "no official prefixes are configured, so no route may be announced")
 	}
 	dst, refused := singleDestination(m)
 	if refused != nil {
@@ -92,9 +92,9 @@ func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) 
 	case g.builtIn.OverlapsPrefix(dst):
 		return newRefusal(wanted.RefusedBuiltIn, "destination %s overlaps multicast, link-local, loopback or unspecified space", dst)
 	case g.protected.OverlapsPrefix(dst):
-		return newRefusal(wanted.RefusedProtected, "destination %s overlaps protected space", dst)
+		return newRefusal(wanted.RefusedProtected, "destination %s overlaps a protected prefix", dst)
 	case !g.official.LookupPrefix(dst):
-		return newRefusal(wanted.RefusedNotOfficial, "destination %s does not lie inside an official prefix", dst)
+		return newRefusal(wanted.RefusedNotOfficial, "destination %s is not inside an official prefix", dst)
 	}
 	switch kind {
 	case wanted.FlowSpec:
@@ -104,7 +104,7 @@ func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) 
 	case wanted.Upstream:
 		return g.checkUpstreamRequest(dst, req)
 	default:
-		return newRefusal(wanted.RefusedKind, "route is of kind %d", kind)
+		return newRefusal(wanted.RefusedKind, "unknown route kind %d", kind)
 	}
 }
 
@@ -128,17 +128,18 @@ func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *re
 	reject := func(format string, args ...any) *refusal { return newRefusal(wanted.RefusedUpstream, format, args...) }
 	switch {
 	case !dst.IsSingleIP():
-		return reject("destination %s has more than one address, and upstreams are asked to discard single addresses only", dst)
+		return reject("destination %s has more than one address, but upstream blackholing is for single addresses only", dst)
 	case req == nil || len(req.services) == 0:
-		return reject("the route for %s names no upstream", dst)
+		return reject("the route for %s does not specify an upstream", dst)
 	}
 	for _, name := range req.services {
 		i := slices.IndexFunc(g.upstreams, func(s wanted.Service) bool { return s.Name == name })
 		switch {
 		case i < 0:
-			return reject("there is no upstream %q: write its document, or withdraw the mitigation", name)
+			return reject("upstream %q is not defined: apply its Upstream document, or withdraw the mitigation", name)
 		case !slices.Contains(g.upstreams[i].Routers, req.router):
-			return reject("router %q does not reach upstream %q: add it to the routers of the Upstream document if it does", req.router, name)
+			return reject("router %q is not listed for upstream %q: "+
+				"if it connects to that upstream, add it to routers in the Upstream document", req.router, name)
 		case !slices.Contains(req.tags, g.upstreams[i].Tag):
 			return reject("the route for %s lacks the tag of upstream %q", dst, name)
 		}
@@ -151,14 +152,16 @@ func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *re
 			return reject("tag %s is neither a standard nor a large community: correct it in the Upstream document", tag)
 		}
 		if tag.WellKnown() {
-			return reject("tag %s is well known, so routers act on it by themselves: write a community of your own in the Upstream document", tag)
+			return reject("tag %s is a well-known community, on which routers act automatically: "+
+				"use one of your own communities in the Upstream document", tag)
 		}
 	}
 	for _, s := range g.upstreams {
 		// Every route carries tidegate's own community.
 		tagPresent := slices.Contains(req.tags, s.Tag) || s.Tag == community.Tidegate(s.Tag.ASN)
 		if tagPresent && slices.Contains(s.Routers, req.router) && !slices.Contains(req.services, s.Name) {
-			return reject("tag %s also belongs to upstream %q, which was not asked: give each Upstream document a tag of its own", s.Tag, s.Name)
+			return reject("tag %s also belongs to upstream %q, which was not requested: give each Upstream document a unique tag",
+				s.Tag, s.Name)
 		}
 	}
 	return nil
@@ -176,7 +179,8 @@ func singleDestination(m flowspec.Match) (netip.Prefix, *refusal) {
 			return dst, newRefusal(wanted.RefusedNoDestination, "the rule has two destinations")
 		}
 		if c.Offset != 0 {
-			return dst, newRefusal(wanted.RefusedOffset, "destination %s skips the first %d bits", c.Prefix, c.Offset)
+			return dst, newRefusal(wanted.RefusedOffset, "destination %s has an offset of %d bits, which is not allowed",
+				c.Prefix, c.Offset)
 		}
 		if !c.Prefix.IsValid() || c.Prefix != c.Prefix.Masked() {
 			return dst, newRefusal(wanted.RefusedNoDestination, "destination %q is not a prefix", c.Prefix)
@@ -190,7 +194,7 @@ func singleDestination(m flowspec.Match) (netip.Prefix, *refusal) {
 	validIPv4 := is4 && m.Family == flowspec.IPv4
 	validIPv6 := !is4 && m.Family == flowspec.IPv6 && !dst.Addr().Is4In6()
 	if !validIPv4 && !validIPv6 {
-		return dst, newRefusal(wanted.RefusedNoDestination, "destination %s is not of the rule's family", dst)
+		return dst, newRefusal(wanted.RefusedNoDestination, "destination %s does not match the rule's address family", dst)
 	}
 	return dst, nil
 }
@@ -209,7 +213,7 @@ func (g *guard) verifyRefusesProtected(protected []netip.Prefix) error {
 	mustRefuse := func(p netip.Prefix) error {
 		for _, kind := range [...]wanted.Kind{wanted.FlowSpec, wanted.RTBH, wanted.Upstream} {
 			if g.check(kind, matchForDestination(p), req) == nil {
-				return fmt.Errorf("cannot trust guard on destination %q of kind %d: %w", p, kind, ErrGuardToothless)
+				return fmt.Errorf("protected destination %q was accepted for route kind %d: %w", p, kind, ErrGuardToothless)
 			}
 		}
 		return nil
@@ -219,7 +223,8 @@ func (g *guard) verifyRefusesProtected(protected []netip.Prefix) error {
 			p = p.Masked()
 			for _, q := range overlappingPrefixes(p) {
 				if !matchForDestination(q).Reaches(p) {
-					return fmt.Errorf("cannot prove guard on %q: %q does not reach it: %w", p, q, ErrGuardToothless)
+					return fmt.Errorf("cannot test protected prefix %q: test destination %q does not overlap it: %w",
+						p, q, ErrGuardToothless)
 				}
 				if err := mustRefuse(q); err != nil {
 					return err

@@ -67,8 +67,10 @@ func (l *prefixLimit) isProbeDue(now time.Time, s *familyBudget) bool {
 // explanation returns a message for the operator that describes the learned limit and how to
 // resolve it.
 func (l *prefixLimit) explanation(f flowspec.Family, r *wanted.Router) string {
-	return fmt.Sprintf("the router's max-prefix limit is lower than the max_prefix of its document: it ended the session when it had %d %s routes, so it receives %d at most; "+
-		"raise the limit on the router and run tidegate speaker unquarantine %s on each node, or write the router's limit as max_prefix", l.rejectedCount, f, l.allowed, r.Name)
+	return fmt.Sprintf("the router's max-prefix limit is lower than max_prefix in its Router document: "+
+		"it ended the session at %d %s routes, so it is now sent at most %d; "+
+		"raise the limit on the router and run tidegate speaker unquarantine %s on each node, or set max_prefix to the router's limit",
+		l.rejectedCount, f, l.allowed, r.Name)
 }
 
 // prefixLimits holds the max-prefix limits that were learned from one router.
@@ -170,7 +172,8 @@ func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time
 		ls.byFamily = make(map[flowspec.Family]*prefixLimit)
 	}
 	ls.byFamily[f] = &l
-	ls.log.Error("the router takes fewer routes than its document says", "family", f, "had", l.rejectedCount, "hears", l.allowed)
+	ls.log.Error("router's max-prefix limit is lower than max_prefix in its Router document",
+		"family", f, "had", l.rejectedCount, "hears", l.allowed)
 	return l.explanation(f, &ls.assigned.router)
 }
 
@@ -212,7 +215,7 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 			l.allowed = (l.allowed + l.rejectedCount + 1) / 2
 			l.probing = true
 			l.probeAt = now.Add(2 * n.limits.enforcementTimeout())
-			n.log.Info("the router is tried with more routes", "family", f, "routes", l.allowed)
+			n.log.Info("sending more routes to test the router's max-prefix limit", "family", f, "routes", l.allowed)
 		default:
 			l.probing = false
 			l.probeDelay = minProbeDelay
@@ -224,7 +227,7 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 			n.limits.acceptedCounts[f] = count
 			if count >= l.rejectedCount {
 				delete(n.limits.byFamily, f)
-				n.log.Info("the router takes more routes than before", "family", f, "routes", count)
+				n.log.Info("router accepts more routes than before; learned max-prefix limit cleared", "family", f, "routes", count)
 			}
 		}
 	}

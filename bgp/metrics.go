@@ -30,25 +30,28 @@ func newMetricsCollector(s *Speaker) *metricsCollector {
 		return prometheus.NewDesc("tidegate_bgp_"+name, help, nil, nil)
 	}
 	return &metricsCollector{
-		speaker:        s,
-		established:    perRouter("session_established", "1 if the session with the router is up."),
-		stuck:          perRouter("session_stuck", "1 if the session is up but the router has stopped reading."),
-		routes:         perRouter("routes", "Routes at the router by state.", "state"),
-		announced:      perRouter("announcements_total", "Announcements handed to the session."),
-		withdrawn:      perRouter("withdrawals_total", "Withdrawals handed to the session."),
-		resets:         perRouter("session_resets_total", "Sessions reset because the router stopped reading."),
-		stuckTotal:     perRouter("session_stuck_total", "Times that the router was found to have stopped reading."),
-		forced:         perRouter("forced_withdrawals_total", "Routes withdrawn before their replacement was sent, because the router's table was full."),
-		phaseWaits:     perRouter("phase_waits_total", "Times that withdrawals waited until their replacements were sent."),
-		phaseSeconds:   perRouter("phase_wait_seconds_total", "Seconds that withdrawals waited for their replacements."),
-		unusable:       perRouter("unusable_total", "Times that the router was found not to be usable as configured, and not dialled."),
-		engineFailures: perRouter("engine_failures_total", "Times that GoBGP failed, so that a session ended or did not begin."),
-		refused:        plain("guard_refusals_total", "Routes that the last safety check refused to send."),
+		speaker:      s,
+		established:  perRouter("session_established", "1 if the session with the router is up."),
+		stuck:        perRouter("session_stuck", "1 if the session is up but the router has stopped reading."),
+		routes:       perRouter("routes", "Routes at the router by state.", "state"),
+		announced:    perRouter("announcements_total", "Announcements queued for sending to the router."),
+		withdrawn:    perRouter("withdrawals_total", "Withdrawals queued for sending to the router."),
+		resets:       perRouter("session_resets_total", "Sessions reset because the router stopped reading."),
+		stuckTotal:   perRouter("session_stuck_total", "Times that the router was found to have stopped reading."),
+		forced:       perRouter("forced_withdrawals_total", "Routes withdrawn before their replacement was sent, because the router's table was full."),
+		phaseWaits:   perRouter("phase_waits_total", "Times that withdrawals waited until their replacements were sent."),
+		phaseSeconds: perRouter("phase_wait_seconds_total", "Seconds that withdrawals waited for their replacements."),
+		unusable: perRouter("unusable_total", "Times that the speaker did not connect to the router "+
+			"because it is misconfigured or quarantined."),
+		engineFailures: perRouter("engine_failures_total", "GoBGP failures that ended a session or prevented it from starting."),
+		refused:        plain("guard_refusals_total", "Routes refused by the speaker's final safety check."),
 		revision:       plain("revision", "Revision of the newest rule set."),
-		reached:        plain("revision_reached", "Newest revision that is sent completely on every session."),
-		lease:          plain("lease_seconds", "Seconds until everything is withdrawn unless the controller renews the rule set."),
-		out:            plain("out", "1 while everything is withdrawn at an operator's request, see tidegate speaker status."),
-		late:           plain("late_seconds", "How long the speaker's work waited for a processor at most; 0 unless that was over a second within the last minute."),
+		reached:        plain("revision_reached", "Newest rule set revision that has been sent completely on every session."),
+		lease:          plain("lease_seconds", "Seconds until all routes are withdrawn unless the controller renews the rule set."),
+		out: plain("out", "1 while an operator has drained the speaker, so that all routes are withdrawn; "+
+			"see tidegate speaker status."),
+		late: plain("late_seconds", "Longest time that the speaker waited for a CPU; "+
+			"0 unless a wait exceeded one second within the last minute."),
 	}
 }
 

@@ -158,7 +158,7 @@ func (s *peer) recordSessionDown(why failure, ceased bool, now time.Time) {
 	s.families = nil
 	s.setLastError(why)
 	s.setState(wanted.SessionConnecting)
-	s.log.Warn("session is down", "why", why.text)
+	s.log.Warn("BGP session is down", "why", why.text)
 }
 
 func (s *peer) setState(state wanted.SessionState) {
@@ -231,7 +231,7 @@ func (s *peer) markUnusable(why string) {
 	s.setLastError(failure{text: why})
 	s.setState(wanted.SessionInvalid)
 	s.counters.unusable++
-	s.log.Error("router is not dialled", "why", why)
+	s.log.Error("not connecting to the router", "why", why)
 }
 
 // proposedHoldTime returns the hold time that our OPEN proposes to the router.
@@ -265,7 +265,7 @@ func (s *peer) checkHandshakeTimeout(now time.Time) {
 	s.setLastError(silenceFailure(&s.assigned.router, a.likelyCause))
 	s.mu.Unlock()
 	if !known {
-		s.log.Warn("the router leaves us without an answer", "why", a.likelyCause)
+		s.log.Warn("router does not respond during the BGP handshake", "why", a.likelyCause)
 	}
 	if now.Sub(a.since) >= s.proposedHoldTime() {
 		s.connectAt = now
@@ -294,23 +294,26 @@ func (s *peer) wasSilentSinceEstablished(ev session.Ended, now time.Time) bool {
 
 func explainMissingOpen(r *wanted.Router) string {
 	if r.TTLSecurity {
-		return "the router accepts the connection, but no OPEN arrives: most likely TTL security is set on our side only, or the router is more than one hop away"
+		return "the router accepts the TCP connection, but no OPEN arrives: " +
+			"most likely TTL security is set only on this node, or the router is more than one hop away"
 	}
-	return "the router accepts the connection, but no OPEN arrives: most likely it wants TTL security that we do not use, or an access list lets only a part through"
+	return "the router accepts the TCP connection, but no OPEN arrives: " +
+		"most likely it requires TTL security, which this node does not use, or an access list drops some of the packets"
 }
 
 func explainMissingKeepalive(r *wanted.Router) string {
-	const begin = "the router sends an OPEN but does not confirm ours: "
+	const begin = "the router sends an OPEN but does not confirm ours with a KEEPALIVE: "
 	if r.TTLSecurity {
-		return begin + "most likely an access list lets only a part through, or the router hangs"
+		return begin + "most likely an access list drops some of the packets, or the router hangs"
 	}
-	return begin + "most likely the router wants TTL security that we do not use (ttl_security), or an access list lets only a part through"
+	return begin + "most likely the router requires TTL security (ttl_security), which this node does not use, " +
+		"or an access list drops some of the packets"
 }
 
 func explainSilentSession(r *wanted.Router) string {
-	const begin = "nothing was received from the router for the hold time, from the start of the session on: "
+	const begin = "the hold timer expired, and nothing was received from the router since the session came up: "
 	if r.TTLSecurity {
-		return begin + "most likely the path to it broke, or the router hangs"
+		return begin + "most likely the network path failed, or the router hangs"
 	}
-	return begin + "most likely the router wants TTL security that we do not use (ttl_security), or the path to it broke"
+	return begin + "most likely the router requires TTL security (ttl_security), which this node does not use, or the network path failed"
 }

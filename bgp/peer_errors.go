@@ -58,10 +58,11 @@ func explainFailedAttempt(ev session.Ended, r *wanted.Router, own *Config) failu
 	case ev.Sent != nil:
 		return localCloseFailure(sentNotificationText(ev.Sent.Codes(), r))
 	case !ev.ClosedSilently():
-		return failure{text: "the router sent another message than a KEEPALIVE after its OPEN"}
+		return failure{text: "the router sent an unexpected message instead of a KEEPALIVE after its OPEN"}
 	default:
 		return failure{text: "the router closed the connection before the session was up; " +
-			"it may not have us as a neighbour or have that shut down, may expect another source address, AS or TTL, or may have a session with our address already"}
+			"check that this node is configured as a neighbour and not shut down, that the source address, " +
+			"AS and TTL match, and that no other session uses this node's address"}
 	}
 }
 
@@ -70,19 +71,22 @@ func explainFailedAttempt(ev session.Ended, r *wanted.Router, own *Config) failu
 func explainDialError(detail string, r *wanted.Router) string {
 	switch {
 	case strings.Contains(detail, "refused"):
-		return fmt.Sprintf("the router refuses connections to TCP port %d: BGP is not running there, or an access list rejects us", portOf(r))
+		return fmt.Sprintf("the router refuses connections to TCP port %d: BGP is not running there, or an access list rejects this node",
+			portOf(r))
 	case strings.Contains(detail, "timeout") && r.Password != "" && r.TTLSecurity:
-		return "no answer from the router: most likely the MD5 passwords differ or TTL security is set on our side only, else it is not reachable"
+		return "no answer from the router: most likely the MD5 passwords differ or TTL security is set only on this node; " +
+			"otherwise the router is not reachable"
 	case strings.Contains(detail, "timeout") && r.Password != "":
-		return "no answer from the router: most likely the MD5 passwords differ, else it is not reachable"
+		return "no answer from the router: most likely the MD5 passwords differ; otherwise the router is not reachable"
 	case strings.Contains(detail, "timeout") && r.TTLSecurity:
-		return "no answer from the router: most likely TTL security is set on our side only or it is more than one hop away, else it is not reachable"
+		return "no answer from the router: most likely TTL security is set only on this node or the router is more than one hop away; " +
+			"otherwise it is not reachable"
 	case strings.Contains(detail, "timeout"):
-		return "no answer from the router: it is not reachable, or it wants an MD5 password or TTL security that we do not use"
+		return "no answer from the router: it is not reachable, or it requires an MD5 password or TTL security that this node does not use"
 	case strings.Contains(detail, "unreachable"), strings.Contains(detail, "no route"):
 		return "there is no route to the router"
 	case strings.Contains(detail, "cannot assign"):
-		return "our configured source address does not exist on this machine"
+		return "the configured source address does not exist on this machine"
 	default:
 		return "cannot connect: " + detail
 	}
@@ -100,13 +104,15 @@ const (
 func sentNotificationText(codes string, r *wanted.Router) string {
 	switch codes {
 	case "2/2":
-		return fmt.Sprintf("wrong AS: the router is not in AS %d as configured; correct asn in its document", r.ASN)
+		return fmt.Sprintf("wrong AS: the router is not in AS %d as configured; correct asn in its Router document", r.ASN)
 	case "2/3":
-		return "wrong router id: the router uses ours, or 0; change its own, or bgp.router_id in the config file"
+		return "wrong router id: the router's id is 0 or the same as this node's; " +
+			"change it on the router, or change bgp.router_id in the config file"
 	case "2/6":
 		return "the router proposes a hold time of 1 or 2 s; set 3 s or more on the router"
 	case "5/1":
-		return "the router answers our OPEN with another message; its log says why: check our address, AS and families on the router"
+		return "the router replied to our OPEN with an unexpected message; " +
+			"see its log, and check this node's address, AS and address families on the router"
 	default:
 		return "notification " + codes + " (RFC 4271 section 4.5)"
 	}
@@ -117,17 +123,20 @@ func sentNotificationText(codes string, r *wanted.Router) string {
 func receivedNotificationText(codes string, r *wanted.Router, own *Config) string {
 	switch codes {
 	case "2/2":
-		return fmt.Sprintf("wrong AS: the router expects another AS number from us; set AS %d for us on the router, or correct bgp.asn in the config file", own.ASN)
+		return fmt.Sprintf("wrong AS: the router expects a different AS number from this node; "+
+			"set AS %d for this neighbour on the router, or correct bgp.asn in the config file", own.ASN)
 	case "2/3":
 		return "wrong router id: both sides use the same one, or it is 0; change bgp.router_id in the config file"
 	case "2/6":
-		return fmt.Sprintf("the router wants a longer hold time than our %s; lower its minimum hold time for us, or raise hold_time in its document", own.holdTimeFor(r))
+		return fmt.Sprintf("the router requires a longer hold time than the proposed %s; "+
+			"lower its minimum hold time for this neighbour, or raise hold_time in its Router document", own.holdTimeFor(r))
 	case "2/7":
-		return fmt.Sprintf("the router lacks a capability that was asked for, most likely %[1]s; activate %[1]s for us on the router, or correct families in its document", capabilityName(r))
+		return fmt.Sprintf("the router lacks a requested capability, most likely %[1]s; "+
+			"activate %[1]s for this neighbour on the router, or correct families in its Router document", capabilityName(r))
 	case "3/0", "3/1", "3/2", "3/3", "3/4", "3/5", "3/6", "3/8", "3/9", "3/10", "3/11":
-		return "an UPDATE was not understood (error " + codes + ")"
+		return "it rejected an UPDATE as malformed (error " + codes + ")"
 	case "4/0":
-		return "nothing was received for the hold time"
+		return "hold timer expired"
 	case "6/1":
 		return "the maximum number of prefixes was reached"
 	case "6/2":
@@ -139,8 +148,10 @@ func receivedNotificationText(codes string, r *wanted.Router, own *Config) strin
 	case "6/5":
 		return "connection rejected; the neighbour may be shut down"
 	case "6/7":
-		return "connection collision: it has another session with our address: an earlier one until its hold time is over, one for other routes, or another node's; " +
-			"give each node a " + sourceAddressConfigKey(r) + " of its own, and other addresses for its other sessions with the router"
+		return "connection collision: the router has another session with this node's address (an earlier one " +
+			"whose hold timer has not expired, one for another kind of route, or another node's); " +
+			"give each node a " + sourceAddressConfigKey(r) + " of its own, and a separate source address for " +
+			"each of its sessions with the router"
 	case "6/8":
 		return "out of resources"
 	default:
@@ -185,16 +196,16 @@ func explainSessionEnd(ev session.Ended, r *wanted.Router, own *Config) failure 
 	case ev.Received != nil:
 		text := routerEndedPrefix + receivedNotificationText(ev.Received.Codes(), r, own)
 		if message := ev.Received.ShutdownCommunication(); message != "" {
-			text += fmt.Sprintf("; its operator says %q", message)
+			text += fmt.Sprintf("; shutdown message: %q", message)
 		}
 		return failure{cause: causeNotification, text: text}
 	case ev.Sent.HoldTimerExpired():
-		return failure{text: "nothing was received from the router for the hold time"}
+		return failure{text: "the hold timer expired: nothing was received from the router"}
 	case ev.Sent != nil:
 		return localCloseFailure(ev.Sent.String())
 	case ev.ClosedSilently():
 		return failure{text: "the connection broke: the router closed it or restarted"}
 	default:
-		return failure{text: "the router sent a message that is not BGP"}
+		return failure{text: "the router sent an invalid BGP message"}
 	}
 }

@@ -252,7 +252,8 @@ func (n *peerWorker) handleEnded(ev session.Ended, now time.Time) {
 	why := explainSessionEnd(ev, &n.assigned.router, &n.cfg)
 	if ev.ClosedSilently() && n.peer.shortSessions > 1 {
 		// Some routers keep only the newest connection from an address.
-		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceAddressConfigKey(&n.assigned.router) + ")"
+		why.text += "; this happens repeatedly, so the router may be rejecting a rule, " +
+			"or another session may be using this node's address (" + sourceAddressConfigKey(&n.assigned.router) + ")"
 	}
 	if n.peer.wasSilentSinceEstablished(ev, now) {
 		why = silenceFailure(&n.assigned.router, explainSilentSession(&n.assigned.router))
@@ -291,7 +292,8 @@ func (n *peerWorker) learnFromSessionEnd(now time.Time) bool {
 	n.mu.Lock()
 	n.rib.needsSelection = changes
 	if blamed && end.suspicious {
-		n.peer.setLastError(failure{text: "the router " + closedSilentlyText + " after new rules, which are tried part by part"})
+		n.peer.setLastError(failure{text: "the router " + closedSilentlyText + " after receiving new rules; " +
+			"they are being retried in smaller groups to find the cause"})
 	}
 	if limitText != "" {
 		n.peer.setLastError(failure{text: limitText})
@@ -314,7 +316,8 @@ func (n *peerWorker) handleEstablished(ev session.Established, now time.Time) {
 	s.upSince = now
 	s.awaitingTurn = &ev
 	if ev.HoldTime == 0 {
-		n.closeSession(localCloseFailure("the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s"), now)
+		n.closeSession(localCloseFailure("the router proposes hold time 0, so it would keep the rules forever if the connection failed: "+
+			"set a hold time for this neighbour on the router, such as 30 s"), now)
 	}
 }
 
@@ -357,7 +360,7 @@ func (n *peerWorker) markUp(ev session.Established, now time.Time) (first []queu
 		n.rib.progress.markQueued(&e.announcement, announceQueued)
 		first[i] = queuedUpdate{&e.announcement, announceQueued}
 	}
-	n.log.Info("session is up", "families", fmt.Sprint(n.peer.families), "loaded", len(n.rib.table))
+	n.log.Info("BGP session is up", "families", fmt.Sprint(n.peer.families), "loaded", len(n.rib.table))
 	n.rib.refreshSelection(now)
 	return first
 }
@@ -390,7 +393,7 @@ func (n *peerWorker) markDown(why failure, ceased bool, now time.Time) {
 
 // resetStuckSession ends a session whose router has stopped reading.
 func (n *peerWorker) resetStuckSession(now time.Time) {
-	const why = "the router stopped reading, so the session was reset"
+	const why = "the router stopped reading BGP messages, so the session was reset"
 	n.mu.Lock()
 	n.counters.resets++
 	n.mu.Unlock()
@@ -427,16 +430,17 @@ func (n *peerWorker) checkSessionProgress(now time.Time) {
 		n.mu.Lock()
 		s.stuck = true
 		n.counters.stuck++
-		n.peer.setLastError(failure{text: "the router has stopped reading"})
+		n.peer.setLastError(failure{text: "the router has stopped reading BGP messages"})
 		n.peer.setState(wanted.SessionStuck)
 		n.mu.Unlock()
-		n.log.Error("router has stopped reading", "octets_waiting", s.acks.last.Pending, "updates_waiting", n.rib.progress.queued.Load(), "reset_in", n.cfg.ResetAfter)
+		n.log.Error("router has stopped reading BGP messages",
+			"octets_waiting", s.acks.last.Pending, "updates_waiting", n.rib.progress.queued.Load(), "reset_in", n.cfg.ResetAfter)
 	case waited < n.cfg.StuckAfter && s.stuck:
 		n.mu.Lock()
 		s.stuck = false
 		n.peer.setState(wanted.SessionEstablished)
 		n.mu.Unlock()
-		n.log.Info("router reads again")
+		n.log.Info("router is reading BGP messages again")
 	}
 }
 

@@ -321,12 +321,13 @@ func (b *planner) checkOrReuseRoute(r *wanted.Route, before []*checkedRoute) *ch
 	s := b.speaker
 	if j.refusal != nil {
 		s.refusalCount.Add(1)
-		s.log.Error("route refused", "key", r.Key.String(), "code", string(j.refusal.code), "why", j.refusal.text)
+		s.log.Error("route refused by the safety check", "key", r.Key.String(), "code", string(j.refusal.code), "why", j.refusal.text)
 		return j
 	}
 	for router, no := range j.refusedAt {
 		s.refusalCount.Add(1)
-		s.log.Error("route refused at a router", "router", router, "key", r.Key.String(), "code", string(no.code), "why", no.text)
+		s.log.Error("route refused for one router by the safety check",
+			"router", router, "key", r.Key.String(), "code", string(no.code), "why", no.text)
 	}
 	return j
 }
@@ -339,7 +340,7 @@ func (s *Speaker) buildGuard(set *wanted.Set) *guard {
 		err = g.verifyRefusesProtected(set.Protected)
 	}
 	if err != nil {
-		s.log.Error("guard cannot be used, every route is refused", "err", err)
+		s.log.Error("cannot set up the safety check; all routes are refused", "err", err)
 		return nil
 	}
 	return g
@@ -356,7 +357,8 @@ func (b *planner) buildPlan(now wanted.Instant) *routePlan {
 	b.deadline = wanted.Instant(1<<63 - 1)
 	if p.withdrawAll {
 		if leaseExpired && len(b.set.Routes) > 0 {
-			b.speaker.log.Error("lease has ended, all routes are withdrawn", "revision", p.revision)
+			b.speaker.log.Error("lease expired because the controller did not renew the rule set; all routes are withdrawn",
+				"revision", p.revision)
 		}
 		return p
 	}

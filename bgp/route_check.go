@@ -60,7 +60,7 @@ func checkRoute(g *guard, r *wanted.Route) (j *checkedRoute) {
 	j = &checkedRoute{route: *r}
 	defer func() {
 		if v := recover(); v != nil {
-			j = &checkedRoute{route: *r, refusal: newRefusal(wanted.RefusedInternal, "the check failed: %v", v)}
+			j = &checkedRoute{route: *r, refusal: newRefusal(wanted.RefusedInternal, "internal error in the safety check: %v", v)}
 		}
 	}()
 	j.refusal = j.encodeAndCheck(g)
@@ -74,31 +74,32 @@ func (j *checkedRoute) encodeAndCheck(g *guard) *refusal {
 	case wanted.RTBH, wanted.Upstream:
 		return j.encodeAndCheckUnicast(g)
 	default:
-		return newRefusal(wanted.RefusedKind, "route is of kind %d", j.route.Kind)
+		return newRefusal(wanted.RefusedKind, "unknown route kind %d", j.route.Kind)
 	}
 }
 
 func (j *checkedRoute) encodeAndCheckFlowSpec(g *guard) *refusal {
 	want := j.route.Rule
 	if !slices.ContainsFunc(want.Actions, hasEffect) {
-		return newRefusal(wanted.RefusedNoAction, "the rule has no action that does something, which means accept; exemption is the absence of a rule")
+		return newRefusal(wanted.RefusedNoAction, "the rule has no effective action, so it would accept traffic; "+
+			"accept rules are never announced")
 	}
 	var err error
 	if j.nlri, err = flowspec.AppendComponents(nil, want.Match); err != nil {
 		return newRefusal(wanted.RefusedEncoding, "%v", err)
 	}
 	if len(j.nlri) == 0 || len(j.nlri) > flowspec.MaxNLRILength {
-		return newRefusal(wanted.RefusedEncoding, "the rule has %d bytes", len(j.nlri))
+		return newRefusal(wanted.RefusedEncoding, "the encoded rule has an invalid length of %d bytes", len(j.nlri))
 	}
 	if key := j.route.Key; len(key) == 0 || key[0] != byte(j.family()) || string(key[1:]) != string(j.nlri) {
-		return newRefusal(wanted.RefusedKey, "key %s is not that of the bytes %x", key, j.nlri)
+		return newRefusal(wanted.RefusedKey, "route key %s does not match the encoded NLRI %x", key, j.nlri)
 	}
 	wire, err := flowspec.DecodeComponents(j.family(), j.nlri)
 	if err != nil {
-		return newRefusal(wanted.RefusedRoundTrip, "the bytes do not decode: %v", err)
+		return newRefusal(wanted.RefusedRoundTrip, "cannot decode the encoded NLRI: %v", err)
 	}
 	if !wire.Equal(want.Match) {
-		return newRefusal(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
+		return newRefusal(wanted.RefusedRoundTrip, "the encoded NLRI decodes to a different match, %q", wire)
 	}
 	if err := flowspec.CheckSafe(wire); err != nil {
 		return newRefusal(wanted.RefusedUnsafe, "%v", err)
@@ -134,11 +135,11 @@ func (j *checkedRoute) encodeActions(rule flowspec.Rule) *refusal {
 		}
 		got, err := decodeActionCommunity(a.Attribute(), b)
 		if err != nil {
-			return newRefusal(wanted.RefusedRoundTrip, "action %s does not decode from %x: %v", a, b, err)
+			return newRefusal(wanted.RefusedRoundTrip, "cannot decode action %s from its encoding %x: %v", a, b, err)
 		}
 		// The informational ASN has only two octets on the wire (RFC 8955 section 7.1).
 		if a.ASN &= 0xffff; got != a {
-			return newRefusal(wanted.RefusedRoundTrip, "action %s decodes as %s", a, got)
+			return newRefusal(wanted.RefusedRoundTrip, "the encoding of action %s decodes to a different action, %s", a, got)
 		}
 		if a.Attribute() == flowspec.AttrIPv6ExtendedCommunities {
 			twenty = append(twenty, b...)
@@ -171,7 +172,7 @@ func decodeActionCommunity(attribute uint8, b []byte) (flowspec.Action, error) {
 }
 
 // errNotAnAction is wrapped by the errors for extended communities that are not FlowSpec actions.
-var errNotAnAction = errors.New("not the extended community of an action")
+var errNotAnAction = errors.New("extended community is not a FlowSpec action")
 
 // reuseFor applies the earlier check result j to r. It returns j itself if the route is unchanged,
 // an updated copy if only fields that do not affect the checks differ, and nil if r must be checked
@@ -219,9 +220,9 @@ func validateRouters(routers []wanted.Router) error {
 		case r.Name == "":
 			return fmt.Errorf("cannot use router %d: no name: %w", i, ErrInvalidSet)
 		case names[r.Name]:
-			return fmt.Errorf("cannot use router %q: it stands twice: %w", r.Name, ErrInvalidSet)
+			return fmt.Errorf("cannot use router %q: duplicate name: %w", r.Name, ErrInvalidSet)
 		case ends[end]:
-			return fmt.Errorf("cannot use router %q: another one has the address %q: %w", r.Name, end, ErrInvalidSet)
+			return fmt.Errorf("cannot use router %q: another router has the address %q: %w", r.Name, end, ErrInvalidSet)
 		}
 		if err := validateRouter(r); err != nil {
 			return err
@@ -234,17 +235,17 @@ func validateRouters(routers []wanted.Router) error {
 func validateRouter(r *wanted.Router) error {
 	switch {
 	case !r.Address.IsValid() || r.Address.IsUnspecified() || r.Address.Is4In6():
-		return fmt.Errorf("cannot use router %q: address %q: %w", r.Name, r.Address, ErrInvalidSet)
+		return fmt.Errorf("cannot use router %q: invalid address %q: %w", r.Name, r.Address, ErrInvalidSet)
 	case r.ASN == 0:
 		return fmt.Errorf("cannot use router %q: ASN is 0: %w", r.Name, ErrInvalidSet)
 	case r.Carries != wanted.FlowSpec && r.Carries != wanted.RTBH && r.Carries != wanted.Upstream:
-		return fmt.Errorf("cannot use router %q: it carries kind %d: %w", r.Name, r.Carries, ErrInvalidSet)
+		return fmt.Errorf("cannot use router %q: unknown route kind %d: %w", r.Name, r.Carries, ErrInvalidSet)
 	case r.TTLSecurity && r.Multihop > 1:
-		return fmt.Errorf("cannot use router %q: both TTL security and multihop: %w", r.Name, ErrInvalidSet)
+		return fmt.Errorf("cannot use router %q: TTL security and multihop cannot be combined: %w", r.Name, ErrInvalidSet)
 	case r.HoldTime != 0 && isInvalidHoldTime(r.HoldTime):
-		return fmt.Errorf("cannot use router %q: hold time %s: %w", r.Name, r.HoldTime, ErrInvalidSet)
+		return fmt.Errorf("cannot use router %q: invalid hold time %s: %w", r.Name, r.HoldTime, ErrInvalidSet)
 	case r.MaxRoutes < 0 || r.RulesPerSecond < 0:
-		return fmt.Errorf("cannot use router %q: a negative limit: %w", r.Name, ErrInvalidSet)
+		return fmt.Errorf("cannot use router %q: its route limit or rate limit is negative: %w", r.Name, ErrInvalidSet)
 	}
 	return validateDiscardNextHops(r)
 }

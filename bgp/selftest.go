@@ -53,7 +53,8 @@ func selfTestGuard(check guardCheckFunc) error {
 		wronglyPassed := got == "" && acts
 		wronglyRefused := refusedAsProtected && !acts
 		if wronglyPassed || wronglyRefused {
-			return fmt.Errorf("cannot trust guard on %q: it says %q, and that it acts on protected space is %t: %w", c.match, got, acts, ErrGuardToothless)
+			return fmt.Errorf("inconsistent result for %q: refusal code %q, but matches protected addresses = %t: %w",
+				c.match, got, acts, ErrGuardToothless)
 		}
 	}
 	return nil
@@ -79,7 +80,8 @@ func (c guardCase) verify(check guardCheckFunc, req *upstreamRequest) (got wante
 		got = r.code
 	}
 	if got != c.want {
-		err = fmt.Errorf("cannot trust guard on %q of kind %d: it says %q instead of %q: %w", c.match, c.kind, got, c.want, ErrGuardToothless)
+		err = fmt.Errorf("wrong result for %q of route kind %d: refusal code %q, want %q: %w",
+			c.match, c.kind, got, c.want, ErrGuardToothless)
 	}
 	return got, err
 }

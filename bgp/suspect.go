@@ -85,7 +85,8 @@ func (s *suspectRules) addWithheld(out map[flowspec.Key]*refusal) {
 	for k, why := range s.quarantined {
 		out[k] = quarantineRefusal(why)
 	}
-	waits := newRefusal(wanted.RefusedSuspected, "held back: the router ended the session after this rule or others (%s), which are tried part by part", s.lastReason.text)
+	waits := newRefusal(wanted.RefusedSuspected, "held back: the router ended the session after receiving this "+
+		"rule and possibly others (%s); they are being retried in smaller groups to find the cause", s.lastReason.text)
 	for _, part := range s.queue {
 		for _, k := range part {
 			out[k] = waits
@@ -94,7 +95,7 @@ func (s *suspectRules) addWithheld(out map[flowspec.Key]*refusal) {
 }
 
 func quarantineRefusal(why string) *refusal {
-	return newRefusal(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after this rule (%s)", why)
+	return newRefusal(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after receiving this rule (%s)", why)
 }
 
 // forget removes the given keys from the trial, the queue and the quarantine.
@@ -281,7 +282,7 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 	}
 	if !rejected && len(keys) == 0 {
 		if s.releaseIfUnrelated() {
-			rib.log.Warn("the router also closes the session without the suspect rules, which are announced again")
+			rib.log.Warn("router also closes the session without the suspect rules; announcing them again")
 		}
 		if !rib.peer.sendRecordsStale { // Stale records mean that this session has sent nothing.
 			s.acceptedUntil = end.at - wanted.Instant(rib.cfg.provenAfter)
@@ -311,9 +312,11 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 		s.forgetProofs(rib)
 	}
 	if is {
-		rib.log.Error("the router ended the session after a rule, which is quarantined at this router", "rule", banned.String(), "why", why.text)
+		rib.log.Error("rule quarantined at this router, which ended the session after receiving it",
+			"rule", banned.String(), "why", why.text)
 	} else if len(keys) > 0 {
-		rib.log.Warn("the router ended the session after some rules, which are held back and tried part by part", "rules", len(keys), "why", why.text)
+		rib.log.Warn("router ended the session after receiving rules; holding them back and retrying them in smaller groups",
+			"rules", len(keys), "why", why.text)
 	}
 	return len(keys) > 0
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // errUnicast is wrapped by the errors from encoding and decoding unicast NLRI.
-var errUnicast = errors.New("not the NLRI of a unicast route")
+var errUnicast = errors.New("invalid unicast NLRI")
 
 // appendUnicast appends the unicast NLRI for prefix p to dst (RFC 4271 section 4.3, and RFC 4760
 // section 5 for MP_REACH_NLRI).
@@ -51,14 +51,14 @@ func decodeUnicast(f flowspec.Family, b []byte) (netip.Prefix, error) {
 func (j *checkedRoute) encodeAndCheckUnicast(g *guard) *refusal {
 	want := j.route.Rule
 	if len(want.Actions) > 0 {
-		return newRefusal(wanted.RefusedEncoding, "a blackhole route discards, and has no room for the action %s", want.Actions[0])
+		return newRefusal(wanted.RefusedEncoding, "a blackhole route always discards, and cannot have the action %s", want.Actions[0])
 	}
 	dst, no := singleDestination(want.Match)
 	if no != nil {
 		return no
 	}
 	if len(want.Match.Components) > 1 {
-		return newRefusal(wanted.RefusedEncoding, "a blackhole route has a destination and no room for another condition, as in %q", want.Match)
+		return newRefusal(wanted.RefusedEncoding, "a blackhole route matches only a destination, but %q has other conditions", want.Match)
 	}
 	var err error
 	if j.nlri, err = appendUnicast(nil, dst); err != nil {
@@ -69,14 +69,14 @@ func (j *checkedRoute) encodeAndCheckUnicast(g *guard) *refusal {
 		mark = 0xff
 	}
 	if own := string([]byte{byte(j.family()), mark}) + string(j.nlri); string(j.route.Key) != own {
-		return newRefusal(wanted.RefusedKey, "key %s is not that of the bytes %x", j.route.Key, j.nlri)
+		return newRefusal(wanted.RefusedKey, "route key %s does not match the encoded NLRI %x", j.route.Key, j.nlri)
 	}
 	wire, err := decodeUnicast(j.family(), j.nlri)
 	if err != nil {
-		return newRefusal(wanted.RefusedRoundTrip, "the bytes do not decode: %v", err)
+		return newRefusal(wanted.RefusedRoundTrip, "cannot decode the encoded NLRI: %v", err)
 	}
 	if wire != dst {
-		return newRefusal(wanted.RefusedRoundTrip, "the bytes decode to %q", wire)
+		return newRefusal(wanted.RefusedRoundTrip, "the encoded NLRI decodes to a different prefix, %q", wire)
 	}
 	j.dst = wire
 	if j.route.Kind == wanted.Upstream {
@@ -116,7 +116,7 @@ func validateDiscardNextHops(r *wanted.Router) error {
 		localScope := a.Zone() != "" || a.IsLoopback() || a.IsLinkLocalUnicast()
 		notUnicast := a.IsUnspecified() || a.IsMulticast()
 		if wrongFamily || localScope || notUnicast {
-			return fmt.Errorf("cannot use router %q: discard next hop %q: %w", r.Name, a, ErrInvalidSet)
+			return fmt.Errorf("cannot use router %q: invalid discard next hop %q: %w", r.Name, a, ErrInvalidSet)
 		}
 	}
 	return nil
@@ -131,9 +131,9 @@ func unusableReason(r *wanted.Router) string {
 	case len(r.Families()) > 0:
 		return ""
 	case r.Carries != wanted.FlowSpec && (r.IPv4 || r.IPv6):
-		return "the router has no discard next hop for blackhole routes of its families"
+		return "the router has no discard next hop for any of its address families, which blackhole routes require"
 	default:
-		return "the router has neither IPv4 nor IPv6"
+		return "neither IPv4 nor IPv6 is enabled for the router"
 	}
 }
 
@@ -149,7 +149,8 @@ func refusalForRouter(r *wanted.Router, j *checkedRoute) *refusal {
 		return newRefusal(wanted.RefusedNoNextHop, "router %q has no discard next hop for %s", r.Name, j.dst)
 	case j.route.Kind == wanted.Upstream && r.Group != r.Name:
 		// The router would receive a route that was checked for a different router.
-		return newRefusal(wanted.RefusedUpstream, "router %q carries routes for upstreams, and its group is %q instead of its own name; leave group out of its document", r.Name, r.Group)
+		return newRefusal(wanted.RefusedUpstream, "router %q carries upstream routes, so its group must be its own name, not %q; "+
+			"remove group from its Router document", r.Name, r.Group)
 	}
 	return nil
 }
@@ -180,7 +181,7 @@ func (j *checkedRoute) checkUpstreamRouters(g *guard) *refusal {
 		j.tags = serviceTags(g.upstreams, j.route.Upstreams)
 	}
 	if len(j.tags) > session.MaxTags {
-		return newRefusal(wanted.RefusedEncoding, "the route has %d tags, and an UPDATE takes %d", len(j.tags), session.MaxTags)
+		return newRefusal(wanted.RefusedEncoding, "the route has %d tags, but at most %d fit in an UPDATE", len(j.tags), session.MaxTags)
 	}
 	var last *refusal
 	allowed := false

@@ -77,13 +77,13 @@ func Parse(text string) (Community, error) {
 		want = 3
 	}
 	if len(words) != want {
-		return bad("is no community")
+		return bad("is not a valid BGP community")
 	}
 	var numbers [3]uint32
 	for i, w := range words {
 		n, err := strconv.ParseUint(w, 10, 32)
 		if err != nil {
-			return bad(fmt.Sprintf("is no community: %q is not a number of at most 32 bits", w))
+			return bad(fmt.Sprintf("is not a valid BGP community: %q is not a number of at most 32 bits", w))
 		}
 		numbers[i] = uint32(n)
 	}
@@ -94,7 +94,7 @@ func Parse(text string) (Community, error) {
 	case c.Form == Standard && (c.ASN > most || c.Local[0] > most):
 		return bad("does not fit into a standard community, which has two numbers of at most 65535")
 	case extended && c.ASN > most && c.Local[0] > most:
-		return bad("does not fit into an extended community: one of its numbers is at most 65535")
+		return bad("does not fit into an extended community: one of its numbers must be at most 65535")
 	}
 	return c, nil
 }

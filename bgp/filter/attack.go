@@ -102,7 +102,7 @@ func (a *Attack) entries() ([]entry, []string) {
 			if one.fragments {
 				fragments = append(fragments, entry{counter: "fragments", note: "Fragments of the attack.", match: one})
 			} else {
-				others = append(others, entry{counter: "attack", note: "The attack.", match: one})
+				others = append(others, entry{counter: "attack", note: "Attack traffic.", match: one})
 			}
 		}
 	}
@@ -129,7 +129,7 @@ func essentialEntries(ipv6 bool) []entry {
 		permit("bgp", "BGP.", match{protocol: "tcp", sourcePort: 179}),
 		permit("bfd", "BFD.", match{protocol: "udp", port: portRange{3784, 3785}}), // RFC 5881
 		permit("bfd", "BFD.", match{protocol: "udp", port: portRange{4784, 4784}}), // RFC 5883
-		permit("icmp", "Errors, and neighbour discovery.", match{protocol: "icmp", icmp: icmp}),
+		permit("icmp", "ICMP errors and neighbour discovery.", match{protocol: "icmp", icmp: icmp}),
 	}
 }
 
@@ -238,7 +238,7 @@ func (p *filterWriter) writeAttackHeader(source string, apply, read, remove func
 		}
 	}
 	p.writeComment("tidegate: filter against an attack on %s. It DISCARDS the attack's packets, and passes all others.", strings.Join(targets, ", "))
-	p.writeComment("BGP, BFD and ICMP errors pass from any source, and so does a flood that imitates them.")
+	p.writeComment("BGP, BFD and ICMP errors are permitted from any source, so a flood that imitates them also passes.")
 	for _, c := range p.Checked {
 		p.writeComment("%s", c)
 	}

@@ -6,7 +6,7 @@ import "github.com/tidegate/tidegate/bgp/flowspec"
 // against published configurations, and against the access lists that Arista's Ansible collection
 // and configuration generator produce.
 func (p *filterWriter) writeEOS() {
-	p.writeHeader("After Arista AVD, eos_cli_config_gen: ip_access_lists, ipv6_access_lists; arista.eos.eos_acls."+untestedNotice,
+	p.writeHeader("Based on Arista AVD, eos_cli_config_gen: ip_access_lists, ipv6_access_lists; arista.eos.eos_acls."+untestedNotice,
 		func() {
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("interface IFACE\n   %s access-group %s in", ipKeyword(f), name)
@@ -19,7 +19,8 @@ func (p *filterWriter) writeEOS() {
 			})
 		},
 		func() {
-			p.writeComment("If you copied entries into your own list, delete only those. Where the interface has this list itself:")
+			p.writeComment("If you copied entries into your own list, delete only those. " +
+				"If this list is applied directly to the interface:")
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("interface IFACE\n   no %s access-group %s in\nno %[1]s access-list %[2]s", ipKeyword(f), name)
 			})

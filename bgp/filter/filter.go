@@ -176,10 +176,12 @@ func (p *filterWriter) entriesFor(f flowspec.Family, b Block) []entry {
 		})
 	}
 	out = append(out,
-		entry{"icmp-errors", "Errors: unreachable, too big, time exceeded, parameter problem.", true, match{protocol: "icmp", icmp: errors}},
-		entry{"ping", "Ping, and answers to it.", true, match{protocol: "icmp", icmp: echo}},
+		entry{"icmp-errors", "ICMP errors: unreachable, too big, time exceeded, parameter problem.",
+			true, match{protocol: "icmp", icmp: errors}},
+		entry{"ping", "Ping requests and replies.", true, match{protocol: "icmp", icmp: echo}},
 		entry{"traceroute", "Traceroute to a link.", true, match{protocol: "udp", port: portRange{33434, 33534}}},
-		entry{"unexplained-tcp", "TCP connections that are open: somebody uses a link address.", false, match{protocol: "tcp", established: true}},
+		entry{"unexplained-tcp", "Established TCP connections: a link address is in use.",
+			false, match{protocol: "tcp", established: true}},
 		entry{"scans", "Attempts to open a TCP connection, nearly all of them scans.", false, match{protocol: "tcp"}},
 	)
 	for _, port := range []uint16{443, 1194, 4500, 51820} {
@@ -244,20 +246,23 @@ func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 	}
 	if p.denying {
 		p.writeComment("A denying filter DISCARDS all traffic from outside to its links, except BGP and BFD of known neighbours, ICMP and traceroute.")
-		p.writeComment("Who still uses a link address for anything else is cut off from the outside. So is a customer's router that gets time (NTP) or names (DNS) " +
-			"from servers outside: tell customers of yours first.")
+		p.writeComment("Any other service on a link address becomes unreachable from outside. " +
+			"A customer's router also loses access to external NTP and DNS " +
+			"servers: notify your customers first.")
 	} else {
-		p.writeComment("It discards nothing. It counts what is sent to these links from outside: what a link needs, by kind, and the rest as unexplained.")
+		p.writeComment("This filter discards nothing. It counts traffic from outside to these links: " +
+			"required traffic by type, and the rest as unexplained.")
 	}
 	for _, c := range p.Checked {
 		p.writeComment("Checked: %s", c)
 	}
 	if len(p.Neighbours) == 0 {
-		p.writeComment("No BGP neighbour is known. If a transit provider or peer speaks BGP with an address in the block, print this again with --neighbour ADDRESS.")
+		p.writeComment("No BGP neighbour is known. If a transit provider or peer has a BGP session with an address in the block, " +
+			"generate this filter again with --neighbour ADDRESS.")
 	}
 	p.writeComment("")
 	p.writeComment("%s", source)
-	p.writeComment("WHERE: inbound, on each interface to transit providers and peers. Not on those to customers or to the core.")
+	p.writeComment("WHERE: inbound, on each interface to transit providers and peers. Do not apply it to customer or core interfaces.")
 	apply()
 	if !p.All {
 		p.writeComment("For several blocks, print one filter: tidegate links filter --all")
@@ -265,11 +270,12 @@ func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 	p.writeComment("COUNTERS:")
 	read()
 	p.writeComment("Ping a link from outside: if the ping counter stays at 0, traffic does not reach this filter.")
-	p.writeComment("Scans and backscatter reach every address. A counter shows use if it is an unexplained one that grows steadily, " +
-		"or if udp-other grows faster than scans. Which links are in use: tidegate links list --block BLOCK")
+	p.writeComment("Scans and backscatter reach every address. " +
+		"Link addresses are in use if one of the unexplained counters grows steadily, " +
+		"or if udp-other grows faster than scans. To list the links in use: tidegate links list --block BLOCK")
 	p.writeComment("TO REMOVE IT:")
 	remove()
-	p.writeComment("After applying it, record it; after removing it, use --record none:")
+	p.writeComment("After applying the filter, record that with this command. After removing it, use --record none:")
 	for _, b := range p.orderedBlocks {
 		p.writeCommentedCommands("tidegate links filter %s --record %s --reason TEXT", b.Name, b.kind())
 	}
@@ -285,7 +291,7 @@ func (b Block) kind() string {
 
 // untestedNotice is appended to the cited sources of each format that has not been tested on a
 // router.
-const untestedNotice = " UNTESTED: not loaded into a router by us."
+const untestedNotice = " UNTESTED: this output has not been tested on a router."
 
 // families returns the address families that the blocks use. The filter for all blocks always has
 // both, so that it replaces every earlier list.

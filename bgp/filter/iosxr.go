@@ -10,13 +10,14 @@ import (
 // checked against the documents that the output cites, and against the YANG modules of IOS XR
 // 24.1.1.
 func (p *filterWriter) writeIOSXR() {
-	p.writeHeader("After Cisco, ASR 9000 IP Addresses and Services Command Reference: Access List Commands."+untestedNotice,
+	p.writeHeader("Based on Cisco, ASR 9000 IP Addresses and Services Command Reference: Access List Commands."+untestedNotice,
 		func() {
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("interface IFACE\n %s access-group %s ingress hardware-count interface-statistics", familyKeyword(f), name)
 			})
 			p.writeMergeAdvice()
-			p.writeComment("NCS 5500 counts what is permitted only after \"hw-module profile stats acl-permit\" and a reload of the line cards.")
+			p.writeComment("NCS 5500 counts permitted packets only after \"hw-module profile stats acl-permit\" " +
+				"and a reload of the line cards.")
 		},
 		func() {
 			p.forEachFamily(func(f flowspec.Family, name string) {
@@ -24,7 +25,8 @@ func (p *filterWriter) writeIOSXR() {
 			})
 		},
 		func() {
-			p.writeComment("If you copied entries into your own list, delete only those. Where the interface has this list itself:")
+			p.writeComment("If you copied entries into your own list, delete only those. " +
+				"If this list is applied directly to the interface:")
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("interface IFACE\n no %s access-group %s ingress\nno %[1]s access-list %[2]s", familyKeyword(f), name)
 			})
@@ -41,7 +43,7 @@ func (p *filterWriter) writeIOSXR() {
 // warnNoRateLimit warns, in a denying filter, that the access lists of os cannot limit rates.
 func (p *filterWriter) warnNoRateLimit(os string) {
 	if p.denying {
-		p.writeComment("%s limits no rate in an access list: floods of ICMP, or of UDP to the ports of traceroute, still pass.", os)
+		p.writeComment("%s access lists cannot rate-limit: ICMP floods and UDP floods to the traceroute ports still pass.", os)
 	}
 }
 
@@ -53,8 +55,10 @@ func (p *filterWriter) firstSequenceNumber() int { return (p.slot() + 1) * numbe
 // writeMergeAdvice explains how to merge the filter into an existing access list, for routers whose
 // interfaces accept only one list per family.
 func (p *filterWriter) writeMergeAdvice() {
-	p.writeComment("WARNING: that replaces the inbound list of the interface. If it has one, copy these entries into yours instead, without the last two. "+
-		"They use sequence numbers %d to %d: first delete the entries of an earlier print, and renumber your final permit so that it follows them.",
+	p.writeComment("WARNING: this replaces the interface's inbound access list. "+
+		"If it already has one, copy all but the last two of these entries into that list instead. "+
+		"They use sequence numbers %d to %d: "+
+		"first delete any entries from earlier output, and renumber your final permit so that it follows them.",
 		p.firstSequenceNumber(), p.firstSequenceNumber()+numbersPerSlot-1)
 }
 
@@ -70,7 +74,7 @@ func (p *filterWriter) writeAccessList(f flowspec.Family, ip, indent string) {
 		line("remark Block %s, %s.", b.Name, b.kind())
 		p.writeBlockEntries(f, b, ip, line)
 	}
-	line("remark Everything that is not for these links.")
+	line("remark All traffic to other destinations.")
 	line("permit %s any any", ip)
 }
 

@@ -10,20 +10,22 @@ import (
 // writeJunos writes the filter as Junos set commands. The syntax was checked against the documents
 // that the output cites, and against the YANG modules of Junos 23.4R1.
 func (p *filterWriter) writeJunos() {
-	p.writeHeader("After Juniper, Routing Policies, Firewall Filters, and Traffic Policers User Guide: match conditions for IPv4 and for IPv6 traffic."+untestedNotice,
+	p.writeHeader("Based on Juniper, Routing Policies, Firewall Filters, and Traffic Policers User Guide: "+
+		"match conditions for IPv4 and for IPv6 traffic."+untestedNotice,
 		func() {
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("set interfaces IFACE unit UNIT family %s filter input %s", junosFamily(f), name)
 			})
-			p.writeComment("WARNING: that replaces the input filter of the interface. If it has one, nest this filter in yours instead, just before the term " +
-				"that accepts the rest. It accepts all other traffic, so nest only one.")
+			p.writeComment("WARNING: this replaces the interface's input filter. " +
+				"If it already has one, nest this filter in yours instead, just before the term " +
+				"that accepts the rest. This filter accepts all other traffic, so nest only one such filter.")
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("set firewall family %s filter YOURS term %s filter %[2]s\ninsert firewall family %[1]s filter YOURS term %[2]s before term LAST", junosFamily(f), name)
 			})
 		},
 		func() {
 			p.forEachFamily(func(_ flowspec.Family, name string) { p.writeCommentedCommands("show firewall filter %s", name) })
-			p.writeComment("If it is nested, show your own filter.")
+			p.writeComment("If this filter is nested, show your own filter instead.")
 		},
 		func() {
 			p.writeComment("Find the interfaces and the terms of your own filters that refer to it, and delete only those statements:")
@@ -41,7 +43,7 @@ func (p *filterWriter) writeJunos() {
 		})
 	p.writeComment(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit". The first time, there is nothing to delete.`)
 	if p.denying {
-		p.writeComment("ICMP and traceroute have %dMbps for each term and line card.", limitMbps)
+		p.writeComment("ICMP and traceroute are limited to %dMbps per term and line card.", limitMbps)
 		p.line("set firewall policer %s if-exceeding bandwidth-limit %dm burst-size-limit 625k", p.baseName(), limitMbps)
 		p.line("set firewall policer %s then discard", p.baseName())
 	}
@@ -61,7 +63,7 @@ func (p *filterWriter) writeJunos() {
 				p.writeJunosTerm(f, b, e, numbers[e.counter])
 			}
 		}
-		p.writeComment("Everything that is not for these links.")
+		p.writeComment("All traffic to other destinations.")
 		p.line("set firewall family %s filter %s term others then accept", junosFamily(f), name)
 	})
 }

@@ -14,14 +14,14 @@ func (p *filterWriter) writeNFTables() {
 	p.writeHeader("For nft 1.0 or newer.",
 		func() {
 			if p.attackEntries != nil {
-				p.writeComment("First write their names in place of IFACE below: otherwise the filter loads, and matches nothing.")
+				p.writeComment("First replace IFACE below with the interface names. Otherwise the filter loads but matches nothing.")
 			}
 			p.writeCommentedCommands("nft -c -f FILE && nft -f FILE")
 		},
 		func() { p.writeCommentedCommands("nft list %s", table) },
 		func() { p.writeCommentedCommands("nft delete %s", table) })
 	if p.denying {
-		p.writeComment("ICMP and traceroute have %dMbps for each rule.", limitMbps)
+		p.writeComment("ICMP and traceroute are limited to %dMbps per rule.", limitMbps)
 	}
 	p.line("%s\ndelete %[1]s\n%[1]s {", table)
 	p.line("\tset outside {\n\t\ttype ifname\n\t\telements = { \"%s\" }\n\t}", strings.Join(p.Outside, `", "`))

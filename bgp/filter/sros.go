@@ -14,13 +14,14 @@ const srosOffset, srosRange = 300_000, 1000
 // documents that the output cites, and against the YANG modules of SR OS 23.10.
 func (p *filterWriter) writeSROS() {
 	offset := srosOffset + p.slot()*srosRange
-	p.writeHeader("After Nokia, 7750 SR 24.3 Router Configuration Guide: Filter policies."+untestedNotice,
+	p.writeHeader("Based on Nokia, 7750 SR 24.3 Router Configuration Guide: Filter policies."+untestedNotice,
 		func() {
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands(`/configure router "Base" interface "IFACE" ingress filter %s "%s"`, ipKeyword(f), name)
 			})
-			p.writeComment("WARNING: that replaces the ingress filter of the interface. If it has one, such as that of FlowSpec rules, embed this one instead. " +
-				"An entry of yours that accepts the rest must have a higher number than the embedded ones.")
+			p.writeComment("WARNING: this replaces the interface's ingress filter. " +
+				"If it already has one, for example for FlowSpec rules, embed this filter in it instead. " +
+				"Your own entry that accepts the remaining traffic must have a higher number than the embedded entries.")
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands("/configure filter %s-filter \"%s\" scope embedded\n/configure filter %[1]s-filter \"YOURS\" embed filter \"%[2]s\" offset %d",
 					ipKeyword(f), name, offset)
@@ -32,7 +33,8 @@ func (p *filterWriter) writeSROS() {
 			})
 		},
 		func() {
-			p.writeComment("Detach it only from interfaces whose ingress filter has this name. The first line is for a filter of yours that embeds it.")
+			p.writeComment("Detach it only from interfaces whose ingress filter has this name. " +
+				"The first line is needed only if your own filter embeds this one.")
 			p.forEachFamily(func(f flowspec.Family, name string) {
 				p.writeCommentedCommands(`delete /configure filter %s-filter "YOURS" embed filter "%s" offset %d`, ipKeyword(f), name, offset)
 				p.writeCommentedCommands(`delete /configure filter %s-filter "%s"`, ipKeyword(f), name)
@@ -43,7 +45,7 @@ func (p *filterWriter) writeSROS() {
 		})
 	p.writeComment(`In MD-CLI: "edit-config exclusive", paste, "compare", "validate", "commit". The first time, there is nothing to delete.`)
 	if p.denying {
-		p.writeComment("ICMP and traceroute have %dMbps for each entry and line card.", limitMbps)
+		p.writeComment("ICMP and traceroute are limited to %dMbps per entry and line card.", limitMbps)
 	}
 	p.forEachFamily(func(f flowspec.Family, name string) {
 		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), name)

@@ -129,13 +129,13 @@ func (a Action) Validate() error {
 		rest.Copy = false
 		err = validateNextHop(a.Address)
 	default:
-		return refuse(ErrAction, "cannot use action of type %d: there is none", a.Type)
+		return refuse(ErrAction, "cannot use action of type %d: unknown type", a.Type)
 	}
 	if err != nil {
 		return err
 	}
 	if field := rest.firstNonZeroField(); field != "" {
-		return refuse(ErrAction, "cannot use %s: field %s is of another type of action", a.Type, field).advise("leave %s zero", field)
+		return refuse(ErrAction, "cannot use %s: field %s belongs to another action type", a.Type, field).advise("leave %s zero", field)
 	}
 	return nil
 }
@@ -169,13 +169,14 @@ func validateNextHop(a netip.Addr) error {
 	const errPrefix = "cannot use redirect-to-ip: field Address: "
 	switch {
 	case !a.IsValid():
-		return refuse(ErrValue, errPrefix+"there is none").advise("set the address that packets are forwarded to")
+		return refuse(ErrValue, errPrefix+"no address is set").advise("set the address that packets are forwarded to")
 	case a.Zone() != "":
-		return refuse(ErrValue, errPrefix+"%q has a zone, which no community carries", a).advise("write a global address")
+		return refuse(ErrValue, errPrefix+"%q has a zone, which a BGP community cannot carry", a).advise("write a global address")
 	case a.Is4In6():
-		return refuse(ErrValue, errPrefix+"%q is IPv4 in IPv6 form", a).advise("write %s", a.Unmap())
+		return refuse(ErrValue, errPrefix+"%q is an IPv4-mapped IPv6 address", a).advise("write %s", a.Unmap())
 	case !a.IsGlobalUnicast(): // includes private addresses
-		return refuse(ErrValue, errPrefix+"%q is no unicast address that packets can be forwarded to", a).advise("write a global address")
+		return refuse(ErrValue, errPrefix+"%q is not a unicast address that packets can be forwarded to",
+			a).advise("write a global address")
 	}
 	return nil
 }
@@ -188,25 +189,26 @@ func (t RouteTarget) Validate() error {
 	switch t.Form {
 	case RTFormAS2, RTFormAS4:
 		if t.Address != (netip.Addr{}) {
-			return refuse(ErrValue, errPrefix+"Address: %q beside an AS", t.Address).advise("leave one of the two zero")
+			return refuse(ErrValue, errPrefix+"Address: %q cannot be combined with an AS number",
+				t.Address).advise("leave one of the two zero")
 		}
 		if t.Form == RTFormAS2 && t.ASN > math.MaxUint16 {
-			return refuse(ErrValue, errPrefix+"ASN: %d has more than two octets", t.ASN).advise("use the form of a four-octet AS")
+			return refuse(ErrValue, errPrefix+"ASN: %d does not fit in two octets", t.ASN).advise("use the form of a four-octet AS")
 		}
 	case RTFormIPv4, RTFormIPv6:
 		if t.ASN != 0 {
-			return refuse(ErrValue, errPrefix+"ASN: %d beside an address", t.ASN).advise("leave one of the two zero")
+			return refuse(ErrValue, errPrefix+"ASN: %d cannot be combined with an address", t.ASN).advise("leave one of the two zero")
 		}
 		badIPv4 := t.Form == RTFormIPv4 && !t.Address.Is4()
 		badIPv6 := t.Form == RTFormIPv6 && (!t.Address.Is6() || t.Address.Zone() != "")
 		if badIPv4 || badIPv6 {
-			return refuse(ErrValue, errPrefix+"Address: %q is not of the family of the form", t.Address)
+			return refuse(ErrValue, errPrefix+"Address: %q has the wrong address family for this form", t.Address)
 		}
 	default:
-		return refuse(ErrValue, errPrefix+"Form: there is no form %d", t.Form)
+		return refuse(ErrValue, errPrefix+"Form: unknown form %d", t.Form)
 	}
 	if t.Form != RTFormAS2 && t.Local > math.MaxUint16 {
-		return refuse(ErrValue, errPrefix+"Local: %d is above %d, all that this form carries", t.Local, math.MaxUint16)
+		return refuse(ErrValue, errPrefix+"Local: %d is above %d, the maximum for this form", t.Local, math.MaxUint16)
 	}
 	return nil
 }
@@ -280,13 +282,15 @@ func checkInterference(a, b Action) error {
 	}
 	switch {
 	case a.Type == TrafficAction && b.Type == TrafficAction:
-		return refuse(ErrInterfering, "two traffic-actions in one rule").advise("write sample continue as one")
+		return refuse(ErrInterfering, "two traffic-actions in one rule").advise("write sample continue as one action, without a comma")
 	case a.Type == b.Type, a.Type == TrafficRateBytes && b.Type == TrafficRatePackets, a.Type == RTRedirect && b.Type == RedirectToIP:
-		return refuse(ErrInterfering, "%q and %q in one rule: each router takes one as it likes", a, b).advise("leave one")
+		return refuse(ErrInterfering, "%q and %q conflict in one rule: routers differ in which one they apply",
+			a, b).advise("remove one of them")
 	case a.Discards() && b.Continue:
-		return refuse(ErrInterfering, "%q with %q: nothing is left for later rules", a, b).advise("leave continue out")
+		return refuse(ErrInterfering, "%q conflicts with %q: discarded packets never reach later rules", a, b).advise("remove continue")
 	case a.Discards() && b.Type >= RTRedirect:
-		return refuse(ErrInterfering, "%q with %q: nothing is left to do that to", a, b).advise("leave one")
+		return refuse(ErrInterfering, "%q conflicts with %q: discarded packets cannot be redirected or marked",
+			a, b).advise("remove one of them")
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 func (m Match) Conflict() string {
 	for i := range m.Components {
 		if c := &m.Components[i]; !c.isSatisfiable() {
-			return fmt.Sprintf("%q takes no value: no packet matches", c.String())
+			return fmt.Sprintf("no packet matches: no value satisfies %q", c.String())
 		}
 	}
 	header, needed, conflict := m.requiredProtocols()
@@ -19,15 +19,17 @@ func (m Match) Conflict() string {
 		return conflict
 	}
 	if c, ok := m.Component(IPProtocol); ok && !slices.ContainsFunc(needed, func(n uint8) bool { return c.numeric(uint64(n)) }) {
-		return fmt.Sprintf("%q is a matter of protocol %s, but the match says %q: no packet is both", header.String(), protocolNames(needed), c.String())
+		return fmt.Sprintf("no packet matches: %q requires protocol %s, but the match specifies %q",
+			header.String(), protocolNames(needed), c.String())
 	}
 	if c, ok := m.Component(Fragment); ok && !slices.ContainsFunc(fragmentStates(), func(bits uint8) bool {
 		return bits&(IsFragment|LastFragment) == 0 && c.mask(uint64(bits))
 	}) {
-		return fmt.Sprintf("%q takes fragments after the first only, which carry nothing for %q to look at: no packet is both", c.String(), header.String())
+		return fmt.Sprintf("no packet matches: %q selects only non-initial fragments, which lack the header that %q needs",
+			c.String(), header.String())
 	}
 	if !m.portsSatisfiable() {
-		return "no source port and destination port are in all of the port conditions together: no packet matches"
+		return "no packet matches: no pair of source and destination ports satisfies all port conditions"
 	}
 	return ""
 }
@@ -48,7 +50,7 @@ func (m Match) requiredProtocols() (header *Component, needed []uint8, conflict 
 		}
 		both := slices.DeleteFunc(slices.Clone(protocols), func(n uint8) bool { return !slices.Contains(needed, n) })
 		if len(both) == 0 {
-			return nil, nil, fmt.Sprintf("%q is a matter of protocol %s and %q of %s: no packet is both",
+			return nil, nil, fmt.Sprintf("no packet matches: %q requires protocol %s, but %q requires %s",
 				header.String(), protocolNames(needed), c.String(), protocolNames(protocols))
 		}
 		if len(both) < len(needed) {

@@ -45,7 +45,7 @@ func (p *parser) parseActions(f Family) ([]Action, error) {
 			return out, nil
 		}
 		if sep != "," {
-			return nil, p.fail(next, sep, nil, "actions are joined by a comma")
+			return nil, p.fail(next, sep, nil, "actions must be separated by a comma")
 		}
 		at, word = p.word()
 	}
@@ -152,7 +152,7 @@ func (p *parser) parseRouteTarget() (RouteTarget, error) {
 	admin := text[:colon]
 	local, err := strconv.ParseUint(text[colon+1:], 10, 32)
 	if err != nil {
-		return RouteTarget{}, p.fail(at+colon+1, text[colon+1:], ErrValue, "not a number of up to four octets")
+		return RouteTarget{}, p.fail(at+colon+1, text[colon+1:], ErrValue, "not a 32-bit number")
 	}
 	t := RouteTarget{Local: uint32(local)}
 	number, long := strings.CutSuffix(admin, "L")
@@ -168,7 +168,7 @@ func (p *parser) parseRouteTarget() (RouteTarget, error) {
 		// IPv6 addresses must be in brackets, and IPv4 addresses must not.
 		badBrackets := a.Is4() == open || open != closed
 		if err != nil || badBrackets || a.Zone() != "" {
-			return t, p.fail(at, admin, ErrValue, "neither an AS number, nor an IPv4 address, nor an IPv6 address in brackets")
+			return t, p.fail(at, admin, ErrValue, "not an AS number, an IPv4 address or an IPv6 address in brackets")
 		}
 		t.Form, t.Address = RTFormIPv6, a
 		if a.Is4() {
@@ -176,7 +176,8 @@ func (p *parser) parseRouteTarget() (RouteTarget, error) {
 		}
 	}
 	if err := t.Validate(); err != nil {
-		return t, p.fail(at, text, ErrValue, "%s is above %d, all that fits beside %s", text[colon+1:], math.MaxUint16, admin)
+		return t, p.fail(at, text, ErrValue, "%s is above %d, the maximum in a route target that begins with %s",
+			text[colon+1:], math.MaxUint16, admin)
 	}
 	return t, nil
 }

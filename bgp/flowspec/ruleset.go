@@ -23,7 +23,8 @@ func NewRuleSet(rules []Rule) (RuleSet, error) {
 			return RuleSet{}, fmt.Errorf("cannot make rule set: %q: %w", rules[i].String(), err)
 		}
 		if n := len(appendComponents(stack[:0], rules[i].Match)); n > MaxNLRILength {
-			return RuleSet{}, fmt.Errorf("cannot make rule set: a match of %d octets, at most %d: %w", n, MaxNLRILength, ErrTooLong)
+			return RuleSet{}, fmt.Errorf("cannot make rule set: a match has %d octets, but the limit is %d: %w",
+				n, MaxNLRILength, ErrTooLong)
 		}
 	}
 	return newSortedRuleSet(rules)

@@ -227,12 +227,12 @@ func (d *updateDecoder) decodeAttribute(flags, kind uint8, value []byte) *Malfor
 		return nil
 	}
 	if d.seen[kind] {
-		return malformed(duplicateHandling(kind), kind, fmt.Errorf("it stands twice"))
+		return malformed(duplicateHandling(kind), kind, fmt.Errorf("duplicate attribute"))
 	}
 	d.seen[kind] = true
 	var wrong *MalformedError
 	if flags&(optional|transitive) != want {
-		wrong = malformed(TreatAsWithdraw, kind, fmt.Errorf("flags 0x%02x", flags))
+		wrong = malformed(TreatAsWithdraw, kind, fmt.Errorf("invalid attribute flags 0x%02x", flags))
 	}
 	switch kind {
 	case AttrMPReachNLRI:
@@ -368,10 +368,11 @@ func decodeCommunities(attribute uint8, value []byte) ([]Action, *MalformedError
 		size = 20
 		decode = func(b []byte) (Action, bool, error) { return DecodeCommunity6([20]byte(b)) }
 	default:
-		return nil, malformed(TreatAsWithdraw, attribute, fmt.Errorf("it carries no actions: %w", ErrAction))
+		return nil, malformed(TreatAsWithdraw, attribute, fmt.Errorf("this attribute type carries no actions: %w", ErrAction))
 	}
 	if len(value) == 0 || len(value)%size != 0 {
-		return nil, malformed(TreatAsWithdraw, attribute, fmt.Errorf("%d octets, a multiple of %d is wanted: %w", len(value), size, ErrTruncated))
+		return nil, malformed(TreatAsWithdraw, attribute, fmt.Errorf("length of %d octets is not a positive multiple of %d: %w",
+			len(value), size, ErrTruncated))
 	}
 	var out []Action
 	for b := range slices.Chunk(value, size) {

@@ -188,7 +188,8 @@ func (p *Profile) Admit(acceptUntested bool) (Finding, bool) {
 	}
 	return Finding{
 		Code: CodeUntested,
-		Text: fmt.Sprintf("profile %q is untested: what it says is published or assumed, no run is recorded", p.Name),
-		Fix:  "set accept_untested: true, or apply with --accept-untested; then measure the router with tidegate router qualify",
+		Text: fmt.Sprintf("profile %q is untested: its capabilities are taken from documentation or assumed, and no test run is recorded",
+			p.Name),
+		Fix: "set accept_untested: true, or apply with --accept-untested; then measure the router with tidegate router qualify",
 	}, false
 }

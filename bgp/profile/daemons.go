@@ -46,7 +46,8 @@ func frr() *Profile {
 	p := carryOnlyProfile("frr", "FRRouting bgpd", lacks...)
 	p.RTBH = measuredRTBH()
 	p.Quirks = []Quirk{
-		{"The Netfilter driver that would put rules into the kernel is not part of FRR. With one, a rate above 0 would redirect, not shape.", frrGuide("Limitations / Known Issues")},
+		{"The Netfilter driver that would put rules into the kernel is not part of FRR. " +
+			"With such a driver, a rate above 0 would redirect traffic instead of limiting it.", frrGuide("Limitations / Known Issues")},
 		{"It does not validate rules (RFC 8955 section 6).", frrGuide("Limitations / Known Issues")},
 		{
 			"It advertises every rule to its other neighbours unless an outbound map denies it. For a route reflector use frr-reflector.",
@@ -67,8 +68,9 @@ func frrReflector() *Profile {
 	measured := testSource("TestReflector", "integration/reflector_test.go")
 	p.Limits = Limits{MaxEntries: maxMessageOctets, MaxEntriesSource: measured}
 	p.Quirks = append(p.Quirks, Quirk{
-		"When the rules fill more than a message of 4,096 octets, version 8.4 sends one of 4,097, and the router behind it ends the session each time. " +
-			"So all rules together may take 80 % of one message.", measured,
+		"When the rules exceed one 4,096-octet message, FRR 8.4 sends a message of 4,097 octets, " +
+			"and the receiving router ends the session each time. " +
+			"All rules together are therefore limited to 80 % of one message.", measured,
 	})
 	return p
 }
@@ -81,11 +83,11 @@ func bird() *Profile {
 	p.RTBH = measuredRTBH()
 	p.Quirks = []Quirk{
 		{
-			"Rules are in the tables flow4 and flow6, which the kernel protocol does not take.",
+			"Rules are stored in the flow4 and flow6 tables, which the kernel protocol does not support.",
 			birdGuide("chapter 6.6, Kernel", "bird-6"),
 		},
 		{"validate on checks rules by RFC 8955 section 6 and RFC 9117, and needs a base table with a trie.", birdGuide("chapter 6.3, BGP, validate", "bird-6")},
-		{"What it cannot parse resets the session, by default for 60 seconds or more.", safeSubset()},
+		{"A rule that BIRD cannot parse resets the session, which by default stays down for 60 seconds or more.", safeSubset()},
 	}
 	return p
 }
@@ -94,7 +96,8 @@ func gobgp() *Profile {
 	p := carryOnlyProfile("gobgp", "GoBGP gobgpd")
 	p.RTBH = unsupported(Published, gobgpGuide(), "has no data plane of its own and installs a route only through another daemon")
 	p.Quirks = []Quirk{
-		{"Versions before 4 can be killed by a malformed rule of any neighbour.", Source{Title: "decision 1, GoBGP v4", URL: "docs/contributing/decisions.md"}},
+		{"A malformed rule from any neighbour can crash versions before 4.",
+			Source{Title: "decision 1, GoBGP v4", URL: "docs/contributing/decisions.md"}},
 	}
 	return p
 }
@@ -106,7 +109,7 @@ func linuxEdge() *Profile {
 		Name: "linux-edge", Title: "Linux router with nftables", Enforces: InSoftware, costModel: modelNft,
 		RTBH: assumed(rfc5635()),
 		Quirks: []Quirk{
-			{"Each rule that is tried in sequence costs packets per second; sets and maps do not.", nftManual("SETS, MAPS")},
+			{"Each rule that is evaluated in sequence reduces throughput; sets and maps do not.", nftManual("SETS, MAPS")},
 		},
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {

@@ -36,7 +36,7 @@ func freeRtr() *Profile {
 	p.Quirks = []Quirk{
 		{"Only the last value of a list counts, so tidegate announces one rule for each value.", run},
 		{"It reads ports from packets that have none, such as non-initial fragments. The profile excludes port ranges and port 0, and adds the protocol.", run},
-		{"A rate limit can shield a discard, so rules with different actions must not overlap.", run},
+		{"A rate limit can shadow a discard rule, so rules with different actions must not overlap.", run},
 		{"A rule of more than 63 octets resets the session.", run},
 		{"IPv6 rules on an IPv4 session are installed only with incremental 0.", Source{Title: "freeRtr 37cafe5, rtrBgpOther.java", URL: "https://github.com/mc36/freeRtr"}},
 	}

@@ -37,9 +37,9 @@ func actionRows(s Support, list ...Ability) []ActionSupport {
 // and IOS XR profiles share, and prices rules like the most expensive of them.
 // TestGenericProfileIsMostRestrictive checks this.
 func generic() *Profile {
-	least := Source{Title: "what junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
+	least := Source{Title: "the features that junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
 	p := &Profile{
-		Name: nameGeneric, Title: "a router of which nothing is known", Enforces: InHardware, costModel: modelTernary,
+		Name: nameGeneric, Title: "any router without a specific profile", Enforces: InHardware, costModel: modelTernary,
 		RTBH: assumed(rfc5635()),
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -110,7 +110,8 @@ func xrQuirks() []Quirk {
 			"Above maximum-prefix the session closes until an operator clears it, and all rules are gone. discard-extra-paths or warning-only avoid that.",
 			ncs5500Tests("Session limit configuration"),
 		},
-		{"It is assumed that a rule can ask for cleared TCP flags, as in syn&!ack: no published rule has one. Test one.", noStatement()},
+		{"Matching on cleared TCP flags, as in syn&!ack, is assumed to work, but no published example shows it. Test such a rule.",
+			noStatement()},
 	}
 }
 
@@ -133,7 +134,8 @@ func iosxrNCS5500() *Profile {
 			Quirk{"IPv6 needs hw-module profile flowspec v6-enable and a reload, and slows all forwarding from 835 to 700 million packets per second.", ncs5500Tests("IPv6 specific mode")},
 			Quirk{"Packets from GRE tunnels, from BVI interfaces and multicast are not matched.", ncs5500Tests("Interface support")},
 			Quirk{"Matching packets are recirculated.", ncs5500Tests("Recirculation")},
-			Quirk{"32,000 entries since IOS XR 7.6.1, only with NC57 line cards in native mode and the profile l3max-se: state max_entries then.", ncs5500Tests("Latest Scale")},
+			Quirk{"32,000 entries since IOS XR 7.6.1, only with NC57 line cards in native mode and the profile l3max-se; " +
+				"in that case set max_entries.", ncs5500Tests("Latest Scale")},
 		),
 	}
 	p.Components = append(xrComponents(flowspec.IPv4, basis, basis.Source),
@@ -169,10 +171,11 @@ func junosMX() *Profile {
 			{flowspec.Port, flowspec.SourcePort, junosUnderstanding()},
 		},
 		Quirks: []Quirk{
-			{"Rules have the order of RFC 8955 only with term-order standard.", junosTermOrder()},
+			{"Rules follow the RFC 8955 order only with term-order standard.", junosTermOrder()},
 			{"A controller's rules fail validation without no-validate and an import policy, or RFC 9117.", junosNoValidate()},
 			{"Redirect to an address as in the first draft (0x0800) needs legacy-redirect-ip-action; tidegate's form does not.", junosLegacyRedirect()},
-			{"Length ranges cost throughput: with one in 400 of 2,000 rules an MX301 forwarded 66 % of line rate. From Junos 24.4, routing-options flow fast-lookup-filter (and the same under rib inet6.0) restores it.", junosFastLookup()},
+			{"Length ranges reduce throughput: with a length range in 400 of 2,000 rules, an MX301 forwarded 66 % of line rate. From " +
+				"Junos 24.4, routing-options flow fast-lookup-filter (and the same under rib inet6.0) restores it.", junosFastLookup()},
 		},
 	}
 	p.Components = componentRows(flowspec.IPv4, published(junosFlow()),

@@ -76,13 +76,14 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 	}
 	switch p.costModel {
 	case modelRoutes:
-		add(Part{Factor: 1, Why: "a rule is one route in the daemon's table, whatever it says", Basis: Published, Source: rfc8955("4")})
+		add(Part{Factor: 1, Why: "a rule is one route in the daemon's table, regardless of its conditions",
+			Basis: Published, Source: rfc8955("4")})
 	case modelMessage:
 		b, err := flowspec.AppendComponents(nil, r.Match)
 		if err != nil {
 			b = make([]byte, flowspec.MaxNLRILength)
 		}
-		add(Part{Factor: 2 + len(b), Why: "the octets of the rule with its length", Basis: Published, Source: rfc8955("4")})
+		add(Part{Factor: 2 + len(b), Why: "the rule's size in octets, including its length field", Basis: Published, Source: rfc8955("4")})
 	case modelNft:
 		for i := range r.Match.Components {
 			add(nftPart(r.Match.Components[i]))
@@ -104,7 +105,7 @@ func (p *Profile) ternaryPart(c flowspec.Component) Part {
 	case c.Type == flowspec.Fragment:
 		n := max(1, len(maskEntries(c)))
 		part.Factor = n * fragmentFactor
-		part.Why = fmt.Sprintf("%s, and each takes %d entries", format.Plural(n, "combination")+" of fragment bits", fragmentFactor)
+		part.Why = fmt.Sprintf("%s, and each uses %d entries", format.Plural(n, "combination")+" of fragment bits", fragmentFactor)
 	case c.Type == flowspec.TCPFlags:
 		part.Factor = max(1, len(maskEntries(c)))
 		part.Why = format.Plural(part.Factor, "combination") + " of flags, an entry each"

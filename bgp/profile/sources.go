@@ -198,7 +198,7 @@ func testSource(name, url string) Source {
 }
 
 func safeSubset() Source {
-	return Source{Title: "CheckSafe: what FRR 8.4.4 and BIRD 2.0.12 survive", URL: "bgp/flowspec"}
+	return Source{Title: "CheckSafe: the rules that FRR 8.4.4 and BIRD 2.0.12 accept without a session reset", URL: "bgp/flowspec"}
 }
 
 func noStatement() Source {

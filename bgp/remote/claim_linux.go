@@ -57,12 +57,12 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 		}
 		switch h, err := socketOwner(address); {
 		case err != nil && time.Since(answered) > claimUnansweredTimeout:
-			log.Warn("another process has taken the name by which speakers of this machine find each other, and does not answer: a second speaker of this node would not be noticed",
+			log.Warn("an unresponsive process holds the speaker's lock socket; a duplicate speaker for this node would not be detected",
 				"name", address.Name, "err", err)
 			return newIdleListener(), ended, nil
 		case err != nil: // The holder is probably exiting, so try again.
 		case h.Uid != 0 && int64(h.Uid) != int64(os.Geteuid()):
-			log.Warn("another user has taken the name by which speakers of this machine find each other: a second speaker of this node would not be noticed",
+			log.Warn("another user holds the speaker's lock socket; a duplicate speaker for this node would not be detected",
 				"name", address.Name, "uid", h.Uid, "pid", h.Pid)
 			return newIdleListener(), ended, nil
 		default:
@@ -76,7 +76,8 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 		}
 		select {
 		case <-ctx.Done():
-			return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w: %s was told to end and has not; end it: kill %d", node, ErrClaimed, describeProcess(ended), ended)
+			return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w: %s did not exit after a shutdown request; stop it: kill %d",
+				node, ErrClaimed, describeProcess(ended), ended)
 		case <-t.C:
 		}
 	}
@@ -113,7 +114,8 @@ func shutDownOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int3
 	defer cancel()
 	st, err := speakerv1.NewSpeakerServiceClient(conn).Status(ctx, &speakerv1.StatusRequest{})
 	if other := st.GetSpeaker().GetNode(); err == nil && other != node {
-		return fmt.Errorf("%w: %s is the speaker of %s, which has the same BGP address: routers would keep a session with one of them only; "+
+		return fmt.Errorf("%w: %s is the speaker of %s and has the same BGP address, "+
+			"so routers would keep a session with only one of them; "+
 			"give each node a bgp.local_address of its own", ErrClaimed, describeProcess(pid), other)
 	}
 	if err == nil {
@@ -124,9 +126,10 @@ func shutDownOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int3
 		// Unavailable means that the speaker exited before it responded.
 		return nil
 	case codes.FailedPrecondition:
-		return fmt.Errorf("%w: %s is its speaker, and the node runs with it; stop that one first, or give this one a name and a bgp.local_address of its own", ErrClaimed, describeProcess(pid))
+		return fmt.Errorf("%w: %s is this node's speaker, and its controller is running; "+
+			"stop that node first, or give this one its own name and bgp.local_address", ErrClaimed, describeProcess(pid))
 	default:
-		return fmt.Errorf("%w: %s is its speaker and does not answer; end it: kill %d", ErrClaimed, describeProcess(pid), pid)
+		return fmt.Errorf("%w: %s is this node's speaker and does not respond; stop it: kill %d", ErrClaimed, describeProcess(pid), pid)
 	}
 }
 

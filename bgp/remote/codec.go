@@ -21,7 +21,7 @@ import (
 
 // errMalformed is wrapped by the errors for received or stored data that tidegate would not have
 // produced.
-var errMalformed = errors.New("not a value that tidegate sends")
+var errMalformed = errors.New("malformed rule set data")
 
 // unpacker converts protobuf messages into Go values, and records the first error that it
 // encounters.
@@ -38,7 +38,7 @@ func (u *unpacker) fail(format string, args ...any) {
 func narrowUint[T ~uint8 | ~uint16](u *unpacker, field string, v uint32) T {
 	out := T(v)
 	if uint32(out) != v {
-		u.fail("%s is %d", field, v)
+		u.fail("%s %d is out of range", field, v)
 	}
 	return out
 }
@@ -305,7 +305,7 @@ func packDrainRequest(o *wanted.Out) ([]byte, error) {
 	}
 	var b bytes.Buffer
 	if err := gob.NewEncoder(&b).Encode(o); err != nil {
-		return nil, fmt.Errorf("cannot encode order: %w", err)
+		return nil, fmt.Errorf("cannot encode the drain request: %w", err)
 	}
 	return b.Bytes(), nil
 }
@@ -316,7 +316,7 @@ func unpackDrainRequest(b []byte) (*wanted.Out, error) {
 	}
 	var o wanted.Out
 	if err := gob.NewDecoder(bytes.NewReader(b)).Decode(&o); err != nil {
-		return nil, fmt.Errorf("cannot decode order: %w", err)
+		return nil, fmt.Errorf("cannot decode the drain request: %w", err)
 	}
 	return &o, nil
 }

@@ -221,9 +221,9 @@ func (f *Feed) Metrics(context.Context, *speakerv1.MetricsRequest) (*speakerv1.M
 // the speaker still has a controller.
 func (f *Feed) Shutdown(ctx context.Context, req *speakerv1.ShutdownRequest) (*speakerv1.ShutdownResponse, error) {
 	if req.GetIfOrphaned() && !f.Orphaned() {
-		return nil, status.Error(codes.FailedPrecondition, "its controller runs")
+		return nil, status.Error(codes.FailedPrecondition, "the speaker's controller is still running")
 	}
-	f.deps.Log.InfoContext(ctx, "this speaker is told to end")
+	f.deps.Log.InfoContext(ctx, "speaker received a shutdown request")
 	f.deps.Shutdown()
 	return &speakerv1.ShutdownResponse{}, nil
 }

@@ -13,7 +13,7 @@ import (
 
 // errBaseMismatch means that an incremental change is based on a set other than the current one.
 // The sender must then send the whole set.
-var errBaseMismatch = errors.New("the change is not one of the set in force")
+var errBaseMismatch = errors.New("the incremental change is not based on the current rule set")
 
 // hashedSet is a set together with its digest, and with the hashes needed to update that digest
 // incrementally. The controller and the speaker both use it. It is immutable once built.
@@ -132,7 +132,7 @@ func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 		for _, s := range req.GetSplices() {
 			from, to := s.GetFrom(), s.GetTo()
 			if from < uint64(at) || to < from || to > uint64(len(before)) {
-				return nil, fmt.Errorf("%w: a splice from %d to %d of %d routes", errMalformed, from, to, len(before))
+				return nil, fmt.Errorf("%w: invalid range %d to %d in a list of %d routes", errMalformed, from, to, len(before))
 			}
 			routes = append(routes, before[at:from]...)
 			for _, r := range before[from:to] {
@@ -157,7 +157,7 @@ func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 // supplied.
 func (h *hashedSet) verifyDigest(digest []byte) error {
 	if !bytes.Equal(h.digest, digest) {
-		return fmt.Errorf("%w: revision %d has digest %x and should have %x", errMalformed, h.set.Revision, h.digest, digest)
+		return fmt.Errorf("%w: revision %d has digest %x, want %x", errMalformed, h.set.Revision, h.digest, digest)
 	}
 	return nil
 }
@@ -188,9 +188,9 @@ func (a *setAssembler) finish() (*hashedSet, error) {
 	case a.u.err != nil:
 		return nil, a.u.err
 	case a.head == nil:
-		return nil, fmt.Errorf("%w: a set without a beginning", errMalformed)
+		return nil, fmt.Errorf("%w: the header is missing", errMalformed)
 	case a.count != uint64(len(a.set.Routes)):
-		return nil, fmt.Errorf("%w: %d routes came of %d", errMalformed, len(a.set.Routes), a.count)
+		return nil, fmt.Errorf("%w: received %d of %d routes", errMalformed, len(a.set.Routes), a.count)
 	}
 	h := newHashedSet(&a.set)
 	return h, h.verifyDigest(a.head.GetDigest())

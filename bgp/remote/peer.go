@@ -35,7 +35,7 @@ func (peerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.Aut
 	if u, ok := conn.(*net.UnixConn); ok {
 		c.uid, c.err = peerUID(u)
 	} else {
-		c.err = fmt.Errorf("%T is no unix socket", conn)
+		c.err = fmt.Errorf("%T is not a Unix socket", conn)
 	}
 	return conn, c, nil
 }
@@ -70,7 +70,8 @@ func authorizeCaller(ctx context.Context) (callerInfo, error) {
 	}
 	if self := os.Geteuid(); c.uid != 0 && int64(c.uid) != int64(self) {
 		return callerInfo{}, status.Errorf(codes.PermissionDenied,
-			"%s may not control this speaker: run the command as root, or as %s, who the node runs as", userName(c.uid), userName(uint32(self)))
+			"%s may not control this speaker: run the command as root, or as %s, the user that the node runs as",
+			userName(c.uid), userName(uint32(self)))
 	}
 	return c, nil
 }

@@ -21,17 +21,17 @@ func peerUID(conn *net.UnixConn) (uint32, error) {
 func peerUcred(conn *net.UnixConn) (*unix.Ucred, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
-		return nil, fmt.Errorf("cannot ask for the peer's credentials: %w", err)
+		return nil, fmt.Errorf("cannot get the peer's credentials: %w", err)
 	}
 	var cred *unix.Ucred
 	var failed error
 	if err := raw.Control(func(fd uintptr) {
 		cred, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	}); err != nil {
-		return nil, fmt.Errorf("cannot ask for the peer's credentials: %w", err)
+		return nil, fmt.Errorf("cannot get the peer's credentials: %w", err)
 	}
 	if failed != nil {
-		return nil, fmt.Errorf("cannot ask for the peer's credentials: %w", failed)
+		return nil, fmt.Errorf("cannot get the peer's credentials: %w", failed)
 	}
 	return cred, nil
 }

@@ -78,12 +78,12 @@ func NewProxy(path string, log *slog.Logger, current func(revision uint64) bool)
 		}),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("cannot call the speaker at %q: %w", path, err)
+		return nil, fmt.Errorf("cannot connect to the speaker at %q: %w", path, err)
 	}
 	if current == nil {
 		current = func(uint64) bool { return true }
 	}
-	return &Proxy{isCurrent: current, path: path, log: log, conn: conn, feed: speakerv1.NewFeedServiceClient(conn), lostReason: "it has not been asked yet"}, nil
+	return &Proxy{isCurrent: current, path: path, log: log, conn: conn, feed: speakerv1.NewFeedServiceClient(conn), lostReason: "the speaker has not been polled yet"}, nil
 }
 
 // Close closes the connection to the speaker.
@@ -94,7 +94,7 @@ func (p *Proxy) Close() error { return p.conn.Close() }
 // soon as it can. The caller must not modify w afterwards.
 func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	if w.Revision == 0 {
-		return errors.New("cannot set: the set has no revision")
+		return errors.New("cannot set the desired routes: rule set has no revision")
 	}
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
@@ -215,7 +215,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 			return nil
 		}
 		if c.shouldLog(err, time.Now()) {
-			p.log.Error("the speaker does not apply the set", "socket", p.path, "err", err)
+			p.log.Error("cannot synchronise the rule set with the speaker", "socket", p.path, "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -292,11 +292,11 @@ func (p *Proxy) pollSpeaker(ctx context.Context, opts ...grpc.CallOption) (*spea
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		p.lostReason = "the speaker's process does not answer: " + status.Convert(err).Message()
+		p.lostReason = "the speaker's process does not respond: " + status.Convert(err).Message()
 		return nil, err
 	}
 	if p.instance != "" && p.instance != st.GetInstance() {
-		p.log.Warn("the speaker is another process than before", "version", st.GetVersion())
+		p.log.Warn("speaker process has restarted", "version", st.GetVersion())
 	}
 	p.drain = out
 	p.lostReason = ""
@@ -321,7 +321,7 @@ func (p *Proxy) Report(part wanted.Part) wanted.Status {
 		st, err = unpackStatus(r.GetStatus())
 	}
 	if err != nil {
-		return wanted.Status{Lost: "the speaker's process does not answer: " + status.Convert(err).Message()}
+		return wanted.Status{Lost: "the speaker's process does not respond: " + status.Convert(err).Message()}
 	}
 	st.Narrow(part)
 	st.Waiting = p.desiredSnapshot.Load().unsupportedFieldsInUse()

@@ -48,17 +48,17 @@ const (
 // These errors are wrapped by the errors of Listen, Dial and Claim. Test for them with errors.Is.
 var (
 	ErrNoSocket   = errors.New("there is no such socket")
-	ErrNobody     = errors.New("no process listens at the socket")
-	ErrNotAllowed = errors.New("the socket is for root and for the user that the node runs as")
-	ErrInUse      = errors.New("another process listens at the socket")
+	ErrNobody     = errors.New("no process is listening on the socket")
+	ErrNotAllowed = errors.New("only root and the user that the node runs as may use the socket")
+	ErrInUse      = errors.New("another process is listening on the socket")
 	ErrNoSpeaker  = errors.New("not a speaker's socket")
-	ErrClaimed    = errors.New("it would be the second one on this machine")
+	ErrClaimed    = errors.New("a conflicting speaker is already running on this machine")
 )
 
 // CheckPath returns an error if path is too long for a Unix socket.
 func CheckPath(path string) error {
 	if len(path) > MaxPath {
-		return fmt.Errorf("the path %q has %d bytes, and that of a socket may have %d", path, len(path), MaxPath)
+		return fmt.Errorf("the socket path %q is %d bytes long, but the limit is %d", path, len(path), MaxPath)
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func Dial(ctx context.Context, path string) (*Client, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 	)
 	if err != nil {
-		return nil, fmt.Errorf("cannot call the speaker at %q: %w", path, err)
+		return nil, fmt.Errorf("cannot connect to the speaker at %q: %w", path, err)
 	}
 	return &Client{SpeakerServiceClient: speakerv1.NewSpeakerServiceClient(conn), conn: conn}, nil
 }
@@ -156,6 +156,6 @@ func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 		}
 		return nil, fmt.Errorf("%w: %q", ErrNobody, path)
 	default:
-		return nil, fmt.Errorf("cannot call the speaker at %q: %w", path, err)
+		return nil, fmt.Errorf("cannot connect to the speaker at %q: %w", path, err)
 	}
 }

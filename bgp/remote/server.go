@@ -102,12 +102,13 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 func (s *Server) intercept(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.log.ErrorContext(ctx, "a call panicked", "method", info.FullMethod, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-			resp, err = nil, status.Error(codes.Internal, "the call failed; the node's log says why")
+			s.log.ErrorContext(ctx, "panic in a call to the speaker",
+				"method", info.FullMethod, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+			resp, err = nil, status.Error(codes.Internal, "internal error; see the node's log for details")
 		}
 	}()
 	if _, err := authorizeCaller(ctx); err != nil {
-		s.log.WarnContext(ctx, "a caller was refused", "method", info.FullMethod, "why", status.Convert(err).Message())
+		s.log.WarnContext(ctx, "unauthorised call to the speaker refused", "method", info.FullMethod, "why", status.Convert(err).Message())
 		return nil, err
 	}
 	return next(ctx, req)
@@ -133,7 +134,7 @@ func (s *Server) WithdrawAll(ctx context.Context, req *speakerv1.WithdrawAllRequ
 	case err != nil:
 		return nil, err
 	case reason == "":
-		return nil, status.Error(codes.InvalidArgument, "reason: say why, for those who look at it later")
+		return nil, status.Error(codes.InvalidArgument, "reason: required; state why all routes are being withdrawn")
 	}
 	wait := req.GetWait().AsDuration()
 	if wait < 0 || wait > maxWait {
@@ -189,7 +190,7 @@ func (s *Server) Resume(ctx context.Context, req *speakerv1.ResumeRequest) (*spe
 	st := s.speaker.Report(wanted.Part{})
 	out := &speakerv1.ResumeResponse{Speaker: s.speakerProto(&st)}
 	if was {
-		s.log.WarnContext(ctx, "resumed", "by", by)
+		s.log.WarnContext(ctx, "speaker resumed by an operator", "by", by)
 		out.Ended = drainProto(&ended)
 	}
 	return out, nil
@@ -207,7 +208,8 @@ func (s *Server) Unquarantine(ctx context.Context, req *speakerv1.UnquarantineRe
 	case err != nil:
 		return nil, err
 	case router == "":
-		return nil, status.Error(codes.InvalidArgument, "router: name the router as tidegate speaker status does, or write its address")
+		return nil, status.Error(codes.InvalidArgument, "router: required; "+
+			"give the router's name as shown by tidegate speaker status, or its address")
 	}
 	out := &speakerv1.UnquarantineResponse{}
 	if s.cfg.Unquarantine != nil {
@@ -216,7 +218,7 @@ func (s *Server) Unquarantine(ctx context.Context, req *speakerv1.UnquarantineRe
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
 		if was {
-			s.log.WarnContext(ctx, "a router whose messages crashed the speaker is dialled again", "router", router, "by", by, "known", out.GetKnown())
+			s.log.WarnContext(ctx, "router quarantine lifted by an operator", "router", router, "by", by, "known", out.GetKnown())
 		}
 	}
 	st := s.speaker.Report(wanted.Part{})
@@ -252,10 +254,10 @@ func describeCaller(ctx context.Context, onBehalfOf string) (string, error) {
 func validateText(field, text string, limit int) (string, error) {
 	text = strings.TrimSpace(text)
 	if n := utf8.RuneCountInString(text); n > limit {
-		return "", status.Errorf(codes.InvalidArgument, "%s: %d characters are more than %d", field, n, limit)
+		return "", status.Errorf(codes.InvalidArgument, "%s: %d characters exceed the limit of %d", field, n, limit)
 	}
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
-		return "", status.Errorf(codes.InvalidArgument, "%s: it has characters that cannot be printed, or line breaks", field)
+		return "", status.Errorf(codes.InvalidArgument, "%s: must not contain line breaks or unprintable characters", field)
 	}
 	return text, nil
 }
@@ -302,9 +304,9 @@ func sessionProto(in *wanted.SessionStatus) *speakerv1.Session {
 	}
 	switch {
 	case in.State == wanted.SessionStuck:
-		out.Detail = in.LastError + "; if it does not read again the session is reset, and it drops our routes"
+		out.Detail = in.LastError + "; unless it resumes reading, the session is reset and the router drops this node's routes"
 	case !in.State.Up():
-		out.Detail = "the session is down, so the router drops the routes of this node, at the latest when its hold time is over"
+		out.Detail = "the session is down, so the router drops this node's routes, at the latest when its hold timer expires"
 		if in.LastError != "" {
 			out.Detail += "; " + in.LastError
 		}

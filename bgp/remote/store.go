@@ -101,7 +101,7 @@ func (st *Store) Load() (wanted.Set, error) {
 func (st *Store) Set(ctx context.Context, w wanted.Set) error {
 	last := st.latest.Load()
 	if last != nil && w.Revision < last.Revision {
-		return fmt.Errorf("cannot set revision %d after %d: it is older than the one in force", w.Revision, last.Revision)
+		return fmt.Errorf("cannot set revision %d after %d: rule set is older than the current one", w.Revision, last.Revision)
 	}
 	st.scheduleSave(&w, last != nil && !onlyAddsRoutes(last, &w))
 	err := st.Announcer.Set(ctx, w)
@@ -166,7 +166,8 @@ func (st *Store) updateFile() {
 		if st.inFile, err = st.appendLatest(st.file, st.inFile); err == nil {
 			return
 		}
-		st.deps.Log.Error("cannot save the advertised routes: after a crash the speaker waits for its controller; check the disk of data_dir", "err", err)
+		st.deps.Log.Error("cannot save the advertised routes, so after a crash the speaker will wait for its controller; "+
+			"check the disk of data_dir", "err", err)
 		_ = st.file.Truncate(0) // Empty the file in case it cannot be deleted.
 		st.replaceFile(nil, nil)
 	}
@@ -187,7 +188,7 @@ func (st *Store) replaceFile(f *os.File, content *hashedSet) {
 func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error) {
 	w := st.latest.Load()
 	if w == nil {
-		return nil, errors.New("the speaker refused them")
+		return nil, errors.New("the speaker rejected the rule set")
 	}
 	next, change := content.diffToWithLimit(w, math.MaxInt)
 	if len(change.GetSplices()) == 0 && bytes.Equal(next.digest, content.digest) && slices.Equal(w.Withheld, content.set.Withheld) {

@@ -30,16 +30,17 @@ func (bird) commentPrefix() string { return "#" }
 
 func (bird) instructions(s renderSet) []string {
 	out := []string{
-		"For BIRD 2.0.12, a speaker that your routers listen to. Write it to a file, add to bird.conf",
+		"For BIRD 2.0.12, as a BGP speaker that peers with your routers. Save this output to a file, and add to bird.conf:",
 		"  flow4 table flowtab4; flow6 table flowtab6; include \"FILE\";",
-		"(your own names, if you have such tables: change them below), give the sessions channels to them:",
+		"If you already have such tables, change the names below to yours. Then add these channels to the BGP sessions:",
 		"  flow4 { table flowtab4; import none; export all; };  flow6 { table flowtab6; import none; export all; };",
 	}
 	if len(s.routes) > 0 {
-		out = append(out, "For RTBH also \"ipv4 table rtbhtab4; ipv6 table rtbhtab6;\" and the channels, with these filters and no other:",
-			"  ipv4 { table rtbhtab4; import none; export filter tidegate_rtbh4; };  ipv6 the same with 6.")
+		out = append(out, "For RTBH, also add \"ipv4 table rtbhtab4; "+
+			"ipv6 table rtbhtab6;\" and these channels, with exactly these filters:",
+			"  ipv4 { table rtbhtab4; import none; export filter tidegate_rtbh4; };  and likewise for ipv6, with 6 instead of 4.")
 	}
-	return append(out, "Then \"birdc configure check\" and \"birdc configure\".")
+	return append(out, "Then run \"birdc configure check\" and \"birdc configure\".")
 }
 
 func (bird) renderMatch(m flowspec.Match) ([]string, error) {
@@ -58,7 +59,7 @@ func birdCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 	word := birdKeyword(c.Type, f)
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return word + " " + c.Prefix.String(), rejectOffset(c, "BIRD 2.0.12 sends something else for it")
+		return word + " " + c.Prefix.String(), rejectOffset(c, "BIRD 2.0.12 encodes offsets incorrectly")
 	case flowspec.TCPFlags:
 		return word + " " + birdFlags(c), nil
 	case flowspec.Fragment:
@@ -76,7 +77,7 @@ func birdCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 func birdValidateFlowLabel(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if op.Value > 0xffff {
-			return fmt.Errorf("%s: BIRD 2.0.12 announces a flow label above 65535 as another one", c)
+			return fmt.Errorf("%s: BIRD 2.0.12 truncates flow labels above 65535", c)
 		}
 	}
 	return nil
@@ -146,7 +147,7 @@ func birdFragment(c flowspec.Component) (string, error) {
 		positive := op
 		positive.Flags &^= flowspec.Not
 		if !requiresSingleBit(positive) {
-			return "", fmt.Errorf("%s: BIRD 2.0.12 writes one fragment bit at a time; join them by | or &", c)
+			return "", fmt.Errorf("%s: BIRD 2.0.12 accepts only one fragment bit per term; join the bits with | or &", c)
 		}
 		name, _ := bitNames(op.Value, fragmentNames(), "")
 		b.WriteString(birdSeparator(i, op))
@@ -202,8 +203,8 @@ func (bird) writeConfig(w *writer, s renderSet) {
 }
 
 func (bird) writeUndo(w *writer, s renderSet) {
-	w.writeComments("Takes back all rules of the file at once: type these lines into birdc. Then remove the include from bird.conf",
-		"and \"birdc configure\", or they come back with the next restart.")
+	w.writeComments("To withdraw all rules of the file at once, enter these lines in birdc. Then remove the include from bird.conf",
+		"and run \"birdc configure\", or the rules return at the next restart.")
 	for _, f := range families() {
 		if len(filterByFamily(f, s.rules)) > 0 {
 			w.line("disable tidegate_flow%s", birdFamilySuffix(f))

@@ -21,10 +21,11 @@ func (exabgp) commentPrefix() string { return "#" }
 
 func (exabgp) instructions(renderSet) []string {
 	return []string{
-		"For ExaBGP 4.2.21, a speaker that your routers listen to: run it with sh on its host. It needs the named pipes of",
+		"For ExaBGP 4.2.21, as a BGP speaker that peers with your routers. Run this script with sh on its host. " +
+			"It needs the named pipes of",
 		"exabgpcli, and neighbours with \"family { ipv4 flow; ipv6 flow; }\", for RTBH also unicast.",
-		"Rules go to every neighbour, some five a second, and are forgotten when ExaBGP restarts. exabgpcli succeeds also for a",
-		"command that ExaBGP did not take: its log names that one.",
+		"Rules are sent to every neighbour, at about five per second, and are lost when ExaBGP restarts. exabgpcli reports success",
+		"even if ExaBGP rejects a command, so check ExaBGP's log.",
 	}
 }
 
@@ -44,7 +45,7 @@ func exaCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 	word := exaKeyword(c.Type, f)
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return word + " " + c.Prefix.String(), rejectOffset(c, "ExaBGP 4.2.21 does not shift the prefix by it")
+		return word + " " + c.Prefix.String(), rejectOffset(c, "ExaBGP 4.2.21 does not apply the offset to the prefix")
 	case flowspec.TCPFlags, flowspec.Fragment:
 		return word + " " + exaMasks(c), nil
 	default:
@@ -111,11 +112,11 @@ func exaActionProblem(a flowspec.Action) string {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:
 		if _, ok := exactInteger(float64(a.Rate), 1<<63); !ok {
-			return "takes a rate for any other of the same whole bytes per second"
+			return "confuses rates that differ only by a fraction of a byte per second"
 		}
 	case flowspec.RTRedirect:
 		if a.Target.Form == flowspec.RTFormAS4 {
-			return "takes the command and fails inside; it announces nothing"
+			return "accepts a four-octet AS route target, but fails internally and announces nothing"
 		}
 	case flowspec.TrafficRatePackets, flowspec.TrafficAction, flowspec.TrafficMarking, flowspec.RedirectToIP:
 	}
@@ -197,7 +198,7 @@ func (exabgp) writeConfig(w *writer, s renderSet) {
 }
 
 func (exabgp) writeUndo(w *writer, s renderSet) {
-	w.writeComments("Takes back the rules of this list: run it with sh on ExaBGP's host. To take back all, restart ExaBGP.")
+	w.writeComments("To withdraw the rules of this list, run this script with sh on ExaBGP's host. To withdraw all rules, restart ExaBGP.")
 	w.line("set -e")
 	for _, p := range s.rules {
 		w.line("exabgpcli 'withdraw flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))

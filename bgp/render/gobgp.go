@@ -18,8 +18,8 @@ func (gobgp) commentPrefix() string { return "#" }
 
 func (gobgp) instructions(renderSet) []string {
 	return []string{
-		"For GoBGP 3.10.0, a speaker that your routers listen to: run it with sh on the host of gobgpd, whose neighbours have the",
-		"families ipv4-flowspec and ipv6-flowspec, for RTBH also unicast. Rules are forgotten when gobgpd restarts.",
+		"For GoBGP 3.10.0, as a BGP speaker that peers with your routers. Run this script with sh on its host. The neighbours need the",
+		"families ipv4-flowspec and ipv6-flowspec, for RTBH also unicast. Rules are lost when gobgpd restarts.",
 	}
 }
 
@@ -33,7 +33,8 @@ func (gobgp) renderMatch(m flowspec.Match) ([]string, error) {
 		return nil, err
 	}
 	if len(octets) >= gobgpLengthLimit {
-		return nil, fmt.Errorf("a rule of %d bytes: GoBGP 3.10.0 writes a wrong length from %d on", len(octets), gobgpLengthLimit)
+		return nil, fmt.Errorf("the rule has %d bytes, and GoBGP 3.10.0 encodes a wrong length for rules of %d bytes or more",
+			len(octets), gobgpLengthLimit)
 	}
 	var out []string
 	for _, c := range m.Components {
@@ -56,7 +57,7 @@ func gobgpKeyword(t flowspec.ComponentType) string {
 func gobgpCondition(c flowspec.Component) (string, error) {
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return c.Prefix.String(), rejectOffset(c, "GoBGP 3.10.0 has the encoding of an old draft")
+		return c.Prefix.String(), rejectOffset(c, "GoBGP 3.10.0 encodes offsets according to an old draft")
 	case flowspec.TCPFlags:
 		return gobgpMasks(c, []string{"F", "S", "R", "P", "A", "U", "E", "C"}, "")
 	case flowspec.Fragment:
@@ -120,15 +121,15 @@ func gobgpAction(a flowspec.Action) (string, error) {
 		if text := trafficAction(a); text != "" {
 			return text, nil
 		}
-		return "", fmt.Errorf("%s: GoBGP has no word for an action that neither samples nor goes on", a)
+		return "", fmt.Errorf("%s: GoBGP has no keyword for a traffic-action without sample or continue", a)
 	case flowspec.TrafficMarking:
 		return fmt.Sprintf("mark %d", a.DSCP), nil
 	case flowspec.RTRedirect:
 		return gobgpRedirect(a)
 	case flowspec.TrafficRatePackets, flowspec.RedirectToIP:
-		return "", fmt.Errorf("%s: gobgp 3.10.0 has no word for it", a)
+		return "", fmt.Errorf("%s: gobgp 3.10.0 has no keyword for this action", a)
 	}
-	return "", fmt.Errorf("%s is not known", a)
+	return "", fmt.Errorf("unknown action %s", a)
 }
 
 func gobgpRedirect(a flowspec.Action) (string, error) {
@@ -142,7 +143,7 @@ func gobgpRedirect(a flowspec.Action) (string, error) {
 		return fmt.Sprintf("redirect %d.%d:%d", t.ASN>>16, t.ASN&0xffff, t.Local), nil
 	case flowspec.RTFormIPv6:
 	}
-	return "", fmt.Errorf("%s: GoBGP 3.10.0 has another encoding for it", a)
+	return "", fmt.Errorf("%s: GoBGP 3.10.0 encodes this route target differently", a)
 }
 
 func (gobgp) validateRTBH(p netip.Prefix, o Options) error {
@@ -164,7 +165,8 @@ func (gobgp) writeConfig(w *writer, s renderSet) {
 }
 
 func (gobgp) writeUndo(w *writer, s renderSet) {
-	w.writeComments("Takes back the rules of this list: run it with sh on the host of gobgpd. To take back all, restart gobgpd.")
+	w.writeComments("To withdraw the rules of this list, run this script with sh on the host of gobgpd. " +
+		"To withdraw all rules, restart gobgpd.")
 	w.line("set -e")
 	for _, p := range s.rules {
 		w.line("gobgp global rib -a %s-flowspec del match %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "))

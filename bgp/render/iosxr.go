@@ -20,12 +20,12 @@ func (iosxr) commentPrefix() string { return "!" }
 
 func (iosxr) instructions(renderSet) []string {
 	return []string{
-		"For the router itself, in configuration mode. If an older rendering is in place, paste its undo and commit first.",
-		"If the router refuses any line, type \"abort\": without that line a rule could act on more than it should.",
-		"Else \"show configuration\", \"commit\".",
-		"Written from the published syntax. It has not been loaded into a router by us.",
-		"It acts where \"flowspec ... local-install\" is on already, as it is for FlowSpec rules from BGP. Do not enable it",
-		"on interfaces toward customers. A session of address family flowspec would announce these rules on.",
+		"Paste this on the router, in configuration mode. If older output is installed, paste its undo commands and commit first.",
+		"If the router rejects any line, type \"abort\": without that line a rule could match more traffic than intended.",
+		"Otherwise run \"show configuration\", \"commit\".",
+		"This output follows the published syntax. It has not been tested on a router.",
+		"The rules apply where \"flowspec ... local-install\" is already enabled, as for FlowSpec rules from BGP. Do not enable it",
+		"on customer-facing interfaces. A BGP session with address family flowspec would advertise these rules to its neighbour.",
 	}
 }
 
@@ -51,7 +51,7 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	case flowspec.IPProtocol:
 		return xrList("protocol", c)
 	case flowspec.Port:
-		return "", fmt.Errorf("port: IOS XR has no command for either port; use two rules, with sport and with dport")
+		return "", fmt.Errorf("port: IOS XR cannot match either port in one rule; use two rules, one with sport and one with dport")
 	case flowspec.DestinationPort:
 		return xrList("destination-port", c)
 	case flowspec.SourcePort:
@@ -72,7 +72,7 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	case flowspec.Fragment:
 		return xrFragment(c, isIPv6)
 	case flowspec.FlowLabel:
-		return "", fmt.Errorf("flow label: the published table of IOS XR has no command for it")
+		return "", fmt.Errorf("flow label: the IOS XR documentation lists no command for it")
 	}
 	return "", fmt.Errorf("%s: IOS XR has no command for it", c.Type)
 }
@@ -88,7 +88,7 @@ func xrList(word string, c flowspec.Component) (string, error) {
 func xrSingleValue(word string, c flowspec.Component) (string, error) {
 	texts, err := rangeTexts(c)
 	if err == nil && len(texts) > 1 {
-		err = fmt.Errorf("%s: IOS XR takes one value or one range of it; use a rule for each", c)
+		err = fmt.Errorf("%s: IOS XR accepts only one value or range here; use a separate rule for each", c)
 	}
 	return word + " " + strings.Join(texts, " "), err
 }
@@ -104,10 +104,10 @@ func xrFlags(c flowspec.Component) (string, error) {
 			value |= op.Value
 		case joined && requiresNoBits(op):
 		default:
-			return "", fmt.Errorf("%s: IOS XR compares flags with one value under one mask", c)
+			return "", fmt.Errorf("%s: IOS XR can match TCP flags only with a single value and mask", c)
 		}
 		if mask&op.Value != 0 {
-			return "", fmt.Errorf("%s: the same flag twice", c)
+			return "", fmt.Errorf("%s: the same flag appears twice", c)
 		}
 		mask |= op.Value
 	}
@@ -119,12 +119,12 @@ func xrFlags(c flowspec.Component) (string, error) {
 
 func xrFragment(c flowspec.Component, isIPv6 bool) (string, error) {
 	if isIPv6 {
-		return "", fmt.Errorf("%s: IOS XR matches fragments of IPv4 only", c)
+		return "", fmt.Errorf("%s: IOS XR matches only IPv4 fragments", c)
 	}
 	if len(c.Ops) == 1 && requiresSingleBit(c.Ops[0]) && c.Ops[0].Value == flowspec.IsFragment {
 		return "fragment-type is-fragment", nil
 	}
-	return "", fmt.Errorf("%s: the published table of IOS XR has is-fragment, without combination or negation, and no other bit", c)
+	return "", fmt.Errorf("%s: the IOS XR documentation lists only is-fragment, without other bits, combinations or negation", c)
 }
 
 func (iosxr) renderActions(actions []flowspec.Action, f flowspec.Family) ([]string, error) {
@@ -146,7 +146,7 @@ func xrAction(a flowspec.Action, f flowspec.Family) (string, error) {
 			return "drop", nil
 		}
 		if a.Type == flowspec.TrafficRatePackets {
-			return "", fmt.Errorf("a rate in packets: the published police rate of IOS XR for FlowSpec counts bits")
+			return "", fmt.Errorf("a rate in packets: IOS XR documents FlowSpec police rates only in bits per second")
 		}
 		return xrPolice(a)
 	case flowspec.TrafficAction:
@@ -164,21 +164,21 @@ func xrAction(a flowspec.Action, f flowspec.Family) (string, error) {
 			return fmt.Sprintf("redirect nexthop route-target %s:%d", a.Target.Address, a.Target.Local), nil
 		case flowspec.RTFormIPv6:
 		}
-		return "", fmt.Errorf("%s: IOS XR has no such route target", a)
+		return "", fmt.Errorf("%s: IOS XR does not support this form of route target", a)
 	case flowspec.RedirectToIP:
 		if a.Copy || a.Address.Is4() != (f == flowspec.IPv4) {
-			return "", fmt.Errorf("%s: IOS XR redirects to an address of the rule's family, and does not copy", a)
+			return "", fmt.Errorf("%s: IOS XR redirects only to an address of the rule's family, and cannot copy packets", a)
 		}
 		return fmt.Sprintf("redirect %s nexthop %s", strings.ToLower(f.String()), a.Address), nil
 	}
-	return "", fmt.Errorf("%s is not known", a)
+	return "", fmt.Errorf("unknown action %s", a)
 }
 
 // xrRejectAmbiguousASN returns an error for a four-octet AS route target that IOS XR would read as
 // a two-octet one.
 func xrRejectAmbiguousASN(a flowspec.Action) error {
 	if a.Target.Form == flowspec.RTFormAS4 && a.Target.ASN < 1<<16 {
-		return fmt.Errorf("%s: IOS XR reads an AS below 65536 as one of two octets", a)
+		return fmt.Errorf("%s: IOS XR always encodes an AS number below 65536 in two octets", a)
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func xrPolice(a flowspec.Action) (string, error) {
 			return fmt.Sprintf("police rate %d %s", n, u.name), nil
 		}
 	}
-	return "", fmt.Errorf("%s: IOS XR takes whole numbers up to %d of bps, kbps, mbps or gbps", a, uint64(xrMaxRate))
+	return "", fmt.Errorf("%s: IOS XR accepts only whole numbers up to %d, in bps, kbps, mbps or gbps", a, uint64(xrMaxRate))
 }
 
 func (iosxr) validateRTBH(netip.Prefix, Options) error { return nil }
@@ -256,7 +256,7 @@ func xrWriteStaticRoutes(w *writer, s renderSet, no string) {
 	if len(s.routes) == 0 {
 		return
 	}
-	w.writeComments("Whoever redistributes static routes into BGP keeps these out of it.")
+	w.writeComments("If you redistribute static routes into BGP, exclude these routes.")
 	w.line("router static")
 	for _, f := range families() {
 		routes := filterByFamily(f, s.routes)
@@ -274,8 +274,8 @@ func xrWriteStaticRoutes(w *writer, s renderSet, no string) {
 }
 
 func (iosxr) writeUndo(w *writer, s renderSet) {
-	w.writeComments("Takes back the rules of this list. In configuration mode; then \"show configuration\" and \"commit\".",
-		"Class maps of rules that have ended since act no more, but stay; \"show running-config class-map\" tells.")
+	w.writeComments("To remove the rules of this list, paste this in configuration mode, then run \"show configuration\" and \"commit\".",
+		"Class maps of rules that have since ended remain, but have no effect; list them with \"show running-config class-map\".")
 	for _, f := range families() {
 		if len(filterByFamily(f, s.rules)) > 0 {
 			xrWriteServicePolicy(w, f, "no ")

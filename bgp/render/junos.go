@@ -29,10 +29,11 @@ func (junos) commentPrefix() string { return "#" }
 
 func (junos) instructions(renderSet) []string {
 	return []string{
-		"For the router itself, in configuration mode: \"load set terminal\", then these lines, then control-D.",
-		"If the router refuses any line, type \"rollback 0\": without that line a rule could act on more than it should.",
-		"Else \"show | compare\", \"commit check\", \"commit\". A missing group is no error. It replaces an older rendering.",
-		"Written from the published syntax. It has not been loaded into a router by us.",
+		"On the router, in configuration mode, run \"load set terminal\", paste these lines, then press control-D.",
+		"If the router rejects any line, type \"rollback 0\": without that line a rule could match more traffic than intended.",
+		"Otherwise run \"show | compare\", \"commit check\", \"commit\". Ignore a warning about a missing group. " +
+			"This replaces older output.",
+		"This output follows the published syntax. It has not been tested on a router.",
 		"WARNING: term-order standard (the order of RFC 8955) applies to the whole router, and may reorder existing rules.",
 		"FlowSpec filters act on every interface that has them enabled, and flow routes need no BGP session.",
 	}
@@ -43,7 +44,7 @@ func (junos) renderMatch(m flowspec.Match) ([]string, error) {
 	var out []string
 	for _, c := range m.Components {
 		if either && (c.Type == flowspec.DestinationPort || c.Type == flowspec.SourcePort) {
-			return nil, fmt.Errorf("port and %s in one rule: Junos allows one of them", c.Type)
+			return nil, fmt.Errorf("port and %s in one rule: Junos allows only one of them", c.Type)
 		}
 		text, err := junosCondition(c, m.Family)
 		if err != nil {
@@ -58,7 +59,8 @@ func junosCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 	word := junosKeyword(c.Type, f)
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return word + " " + c.Prefix.String(), rejectOffset(c, "not rendered for Junos, whose prefix-offset we found no example of")
+		return word + " " + c.Prefix.String(), rejectOffset(c, "offsets are not rendered for Junos, "+
+			"because its prefix-offset syntax is unverified")
 	case flowspec.TCPFlags:
 		return junosSingleBit(word, c, []string{"fin", "syn", "rst", "push", "ack", "urgent"})
 	case flowspec.Fragment:
@@ -93,7 +95,7 @@ func junosSingleBit(word string, c flowspec.Component, names []string) (string, 
 			return word + " " + text, nil
 		}
 	}
-	return "", fmt.Errorf("%s: the published syntax of flow routes is one bit by name; it has no combination and no negation", c)
+	return "", fmt.Errorf("%s: Junos documents only a single named bit for flow routes, without combinations or negation", c)
 }
 
 // junosMaxRate is the highest rate-limit that Junos accepts, in bits per second.
@@ -118,11 +120,11 @@ func junosAction(a flowspec.Action, f flowspec.Family) ([]string, error) {
 			return []string{"discard"}, nil
 		}
 		if a.Type == flowspec.TrafficRatePackets {
-			return nil, fmt.Errorf("a rate in packets: flow routes of Junos have rate-limit in bits only")
+			return nil, fmt.Errorf("a rate in packets: Junos flow routes support rate-limit only in bits per second")
 		}
 		n, ok := exactInteger(bitsPerSecond(a.Rate), junosMaxRate)
 		if !ok {
-			return nil, fmt.Errorf("%s: Junos takes whole bits per second, at most 1000000000000", a)
+			return nil, fmt.Errorf("%s: Junos accepts only a whole number of bits per second, up to 1000000000000", a)
 		}
 		return []string{fmt.Sprintf("rate-limit %d", n)}, nil
 	case flowspec.TrafficAction:
@@ -142,7 +144,7 @@ func junosAction(a flowspec.Action, f flowspec.Family) ([]string, error) {
 	case flowspec.RedirectToIP:
 		return junosRedirect(a, f)
 	}
-	return nil, fmt.Errorf("%s is not known", a)
+	return nil, fmt.Errorf("unknown action %s", a)
 }
 
 func junosTarget(t flowspec.RouteTarget) (string, error) {
@@ -156,15 +158,15 @@ func junosTarget(t flowspec.RouteTarget) (string, error) {
 	case flowspec.RTFormIPv6:
 		return "", fmt.Errorf("a route target with an IPv6 address: Junos has no such target community")
 	}
-	return "", fmt.Errorf("route target of form %d is not known", t.Form)
+	return "", fmt.Errorf("unknown route target form %d", t.Form)
 }
 
 func junosRedirect(a flowspec.Action, f flowspec.Family) ([]string, error) {
 	if a.Copy {
-		return nil, fmt.Errorf("%s: redirect of Junos does not copy", a)
+		return nil, fmt.Errorf("%s: Junos can redirect packets, but cannot copy them", a)
 	}
 	if a.Address.Is4() != (f == flowspec.IPv4) {
-		return nil, fmt.Errorf("%s in a rule for %s: Junos redirects to an address of the same family", a, f)
+		return nil, fmt.Errorf("%s in a rule for %s: Junos redirects only to an address of the same family", a, f)
 	}
 	return []string{"redirect " + a.Address.String()}, nil
 }
@@ -205,8 +207,8 @@ func junosRIB(f flowspec.Family) string {
 }
 
 func (junos) writeUndo(w *writer, _ renderSet) {
-	w.writeComments("Takes back all that tidegate rendered for this router, whenever that was, with its term-order.",
-		"In configuration mode: \"load set terminal\", these lines, control-D, \"show | compare\", \"commit\".")
+	w.writeComments("Removes all configuration that tidegate has ever rendered for this router, including its term-order setting.",
+		"In configuration mode: \"load set terminal\", paste, control-D, \"show | compare\", \"commit\".")
 	w.line("delete apply-groups %s", junosGroup)
 	w.line("delete groups %s", junosGroup)
 }

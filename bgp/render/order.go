@@ -51,7 +51,8 @@ func (s *renderSet) keepStableOrder(group []renderedItem) []renderedItem {
 			continue
 		}
 		s.problems = append(s.problems, Problem{Item: group[i].item, Reason: fmt.Sprintf(
-			"the router could apply it before %q, by how it encodes numbers, and that would change what happens", group[kept[j]].item.Rule)})
+			"depending on how it encodes numbers, the router could apply this rule before %q, which would change how packets are treated",
+			group[kept[j]].item.Rule)})
 	}
 	out := make([]renderedItem, len(kept))
 	for n, i := range kept {

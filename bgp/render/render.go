@@ -140,7 +140,7 @@ func Undo(f Format, items []Item, o Options) ([]byte, []Problem) {
 func unknownFormatProblems(f Format, items []Item) []Problem {
 	var out []Problem
 	for _, i := range items {
-		out = append(out, Problem{Item: i, Reason: fmt.Sprintf("%s is not known", f)})
+		out = append(out, Problem{Item: i, Reason: fmt.Sprintf("unknown output format: %s", f)})
 	}
 	return out
 }
@@ -225,7 +225,7 @@ func buildRenderSet(d dialect, items []Item, o Options) renderSet {
 		case err == nil && seen[p.name]:
 			err = fmt.Errorf("another rule of this list has the same match")
 		case err == nil && seen[renderedMatch]:
-			err = fmt.Errorf("another rule of this list matches the same packets and reads the same in this format")
+			err = fmt.Errorf("another rule of this list matches the same packets and renders identically in this format")
 		}
 		switch {
 		case err != nil:
@@ -264,17 +264,19 @@ func (s *renderSet) renderItem(d dialect, i Item) (renderedItem, error) {
 	if i.RTBH {
 		dst, ok := i.Rule.Match.Destination()
 		if !ok || len(i.Rule.Match.Components) != 1 || len(i.Rule.Actions) != 0 {
-			return renderedItem{}, fmt.Errorf("an RTBH route has a destination, and neither another condition nor an action")
+			return renderedItem{}, fmt.Errorf("an RTBH route must have a destination, and no other condition or action")
 		}
 		p.prefix = dst
 		if i.Upstream != "" {
-			return p, fmt.Errorf("only the provider can discard this before it fills the circuit: announce the address from your edge router "+
-				"with the communities that the Upstream document has for %s, or call the provider; %q shows them", i.Upstream, "tidegate document list --kind Upstream -o yaml")
+			return p, fmt.Errorf("only the provider can discard this traffic before it fills the circuit: "+
+				"announce the address from your edge router "+
+				"with the communities in the Upstream document for %s, or call the provider; %q shows them",
+				i.Upstream, "tidegate document list --kind Upstream -o yaml")
 		}
 		return p, d.validateRTBH(dst, s.options)
 	}
 	if onlyAccepts(i.Rule.Actions) {
-		return renderedItem{}, fmt.Errorf("the rule would only accept, and could open what other rules protect; no accept rule is rendered")
+		return renderedItem{}, fmt.Errorf("the rule only accepts traffic, and could bypass other rules; accept rules are not rendered")
 	}
 	for _, c := range i.Rule.Match.Components {
 		if err := validateMasks(c); err != nil {
@@ -304,7 +306,7 @@ func onlyAccepts(actions []flowspec.Action) bool {
 func validateMasks(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if c.Type.IsBitmask() && op.Value == 0 {
-			return fmt.Errorf("%s: a mask without bits is the same for every packet", c.Type)
+			return fmt.Errorf("%s: an empty bit mask has the same result for every packet", c.Type)
 		}
 	}
 	return nil
@@ -382,7 +384,8 @@ func (w *writer) writeComments(lines ...string) {
 func (w *writer) writeHeader(f Format, s renderSet, instructions []string) {
 	w.writeComments(fmt.Sprintf("tidegate rules as %s: %d FlowSpec rules, %d RTBH routes.", f, len(s.rules), len(s.routes)))
 	w.writeComments(instructions...)
-	w.writeComments("Nothing here ends by itself: no lifetime, no guard. Make the undo now and keep it:",
+	w.writeComments("These rules never expire, and tidegate's safety checks no longer cover them. "+
+		"Generate the undo commands now and save them:",
 		fmt.Sprintf("  tidegate rules render --format %s --undo", f))
 	if len(s.problems) > 0 {
 		w.writeComments(fmt.Sprintf("NOT RENDERED, %d:", len(s.problems)))

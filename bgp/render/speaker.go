@@ -11,7 +11,7 @@ import (
 // attribute 25 (RFC 5701), because BIRD, ExaBGP and GoBGP cannot be configured to send it.
 func encodeCommunity(a flowspec.Action, speaker string) ([8]byte, error) {
 	if a.Attribute() != flowspec.AttrExtendedCommunities {
-		return [8]byte{}, fmt.Errorf("%s: %s cannot be told to send IPv6 extended communities", a, speaker)
+		return [8]byte{}, fmt.Errorf("%s: %s cannot be configured to send IPv6 extended communities", a, speaker)
 	}
 	octets, err := flowspec.AppendCommunity(nil, a)
 	if err != nil {
@@ -28,7 +28,7 @@ func (o Options) discardNextHop(p netip.Prefix) (netip.Addr, error) {
 		hop, family = o.DiscardIPv6, flowspec.IPv6
 	}
 	if !hop.IsValid() || hop.Is4() != p.Addr().Is4() || hop.Zone() != "" {
-		return netip.Addr{}, fmt.Errorf("no discard next hop for %s is known: name the router, whose document has it", family)
+		return netip.Addr{}, fmt.Errorf("no discard next hop for %s is known: specify a router whose Router document has one", family)
 	}
 	return hop, nil
 }

@@ -61,7 +61,7 @@ type comparisonSigns [8]string
 func (s comparisonSigns) comparison(t flowspec.ComponentType, op flowspec.Op) (string, error) {
 	sign := s[op.Flags&(flowspec.LT|flowspec.GT|flowspec.EQ)]
 	if sign == "" {
-		return "", fmt.Errorf("%s: a comparison that is the same for every value cannot be written", t)
+		return "", fmt.Errorf("%s: this format cannot express a comparison that is always true or always false", t)
 	}
 	return sign, nil
 }

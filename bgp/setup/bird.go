@@ -14,9 +14,10 @@ const birdTable = "flowtab"
 
 // writeBIRD writes the configuration as a fragment of bird.conf.
 func (p *configWriter) writeBIRD() {
-	p.addComment(`Tested with BIRD 2.0.12. Add it to bird.conf, beside "router id" and "protocol device"; then "birdc configure check" and "birdc configure".`)
+	p.addComment(`Tested with BIRD 2.0.12. Add it to bird.conf, which must also have "router id" and "protocol device"; ` +
+		`then run "birdc configure check" and "birdc configure".`)
 	if !p.carriesBlackholes() {
-		p.addComment(`BIRD takes rules and passes them on. By itself it enforces none, and without "validate on" it validates none.`)
+		p.addComment(`BIRD accepts and propagates rules. It does not enforce them, and validates them only with "validate on".`)
 	}
 	p.endParagraph()
 	name := birdName(p.name)
@@ -50,7 +51,7 @@ func (p *configWriter) writeBIRD() {
 	if p.Secret != "" {
 		p.line(`  password "%s";`, p.passwordPlaceholder())
 	}
-	p.addComment("After an error BIRD refuses the neighbour for one minute or more by default, and has no rules meanwhile.")
+	p.addComment("By default, after an error BIRD refuses the neighbour for a minute or more, and has none of its rules during that time.")
 	p.line("  error wait time 1, 5;")
 	p.addCommentOnce(whyRestart)
 	p.line("  graceful restart aware;")
@@ -77,7 +78,8 @@ func (p *configWriter) birdCheckNameLengths() {
 	isSeparator := func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	for _, name := range strings.FieldsFunc(p.b.String(), isSeparator) {
 		if len(name) > birdMaxNameLength {
-			p.addTodo("names: BIRD takes at most %d characters, and %s has %d: shorten it wherever it stands here, and others as long", birdMaxNameLength, name, len(name))
+			p.addTodo("names: BIRD allows at most %d characters, but %s has %d: "+
+				"shorten every occurrence of it, and of other names that are too long", birdMaxNameLength, name, len(name))
 			return
 		}
 	}
@@ -86,7 +88,8 @@ func (p *configWriter) birdCheckNameLengths() {
 // writeBIRDLocalEndpoint writes the router's own address, port and AS number for a session.
 func (p *configWriter) writeBIRDLocalEndpoint(write func(string, ...any)) {
 	if port := p.port(); port != defaultPort {
-		p.addCommentOnce(fmt.Sprintf("Another daemon may have port %d at other addresses of the machine.", port))
+		p.addCommentOnce(fmt.Sprintf("Bind only to this address, because another daemon may use port %d on the machine's other addresses.",
+			port))
 		write("  local %s port %d as %d;\n  strict bind on;", p.Router.Address, port, p.Router.ASN)
 		return
 	}

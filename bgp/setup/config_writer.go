@@ -15,19 +15,23 @@ import (
 
 // Explanatory comments that appear in the output of several formats.
 const (
-	whyPassive      = "The nodes connect; they listen nowhere."
-	whyNoExport     = "The nodes use no routes of the router."
-	whyLimit        = "tidegate announces at most 80 % of this limit. Above it the session stays up: a closed one loses all mitigations."
-	whyBlackhole    = "Only blackhole routes (RFC 7999) are taken. Their next hop leads to discard."
-	whyNoValidation = "Without this the router drops the rules of a central controller, which is not the origin of the unicast routes (RFC 8955 section 6)."
-	whyRFC9117      = "The router validates rules by RFC 9117, which accepts a controller of its own AS. If its release does not, write validation: disabled-by-import-policy."
-	whyOffLink      = "The next hop of a blackhole is not on the link to the node, as a direct eBGP session wants it (RFC 4271 section 5.1.3)."
-	whyTTL          = "TTL security (RFC 5082): only packets that arrive with TTL 255 are taken. The nodes do the same."
-	whyHoldTime     = "Both sides use the smaller hold time."
-	whyRestart      = "The router keeps the routes of a node that restarts (RFC 4724)."
-	whyRulesOnly    = "The session carries rules only. IPv4 routes are activated by default."
-	warnRouterWide  = "WARNING: this applies to the whole router, including existing FlowSpec rules of other systems."
-	whyOutside      = "Rules act on packets from outside, not on those of customers or the core."
+	whyPassive  = "Passive session: the tidegate nodes open the connection, and do not listen for one."
+	whyNoExport = "Export nothing: the tidegate nodes do not use the router's routes."
+	whyLimit    = "tidegate announces at most 80 % of this limit. " +
+		"The session stays up if the limit is exceeded, because closing it would remove all mitigations."
+	whyBlackhole    = "Accept only blackhole routes (RFC 7999), and discard the traffic that matches them."
+	whyNoValidation = "Skip FlowSpec validation (RFC 8955 section 6). " +
+		"It would reject the rules, because the controller does not originate the unicast routes."
+	whyRFC9117 = "The router validates rules according to RFC 9117, which accepts a controller in the same AS. " +
+		"If its release lacks RFC 9117, set validation: disabled-by-import-policy in the Router document."
+	whyOffLink = "Accept the blackhole next hop although it is not directly connected, " +
+		"which single-hop eBGP normally requires (RFC 4271 section 5.1.3)."
+	whyTTL         = "TTL security (RFC 5082): accept only packets that arrive with TTL 255. The tidegate nodes do the same."
+	whyHoldTime    = "Both sides use the smaller hold time."
+	whyRestart     = "The router keeps the routes of a node that restarts (RFC 4724)."
+	whyRulesOnly   = "The session carries only FlowSpec rules, so deactivate IPv4 unicast, which is active by default."
+	warnRouterWide = "WARNING: this applies to the whole router, including existing FlowSpec rules of other systems."
+	whyOutside     = "Apply rules only to traffic from transit and peers, not to traffic from customers or the core."
 )
 
 // A configWriter builds the configuration of one router, and collects the steps that the operator
@@ -74,7 +78,8 @@ func (p *configWriter) resetOnce(format string, args ...any) {
 // resetGroup deletes the BGP group that earlier output created at path. If Again is set, it deletes
 // only the given options, so that a group that is shut down stays shut down.
 func (p *configWriter) resetGroup(path string, options ...string) {
-	p.addComment("This replaces the group of an earlier print, and your own changes to it. Commit once: sessions whose settings stay the same stay up.")
+	p.addComment("This replaces the BGP group from earlier output, including your own changes to it. " +
+		"Use a single commit, so that sessions with unchanged settings stay up.")
 	if !p.Again {
 		p.resetOnce("delete %s", path)
 		return
@@ -93,7 +98,7 @@ func (p *configWriter) resetOptions(no, ttl string) {
 		set     bool
 	}{{"ebgp-multihop", p.multihopTTL() > 0}, {"timers", p.Router.HoldTime > 0}, {ttl, p.Router.TTLSecurity}, {"password", p.Secret != ""}} {
 		if !o.set {
-			p.addCommentOnce("Options that an earlier print may have set. Remove former nodes and address families by hand.")
+			p.addCommentOnce("Remove options that earlier output may have set. Remove former nodes and address families by hand.")
 			p.line("%s %s", no, o.keyword)
 		}
 	}
@@ -175,7 +180,7 @@ func (p *configWriter) placeholder(name, description string) string {
 
 // passwordPlaceholder returns the placeholder for the TCP-MD5 secret.
 func (p *configWriter) passwordPlaceholder() string {
-	return p.placeholder("password", "the secret "+p.Secret+" of the nodes' files")
+	return p.placeholder("password", "the value of the secret "+p.Secret+" in the nodes' config files")
 }
 
 // outsideInterfaces returns the interfaces on which rules apply. If none are given, it returns a
@@ -207,7 +212,8 @@ func (p *configWriter) neighbours() []neighbour {
 	for _, n := range p.Nodes {
 		a := n.Address.String()
 		if !n.Address.IsValid() {
-			a = p.placeholder("address-of-"+n.Name, fmt.Sprintf("from which node %s connects to %s; --node %[1]s=ADDRESS fills it in", n.Name, p.Router.Address))
+			a = p.placeholder("address-of-"+n.Name, fmt.Sprintf("the source address from which node %s connects to %s; "+
+				"--node %[1]s=ADDRESS fills it in", n.Name, p.Router.Address))
 		}
 		out = append(out, neighbour{n.Name, a})
 	}
@@ -228,7 +234,8 @@ const defaultPort = 179
 // because the operating system os listens only on that port.
 func (p *configWriter) requireDefaultPort(os string) {
 	if p.port() != defaultPort {
-		p.addTodo("port: %s listens on port %d, and the Router document says %d; correct the document, or translate the port on the way", os, defaultPort, p.port())
+		p.addTodo("port: %s listens on port %d, but the Router document specifies %d; correct the document, or use port translation",
+			os, defaultPort, p.port())
 	}
 }
 
@@ -264,7 +271,8 @@ func (p *configWriter) hasOffLinkNextHop() bool {
 // addMultihopTodo asks the operator to use a multihop session. It is for formats that have no
 // setting to accept an off-link next hop.
 func (p *configWriter) addMultihopTodo() {
-	p.addTodo("multihop: a direct eBGP session may refuse the next hop of blackholes, which is not on the link; write multihop: 2 in the Router document and print this again")
+	p.addTodo("multihop: a single-hop eBGP session may reject the blackhole next hop, which is not directly connected; " +
+		"set multihop: 2 in the Router document and generate this configuration again")
 }
 
 // timers returns the keepalive interval and the hold time in seconds. ok is false if the Router
@@ -279,7 +287,8 @@ func (p *configWriter) timers() (keepalive, hold int, ok bool) {
 // adds a to-do item if validation was requested.
 func (p *configWriter) validatesRules() bool {
 	if p.Validates && !p.isIBGP() {
-		p.addTodo("validation: write disabled-by-import-policy in the Router document, which is what this configuration does; ibgp-9117 is for nodes in the router's AS")
+		p.addTodo("validation: set disabled-by-import-policy in the Router document to match this configuration; " +
+			"ibgp-9117 works only for nodes in the router's AS")
 		return false
 	}
 	return p.Validates

@@ -11,8 +11,9 @@ import (
 // FlowSpec guide requires an account, so the syntax follows published configurations and Arista's
 // own configuration generator.
 func (p *configWriter) writeEOS() {
-	p.addComment("After Arista AVD, eos_cli_config_gen: router bgp, and published configurations; the guide to FlowSpec (TOI of EOS 4.21.3F) needs an " +
-		"account. UNTESTED: not loaded into a router by us.")
+	p.addComment("Based on Arista AVD, eos_cli_config_gen: router bgp, and published configurations; " +
+		"the FlowSpec guide (TOI of EOS 4.21.3F) requires an " +
+		"account. UNTESTED: this output has not been tested on a router.")
 	p.addComment(`In configuration mode: "configure session", paste, "show session-config diffs", "commit".`)
 	p.endParagraph()
 	p.requireDefaultPort("EOS")
@@ -22,7 +23,8 @@ func (p *configWriter) writeEOS() {
 			p.line("%s route %s Null0", ipKeyword(f), hostPrefix(p.discardNextHop(f)))
 		}
 		if p.exportsToUpstreams() {
-			p.addComment("The policies after Arista, User Manual: Border Gateway Protocol, Route Maps; EOS Central: BGP Selective Route Download.")
+			p.addComment("The policies are based on Arista, User Manual: Border Gateway Protocol, Route Maps; " +
+				"EOS Central: BGP Selective Route Download.")
 			p.endParagraph()
 			p.eosRouteMaps().writeImportPolicy()
 		} else {
@@ -30,9 +32,10 @@ func (p *configWriter) writeEOS() {
 			p.line("route-map %s-in permit 10\n   match community %[1]s\n!", p.name)
 		}
 	} else {
-		p.addComment("FlowSpec needs this routing model, for the whole router. A change waits for the next restart: plan it.")
+		p.addComment("FlowSpec requires this routing model, which applies to the whole router. " +
+			"A change takes effect only after a restart, so schedule one.")
 		p.commentedOutLine("service routing protocols model multi-agent")
-		p.addTodo(`routing model: look for it with "show running-config | include protocols model"`)
+		p.addTodo(`routing model: check that it is multi-agent with "show running-config | include protocols model"`)
 	}
 	p.addCommentOnce(whyNoExport)
 	p.line("route-map %s-out deny 10\n!", p.name)
@@ -81,17 +84,20 @@ func (p *configWriter) writeEOSUpstreamExport() {
 	m := p.eosRouteMaps()
 	m.writeExportPolicies()
 	p.endParagraph()
-	p.addComment("EOS sends no communities by default: a bare single address leaves, which asks for nothing.")
+	p.addComment("EOS sends no communities by default. " +
+		"The provider would then receive a plain host route, which does not trigger blackholing.")
 	p.commentedOutLine("router bgp %d", p.Router.ASN)
 	for _, u := range p.Upstreams {
 		for _, a := range p.upstreamNeighbours(u) {
 			p.commentedOutLine("   neighbor %s send-community standard extended large", a)
 		}
 	}
-	p.addTodo("send-community: enable it for the neighbours of the providers, where it is not. They then receive the communities of your other routes, too, unless a route-map removes them")
-	p.addComment("EOS passes on no BGP route that another one hides, such as a static route for the address. WARNING: this applies to all routes of the router.")
+	p.addTodo("send-community: enable it for the providers' neighbours if it is not enabled yet. " +
+		"They then also receive the communities of your other routes, unless a route-map removes them")
+	p.addComment("EOS does not advertise a BGP route if another route, such as a static route for the address, is preferred. " +
+		"WARNING: this setting applies to all routes of the router.")
 	p.commentedOutLine("   bgp advertise-inactive")
-	p.addTodo("advertise-inactive: enable it if the router has static or internal routes for single addresses")
+	p.addTodo("advertise-inactive: enable it if the router has static or internal host routes")
 	m.writeClassPolicies(func(table string) {
 		p.commentedOutLine("router bgp %d\n   bgp route install-map %s", p.Router.ASN, table)
 	})
@@ -133,10 +139,12 @@ func (p *configWriter) writeEOSPeerGroup() {
 
 // eosEnableOnInterfaces enables FlowSpec on the outside interfaces.
 func (p *configWriter) eosEnableOnInterfaces() {
-	p.addComment(`Whether EOS validates rules (RFC 8955 section 6) is not published. Look at the first one with "show bgp flow-spec %s".`, familyKeyword(p.families()[0]))
+	p.addComment(`It is not documented whether EOS validates rules (RFC 8955 section 6). `+
+		`Check the first rule with "show bgp flow-spec %s".`, familyKeyword(p.families()[0]))
 	p.endParagraph()
 	p.addCommentOnce(whyOutside)
-	p.addComment(`WARNING: existing rules of other systems then act there too. Interfaces of an earlier print stay enabled until "no flow-spec".`)
+	p.addComment(`WARNING: existing rules from other systems then apply there too. ` +
+		`Interfaces from earlier output stay enabled until you enter "no flow-spec".`)
 	var families []string
 	for _, f := range p.families() {
 		families = append(families, familyKeyword(f))

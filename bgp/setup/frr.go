@@ -8,21 +8,21 @@ import (
 
 // writeFRR writes the configuration in the format of an FRR running configuration.
 func (p *configWriter) writeFRR() {
-	p.addComment(`Tested with FRR 8.4.4. Write it to a file and run "vtysh -f FILE"; "write" in vtysh keeps it.`)
+	p.addComment(`Tested with FRR 8.4.4. Write it to a file and run "vtysh -f FILE"; then save it with "write" in vtysh.`)
 	if !p.carriesBlackholes() {
-		p.addComment("FRR takes rules and shows them. By itself it enforces none, validates none, and has no limit for them.")
-		p.addComment("It drops the rules of a node that restarts. Those of the other nodes stay.")
+		p.addComment("FRR accepts and displays FlowSpec rules. It does not enforce or validate them, and has no prefix limit for them.")
+		p.addComment("FRR drops the rules of a node that restarts, and keeps those of the other nodes.")
 	}
 	p.endParagraph()
 	if port := p.port(); port != defaultPort {
-		p.addTodo("port: bgpd listens on port %d with -p %[1]d in bgpd_options of /etc/frr/daemons", port)
+		p.addTodo("port: to make bgpd listen on port %d, add -p %[1]d to bgpd_options in /etc/frr/daemons", port)
 	}
 	kind := "flowspec"
 	if p.carriesBlackholes() {
 		kind = "unicast"
 		p.addCommentOnce(p.discardRouteComment())
 		if p.exportsToUpstreams() {
-			p.addComment(`"redistribute static" would announce it: leave it out there.`)
+			p.addComment(`If you use "redistribute static", exclude this route so that it is not announced.`)
 		}
 		for _, f := range p.families() {
 			p.line("%s route %s blackhole", ipKeyword(f), hostPrefix(p.discardNextHop(f)))
@@ -80,8 +80,10 @@ func (p *configWriter) frrRouteMaps() routeMapWriter {
 // writeFRRUpstreamExport writes the policies that export blackhole routes to upstream providers.
 func (p *configWriter) writeFRRUpstreamExport() {
 	p.endParagraph()
-	p.addComment(`FRR sends communities, unless "no neighbor ... send-community" says otherwise: then a bare single address leaves, which asks for nothing.`)
-	p.addComment(`"aggregate-address ... summary-only" keeps single addresses in. Then a provider's neighbour needs "unsuppress-map %s-to-..." of that provider, too.`, p.name)
+	p.addComment(`Do not configure "no neighbor ... send-community" for a provider. ` +
+		`It would receive a plain host route, which does not trigger blackholing.`)
+	p.addComment(`"aggregate-address ... summary-only" suppresses host routes. `+
+		`If you use it, each provider's neighbour also needs its own "unsuppress-map %s-to-...".`, p.name)
 	m := p.frrRouteMaps()
 	m.writeExportPolicies()
 	m.writeClassPolicies(func(table string) {
@@ -98,7 +100,8 @@ func (p *configWriter) writeFRRPeerGroup() {
 	p.line(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", p.name, p.NodeASN)
 	p.shutDownInitially(fmt.Sprintf(" neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))
 	if p.exportsToUpstreams() {
-		p.addComment("For all neighbours: while this timer runs, after a start, FRR 8.4.4 may lose a withdrawal, and the provider would go on discarding.")
+		p.addComment("This applies to all neighbours. " +
+			"While this timer runs after startup, FRR 8.4.4 may lose a withdrawal, and the provider would keep discarding traffic.")
 		p.line(" coalesce-time 0")
 	}
 	p.addCommentOnce(whyPassive)

@@ -8,21 +8,23 @@ import (
 
 // writeGoBGP writes the configuration as a TOML file for gobgpd.
 func (p *configWriter) writeGoBGP() {
-	p.addComment("Tested with gobgpd 3.10.0. Write it to a file and run \"gobgpd -f FILE\". In a file that has a [global.config], leave out this one.")
+	p.addComment("Tested with gobgpd 3.10.0. Write it to a file and run \"gobgpd -f FILE\". " +
+		"If your file already has a [global.config] section, omit the one below.")
 	if p.carriesBlackholes() {
 		var hops []string
 		for _, f := range p.families() {
 			hops = append(hops, p.discardNextHop(f).String())
 		}
-		p.addComment("gobgpd takes blackhole routes and passes them on. To discard packets it needs zebra, with a route for %s that discards.", strings.Join(hops, " and "))
+		p.addComment("gobgpd accepts and propagates blackhole routes. To discard packets it needs zebra, with a discard route for %s.",
+			strings.Join(hops, " and "))
 	} else {
-		p.addComment("gobgpd takes rules and passes them on. It enforces none, and validates none.")
+		p.addComment("gobgpd accepts and propagates rules. It does not enforce or validate them.")
 	}
-	p.addComment("There is no max-prefix limit here: above one gobgpd closes the session, and all mitigations are gone.")
+	p.addComment("No max-prefix limit is set, because gobgpd closes the session when one is exceeded, which removes all mitigations.")
 	p.endParagraph()
 	id := p.Router.Address.String()
 	if !p.Router.Address.Is4() {
-		id = p.placeholder("router-id", "the router's BGP identifier, which looks like an IPv4 address")
+		id = p.placeholder("router-id", "the router's BGP identifier, in IPv4 address format")
 	}
 	p.line("[global.config]\n  as = %d\n  router-id = %q\n  port = %d\n  local-address-list = [%q]", p.Router.ASN, id, p.port(), p.Router.Address.String())
 	for _, n := range p.neighbours() {

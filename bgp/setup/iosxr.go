@@ -6,8 +6,9 @@ import "fmt"
 // was checked against the documents that the output cites, and against the YANG modules of IOS XR
 // 7.10.1.
 func (p *configWriter) writeIOSXR() {
-	p.addComment("After Cisco, ASR 9000 Routing Configuration Guide, IOS XR 7.6: Implementing BGP Flowspec; NCS 5500 BGP Configuration Guide: " +
-		"BGP Maximum Prefix. UNTESTED: not loaded into a router by us.")
+	p.addComment("Based on Cisco, ASR 9000 Routing Configuration Guide, IOS XR 7.6: Implementing BGP Flowspec; " +
+		"NCS 5500 BGP Configuration Guide: " +
+		"BGP Maximum Prefix. UNTESTED: this output has not been tested on a router.")
 	p.addComment(`In configuration mode: paste, "show configuration", "commit".`)
 	p.endParagraph()
 	p.requireDefaultPort("IOS XR")
@@ -70,7 +71,7 @@ func (p *configWriter) writeXRNeighbourGroup(kind string) {
 	}
 	switch {
 	case p.Router.TTLSecurity && p.isIBGP():
-		p.addTodo("ttl_security: IOS XR has it for eBGP only; leave it out of the Router document")
+		p.addTodo("ttl_security: IOS XR supports it only for eBGP; remove it from the Router document")
 	case p.Router.TTLSecurity:
 		p.addCommentOnce(whyTTL)
 		p.line("  ttl-security")
@@ -105,13 +106,15 @@ func (p *configWriter) xrEnableOnInterfaces() {
 		p.addComment("NCS 5500 enforces IPv6 rules only with this profile. WARNING: it applies to the whole router, and needs a reload of the line cards.")
 		p.commentedOutLine("hw-module profile flowspec v6-enable")
 	}
-	p.addComment(`Exceptions of an earlier print stay: remove "flowspec disable" from interfaces that are no longer inside.`)
+	p.addComment(`Exceptions from earlier output remain: ` +
+		`remove "flowspec disable" from interfaces that no longer face customers or the core.`)
 	write := p.line
 	if len(p.Inside) == 0 {
 		write = p.commentedOutLine
-		p.addTodo("flowspec: no rule acts yet; print this again with --inside, or enable the lines at the end, the exceptions first")
+		p.addTodo("flowspec: rules are not enforced yet; " +
+			"generate this configuration again with --inside, or uncomment the lines at the end, starting with the interface exceptions")
 	}
-	p.addCommentOnce(whyOutside + " IOS XR knows all interfaces, and exceptions.")
+	p.addCommentOnce(whyOutside + " IOS XR enables FlowSpec on all interfaces, so customer and core interfaces need an exception.")
 	for _, i := range p.insideInterfaces() {
 		write("interface %s", i)
 		for _, f := range p.families() {

@@ -19,8 +19,9 @@ const junosMembership = "tidegate_interfaces"
 // writeJunos writes the configuration as Junos set commands. The syntax was checked against the
 // documents that the output cites, and against the YANG modules of Junos 23.4R1.
 func (p *configWriter) writeJunos() {
-	p.addComment("After Juniper, Junos CLI Reference: flow, no-validate, prefix-limit, accept-remote-nexthop; High Availability User Guide: " +
-		"Configuring Graceful Restart. UNTESTED: not loaded into a router by us.")
+	p.addComment("Based on Juniper, Junos CLI Reference: flow, no-validate, prefix-limit, accept-remote-nexthop; " +
+		"High Availability User Guide: " +
+		"Configuring Graceful Restart. UNTESTED: this output has not been tested on a router.")
 	p.addComment(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit".`)
 	p.endParagraph()
 	p.requireDefaultPort("Junos")
@@ -44,13 +45,14 @@ func (p *configWriter) writeJunos() {
 		p.junosGroupLine("hold-time %d", hold)
 	}
 	if p.Router.TTLSecurity {
-		p.addComment("TTL security (RFC 5082): the nodes take only packets that arrive with TTL 255.")
+		p.addComment("TTL security (RFC 5082): the tidegate nodes accept only packets that arrive with TTL 255.")
 		if p.isIBGP() {
 			p.junosGroupLine("multihop ttl 255") // plain ttl is for single-hop eBGP
 		} else {
 			p.junosGroupLine("ttl 255")
 		}
-		p.addTodo("TTL security: to refuse what comes from further away, discard BGP packets with ttl-except 255 from the nodes in the filter of lo0")
+		p.addTodo("TTL security: to reject packets from more than one hop away, " +
+			"add a term to the lo0 filter that discards BGP packets from the nodes with ttl-except 255")
 	}
 	if p.Secret != "" {
 		p.junosGroupLine(`authentication-key "%s"`, p.passwordPlaceholder())
@@ -104,9 +106,9 @@ func (p *configWriter) writeJunosFlowSpec() {
 	if p.Provider {
 		return
 	}
-	p.addComment("The order of RFC 8955 section 5.1. The default is that of an older draft. " + warnRouterWide)
+	p.addComment("Use the rule order of RFC 8955 section 5.1. The default order follows an older draft. " + warnRouterWide)
 	p.line("set routing-options flow term-order standard")
-	p.addComment("MX with Junos 24.4 or later: without this, rules with length ranges cost throughput. " + warnRouterWide)
+	p.addComment("MX with Junos 24.4 or later: without this, rules with length ranges reduce throughput. " + warnRouterWide)
 	p.commentedOutLine("set routing-options flow fast-lookup-filter")
 	if slices.Contains(p.families(), flowspec.IPv6) {
 		p.commentedOutLine("set routing-options rib inet6.0 flow fast-lookup-filter")
@@ -127,8 +129,9 @@ func (p *configWriter) junosRestrictInterfaces() {
 		exclude = ""
 	}
 	if len(list) == 0 {
-		p.addTodo("flow: WARNING: unless the router has an interface-group already, rules act on all its interfaces, also those to customers; " +
-			"to restrict them, print this again with --outside IFACE,... or --inside IFACE,...")
+		p.addTodo("flow: WARNING: " +
+			"unless the router already has an interface-group, rules apply to all its interfaces, including customer-facing ones; " +
+			"to restrict them, generate this configuration again with --outside IFACE,... or --inside IFACE,...")
 		return
 	}
 	p.addCommentOnce(whyOutside + " By default Junos applies them to all interfaces.")
@@ -137,12 +140,12 @@ func (p *configWriter) junosRestrictInterfaces() {
 		p.line("delete %s flow interface-group", junosTable(f))
 		p.line("set %s flow interface-group %d%s", junosTable(f), group, exclude)
 	}
-	p.addComment(`No other interface may be in that group: "show interfaces | display set | match group".`)
+	p.addComment(`No other interface may be in that group. Check with "show interfaces | display set | match group".`)
 	p.line("delete groups %s", junosMembership)
 	if len(p.families()) > 1 {
-		p.addComment("Leave out the lines of a family that an interface does not have: they would enable it there.")
+		p.addComment("Omit the lines for an address family that an interface does not use, because they would enable that family on it.")
 	}
-	p.addComment("An interface is in one group only: these lines replace the one that it has.")
+	p.addComment("An interface can be in only one group, so these lines replace its current group.")
 	for _, i := range list {
 		name, unit, ok := strings.Cut(i, ".")
 		if !ok {

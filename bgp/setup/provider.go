@@ -10,7 +10,8 @@ import (
 // addProviderNotes adds the comments and to-do items for a provider whose router has a FlowSpec
 // session with a customer's controller.
 func (p *configWriter) addProviderNotes(f Format) {
-	p.addComment("Send this to the provider. It accepts up to %d FlowSpec rules from AS %d, which only discard or limit traffic to that AS.", p.MaxPrefix, p.NodeASN)
+	p.addComment("Send this configuration to the provider. "+
+		"It accepts up to %d FlowSpec rules from AS %d, which only discard or rate-limit traffic to that AS.", p.MaxPrefix, p.NodeASN)
 	p.addComment("Every rule has a destination prefix and the community NO_EXPORT. The nodes advertise no unicast routes, so the originator check " +
 		"of RFC 8955 section 6 fails, and RFC 9117 waives it only within one AS. Validate by destination prefix instead.")
 	if f != BIRD && f != Junos {

@@ -6,10 +6,13 @@ import (
 )
 
 const (
-	whyClients   = "Only for clients that have no session with this router. The others would move to another group and lose what they had: activate the families in their own. WARNING: adding a family resets a session."
-	whyNoRules   = "No rule is taken from a client."
-	whyOnePath   = "No ADD-PATH for rules: of several paths the newest is reflected, which has the lowest MED."
-	whyClusterID = "The cluster id (RFC 4456 section 7). By default it is the BGP identifier, which is right for most. WARNING: it applies to all sessions, and a change may reset them."
+	whyClients = "Use this group only for route reflector clients that have no session with this router yet. " +
+		"Existing clients would move to it and lose their settings, so activate the address families in their current group instead. " +
+		"WARNING: adding a family resets a session."
+	whyNoRules   = "Reject all rules received from route reflector clients."
+	whyOnePath   = "Do not enable ADD-PATH for FlowSpec: only the newest path, which has the lowest MED, should be reflected."
+	whyClusterID = "The cluster id (RFC 4456 section 7). By default it is the BGP identifier, which suits most networks. " +
+		"WARNING: it applies to all sessions, and a change may reset them."
 )
 
 // isReflector reports whether the router reflects the nodes' announcements to other routers.
@@ -32,7 +35,8 @@ func (p *configWriter) writeReflectorClients(write func(group string, clients []
 		for _, f := range p.families() {
 			hops = append(hops, p.discardNextHop(f).String())
 		}
-		p.addTodo("clients: they receive blackholes over the unicast sessions that they have with this router, which must leave the next hop as it is; each needs a route for %s that discards",
+		p.addTodo("clients: they receive blackhole routes over their existing unicast sessions with this router, "+
+			"which must not change the next hop; each client needs a discard route for %s",
 			strings.Join(hops, " and "))
 	default:
 		if len(p.pendingComments) > 0 || !strings.HasSuffix(p.b.String(), "\n\n") {
@@ -58,7 +62,8 @@ func (p *configWriter) clientLine(format string, args ...any) {
 // returns a placeholder and adds a to-do item.
 func (p *configWriter) clientAddresses() []string {
 	if len(p.Clients) == 0 {
-		p.addTodo("clients: activate the families for the %d that have sessions with this router; the lines at the end are for others, and --client ADDRESS,... fills them in", p.Reflects)
+		p.addTodo("clients: activate the FlowSpec address families on this router's existing sessions with its %d clients; "+
+			"the lines at the end are for clients without a session, and --client ADDRESS,... fills them in", p.Reflects)
 		return []string{"<ADDRESS-OF-CLIENT>"}
 	}
 	var out []string
@@ -74,7 +79,7 @@ func (p *configWriter) clusterID() string {
 	if a := p.Router.Address; a.Is4() {
 		return a.String()
 	}
-	return p.placeholder("cluster-id", "the router's BGP identifier, which looks like an IPv4 address")
+	return p.placeholder("cluster-id", "the router's BGP identifier, in IPv4 address format")
 }
 
 func (p *configWriter) writeJunosClients(group string, clients []string) {
@@ -84,7 +89,8 @@ func (p *configWriter) writeJunosClients(group string, clients []string) {
 	set("type internal")
 	set("local-address %s", p.Router.Address)
 	p.addComment("WARNING: on a router with VPN families, the first cluster statement can reset all BGP sessions (Juniper, Understanding BGP Session Resets).")
-	p.addTodo("cluster: it can reset all BGP sessions if the router is not a route reflector yet; commit in a maintenance window")
+	p.addTodo("cluster: this statement can reset all BGP sessions if the router is not a route reflector yet; " +
+		"commit in a maintenance window")
 	set("cluster %s", p.clusterID())
 	p.addCommentOnce(whyNoRules)
 	set("import %s-out", p.name)

@@ -123,9 +123,9 @@ func Print(f Format, c Config) (text string, open []string) {
 	default:
 		return "", nil
 	}
-	p.addComment("tidegate: the side of router %s in its BGP sessions with the nodes of the cluster.", c.Router.Name)
+	p.addComment("tidegate: configuration of router %s for its BGP sessions with the tidegate nodes.", c.Router.Name)
 	if p.exportsToUpstreams() {
-		p.addComment("It passes blackhole routes for single addresses on to %s, and discards what is sent to these addresses.", p.upstreamNames())
+		p.addComment("The router advertises blackhole host routes to %s, and discards traffic to those addresses.", p.upstreamNames())
 	}
 	if c.Provider {
 		p.addProviderNotes(f)

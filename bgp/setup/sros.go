@@ -16,8 +16,9 @@ const srosDefaultFilterSize = 512
 // writeSROS writes the configuration as SR OS MD-CLI commands. The syntax was checked against the
 // documents that the output cites, and against the YANG modules of SR OS 23.10.
 func (p *configWriter) writeSROS() {
-	p.addComment("After Nokia, 7750 SR 22.7 Unicast Routing Protocols Guide: Using flow routes to create dynamic filter entries, Validating received " +
-		"FlowSpec routes; 24.3 MD-CLI Command Reference. UNTESTED: not loaded into a router by us.")
+	p.addComment("Based on Nokia, 7750 SR 22.7 Unicast Routing Protocols Guide: " +
+		"Using flow routes to create dynamic filter entries, Validating received " +
+		"FlowSpec routes; 24.3 MD-CLI Command Reference. UNTESTED: this output has not been tested on a router.")
 	p.addComment(`In MD-CLI: "edit-config exclusive", paste, "compare", "validate", "commit".`)
 	p.endParagraph()
 	p.requireDefaultPort("SR OS")
@@ -110,10 +111,12 @@ func (p *configWriter) srosFamily(f flowspec.Family) string {
 // srosEnableOnInterfaces writes filters that embed the FlowSpec rules, and commented-out commands
 // that attach them to the outside interfaces.
 func (p *configWriter) srosEnableOnInterfaces() {
-	p.addComment(`SR OS validates rules only with "bgp flowspec validate-dest-prefix true", which drops those of a central controller in another AS.`)
+	p.addComment(`SR OS validates rules only with "bgp flowspec validate-dest-prefix true", ` +
+		`which rejects rules from a central controller in another AS.`)
 	p.endParagraph()
 	if p.MaxPrefix > srosDefaultFilterSize {
-		p.addComment("A filter has room for %d rules by default. Keep a larger value. %s", srosDefaultFilterSize, warnRouterWide)
+		p.addComment("A filter holds %d rules by default. If you have already set a larger value than this one, keep it. %s",
+			srosDefaultFilterSize, warnRouterWide)
 		for _, f := range p.families() {
 			p.line(`/configure router "Base" flowspec %s-filter-max-size %d`, ipKeyword(f), p.MaxPrefix)
 		}
@@ -122,16 +125,18 @@ func (p *configWriter) srosEnableOnInterfaces() {
 		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), p.name)
 		p.line(`/configure filter %s-filter "%s" embed flowspec offset %d router-instance "Base"`, ipKeyword(f), p.name, srosOffset)
 	}
-	p.addComment("Rules with a packet length need this filter type, also in your own filters that embed them. It cannot match IPv4 DSCP, IP options or flow labels. %s",
+	p.addComment("Rules that match packet length need this filter type, as do your own filters that embed them. "+
+		"This type cannot match IPv4 DSCP, IP options or flow labels. %s",
 		warnRouterWide)
-	p.addTodo("filter type: enable the packet-length lines before any ingress filter")
+	p.addTodo("filter type: uncomment the packet-length lines before you apply any ingress filter")
 	p.commentedOutLine(`/configure router "Base" flowspec filter-cam-type packet-length`)
 	for _, f := range p.families() {
 		p.commentedOutLine(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), p.name)
 	}
 	p.addCommentOnce(whyOutside)
-	p.addComment("No rule acts before these lines. They replace the ingress filter that an interface has: embed the rules in that one instead.")
-	p.addTodo("ingress filter: enable the lines at the end for interfaces that have none")
+	p.addComment("No rule is enforced until you apply these lines. " +
+		"They replace an interface's ingress filter, so if it has one, embed the rules in that filter instead.")
+	p.addTodo("ingress filter: uncomment the lines at the end for interfaces that have no ingress filter")
 	for _, i := range p.outsideInterfaces() {
 		for _, f := range p.families() {
 			p.commentedOutLine(`/configure router "Base" interface "%s" ingress filter %s "%s"`, i, ipKeyword(f), p.name)

@@ -45,25 +45,33 @@ type Service struct {
 const blackholeLocalPref = 100_000
 
 const (
-	whyAddressSpace = "Only single addresses inside official prefixes, outside protected blocks and links. Print this again when these change."
-	whyTags         = "The nodes name the upstreams by tags, communities of your own. They never leave the network."
-	whyImportPolicy = "NO_EXPORT is removed, since the route has to leave: a router without this policy leaks nothing. " +
-		"The local preference is above that of other blackholes: only the best route is passed on."
-	whyDiscard        = "Without this route the router knows no next hop, or a default route: it forwards what it should discard."
-	whyProviderExport = "What the provider receives: its own communities, MED 0, and nothing else that the nodes announce."
-	whyLocalPrefMatch = "A customer's route with a tag must not reach the provider as a blackhole. It lacks this local preference."
-	whyReject         = "What every other neighbour receives of these routes: nothing."
-	whyClasses        = "For a class of packets the provider discards a part, and the router nothing: the route must not get into its forwarding table."
-	whyShutdown       = "Shut down: these routes would reach every neighbour that has no export policy for them yet. " +
-		"Enable it as the list at the end says. Print later versions with --again, or this line withdraws all blackholes."
-	whyInterval = "The router collects changes for up to 30 seconds before it tells an eBGP neighbour. A full circuit cannot wait."
+	whyAddressSpace = "Accept only host routes inside official prefixes and outside protected blocks and links. " +
+		"Generate this configuration again when those change."
+	whyTags = "The tidegate nodes select upstreams with tags, which are your own communities. " +
+		"Tags are never advertised outside your network."
+	whyImportPolicy = "Remove NO_EXPORT so that the route can be sent to the provider. " +
+		"On a router without this policy, NO_EXPORT prevents leaks. " +
+		"The local preference is higher than that of other blackhole routes, because only the best route is advertised."
+	whyDiscard = "Discard route for the blackhole next hop. " +
+		"Without it, the next hop is unresolved or follows a default route, and traffic is forwarded instead of discarded."
+	whyProviderExport = "Export to the provider only the blackhole routes that are tagged for it, " +
+		"with the provider's own communities and MED 0."
+	whyLocalPrefMatch = "Match the local preference too, so that a customer's route with a tag cannot reach the provider as a blackhole."
+	whyReject         = "Do not advertise these blackhole routes to any other neighbour."
+	whyClasses        = "For a packet class, the provider discards only that class and this router discards nothing, " +
+		"so the route must not be installed in its forwarding table."
+	whyShutdown = "The session starts shut down, " +
+		"because blackhole routes would leak to every neighbour that has no export policy for them yet. " +
+		"Enable it as described in the list at the end. Generate later versions with --again, or this line withdraws all blackhole routes."
+	whyInterval = "By default the router delays updates to an eBGP neighbour by up to 30 seconds, " +
+		"which is too slow when a circuit is saturated."
 )
 
 // Advice, shared by several formats, on what to do before adding an entry to a neighbour's export
 // policy.
 const (
-	sharedPolicyAdvice  = "a provider that shares one with other neighbours needs a copy of its own first"
-	neighbourListAdvice = "A list at a neighbour replaces that of its group: repeat your own policies there"
+	sharedPolicyAdvice  = "if a provider shares one with other neighbours, first give it its own copy"
+	neighbourListAdvice = "A neighbour's policy list overrides that of its group, so repeat the group's policies in it"
 )
 
 // exportsToUpstreams reports whether the session carries blackhole routes that the router exports
@@ -224,7 +232,8 @@ func (u Upstream) describeNeighbours() string {
 // upstreamNeighbours returns the provider's session addresses, or a placeholder if none is known.
 func (p *configWriter) upstreamNeighbours(u Upstream) []string {
 	if len(u.Neighbours) == 0 {
-		return []string{p.placeholder("neighbour-"+u.Name, fmt.Sprintf("the address of %s (AS %d) in its BGP session with the router; neighbour in the Upstream document fills it in", u.Name, u.ASN))}
+		return []string{p.placeholder("neighbour-"+u.Name, fmt.Sprintf("the address of %s (AS %d) in its BGP session with the router; "+
+			"set neighbour in the Upstream document to fill it in", u.Name, u.ASN))}
 	}
 	var out []string
 	for _, a := range u.Neighbours {
@@ -244,8 +253,10 @@ func (p *configWriter) addUpstreamTodos() {
 		}
 		limits = append(limits, fmt.Sprintf("%s (%s): %s", u.Name, u.describeNeighbours(), limit))
 	}
-	p.addTodo("prefix limits: each blackhole counts as a prefix, and most providers close the session above their limit. Ask for room for blackholes at %s", strings.Join(limits, ", "))
-	p.addTodo("tags: remove %s from what customers, peers and providers announce to you: none of your neighbours receives a route that has one", joinWithSpaces(tagsOf(p.allServices())))
+	p.addTodo("prefix limits: each blackhole route counts as a prefix, and most providers close the session above their limit. "+
+		"Ask each provider to allow this many blackhole routes: %s", strings.Join(limits, ", "))
+	p.addTodo("tags: remove %s from routes that you receive from customers, peers and providers, "+
+		"because routes with these tags are not advertised to your neighbours", joinWithSpaces(tagsOf(p.allServices())))
 	switch {
 	case p.enableCommand == "":
 	case p.Again:
@@ -258,12 +269,15 @@ func (p *configWriter) addUpstreamTodos() {
 // addTestTodo asks the operator to verify with command which routes the providers receive. It is
 // for formats that have not been tested on a router.
 func (p *configWriter) addTestTodo(command string) {
-	p.addTodo("test: before you need it, ask %s for an unused address of yours, and look at what it receives with %q: one route, with its communities and no other", p.upstreamNames(), command)
+	p.addTodo("test: before an attack, have %s blackhole one of your unused addresses, "+
+		"and check with %q that it receives one route, with only its own communities", p.upstreamNames(), command)
 }
 
-const staticRouteTodo = "static routes for single addresses of official prefixes: give them a distance above 200, that of iBGP, or the router goes on forwarding to such an address"
+const staticRouteTodo = "static host routes inside official prefixes: " +
+	"give them an administrative distance above 200 (that of iBGP), or the router keeps forwarding to a blackholed address"
 
-const aggregateTodo = "aggregates: one with summary-only keeps single addresses in, so that the providers receive nothing: exempt routes with the tags"
+const aggregateTodo = "aggregates: summary-only suppresses host routes, so the providers would receive no blackhole routes; " +
+	"exempt routes that carry the tags"
 
 func (p *configWriter) upstreamNames() string {
 	var out []string

@@ -67,9 +67,9 @@ func (p *configWriter) writeBIRDUpstreamImport(name string) {
 		}
 		p.line("  if !(net ~ %s_official%s) then reject;", name, birdFamilySuffix(f))
 		p.addCommentOnce(whyImportPolicy)
-		p.addComment("Preference: a static route for the address would hide the blackhole.")
+		p.addComment("Raise the preference, so that a static route for the address does not override the blackhole route.")
 		p.line("  bgp_community.delete([(65535, 65281)]);\n  bgp_local_pref = %d;\n  preference = 1000;", blackholeLocalPref)
-		p.addComment("It needs no next hop, which a default route could resolve.")
+		p.addComment("Discard directly instead of using a next hop, which could resolve through a default route.")
 		p.line("  dest = RTD_BLACKHOLE;")
 		if len(whole) > 0 {
 			p.addCommentOnce(whyTags)
@@ -77,7 +77,7 @@ func (p *configWriter) writeBIRDUpstreamImport(name string) {
 		}
 		if len(classes) > 0 {
 			p.addCommentOnce(whyClasses)
-			p.addComment("Enable this line when the kernel protocol leaves these routes out.")
+			p.addComment("Uncomment this line once the kernel protocol's export filter rejects these routes.")
 			p.commentedOutLine("  if %s then accept;", birdTagCondition(tagsOf(classes), "||"))
 		}
 		p.line("  reject;\n}")
@@ -91,8 +91,9 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 	all := tagsOf(p.allServices())
 	p.addCommentOnce(whyReject)
 	p.line("function %s_reject() {\n  if %s then reject;\n}", name, birdTagCondition(all, "||"))
-	p.addTodo("export filters: " + sharedPolicyAdvice + ". A neighbour with export all needs one that ends with \"accept;\"")
-	p.addTodo(`every other neighbour: write "%s_reject();" as the first line of its export filter, internal neighbours too. The function must stand above the filter`, name)
+	p.addTodo("export filters: " + sharedPolicyAdvice + ". A neighbour with \"export all\" needs a filter that ends with \"accept;\"")
+	p.addTodo(`every other neighbour: add "%s_reject();" as the first line of its export filter, including iBGP neighbours. `+
+		`The function must be defined above the filter`, name)
 	for _, u := range p.Upstreams {
 		to := name + "_to_" + birdName(u.Name)
 		p.addCommentOnce(whyProviderExport)
@@ -122,7 +123,9 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 				filters = append(filters, p.birdImportFilterName(name, f))
 			}
 		}
-		p.addTodo(`classes: write "if %s_not_installed() then reject;" as the first line of the export filter of protocol kernel, and then, each time that you load this, enable the line for classes in %s`, name, strings.Join(filters, " and in "))
+		p.addTodo(`classes: write "if %s_not_installed() then reject;" as the first line of the export filter of protocol kernel, and `+
+			`then, each time you load this configuration, uncomment the line for packet classes in %s`,
+			name, strings.Join(filters, " and in "))
 	}
 }
 

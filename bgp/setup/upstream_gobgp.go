@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-const gobgpPolicyListNote = "gobgpd has one list of policies for all neighbours. If yours has one already, put these first, and leave out the last block."
+const gobgpPolicyListNote = "gobgpd has one policy list for all neighbours. " +
+	"If your configuration already has one, put these policies first in it, and omit the last block."
 
 // tomlList formats all as a TOML array of strings.
 func tomlList(all []string) string {
@@ -103,7 +104,8 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 	}
 	p.writeGoBGPStatement(gobgpStatement{name: "others", neighbours: p.name + "-nodes"})
 	if len(classes) > 0 {
-		p.addTodo("classes: gobgpd itself forwards nothing. If it has zebra, keep the routes with %s out of the forwarding table there", joinWithSpaces(tagsOf(classes)))
+		p.addTodo("classes: gobgpd does not forward packets itself. If it uses zebra, exclude routes with %s from zebra's forwarding table",
+			joinWithSpaces(tagsOf(classes)))
 	}
 
 	for _, u := range p.Upstreams {
@@ -117,7 +119,8 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 		discards = append(discards, p.discardNextHop(f).String())
 	}
 	p.addCommentOnce(whyProviderExport)
-	p.addComment("A customer's route with a tag must not reach the provider as a blackhole. It has another next hop; gobgpd 3.10.0 ignores local-pref-eq.")
+	p.addComment("Match the next hop too, so that a customer's route with a tag cannot reach the provider as a blackhole. " +
+		"gobgpd 3.10.0 ignores local-pref-eq.")
 	p.line("[[policy-definitions]]\n  name = \"%s-out\"", p.name)
 	for _, u := range p.Upstreams {
 		for _, c := range p.exportRules(u) {

@@ -61,7 +61,8 @@ func xrMatchesAny(name string, services []Service) string {
 // writeXRUpstreamImport writes the import policy for the nodes' blackhole routes, and the sets that
 // it uses.
 func (p *configWriter) writeXRUpstreamImport() {
-	p.addComment("The policies after Cisco, NCS 6000 Routing Configuration Guide, IOS XR 6.4: Implementing Routing Policy, RTBH Filtering, Table Policy; " +
+	p.addComment("The policies are based on Cisco, NCS 6000 Routing Configuration Guide, IOS XR 6.4: " +
+		"Implementing Routing Policy, RTBH Filtering, Table Policy; " +
 		"8000 BGP Configuration Guide: community advertisements, large communities.")
 	p.endParagraph()
 	p.addCommentOnce(whyAddressSpace)
@@ -74,12 +75,13 @@ func (p *configWriter) writeXRUpstreamImport() {
 	p.writeXRTagSets(p.line, p.name+"-discard", whole)
 	p.writeXRTagSets(p.line, p.name, append(whole, classes...))
 	if len(classes) > 0 {
-		p.addComment("Empty until the lines at the end are enabled.")
+		p.addComment("This policy is empty until you uncomment the lines at the end.")
 		p.line("route-policy %s-classes\nend-policy\n!", p.name)
 	}
 	p.addCommentOnce(whyImportPolicy)
-	p.addComment(`"set next-hop discard" needs no route for the next hop, which a default route could resolve. Weight: a static route for the address that is ` +
-		"redistributed into BGP has 32768, and would hide the blackhole.")
+	p.addComment(`"set next-hop discard" avoids a next-hop lookup, which could resolve through a default route. ` +
+		`The high weight is needed because ` +
+		"a redistributed static route for the address has weight 32768, and would override the blackhole route.")
 	text := []string{"route-policy " + p.name + "-in"}
 	if len(p.Protected) > 0 {
 		text = append(text, "  if destination in "+p.name+"-protected then", "    drop", "  endif")
@@ -108,8 +110,9 @@ func (p *configWriter) writeXRUpstreamExport() {
 		}
 	}
 	p.line("%send-policy\n!", text)
-	p.addTodo("route-policies: " + sharedPolicyAdvice + `. A neighbour that has none needs one that ends with "pass"`)
-	p.addTodo(`every other neighbour: write "apply %s-reject" as the first line of the route-policy out of it, internal neighbours too, before you commit`, p.name)
+	p.addTodo("route-policies: " + sharedPolicyAdvice + `. A neighbour without a route-policy needs one that ends with "pass"`)
+	p.addTodo(`every other neighbour: `+
+		`write "apply %s-reject" as the first line of its outbound route-policy, including iBGP neighbours, before you commit`, p.name)
 	for _, u := range p.Upstreams {
 		name := p.name + "-to-" + u.Name
 		p.addCommentOnce(whyProviderExport)
@@ -119,11 +122,13 @@ func (p *configWriter) writeXRUpstreamExport() {
 			text += fmt.Sprintf("  if %s and local-preference eq %d then\n    ", xrMatchesEvery(c.tags), blackholeLocalPref) + strings.Join(append(xrReplaceCommunities(c.communities), "set med 0", "done"), "\n    ") + "\n  endif\n"
 		}
 		p.line("%s  apply %s-reject\nend-policy\n!", text, p.name)
-		p.addTodo(`%s: write "apply %s" as the first line of the route-policy out of its neighbour %s`, u.Name, name, u.describeNeighbours())
+		p.addTodo(`%s: write "apply %s" as the first line of the outbound route-policy for its neighbour %s`,
+			u.Name, name, u.describeNeighbours())
 	}
 	p.endParagraph()
-	p.addComment("IOS XR sends no communities to eBGP neighbours by default: a bare single address leaves, which asks for nothing.")
-	p.addComment("It also collects changes before it tells an eBGP neighbour. A full circuit cannot wait.")
+	p.addComment("IOS XR sends no communities to eBGP neighbours by default. " +
+		"The provider would then receive a plain host route, which does not trigger blackholing.")
+	p.addComment("IOS XR also delays updates to eBGP neighbours, which is too slow when a circuit is saturated.")
 	p.commentedOutLine("router bgp %d", p.Router.ASN)
 	for _, u := range p.Upstreams {
 		for _, a := range p.upstreamNeighbours(u) {
@@ -138,7 +143,8 @@ func (p *configWriter) writeXRUpstreamExport() {
 		}
 	}
 	p.commentedOutLine("!")
-	p.addTodo("send-community-ebgp: enable it for the neighbours of the providers, where it is not. They then receive the communities of your other routes, too, unless a policy removes them")
+	p.addTodo("send-community-ebgp: enable it for the providers' neighbours if it is not enabled yet. " +
+		"They then also receive the communities of your other routes, unless a policy removes them")
 	p.writeXRClassPolicies()
 	p.addTodo(staticRouteTodo)
 	p.addTodo(aggregateTodo)
@@ -183,7 +189,9 @@ func (p *configWriter) writeXRClassPolicies() {
 	}
 	p.endParagraph()
 	p.addCommentOnce(whyClasses)
-	p.addTodo(`classes: the router has one table-policy for each family. If there is none, enable the lines at the end, each time that you load this; else begin yours with the conditions of %s-table, and enable the others`, p.name)
+	p.addTodo("classes: the router allows one table-policy per address family. If it has none, uncomment the lines at the end each time "+
+		"you load this configuration; otherwise add the conditions of %s-table to the start of yours, and uncomment the remaining lines",
+		p.name)
 	p.writeXRTagSets(p.commentedOutLine, p.name+"-classes", classes)
 	condition := xrMatchesAny(p.name+"-classes", classes)
 	text := "route-policy " + p.name + "-table\n"

@@ -78,10 +78,11 @@ func (p *configWriter) writeJunosTerm(write func(string, ...any), policy, term s
 // writeJunosUpstreamImport writes the import policy for the nodes' blackhole routes. The last
 // policy in the import chain rejects all other routes.
 func (p *configWriter) writeJunosUpstreamImport() {
-	p.addComment("The policies after Juniper, Routing Policies User Guide; CLI Reference: advertise-inactive, forwarding-table export; BGP User Guide: Route Reflectors.")
+	p.addComment("The policies are based on Juniper, Routing Policies User Guide; CLI Reference: " +
+		"advertise-inactive, forwarding-table export; BGP User Guide: Route Reflectors.")
 	p.endParagraph()
 	p.addCommentOnce(whyAddressSpace)
-	p.addComment("What is written here is deleted first: entries of an older print would stay.")
+	p.addComment("Each object is deleted first, so that no entries from earlier output remain.")
 	in := p.name + "-in"
 	for _, f := range p.families() {
 		protected := false
@@ -110,7 +111,8 @@ func (p *configWriter) writeJunosUpstreamImport() {
 		p.line("set %s static route %s discard", junosTable(f), hostPrefix(p.discardNextHop(f)))
 	}
 	p.addCommentOnce(whyImportPolicy)
-	p.addComment("Preference: Junos passes on active routes only, and a static or internal route for the address would hide the blackhole.")
+	p.addComment("Set preference 1, because Junos advertises only active routes, " +
+		"and a static or internal route for the address would override the blackhole route.")
 	if len(whole) > 0 {
 		p.writeJunosAcceptTerms(p.line, "", whole)
 	}
@@ -136,9 +138,9 @@ func (p *configWriter) writeJunosUpstreamExport() {
 	all := p.allServices()
 	p.addCommentOnce(whyReject)
 	p.writeJunosTerm(p.line, p.name+"-reject", "tags", "from community "+p.junosTagList(all), "then reject")
-	p.addTodo("export: set a policy, then insert it before the others. " + neighbourListAdvice)
-	p.addTodo("every other neighbour: put %s-reject first into its export, internal neighbours too, before you commit", p.name)
-	p.addComment("Junos sends all communities that a route has, so these are deleted first.")
+	p.addTodo("export: add each policy with set, then move it before the others with insert. " + neighbourListAdvice)
+	p.addTodo("every other neighbour: make %s-reject its first export policy, including iBGP neighbours, before you commit", p.name)
+	p.addComment("Junos sends all of a route's communities, so the existing ones are deleted first.")
 	p.writeJunosCommunity(p.name+"-others", "[ *:* large:*:*:* target:*:* origin:*:* ]")
 	for _, u := range p.Upstreams {
 		name := p.name + "-to-" + u.Name
@@ -154,7 +156,7 @@ func (p *configWriter) writeJunosUpstreamExport() {
 				fmt.Sprintf("then community add %s-hears", c.name), "then metric 0", "then accept")
 		}
 		p.writeJunosTerm(p.line, name, "tags", "from community "+p.junosTagList(all), "then reject")
-		p.addTodo("%s: put %s first into the export of its neighbour %s", u.Name, name, u.describeNeighbours())
+		p.addTodo("%s: make %s the first export policy for its neighbour %s", u.Name, name, u.describeNeighbours())
 	}
 	p.writeJunosClassPolicies()
 	p.addTestTodo("show route advertising-protocol bgp ADDRESS detail")
@@ -170,7 +172,8 @@ func (p *configWriter) writeJunosClassPolicies() {
 	p.endParagraph()
 	p.addCommentOnce(whyClasses)
 	table := p.name + "-table"
-	p.addTodo("classes: enable the lines at the end, each time that you load this, and see that %s is the first policy of the forwarding table: one before it may accept the route", table)
+	p.addTodo("classes: uncomment the lines at the end each time you load this configuration, "+
+		"and make sure that %s is the first forwarding-table export policy, because an earlier one may accept the route", table)
 	if whole := p.services(false); len(whole) > 0 {
 		p.writeJunosTerm(p.commentedOutLine, table, "discard", "from community "+p.junosTagList(whole), "then accept")
 	}

@@ -92,7 +92,7 @@ func (m routeMapWriter) discardListName() string {
 // it uses.
 func (m routeMapWriter) writeImportPolicy() {
 	m.addCommentOnce(whyAddressSpace)
-	m.addComment("Each prefix list is removed first: entries of an older print would stay in it. " +
+	m.addComment("Each prefix list is removed first, so that no entries from earlier output remain. " +
 		"Keep the community lists: without them every neighbour would receive these routes.")
 	for _, f := range m.families() {
 		// Removing the list first is safe: FRR applies lists some seconds after their last change,
@@ -121,7 +121,8 @@ func (m routeMapWriter) writeImportPolicy() {
 	}
 	m.line("%s %s-no-export permit no-export", m.standardListCommand, m.name)
 	m.addCommentOnce(whyImportPolicy)
-	m.addCommentOnce("Weight: a static route for the address that is redistributed into BGP has 32768, and would hide the blackhole.")
+	m.addCommentOnce("Set a high weight, because a redistributed static route for the address has weight 32768, " +
+		"and would override the blackhole route.")
 	m.addTodo(staticRouteTodo)
 	m.writeAcceptEntries(m.line, firstDiscardSeq, m.discardListName(), whole)
 }
@@ -151,13 +152,15 @@ func (m routeMapWriter) writeAcceptEntries(write func(string, ...any), first int
 // them from all other neighbours. They are added to the operator's existing route-maps, or called
 // from them if the router supports that.
 func (m routeMapWriter) writeExportPolicies() {
-	m.addTodo("route-maps: " + sharedPolicyAdvice + `. A neighbour that has none needs a last entry that permits the rest: "route-map NAME permit 65535"`)
+	m.addTodo("route-maps: " + sharedPolicyAdvice + `. A neighbour without a route-map needs a final entry that ` +
+		`permits all other routes: "route-map NAME permit 65535"`)
 	for _, u := range m.Upstreams {
 		choices, entries := m.exportRules(u), len(tagForms())
 		if !m.supportsCall {
 			entries += len(choices)
 		}
-		export := m.placeholder("export-to-"+u.Name, fmt.Sprintf("the route-map out of the neighbour %s. %s", u.describeNeighbours(), renumberAdvice(entries)))
+		export := m.placeholder("export-to-"+u.Name, fmt.Sprintf("the outbound route-map for the neighbour %s. %s",
+			u.describeNeighbours(), renumberAdvice(entries)))
 		name := export
 		if m.supportsCall {
 			name = m.name + "-to-" + u.Name
@@ -172,11 +175,13 @@ func (m routeMapWriter) writeExportPolicies() {
 		m.addCommentOnce(whyProviderExport)
 		m.addCommentOnce(whyLocalPrefMatch)
 		if m.supportsCall {
-			m.addCommentOnce("Each entry is removed first: lines of an older print would stay in it. The last one rejects all other routes, so that later ones of an older " +
-				`print do nothing. FRR 8.4.4 may answer "Can't find rule" to this: nothing is missing then.`)
+			m.addCommentOnce("Each entry is removed first, so that no lines from earlier output remain. " +
+				"The last entry rejects all other routes, so leftover entries after it " +
+				`have no effect. FRR 8.4.4 may respond with "Can't find rule", which is harmless.`)
 		} else {
-			m.addCommentOnce("When you load this again, first remove the entries of the older print from the route-maps to providers, in the same session, and " +
-				"commit once: lines that are gone would stay.")
+			m.addCommentOnce("When you reload this configuration, " +
+				"first remove the earlier entries from the providers' route-maps in the same configuration session, and " +
+				"commit once. Otherwise obsolete lines remain.")
 		}
 		write := func(action string, seq int, lines ...string) {
 			// Entries are removed one by one, because FRR permits routes that it passes to a
@@ -203,13 +208,14 @@ func (m routeMapWriter) writeExportPolicies() {
 		m.writeTaggedEntries(export, "permit", 1, "call "+name)
 	}
 	m.addCommentOnce(whyReject)
-	m.writeTaggedEntries(m.placeholder("export-to-others", "the route-map out of each other neighbour, internal ones too. "+renumberAdvice(len(tagForms()))), "deny", 1)
+	m.writeTaggedEntries(m.placeholder("export-to-others", "the outbound route-map for every other neighbour, "+
+		"including iBGP neighbours. "+renumberAdvice(len(tagForms()))), "deny", 1)
 }
 
 // renumberAdvice returns the advice to renumber existing route-map entries, because the sequence
 // numbers up to last are overwritten.
 func renumberAdvice(last int) string {
-	return fmt.Sprintf("The entries up to %d are new: first renumber yours that are not above %[1]d", last)
+	return fmt.Sprintf("Sequence numbers up to %d are overwritten: first renumber your own entries to above %[1]d", last)
 }
 
 // writeTaggedEntries writes route-map entries that match routes with any tag. Each tag form has a
@@ -255,7 +261,8 @@ func (m routeMapWriter) writeClassPolicies(use func(table string)) {
 	m.endParagraph()
 	m.addCommentOnce(whyClasses)
 	table := m.name + "-table"
-	m.addTodo("classes: the router has one route-map for its forwarding table. If there is none, enable the lines at the end; else add the first entries of %s to yours, and then enable those of %s-in", table, m.name)
+	m.addTodo("classes: the router allows one route-map for its forwarding table. If it has none, uncomment the lines at the end; "+
+		"otherwise add the first entries of %s to yours, and then uncomment those of %s-in", table, m.name)
 	for _, x := range []struct {
 		first        int
 		action, list string

@@ -41,7 +41,8 @@ func (p *configWriter) srosAnyTagExpression(services []Service) string {
 	}
 	text := strings.Join(out, " OR ")
 	if len(text) > srosMaxExpressionLength {
-		p.addTodo("expressions: SR OS takes at most %d characters, and one here has %d: write its entry twice, each with half of the tags", srosMaxExpressionLength, len(text))
+		p.addTodo("expressions: SR OS allows at most %d characters, but one community expression here has %d: "+
+			"split its entry into two, each with half of the tags", srosMaxExpressionLength, len(text))
 	}
 	return text
 }
@@ -58,11 +59,12 @@ func (p *configWriter) writeSROSEntry(policy string, entry int, parts ...string)
 // writeSROSUpstreamImport writes the import policy for the nodes' blackhole routes, and the objects
 // that it uses.
 func (p *configWriter) writeSROSUpstreamImport() {
-	p.addComment("The policies after Nokia, 7750 SR 22.5 Unicast Routing Protocols Guide: Route policies, Min route advertisement; " +
+	p.addComment("The policies are based on Nokia, 7750 SR 22.5 Unicast Routing Protocols Guide: " +
+		"Route policies, Min route advertisement; " +
 		"23.7 Advanced Configuration Guide: Route Policy Action to Suppress BGP Route Installation.")
 	p.endParagraph()
 	p.addCommentOnce(whyAddressSpace)
-	p.addComment("Each object is deleted first: entries of an earlier print would stay. Commit once.")
+	p.addComment("Each object is deleted first, so that no entries from earlier output remain. Use a single commit.")
 	protected := false
 	add := func(list string, x netip.Prefix, kind string) {
 		if x.IsSingleIP() {
@@ -94,7 +96,8 @@ func (p *configWriter) writeSROSUpstreamImport() {
 		p.writeSROSEntry(in, 10, fmt.Sprintf(`from prefix-list ["%s-no"]`, p.name), "action action-type reject")
 	}
 	p.addCommentOnce(whyImportPolicy)
-	p.addComment("Preference: SR OS passes on active routes only, and a static or internal route for the address would hide the blackhole.")
+	p.addComment("Set preference 1, because SR OS advertises only active routes, " +
+		"and a static or internal route for the address would override the blackhole route.")
 	entry := 20
 	for _, kind := range []struct {
 		services []Service
@@ -137,8 +140,9 @@ func (p *configWriter) writeSROSUpstreamExport() {
 	reject := p.name + "-reject"
 	p.writeSROSEntry(reject, 10, tagged, "action action-type reject")
 	next(reject)
-	p.addTodo("export policies: delete the neighbour's list and write it again, since MD-CLI adds at the end. " + neighbourListAdvice)
-	p.addTodo(`every other neighbour: write "%s" first into its export policies, internal neighbours too, before you commit`, reject)
+	p.addTodo("export policies: " +
+		"delete the neighbour's policy list and enter it again, because MD-CLI appends new policies at the end. " + neighbourListAdvice)
+	p.addTodo(`every other neighbour: make "%s" its first export policy, including iBGP neighbours, before you commit`, reject)
 	for _, u := range p.Upstreams {
 		name := p.name + "-to-" + u.Name
 		p.addCommentOnce(whyProviderExport)
@@ -160,7 +164,7 @@ func (p *configWriter) writeSROSUpstreamExport() {
 		}
 		p.writeSROSEntry(name, entry, tagged, "action action-type reject")
 		next(name)
-		p.addTodo(`%s: write "%s" first into the export policies of its neighbour %s`, u.Name, name, u.describeNeighbours())
+		p.addTodo(`%s: make "%s" the first export policy for its neighbour %s`, u.Name, name, u.describeNeighbours())
 	}
 	p.endParagraph()
 	p.addCommentOnce(whyInterval)
@@ -171,8 +175,9 @@ func (p *configWriter) writeSROSUpstreamExport() {
 	}
 	p.addComment("WARNING: this applies to all BGP sessions of the router.")
 	p.commentedOutLine(`/configure router "Base" bgp rapid-withdrawal true`)
-	p.addTodo("send-communities: it must not be false for the neighbours of the providers, nor for their groups: a bare single address would leave, which asks for nothing")
-	p.addTodo("min-route-advertisement: enable the lines at the end; they hold for all routes that the providers receive")
+	p.addTodo("send-communities: it must not be false for the providers' neighbours or their groups, " +
+		"or they would receive a plain host route, which does not trigger blackholing")
+	p.addTodo("min-route-advertisement: uncomment the lines at the end; they apply to all routes that the providers receive")
 	p.addTodo(aggregateTodo)
 	p.addTestTodo("show router bgp neighbor ADDRESS advertised-routes")
 }

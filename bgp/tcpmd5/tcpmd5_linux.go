@@ -19,7 +19,7 @@ func Sign(c syscall.RawConn, password string) error {
 		// Prefix length 0 matches any peer.
 		key := unix.TCPMD5Sig{Flags: unix.TCP_MD5SIG_FLAG_PREFIX}
 		if len(password) > len(key.Key) {
-			setErr = fmt.Errorf("it has %d octets, the kernel takes %d", len(password), len(key.Key))
+			setErr = fmt.Errorf("it is %d octets long, but the kernel allows at most %d", len(password), len(key.Key))
 			return
 		}
 		key.Keylen = uint16(copy(key.Key[:], password))
@@ -31,7 +31,7 @@ func Sign(c syscall.RawConn, password string) error {
 		setErr = err
 	})
 	if err = errors.Join(err, setErr); err != nil {
-		return fmt.Errorf("cannot use the password: %w", err)
+		return fmt.Errorf("cannot set the TCP-MD5 password: %w", err)
 	}
 	return nil
 }

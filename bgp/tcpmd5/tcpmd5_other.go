@@ -11,5 +11,5 @@ import (
 
 // Sign always returns an error, because TCP-MD5 is implemented only for Linux.
 func Sign(syscall.RawConn, string) error {
-	return errors.New("cannot use the password: TCP-MD5 is done here on Linux only")
+	return errors.New("cannot set the TCP-MD5 password: supported only on Linux")
 }

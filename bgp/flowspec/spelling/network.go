@@ -98,13 +98,13 @@ func Protocol(text string) (uint8, error) {
 func ASN(text string) (uint32, error) {
 	s := strings.TrimPrefix(strings.TrimSpace(text), "AS")
 	if high, low, point := strings.Cut(s, "."); point {
-		problem := "has a point"
+		problem := "contains a dot"
 		h, wrongHigh := strconv.ParseUint(high, 10, 16)
 		l, wrongLow := strconv.ParseUint(low, 10, 16)
 		if wrongHigh == nil && wrongLow == nil {
-			problem = fmt.Sprintf("has a point, and is %d in asdot notation", h<<16+l)
+			problem = fmt.Sprintf("contains a dot, and would be %d in asdot notation", h<<16+l)
 		}
-		return 0, newError(text, problem, "write the number without a point")
+		return 0, newError(text, problem, "write the AS number without a dot")
 	}
 	return Whole[uint32](s, 0, math.MaxUint32)
 }

@@ -72,7 +72,7 @@ func Number(text string) (float64, error) {
 	}
 	v, err := strconv.ParseFloat(sign+n.digits+"e"+strconv.Itoa(n.exponent), 64)
 	if err != nil {
-		return 0, newError(text, "is too great", "write a smaller number")
+		return 0, newError(text, "is too large", "write a smaller number")
 	}
 	return v, nil
 }

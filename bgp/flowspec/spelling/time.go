@@ -52,7 +52,7 @@ func Duration(text string) (time.Duration, error) {
 	if iso := isoDuration().FindStringSubmatch(s); iso != nil {
 		s = iso[1] + iso[2]
 	} else if capitalM().MatchString(s) {
-		return 0, newError(text, "may be minutes or months", "write %sm for minutes", strings.TrimRight(s, " M"))
+		return 0, newError(text, "could mean minutes or months", "write %sm for minutes", strings.TrimRight(s, " M"))
 	}
 	if clock := clockDuration().FindStringSubmatch(s); clock != nil {
 		s = clock[1] + "h" + clock[2] + "m" + clock[3] + "s"

@@ -16,7 +16,7 @@ func (*Session) Unacknowledged() (SendQueue, bool) { return SendQueue{}, false }
 // too late for TTL security, so it returns an error if r requires that.
 func setTTLOptions(_ syscall.RawConn, r *wanted.Router, _ *Config) error {
 	if r.TTLSecurity {
-		return errors.New("TTL security is used on Linux only")
+		return errors.New("TTL security is supported only on Linux")
 	}
 	return nil
 }

@@ -155,10 +155,10 @@ func (s *Session) serve(ctx context.Context, conn *connection) error {
 		Name: "global", Direction: api.PolicyDirection_POLICY_DIRECTION_IMPORT, DefaultAction: api.RouteAction_ROUTE_ACTION_REJECT,
 	}})
 	if err != nil {
-		return fmt.Errorf("cannot have GoBGP reject the router's routes: %w", err)
+		return fmt.Errorf("cannot configure GoBGP to reject the router's routes: %w", err)
 	}
 	if err := srv.WatchEvent(ctx, server.WatchEventMessageCallbacks{OnPeerUpdate: s.peerEventHandler(conn)}, server.WatchPeer()); err != nil {
-		return fmt.Errorf("cannot watch GoBGP: %w", err)
+		return fmt.Errorf("cannot subscribe to GoBGP peer events: %w", err)
 	}
 	if err := srv.AddPeer(started, &api.AddPeerRequest{Peer: s.peerConfig()}); err != nil {
 		return fmt.Errorf("cannot add router %q: %w", s.cfg.Router.Name, err)
@@ -181,7 +181,7 @@ func acceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
 	accept := make(chan net.Conn)
 	field := reflect.ValueOf(srv).Elem().FieldByName("acceptCh")
 	if !field.IsValid() || field.Type() != reflect.TypeOf(accept) {
-		return nil, errors.New("cannot hand connections to this version of GoBGP: build with the one in go.mod")
+		return nil, errors.New("cannot pass connections to this version of GoBGP: build with the version in go.mod")
 	}
 	reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf(accept))
 	return accept, nil

@@ -216,7 +216,8 @@ func (r *run) moveMarker(ctx context.Context, s testAddresses, rules []flowspec.
 	if err := r.verifyUninterrupted(ctx); err != nil {
 		return err
 	}
-	return &disruption{checkResult: checkResult{policy.CheckStopsUpdates, fmt.Sprintf("a plain discard had no effect within %s", timeout.Round(time.Second))}}
+	return &disruption{checkResult: checkResult{policy.CheckStopsUpdates, fmt.Sprintf("a plain discard rule had no effect within %s",
+		timeout.Round(time.Second))}}
 }
 
 // verifyUninterrupted returns an error if the test rules have ended or a BGP session has been reset

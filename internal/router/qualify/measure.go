@@ -50,7 +50,7 @@ func (r *run) measure(ctx context.Context, t *trial) (checkResult, error) {
 			return r.measureFlood(ctx, t)
 		}
 		if v.outcome == policy.CheckExact && t.check.kind == countKind {
-			v.detail = fmt.Sprintf("%d rules were in force within %s", len(t.Rules), began.Sub(r.requestedAt).Round(10*time.Millisecond))
+			v.detail = fmt.Sprintf("%d rules took effect within %s", len(t.Rules), began.Sub(r.requestedAt).Round(10*time.Millisecond))
 		}
 		confirmed := v == last
 		if t.check.kind == limitKind {
@@ -69,7 +69,7 @@ func (r *run) measure(ctx context.Context, t *trial) (checkResult, error) {
 	if last.outcome == policy.CheckNotMeasured {
 		return last, nil
 	}
-	return notMeasured("repeated measurements disagree, the last: " + last.detail), nil
+	return notMeasured("repeated measurements disagree; last result: " + last.detail), nil
 }
 
 // measureMatch sends the probes of t, and compares their treatment with the behaviour that RFC 8955
@@ -207,12 +207,12 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (checkResult, error) {
 			return flowspec.BytesPerSecond(math.Round(packets) * probe.MaxLength).String()
 		}
 	}
-	detail := fmt.Sprintf("%s of %s passed a limit of %s", text(passed), text(offered), text(limit))
+	detail := fmt.Sprintf("%s of %s passed through a limit of %s", text(passed), text(offered), text(limit))
 	switch {
 	case lost > maxStreamLoss*controls:
 		return notMeasured("control packets of the stream were lost"), nil
 	case offered < limit*limitTolerance*limitTolerance:
-		return notMeasured("this host sent only " + text(offered)), nil
+		return notMeasured("the test stream was too slow: this host sent only " + text(offered)), nil
 	case passed < limit*sendingShare(fates[streamWarmUp:], limit)/limitTolerance:
 		return checkResult{policy.CheckTooMuch, detail}, nil
 	case passed < limit/limitTolerance:

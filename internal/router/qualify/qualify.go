@@ -199,7 +199,7 @@ func (r *run) reportProgress(s testAddresses, next string) {
 // others. trials[0] must be the check of the plain discard.
 func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 	s := trials[0].addrs
-	r.reportProgress(s, "the path to the receiver, and a first rule")
+	r.reportProgress(s, "checking the path to the receiver, and installing the first rule")
 	err := r.checkPath(ctx, s)
 	if err == nil {
 		err = r.detectReassembly(ctx, s)
@@ -264,7 +264,7 @@ func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) 
 	}
 	trials[0].conclude(v)
 	if v.outcome.Differs() {
-		v = notMeasured("not even a plain discard works")
+		v = notMeasured("even a plain discard rule does not work")
 	}
 	concludeRest(trials, v)
 	if trials[0].Outcome == policy.CheckResets { // The checks of the other family need the session.
@@ -297,7 +297,7 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	failure, err = r.attemptBatch(ctx, batch)
 	for _, t := range batch {
 		if failure != nil && t.Outcome == policy.CheckExact {
-			t.conclude(notMeasured("exact alone, but twice not beside other rules: " + failure.detail))
+			t.conclude(notMeasured("correct when tested alone, but failed twice together with other rules: " + failure.detail))
 		}
 	}
 	return err

@@ -61,7 +61,8 @@ func LoadTarget(ctx context.Context, documents pb.InventoryServiceClient, name s
 	}
 	p, known := profiledoc.Lookup(t.router.GetProfile(), t.document)
 	if !known {
-		return nil, fmt.Errorf("cannot qualify %s: this version does not know its profile %q; use the version of the nodes", name, t.router.GetProfile())
+		return nil, fmt.Errorf("cannot qualify %s: this tidegate version does not know its profile %q; use the same version as the nodes",
+			name, t.router.GetProfile())
 	}
 	stated := inventory.Router{ExtraMatches: t.router.GetExtraMatches()}
 	t.Profile = p.With(stated.ExtraComponents()...)

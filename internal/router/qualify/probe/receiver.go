@@ -152,7 +152,7 @@ func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, logEvent func
 		_, _ = in.ReadByte()
 		disconnect()
 	})
-	logEvent(fmt.Sprintf("sender %s has connected", conn.RemoteAddr()))
+	logEvent(fmt.Sprintf("sender %s connected", conn.RemoteAddr()))
 	arrived := 0
 	for ctx.Err() == nil && err == nil {
 		select {
@@ -162,5 +162,5 @@ func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, logEvent func
 			err = errors.Join(conn.SetWriteDeadline(time.Now().Add(controlTimeout)), binary.Write(conn, binary.BigEndian, seen))
 		}
 	}
-	logEvent(fmt.Sprintf("sender %s has left; %d of its probes arrived", conn.RemoteAddr(), arrived))
+	logEvent(fmt.Sprintf("sender %s disconnected; %d of its probes arrived", conn.RemoteAddr(), arrived))
 }

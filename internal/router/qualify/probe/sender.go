@@ -80,7 +80,7 @@ func exchangeHello(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
 	var theirs hello
 	line, err := in.ReadSlice('\n')
 	if err != nil || json.Unmarshal(line, &theirs) != nil || theirs.Protocol != protocolName {
-		return hello{}, errors.New("it does not answer with " + protocolName)
+		return hello{}, errors.New("the peer does not speak the protocol " + protocolName)
 	}
 	return theirs, conn.SetDeadline(time.Time{})
 }
@@ -106,7 +106,7 @@ func (s *Sender) openPath(prefix netip.Prefix, received []netip.Prefix) error {
 		return err
 	}
 	if prefix.Contains(source) {
-		return fmt.Errorf("this host has the test address %s itself: run the command on a host in front of the router", source)
+		return fmt.Errorf("the test address %s belongs to this host: run the command on a host in front of the router", source)
 	}
 	socket, err := openRaw(source.Is4())
 	if err != nil {
@@ -205,7 +205,7 @@ func (s *Sender) wait(ctx context.Context, timer <-chan time.Time, event <-chan 
 	case <-ctx.Done():
 		return false, context.Cause(ctx)
 	case <-s.ended:
-		return false, errors.New("the connection to the receiver has ended")
+		return false, errors.New("the connection to the receiver was closed")
 	case <-event:
 		return false, nil
 	case <-timer:
@@ -218,7 +218,7 @@ func (s *Sender) send(burst Burst, fates []Fate) error {
 	via, ok := s.pathTo(dst)
 	for _, p := range burst {
 		if !ok || p.Src != via.source || p.Dst != dst {
-			return fmt.Errorf("cannot send from %s to %s: probes go from this host to a test prefix", p.Src, p.Dst)
+			return fmt.Errorf("cannot send from %s to %s: probes must go from this host to a test prefix", p.Src, p.Dst)
 		}
 		labelFits := len(burst) == 1 || int(p.Length) >= headerLength(&p)+labelOffset+labelLength
 		if p.Length < MinLength(&p) || p.Length > MaxLength || !labelFits {

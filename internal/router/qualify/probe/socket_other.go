@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-var errNeedsLinux = errors.New("probes need Linux")
+var errNeedsLinux = errors.New("probes are supported only on Linux")
 
 func openRaw(bool) (net.PacketConn, error) { return nil, errNeedsLinux }
 
