@@ -155,8 +155,8 @@ func TestDamagedDrainFileKeepsSpeakerDrained(t *testing.T) {
 		{"empty", "", "damaged"},
 		{"truncated", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"ro`, "damaged"},
 		{"of a later version", `{"version":2,"since":"2026-11-24T03:00:00Z","by":"root","reason":"x"}`, "version 2"},
-		{"of nobody", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"","reason":"x"}`, "who made the request"},
-		{"with more behind it", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"root","reason":"x"}{}`, "more in it"},
+		{"of nobody", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"","reason":"x"}`, "the user or the time of the request is missing"},
+		{"with more behind it", `{"version":1,"since":"2026-11-24T03:00:00Z","by":"root","reason":"x"}{}`, "unexpected data after the request"},
 		{"a key nobody knows", `{"version":1,"until":"2026-11-24T03:00:00Z"}`, "until"},
 		{"zeros", strings.Repeat("\x00", 4096), "damaged"},
 	}
@@ -214,8 +214,8 @@ func TestDrainWhenFileCannotBeWrittenOrRemoved(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(file, "x"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, was, err := b.Resume(); !was || err == nil || !strings.Contains(err.Error(), "everything stays withdrawn") {
-		t.Errorf("Resume: was drained = %t, error %v; want true and an error containing %q", was, err, "everything stays withdrawn")
+	if _, was, err := b.Resume(); !was || err == nil || !strings.Contains(err.Error(), "all routes stay withdrawn") {
+		t.Errorf("Resume: was drained = %t, error %v; want true and an error containing %q", was, err, "all routes stay withdrawn")
 	}
 	if _, out := b.Out(); !out {
 		t.Error("Out() after a failed Resume: drained = false, want true because the file still exists")

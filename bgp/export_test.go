@@ -64,7 +64,7 @@ type reminderHandler struct{ onReminder func(string) }
 func (reminderHandler) Enabled(context.Context, slog.Level) bool { return true }
 
 func (h reminderHandler) Handle(_ context.Context, r slog.Record) error {
-	if r.Level == slog.LevelWarn && strings.HasPrefix(r.Message, "this node is out") {
+	if r.Level == slog.LevelWarn && strings.HasPrefix(r.Message, "this node is drained") {
 		h.onReminder(r.Message)
 	}
 	return nil

@@ -70,13 +70,13 @@ func TestGuardSelfTestDetectsBrokenGuards(t *testing.T) {
 		"allows an upstream request for more than a host": forgets(wanted.RefusedUpstream, "more than one address"),
 		"allows an upstream request for protected space":  guardMissingRefusal(wanted.Upstream, wanted.RefusedProtected),
 		"allows an upstream request for foreign space":    guardMissingRefusal(wanted.Upstream, wanted.RefusedNotOfficial),
-		"accepts a route without upstreams":               forgets(wanted.RefusedUpstream, "names no upstream"),
-		"accepts unknown upstreams":                       forgets(wanted.RefusedUpstream, "there is no upstream"),
-		"accepts a router without a link to the upstream": forgets(wanted.RefusedUpstream, "does not reach"),
+		"accepts a route without upstreams":               forgets(wanted.RefusedUpstream, "does not specify an upstream"),
+		"accepts unknown upstreams":                       forgets(wanted.RefusedUpstream, "is not defined"),
+		"accepts a router without a link to the upstream": forgets(wanted.RefusedUpstream, "is not listed for upstream"),
 		"accepts the tag of another upstream":             forgets(wanted.RefusedUpstream, "lacks the tag"),
-		"accepts a well-known tag":                        forgets(wanted.RefusedUpstream, "is well known"),
+		"accepts a well-known tag":                        forgets(wanted.RefusedUpstream, "is a well-known community"),
 		"accepts an extended tag":                         forgets(wanted.RefusedUpstream, "neither a standard nor a large"),
-		"accepts tags of additional upstreams":            forgets(wanted.RefusedUpstream, "which was not asked"),
+		"accepts tags of additional upstreams":            forgets(wanted.RefusedUpstream, "which was not requested"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := selfTestGuard(broken); !errors.Is(err, ErrGuardToothless) {

@@ -25,16 +25,16 @@ func TestExplainFailedAttempt(t *testing.T) {
 		ev   session.Ended
 		want string
 	}{
-		{"our AS", heard(2, 2), "set AS 65001 for us on the router"},
-		{"our AS, in place of an OPEN", session.Ended{Received: heard(2, 2).Received, Sent: said(5, 1).Sent}, "set AS 65001 for us on the router"},
-		{"our hold time", heard(2, 6), "longer hold time than our 30s"},
-		{"family", heard(2, 7), "activate FlowSpec for us on the router"},
+		{"our AS", heard(2, 2), "set AS 65001 for this neighbour on the router"},
+		{"our AS, in place of an OPEN", session.Ended{Received: heard(2, 2).Received, Sent: said(5, 1).Sent}, "set AS 65001 for this neighbour on the router"},
+		{"our hold time", heard(2, 6), "longer hold time than the proposed 30s"},
+		{"family", heard(2, 7), "activate FlowSpec for this neighbour on the router"},
 		{"router id", heard(2, 3), "change bgp.router_id"},
-		{"shut down", heard([]byte("\x06\x02\x07until 4")...), `administrative shutdown; its operator says "until 4"`},
-		{"shut down, with a text that ends early", heard([]byte("\x06\x02\x07un")...), `its operator says "un"`},
+		{"shut down", heard([]byte("\x06\x02\x07until 4")...), `administrative shutdown; shutdown message: "until 4"`},
+		{"shut down, with a text that ends early", heard([]byte("\x06\x02\x07un")...), `shutdown message: "un"`},
 		{"two speakers of one address", heard(6, 7), "give each node a bgp.local_address of its own"},
 		{"its AS", said(2, 2), "the router is not in AS 65010 as configured"},
-		{"no OPEN", said(5, 1), "answers our OPEN with another message"},
+		{"no OPEN", said(5, 1), "replied to our OPEN with an unexpected message"},
 		{"closed", session.Ended{}, "closed the connection"},
 		{"GoBGP", session.Ended{Failed: errors.New("no luck")}, "GoBGP failed: no luck"},
 	}

@@ -111,7 +111,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		return r
 	}
 	refused := row(7, wanted.RouteWithdrawing, 33)
-	refused.Refusal, refused.Detail = wanted.RefusedProtected, "destination 10.0.0.7/32 overlaps protected space"
+	refused.Refusal, refused.Detail = wanted.RefusedProtected, "destination 10.0.0.7/32 overlaps a protected prefix"
 	router := w.Routers[0]
 	router.Password = ""
 	want := wanted.Status{

@@ -65,9 +65,9 @@ func TestFailedHandshakeIsExplainedAndRedialled(t *testing.T) {
 	}{
 		{"mute", nil, false, "no OPEN arrives"},
 		{"unconfirmed", open, false, "sends an OPEN but does not confirm ours"},
-		{"refusing without an OPEN", refusal, false, "set AS 65001 for us on the router"},
-		{"refusing with TTL security", refusal, true, "set AS 65001 for us on the router"},
-		{"shut down", closed, false, `administrative shutdown; its operator says "back at 4"`},
+		{"refusing without an OPEN", refusal, false, "set AS 65001 for this neighbour on the router"},
+		{"refusing with TTL security", refusal, true, "set AS 65001 for this neighbour on the router"},
+		{"shut down", closed, false, `administrative shutdown; shutdown message: "back at 4"`},
 	}
 	w := baseSet(1)
 	dialled := map[string]<-chan struct{}{}

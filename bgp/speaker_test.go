@@ -248,7 +248,7 @@ func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
 	for _, s := range session.Routes {
 		want := wanted.RouteStatus{Key: s.Key, State: s.State, Since: s.Since}
 		if s.Key == bad.Key {
-			want.Refusal, want.Detail = wanted.RefusedProtected, "destination 203.0.113.128/25 overlaps protected space"
+			want.Refusal, want.Detail = wanted.RefusedProtected, "destination 203.0.113.128/25 overlaps a protected prefix"
 		}
 		if s != want {
 			t.Errorf("route %s: %+v, want %+v", s.Key, s, want)

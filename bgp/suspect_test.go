@@ -40,7 +40,7 @@ func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	}
 	waitStatus(t, b, "two in quarantine", func() bool { return b.session("choking").Refused == 2 })
 	for _, r := range b.session("choking").Routes {
-		quarantined := r.State == wanted.RouteRefused && r.Refusal == wanted.RefusedQuarantined && strings.Contains(r.Detail, "ended the session after this rule")
+		quarantined := r.State == wanted.RouteRefused && r.Refusal == wanted.RefusedQuarantined && strings.Contains(r.Detail, "ended the session after receiving this rule")
 		if quarantined != slices.Contains(bad, r.Key) {
 			t.Errorf("route %s = %+v, want quarantined = %t", r.Key, r, !quarantined)
 		}

@@ -157,7 +157,7 @@ func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
 	b.waitStates("edge2", map[flowspec.Key]wanted.RouteState{both.Key: wanted.RouteSent, first.Key: wanted.RouteRefused})
 	got := b.session("edge2")
 	if i := slices.IndexFunc(got.Routes, func(r wanted.RouteStatus) bool { return r.Key == first.Key }); got.Refused != 1 ||
-		got.Routes[i].Refusal != wanted.RefusedUpstream || !strings.Contains(got.Routes[i].Detail, `router "edge2" does not reach upstream "transit-b"`) {
+		got.Routes[i].Refusal != wanted.RefusedUpstream || !strings.Contains(got.Routes[i].Detail, `router "edge2" is not listed for upstream "transit-b"`) {
 		t.Errorf("session of edge2 = %+v, want only the transit-b route refused, with RefusedUpstream because edge2 does not reach it", got)
 	}
 	for name, r := range map[string]*bgprouter.Router{"edge2": r2, "holes": holes} {

@@ -107,8 +107,8 @@ func TestProtectedSessions(t *testing.T) {
 	// explanation.
 	up := []string{"all", "right", "ttl"}
 	said := map[string]string{
-		"wrong": "MD5 passwords differ", "absent": "it wants an MD5 password", "ours": "TTL security is set on our side only",
-		"theirs": "the router wants TTL security that we do not use",
+		"wrong": "MD5 passwords differ", "absent": "it requires an MD5 password", "ours": "TTL security is set only on this node",
+		"theirs": "the router requires TTL security (ttl_security), which this node does not use",
 	}
 	err = routers.Until(ctx, 50*time.Millisecond, func(context.Context) error {
 		established, whys := state()

@@ -30,14 +30,15 @@ var refusedSessions = []struct {
 	want      map[string]string
 }{
 	{name: "another AS", asn: "65999", family: "flowspec", want: map[string]string{
-		"frr": "set AS 65001 for us on the router", "bird": "set AS 65001 for us on the router", "gobgpd": "set AS 65001 for us on the router",
+		"frr": "set AS 65001 for this neighbour on the router", "bird": "set AS 65001 for this neighbour on the router",
+		"gobgpd": "set AS 65001 for this neighbour on the router",
 	}},
 	{name: "another family", asn: "65001", family: "unicast", want: map[string]string{
-		"frr": "activate FlowSpec for us on the router", "bird": "activate FlowSpec for us on the router",
+		"frr": "activate FlowSpec for this neighbour on the router", "bird": "activate FlowSpec for this neighbour on the router",
 	}},
 	{
 		name: "a longer hold time", asn: "65001", family: "flowspec", hold: 3 * time.Second, bird: "min hold time 20;",
-		want: map[string]string{"frr": "longer hold time than our 3s", "bird": "longer hold time than our 3s"},
+		want: map[string]string{"frr": "longer hold time than the proposed 3s", "bird": "longer hold time than the proposed 3s"},
 	},
 	{
 		name: "no hold time", asn: "65001", family: "flowspec", frr: " neighbor %s timers 0 0\n", bird: "hold time 0;",
@@ -45,7 +46,7 @@ var refusedSessions = []struct {
 	},
 	{
 		name: "shut down", asn: "65001", family: "flowspec", frr: " neighbor %s shutdown\n", bird: "disabled;",
-		want: map[string]string{"frr": "have that shut down", "bird": "have that shut down"},
+		want: map[string]string{"frr": "a neighbour and not shut down", "bird": "a neighbour and not shut down"},
 	},
 }
 

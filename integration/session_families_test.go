@@ -126,8 +126,8 @@ func TestSessionsFollowRouterFamilyChanges(t *testing.T) {
 			for _, s := range speakers[1:] {
 				said = append(said, s.Status().Sessions[i].LastError)
 			}
-			if !strings.Contains(strings.Join(said, " "), "our address") {
-				return fmt.Errorf("%s: the last errors are %q, want one that contains \"our address\"", speakers[1].Status().Sessions[i].Router.Name, said)
+			if !strings.Contains(strings.Join(said, " "), "this node's address") {
+				return fmt.Errorf("%s: the last errors are %q, want one that contains \"this node's address\"", speakers[1].Status().Sessions[i].Router.Name, said)
 			}
 		}
 		return nil

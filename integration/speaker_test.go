@@ -219,8 +219,8 @@ func TestExternalSpeakerSurvivesNodeShutdown(t *testing.T) {
 	if n := len(s.witness.Updates()) - before; n != 1 {
 		t.Errorf("the router received %d UPDATEs since the node was stopped, want 1 for the new rule", n)
 	}
-	if r := (&cli{t: t, lab: s.lab}).run("speaker", "run", "--config", s.file); r.Code != 1 || !strings.Contains(oneLine(r), "another process listens") {
-		t.Errorf("starting a second speaker: exit code %d, output %q; want 1 and \"another process listens\"", r.Code, oneLine(r))
+	if r := (&cli{t: t, lab: s.lab}).run("speaker", "run", "--config", s.file); r.Code != 1 || !strings.Contains(oneLine(r), "another process is listening") {
+		t.Errorf("starting a second speaker: exit code %d, output %q; want 1 and \"another process is listening\"", r.Code, oneLine(r))
 	}
 }
 

@@ -107,7 +107,7 @@ func brokenUpstreams() []brokenDocument {
 		with("a capacity below 0", func(d *inventory.Upstream) { d.Capacity = -1 }, "capacity", "is not a plausible capacity", "100Gbps"),
 
 		tag("missing", "", "missing", "64500:9001"),
-		tag("of a foreign form", "no-export", `"no-export" is no community`, "write 64500:666, a large one as 64500:1:666"),
+		tag("of a foreign form", "no-export", `"no-export" is not a valid BGP community`, "write 64500:666, a large one as 64500:1:666"),
 		tag("that is well known", "65535:666", "routers may act by themselves", "your own ASN"),
 		tag("by the name of a well-known one", "blackhole", "65535:666 is a well-known or reserved community", "your own ASN"),
 		tag("of AS 0", "0:1:2", "is a well-known or reserved community", "your own ASN"),

@@ -135,16 +135,16 @@ func TestActionValidateErrorMessages(t *testing.T) {
 		action Action
 		want   string
 	}{
-		{Action{}, "cannot use action of type 0: there is none"},
+		{Action{}, "cannot use action of type 0: unknown type"},
 		{Mark(64), "cannot use traffic-marking: field DSCP: 64 is above 63"},
-		{Action{Type: TrafficMarking, Rate: 5}, "cannot use traffic-marking: field Rate is of another type of action; leave Rate zero"},
-		{Action{Type: TrafficRateBytes, Continue: true}, "cannot use traffic-rate-bytes: field Continue is of another type of action; leave Continue zero"},
-		{RedirectIP(netip.Addr{}, true), "cannot use redirect-to-ip: field Address: there is none; set the address that packets are forwarded to"},
-		{RedirectIP(netip.MustParseAddr("::ffff:192.0.2.1"), true), `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is IPv4 in IPv6 form; write 192.0.2.1`},
-		{RedirectIP(netip.MustParseAddr("224.0.0.1"), true), `cannot use redirect-to-ip: field Address: "224.0.0.1" is no unicast address that packets can be forwarded to; write a global address`},
-		{Redirect(RouteTarget{Form: 9}), "cannot use route target: field Form: there is no form 9"},
-		{Redirect(RouteTarget{Form: RTFormAS2, ASN: 65536}), "cannot use route target: field ASN: 65536 has more than two octets; use the form of a four-octet AS"},
-		{Redirect(RouteTargetAS(65536, 65536)), "cannot use route target: field Local: 65536 is above 65535, all that this form carries"},
+		{Action{Type: TrafficMarking, Rate: 5}, "cannot use traffic-marking: field Rate belongs to another action type; leave Rate zero"},
+		{Action{Type: TrafficRateBytes, Continue: true}, "cannot use traffic-rate-bytes: field Continue belongs to another action type; leave Continue zero"},
+		{RedirectIP(netip.Addr{}, true), "cannot use redirect-to-ip: field Address: no address is set; set the address that packets are forwarded to"},
+		{RedirectIP(netip.MustParseAddr("::ffff:192.0.2.1"), true), `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is an IPv4-mapped IPv6 address; write 192.0.2.1`},
+		{RedirectIP(netip.MustParseAddr("224.0.0.1"), true), `cannot use redirect-to-ip: field Address: "224.0.0.1" is not a unicast address that packets can be forwarded to; write a global address`},
+		{Redirect(RouteTarget{Form: 9}), "cannot use route target: field Form: unknown form 9"},
+		{Redirect(RouteTarget{Form: RTFormAS2, ASN: 65536}), "cannot use route target: field ASN: 65536 does not fit in two octets; use the form of a four-octet AS"},
+		{Redirect(RouteTargetAS(65536, 65536)), "cannot use route target: field Local: 65536 is above 65535, the maximum for this form"},
 		{RatePackets(0.5), "0.5 packets/s is below 1 packet/s, which a router may round to 0 and so discard everything"},
 	} {
 		t.Run(tt.want, func(t *testing.T) {
@@ -181,8 +181,8 @@ func TestParseRouteTarget(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                        `cannot parse route target "": not a route target`,
 		"65001":                   `cannot parse route target "65001": not a route target`,
-		"65001:":                  `cannot parse route target "65001:": not a number`,
-		"2001:db8::1:666":         `cannot parse route target "2001:db8::1:666": neither an AS number`,
+		"65001:":                  `cannot parse route target "65001:": not a 32-bit number`,
+		"2001:db8::1:666":         `cannot parse route target "2001:db8::1:666": not an AS number`,
 		"65001:1, mark 2":         `cannot parse route target "65001:1, mark 2": not part of a route target`,
 		"70000:70000":             `cannot parse route target "70000:70000": 70000 is above 65535`,
 		strings.Repeat("x", 1000): `cannot parse route target "` + strings.Repeat("x", 40) + `": not a route target`,

@@ -41,10 +41,10 @@ func TestClaim(t *testing.T) {
 			t.Errorf("%s: Claim = %v, want ErrClaimed with %q and this process's ID", when, err, want)
 		}
 	}
-	refused("while a controller feeds the first one", "n1", "the node runs with it; stop that one first")
+	refused("while a controller feeds the first one", "n1", "its controller is running; stop that node first")
 	long := time.Now().Add(-orphanedAfter)
 	feed.lastPolledAt.Store(&long)
-	refused("another node", "n2", "is the speaker of n1, which has the same BGP address")
+	refused("another node", "n2", "is the speaker of n1 and has the same BGP address")
 	second, ended, err := Claim(t.Context(), "n1", name, log)
 	if err != nil || int(ended) != os.Getpid() {
 		t.Fatalf("Claim from an orphaned speaker: error %v, ended PID %d; want nil, %d", err, ended, os.Getpid())
@@ -72,7 +72,7 @@ func TestClaimSucceedsIfAnotherUserHoldsName(t *testing.T) {
 		want   string
 	}{
 		{"listening", true, fmt.Sprintf("uid=%d", stranger)},
-		{"silent", false, "does not answer"},
+		{"silent", false, "an unresponsive process"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			name := fmt.Sprintf("%s of process %d", t.Name(), os.Getpid())

@@ -78,7 +78,7 @@ func (f *fakeAnnouncer) Set(_ context.Context, w wanted.Set) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if n := len(f.sets); n > 0 && w.Revision < f.sets[n-1].Revision {
-		return errors.New("set is older than the one in force")
+		return errors.New("rule set is older than the current one")
 	}
 	f.sets = append(f.sets, w)
 	return nil
@@ -236,8 +236,8 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 	tell(one) // the base of p's change no longer matches, so p sends the full set
 	old := set
 	old.Revision = 2
-	if err := p.Set(t.Context(), old); err == nil || !strings.Contains(err.Error(), "older than the one in force") {
-		t.Errorf("Set(older revision) = %v, want an error containing %q", err, "older than the one in force")
+	if err := p.Set(t.Context(), old); err == nil || !strings.Contains(err.Error(), "older than the current one") {
+		t.Errorf("Set(older revision) = %v, want an error containing %q", err, "older than the current one")
 	}
 	tell(one)
 
@@ -256,9 +256,9 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 		t.Errorf("Metrics() = %q, %v; want one entry, nil", m, err)
 	}
 	one.stop()
-	waitUntil(t, "the proxy reports the speaker as lost", func() bool { return strings.Contains(p.Lost(), "does not answer") })
-	if st := p.Report(wanted.Part{}); !strings.Contains(st.Lost, "does not answer") {
-		t.Errorf("Report() after the speaker stopped = %+v, want Lost to contain %q", st, "does not answer")
+	waitUntil(t, "the proxy reports the speaker as lost", func() bool { return strings.Contains(p.Lost(), "does not respond") })
+	if st := p.Report(wanted.Part{}); !strings.Contains(st.Lost, "does not respond") {
+		t.Errorf("Report() after the speaker stopped = %+v, want Lost to contain %q", st, "does not respond")
 	}
 	two := startSpeakerServer(t, path, set)
 	set.Revision, set.Routes = 5, set.Routes[1:]

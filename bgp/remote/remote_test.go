@@ -205,11 +205,11 @@ func TestWithdrawAllAndResume(t *testing.T) {
 				{Router: "edge1", Address: "192.0.2.1", Carries: "flowspec", State: "established", Announced: 3, Wanted: 5},
 				{
 					Router: "edge2", Address: "192.0.2.2", Carries: "rtbh", State: "stuck", Announced: 1, Wanted: 1,
-					Detail: "the router has stopped reading; if it does not read again the session is reset, and it drops our routes",
+					Detail: "the router has stopped reading; unless it resumes reading, the session is reset and the router drops this node's routes",
 				},
 				{
 					Router: "edge3", Address: "192.0.2.3", Carries: "flowspec", State: "connecting", Wanted: 1,
-					Detail: "the session is down, so the router drops the routes of this node, at the latest when its hold time is over",
+					Detail: "the session is down, so the router drops this node's routes, at the latest when its hold timer expires",
 				},
 				{Router: "edge4", Address: "192.0.2.4", Carries: "upstream", State: "established", Announced: 1, Wanted: 1},
 			},
@@ -225,7 +225,7 @@ func TestWithdrawAllAndResume(t *testing.T) {
 	if err != nil || !again.GetAlready() || !again.GetComplete() || again.GetSpeaker().GetOut().GetReason() != "wrong rule" {
 		t.Errorf("second WithdrawAll with Wait = %v, %v; want Already, Complete and the first reason", again, err)
 	}
-	f.resumeErr = errors.New("cannot resume, everything stays withdrawn: disk on fire")
+	f.resumeErr = errors.New("cannot resume, so all routes stay withdrawn: disk on fire")
 	if _, err := c.Resume(t.Context(), &speakerv1.ResumeRequest{}); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "disk on fire") {
 		t.Errorf("Resume with a failing disk = %v, want FailedPrecondition with the speaker's error", err)
 	}
@@ -277,9 +277,9 @@ func TestWithdrawAllRejectsInvalidRequests(t *testing.T) {
 		req  *speakerv1.WithdrawAllRequest
 		want string
 	}{
-		{"no reason", &speakerv1.WithdrawAllRequest{Reason: "  "}, "reason: say why"},
+		{"no reason", &speakerv1.WithdrawAllRequest{Reason: "  "}, "reason: required; state why"},
 		{"a long one", &speakerv1.WithdrawAllRequest{Reason: strings.Repeat("é", remote.MaxReason+1)}, "1001 characters"},
-		{"two lines", &speakerv1.WithdrawAllRequest{Reason: "a\nb"}, "cannot be printed"},
+		{"two lines", &speakerv1.WithdrawAllRequest{Reason: "a\nb"}, "must not contain line breaks"},
 		{"an escape", &speakerv1.WithdrawAllRequest{Reason: "x", OnBehalfOf: "\x1b[2J"}, "on_behalf_of"},
 		{"a negative wait", &speakerv1.WithdrawAllRequest{Reason: "x", Wait: durationpb.New(-1)}, "wait"},
 		{"an endless wait", &speakerv1.WithdrawAllRequest{Reason: "x", Wait: durationpb.New(time.Hour)}, "wait"},

@@ -153,12 +153,12 @@ func TestRulesReportsUnrenderableItems(t *testing.T) {
 		{"equivalent matches", render.Junos, []render.Item{
 			item(t, "dst 203.0.113.1/32 dport 80-90 => discard"), item(t, "dst 203.0.113.1/32 dport >79&<91 => rate 1Mbps"),
 		}, options, []string{
-			"dst 203.0.113.1/32 dport 80-90 => discard: another rule of this list matches the same packets and reads the same in this format",
+			"dst 203.0.113.1/32 dport 80-90 => discard: another rule of this list matches the same packets and renders identically in this format",
 		}},
 		{"an order that the router could change", render.Junos, []render.Item{
 			item(t, "dst 203.0.113.1/32 dport 256|300 => rate 1Mbps"), item(t, "dst 203.0.113.1/32 dport 80-300 => discard"),
 		}, options, []string{
-			`dst 203.0.113.1/32 dport 80-300 => discard: the router could apply it before "dst 203.0.113.1/32 dport 256|300 => rate 1Mbps", by how it encodes numbers, and that would change what happens`,
+			`dst 203.0.113.1/32 dport 80-300 => discard: depending on how it encodes numbers, the router could apply this rule before "dst 203.0.113.1/32 dport 256|300 => rate 1Mbps", which would change how packets are treated`,
 		}},
 		{"an order that does not matter: equal actions", render.Junos, []render.Item{
 			item(t, "dst 203.0.113.1/32 dport 256|300 => discard"), item(t, "dst 203.0.113.1/32 dport 80-300 => discard"),
@@ -171,28 +171,28 @@ func TestRulesReportsUnrenderableItems(t *testing.T) {
 		}, options, nil},
 		{"an RTBH route and a rule of the same prefix", render.Junos, []render.Item{rule, item(t, "rtbh dst 203.0.113.1/32")}, options, nil},
 		{"an RTBH route with an action", render.Junos, []render.Item{wide}, options, []string{
-			"rtbh dst 203.0.113.9/32: an RTBH route has a destination, and neither another condition nor an action",
+			"rtbh dst 203.0.113.9/32: an RTBH route must have a destination, and no other condition or action",
 		}},
 		{"upstream blackhole and RTBH route for one prefix", render.Junos, []render.Item{item(t, "upstream dst 203.0.113.9/32"), item(t, "rtbh dst 203.0.113.9/32")}, options, []string{
-			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the circuit: announce the address from your edge router " +
-				`with the communities that the Upstream document has for transit-a, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
+			"upstream dst 203.0.113.9/32: only the provider can discard this traffic before it fills the circuit: announce the address from your edge router " +
+				`with the communities in the Upstream document for transit-a, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
 		}},
 		{"upstream blackhole for a class of packets", render.Junos, []render.Item{class}, options, []string{
-			"upstream dst 203.0.113.9/32: only the provider can discard this before it fills the circuit: announce the address from your edge router " +
-				`with the communities that the Upstream document has for transit-a/ntp, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
+			"upstream dst 203.0.113.9/32: only the provider can discard this traffic before it fills the circuit: announce the address from your edge router " +
+				`with the communities in the Upstream document for transit-a/ntp, or call the provider; "tidegate document list --kind Upstream -o yaml" shows them`,
 		}},
 		{"no discard next hop", render.BIRD, []render.Item{item(t, "rtbh dst 203.0.113.9/32")}, render.Options{}, []string{
-			"rtbh dst 203.0.113.9/32: no discard next hop for IPv4 is known: name the router, whose document has it",
+			"rtbh dst 203.0.113.9/32: no discard next hop for IPv4 is known: specify a router whose Router document has one",
 		}},
 		{"a discard next hop of the other family", render.GoBGP, []render.Item{item(t, "rtbh dst 2001:db8::9/128")}, render.Options{DiscardIPv6: options.DiscardIPv4}, []string{
-			"rtbh dst 2001:db8::9/128: no discard next hop for IPv6 is known: name the router, whose document has it",
+			"rtbh dst 2001:db8::9/128: no discard next hop for IPv6 is known: specify a router whose Router document has one",
 		}},
 		{"no value at all", render.Junos, []render.Item{item(t, "dst 203.0.113.1/32 dport >5&<3 => discard")}, options, []string{
 			"dst 203.0.113.1/32 dport >5&<3 => discard: no destination port satisfies the condition",
 		}},
 		{"a four-octet AS below 65536", render.IOSXR, []render.Item{item(t, "dst 203.0.113.1/32 => redirect 65001:666")}, options, nil},
 		{"an invalid rule", render.ExaBGP, []render.Item{broken}, options, []string{"family 0 => discard: cannot use match of family 0: wrong address family"}},
-		{"an unknown format", render.Format(9), []render.Item{rule}, options, []string{"dst 203.0.113.1/32 => discard: format 9 is not known"}},
+		{"an unknown format", render.Format(9), []render.Item{rule}, options, []string{"dst 203.0.113.1/32 => discard: unknown output format: format 9"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, problems := render.Rules(c.format, c.items, c.options)

@@ -23,7 +23,7 @@ func TestProviderSetupListsOfficialPrefixes(t *testing.T) {
 	}
 	for _, format := range setup.Formats() {
 		text, _ := setup.Print(format, c)
-		for _, want := range append(filters[format], "203.0.113.0/24", "Send this to the provider") {
+		for _, want := range append(filters[format], "203.0.113.0/24", "Send this configuration to the provider") {
 			if !strings.Contains(text, want) {
 				t.Errorf("%s output does not contain %q:\n%s", format, want, text)
 			}

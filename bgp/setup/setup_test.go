@@ -193,7 +193,7 @@ func TestPrintAppliesRouterOptions(t *testing.T) {
 		},
 		{
 			"blackholes through a reflector", with(rtbhConfig(), func(c *Config) { c.Reflects = 20 }),
-			map[Format]string{"": "clients: they receive blackholes over the unicast"},
+			map[Format]string{"": "clients: they receive blackhole routes over their existing unicast"},
 			map[Format]string{"": "ADDRESS-OF-CLIENT"},
 		},
 		{

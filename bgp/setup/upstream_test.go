@@ -195,29 +195,29 @@ func TestUpstreamConfigHasSafeguards(t *testing.T) {
 // advice must keep the neighbours' other routes and the operator's own policy entries intact, and
 // must state the number of new route-map entries correctly.
 func TestUpstreamManualSteps(t *testing.T) {
-	const permit = `has none needs a last entry that permits the rest: "route-map NAME permit 65535"`
+	const permit = `without a route-map needs a final entry that permits all other routes: "route-map NAME permit 65535"`
 	for _, tt := range []struct {
 		format      Format
 		about, says string
 	}{
 		// Four export rules, and tags of two forms.
-		{EOS, "<EXPORT-TO-TRANSIT-A>", "up to 6 are new"},
-		{EOS, "<EXPORT-TO-TRANSIT-B>", "up to 3 are new"},
-		{EOS, "<EXPORT-TO-OTHERS>", "up to 2 are new"},
+		{EOS, "<EXPORT-TO-TRANSIT-A>", "up to 6 are overwritten"},
+		{EOS, "<EXPORT-TO-TRANSIT-B>", "up to 3 are overwritten"},
+		{EOS, "<EXPORT-TO-OTHERS>", "up to 2 are overwritten"},
 		{EOS, "route-maps", permit},
 		{EOS, "route-maps", sharedPolicyAdvice},
-		{FRR, "<EXPORT-TO-TRANSIT-A>", "up to 2 are new"},
+		{FRR, "<EXPORT-TO-TRANSIT-A>", "up to 2 are overwritten"},
 		{FRR, "route-maps", permit},
 		{FRR, "route-maps", sharedPolicyAdvice},
 		{IOSXR, "route-policies", `ends with "pass"`},
 		{IOSXR, "route-policies", sharedPolicyAdvice},
-		{IOSXR, "classes", "each time that you load this"},
+		{IOSXR, "classes", "each time you load this configuration"},
 		{IOSXR, "session", `"no shutdown" in "neighbor-group tidegate-edge1-upstream", and commit`},
 		{BIRD, "export filters", `ends with "accept;"`},
 		{BIRD, "export filters", sharedPolicyAdvice},
-		{BIRD, "classes", "each time that you load this, enable the line for classes in tidegate_edge1_upstream_in4 and in tidegate_edge1_upstream_in6"},
+		{BIRD, "classes", "each time you load this configuration, uncomment the line for packet classes in tidegate_edge1_upstream_in4 and in tidegate_edge1_upstream_in6"},
 		{Junos, "export", neighbourListAdvice},
-		{SROS, "export policies", "MD-CLI adds at the end. " + neighbourListAdvice},
+		{SROS, "export policies", "MD-CLI appends new policies at the end. " + neighbourListAdvice},
 		{SROS, "session", "`/configure router \"Base\" bgp group \"tidegate-edge1-upstream\" admin-state enable`, and commit"},
 		{SROS, "send-communities", "must not be false"},
 		{GoBGP, "tags", "remove 65001:9001 65001:1:9004 65001:9002 65001:9003"},
@@ -235,8 +235,8 @@ func TestUpstreamManualSteps(t *testing.T) {
 					last, _ = strconv.Atoi(words[3])
 				}
 			}
-			if last > 0 && !strings.Contains(open[i], fmt.Sprintf("up to %d are new", last)) {
-				t.Errorf("want the manual step to report entries up to %d as new, got %q", last, open[i])
+			if last > 0 && !strings.Contains(open[i], fmt.Sprintf("up to %d are overwritten", last)) {
+				t.Errorf("want the manual step to report entries up to %d as overwritten, got %q", last, open[i])
 			}
 		})
 	}
@@ -270,7 +270,7 @@ func TestBIRDWarnsAboutLongNames(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c.Upstreams[0].Name = strings.Repeat("a", tt.length-len("tidegate_edge1_upstream_to_"))
 			_, open := Print(BIRD, c)
-			if noted := strings.Contains(strings.Join(open, "\n"), "names: BIRD takes at most 64 characters"); noted != tt.noted {
+			if noted := strings.Contains(strings.Join(open, "\n"), "names: BIRD allows at most 64 characters"); noted != tt.noted {
 				t.Errorf("warning present = %t, want %t; manual steps: %q", noted, tt.noted, open)
 			}
 		})

@@ -50,7 +50,7 @@ func TestRouterSetupFlags(t *testing.T) {
 		{"an address twice", "edge1 --format frr --node n1=198.51.100.1,n2=198.51.100.1", "n1 and n2 have the same address", 2},
 		{"the router's address", "edge1 --format frr --node n1=198.51.100.7", "edge1 and n1 have the same address", 2},
 		{"clients", "rr1 --format bird --node n1=198.51.100.1 --client 198.51.100.21,198.51.100.22", "{ neighbor 198.51.100.22 as 64500; }", 0},
-		{"clients that are not named", "rr1 --format bird --node n1=198.51.100.1", "- clients: activate the families for the 2 that have sessions", 0},
+		{"clients that are not named", "rr1 --format bird --node n1=198.51.100.1", "- clients: activate the FlowSpec address families on this router's existing sessions with its 2 clients", 0},
 		{"clients of an ordinary router", "edge1 --format frr --node n1=198.51.100.1 --client 198.51.100.21", "edge1 is not a route reflector", 2},
 		{"a client without an address", "rr1 --format bird --node n1=198.51.100.1 --client edge1", `"edge1" is not a valid router address`, 2},
 		{"a client twice", "rr1 --format bird --node n1=198.51.100.1 --client 198.51.100.21,198.51.100.21", "198.51.100.21 is already the address of a client", 2},

@@ -82,7 +82,7 @@ func TestAddUpstreamsRejectsBadDocuments(t *testing.T) {
 	}{
 		{"no provider", "edge3", all, "no Upstream document names router edge3"},
 		{"no official prefixes", "edge1", all[3:], "no Customer document has official prefixes"},
-		{"an invalid community", "edge1", append(all[:3:3], bad), `Upstream/bad: "9001" is no community`},
+		{"an invalid community", "edge1", append(all[:3:3], bad), `Upstream/bad: "9001" is not a valid BGP community`},
 		{"an invalid prefix", "edge1", append(all[:3:3], space), `Customer/uni-c: "203.0.113" is not a valid prefix`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestRouterSetupUpstreamFromFiles(t *testing.T) {
 	}
 	code, stdout, stderr := (&shell{t: t}).run("", "", "router", "setup", "edge1", "--format", "frr", "--asn", "64500", "--node", "n1=198.51.100.1", "-f", file)
 	for _, want := range []string{
-		"seq 5 deny 203.0.113.4/31 le 32", "seq 10 permit 203.0.113.0/24 ge 32", "permit 64500:9001", "set community 65535:666", "the route-map out of the neighbour 198.51.100.9",
+		"seq 5 deny 203.0.113.4/31 le 32", "seq 10 permit 203.0.113.0/24 ge 32", "permit 64500:9001", "set community 65535:666", "the outbound route-map for the neighbour 198.51.100.9",
 	} {
 		if code != 0 || !strings.Contains(stdout, want) {
 			t.Errorf("exit code %d, want 0 and %q in:\n%s", code, want, stdout+stderr)

@@ -138,7 +138,7 @@ func TestParseConfigRefuses(t *testing.T) {
 			`n.yaml:8: rest.webhooks[1].name: "a" is already used`, `n.yaml:8: rest.webhooks[1].secret: is also the secret of webhook a`,
 		}},
 		{"AS 0", "node: n1\ndata_dir: d\nbgp: {asn: 0, router_id: 192.0.2.1}\n", []string{"n.yaml:3: bgp.asn: must be an autonomous system number"}},
-		{"an AS number with a point", "node: n1\ndata_dir: d\nbgp: {asn: 64512.0, router_id: 192.0.2.1}\n", []string{`n.yaml:3: bgp.asn: "64512.0" has a point, and is 4227858432 in asdot notation; write the number without a point`}},
+		{"an AS number with a point", "node: n1\ndata_dir: d\nbgp: {asn: 64512.0, router_id: 192.0.2.1}\n", []string{`n.yaml:3: bgp.asn: "64512.0" contains a dot, and would be 4227858432 in asdot notation; write the AS number without a dot`}},
 		{"an IPv6 router id", "node: n1\ndata_dir: d\nbgp: {asn: 1, router_id: \"2001:db8::1\"}\n", []string{`n.yaml:3: bgp.router_id: "2001:db8::1" is not a usable IPv4 address`}},
 		{"a multicast local address", "node: n1\ndata_dir: d\nbgp: {asn: 1, router_id: 192.0.2.1, local_address: 224.0.0.1}\n", []string{`n.yaml:3: bgp.local_address: "224.0.0.1" is not an address of this machine`}},
 		{"an IPv4 address for IPv6", "node: n1\ndata_dir: d\nbgp: {asn: 1, router_id: 192.0.2.1, local_address_ipv6: 192.0.2.1}\n", []string{"n.yaml:3: bgp.local_address_ipv6: 192.0.2.1 is an IPv4 address; write it under local_address"}},

@@ -102,7 +102,7 @@ func TestSharesNeverExceedTheRate(t *testing.T) {
 // error from package flowspec, because the violation has its own fix.
 func TestRedirectIPProblemOmitsAdvice(t *testing.T) {
 	a := attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("::ffff:192.0.2.1")}
-	const want = `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is IPv4 in IPv6 form`
+	const want = `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is an IPv4-mapped IPv6 address`
 	if got := a.Check(flowspec.IPv6); len(got) != 1 || got[0].Problem != want {
 		t.Errorf("Check(%v) = %v, want one violation with problem %q", a, got, want)
 	}

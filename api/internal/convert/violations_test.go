@@ -14,7 +14,7 @@ func TestProblemsFromParsers(t *testing.T) {
 	}{
 		{target, "666", `"666" is not a valid route target`},
 		{target, "vrf 1:2", `"vrf 1:2" is not a valid route target`},
-		{target, " 65001:x", `" 65001:x" is not a valid route target: not a number of up to four octets`},
+		{target, " 65001:x", `" 65001:x" is not a valid route target: not a 32-bit number`},
 		{rate, "4bps", "0.5 bytes/s is below 1 byte/s, which a router may round to 0 and so discard everything"},
 		{address, "foo", `"foo" is not an IP address`},
 	}

@@ -194,7 +194,7 @@ func TestParseRefuses(t *testing.T) {
 		{"tab", "kind: Customer\n\tid: a\n", []string{`f:2:1: this is not valid YAML: found a tab character that violates indentation; this line begins with a tab: indent with spaces`}},
 		{"alias of itself", "kind: Customer\nid: a\nofficial: &x [*x]\n", []string{`f:3:15: this alias is recursive or expands to too many values; write the value out`, `f:3:15: official[0]: has no value; write one or remove the entry`}},
 		{"tag", "kind: Customer\nid: !!binary YQ==\n", []string{`f:2:5: the tag !!binary is not supported; remove it`}},
-		{"an AS number with a point", "kind: Router\nname: r\nasn: 64512.0\n", []string{`f:3:6: asn: "64512.0" has a point, and is 4227858432 in asdot notation; write the number without a point`}},
+		{"an AS number with a point", "kind: Router\nname: r\nasn: 64512.0\n", []string{`f:3:6: asn: "64512.0" contains a dot, and would be 4227858432 in asdot notation; write the AS number without a dot`}},
 		{"a no-break space behind a colon", "kind: Customer\nid: a\nservices:\n  - protocol:\u00a0tcp\n", []string{`f:4:5: services[0]: must be a mapping, but is a single value that contains a no-break space or similar character instead of an ordinary space; write one or more of these as KEY: VALUE in { }: prefixes, protocol, ports, note`}},
 		{"text as document", "hello\n", []string{`f:1:1: a document must be a mapping, but this is a single value; begin it with kind: Customer, for example`}},
 		{"complex key", "kind: Customer\n? [a, b]\n: c\n", []string{`f:2:3: a key must be a single word, but this is a list`}},
