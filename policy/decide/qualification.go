@@ -119,8 +119,7 @@ func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entr
 		return nil, refuseMalformed(vs)
 	}
 	run, running := s.QualificationRun(e.At)
-	sameRun := run.ID == id && run.Router == name && run.By == e.By
-	own := running && sameRun
+	own := running && run.ID == id && run.Router == name && run.By == e.By
 	switch routes := s.Room(router).Routes; {
 	case len(router.TestPrefixes) == 0:
 		return nil, refusef(reason.CannotQualify, "router %s has no test prefix: add test_prefixes to its document", name)
