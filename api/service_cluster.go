@@ -67,8 +67,8 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	}
 	for _, n := range nodes {
 		// If this node knows no leader, use the one that another node reports.
-		reportsOtherLeader := n.leader != "" && n.leader != s.ctrl.Status().NodeID
-		if !known && reportsOtherLeader && n.term >= out.GetTerm() {
+		reportsCurrentLeader := n.leader != "" && n.term >= out.GetTerm()
+		if !known && reportsCurrentLeader && n.leader != s.ctrl.Status().NodeID {
 			out.Leader, out.Term = n.leader, n.term
 		}
 		node := n.node
