@@ -8,10 +8,6 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// minAmplifierPortSamples is the number of sampled packets from an amplifier's port that show that
-// it is part of the attack. A single sample may come from a client that happens to use the port.
-const minAmplifierPortSamples = 3
-
 // isUnsolicitedAmplification reports whether the packet comes from the port of an amplifier whose
 // protocol is not used across the Internet at all. This excludes DNS, NTP and RDP.
 func (s *Sample) isUnsolicitedAmplification() bool {

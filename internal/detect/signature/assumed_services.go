@@ -5,15 +5,6 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-const (
-	// minBaselineSamples is the number of samples that a baseline needs to show which services a
-	// target runs.
-	minBaselineSamples = 50
-	// wellSampledCount is the number of samples from which a service's handshakes count as
-	// observed. It is also the number of synthetic samples in most assumed services.
-	wellSampledCount = 20
-)
-
 // assumeUnsampledTraffic adds synthetic samples for legitimate traffic that sampling has probably
 // missed: TCP handshakes, essential ICMP and, if the baseline is sparse, common services.
 func (b *baseline) assumeUnsampledTraffic(current []*annotatedSample) {
@@ -24,7 +15,7 @@ func (b *baseline) assumeUnsampledTraffic(current []*annotatedSample) {
 		// many SYNs.
 		syns := map[uint16]int{}
 		for _, p := range filter(current, func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN }) {
-			if syns[p.DstPort]++; syns[p.DstPort] == minSamples/4 {
+			if syns[p.DstPort]++; syns[p.DstPort] == minOpenPortSYNs {
 				b.assumeHandshake(serviceKey{protoTCP, destinationPort, p.DstPort, flowspec.SYN}, blank)
 			}
 		}
@@ -42,7 +33,7 @@ func (b *baseline) assumeUnsampledTraffic(current []*annotatedSample) {
 		types = []uint8{2, 133, 134, 135, 136}
 	}
 	for _, blank.ICMPType = range types {
-		b.addAssumedService(serviceKey{protocol: blank.Protocol, side: noField}, blank, wellSampledCount, func(_ int, p *annotatedSample) {
+		b.addAssumedService(serviceKey{protocol: blank.Protocol, side: noField}, blank, assumedServiceSamples, func(_ int, p *annotatedSample) {
 			p.markLengthUnknown()
 		})
 	}
@@ -79,18 +70,18 @@ func (b *baseline) addAssumedService(key serviceKey, blank Sample, n int, shape 
 func (b *baseline) assumeCommonServices(blank Sample) {
 	for _, side := range []headerField{sourcePort, destinationPort} {
 		for _, port := range []uint16{22, 25, 53, 80, 443, 993} {
-			b.addAssumedService(serviceKey{protocol: protoTCP, side: side, port: port}, blank, wellSampledCount, func(i int, p *annotatedSample) {
+			b.addAssumedService(serviceKey{protocol: protoTCP, side: side, port: port}, blank, assumedServiceSamples, func(i int, p *annotatedSample) {
 				p.markLengthUnknown()
 				p.TCPFlags = flowspec.ACK | flowspec.PSH*uint16(i%2)
 			})
 		}
-		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 443}, blank, wellSampledCount, func(_ int, p *annotatedSample) {
+		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 443}, blank, assumedServiceSamples, func(_ int, p *annotatedSample) {
 			p.markLengthUnknown()
 		})
-		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 123}, blank, wellSampledCount, func(_ int, p *annotatedSample) {
+		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 123}, blank, assumedServiceSamples, func(_ int, p *annotatedSample) {
 			p.Length = p.ipHeaderLength() + 8 + 48 // RFC 5905 section 7.3
 		})
-		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, 100, func(i int, p *annotatedSample) {
+		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, assumedDNSSamples, func(i int, p *annotatedSample) {
 			// Most DNS messages are short, and the longest have about 512 bytes.
 			p.Length = p.ipHeaderLength() + 8 + 30 + uint32(i*i/20)
 			if side == destinationPort {
@@ -126,5 +117,5 @@ func (b *baseline) assumeHandshakes(blank Sample) {
 // assumeHandshake adds synthetic handshake packets, with the common sizes of TCP options, as the
 // service with the given key.
 func (b *baseline) assumeHandshake(key serviceKey, blank Sample) {
-	b.addAssumedService(key, blank, wellSampledCount, func(i int, p *annotatedSample) { p.Length = p.ipHeaderLength() + 20 + [...]uint32{12, 20, 24}[i%3] })
+	b.addAssumedService(key, blank, assumedServiceSamples, func(i int, p *annotatedSample) { p.Length = p.ipHeaderLength() + 20 + [...]uint32{12, 20, 24}[i%3] })
 }

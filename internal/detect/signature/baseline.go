@@ -9,16 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-const (
-	// maxServiceLoss is the largest share of any one service that all signatures together may
-	// match, including a margin of two standard errors.
-	maxServiceLoss = 0.05
-	// firstUserPort is the first port above the system ports (RFC 6335 section 6).
-	firstUserPort = 1024
-	// minServiceFlows is the number of flows that must share a user port for it to count as a
-	// service port. It also serves as the minimum number of observations that rules out chance.
-	minServiceFlows = 3
-)
+// firstUserPort is the first port above the system ports (RFC 6335 section 6).
+const firstUserPort = 1024
 
 // serviceKey identifies a service. The handshakes of a TCP service count as a separate service,
 // because they are few packets but no connection works without them.
@@ -53,14 +45,13 @@ type baseline struct {
 	connections map[*service]*connectionModel // cached result of connectionsByService
 }
 
-// sourceNetworks returns the networks (IPv4 /22, IPv6 /48) from which the observed baseline traffic
-// comes.
+// sourceNetworks returns the networks from which the observed baseline traffic comes.
 func (b *baseline) sourceNetworks() map[netip.Prefix]bool {
 	if b.networkCache == nil {
 		b.networkCache = map[netip.Prefix]bool{}
 		for _, p := range b.samples {
 			if !p.assumed {
-				b.networkCache[p.sourceNetwork(22, 48)] = true
+				b.networkCache[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)] = true
 			}
 		}
 	}
@@ -107,9 +98,9 @@ func (b *baseline) serviceOf(s *Sample) *service {
 		}
 		key.handshake = s.handshakeFlags()
 	}
-	if key.port >= firstUserPort && b.flowsPerPort[serviceKey{protocol: key.protocol, side: key.side, port: key.port}] < 20 {
-		// Sparsely sampled ports in the same block of 256, as RTP uses them, form one service.
-		key.port &^= 0xff
+	if key.port >= firstUserPort && b.flowsPerPort[serviceKey{protocol: key.protocol, side: key.side, port: key.port}] < minOwnPortFlows {
+		// Sparsely sampled ports in the same block, as RTP uses them, form one service.
+		key.port &^= portBlockSize - 1
 	}
 	if b.services[key] == nil {
 		b.services[key] = &service{serviceKey: key}
@@ -122,7 +113,7 @@ func (b *baseline) serviceOf(s *Sample) *service {
 func (b *baseline) servicePortScore(port serviceKey) int {
 	n := b.flowsPerPort[port]
 	if n > 0 && port.port < firstUserPort {
-		n += minServiceFlows
+		n += systemPortBonus
 	}
 	return n
 }
@@ -162,14 +153,14 @@ func (b *baseline) assignServices() {
 		}
 	}
 	for _, p := range b.samples {
-		p.service.stray = p.hasPortHeader() && p.service.side == noField && p.service.evidence < minServiceFlows
+		p.service.stray = p.hasPortHeader() && p.service.side == noField && p.service.evidence < minServiceSamples
 	}
 	for _, p := range b.samples {
-		p.service.stray = p.service.stray && p.Count < minServiceFlows
+		p.service.stray = p.service.stray && p.Count < minServiceSamples
 	}
 }
 
-// unpackRecords splits multi-packet flow records into up to four samples. It replaces their mean
+// unpackRecords splits multi-packet flow records into several samples. It replaces their mean
 // length and merged TCP flags with values from the single-packet records of the same service. If
 // those records are too few or not representative, it marks the lengths as unknown.
 func (b *baseline) unpackRecords() {
@@ -195,9 +186,9 @@ func (b *baseline) unpackRecords() {
 			continue
 		}
 		d, all := singles[p.service], p.service.rate
-		representative := d.rate.Packets >= all.Packets/3 ||
-			len(d.samples) >= 10 && math.Abs(math.Log(d.rate.Bits/d.rate.Packets*all.Packets/all.Bits)) < 0.4
-		copies := min(p.Count, 4)
+		representative := d.rate.Packets >= all.Packets/donorShareDivisor ||
+			len(d.samples) >= minDonorSamples && math.Abs(math.Log(d.rate.Bits/d.rate.Packets*all.Packets/all.Bits)) < maxDonorLengthDeviation
+		copies := min(p.Count, maxRecordCopies)
 		for i := range copies {
 			c := *p
 			c.rate = p.rate.Times(1 / float64(copies))
@@ -235,17 +226,16 @@ func matchesAny(matches []flowspec.Match, p *annotatedSample) bool {
 	return false
 }
 
-// downsampleServices returns copies of at most 500 samples of each service, with their rates scaled
-// up to preserve the service's total.
+// downsampleServices returns copies of at most maxModelSamples samples of each service, with their
+// rates scaled up to preserve the service's total.
 func downsampleServices(samples []*annotatedSample) (out []*annotatedSample) {
-	const perService = 500
 	counts := map[*service]int{}
 	for _, p := range samples {
 		counts[p.service]++
 	}
 	seen := map[*service]int{}
 	for _, p := range samples {
-		stride := (counts[p.service] + perService - 1) / perService
+		stride := (counts[p.service] + maxModelSamples - 1) / maxModelSamples
 		// The stride must be odd: smoothing often makes an even number of copies of a sample, and
 		// an even stride would pick the same variation each time.
 		stride |= 1
@@ -288,18 +278,15 @@ func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 		// The smoothed copies of one handshake share its length, so they count as one sample.
 		// Copies of several handshakes indicate a range of client ports, which any connection may
 		// use.
-		copiesOfOneHandshake := s.handshake != 0 && l.evidence < 1.5 && !l.several
+		copiesOfOneHandshake := s.handshake != 0 && l.evidence < 2-evidenceRounding && !l.several
 		oneSample := l.samples == 1 || copiesOfOneHandshake
-		if oneSample && packets <= 1.0/8 {
+		if oneSample && packets <= maxChanceHitShare {
 			// Among many small services, even a rule that matches one packet in a thousand hits
 			// some sample by chance, so a single hit is ignored.
 			continue
 		}
 		worst = max(worst, min(fraction, 1))
-		// The standard error of one or two samples is so large that it would rule out matching even
-		// a single length in a service with many packet sizes. Assume at least this many samples.
-		const leastEvidence = 4
-		bearable = bearable && fraction*(1+2/math.Sqrt(max(l.evidence, leastEvidence))) <= maxServiceLoss
+		bearable = bearable && fraction*(1+serviceLossStandardErrors/math.Sqrt(max(l.evidence, minLossEvidence))) <= maxServiceLoss
 	}
 	return worst, bearable
 }
@@ -321,7 +308,7 @@ func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
 	}
 	for _, p := range hit {
 		k := instance{p.service, p.Dst}
-		if lost[k] += p.evidence; lost[k] >= max(4, all[k]/4) {
+		if lost[k] += p.evidence; lost[k] >= max(minHostLossSamples, maxHostLoss*all[k]) {
 			return false
 		}
 	}
@@ -330,7 +317,7 @@ func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
 
 // computeExcess sets the excess and the gain of the current samples, and returns the samples that
 // have any excess. It compares the current and the baseline traffic by service and packet size
-// class. Growth counts as excess only if it exceeds ordinary fluctuation by three standard errors.
+// class. Growth counts as excess only if it exceeds ordinary fluctuation by growthStandardErrors.
 func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 	type key struct {
 		*service
@@ -339,7 +326,7 @@ func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 	type cell struct{ now, before, variance float64 }
 	cells := map[key]*cell{}
 	cellsOf := func(p *annotatedSample) (out [2]*cell) {
-		for i, k := range [2]key{{p.service, 0}, {p.service, bits.Len32(p.Length) + int(p.Length/384)}} {
+		for i, k := range [2]key{{p.service, 0}, {p.service, bits.Len32(p.Length) + int(p.Length/sizeClassWidth)}} {
 			if out[i] = cells[k]; out[i] == nil {
 				out[i] = &cell{}
 				cells[k] = out[i]
@@ -360,15 +347,17 @@ func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 			c.variance += p.rate.Packets * p.rate.Packets / float64(p.Count)
 		}
 	}
-	grew := func(c *cell, factor float64) bool { return c.now > factor*c.before+3*math.Sqrt(c.variance) }
+	grew := func(c *cell, factor float64) bool {
+		return c.now > factor*c.before+growthStandardErrors*math.Sqrt(c.variance)
+	}
 	var total Rate
 	out := filter(current, func(p *annotatedSample) bool {
 		c := cellsOf(p)
 		whole, sized := c[0], c[1]
 		p.excess = Rate{}
 		p.gain = 0
-		sizeClassGrew := grew(sized, 1.5) && grew(whole, 1)
-		serviceSurged := grew(whole, 4) && sized.now > 3*sized.before
+		sizeClassGrew := grew(sized, sizeClassGrowth) && grew(whole, 1)
+		serviceSurged := grew(whole, serviceSurgeGrowth) && sized.now > surgedSizeClassGrowth*sized.before
 		if sizeClassGrew || serviceSurged {
 			p.excess = p.rate.Times(1 - sized.before/sized.now)
 			total = total.Plus(p.excess)

@@ -6,28 +6,6 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-const (
-	// boundStandardErrors is the margin of a lower confidence bound, in standard errors. The
-	// overload test runs every second, and a line may be full all day: 5.6 standard errors (p =
-	// 1e-8) allow one false alarm in 1,000 such days.
-	boundStandardErrors = 5.6
-
-	// targetUtilization is the share of a line's capacity that a rate limit aims to fill. The
-	// remainder absorbs fluctuations of the baseline traffic.
-	targetUtilization = 0.95
-	// minLimitShare is the share of the capacity that a rate limit passes even if other traffic
-	// fills the line.
-	minLimitShare = 0.02
-
-	// AssumedPacketCapacity is the rate of packets without recurring flows, per second, that a
-	// customer is assumed to handle if it states no packet capacity. Each such packet may open a
-	// session, and large firewalls open a few hundred thousand sessions per second.
-	AssumedPacketCapacity = 500e3
-	// usualHeadroom is the multiple of its normal traffic that a customer is assumed to handle at
-	// least.
-	usualHeadroom = 4
-)
-
 // Bottleneck describes a customer's line, a shared circuit or a transit circuit: its capacity, and
 // its load apart from the targets' traffic.
 type Bottleneck struct {

@@ -11,13 +11,8 @@ import (
 // on one matched packet, however small a share of the traffic those packets are. This file
 // estimates how many connections break.
 
-const (
-	// quicPort is the UDP port of HTTP/3.
-	quicPort = 443
-	// modeledConnections is the number of synthetic connections that represent a service. It is
-	// enough to detect a loss of a few percent.
-	modeledConnections = 60
-)
+// quicPort is the UDP port of HTTP/3.
+const quicPort = 443
 
 // Responsive reports whether the packet appears to belong to a connection with congestion control:
 // established TCP, or QUIC.
@@ -138,17 +133,17 @@ func (c *connectionModel) brokenShare(discarded func(*annotatedSample) bool) flo
 			lost += p.rate.Packets / p.service.rate.Packets
 		}
 	}
-	if evidence < minServiceFlows { // Any rule hits one or two samples by chance.
+	if evidence < minBreakingSamples { // Any rule hits one or two samples by chance.
 		lost = 0
 	}
 	return max(failed/modeledConnections, 1-math.Pow(1-min(lost, 1), c.meanPackets))
 }
 
-// sparesConnections reports whether discarding the matches breaks at most maxServiceLoss of the
+// sparesConnections reports whether discarding the matches breaks at most maxConnectionLoss of the
 // connections of each service.
 func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
 	for _, c := range b.connectionsByService() {
-		if c.brokenShare(func(p *annotatedSample) bool { return matchesAny(matches, p) }) > maxServiceLoss {
+		if c.brokenShare(func(p *annotatedSample) bool { return matchesAny(matches, p) }) > maxConnectionLoss {
 			return false
 		}
 	}
@@ -171,7 +166,7 @@ func (b *baseline) servicesBrokenBy(rules *ruleChain) map[*service]packetOutcome
 			return true
 		}
 		packets := sumSamples(filter(c.samples, discarded)).rate.worstShareOf(sumSamples(c.samples).rate)
-		if broken := c.brokenShare(discarded); broken > packets+maxServiceLoss {
+		if broken := c.brokenShare(discarded); broken > packets+minExtraConnectionLoss {
 			out[s] = packetOutcome{passes: (1 - broken) / (1 - packets), owner: by}
 		}
 	}

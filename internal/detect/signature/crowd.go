@@ -30,7 +30,7 @@ func (r *reliefPlanner) widenForCrowd(s matchSearch) matchSearch {
 			wide.barred = append(wide.barred, s.componentFor(f))
 		}
 	}
-	fewHosts := b.sources != nil && countSources(s.attack) < MaxSignatures
+	fewHosts := b.sources != nil && countSources(s.attack) < minCrowdHosts
 	if !fewHosts {
 		b.sources = nil
 		wide.barred = append(wide.barred, flowspec.SourcePrefix)
@@ -41,11 +41,8 @@ func (r *reliefPlanner) widenForCrowd(s matchSearch) matchSearch {
 // hasEphemeralPorts reports whether the excess uses ports in field f that are chosen anew for each
 // connection.
 func (s *matchSearch) hasEphemeralPorts(f headerField) bool {
-	// widestService is an upper bound of the number of adjacent ports on which a service listens.
-	// GridFTP uses 1,001.
-	const widestService = 4096
 	allowed := s.allowedValues(f)
-	scattered := allowed[len(allowed)-1].hi-allowed[0].lo > widestService
+	scattered := allowed[len(allowed)-1].hi-allowed[0].lo > maxServicePortSpan
 	_, commonest := dominantKey(s.attack, func(p *annotatedSample) uint16 { return p.fieldValue(f) })
-	return scattered && commonest < significantShare && excessShare(s.attack, func(p *annotatedSample) bool { return p.fieldValue(f) >= firstUserPort }) > dominantShare
+	return scattered && commonest < minFixedPortShare && excessShare(s.attack, func(p *annotatedSample) bool { return p.fieldValue(f) >= firstUserPort }) > dominantShare
 }

@@ -31,8 +31,8 @@ func (r *Rule) affectsTraffic() bool { return r.Redirect || !math.IsInf(r.Limit,
 // is not safe for concurrent use.
 type Legitimate struct{ *baseline }
 
-// NewLegitimate models the traffic to a target before an attack. It keeps at most 500 samples of
-// each service.
+// NewLegitimate models the traffic to a target before an attack. It keeps at most maxModelSamples
+// samples of each service.
 func NewLegitimate(w Window, target netip.Addr) *Legitimate {
 	b := newBaseline(w.annotatedSamples(), &w, nil, []*annotatedSample{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
 	// Derivations spare assumed services, but these may not exist, so their loss is not measured.
@@ -100,12 +100,9 @@ func (e *Effect) EscapesMoreThan(share float64) bool {
 	return e.Sampled() && e.Escaped > share+shareErrorMargin(share, e.Samples)
 }
 
-// maxShareError is the largest error with which a share still counts as known.
-const maxShareError = 0.1
-
-// shareErrorMargin returns twice the standard error of a share that was estimated from n samples.
+// shareErrorMargin returns the sampling error of a share that was estimated from n samples.
 func shareErrorMargin(share, n float64) float64 {
-	return 2 * math.Sqrt(max(share*(1-share), 0)/max(n, 1))
+	return estimateStandardErrors * math.Sqrt(max(share*(1-share), 0)/max(n, 1))
 }
 
 // Loss is the estimated share of legitimate traffic that rules drop, with its lower and upper
@@ -210,7 +207,7 @@ func newRuleChain(rules []Rule, load []*annotatedSample, e *Effect) *ruleChain {
 		if all > limit || limit == 0 {
 			passes = limit / max(all, 1)
 		}
-		e.AtLimit = e.AtLimit || all > 0.7*r.Limit && all < limit/overrunPassShare
+		e.AtLimit = e.AtLimit || all > atLimitShare*r.Limit && all < limit/overrunPassShare
 		c.intended[n] = passes
 		switch unknown := max(all-forwarded-dropped, 0); {
 		case !r.affectsTraffic():
@@ -229,10 +226,6 @@ func newRuleChain(rules []Rule, load []*annotatedSample, e *Effect) *ruleChain {
 	e.Status = reported > matched/2
 	return c
 }
-
-// overrunPassShare is the passed share below which a policer is clearly overloaded, beyond what
-// sampling noise can explain.
-const overrunPassShare = 0.6
 
 // Measure estimates the effect of rules on the current traffic and on the baseline l, which may be
 // nil. The rules must be in the order of RFC 8955 section 5.1. The load window holds all traffic
@@ -253,7 +246,7 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 			beforeFilter += float64(p.Count)
 		}
 	}
-	e.BeforeFilter = beforeFilter >= minSamples/2
+	e.BeforeFilter = beforeFilter >= minBeforeFilterSamples
 	if l == nil {
 		e.measurePassingTraffic(c, samples, nil)
 		return e
@@ -300,7 +293,7 @@ func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
 	}
 	heavy := 0.0
 	for _, packets := range flows {
-		if packets*manyReflectors > all {
+		if packets*maxDownloadFlows > all {
 			heavy += packets
 		}
 	}
@@ -352,7 +345,7 @@ func (e *Effect) measureAttack(excess []*annotatedSample, outcomes map[*annotate
 	for _, p := range excess {
 		p.gain = p.excess.shareOf(e.Attack) * outcomes[p].passes
 	}
-	if e.PassedShare >= 0.01 {
+	if e.PassedShare >= minPassedVectorShare {
 		e.PassedVector, _ = dominantKey(excess, (*annotatedSample).vector)
 	}
 }
@@ -398,12 +391,13 @@ func (d *lossAccumulator) add(p *annotatedSample, by uint64, lost, least, most f
 // loss returns the accumulated loss, with bounds that include the sampling error.
 func (d *lossAccumulator) loss() Loss {
 	l := Loss{d.lost.worstShareOf(d.all), d.least.worstShareOf(d.all), d.most.worstShareOf(d.all)}
-	// Widen the bounds by two standard errors. The error is zero if all packets have the same
+	// Widen the bounds by the sampling error. The error is zero if all packets have the same
 	// outcome, as under one rate limit.
 	n := max(d.evidence, 1e-9)
-	spread := 2 * math.Sqrt(max(d.squares/n-d.sum*d.sum/n/n, 0)/max(n, 1))
+	spread := estimateStandardErrors * math.Sqrt(max(d.squares/n-d.sum*d.sum/n/n, 0)/max(n, 1))
 	l.Low, l.High = max(l.Low-spread, 0), min(l.High+spread, 1)
-	if d.evidence < minServiceFlows-0.5 { // One or two packets may be a scan rather than a service.
+	if d.evidence < minServiceSamples-evidenceRounding {
+		// One or two packets may be a scan rather than a service.
 		l.Low = 0
 	}
 	return l
@@ -496,7 +490,7 @@ func (e *Effect) findWorstService(services []*lossAccumulator, connections map[S
 	// If most new connections fail, report them as a whole instead of a single port.
 	e.Service = worst.service
 	if all := connections[Service{Protocol: e.Service.Protocol, Replies: e.Service.Replies, Handshake: e.Service.Handshake}]; all != nil {
-		if loss := all.loss(); loss.Known() && loss.Low > 0.75 {
+		if loss := all.loss(); loss.Known() && loss.Low > widespreadHandshakeLoss {
 			e.Service = all.service
 			e.Worst = loss
 		}

@@ -6,11 +6,6 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// significantShare is the share from which a part of some traffic counts as significant. For
-// example, traffic with this share of the load counts as a cause of an overload, whatever else the
-// line carries.
-const significantShare = 1.0 / 3
-
 // evaluateHarm returns how well it is established that the new traffic t overloads a bottleneck.
 // The load is the targets' traffic that no rule matches so far. As a side effect, it sets
 // d.harmProven, d.usesSearchedCapacity and d.assumesCapacity according to its findings.
@@ -66,7 +61,7 @@ func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 func (d *derivation) isBlamed(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
-	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
+	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().Wire() > hostileLoadFactor*d.Line.Usual.Wire()
 	if hostile && d.Assessment.Surged && !d.Assessment.Unharmed() {
 		return true
 	}
@@ -90,9 +85,9 @@ func (l *Bottleneck) isBurdenedBy(t *trafficTraits, load Rate) bool {
 	if t.senders != FewNetworks && t.novel {
 		own = l.Utilization(t.excess, rivals)
 	}
-	major := own >= min(significantShare*l.Utilization(load, l.Elsewhere), congestion.NearlyFull)
+	major := own >= min(majorLoadShare*l.Utilization(load, l.Elsewhere), congestion.NearlyFull)
 	fullAnyway := l.Utilization(l.Elsewhere)-l.Utilization(rivals) > congestion.NearlyFull
-	return major || (own >= floodShare && !fullAnyway)
+	return major || (own >= minBurdenUtilization && !fullAnyway)
 }
 
 // loadOn returns the load figures for bottleneck l and the new traffic t, as input for isHarmful.

@@ -6,10 +6,6 @@ import (
 	"slices"
 )
 
-// maxShares is the maximum number of destinations for which a signal can specify individual shares
-// of a rate limit. More destinations share the limit in proportion to their sizes.
-const maxShares = 64
-
 // Share is the fraction of a rate limit, from 0 to 1, that is assigned to one destination.
 type Share struct {
 	Prefix netip.Prefix
@@ -36,7 +32,7 @@ func (r *reliefPlanner) destinationShares(p *reliefOption) []Share {
 		toward := func(q *annotatedSample) bool { return d.Contains(q.Dst) }
 		bits := r.busyFactor*sumSamples(filter(usual, toward)).rate.Bits + spare*sumSamples(filter(offered, toward)).rate.Bits
 		// Reserve a minimum for traffic that was not sampled.
-		bits = max(bits, minLimitShare*p.limit/float64(len(r.Destinations)))
+		bits = max(bits, minDestinationShare*p.limit/float64(len(r.Destinations)))
 		out = append(out, Share{d, bits})
 		total += bits
 	}
@@ -44,8 +40,8 @@ func (r *reliefPlanner) destinationShares(p *reliefOption) []Share {
 		out[i].Share /= total
 	}
 	similar := func(a, b Share) bool {
-		starved := b.Share > 2*a.Share+minLimitShare
-		return a.Prefix == b.Prefix && math.Abs(a.Share-b.Share) <= LimitTolerance && !starved
+		starved := b.Share > starvedShareFactor*a.Share+starvedShareMargin
+		return a.Prefix == b.Prefix && math.Abs(a.Share-b.Share) <= shareTolerance && !starved
 	}
 	for _, running := range r.Proposed {
 		if slices.EqualFunc(running.Shares, out, similar) {

@@ -8,15 +8,6 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-const (
-	// noticeableShare is the share of the excess from which a candidate is worth a rule. A
-	// candidate that uses more than floodShare of the line's capacity is also worth one.
-	noticeableShare = 0.015
-	// fringeShare is the share of the excess below which new traffic may be just a minor part of a
-	// legitimate surge that the baseline has not seen.
-	fringeShare = 0.2
-)
-
 // excessPartition divides the excess traffic into matches that spare the baseline, grouped by the
 // action that they justify.
 type excessPartition struct {
@@ -43,7 +34,7 @@ func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flo
 		if sumSamples(matched).sampled < minPooledSamples {
 			continue
 		}
-		declared := excessShare(matched, func(p *annotatedSample) bool { return matchesAny(d.Services, p) }) > 1-dominantShare
+		declared := excessShare(matched, func(p *annotatedSample) bool { return matchesAny(d.Services, p) }) > minDeclaredShare
 		suspect := excessShare(matched, func(p *annotatedSample) bool { return Suspect(&p.Sample) || p.isLaterFragment() }) > dominantShare
 		wanted := suspect && (declared || d.requestEvidenceFor(matched) == wasRequested)
 		sparesUnlearned := suspect || !d.Learning
@@ -91,19 +82,6 @@ func (d *derivation) overlapsDemoted(m flowspec.Match) bool {
 // possible. It extends the previous and pooled signatures, unless a derivation from scratch matches
 // about as much of the excess, or clearly more if the extension adds nothing.
 func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
-	const (
-		// sameGain is the difference in gain below which two results differ only by sampling noise.
-		sameGain = 0.005
-		// renewGain is the extra gain that a derivation from scratch needs if the alternative is to
-		// change nothing.
-		renewGain = 0.03
-		// sameMatch is the share of a new signature's traffic that an old signature must match to
-		// be used in its place.
-		sameMatch = 0.995
-		// superseded is the share of an old signature's traffic that the new ones must match for it
-		// to be dropped.
-		superseded = 0.9
-	)
 	kept := d.filterAcceptable(slices.Concat(d.Previous, pooled))
 	extended := d.partitionExcess(kept)
 	if len(kept) == 0 {
@@ -125,14 +103,14 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	// A derivation from scratch sees the line as overloaded again, because it ignores the previous
 	// signatures. That must not justify discarding traffic that is merely doubtful with them.
 	widened := sumSamples(filter(matched(fresh.signatures...), func(p *annotatedSample) bool { return matchesAny(extended.doubtful, p) })).gain
-	if sumSamples(matched(fresh.signatures...)).gain-widened < needed || widened > renewGain {
+	if sumSamples(matched(fresh.signatures...)).gain-widened < needed || widened > maxWidenedShare {
 		return extended
 	}
 	var out []flowspec.Match
 	for _, m := range fresh.signatures {
 		samples := matched(m)
 		i := slices.IndexFunc(kept, func(old flowspec.Match) bool {
-			return excessShare(samples, func(p *annotatedSample) bool { return p.MayMatch(&old) }) >= sameMatch
+			return excessShare(samples, func(p *annotatedSample) bool { return p.MayMatch(&old) }) >= sameMatchShare
 		})
 		if i >= 0 {
 			m = kept[i]
@@ -143,7 +121,7 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	}
 	for _, m := range kept {
 		// Keep old signatures where possible, because attackers return to earlier vectors.
-		if excessShare(matched(m), func(p *annotatedSample) bool { return matchesAny(out, p) }) < superseded && d.canAddMatch(out, m) {
+		if excessShare(matched(m), func(p *annotatedSample) bool { return matchesAny(out, p) }) < supersededShare && d.canAddMatch(out, m) {
 			out = append(out, m)
 		}
 	}
@@ -157,7 +135,7 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 func (d *derivation) partitionExcess(signatures []flowspec.Match) excessPartition {
 	c := excessPartition{signatures: slices.Clip(signatures)}
 	unwanted := filter(computeExcess(d.current, d.baseline.samples), func(p *annotatedSample) bool { return p.unwanted })
-	if t := sumSamples(unwanted); t.gain >= fringeShare || t.excess.Reaches(d.Threshold) {
+	if t := sumSamples(unwanted); t.gain >= minUnwantedShare || t.excess.Reaches(d.Threshold) {
 		c.signatures = d.addAmplifierSignatures(c.signatures, unwanted)
 		d.forEachCandidate(&c, true, func(_ matchSearch, found []flowspec.Match, _ sampleTotals) bool {
 			clean := d.baseline.sparesConnections(found)
@@ -229,7 +207,7 @@ func (d *derivation) forEachCandidate(c *excessPartition, unwanted bool, visit f
 	exhausted := map[kind]bool{}
 	var passed []flowspec.Match
 	unmatched := func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) }
-	for tries := 0; len(c.signatures) < MaxSignatures && tries < 2*MaxSignatures; tries++ {
+	for tries := 0; len(c.signatures) < MaxSignatures && tries < maxCandidateSearches; tries++ {
 		rest := filter(d.current, unmatched)
 		usual := filter(d.baseline.samples, unmatched)
 		excess := filter(computeExcess(rest, usual), func(p *annotatedSample) bool {
@@ -274,8 +252,8 @@ func (d *derivation) searchClass(c packetClass, excess, usual []*annotatedSample
 // capacity, and numerous enough to derive a match from.
 func (d *derivation) isWorthRule(samples []*annotatedSample) bool {
 	t := sumSamples(samples)
-	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > floodShare
-	return t.sampled >= minSamples/2 && noticeable
+	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > noticeableUtilization
+	return t.sampled >= minPartSamples && noticeable
 }
 
 // chooseAction returns the action for a candidate that spares the baseline. Traffic gets a rule
@@ -318,7 +296,7 @@ func (d *derivation) floodCandidates(c excessPartition, excess []*annotatedSampl
 		largest, _ := dominantKey(excess, (*annotatedSample).packetClass)
 		s := d.newSearch(largest, excess, usual)
 		t := sumSamples(s.attack)
-		if t.excess.worstShareOf(load) < floodShare || t.sampled < minSamples/2 {
+		if t.excess.worstShareOf(load) < floodShare || t.sampled < minPartSamples {
 			break
 		}
 		s.tighten()

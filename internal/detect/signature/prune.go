@@ -129,13 +129,12 @@ func (r *pruner) widenToFit(fits func([]flowspec.Match) bool, others []flowspec.
 // sparesSameTraffic reports whether the wider candidate hits no more legitimate traffic than the
 // current one. If it drops a condition on a cleared TCP flag, a negligible increase is tolerated.
 func (r *pruner) sparesSameTraffic(wider *candidateMatch) bool {
-	const trace = maxServiceLoss / 10
 	moreTypical := countContained(r.typical, wider) - countContained(r.typical, &r.candidateMatch)
 	if wider.flagsClear == r.flagsClear {
 		return moreTypical == 0 && r.sparesKnownTraffic(wider)
 	}
 	worst, bearable := worstServiceLoss(filter(r.known, func(p *annotatedSample) bool { return wider.contains(p) && !r.contains(p) }))
-	return bearable && worst <= trace && float64(moreTypical) <= trace*float64(len(r.typical))
+	return bearable && worst <= negligibleServiceLoss && float64(moreTypical) <= negligibleServiceLoss*float64(len(r.typical))
 }
 
 func (r *pruner) sparesKnownTraffic(wider *candidateMatch) bool {
@@ -189,7 +188,7 @@ func (b *candidateMatch) simplifications() []candidateMatch {
 func (b *candidateMatch) roundings() []candidateMatch {
 	var out []candidateMatch
 	for f := range noField {
-		for step := int32(8); step <= firstUserPort && b.ranges[f] != nil; step *= 2 {
+		for step := int32(minRoundingStep); step <= maxRoundingStep && b.ranges[f] != nil; step *= 2 {
 			var rounded []valueRange
 			for _, s := range b.ranges[f] {
 				if s.lo < s.hi {
@@ -237,7 +236,6 @@ func (s valueRanges) ternaryEntries() (n int) {
 // without being sampled. They cover the common services, calls and tunnels between user ports, and
 // a service on each single port that the attack targets.
 func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample {
-	const packetsOfEach = 40
 	if b.fragment {
 		return nil // The lengths of fragments do not distinguish one service from another.
 	}
@@ -271,7 +269,7 @@ func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample
 		}
 	}
 	for _, port := range ports {
-		for i := range packetsOfEach {
+		for i := range typicalPacketsPerPort {
 			p := &annotatedSample{Sample: blank}
 			p.Protocol = b.protocol
 			p.Length = spreadOverRange(i, blank.ipHeaderLength()+20, 1500)
@@ -285,7 +283,7 @@ func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample
 			}
 			if b.icmp {
 				p.ICMPType = typicalICMP(like.Dst.Is6(), i)
-				p.Length = spreadOverRange(i, blank.ipHeaderLength()+8, maxPingLength/4)
+				p.Length = spreadOverRange(i, blank.ipHeaderLength()+8, maxTypicalICMPLength)
 			}
 			samples = append(samples, p)
 		}

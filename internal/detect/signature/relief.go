@@ -7,37 +7,6 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// MaxProposalMatches is the maximum number of matches in a Proposal.
-const MaxProposalMatches = 128
-
-const (
-	// floodShare is the share of the load from which a class of traffic may be rate-limited.
-	// Smaller classes get no rule.
-	floodShare = 0.1
-	// maxLimitedClasses bounds the number of packet classes that are rate-limited, and
-	// maxNarrowings bounds the number of narrower candidates that are tried for each.
-	maxLimitedClasses = 3
-	maxNarrowings     = 4
-
-	// minCostlyGain is the additional share of the legitimate traffic that must be delivered to
-	// justify rules that also drop some of it. If little is delivered without rules, an increase by
-	// half is enough.
-	minCostlyGain = 0.15
-	// minChangeGain is the margin by which a relief option must beat having no rule, a simpler
-	// option, or the active one.
-	minChangeGain = 0.03
-	// discardPenalty is subtracted from an option's score, in proportion to the mean share of each
-	// service that it discards. A rate limit does no harm after the flood has ended, whereas a
-	// discard does until it is withdrawn.
-	discardPenalty = 0.25
-	// harmTolerance is the share of a service's traffic by which an option may deliver less than
-	// the worse of a plain rate limit and no rule.
-	harmTolerance = 0.03
-	// LimitTolerance is the relative deviation from the ideal rate that a rate limit may have
-	// before it is replaced.
-	LimitTolerance = 0.1
-)
-
 // Proposal is a set of rules with one action, a discard or a rate limit. Unlike a Signature, it may
 // drop legitimate traffic, or there is no proven reason to apply it.
 type Proposal struct {
@@ -143,7 +112,7 @@ func (r *reliefPlanner) reserveForOtherVictims(excess Rate) {
 	if reserved := line.Unlimited; reserved.Bits > 0 && line.Utilization(reserved, line.Usual) <= 1 {
 		line.RivalsOffered -= reserved.Bits
 		if !slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return p.Separable }) {
-			reserved = reserved.Times(min(free/2/reserved.Wire(), 1))
+			reserved = reserved.Times(min(maxReservedShare*free/reserved.Wire(), 1))
 		}
 		line.Elsewhere = line.Elsewhere.Plus(reserved)
 		free = max(free-reserved.Wire(), 0)
@@ -153,13 +122,12 @@ func (r *reliefPlanner) reserveForOtherVictims(excess Rate) {
 	}
 }
 
-// usualUnlessExceeded returns the usual rate, or the current rate if that is higher by three
-// standard errors. Otherwise the few samples of a short window would make a rate limit fluctuate,
-// and late flow records would understate the needs of the other services.
+// usualUnlessExceeded returns the usual rate, or the current rate if that is higher by
+// loadNoiseStandardErrors. Otherwise the few samples of a short window would make a rate limit
+// fluctuate, and late flow records would understate the needs of the other services.
 func usualUnlessExceeded(now, variance, usual Rate) Rate {
-	const noise = 3 // standard errors
 	steady := func(now, variance, usual float64) float64 {
-		if now-noise*math.Sqrt(variance) > usual {
+		if now-loadNoiseStandardErrors*math.Sqrt(variance) > usual {
 			return now
 		}
 		return usual
@@ -230,7 +198,7 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 	}
 	needed := minChangeGain
 	if !r.baseline.sparesServices(slices.Concat(best.discards, best.limits)...) {
-		needed = max(min(minCostlyGain, noRules.outcome.With/2), minChangeGain)
+		needed = max(min(minCostlyGain, minRelativeCostlyGain*noRules.outcome.With), minChangeGain)
 	}
 	if best.outcome.With < noRules.outcome.With+needed {
 		return nil
@@ -238,15 +206,15 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 	return r.buildProposals(&best, &noRules)
 }
 
-// withDominantLengths returns the search without the length ranges that carry less than floodShare
-// of its bits, or s itself if no range would remain. While the baseline is too short to show the
-// services, they count as excess, and are likely to be in those minor ranges.
+// withDominantLengths returns the search without the length ranges that carry less than
+// minLengthRangeShare of its bits, or s itself if no range would remain. While the baseline is too
+// short to show the services, they count as excess, and are likely to be in those minor ranges.
 func (s matchSearch) withDominantLengths() matchSearch {
 	all := sumSamples(s.attack).rate.Bits
 	b := s.candidateMatch
 	b.ranges[length] = slices.DeleteFunc(slices.Clone(b.ranges[length]), func(r valueRange) bool {
 		inside := filter(s.attack, func(p *annotatedSample) bool { return r.lo <= int32(p.Length) && int32(p.Length) <= r.hi })
-		return sumSamples(inside).rate.Bits < floodShare*all
+		return sumSamples(inside).rate.Bits < minLengthRangeShare*all
 	})
 	if len(b.ranges[length]) == 0 {
 		return s
@@ -320,11 +288,11 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 	b := r.prune(s.candidateMatch, r.signatures)
 	whole := b.flowSpecMatches()
 	for _, size := range sourcePrefixLengths() {
-		if s.shareOfHeaviestNetworks(size, MaxProposalMatches) < significantShare {
+		if s.shareOfHeaviestNetworks(size, MaxProposalMatches) < minHeavyNetworksShare {
 			break
 		}
 		b.sources = s.heaviestSources(size, MaxProposalMatches)
-		if len(b.sources) > 0 && excessShare(s.attack, b.contains) > floodShare && !s.sharesClientNetworks(size, clients) {
+		if len(b.sources) > 0 && excessShare(s.attack, b.contains) > minSourceRuleShare && !s.sharesClientNetworks(size, clients) {
 			named := r.prune(b, r.signatures)
 			out = append(out, classRules{discards: named.flowSpecMatches(), limits: whole})
 			if !r.mayDiscard {
@@ -355,7 +323,7 @@ func (r *reliefPlanner) combineRules(options []classRules) (p reliefOption) {
 	for _, old := range r.activeOption().limits {
 		replaced := slices.ContainsFunc(slices.Concat(r.signatures, p.discards, p.limits), func(m flowspec.Match) bool { return !m.Disjoint(old) })
 		fitsItsPart := sumSamples(r.baseline.samplesMatching(old)).rate.Bits*r.busyFactor*float64(len(p.limits)+1) < r.activeOption().limit
-		if !replaced && len(p.limits) < MaxSignatures && fitsItsPart {
+		if !replaced && len(p.limits) < maxKeptLimits && fitsItsPart {
 			p.limits = append(p.limits, old)
 		}
 	}
@@ -400,7 +368,7 @@ func (r *reliefPlanner) isTooCostly(p *reliefOption) bool {
 		return false
 	}
 	worst, _ := worstServiceLoss(r.baseline.samplesMatching(p.limits...))
-	return r.onlySeparable || r.Health == Healthy || worst > minCostlyGain
+	return r.onlySeparable || r.Health == Healthy || worst > maxUnprovenServiceLoss
 }
 
 // worsensAnyService reports whether option p delivers less of some service than both the plain rate

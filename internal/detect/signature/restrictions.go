@@ -7,10 +7,6 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// maxValuesWithoutRanges is the number of values that a condition may have if a router cannot match
-// ranges, because each value may then need its own rule.
-const maxValuesWithoutRanges = 4
-
 // anyRouterExcludes reports whether the profile of at least one router rules out the feature.
 func (a *routerCapabilities) anyRouterExcludes(feature profile.Feature) bool {
 	return slices.ContainsFunc(a.routers, func(r Router) bool { return r.Profile.Excludes(a.family, feature) })

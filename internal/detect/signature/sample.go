@@ -207,7 +207,7 @@ func (s *Sample) ipHeaderLength() uint32 {
 // other packets, and for a flow record that covers a whole connection.
 func (s *Sample) handshakeFlags() uint16 {
 	flags := s.TCPFlags & (flowspec.SYN | flowspec.ACK | flowspec.PSH | flowspec.FIN)
-	if flags&^flowspec.ACK == flowspec.SYN && (s.Count <= 1 || s.Length <= s.ipHeaderLength()+60) {
+	if flags&^flowspec.ACK == flowspec.SYN && (s.Count <= 1 || s.Length <= s.ipHeaderLength()+maxHandshakeLength) {
 		return flags
 	}
 	return 0

@@ -30,19 +30,9 @@ type matchSearch struct {
 	// unknownFields is the set of fields that too many excess samples lack.
 	unknownFields missingfields.Fields
 	rulesLeft     int // number of rules that may still be added
-	// selective is true if a cut has excluded more than a tenth of the excess.
+	// selective is true if a cut has kept less than selectiveCutShare of the excess.
 	selective bool
 }
-
-const (
-	maxCuts = 10
-	// nearlyAll is the share of the excess that must meet a condition for the condition to be added
-	// at no cost.
-	nearlyAll = 0.99
-	// maxUnknownShare is the largest share of the excess that may lack a field if conditions on
-	// that field are to be used.
-	maxUnknownShare = 0.04
-)
 
 // newSearch returns a search for the excess of packet class c. Its candidate has no conditions yet.
 func (d *derivation) newSearch(c packetClass, excess, usual []*annotatedSample) matchSearch {
@@ -65,7 +55,7 @@ func (s matchSearch) run() (matchSearch, bool) {
 	start := s
 	s.tighten()
 	for range maxCuts {
-		if worst, _ := worstServiceLoss(s.usual); worst < maxServiceLoss/5 && s.sparesBaseline() {
+		if worst, _ := worstServiceLoss(s.usual); worst < targetServiceLoss && s.sparesBaseline() {
 			break
 		}
 		next, ok := s.bestCut()
@@ -74,7 +64,7 @@ func (s matchSearch) run() (matchSearch, bool) {
 		}
 		before := sumSamples(s.attack).gain
 		s = s.restrictedTo(next)
-		s.selective = s.selective || sumSamples(s.attack).gain < 0.9*before
+		s.selective = s.selective || sumSamples(s.attack).gain < selectiveCutShare*before
 		s.tighten()
 	}
 	if len(s.attack) == 0 || !s.sparesBaseline() {
@@ -85,7 +75,7 @@ func (s matchSearch) run() (matchSearch, bool) {
 	for f := range noField {
 		b := s.candidateMatch
 		b.ranges[f] = nil
-		if wider := start.restrictedTo(b); sumSamples(wider.attack).gain > 1.01*sumSamples(s.attack).gain {
+		if wider := start.restrictedTo(b); sumSamples(wider.attack).gain > minWideningGain*sumSamples(s.attack).gain {
 			if wider.tighten(); wider.sparesBaseline() && sumSamples(wider.attack).gain > sumSamples(s.attack).gain {
 				s = wider
 			}
@@ -111,7 +101,7 @@ func (s *matchSearch) sparesBaseline() bool {
 	// Choosing the values with the fewest baseline samples understates the true loss, so a
 	// selective search must meet a stricter bound.
 	own, _ := worstServiceLoss(s.usual)
-	return bearable && (!s.selective || own < maxServiceLoss/4)
+	return bearable && (!s.selective || own < maxSelectiveServiceLoss)
 }
 
 // canUseComponent reports whether the search may add a condition of type t. The type must not be
@@ -136,13 +126,6 @@ func (s *matchSearch) canUseComponent(t flowspec.ComponentType) bool {
 // almost none of the flood pass. The usual argument holds the baseline samples of the candidate's
 // class, of any length.
 func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
-	const (
-		// reach is the number of ports to spare on each side, because services use blocks of
-		// adjacent ports.
-		reach = 64
-		// mostCost is the largest share of the sampled excess that may be given up.
-		mostCost = 0.03
-	)
 	if !s.ports || s.isNarrow() {
 		return
 	}
@@ -150,16 +133,16 @@ func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
 	portsOnly.ranges[length] = nil
 	exposed := filter(usual, func(p *annotatedSample) bool { return !p.assumed && portsOnly.contains(p) })
 	for f := range length {
-		best, share := densestRange(exposed, f, reach)
+		best, share := densestRange(exposed, f, sparePortReach)
 		// Client ports are spread over the whole range, so no block of them has a large share.
-		if share < significantShare || !s.canUseComponent(s.componentFor(f)) {
+		if share < minPortBlockShare || !s.canUseComponent(s.componentFor(f)) {
 			continue
 		}
 		b := s.candidateMatch
 		b.ranges[f] = s.expressibleOrCurrent(f, s.allowedValues(f).withoutRange(best))
 		narrower := s.restrictedTo(b)
 		_, operators := b.ranges[f].size()
-		if len(b.ranges[f]) > 0 && operators <= flowspec.MaxSafeValues && sumSamples(narrower.attack).gain >= (1-mostCost)*sumSamples(s.attack).gain {
+		if len(b.ranges[f]) > 0 && operators <= flowspec.MaxSafeValues && sumSamples(narrower.attack).gain >= (1-maxSparePortCost)*sumSamples(s.attack).gain {
 			*s = narrower
 		}
 	}
@@ -196,7 +179,7 @@ func (s *matchSearch) bins(value func(*annotatedSample) uint16) []bin {
 	gain := sumSamples(s.attack).gain
 	cost := 0.0
 	for _, p := range s.attack {
-		out = append(out, bin{value: int32(value(p)), gain: p.gain / gain, attack: float64(min(p.Count, minSamples))})
+		out = append(out, bin{value: int32(value(p)), gain: p.gain / gain, attack: float64(min(p.Count, maxRecordObservations))})
 	}
 	for _, p := range s.usual {
 		cost += p.rate.shareOf(p.service.rate)
@@ -215,7 +198,7 @@ func (s *matchSearch) histogram(f headerField) histogram {
 	for i, p := range s.usual {
 		b := bins[len(s.attack)+i]
 		if p.service.side == f {
-			b.usual *= wellSampledCount // One sample is enough to prove a service's own port.
+			b.usual *= servicePortWeight // One sample is enough to prove a service's own port.
 		}
 		if f != length || !p.Unknown.Has(missingfields.Length) {
 			out = append(out, b)
@@ -252,7 +235,7 @@ func (s *matchSearch) tighten() {
 	// unsampled services on system ports.
 	if s.ports && !slices.ContainsFunc(b.ranges[:], func(r valueRanges) bool { return len(r) > 0 && r[0].lo == r[0].hi }) {
 		for f := range length {
-			if b.ranges[f] == nil && s.canUseComponent(s.componentFor(f)) && excessShare(s.attack, func(p *annotatedSample) bool { return p.fieldValue(f) >= firstUserPort }) > 0.97 {
+			if b.ranges[f] == nil && s.canUseComponent(s.componentFor(f)) && excessShare(s.attack, func(p *annotatedSample) bool { return p.fieldValue(f) >= firstUserPort }) > minUserPortShare {
 				b.ranges[f] = s.expressibleOrCurrent(f, valueRanges{{firstUserPort, 65535}})
 			}
 		}
@@ -261,28 +244,28 @@ func (s *matchSearch) tighten() {
 }
 
 // fitValues returns the values of field f that the excess uses. It returns the current condition
-// instead if those values miss too much of the excess, or do not halve the allowed range.
+// instead if those values miss too much of the excess, or narrow the range too little.
 func (s *matchSearch) fitValues(f headerField) valueRanges {
 	domain := 65536.0
 	if f == length {
-		domain = 1500
+		domain = lengthDomain
 	} else if s.icmp {
-		domain = 8 // ICMP types and codes are identifiers, so a range of them has little meaning.
+		domain = icmpDomain
 	}
 	h := s.histogram(f)
 	fitted, independent := h.peaks(), s.independentObservations(f)
-	if f != length && s.ports && independent < minSamples/2 {
+	if f != length && s.ports && independent < minPortRangeFlows {
 		// With only a few flows, the next flow will use other ports, unless all flows share one
 		// port.
 		if len(fitted) != 1 || independent < minServiceFlows && fitted[0].hi >= firstUserPort {
 			return s.ranges[f]
 		}
 	} else if fitted == nil {
-		fitted = h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{value: 0.05 / domain, span: min(0.004+3/independent, 0.2)}), s.allowedValues(f), independent)
+		fitted = h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{value: fitWidthPenalty / domain, span: min(fitRangePenalty+fitRangeObservations/independent, maxFitRangePenalty)}), s.allowedValues(f), independent)
 	}
 	values, _ := fitted.size()
 	before, _ := s.allowedValues(f).size()
-	if h.sumWithin(fitted...).gain < 0.95 || values > before/2 {
+	if h.sumWithin(fitted...).gain < minFittedShare || values > before/minNarrowingFactor {
 		return s.ranges[f]
 	}
 	return fitted
@@ -307,11 +290,11 @@ func (s *matchSearch) independentObservations(f headerField) float64 {
 // lengths of multi-packet records understate that range, unless nearly all of them are equal.
 func (s *matchSearch) lengthsKnown() bool {
 	singles := filter(s.attack, func(p *annotatedSample) bool { return p.Count == 1 })
-	if len(singles) >= minSamples || 2*len(singles) > len(s.attack) {
+	if len(singles) >= minLengthSamples || 2*len(singles) > len(s.attack) {
 		return true
 	}
 	_, same := dominantKey(s.attack, func(p *annotatedSample) uint32 { return p.Length })
-	return same > 0.9 && len(s.attack) > 2
+	return same > uniformLengthShare && len(s.attack) >= minUniformLengthSamples
 }
 
 // bestCut returns the candidate with the additional condition that spares the most legitimate
@@ -325,10 +308,10 @@ func (s *matchSearch) bestCut() (candidateMatch, bool) {
 		}
 	}
 	clean := s.sparesBaseline()
-	for _, price := range []float64{0.04, 0.25, 1} {
+	for _, price := range []float64{lowCutPrice, mediumCutPrice, highCutPrice} {
 		best, most := s.candidateMatch, 0.0
 		offer := func(b candidateMatch, removed bin) {
-			if score := price*removed.cost - removed.gain - 0.002*float64(len(b.sources)-len(s.sources)); score > most {
+			if score := price*removed.cost - removed.gain - sourceRulePenalty*float64(len(b.sources)-len(s.sources)); score > most {
 				best, most = b, score
 			}
 		}
@@ -352,7 +335,7 @@ func (s *matchSearch) bestCut() (candidateMatch, bool) {
 // cutValues returns the candidate without the values of field f that are typical of legitimate
 // traffic, and the totals of the traffic that this excludes.
 func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (candidateMatch, bin) {
-	selected := h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{cost: price, span: price/50 + 1/sumSamples(s.attack).sampled}), s.allowedValues(f), s.independentObservations(f))
+	selected := h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{cost: price, span: price/cutRangeDivisor + 1/sumSamples(s.attack).sampled}), s.allowedValues(f), s.independentObservations(f))
 	kept := h.sumWithin(selected...)
 	var removed bin
 	for _, gap := range s.allowedValues(f).withoutSubset(selected) {
@@ -378,12 +361,12 @@ func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (cand
 	return b, removed
 }
 
-// offerFlagCuts calls offer for each statistically significant condition on up to three further TCP
-// flags.
+// offerFlagCuts calls offer for each statistically significant condition on up to maxCutFlags
+// further TCP flags.
 func (s *matchSearch) offerFlagCuts(offer func(candidateMatch, bin)) {
 	h := newHistogram(s.bins(func(p *annotatedSample) uint16 { return p.TCPFlags & signatureTCPFlags }))
 	for mask := uint16(1); mask <= signatureTCPFlags; mask++ {
-		if mask&(s.flagsSet|s.flagsClear) != 0 || mask&^s.capabilities.flags != 0 || bits.OnesCount16(mask) > 3 {
+		if mask&(s.flagsSet|s.flagsClear) != 0 || mask&^s.capabilities.flags != 0 || bits.OnesCount16(mask) > maxCutFlags {
 			continue
 		}
 		for set := range mask + 1 {

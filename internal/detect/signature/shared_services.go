@@ -15,19 +15,6 @@ import (
 // enters at the other routers. Collectors therefore describe their services to each other, each as
 // one match, and a derivation also spares the described services that its own baseline lacks.
 
-const (
-	// maxDescribedServices is the maximum number of services that DescribeServices returns. A /24
-	// seldom has half as many.
-	maxDescribedServices = 64
-	// sharedSampleBudget is the number of synthetic samples that a derivation divides among the
-	// services of other collectors. It is about the size of a baseline.
-	sharedSampleBudget = 6000
-	// maxSamplesPerSharedService is the maximum number of synthetic samples for one service of
-	// another collector. With that many, no useful range of ports or lengths fits between the
-	// samples.
-	maxSamplesPerSharedService = 400
-)
-
 // serviceExtent holds the range of the destinations and of each header field in the packets of one
 // service.
 type serviceExtent struct {
@@ -65,7 +52,7 @@ func DescribeServices(w Window) []flowspec.Match {
 		}
 		byKey[key].add(p)
 	}
-	all = slices.DeleteFunc(all, func(e *serviceExtent) bool { return math.Round(e.evidence) < minServiceFlows })
+	all = slices.DeleteFunc(all, func(e *serviceExtent) bool { return math.Round(e.evidence) < minServiceSamples })
 	slices.SortStableFunc(all, func(a, b *serviceExtent) int { return cmp.Compare(b.evidence, a.evidence) })
 	var out []flowspec.Match
 	for _, e := range all[:min(len(all), maxDescribedServices)] {
@@ -138,17 +125,17 @@ func (b *baseline) assumeSharedServices(shared []flowspec.Match, target netip.Ad
 			if p.MayMatch(&m) {
 				evidence += p.evidence
 			}
-			if evidence >= minServiceFlows {
+			if evidence >= minServiceSamples {
 				break
 			}
 		}
-		if evidence < minServiceFlows {
+		if evidence < minServiceSamples {
 			missing = append(missing, m)
 		}
 	}
 	before := len(b.samples)
 	for _, m := range missing {
-		b.assumeDescribedService(m, target, min(max(sharedSampleBudget/len(missing), wellSampledCount), maxSamplesPerSharedService))
+		b.assumeDescribedService(m, target, min(max(sharedSampleBudget/len(missing), assumedServiceSamples), maxSamplesPerSharedService))
 	}
 	return b.samples[before:]
 }

@@ -28,36 +28,11 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-const (
-	// MaxSignatures is the maximum number of signatures in a Result.
-	MaxSignatures = 8
-	// minSamples is the number of sampled excess packets that are needed to classify the traffic.
-	// Their rate is then known to about 30 %.
-	minSamples = 40
-	// minPooledSamples is the number of sampled packets that show that a target is affected by an
-	// attack whose signature is already known.
-	minPooledSamples = 6
-)
-
 // DefaultThreshold returns the excess rate below which traffic is not worth a rule, because any
 // host is assumed to handle that much.
-func DefaultThreshold() Rate { return Rate{Bits: 100e6, Packets: 20e3} }
-
-// The values of Result.Confidence. Policies use them to decide how cautiously to act.
-const (
-	// ConfidenceUnwanted applies if the traffic is of a kind that is never legitimate in volume.
-	ConfidenceUnwanted = 0.95
-	// ConfidenceOverload applies if the traffic overloads the customer, and the matches spare every
-	// known service.
-	ConfidenceOverload = 0.85
-	// ConfidenceRelief applies if the traffic overloads the customer, and any rule may drop
-	// legitimate traffic.
-	ConfidenceRelief = 0.7
-	// ConfidenceNoHistory replaces ConfidenceRelief while the baseline is still being learned.
-	ConfidenceNoHistory = 0.6
-	// ConfidenceDoubtful applies if the traffic is new, but no harm is proven.
-	ConfidenceDoubtful = 0.3
-)
+func DefaultThreshold() Rate {
+	return Rate{Bits: defaultThresholdBits, Packets: defaultThresholdPackets}
+}
 
 // Input holds the samples, measurements and constraints from which Derive computes the rules for
 // one target.
@@ -238,9 +213,6 @@ const (
 // rule helps against a flood, if the rules deliver too little of the legitimate traffic, or if the
 // traffic is Unacknowledged. A rate limit that keeps the customer online needs no attention.
 func (r *Result) NeedsOperator() bool {
-	// leastDelivered is the delivered share of the baseline traffic below which TCP hardly works,
-	// because it backs off by far more than the share that is dropped.
-	const leastDelivered = 0.75
 	if r.Verdict != Inseparable {
 		return r.Unacknowledged
 	}
@@ -250,7 +222,7 @@ func (r *Result) NeedsOperator() bool {
 	// If the rules spare the baseline traffic, its predicted loss rests only on a guessed capacity.
 	// The harm check measures the real loss.
 	guessed := r.Proposals[0].Separable && r.Contradiction == CapacityTooHigh
-	return r.Proposals[0].With < leastDelivered && !guessed
+	return r.Proposals[0].With < minDeliveredShare && !guessed
 }
 
 // Matches returns the matches of the signatures.
@@ -315,7 +287,7 @@ func Derive(in Input) Result {
 		d.fillResult(&r, d.chooseSignatures(pooled))
 	case len(pooled) > 0:
 		d.fillResult(&r, excessPartition{signatures: d.filterAcceptable(slices.Concat(d.Previous, pooled))})
-	case all.sampled < minSamples || sampled > all.sampled/4:
+	case all.sampled < minSamples || sampled > maxUnclassifiedShare*all.sampled:
 		return tooFewSamplesResult(r, sampled)
 	default:
 		r.Verdict = NoExcess
@@ -381,7 +353,7 @@ func markZeroFlagsUnknown(samples []*annotatedSample) {
 // of the packets has any.
 func commonLengthSlack(samples []*annotatedSample) (slack uint8) {
 	uncertain := filter(samples, func(p *annotatedSample) bool { return p.LengthSlack > 0 })
-	if sumSamples(uncertain).rate.Packets <= maxUnknownShare*sumSamples(samples).rate.Packets {
+	if sumSamples(uncertain).rate.Packets <= negligibleSlackShare*sumSamples(samples).rate.Packets {
 		return 0
 	}
 	for _, p := range uncertain {
@@ -439,7 +411,7 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 		r.Coverage += s.Share
 	}
 	stopped := filter(excess, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) })
-	if sumSamples(stopped).sampled < minPooledSamples {
+	if sumSamples(stopped).sampled < minStoppedSamples {
 		// The signatures match almost no current traffic. The caller decides whether to keep or end
 		// them.
 		*r = d.classifyRemainder(*r, c)
@@ -447,7 +419,7 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 	}
 	r.Verdict = Separable
 	r.Confidence = ConfidenceOverload
-	if excessShare(stopped, func(p *annotatedSample) bool { return p.unwanted }) > nearlyAll-maxUnknownShare {
+	if excessShare(stopped, func(p *annotatedSample) bool { return p.unwanted }) > unwantedConfidenceShare {
 		r.Confidence = ConfidenceUnwanted
 	}
 	r.Harmful = r.Overloaded || r.Confidence == ConfidenceOverload
@@ -468,14 +440,14 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	unmatched := func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) }
 	load := filter(d.current, unmatched)
 	excess := computeExcess(load, filter(d.baseline.samples, unmatched))
-	if sumSamples(excess).sampled < minSamples/2 {
+	if sumSamples(excess).sampled < minPartSamples {
 		r.Explanation = "The traffic is within its usual range."
 		return r
 	}
 	t := d.traitsOf(excess)
 	// Traffic that no candidate separates from the baseline may also be a flood.
 	imitation := d.traitsOf(filter(excess, c.isOutsideLimitable))
-	imitates := imitation.sampled >= minSamples/2 && d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable))) != harmless
+	imitates := imitation.sampled >= minPartSamples && d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable))) != harmless
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
 	// operators.
 	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()

@@ -41,13 +41,13 @@ func (b *baseline) smooth() {
 		for f := range noField {
 			kernels[f] = b.newKernel(samples, f)
 		}
-		copies := max(min(400/len(samples), 16000/len(b.samples), 12), 1)
+		copies := max(min(smoothedServiceSamples/len(samples), smoothedBaselineSamples/len(b.samples), maxSmoothingCopies), 1)
 		// Client ports must be covered densely, however large the other services are. Otherwise a
 		// rule could fit into a gap between them.
 		hasClients := kernels[sourcePort].minEphemeralPort > 0 || kernels[destinationPort].minEphemeralPort > 0
 		systemPortOrHandshake := s.port < firstUserPort || s.handshake != 0
 		if hasClients && s.side != noField && systemPortOrHandshake {
-			copies = max(min(400/len(samples), 12), 1)
+			copies = max(min(smoothedServiceSamples/len(samples), maxSmoothingCopies), 1)
 		}
 		all := make([]annotatedSample, copies*len(samples))
 		for i := range all {
@@ -90,17 +90,17 @@ func (b *baseline) newKernel(samples []*annotatedSample, f headerField) smoothin
 	}
 	slices.Sort(gaps)
 	notServicePort := f != length && s.side != f
-	widelyScattered := len(values) >= 8 && values[len(values)*7/8]-values[len(values)/8] > 20000
+	widelyScattered := len(values) >= minKernelValues && values[len(values)*(scatterTailDivisor-1)/scatterTailDivisor]-values[len(values)/scatterTailDivisor] > minClientPortSpread
 	switch {
 	case len(values) == 0:
 	case notServicePort && (s.side != noField || widelyScattered):
-		if k.minEphemeralPort = firstUserPort; values[0] >= 32768 && len(values) >= 5 {
-			k.minEphemeralPort = 32768
+		if k.minEphemeralPort = firstUserPort; values[0] >= highEphemeralPort && len(values) >= minHighEphemeralPorts {
+			k.minEphemeralPort = highEphemeralPort
 		}
-	case len(values) >= 8:
-		k.width = 6 * gaps[len(gaps)/2]
+	case len(values) >= minKernelValues:
+		k.width = kernelWidthGaps * gaps[len(gaps)/2]
 	case f == length:
-		k.width = values[len(values)/2] / 2
+		k.width = values[len(values)/2] / sparseWidthDivisor
 	}
 	return k
 }
@@ -109,11 +109,11 @@ func (b *baseline) newKernel(samples []*annotatedSample, f headerField) smoothin
 // service, and are returned unchanged.
 func (k smoothingKernel) vary(v uint16, i int) uint16 {
 	switch n, seen := k.seen[v]; {
-	case !seen || n >= minServiceFlows:
+	case !seen || n >= minRecurringValueSamples:
 		return v
 	case k.minEphemeralPort > 0:
 		return uint16(spreadOverRange(i, k.minEphemeralPort, math.MaxUint16))
 	}
-	width := min(k.width, int(v)/2)
+	width := min(k.width, int(v)/maxShiftDivisor)
 	return uint16(spreadOverRange(i, uint32(int(v)-width), uint32(min(int(v)+width, math.MaxUint16))))
 }

@@ -10,19 +10,6 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-const (
-	// minHeavySourceSamples is the number of sampled packets that distinguish a source network from
-	// randomly spoofed addresses.
-	minHeavySourceSamples = 4
-	// minHeavySourceShare is the share of a flood that a source must send to be worth its own rule.
-	minHeavySourceShare = 0.003
-	// minKnownNetworkSamples and minKnownNetworkShare are the number of baseline samples and the
-	// share of the baseline from which a source network counts as known. The share excludes
-	// networks in which widely scattered clients coincide by chance.
-	minKnownNetworkSamples = 2
-	minKnownNetworkShare   = 0.02
-)
-
 // prefixLengths holds the prefix length of a source network for IPv4 and for IPv6.
 type prefixLengths struct{ ipv4, ipv6 int }
 
@@ -71,7 +58,7 @@ func (s *matchSearch) sharesClientNetworks(size prefixLengths, clients []*annota
 			inside += p.evidence
 		}
 	}
-	return inside > fringeShare*all
+	return inside > maxSharedClientShare*all
 }
 
 func hasSourcePrefix(m flowspec.Match) bool {
@@ -88,7 +75,7 @@ func sourcePrefixLengths() []prefixLengths {
 // offerSourceCuts calls offer with the heaviest source networks of each prefix length, if they send
 // most of the excess and the cut is statistically significant.
 func (s *matchSearch) offerSourceCuts(offer func(candidateMatch, bin)) {
-	if s.shareOfHeaviestNetworks(sourcePrefixLengths()[0], s.rulesLeft) < dominantShare {
+	if s.shareOfHeaviestNetworks(sourcePrefixLengths()[0], s.rulesLeft) < minSourceCutShare {
 		// Smaller networks would cover even less of the excess.
 		return
 	}
@@ -112,7 +99,7 @@ func (s *matchSearch) offerSourceCuts(offer func(candidateMatch, bin)) {
 		for _, one := range bins {
 			sides[one.value].add(one)
 		}
-		if sides[inside].gain >= dominantShare && isSignificantCut(sides[inside], sides[outside]) {
+		if sides[inside].gain >= minSourceCutShare && isSignificantCut(sides[inside], sides[outside]) {
 			offer(b, sides[outside])
 		}
 	}
@@ -133,7 +120,7 @@ func (s *matchSearch) shareOfHeaviestNetworks(size prefixLengths, n int) (share 
 }
 
 // isKnownSource reports whether baseline traffic within the candidate comes from the prefix. One
-// sample is enough for a single host, whereas a network needs about minServiceFlows samples.
+// sample is enough for a single host, whereas a network needs minKnownSourceSamples.
 func (s *matchSearch) isKnownSource(sources netip.Prefix) bool {
 	seen := 0.0
 	for _, p := range s.usual {
@@ -141,22 +128,21 @@ func (s *matchSearch) isKnownSource(sources netip.Prefix) bool {
 			seen += p.evidence
 		}
 	}
-	return seen > minServiceFlows-0.5 || (seen > 0 && sources.IsSingleIP())
+	return seen > minKnownSourceSamples-evidenceRounding || (seen > 0 && sources.IsSingleIP())
 }
 
 // shrinkToSources returns the longest prefix within n that contains nearly all of the samples'
 // sources. It returns n if there are only a few samples from several sources, because those could
 // fall into one half by chance. It may reorder the samples.
 func shrinkToSources(n netip.Prefix, samples []*annotatedSample) netip.Prefix {
-	const enoughSamples = 8
-	if sumSamples(samples).sampled < enoughSamples && countSources(samples) > 1 {
+	if sumSamples(samples).sampled < minShrinkSamples && countSources(samples) > 1 {
 		return n
 	}
 	slices.SortStableFunc(samples, func(a, b *annotatedSample) int { return a.Src.Compare(b.Src) })
 	median := samples[len(samples)/2].Src
 	for n.Bits() < median.BitLen() {
 		half := netip.PrefixFrom(median, n.Bits()+1).Masked()
-		if excessShare(samples, func(p *annotatedSample) bool { return half.Contains(p.Src) }) < 0.97 {
+		if excessShare(samples, func(p *annotatedSample) bool { return half.Contains(p.Src) }) < minShrunkShare {
 			break
 		}
 		n = half
@@ -177,13 +163,13 @@ func knownNetworks(usual []*annotatedSample, size prefixLengths) (known []netip.
 		}
 	}
 	for network, seen := range evidence {
-		if seen > minKnownNetworkSamples-0.5 && seen >= minKnownNetworkShare*all {
+		if seen > minKnownNetworkSamples-evidenceRounding && seen >= minKnownNetworkShare*all {
 			known = append(known, network)
 			// The first sample from a network is no evidence that the network recurs.
 			recurring += seen - 1
 		}
 	}
-	if recurring <= significantShare*all {
+	if recurring <= minRecurringNetworkShare*all {
 		return nil
 	}
 	return known

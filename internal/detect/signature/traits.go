@@ -7,46 +7,13 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-const (
-	// manyReflectors is an upper bound of the number of servers from which a client receives bulk
-	// responses.
-	manyReflectors = 20
-	// manyNetworks is an upper bound of the number of source networks (IPv4 /16, IPv6 /32) from
-	// which a CDN or a set of partners sends.
-	manyNetworks = 100
-	// manyFlows is the effective number of 5-tuples above which traffic counts as Flowless.
-	manyFlows = 20000
-	// manyConnections replaces manyFlows for established TCP and at high packet rates, because a
-	// flash crowd or a batch farm has tens of thousands of connections.
-	manyConnections = 200000
-	// minFlowPacketRate is the rate, in packets per second, below which a flow is too slow to be a
-	// conversation.
-	minFlowPacketRate = 5
-	// bulkLength is the mean packet length, in bytes, above which traffic may be a data transfer.
-	bulkLength = 600
-	// FullDatagram is the mean packet length, in bytes, from which UDP traffic may be a transfer
-	// with its own congestion control, such as BitTorrent.
-	FullDatagram = 1200
-	// unseenPairs is added to the number of sample pairs that share a flow, source or network, so
-	// that a handful of samples is not mistaken for diverse traffic.
-	unseenPairs = 2
-	// minReplyRatio is the number of outbound packets per inbound packet above which the inbound
-	// traffic counts as requested. Bulk TCP stays above it even with delayed and aggregated
-	// acknowledgements.
-	minReplyRatio = 0.03
-	// minExpectedReplies is the number of outbound samples that must be expected for their absence
-	// to be conclusive. If three are expected, none is seen by chance once in 20 times; if ten are
-	// expected, once in 20,000.
-	minExpectedReplies = 10
-)
-
 // trafficTraits describes the behavior of some traffic, such as its senders and packet sizes, as
 // opposed to its header values.
 type trafficTraits struct {
 	sampleTotals
 	senders Senders
 	sources int // number of distinct sampled sources
-	// manySources is true if the traffic is spread over more than manyReflectors sources.
+	// manySources is true if the traffic is spread over more than maxTransferSources sources.
 	manySources bool
 	// recurring is true if the samples prove that flows recur. With few samples, senders may be
 	// other than Flowless without such proof.
@@ -75,7 +42,7 @@ type trafficTraits struct {
 // trafficKind classifies the traffic by how much it resembles legitimate use.
 func (t *trafficTraits) trafficKind() congestion.Traffic {
 	few := t.senders == FewNetworks
-	servers := few && (t.tcp || t.sources <= manyNetworks)
+	servers := few && (t.tcp || t.sources <= maxServerSources)
 	fewBulkServers := servers && t.bulk && !t.manySources
 	expected := t.requested || t.familiar || !t.novel
 	switch {
@@ -115,7 +82,7 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	for _, p := range samples {
 		inRecord := p.Packets * p.Packets * (1 - 1/float64(p.Count)) / 2 * p.keepProbability()
 		flow := p.fiveTuple()
-		network := p.sourceNetwork(16, 32)
+		network := p.sourceNetwork(senderNetworkBitsIPv4, senderNetworkBitsIPv6)
 		flowPairs += p.Packets*flows[flow] + inRecord
 		networkPairs += p.Packets*networks[network] + inRecord
 		sourcePairs += p.Packets*sources[p.Src] + inRecord
@@ -143,13 +110,15 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	default:
 		t.senders = FewNetworks
 	}
-	t.manySources = pairs > manyReflectors*(sourcePairs+unseen)
+	t.manySources = pairs > maxTransferSources*(sourcePairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
-	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool { return known[p.sourceNetwork(22, 48)] })
+	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool {
+		return known[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)]
+	})
 	t.suspect = !t.requested && excessShare(samples, func(p *annotatedSample) bool { return Suspect(&p.Sample) }) > dominantShare
 	t.bulk = t.excess.Bulk()
 	answers := holdsForMajority(samples, func(p *annotatedSample) bool { return p.hasPortHeader() && p.SrcPort < firstUserPort })
-	t.transactions = answers || t.excess.MeanLength() < bulkLength/2
+	t.transactions = answers || t.excess.MeanLength() < maxTransactionLength
 	t.tcp = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Protocol == protoTCP })
 	t.connections = holdsForMajority(samples, (*annotatedSample).Responsive)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
@@ -157,8 +126,8 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	return t
 }
 
-// isMostlyFromSmallNetworks reports whether more than two thirds of the packets come from networks
-// that each send less than 1/manyNetworks of the total.
+// isMostlyFromSmallNetworks reports whether more than smallNetworksShare of the packets come from
+// networks that each send less than 1/manyNetworks of the total.
 func isMostlyFromSmallNetworks(networks map[netip.Prefix]float64, packets float64) bool {
 	light := 0.0
 	for _, own := range networks {
@@ -166,7 +135,7 @@ func isMostlyFromSmallNetworks(networks map[netip.Prefix]float64, packets float6
 			light += own
 		}
 	}
-	return light > (1-significantShare)*packets
+	return light > smallNetworksShare*packets
 }
 
 // withoutLaterFragments removes the non-initial fragments from the samples, because without ports
@@ -178,7 +147,7 @@ func (d *derivation) withoutLaterFragments(samples []*annotatedSample) []*annota
 	if len(out) == 0 && len(samples) > 0 {
 		out = filter(d.current, func(p *annotatedSample) bool { return p.Protocol == samples[0].Protocol && p.mayBeFirstFragment() })
 	}
-	if len(out) < minSamples/2 {
+	if len(out) < minTraitSamples {
 		return samples
 	}
 	return out
@@ -234,7 +203,7 @@ func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvide
 		return noEvidence
 	case rateLowerBound(sent.rate, sent.variance).Packets-usual.rate.Packets > needed:
 		return wasRequested
-	case d.BothDirections && growth < needed/3 && minReplyRatio*received.sampled >= minExpectedReplies:
+	case d.BothDirections && growth < needed/unrequestedDivisor && minReplyRatio*received.sampled >= minExpectedReplies:
 		return notRequested
 	}
 	return noEvidence
@@ -249,7 +218,7 @@ func (d *derivation) isUnacknowledged(samples []*annotatedSample) bool {
 		sources[p.Src] += p.gain
 	}
 	// Only heavy sources count, which excludes the normal clients of the same service.
-	heavy := func(source netip.Addr) bool { return sources[source]*manyNetworks > 1 }
+	heavy := func(source netip.Addr) bool { return sources[source]*heavySourceDivisor > 1 }
 	samples = filter(samples, func(p *annotatedSample) bool { return heavy(p.Src) })
 	replies := filter(d.outbound, func(p *annotatedSample) bool {
 		return heavy(p.Dst) && p.hasPortHeader() && p.TCPFlags&flowspec.RST == 0

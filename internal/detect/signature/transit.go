@@ -10,10 +10,6 @@ import (
 // The samples cannot show more traffic than the circuit carries, so load thresholds above the
 // capacity are useless there. The circuit's counters measure the overload instead.
 
-// victimShare is the share of the largest customer's excess from which another customer also counts
-// as a victim, rather than a bystander.
-const victimShare = 0.25
-
 // TransitVictims reports, for each customer's excess traffic, whether it is among the causes of a
 // full transit circuit. All results are false if the largest excesses together are too small to
 // explain the overload. The rise is the increase in the circuit's load, or 0 if unknown. All rates
@@ -32,7 +28,7 @@ func TransitVictims(capacity, rise float64, excess []float64) []bool {
 			total += bits
 		}
 	}
-	if total < max(floodShare*capacity, rise/2) {
+	if total < max(minTransitExcessShare*capacity, minTransitRiseShare*rise) {
 		clear(victims)
 	}
 	return victims

@@ -16,12 +16,6 @@ const (
 	// maxDNSLength is the length of the longest DNS response over UDP that RFC 9715 recommends
 	// (1,400 octets), with UDP and IPv4 headers.
 	maxDNSLength = 20 + 8 + 1400
-	// maxPingLength is an upper bound of the length of echo requests from monitoring systems and
-	// Internet surveys, which send a few dozen octets.
-	maxPingLength = 512
-	// fullPacketLength is the length from which a packet counts as full-sized. If fragment bits are
-	// not exported, such a packet may be a first fragment.
-	fullPacketLength = 1400
 )
 
 // TCP header lengths of a handshake packet, in octets.
@@ -31,10 +25,6 @@ const (
 	bareHandshakeLength = 20 + 4
 	maxHandshakeLength  = 20 + 40 // maximum options and no payload
 )
-
-// dominantShare is the share of some traffic above which a property is assumed to hold for all of
-// it.
-const dominantShare = 0.8
 
 // Suspect reports whether the packet is of a kind that is not legitimate in volume: an amplifier
 // response, an oversized DNS response, invalid TCP or a large ping. It is cheap enough for the
@@ -109,7 +99,7 @@ func (s *Sample) isInvalidTCP() bool {
 // fragment bits are not exported, any full-sized packet may be.
 func (s *Sample) mayBeFirstFragment() bool {
 	if s.NoFragmentInfo {
-		return !s.isLaterFragment() && s.Length >= fullPacketLength
+		return !s.isLaterFragment() && s.Length >= minFirstFragmentLength
 	}
 	return s.Fragment&flowspec.FirstFragment != 0
 }
@@ -136,7 +126,7 @@ func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests
 	if answers := filter(undeclared, (*annotatedSample).isDNSResponse); fromMany(answers) {
 		requested := requests(answers)
 		// A resolver receives hardly any oversized responses.
-		oversize := excessShare(answers, (*annotatedSample).isOversizeDNS) > floodShare
+		oversize := excessShare(answers, (*annotatedSample).isOversizeDNS) > minOversizeDNSShare
 		if requested == notRequested || (oversize && requested != wasRequested) {
 			mark(answers)
 		}
@@ -190,7 +180,7 @@ func withoutUnwanted(samples []*annotatedSample, declared []flowspec.Match, seco
 	}
 	drop := func(p *annotatedSample) bool {
 		repeats := periods[p.SrcPort]
-		steady := p.Protocol == protoUDP && repeats.seconds() > min(seconds/2, maxBurstSeconds)
+		steady := p.Protocol == protoUDP && repeats.seconds() > min(steadyAmplifierShare*seconds, maxBurstSeconds)
 		return suspect(p) && !steady
 	}
 	var first, dropped float64
@@ -209,21 +199,6 @@ func withoutUnwanted(samples []*annotatedSample, declared []flowspec.Match, seco
 		return drop(p) || orphanedFragment
 	})
 }
-
-const (
-	// steadyShare is the share of a baseline's duration over which traffic must be spread to count
-	// as a service rather than a burst.
-	steadyShare = 1.0 / 3
-	// maxBurstSeconds is the duration after which traffic counts as a service, even if it has
-	// occurred only once.
-	maxBurstSeconds = 600
-	// minBurstSamples is the number of samples needed to recognize a burst. Ten samples of steady
-	// traffic fall into a third of the time only once in 2,000 cases.
-	minBurstSamples = 10
-	// stillRunningSeconds is how close to the end of the baseline traffic must have been seen to
-	// count as ongoing.
-	stillRunningSeconds = 5
-)
 
 // timeSpread records the first and the last time of a set of samples, and their number.
 type timeSpread struct {
@@ -249,18 +224,7 @@ func (r timeSpread) seconds() float64 { return r.last - r.first }
 // ended. A service must recur over time; otherwise an attacker could plant one with a few trial
 // bursts.
 func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
-	const (
-		// slots is the number of time slots into which the window is divided, to measure how long
-		// each service was present.
-		slots = 30
-		// longestSlot is the maximum length of a slot, in seconds. It keeps one short burst in a
-		// long window from counting as a long presence.
-		longestSlot = 60
-		// samplesPerSlot is the number of samples per occupied slot that is needed to recognize a
-		// burst. Sparser steady traffic also leaves most slots empty.
-		samplesPerSlot = 3
-	)
-	slotTime := min(w.Seconds/slots, longestSlot)
+	slotTime := min(w.Seconds/presenceSlots, maxSlotSeconds)
 	type slot struct {
 		*service
 		number int
@@ -286,7 +250,7 @@ func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
 		s := p.service
 		seen := periods[s]
 		once := seen.seconds() < brief
-		seldom := float64(present[s])*slotTime < brief && seen.samples >= samplesPerSlot*present[s]
+		seldom := float64(present[s])*slotTime < brief && seen.samples >= minSamplesPerSlot*present[s]
 		ended := seen.last < end-stillRunningSeconds
 		conclusive := seen.samples >= minBurstSamples && !seen.undated
 		shortLived := once || seldom

@@ -168,7 +168,7 @@ func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenaltie
 			}
 			// A value that was seen only once or twice is probably part of a range, so it is not
 			// selected on its own.
-			if b.attack >= 3 && closed[k-1].score+net-price.span > closed[k].score {
+			if b.attack >= minSingleValueSamples && closed[k-1].score+net-price.span > closed[k].score {
 				closed[k] = begin(closed[k-1], b.value, net-price.span)
 			}
 		}
@@ -182,22 +182,22 @@ func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenaltie
 func (h histogram) peaks() valueRanges {
 	var out valueRanges
 	for _, b := range h {
-		if b.attack >= 3 && b.gain >= 0.02 {
+		if b.attack >= minSingleValueSamples && b.gain >= minPeakShare {
 			out = append(out, valueRange{b.value, b.value})
 		}
 	}
-	if len(out) > flowspec.MaxSafeValues || h.sumWithin(out...).gain < 0.98 {
+	if len(out) > flowspec.MaxSafeValues || h.sumWithin(out...).gain < minPeaksCoverage {
 		return nil
 	}
 	return mergeRanges(out)
 }
 
-// padRanges widens each selected range by five times the mean gap between independent samples,
+// padRanges widens each selected range by rangePaddingGaps mean gaps between independent samples,
 // because the sampled extremes fall short of the true limits. It stays within allowed, and stops
 // before values that legitimate traffic uses. It modifies selected.
 func (h histogram) padRanges(selected, allowed valueRanges, independent float64) valueRanges {
 	for i, r := range selected {
-		margin := int32(5 * float64(r.hi-r.lo) / max(h.sumWithin(r).gain*independent, 2))
+		margin := int32(rangePaddingGaps * float64(r.hi-r.lo) / max(h.sumWithin(r).gain*independent, minPaddingObservations))
 		limit := allowed[allowed.index(uint16(r.lo))]
 		wide := valueRange{max(r.lo-margin, limit.lo), min(r.hi+margin, limit.hi)}
 		for _, b := range h {
@@ -213,8 +213,7 @@ func (h histogram) padRanges(selected, allowed valueRanges, independent float64)
 }
 
 // isSignificantCut reports whether legitimate traffic is significantly more frequent in the removed
-// traffic than in the kept traffic, according to a G-test. The strict threshold (p of about
-// 0.00002) allows for the many conditions that are tried.
+// traffic than in the kept traffic, according to a G-test.
 func isSignificantCut(kept, removed bin) bool {
 	if removed.usual*kept.attack <= kept.usual*removed.attack {
 		return false
@@ -225,5 +224,5 @@ func isSignificantCut(kept, removed bin) bool {
 		}
 		return a*math.Log1p(b/a) + b*math.Log1p(a/b)
 	}
-	return entropy(kept.attack+removed.attack, kept.usual+removed.usual)-entropy(kept.attack, kept.usual)-entropy(removed.attack, removed.usual) >= 9
+	return entropy(kept.attack+removed.attack, kept.usual+removed.usual)-entropy(kept.attack, kept.usual)-entropy(removed.attack, removed.usual) >= minCutLogLikelihood
 }

@@ -74,7 +74,7 @@ func (d *derivation) setExplanation(r *Result, samples []*annotatedSample) {
 	r.Senders = t.senders
 	conclusion := d.conclusionText(r, samples)
 	// Describe fragments by the vector of their first fragments, if enough of those were sampled.
-	if named := filter(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(samples).gain/10 {
+	if named := filter(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(samples).gain/minorPartDivisor {
 		samples = named
 	}
 	r.Sources = t.sources
@@ -82,7 +82,7 @@ func (d *derivation) setExplanation(r *Result, samples []*annotatedSample) {
 	r.Protocol, _ = dominantKey(samples, func(p *annotatedSample) uint8 { return p.Protocol })
 	var names []string
 	var usual Rate
-	for all := sumSamples(samples).gain; len(names) < 4 && sumSamples(samples).gain > all/10; {
+	for all := sumSamples(samples).gain; len(names) < maxNamedVectors && sumSamples(samples).gain > all/minorPartDivisor; {
 		v, _ := dominantKey(samples, (*annotatedSample).vector)
 		names = append(names, packetNoun(v))
 		usual = usual.Plus(sumSamples(filter(d.baseline.samples, func(p *annotatedSample) bool { return p.vector() == v })).rate)
@@ -155,7 +155,7 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 	} else if len(d.Pooled) > 0 && !r.Overloaded {
 		text = " It is part of an attack on many customers."
 	}
-	if r.Coverage < 0.9 {
+	if r.Coverage < fullCoverage {
 		text += fmt.Sprintf(" The rules match %s of the excess traffic.", format.Percent(r.Coverage))
 	}
 	return text
