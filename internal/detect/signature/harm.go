@@ -6,10 +6,21 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
+// harmFindings holds what the evaluations of harm have established so far. Later evaluations and
+// the choice of rate limits depend on it.
+type harmFindings struct {
+	// harmProven is true once some of the excess has been proven harmful.
+	harmProven bool
+	// usesSearchedCapacity is true if rate limits are based on Input.SearchedCapacity.
+	usesSearchedCapacity bool
+	// assumesCapacity is true if rate limits are based on an assumed capacity.
+	assumesCapacity bool
+}
+
 // evaluateHarm returns how well it is established that the new traffic t overloads a bottleneck.
-// The load is the targets' traffic that no rule matches so far. As a side effect, it sets
-// d.harmProven, d.usesSearchedCapacity and d.assumesCapacity according to its findings.
-func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals) harmLevel {
+// The load is the targets' traffic that no rule matches so far. It also returns the earlier
+// findings extended by its own, and leaves it to the caller to store them.
+func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier harmFindings) (harmLevel, harmFindings) {
 	// Without a baseline, connections that exceed the capacity more likely mean that the stated
 	// capacity is too low.
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
@@ -17,34 +28,35 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals) harmLevel
 	blamed := d.isBlamed(t)
 	causesMeasuredCongestion := blamed && d.Assessment.MeasuredAs(congestion.Congested)
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
-		return harmless
+		return harmless, earlier
 	}
 	// A transfer displaces other traffic on a line of any size, so it is no evidence for the
 	// searched capacity.
-	searched := blamed || (d.usesSearchedCapacity && t.trafficKind() < congestion.Tunnel)
+	searched := blamed || (earlier.usesSearchedCapacity && t.trafficKind() < congestion.Tunnel)
 	lines := d.bottlenecks(searched)
 	overloads := func(l Bottleneck) bool {
 		if l.Transit != "" {
 			return l.Full && l.isBurdenedBy(t, load.rate) && harmsTransit(t, d.Health)
 		}
-		return l.isBurdenedBy(t, load.rate) && isHarmful(t.senders, d.loadOn(l, t, load))
+		return l.isBurdenedBy(t, load.rate) && isHarmful(t.senders, d.loadOn(l, t, load, earlier.harmProven))
 	}
 	assumed := lines[0].WithAssumedCapacity()
 	exceedsAssumed := d.isUnexpectedFlowless(t) && assumed.Utilization(t.provenExcess()) > 1
+	findings := earlier
 	switch {
 	case blamed && lines[0].mayBeCongestedBy(t, load.rate), slices.ContainsFunc(lines, overloads):
-		d.harmProven = true
-		d.usesSearchedCapacity = d.usesSearchedCapacity || searched
-		return provenHarm
+		findings.harmProven = true
+		findings.usesSearchedCapacity = earlier.usesSearchedCapacity || searched
+		return provenHarm, findings
 	case exceedsAssumed && d.Health == Collapsed:
-		d.harmProven = true
-		d.assumesCapacity = true
-		return provenHarm
+		findings.harmProven = true
+		findings.assumesCapacity = true
+		return provenHarm, findings
 	case exceedsAssumed:
-		d.assumesCapacity = true
-		return assumedHarm
+		findings.assumesCapacity = true
+		return assumedHarm, findings
 	}
-	return harmless
+	return harmless, earlier
 }
 
 // isUnexpectedFlowless reports whether the traffic has no recurring flows, and neither the baseline
@@ -91,7 +103,8 @@ func (l *Bottleneck) isBurdenedBy(t *trafficTraits, load Rate) bool {
 }
 
 // loadOn returns the load figures for bottleneck l and the new traffic t, as input for isHarmful.
-func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals) bottleneckLoad {
+// If harmProven is true, some of the excess has already been proven harmful.
+func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals, harmProven bool) bottleneckLoad {
 	s := bottleneckLoad{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.minUtilization(load), health: d.Health, novel: t.novel && !t.familiar}
 	s.manySources = t.manySources
 	s.suspect = s.novel && t.suspect
@@ -99,7 +112,7 @@ func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals) b
 	s.unresponsive = s.novel && !mayFitLine
 	own := l.Utilization(l.capAtPeak(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
-	if d.harmProven {
+	if harmProven {
 		// The overload is already proven, so a further vector needs less evidence. Otherwise it
 		// could keep the line full.
 		s.demand = max(s.demand, congestion.CrowdMargin*l.Utilization(t.excess, l.Usual))
@@ -124,9 +137,9 @@ func (d *derivation) bottlenecks(searched bool) []Bottleneck {
 
 // fullestBottleneck returns the bottleneck that has the highest utilization under the given load.
 func (d *derivation) fullestBottleneck(load Rate) Bottleneck {
-	lines := d.bottlenecks(d.usesSearchedCapacity)
+	lines := d.bottlenecks(d.findings.usesSearchedCapacity)
 	fullest := lines[0]
-	if d.assumesCapacity {
+	if d.findings.assumesCapacity {
 		fullest = fullest.WithAssumedCapacity()
 	}
 	for _, l := range lines[1:] {

@@ -17,6 +17,8 @@ type excessPartition struct {
 	limitable []matchSearch
 	// doubtful matches new traffic for which there is no reason to apply a rule.
 	doubtful []flowspec.Match
+	// findings holds the findings from which the partition started, and those of its candidates.
+	findings harmFindings
 }
 
 // isOutsideLimitable reports whether none of the limitable candidates contains the sample.
@@ -81,9 +83,11 @@ func (d *derivation) overlapsDemoted(m flowspec.Match) bool {
 // chooseSignatures partitions the excess, and changes the previous signatures as little as
 // possible. It extends the previous and pooled signatures, unless a derivation from scratch matches
 // about as much of the excess, or clearly more if the extension adds nothing.
+//
+// The returned findings include those of both alternatives, even of the one that is rejected.
 func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	kept := d.filterAcceptable(slices.Concat(d.Previous, pooled))
-	extended := d.partitionExcess(kept)
+	extended := d.partitionExcess(kept, d.findings)
 	if len(kept) == 0 {
 		return extended
 	}
@@ -98,12 +102,19 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	if needed > 1 {
 		return extended
 	}
-	fresh := d.partitionExcess(nil)
+	// The derivation from scratch starts from the findings of the extension, and keeps them if it
+	// replaces the extension. Harm that the extension has proven thus lowers the evidence that
+	// every fresh candidate needs.
+	fresh := d.partitionExcess(nil, extended.findings)
 	excess = computeExcess(d.current, d.baseline.samples)
 	// A derivation from scratch sees the line as overloaded again, because it ignores the previous
 	// signatures. That must not justify discarding traffic that is merely doubtful with them.
 	widened := sumSamples(filter(matched(fresh.signatures...), func(p *annotatedSample) bool { return matchesAny(extended.doubtful, p) })).gain
 	if sumSamples(matched(fresh.signatures...)).gain-widened < needed || widened > maxWidenedShare {
+		// The fresh signatures are rejected, but their findings are kept, although these describe
+		// the load without the previous signatures. They lower the evidence that the remainder
+		// needs, may permit discards in it, and select the capacity for its rate limit.
+		extended.findings = fresh.findings
 		return extended
 	}
 	var out []flowspec.Match
@@ -131,9 +142,10 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 
 // partitionExcess extends the given signatures, and sorts the rest of the excess into limitable and
 // doubtful traffic. It handles unwanted traffic first, so that the other traffic is evaluated
-// against the load that remains after those discards.
-func (d *derivation) partitionExcess(signatures []flowspec.Match) excessPartition {
-	c := excessPartition{signatures: slices.Clip(signatures)}
+// against the load that remains after those discards. Each candidate is evaluated with the earlier
+// findings and those of the candidates before it.
+func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFindings) excessPartition {
+	c := excessPartition{signatures: slices.Clip(signatures), findings: earlier}
 	unwanted := filter(computeExcess(d.current, d.baseline.samples), func(p *annotatedSample) bool { return p.unwanted })
 	if t := sumSamples(unwanted); t.gain >= minUnwantedShare || t.excess.Reaches(d.Threshold) {
 		c.signatures = d.addAmplifierSignatures(c.signatures, unwanted)
@@ -148,7 +160,9 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match) excessPartitio
 	d.forEachCandidate(&c, false, func(s matchSearch, found []flowspec.Match, load sampleTotals) bool {
 		t := d.traitsOf(s.attack)
 		t.novel = true
-		switch d.chooseAction(&s, &t, load) {
+		harm, findings := d.evaluateCandidateHarm(&t, load, c.findings)
+		c.findings = findings
+		switch d.chooseAction(&s, &t, harm) {
 		case actionDiscard:
 			c.signatures = slices.Concat(c.signatures, found)
 			return true
@@ -256,13 +270,20 @@ func (d *derivation) isWorthRule(samples []*annotatedSample) bool {
 	return t.sampled >= minPartSamples && noticeable
 }
 
+// evaluateCandidateHarm is like evaluateHarm, but for a candidate that spares the baseline. Until
+// harm is proven, a small candidate with recurring flows counts as harmless, because it may be a
+// minor part of a legitimate surge.
+func (d *derivation) evaluateCandidateHarm(t *trafficTraits, load sampleTotals, earlier harmFindings) (harmLevel, harmFindings) {
+	mayBeFringe := t.gain < fringeShare && t.senders != Flowless
+	if mayBeFringe && !earlier.harmProven {
+		return harmless, earlier
+	}
+	return d.evaluateHarm(t, load, earlier)
+}
+
 // chooseAction returns the action for a candidate that spares the baseline. Traffic gets a rule
 // only if it does harm: a first backup or a failover is also new, but legitimate.
-func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, load sampleTotals) action {
-	if t.gain < fringeShare && !d.harmProven && t.senders != Flowless {
-		return actionNone
-	}
-	h := d.evaluateHarm(t, load)
+func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, h harmLevel) action {
 	if h == harmless {
 		return actionNone
 	}

@@ -359,8 +359,8 @@ func (r *reliefPlanner) isFeasible(p *reliefOption) bool {
 // traffic is measured as healthy.
 func (r *reliefPlanner) isTooCostly(p *reliefOption) bool {
 	hidesHarm := slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return !p.Separable })
-	onlyAssumedExceeded := r.assumesCapacity && !r.harmProven
-	onlyGuessedExceeded := r.usesSearchedCapacity && r.Guessed
+	onlyAssumedExceeded := r.findings.assumesCapacity && !r.findings.harmProven
+	onlyGuessedExceeded := r.findings.usesSearchedCapacity && r.Guessed
 	unproven := onlyAssumedExceeded || onlyGuessedExceeded
 	onlyAssumed := unproven && r.Health < Impaired && !hidesHarm
 	mustSpareServices := onlyAssumed || r.onlySeparable
@@ -526,7 +526,7 @@ func (r *reliefPlanner) buildProposals(p, noRules *reliefOption) []Proposal {
 			_, one.Offered = r.splitLoad(p)
 			one.Shares = r.destinationShares(p)
 			one.Separable = !r.Learning && r.baseline.sparesServices(matches...)
-			one.Assumed = r.assumesCapacity
+			one.Assumed = r.findings.assumesCapacity
 		}
 		one.Legitimate = sumSamples(r.baseline.samplesMatching(matches...)).rate
 		for _, s := range e.Services {

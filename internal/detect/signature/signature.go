@@ -244,11 +244,9 @@ type derivation struct {
 	// lengthSlack is the number of octets by which the lengths in the current samples may be too
 	// large.
 	lengthSlack uint8
-	harmProven  bool // harmProven is true once some of the excess has been proven harmful.
-	// usesSearchedCapacity is true if rate limits are based on SearchedCapacity.
-	usesSearchedCapacity bool
-	// assumesCapacity is true if rate limits are based on an assumed capacity.
-	assumesCapacity bool
+	// findings holds the findings on which rate limits and explanations are based. Derive stores
+	// those of the active rate limit and of the partition, and classifyRemainder adds its own.
+	findings harmFindings
 }
 
 // Derive classifies the current traffic and finds rules for the part that exceeds the baseline. It
@@ -267,8 +265,8 @@ func Derive(in Input) Result {
 	r.CutsService = len(in.Previous) > 0 && !d.isSafeToDiscard(in.Previous)
 	for _, p := range in.Proposed {
 		if p.Limit > 0 {
-			d.assumesCapacity = p.Assumed
-			d.usesSearchedCapacity = true
+			d.findings.assumesCapacity = p.Assumed
+			d.findings.usesSearchedCapacity = true
 			planner := d.newPlanner(in.Previous)
 			running := planner.activeOption()
 			// Use the current traffic only if it fills the limit, and otherwise the flood for which
@@ -284,7 +282,9 @@ func Derive(in Input) Result {
 	sampled := sumSamples(excess).sampled
 	switch {
 	case sampled >= minSamples:
-		d.fillResult(&r, d.chooseSignatures(pooled))
+		partition := d.chooseSignatures(pooled)
+		d.findings = partition.findings
+		d.fillResult(&r, partition)
 	case len(pooled) > 0:
 		d.fillResult(&r, excessPartition{signatures: d.filterAcceptable(slices.Concat(d.Previous, pooled))})
 	case all.sampled < minSamples || sampled > maxUnclassifiedShare*all.sampled:
@@ -432,7 +432,8 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 }
 
 // classifyRemainder classifies the excess that the signatures do not match as Inseparable, Doubtful
-// or Surge. It returns r with that classification and any proposals.
+// or Surge. It returns r with that classification and any proposals. It adds the harm that it finds
+// to d.findings.
 func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	r.Verdict = Surge
 	r.Signatures = nil
@@ -447,7 +448,12 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	t := d.traitsOf(excess)
 	// Traffic that no candidate separates from the baseline may also be a flood.
 	imitation := d.traitsOf(filter(excess, c.isOutsideLimitable))
-	imitates := imitation.sampled >= minPartSamples && d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable))) != harmless
+	imitates := false
+	if imitation.sampled >= minPartSamples {
+		harm, findings := d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable)), d.findings)
+		d.findings = findings
+		imitates = harm != harmless
+	}
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
 	// operators.
 	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
@@ -472,7 +478,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		if imitates && !planner.onlySeparable {
 			floods = d.floodCandidates(c, excess, sumSamples(load).rate)
 		}
-		planner.mayDiscard = d.harmProven && t.senders == Flowless
+		planner.mayDiscard = d.findings.harmProven && t.senders == Flowless
 		r.Proposals = planner.proposeRelief(floods)
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)

@@ -105,7 +105,7 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		bottleneck = "the transit circuit from " + transit
 	}
 	overloads := "It overloads " + bottleneck
-	unproven := d.usesSearchedCapacity && !r.Overloaded && !d.Assessment.CongestionObserved()
+	unproven := d.findings.usesSearchedCapacity && !r.Overloaded && !d.Assessment.CongestionObserved()
 	if unproven {
 		overloads = "It may overload " + bottleneck
 	}
@@ -136,7 +136,7 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		p := r.Proposals[0]
 		reason := overloads + ", and no rule is sure to spare all legitimate traffic"
 		switch {
-		case p.Assumed && !d.harmProven:
+		case p.Assumed && !d.findings.harmProven:
 			reason = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
 		case r.Senders != Flowless:
 			reason = overloads + ", but its senders may be legitimate, so they are limited to the free capacity"
