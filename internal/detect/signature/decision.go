@@ -65,34 +65,56 @@ type bottleneckLoad struct {
 
 // isHarmful reports whether new traffic overloads a bottleneck enough to need a rule. The more its
 // senders resemble legitimate ones, the more evidence is required.
+//
+// Names such as loop/01 refer to examples in integration/defence/scenarios.
 func isHarmful(senders Senders, s bottleneckLoad) bool {
 	switch {
 	case s.proven > congestion.UnconfirmedMargin:
+		// Transfers stay below this load, so a flood of any senders needs no confirmation.
 		return true
 	case s.offered < congestion.NearlyFull:
+		// New traffic on a line with room is harmless, even if the baseline traffic drops beside
+		// it, as when a lecture ends just as a backup starts (loop/26).
 		return false
 	case senders == Flowless || s.suspect:
+		// Spoofed UDP may fill the line only together with the baseline traffic (loop/01). Suspect
+		// traffic is included because the responses of a few amplifiers would otherwise pass for a
+		// transfer (TestFewAmplifiersAreNoTransfer).
+		//
 		// The demand is a lower bound. A measured drop in the baseline traffic makes up for that
-		// safety margin.
+		// safety margin, so that a flood of about the line's capacity gets its rule sooner.
 		return s.demand > 1 || (s.health >= Impaired && s.demand > congestion.NearlyFull)
 	case senders == FewNetworks:
 		// A real overload of this size makes the baseline traffic collapse. A smaller drop suggests
-		// that the stated capacity is too low, so it needs further evidence.
+		// that the stated capacity is too low, so it needs further evidence. An example is a
+		// download on a line that was upgraded (untidy/22).
 		var confirmed bool
 		switch s.health {
 		case Collapsed:
+			// A few rented servers starve the baseline traffic (loop/08).
 			confirmed = true
 		case Impaired:
+			// Transfers also slow other traffic, but they have only a few senders.
 			confirmed = s.manySources
 		case Unmeasured:
+			// No drop can be measured, so a few senders get a rule only if their traffic is unlike
+			// every service.
 			confirmed = s.novel || s.manySources
 		default: // Pending, Rising and Healthy do not confirm an overload.
 		}
+		// Parallel streams that take all that they can get stay below TransferMargin (loop/23).
 		return confirmed && s.proven > congestion.TransferMargin
 	}
+	// The remaining senders are bots or a flash crowd. A sudden imitation of a service need not
+	// wait for a measurement, and an unresponsive flood, such as GRE, needs a rule even while the
+	// baseline traffic looks healthy.
 	forced := (s.health == Pending || s.unresponsive) && s.proven > congestion.TransferMargin
+	// A sudden crowd of a new kind needs no measurement either. Rising is excluded, so that a
+	// gathering crowd is not limited before its effect on the baseline traffic is known.
 	novelAndUnmeasured := s.health <= Pending && s.novel
 	unlikeACrowd := forced || s.offered > congestion.UnconfirmedMargin || novelAndUnmeasured
+	// A drop confirms the harm of bots that send little more than the line carries (untidy/01), and
+	// of a crowd that overloads it (loop/21).
 	confirmed := s.health >= Impaired || unlikeACrowd
 	return confirmed && s.demand > congestion.CrowdMargin
 }

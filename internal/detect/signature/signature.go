@@ -434,6 +434,8 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 // classifyRemainder classifies the excess that the signatures do not match as Inseparable, Doubtful
 // or Surge. It returns r with that classification and any proposals. It adds the harm that it finds
 // to d.findings.
+//
+// Names such as hard/10 refer to examples in integration/defence/scenarios.
 func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	r.Verdict = Surge
 	r.Signatures = nil
@@ -446,7 +448,8 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		return r
 	}
 	t := d.traitsOf(excess)
-	// Traffic that no candidate separates from the baseline may also be a flood.
+	// Traffic that no candidate separates from the baseline may also be a flood, such as ACKs like
+	// those of a web server's clients (hard/10).
 	imitation := d.traitsOf(filter(excess, c.isOutsideLimitable))
 	imitates := false
 	if imitation.sampled >= minPartSamples {
@@ -455,11 +458,13 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		imitates = harm != harmless
 	}
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
-	// operators.
+	// operators. An example is full-sized TCP segments from a few servers, which only the missing
+	// acknowledgements reveal as a flood (TestTransferLikeFloodIsAtMostListed).
 	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
 	unfamiliarConnections := t.connections && !t.familiar
 	checkReplies := r.Displaces || d.Unacknowledged
 	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)
+	// A download must not be listed for a collapse that it is too small to cause.
 	unstated := (&Bottleneck{Usual: d.Line.Usual}).WithAssumedCapacity()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
 	displacesSeverely := r.Displaces && d.Assessment.Severe && large
@@ -471,21 +476,28 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Harmful = true
 		r.Confidence = ConfidenceRelief
 		if d.Learning {
+			// The collector may have started during the attack (hard/16).
 			r.Confidence = ConfidenceNoHistory
 		}
 		floods := c.limitable
+		// A separable flood, such as ESP, must keep its limit if the limit on a simultaneous flood
+		// of realistic SYNs is refused (TestCostlyRefusedProposesOnlySeparableLimit).
 		planner.onlySeparable = d.CostlyRefused && len(c.limitable) > 0
 		if imitates && !planner.onlySeparable {
 			floods = d.floodCandidates(c, excess, sumSamples(load).rate)
 		}
+		// Recurring flows may be a crowd (loop/21) or a transfer, so they are only limited.
 		planner.mayDiscard = d.findings.harmProven && t.senders == Flowless
 		r.Proposals = planner.proposeRelief(floods)
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)
 		if len(r.Proposals) == 1 && r.Proposals[0].Separable {
+			// The limit spares every service, as for new tunnels at three times the capacity.
 			r.Confidence = ConfidenceOverload
 		}
 	case len(c.doubtful) > 0:
+		// The traffic is new, but does no proven harm. Examples are tunnels that fit the line, a
+		// download swarm, and the responses to a port survey.
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		excess = filter(excess, func(p *annotatedSample) bool { return matchesAny(c.doubtful, p) })
@@ -493,10 +505,15 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		noRules := planner.evaluate(reliefOption{})
 		r.Proposals = planner.buildProposals(&prepared, &noRules)
 	case d.exceedsStatedCapacity(sumSamples(load)) && planner.line.isBurdenedBy(&t, sumSamples(load).rate):
+		// The overload is not confirmed as harm, so the stated capacity may be too low, as for a
+		// download on a line that was upgraded (untidy/22).
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 	case displacesSeverely || r.Unacknowledged:
+		// A transfer that displaces the baseline traffic is only listed, because a policy for
+		// doubtful traffic would otherwise divert it. Rules are prepared for an operator only if
+		// the targets do not acknowledge the traffic.
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
