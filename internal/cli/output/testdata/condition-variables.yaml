@@ -15,19 +15,19 @@
   meaning: packets per second
 - name: signal.confidence
   type: double
-  meaning: 'as this signal states it, 0 to 1; 0: not stated'
+  meaning: confidence of this signal, 0 to 1; 0 if not stated
 - name: attack.confidence
   type: double
-  meaning: of all detectors that report it now, weighed with the trust in each
+  meaning: combined confidence of all detectors that report the attack, weighted by trust
 - name: attack.sources
   type: int
-  meaning: how many detectors report it now
+  meaning: number of detectors that currently report the attack
 - name: attack.inseparable
   type: bool
-  meaning: no rule can tell it from legitimate traffic
+  meaning: no rule can separate the attack from legitimate traffic
 - name: signal.doubtful
   type: bool
-  meaning: it may be legitimate; only a condition that names this takes such a signal
+  meaning: the traffic may be legitimate; such a signal matches only conditions that use this variable
 - name: signal.family
   type: int
   meaning: 4 or 6
@@ -36,19 +36,19 @@
   meaning: the targets, as prefixes
 - name: signal.addresses
   type: double
-  meaning: how many addresses the targets have together
+  meaning: total number of addresses in the targets
 - name: signal.protocols
   type: list(int)
-  meaning: IP protocol numbers, as far as the signal names them
+  meaning: IP protocol numbers, if the signal has any
 - name: customer.id
   type: string
-  meaning: whose space the targets are
+  meaning: id of the customer that owns the targets
 - name: customer.name
   type: string
   meaning: the customer's name
 - name: customer.within
   type: string
-  meaning: id of the customer whose space contains this one's; empty for none
+  meaning: id of the parent customer; empty if there is none
 - name: customer.tags
   type: list(string)
   meaning: the customer's tags
