@@ -71,9 +71,9 @@ func TestLargeApplyIsNotStarvedByExpiries(t *testing.T) {
 	})
 }
 
-// TestSignalFloodDoesNotDelayOtherDetector checks that while one detector fills batch after batch
+// TestQueuedSignalsDoNotDelayOtherDetector checks that while one detector fills batch after batch
 // with signals that all change the state, another detector still gets a prompt verdict.
-func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
+func TestQueuedSignalsDoNotDelayOtherDetector(t *testing.T) {
 	onSlowDisk(t, func(l *node) {
 		l.report(signal("flood", "x", 1, "203.0.113.9/32"))
 		const calls = 8
