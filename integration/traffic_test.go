@@ -243,7 +243,7 @@ func TestLabTrafficRejectsBadInput(t *testing.T) {
 		{"nothing to send", "duration: 1s", 1, "write flows or trips", []string{"send"}},
 		{"not an address of this node", "trips: [{class: a, kind: ping, from: 203.0.113.7, to: 127.0.0.1, duration: 1s}]", 1, "is it an address of this node?", []string{"send"}},
 		{"no such interface", "duration: 1s", 1, `there is no interface "eth7"; the interfaces are lo`, []string{"receive", "--interface", "eth7"}},
-		{"service on a foreign address", `{interfaces: [lo], answers: [{kind: tcp, at: "203.0.113.7:80"}]}`, 1, "cannot answer tcp", []string{"receive"}},
+		{"service on a foreign address", `{interfaces: [lo], answers: [{kind: tcp, at: "203.0.113.7:80"}]}`, 1, "cannot serve tcp", []string{"receive"}},
 		{"file is not a capture", "this is none", 1, "cannot read the recording: not a valid pcap or pcapng capture", []string{"replay", "--to", "127.0.0.1"}},
 		{"invalid replay destination", "", 2, "--to", []string{"replay", "--to", "home"}},
 	}

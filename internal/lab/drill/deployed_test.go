@@ -139,7 +139,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct{ name, lab, scenario, want string }{
-		{"no such lab", "other", "dns-amplification", "deployed here: tidegate"},
+		{"no such lab", "other", "dns-amplification", "the deployed labs are tidegate"},
 		{"a full disk", "tidegate", "disk-full", "filling a disk"},
 		{"a detector that hangs", "tidegate", hangs, "pausing the detector"},
 		{"an edge router is killed", "tidegate", "router-flap", "has links"},
