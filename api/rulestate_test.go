@@ -19,7 +19,7 @@ func TestRuleState(t *testing.T) {
 		detail string
 	}{
 		{"queued", wanted.RouteStatus{State: wanted.RouteQueued}, pb.RuleState_RULE_STATE_COMMITTED, ""},
-		{"queued with another action before", wanted.RouteStatus{State: wanted.RouteQueued, Since: before}, pb.RuleState_RULE_STATE_COMMITTED, "the rule's previous action stays announced until this time"},
+		{"queued with another action before", wanted.RouteStatus{State: wanted.RouteQueued, Since: before}, pb.RuleState_RULE_STATE_COMMITTED, "the rule's previous action stays announced until the new one is sent"},
 		{"paced", wanted.RouteStatus{State: wanted.RoutePaced}, pb.RuleState_RULE_STATE_COMMITTED, "delayed by the router's limit on rules per second"},
 		{"sending", wanted.RouteStatus{State: wanted.RouteSending}, pb.RuleState_RULE_STATE_COMMITTED, ""},
 		{"sent", wanted.RouteStatus{State: wanted.RouteSent, Since: before}, pb.RuleState_RULE_STATE_SENT, ""},

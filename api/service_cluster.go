@@ -322,7 +322,7 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 func unsentRuleDetail(r *wanted.RouteStatus) string {
 	switch {
 	case !r.Since.IsZero():
-		return "the rule's previous action stays announced until this time"
+		return "the rule's previous action stays announced until the new one is sent"
 	case r.State == wanted.RoutePaced:
 		return "delayed by the router's limit on rules per second"
 	default:
