@@ -71,7 +71,7 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	case HeldCode, CostlyCode:
 		return "The customer is online: " + explanation + lacking
 	case RecoveringCode:
-		return "The customer seems to be recovering; the next checks will confirm it"
+		return "The customer seems to be recovering; the next checks must confirm it"
 	case SettlingCode:
 		return "Waiting for the next checks of the customer's state: " + explanation + lacking
 	case UnprovenCode:
