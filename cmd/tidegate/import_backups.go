@@ -141,7 +141,8 @@ func (a *app) readRouterBackup(name string) ([]*routers.Router, []importer.Findi
 		return nil, nil, fmt.Errorf("cannot read %s: %w", name, err)
 	}
 	if len(data) > routers.MaxSize {
-		return nil, nil, fmt.Errorf("%s is larger than %d MiB; save a file for each router", name, routers.MaxSize>>20)
+		// The wording is fixed, because operators may pass a part of it to --ignore.
+		return nil, nil, fmt.Errorf("%s is longer than %d MiB; save a file for each router", name, routers.MaxSize>>20)
 	}
 	// Convert the text to UTF-8, because descriptions may contain accented letters.
 	text, _ := strict.Text(data)
