@@ -98,7 +98,7 @@ func SafeMatch(r *rand.Rand) flowspec.Match {
 			return m
 		}
 	}
-	panic("no safe match in many")
+	panic("flowspectest: CheckSafe rejected every generated match")
 }
 
 // Prefix returns a random component of type t, which is DestinationPrefix or SourcePrefix. Only a
@@ -205,7 +205,7 @@ func Action(r *rand.Rand, form int) flowspec.Action {
 		}
 		return flowspec.Action{Type: flowspec.RedirectToIP, Address: Address(r, f), Copy: r.IntN(2) == 0}
 	}
-	panic(fmt.Sprintf("no action %d", form))
+	panic(fmt.Sprintf("flowspectest: unknown action form %d", form))
 }
 
 func redirect(t flowspec.RouteTarget) flowspec.Action {
