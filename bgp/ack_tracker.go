@@ -19,8 +19,9 @@ type ackTracker struct {
 	known bool // the kernel reports the send queue
 	last  session.SendQueue
 	// blockedSince is the time since which data has been pending without a new TCP acknowledgement.
-	// It restarts when this process itself runs late. It is zero if no data is pending, or if the
-	// kernel does not report the send queue.
+	// It is reset to the current time when the worker's timer fires late, because the stall may
+	// then be this process's fault. It is zero if no data is pending, or if the kernel does not
+	// report the send queue.
 	blockedSince time.Time
 
 	// updatesSent is the number of updates that had been written at the last poll.
@@ -28,9 +29,10 @@ type ackTracker struct {
 	// lastWriteAt is the time of the last poll at which updatesSent had changed.
 	lastWriteAt wanted.Instant
 
-	// mark is the total number of bytes that had been written at markAt, or 0 if no mark is set.
+	// mark is the total number of bytes that had been written at the time markAt. Once the router
+	// has acknowledged that many bytes, ackedUntil advances to markAt. It is 0 if no mark is set.
 	mark uint64
-	// markAt is the reading of the elapsed clock at which mark was set.
+	// markAt is the time, on the boot-time monotonic clock, at which the field mark was set.
 	markAt wanted.Instant
 	// ackedUntil is the time up to which all written data has been acknowledged.
 	ackedUntil wanted.Instant
@@ -45,9 +47,9 @@ const (
 	maxTimerDelay = 500 * time.Millisecond
 )
 
-// poll reads the connection's send queue from the kernel and updates the tracker. sent is the total
-// number of updates written. If late is true, this process did not run on time, and the elapsed
-// period does not count as blocked.
+// poll reads the connection's send queue from the kernel and updates the tracker. The argument sent
+// is the total number of updates written. The argument late is true if this process did not run on
+// time; the time since the last poll then does not count as blocked.
 func (r *ackTracker) poll(now time.Time, at wanted.Instant, late bool, sent uint64) {
 	if sent != r.updatesSent {
 		r.updatesSent, r.lastWriteAt = sent, at
@@ -81,7 +83,7 @@ func (r *ackTracker) recordSendQueue(queue session.SendQueue, now time.Time, at 
 	r.last = queue
 }
 
-// isAcked reports whether the router has acknowledged all data written up to the time at. It
+// isAcked reports whether the router has acknowledged all data written up to the given time. It
 // returns true if the kernel does not report acknowledgements.
 func (r *ackTracker) isAcked(at wanted.Instant) bool { return !r.known || at <= r.ackedUntil }
 

@@ -74,7 +74,7 @@ type Speaker struct {
 	// It may lag behind latestSet.
 	checkedRoutes []*checkedRoute
 	workers       map[string]*runningWorker // keyed by router name
-	currentPlan   *routePlan                // currentPlan is the plan that was last assigned to the workers.
+	currentPlan   *routePlan                // the plan last assigned to the workers
 	// drain is the active drain request, or nil if there is none. The value that it points to is
 	// immutable.
 	drain *wanted.Out
@@ -161,8 +161,9 @@ func (s *Speaker) wake() {
 	}
 }
 
-// clockCheckInterval is the longest time that the speaker sleeps before it reads the elapsed clock
-// again. Go's timers stop while the machine is suspended, but the elapsed clock keeps running.
+// clockCheckInterval is the longest time that the speaker sleeps before it reads the boot-time
+// clock (Deps.Elapsed) again. Go's timers stop while the machine is suspended, but the boot-time
+// clock keeps running.
 const clockCheckInterval = time.Second
 
 // Run runs the speaker until ctx is done. It then ends every session with a Cease NOTIFICATION,

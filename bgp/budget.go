@@ -14,15 +14,15 @@ type routeBudget struct {
 }
 
 // familyBudget is the part of a routeBudget for one address family. Every admitted route of the
-// family is more urgent than the routes in excluded.
+// family is more urgent than the routes that did not fit, which are in the field excluded.
 type familyBudget struct {
 	family              flowspec.Family
 	maxRoutes, admitted int
 	excluded            urgencyQueue
 }
 
-// newRouteBudget returns an empty budget for maxRoutes routes in total. A family that has a learned
-// max-prefix limit in limits is also capped at that limit.
+// newRouteBudget returns an empty budget for maxRoutes routes in total. If limits has a learned
+// max-prefix limit for an address family, the routes of that family are also capped at that limit.
 func newRouteBudget(maxRoutes int, limits map[flowspec.Family]*prefixLimit) routeBudget {
 	b := routeBudget{maxRoutes: maxRoutes, shares: [2]familyBudget{{family: flowspec.IPv4, maxRoutes: maxRoutes}, {family: flowspec.IPv6, maxRoutes: maxRoutes}}}
 	for f, l := range limits {
@@ -43,8 +43,8 @@ func (b *routeBudget) excludes(j *checkedRoute) bool {
 	return j != nil && b.shareFor(j.family()).excluded.contains(j)
 }
 
-// freeSlots returns how many more routes of the family of s fit, given both the family's limit and
-// the total limit.
+// freeSlots returns how many more routes fit into the family budget s, given both the family's
+// limit and the total limit.
 func (b *routeBudget) freeSlots(s *familyBudget) int {
 	return min(s.maxRoutes-s.admitted, b.maxRoutes-b.shares[0].admitted-b.shares[1].admitted)
 }
@@ -62,11 +62,12 @@ func (b *routeBudget) admit(j *checkedRoute) bool {
 }
 
 // applyDelta updates the budget for the plan change d, and returns the resulting change to the set
-// of admitted routes. before holds the routes of the previous plan, and isEligible selects the
-// routes that are meant for the router.
+// of admitted routes. The argument before holds the routes of the previous plan, and isEligible
+// selects the routes that are meant for the router.
 //
 // Each added route displaces at most one route, the least urgent of its family. applyDelta
-// therefore excludes that many admitted routes, and then refills the budget in order of urgency.
+// therefore first excludes as many admitted routes as could be displaced, and then refills the
+// budget in order of urgency.
 func (b *routeBudget) applyDelta(before []*checkedRoute, d planDelta, isEligible func(*checkedRoute) bool) planDelta {
 	displaced := len(d.added) - min(b.freeSlots(&b.shares[0]), b.freeSlots(&b.shares[1]))
 	changed := make(netChanges)

@@ -54,8 +54,8 @@ type Config struct {
 	// immediately. Set it for a speaker that is restarted at once with its last Set. An orderly
 	// close of a session still removes all routes.
 	RestartTime time.Duration
-	// Restarted indicates that the routers of the first Set may still hold routes from an earlier
-	// process.
+	// Restarted indicates that this process replaces an earlier one, so the routers listed in the
+	// first Set may still hold that process's routes.
 	Restarted bool
 	// Quarantined returns a sentence that explains why the router with the given address must not
 	// be dialled, or "" if it may be dialled. It is called before each connection attempt, from
@@ -66,12 +66,14 @@ type Config struct {
 	// that ID in the pprof label LabelEngine, which appears in a crash report.
 	Connecting func(engine string, router wanted.Router)
 
-	// TrialAfter returns how long this speaker waits before it retries rules, or a number of
-	// routes, that may have made a router end its session. Each node of a cluster uses a different
-	// delay, so that one node finds the cause for all. If it is nil or returns zero, this node
-	// tries first. It must not block.
+	// TrialAfter returns how long this speaker waits before a trial. In a trial, the speaker
+	// resends rules that may have made a router end its session, or tests whether the router
+	// accepts more routes. Each node of a cluster uses a different delay, so that one node finds
+	// the cause for all. If TrialAfter is nil or returns zero, this node tries first. It must not
+	// block.
 	TrialAfter func() time.Duration
 
+	// These fields let tests override the constants defaultProvenAfter and supersededWait.
 	provenAfter    time.Duration // defaultProvenAfter if zero
 	supersededWait time.Duration // the constant supersededWait if zero
 }

@@ -12,8 +12,8 @@ import (
 const maxLinearScans = 64
 
 // pendingDestinations is a multiset of the destination prefixes of announcements that have not been
-// written yet. The withdrawal of a rule is delayed while its destination overlaps one of them: a
-// replacement for a rule matches some of the same packets, so their destinations overlap.
+// written yet. The withdrawal of a rule is delayed while its destination overlaps one of these
+// prefixes, because the pending announcement may be the rule's replacement.
 //
 // A new session adds all its rules and then removes them in the same order as they are written,
 // which a plain list handles cheaply. Destinations are therefore kept in a list first, and are
@@ -21,7 +21,7 @@ const maxLinearScans = 64
 type pendingDestinations struct {
 	table     bart.Table[int]
 	unindexed []netip.Prefix // not yet in table; oldest first
-	// scans counts the searches of unindexed since it was last empty.
+	// scans counts the linear searches of the list unindexed since that list was last empty.
 	scans int
 }
 
@@ -50,8 +50,9 @@ func (c *pendingDestinations) overlaps(p netip.Prefix) bool {
 	return slices.ContainsFunc(c.listForSearch(), p.Overlaps) || c.table.OverlapsPrefix(p)
 }
 
-// listForSearch counts one linear search and returns the list to search. After maxLinearScans
-// searches it moves the list into the table and returns an empty list.
+// unindexedListForSearch counts one linear search and returns the unindexed prefixes for the caller
+// to search. After maxLinearScans searches it moves them into the prefix table and returns an empty
+// list.
 func (c *pendingDestinations) listForSearch() []netip.Prefix {
 	if c.scans++; c.scans > maxLinearScans {
 		c.buildIndex()

@@ -47,8 +47,9 @@ func (l *starvationMonitor) run(ctx context.Context) {
 	}
 }
 
-// longestNewWait returns the lower bound of the highest bucket of h whose count has grown since the
-// counts in before were read.
+// longestNewWait returns the longest scheduling delay since the previous sample: the lower bound of
+// the highest bucket of h whose count has grown. The argument before holds the bucket counts of the
+// previous sample.
 func longestNewWait(before []uint64, h *metrics.Float64Histogram) time.Duration {
 	for i := len(h.Counts) - 1; i > 0; i-- {
 		if h.Counts[i] > before[i] {

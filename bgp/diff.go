@@ -15,7 +15,7 @@ import (
 const maxIncrementalChanges = 256
 
 // setDiff describes how the routes of one Set differ from those of the previous Set. If the
-// difference is large or unknown, from and hunks are nil.
+// difference is large or unknown, the fields from and hunks are nil.
 type setDiff struct {
 	from, to *wanted.Set
 	hunks    []wanted.Hunk
@@ -75,9 +75,10 @@ func duplicateKeyError(routes []*wanted.Route, first, second int, group string) 
 		second, first, routes[second].Key, group, ErrInvalidSet)
 }
 
-// validateAndDiffSet validates w and returns how it differs from last.to, the previous Set. last
-// may be nil. Parts that are unchanged since last are not validated again. The content of
-// individual routes is checked later, so that one faulty route does not invalidate the Set.
+// validateAndDiffSet validates w and returns how it differs from the previous Set, last.to. The
+// argument last is nil for the first Set. Prefix lists and route keys that have not changed are not
+// validated again. The content of individual routes is checked later, so that one faulty route does
+// not invalidate the Set.
 func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 	d := &setDiff{to: w}
 	var before wanted.Set
@@ -173,8 +174,8 @@ func dropRefused(js []*checkedRoute) []*checkedRoute {
 	return slices.DeleteFunc(js, func(j *checkedRoute) bool { return j.refusal != nil })
 }
 
-// mergeByUrgency returns a copy of sorted, which is in order of urgency, without the routes in
-// removed and with the routes in added inserted at their positions.
+// mergeByUrgency returns an updated copy of the list sorted, which is in order of urgency. The copy
+// omits the removed routes, and has the added routes at their positions in that order.
 func mergeByUrgency(sorted, removed, added []*checkedRoute) []*checkedRoute {
 	out := make([]*checkedRoute, 0, len(sorted)+len(added))
 	gone := make([]int, len(removed))

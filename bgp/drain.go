@@ -97,8 +97,9 @@ func (s *Speaker) setDrainRequest(o *wanted.Out) {
 	s.wake()
 }
 
-// applyDrainRequest makes out the drain request for the following plans; out is nil if the speaker
-// is not drained. While the speaker is drained, it logs a reminder every minute.
+// applyDrainRequest sets the drain request for the following plans. The argument out is nil if the
+// speaker is not drained. While the speaker is drained, applyDrainRequest logs a reminder every
+// minute.
 func (b *planner) applyDrainRequest(out *wanted.Out, now wanted.Instant) {
 	if out != b.drain {
 		b.drain = out

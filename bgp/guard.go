@@ -76,10 +76,10 @@ func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstr
 	return g, nil
 }
 
-// check returns nil if a route of the given kind may have the match m, and the reason for the
-// refusal otherwise. m must have been decoded from the route's encoded bytes. For an Upstream
-// route, req describes the route at one router and is checked too; for other kinds it is nil. A nil
-// guard refuses every route.
+// check returns nil if a route of the given kind may be announced with the match m, and the reason
+// for the refusal otherwise. The match must have been decoded from the route's encoded bytes. For
+// an Upstream route, req describes the route at one router and is checked too; for other kinds it
+// is nil. A nil guard refuses every route.
 func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) *refusal {
 	if g == nil || !g.hasOfficial {
 		return newRefusal(wanted.RefusedNotOfficial, "no official prefixes are configured, so no route may be announced")

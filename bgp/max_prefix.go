@@ -25,11 +25,12 @@ type prefixLimit struct {
 	// session starts.
 	sessionEndedAt time.Time
 
-	// A probe raises allowed to test whether the router accepts more routes. A failed probe ends
-	// the session, so probes are made only if the router accepts the next session promptly, and
-	// only while routes are excluded by the budget. They follow each other quickly while the exact
-	// limit is unknown, somewhere between allowed and rejectedCount. After that they are rare, and
-	// test whether the limit was raised.
+	// A probe raises the field allowed to test whether the router accepts more routes. A failed
+	// probe ends the session, so probes are made only if the router accepts the next session
+	// promptly, and only while routes are excluded by the budget. Probes follow each other quickly
+	// while the exact limit is unknown. After that they are rare, and test whether the limit was
+	// raised.
+	//
 	// probeAt is when the next probe starts, or when the running probe counts as passed. It is zero
 	// if no probe is scheduled.
 	probeAt    time.Time
@@ -53,12 +54,13 @@ const (
 // returns false if l is nil.
 func (l *prefixLimit) isReached(routes int) bool { return l != nil && routes >= l.allowed }
 
-// isInexact reports whether the router's real limit may be higher than allowed, because some route
-// counts between allowed and rejectedCount are untested.
+// hasUntestedCounts reports whether the router's real limit may be higher than l.allowed, because
+// some route counts between l.allowed and l.rejectedCount have not been tried.
 func (l *prefixLimit) isInexact() bool { return l.allowed+1 < l.rejectedCount }
 
-// isProbeDue reports whether the running probe has lasted long enough to end, or whether a
-// scheduled probe should start because s has excluded routes.
+// isProbeDue reports whether a max-prefix probe should end or start now. A running probe ends at
+// probeAt. A scheduled probe starts at probeAt, but only if the family budget s has excluded
+// routes.
 func (l *prefixLimit) isProbeDue(now time.Time, s *familyBudget) bool {
 	timeReached := !l.probeAt.IsZero() && !now.Before(l.probeAt)
 	return timeReached && (l.probing || s.excluded.size > 0)
@@ -110,7 +112,8 @@ func (ls *prefixLimits) learnLimit(rib *ribOut, notification *session.Notificati
 			}
 		}
 	}
-	// The limit was lowered if the router had accepted at least these route counts before.
+	// If the router had accepted at least this many routes before, its limit must have been
+	// lowered.
 	lowered := len(sentCounts) > 0
 	for f, count := range sentCounts {
 		accepted[f] = max(accepted[f], ls.acceptedCounts[f])
@@ -118,7 +121,8 @@ func (ls *prefixLimits) learnLimit(rib *ribOut, notification *session.Notificati
 	}
 	if lowered {
 		clear(accepted)
-		if newest < maxEnforcementDelay { // Alternatively, the router enforces its limit this late.
+		if newest < maxEnforcementDelay {
+			// Or the limit is unchanged, and the router just takes this long to enforce it.
 			ls.enforcementDelay = max(ls.enforcementDelay, min(2*newest, maxEnforcementDelay))
 		}
 	}
@@ -177,9 +181,10 @@ func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time
 	return l.explanation(f, &ls.assigned.router)
 }
 
-// scheduleProbes reschedules the probes for a session that came up at upSince. It prolongs running
-// probes, and schedules new ones if the router accepted the session quickly after enforcing its
-// limit. The caller must hold mu.
+// scheduleProbes reschedules the max-prefix probes for a session that came up at upSince. It
+// restarts the observation period of running probes. It schedules a new probe if the router
+// accepted this session soon after it ended the last one because of its limit. The caller must hold
+// mu.
 func (ls *prefixLimits) scheduleProbes(upSince, now time.Time) {
 	for _, l := range ls.byFamily {
 		if l.probing {

@@ -108,8 +108,8 @@ func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 }
 
 // metricsSnapshot returns the session's state with its route counts, and the router's counters. To
-// keep scrapes cheap, it does not iterate over the whole table, toAnnounce or the routes that are
-// over the budget.
+// keep scrapes cheap, it derives most counts from the sizes of the table and the queues instead of
+// visiting every route.
 func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()

@@ -25,10 +25,10 @@ func (c queuedUpdate) isSuperseded() bool {
 	return c.state != withdrawQueued && c.announcement.state.Load() != c.state
 }
 
-// hasWithdrawalQueued reports whether a withdrawal of c's route is queued. It takes the place of
-// isSuperseded for the initial table of a session. There, a route that has been replaced must still
-// be sent: its replacement follows End-of-RIB, at which the router would drop the route that it
-// retained from the previous session.
+// hasWithdrawalQueued reports whether a withdrawal of c's route is queued. The initial table of a
+// session skips only such updates, and not all superseded ones. A replaced route must still be
+// sent, because its replacement comes after End-of-RIB, when the router would already have dropped
+// the copy that it retained from the previous session.
 func (c queuedUpdate) hasWithdrawalQueued() bool {
 	return c.announcement.state.Load() == withdrawQueued
 }
@@ -51,10 +51,10 @@ type outbox struct {
 
 	mu      sync.Mutex // guards the fields below
 	waiting []queuedUpdate
-	// endOfRIBQueued is true if End-of-RIB must be sent after the updates in waiting.
+	// endOfRIBQueued is true if End-of-RIB must be sent after the waiting updates.
 	endOfRIBQueued bool
-	// endTurn ends the turn in which the waiting updates were queued. It is nil if the outbox holds
-	// no turn.
+	// endTurn ends the turn for bulk work (see turnQueue) in which the waiting updates were queued.
+	// It is nil if the outbox holds no turn.
 	endTurn func()
 }
 
@@ -62,7 +62,8 @@ const (
 	// updatesPerWrite is the maximum number of updates that are encoded and written together.
 	updatesPerWrite = 512
 	// slowWrite is the duration after which a write counts as blocked by the router. The outbox
-	// then ends its turn, so that other routers do not have to wait too.
+	// then gives up its turn for bulk work (see turnQueue), so that other routers do not have to
+	// wait too.
 	slowWrite = 20 * time.Millisecond
 )
 
@@ -85,8 +86,9 @@ func (o *outbox) addEndOfRIB() {
 	o.add(nil)
 }
 
-// holdTurnUntilWritten arranges for endTurn to be called once all updates queued so far are
-// written, or as soon as a write blocks for slowWrite.
+// holdTurnUntilWritten keeps the worker's turn for bulk work (see turnQueue) until all updates
+// queued so far are written, and then calls endTurn. It calls endTurn earlier if a write blocks for
+// slowWrite.
 func (o *outbox) holdTurnUntilWritten(endTurn func()) {
 	o.releaseTurn()
 	o.mu.Lock()
@@ -98,7 +100,7 @@ func (o *outbox) holdTurnUntilWritten(endTurn func()) {
 	o.add(nil)
 }
 
-// releaseTurn ends the turn that the outbox holds, if any.
+// releaseTurn ends the turn for bulk work (see turnQueue) that the outbox holds, if any.
 func (o *outbox) releaseTurn() {
 	o.mu.Lock()
 	end := o.endTurn
@@ -117,8 +119,9 @@ func (o *outbox) length() int {
 	return len(o.waiting)
 }
 
-// run writes the initial table in first, then End-of-RIB unless that is deferred, and then the
-// updates that are added later. It returns when stop is closed or a write fails.
+// run is the outbox's write loop. It writes the initial table, given as the argument first, then
+// End-of-RIB unless that is deferred, and then the updates that are added later. It returns when
+// stop is closed or a write fails.
 func (o *outbox) run(stop <-chan struct{}, first []queuedUpdate) {
 	defer o.releaseTurn()
 	err := o.write(first, queuedUpdate.hasWithdrawalQueued)

@@ -11,8 +11,9 @@ type pacer struct {
 	rate   float64 // announcements per second; 0 if unpaced
 	tokens float64
 	last   time.Time
-	// nextBatchAt is set when a batch uses up all tokens. The next batch that would also use them
-	// up is delayed until this time.
+	// nextBatchAt is the earliest time for the next batch that would empty the bucket. It is set
+	// whenever a batch empties the bucket, so that a long queue is sent in batches and not route by
+	// route.
 	nextBatchAt time.Time
 }
 
@@ -88,9 +89,9 @@ func (p *pacer) delayUntilAvailable(n int, now time.Time) time.Duration {
 // if turns are scarce. For each rule that a new plan adds in the meantime, one rule is sent without
 // a turn. The backlog is just a count: the rules sent are the most urgent ones in toAnnounce.
 
-// restartPacedTable empties the table of a paced router whose session is starting, and queues its
-// routes again. The initial table is sent in one burst, so it must be reloaded with only the routes
-// that the rate allows at once: one second's worth of the most urgent ones.
+// restartPacedTable empties the table of a rate-limited router whose session is starting, and
+// queues its routes again. The initial table is sent in one burst, so it may hold only what the
+// rate allows at once: one second's worth of the most urgent routes.
 func (rib *ribOut) restartPacedTable(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
@@ -106,8 +107,9 @@ func (rib *ribOut) restartPacedTable(now time.Time) {
 	rib.selectRoutes(now)
 }
 
-// moveQueueToBacklog declares all of toAnnounce to be backlog if the router is paced and more than
-// batchSize routes are waiting. Otherwise it clears the backlog.
+// moveQueueToBacklog marks all routes in toAnnounce as backlog, which is sent only during turns for
+// bulk work (see turnQueue). It does so if the router is rate-limited and more than batchSize
+// routes are waiting. Otherwise it sets the backlog to zero.
 func (rib *ribOut) moveQueueToBacklog() {
 	rib.backlog = 0
 	if rib.pace.rate > 0 && rib.toAnnounce.size > batchSize {
@@ -124,15 +126,15 @@ func (rib *ribOut) tokensNeeded() int {
 	return rib.backlogBatchSize()
 }
 
-// backlogBatchSize returns the number of backlog routes that justifies requesting a turn. The pacer
-// accrues at most one second's worth of tokens, so requesting the turn at half of that leaves time
-// to wait for it.
+// backlogBatchSize returns how many backlog routes must be sendable before the worker requests a
+// turn for them (see turnQueue). The pacer stores at most one second's worth of tokens. The result
+// is at most half of that, so that tokens keep accruing while the worker waits for the turn.
 func (rib *ribOut) backlogBatchSize() int {
 	return min(rib.backlog, batchSize, max(1, int(rib.pace.rate/2)))
 }
 
-// sendBacklog queues as much of the backlog as the pacer and the outbox allow, if it is this
-// router's turn.
+// sendBacklog queues as many backlog routes as the pacer and the outbox allow, provided that the
+// worker gets a turn for bulk work (see turnQueue).
 func (n *peerWorker) sendBacklog(now time.Time) {
 	if n.rib.backlog == 0 || !n.peer.established {
 		return

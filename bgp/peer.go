@@ -40,7 +40,7 @@ type peer struct {
 	lastCause     failureCause // the kind of failure that lastError describes
 	lastErrorAt   wanted.Instant
 	ceased        bool // the last session ended with a Cease
-	// sendRecordsStale is true while the send times and states of the announcements, and the
+	// sendRecordsStale is true while the announcements' send times and states, and the counters in
 	// sendProgress, still describe an earlier session. See ribOut.clearSendRecords.
 	sendRecordsStale bool
 
@@ -51,13 +51,14 @@ type peer struct {
 	// failedAttempts counts the consecutive connection attempts that did not establish a session.
 	failedAttempts int
 	awaited        awaitedMessage
-	// awaitingTurn holds the Established event while the new session waits for its turn to receive
-	// the initial table. It is nil otherwise.
+	// awaitingTurn holds the Established event while the new session waits for a turn (see
+	// turnQueue) in which to send the initial table. It is nil otherwise.
 	awaitingTurn *session.Established
 	// pendingEnd describes the end of the last session until learnFromSessionEnd has processed it.
 	pendingEnd *sessionEnd
 	outbox     *outbox // nil unless the session is established
-	// stopOutbox is closed to stop the outbox goroutine, which writer tracks.
+	// stopOutbox is closed to stop the outbox goroutine. The WaitGroup writer waits for that
+	// goroutine.
 	stopOutbox chan struct{}
 	writer     sync.WaitGroup
 	// mayHoldStaleRoutes is true if the router may retain routes of an earlier session until
@@ -82,7 +83,8 @@ type sessionEnd struct {
 	suspicious bool
 }
 
-// sentAt returns the time at which a was written in the current session, or 0 if it was not.
+// sentAt returns the time at which the announcement was written in the current session, or 0 if it
+// has not been written.
 func (s *peer) sentAt(a *announcement) wanted.Instant {
 	if s.sendRecordsStale {
 		return 0
@@ -173,8 +175,8 @@ func (s *peer) setLastError(why failure) {
 	s.lastErrorAt = s.elapsed()
 }
 
-// carries reports whether the session is established and has negotiated the kind and address family
-// of j.
+// canCarryRoute reports whether the session is established and has negotiated the kind and address
+// family of route j.
 func (s *peer) carries(j *checkedRoute) bool {
 	return s.established && s.assigned.router.Carries == j.route.Kind && slices.Contains(s.families, j.family())
 }

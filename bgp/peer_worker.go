@@ -47,8 +47,8 @@ type routerEnv struct {
 	elapsed func() wanted.Instant
 	log     *slog.Logger
 	woken   chan struct{}
-	// timerLate is true if the current step started more than maxTimerDelay late, so that this
-	// process, and not the router, may have stalled the session.
+	// timerLate is true if the worker's current step started more than maxTimerDelay late. A
+	// stalled session may then be the fault of this process, and not of the router.
 	timerLate bool
 
 	// mu is held by the worker's goroutine while it changes state that Report reads, both in this
@@ -129,8 +129,8 @@ func (n *peerWorker) step(ctx context.Context, now time.Time) time.Duration {
 	defer n.endTurn()
 	n.handleEvents(now)
 	if !n.learnFromSessionEnd(now) {
-		// Applying the assignment adds and removes no table entries, and saves Report from counting
-		// the changes that the worker has missed.
+		// Apply the assignment even while waiting for a turn. This changes no table entries, and
+		// Report then need not count the plan changes that the worker has missed.
 		n.applyAssignment(now)
 		return time.Second
 	}
@@ -201,7 +201,8 @@ func (n *peerWorker) applyAssignment(now time.Time) {
 	n.rib.pace.setRate(a.router.RulesPerSecond, now)
 	if !n.rib.selectIncrementally(last, now) {
 		n.rib.selectRoutes(now)
-		// New rules may have replaced part of the backlog, and must not wait for a turn.
+		// Some of the waiting routes may be new rules, which must not wait for a turn. Take one
+		// batch out of the backlog for them.
 		n.rib.backlog = max(0, n.rib.backlog-batchSize)
 	}
 }
@@ -272,9 +273,9 @@ func (n *peerWorker) handleEnded(ev session.Ended, now time.Time) {
 // last session ended. If that may change the selection of routes, it has to process all routes and
 // needs a turn (see turnQueue).
 //
-// It returns false while it waits for the turn. Until then the table stays as the session left it
-// and the router is not dialled, so the time that the router takes to accept the next session is
-// measured from the turn.
+// It returns false while it waits for the turn. Until then, the table stays as the session left it
+// and the router is not dialled. The router's reconnect time (see quickReconnect) is therefore
+// measured from the turn, and not from the end of the session.
 func (n *peerWorker) learnFromSessionEnd(now time.Time) bool {
 	end := n.peer.pendingEnd
 	if end == nil {
@@ -306,9 +307,9 @@ func (n *peerWorker) learnFromSessionEnd(now time.Time) bool {
 	return true
 }
 
-// handleEstablished records that the session is up and waits for its initial table. It closes a
-// session with hold time 0, on which the router would keep our routes forever after a connection
-// failure.
+// handleEstablished records that the session is up and that its initial table has yet to be sent.
+// It closes a session with hold time 0, on which the router would keep our routes forever after a
+// connection failure.
 func (n *peerWorker) handleEstablished(ev session.Established, now time.Time) {
 	s := n.peer
 	s.awaited = awaitedMessage{}
@@ -322,8 +323,8 @@ func (n *peerWorker) handleEstablished(ev session.Established, now time.Time) {
 }
 
 // sendInitialTable starts the outbox of a newly established session with all routes that may be
-// sent at once. If it is not this router's turn, it returns without blocking, because the plan may
-// change in the meantime.
+// sent at once. If the worker gets no turn for bulk work (see turnQueue), it returns without
+// blocking, because the plan may change in the meantime.
 func (n *peerWorker) sendInitialTable(now time.Time) {
 	if n.peer.awaitingTurn == nil || !n.tryAcquireTurn() {
 		return
@@ -365,16 +366,16 @@ func (n *peerWorker) markUp(ev session.Established, now time.Time) (first []queu
 	return first
 }
 
-// closeSession ends the session with a Cease, records why as the last error, and schedules a new
-// connection attempt.
+// closeSession ends the session with a Cease, records the failure as the router's last error, and
+// schedules a new connection attempt.
 func (n *peerWorker) closeSession(why failure, now time.Time) {
 	n.peer.disconnect()
 	n.markDown(why, true, now)
 	n.rib.resetTable(now)
 }
 
-// markDown records that the session has ended, and whether it ended with a Cease. The caller must
-// ensure that resetTable is called afterwards.
+// markSessionDown records that the session has ended, and whether it ended with a Cease. The caller
+// must ensure that reselectAfterSessionEnd is called afterwards.
 func (n *peerWorker) markDown(why failure, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -46,10 +46,10 @@ type planDelta struct{ removed, added []*checkedRoute }
 // maxDeltas is the number of plans that a worker may miss and still update its table incrementally.
 const maxDeltas = 512
 
-// recordDelta sets p.deltas to the deltas of the previous plan, last, followed by s. It must be
-// called at most once with the same last, because the two plans share the backing array. Old deltas
-// are dropped once their total size clearly exceeds the number of routes, since a full comparison
-// is then cheaper.
+// recordDelta sets p.deltas to the deltas of the previous plan followed by the new delta s. It must
+// be called at most once for each previous plan, because the two plans share the backing array. Old
+// deltas are dropped once their total size clearly exceeds the number of routes, since a full
+// comparison is then cheaper.
 func (p *routePlan) recordDelta(last *routePlan, s planDelta) {
 	p.deltas = append(last.deltas[max(0, len(last.deltas)+1-maxDeltas):], s)
 	size := 0
@@ -61,8 +61,8 @@ func (p *routePlan) recordDelta(last *routePlan, s planDelta) {
 	}
 }
 
-// deltaSince returns how the routes of p differ from those of the earlier plan last. It returns
-// false if p does not hold all deltas since last.
+// deltaSince returns how the routes of p differ from those of an earlier plan. It returns false if
+// p does not hold all deltas since that plan.
 func (p *routePlan) deltaSince(last *routePlan) (d planDelta, known bool) {
 	if last.number > p.number || p.number-last.number > uint64(len(p.deltas)) {
 		return d, false
@@ -121,9 +121,9 @@ func (p *routePlan) mustWithdrawNow(key flowspec.Key, group string) bool {
 	return p.withdrawAll || slices.ContainsFunc(p.unusable[key], func(j *checkedRoute) bool { return slices.Contains(j.route.Groups, group) })
 }
 
-// blockedState returns the state that explains why j is not sent to a router: refused, drained or
-// expired. It returns "" if none of these applies. refused is the refusal of j at that router, or
-// nil. p is nil before the first plan.
+// unsendableRouteState returns the state that explains why route j is not sent to a router:
+// refused, drained or expired. It returns "" if none of these applies. The argument refused is the
+// refusal of j at that router, or nil. The receiver is nil before the first plan.
 func (p *routePlan) blockedState(j *checkedRoute, refused *refusal) wanted.RouteState {
 	switch {
 	case refused != nil:
@@ -167,8 +167,8 @@ type planner struct {
 	// yet.
 	lastReminderAt wanted.Instant
 
-	// removed and added are the changes to byUrgency since lastPlan was built. They are not valid
-	// if deltaUnknown is set.
+	// The fields removed and added hold the changes to byUrgency since lastPlan was built. They are
+	// not valid if deltaUnknown is set.
 	removed, added []*checkedRoute
 	deltaUnknown   bool
 	lastPlan       *routePlan
@@ -211,9 +211,10 @@ func (b *planner) loadSet(set *wanted.Set, d *setDiff) {
 	b.commitSet(set)
 }
 
-// incrementalDiff returns how set differs from the planner's current Set, or nil if the difference
-// is large or either Set is not sorted by key. It recomputes d if the planner has skipped the Set
-// that d is based on. It also records in b.ordered whether set is sorted.
+// incrementalDiff returns how the new Set differs from the planner's current one, or nil if the
+// difference is large or either Set is not sorted by key. It returns the precomputed diff d if that
+// is based on the current Set, and computes a new diff otherwise. It also records in b.ordered
+// whether the new Set is sorted.
 func (b *planner) incrementalDiff(set *wanted.Set, d *setDiff) *setDiff {
 	inOrder := b.ordered
 	b.ordered = d != nil && d.to == set && d.ordered
@@ -230,8 +231,8 @@ func (b *planner) incrementalDiff(set *wanted.Set, d *setDiff) *setDiff {
 	return &setDiff{from: b.set, to: set, hunks: hunks, ordered: true}
 }
 
-// canReuseGuard reports whether the planner has a guard that was built from the same prefixes, RTBH
-// lengths and upstreams as set has.
+// canReuseGuard reports whether the planner's guard is also valid for the given Set, because the
+// prefixes, RTBH lengths and upstreams are unchanged.
 func (b *planner) canReuseGuard(set *wanted.Set) bool {
 	if b.set == nil || b.guard == nil {
 		return false
@@ -305,9 +306,9 @@ func (b *planner) prepareRoute(r *wanted.Route, before []*checkedRoute) *checked
 	return j
 }
 
-// checkOrReuseRoute returns the checked route for r. It reuses an earlier result if one of the
-// leading routes of before, which is sorted by key, is equivalent to r. Otherwise it checks r, and
-// logs and counts any refusals.
+// checkOrReuseRoute returns the checked route for r. The argument before holds earlier results,
+// sorted by key. If those at its start that have the key of r include an equivalent route, that
+// result is reused. Otherwise checkOrReuseRoute checks r, and logs and counts any refusals.
 func (b *planner) checkOrReuseRoute(r *wanted.Route, before []*checkedRoute) *checkedRoute {
 	for _, o := range before {
 		if o.route.Key != r.Key {
@@ -381,7 +382,7 @@ func (b *planner) buildPlan(now wanted.Instant) *routePlan {
 	case last == nil || last.withdrawAll || b.deltaUnknown:
 	case last.noneExpired && p.noneExpired:
 		p.recordDelta(last, planDelta{b.removed, b.added})
-	default: // Routes have also expired, which removed and added do not reflect.
+	default: // Routes may have expired too, which b.removed and b.added do not reflect.
 		p.recordDelta(last, planDelta{routesNotIn(p.routes, last.routes), routesNotIn(last.routes, p.routes)})
 	}
 	b.removed = nil

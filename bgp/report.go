@@ -157,8 +157,8 @@ func (rib *ribOut) forEachRouteProgress(f func(flowspec.Key, routeProgress)) {
 
 // transitionalRoutes returns the progress of the routes whose table entry does not show their
 // state: those that wait for a replacement, and those that are still announced although they are no
-// longer desired. A zero value marks an obsolete route that is in the table but is not carried by a
-// session. The caller must hold mu.
+// longer desired. An obsolete table entry that no session carries is mapped to the zero value. The
+// caller must hold mu.
 func (rib *ribOut) transitionalRoutes() map[flowspec.Key]routeProgress {
 	out := make(map[flowspec.Key]routeProgress, len(rib.outdated)+len(rib.obsolete)+len(rib.withdrawing))
 	record := func(k flowspec.Key, state wanted.RouteState, a *announcement) {
@@ -208,8 +208,9 @@ func (rib *ribOut) queuedRouteState() wanted.RouteState {
 	}
 }
 
-// isWithdrawalPending reports whether the router may still have the route with key k, whose
-// withdrawal a is in rib.withdrawing. It returns false if the key is in the table again.
+// isWithdrawalPending reports whether the router may still have the withdrawn route with key k,
+// because the withdrawal is queued or not yet acknowledged. The argument a is the route's entry in
+// rib.withdrawing. The result is false if the key is in the table again.
 func (rib *ribOut) isWithdrawalPending(k flowspec.Key, a *announcement) bool {
 	d := a.state.Load()
 	inProgress := d == withdrawQueued || d == withdrawSent && rib.peer.acks.known
@@ -254,8 +255,8 @@ type sessionReporter struct {
 	limitTexts map[flowspec.Family]string
 }
 
-// withSessionReporter calls f with a sessionReporter for the router of out, while holding the mu of
-// that router's worker. If the router has no worker yet, an idle one is used.
+// withSessionReporter calls f with a sessionReporter that fills in the status out, while holding
+// the mutex of that router's worker. If the router has no worker yet, an idle one is used.
 func (v *reportView) withSessionReporter(out *wanted.SessionStatus, workers map[string]*runningWorker, f func(*sessionReporter)) {
 	n := newIdleWorker(&routerEnv{})
 	if m := workers[out.Router.Name]; m != nil {
@@ -270,9 +271,10 @@ func (v *reportView) withSessionReporter(out *wanted.SessionStatus, workers map[
 	f(r)
 }
 
-// pageEnd returns the last key of the page that p selects, considering the routes of the Set and
-// the keys in unwanted. If more than p.Most keys match, until and cut are both the last key that
-// fits. Otherwise it returns p.Until and an empty cut. It may delete keys from unwanted.
+// pageEnd returns the last key of the report page that p selects. It considers the routes of the
+// Set, and the routes still being withdrawn, whose keys are in the argument unwanted. If more than
+// p.Most keys match, both results are the last key that fits. Otherwise the results are p.Until and
+// "". It may delete keys from unwanted.
 func (v *reportView) pageEnd(p wanted.Part, unwanted map[flowspec.Key]bool) (until, cut flowspec.Key) {
 	var keys []flowspec.Key
 	for _, j := range v.routesInPart(p) {
@@ -336,8 +338,9 @@ func (v *reportView) routesFor(k flowspec.Key) []*checkedRoute {
 	return v.checkedRoutes[from:to]
 }
 
-// useLatestPlan switches the reporter to the worker's latest plan. The worker may already be past
-// the plan with which the report began, and every route would then have to be counted individually.
+// switchToWorkersLatestPlan makes the reporter use the plan that was last assigned to the worker.
+// The worker may already have applied a newer plan than the one with which the report began.
+// Reporting the older plan would then require counting every route individually.
 func (r *sessionReporter) useLatestPlan() {
 	if a := r.worker.latestAssignment.Load(); a != nil && r.plan != nil && !r.plan.drained {
 		r.reportView = &reportView{checkedRoutes: a.plan.checkedRoutes, plan: a.plan, wallTime: r.wallTime}
@@ -394,8 +397,8 @@ func (r *sessionReporter) progressOf(k flowspec.Key, e *ribEntry) routeProgress 
 	}
 }
 
-// routeStatus returns the status of j, a route of the Set that is meant for this router and has the
-// progress w.
+// routeStatus returns the status of route j at this router, given its send progress w. The route
+// must be in the Set and meant for this router.
 func (r *sessionReporter) routeStatus(j *checkedRoute, w routeProgress) wanted.RouteStatus {
 	refused := cmp.Or(refusalForRouter(&r.out.Router, j), r.worker.rib.withheld.reasons[j.route.Key])
 	rs := wanted.RouteStatus{Key: j.route.Key, State: j.reportedState(w, r.out, r.plan.blockedState(j, refused)), Since: r.wallTime(w.sentAt)}
@@ -439,9 +442,9 @@ func (r *sessionReporter) appendRouteStatuses(p wanted.Part) {
 	}
 }
 
-// reportedState returns the state to report for j on session s. w is the route's progress, which is
-// zero if the worker does not track the route. held is the result of routePlan.blockedState, and is
-// empty if the route may be sent.
+// reportedState returns the state to report for route j on session s. The argument w is the route's
+// progress, which is zero if the worker does not track the route. The argument held is the result
+// of routePlan.unsendableRouteState, and is empty if the route may be sent.
 func (j *checkedRoute) reportedState(w routeProgress, s *wanted.SessionStatus, held wanted.RouteState) wanted.RouteState {
 	switch {
 	case held != "" && w.isAnnounced():

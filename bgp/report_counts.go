@@ -20,7 +20,8 @@ type routeClass struct {
 // classCounts holds the number of routes in each class. It is immutable once built.
 type classCounts map[routeClass]int
 
-// withAdded returns a copy of c in which delta is added to the classes of each route in js.
+// withRoutesCounted returns a copy of c in which, for each route in js, delta is added to the
+// counts of that route's classes. A delta of -1 removes the routes.
 func (c classCounts) withAdded(js []*checkedRoute, delta int) classCounts {
 	out := maps.Clone(c)
 	if out == nil {
@@ -151,7 +152,7 @@ func (r *sessionReporter) countIncrementally() bool {
 		}
 		sent := unchanged
 		for _, e := range n.rib.unacked {
-			// This list holds the whole table just after a session has started.
+			// Just after a session has started, rib.unacked holds the whole table.
 			if !counted[e] && e.isUnacked(n.peer) {
 				sent--
 			}
@@ -165,8 +166,9 @@ func (r *sessionReporter) countIncrementally() bool {
 	return true
 }
 
-// countExcluded adds the routes that are withheld or over the budget to numbers, and returns how
-// many it added. It skips the keys in individual, which the caller has already counted.
+// countExcludedRoutes adds the routes that are withheld or over the budget to the counts in the
+// argument numbers, and returns how many it added. It skips the keys in the set individual, which
+// the caller has already counted.
 func (r *sessionReporter) countExcluded(numbers *wanted.SessionStatus, individual map[flowspec.Key]bool) int {
 	n := r.worker
 	withheld, over := n.rib.withheld.plannedCount, n.rib.budget.excludedCount()
@@ -247,7 +249,8 @@ func copyRouteCounts(to, from *wanted.SessionStatus) {
 	to.Heard = from.Heard
 }
 
-// countRoute adds one route to the route counts in out, including the Heard count.
+// countRoute adds one route to the counts in out: to the count for its state and, if the route is
+// announced to the router, to out.Heard.
 func countRoute(out *wanted.SessionStatus, rs *wanted.RouteStatus) {
 	countRouteState(out, rs.State)
 	if rs.Heard() {

@@ -25,8 +25,8 @@ type ribOut struct {
 	withdrawing map[flowspec.Key]*announcement
 	// toAnnounce holds the routes that still have to be announced, most urgent first.
 	toAnnounce urgencyQueue
-	// backlog is the number of routes in toAnnounce that may be sent only during a turn; see
-	// sendBacklog.
+	// backlog is the number of routes in toAnnounce that may be sent only during a turn for bulk
+	// work; see turnQueue and sendBacklog.
 	backlog int
 	// inflight holds the entries whose announcements are in the outbox, in the order of the outbox.
 	inflight []*ribEntry
@@ -65,9 +65,9 @@ type ribOut struct {
 type ribEntry struct {
 	announcement announcement
 	checked      *checkedRoute
-	// wantedInSweep is the value of ribOut.sweep when the entry was last selected. The entry is
-	// wanted only while the two are equal. The field is reset to 0 if the entry is dropped or
-	// replaced between two sweeps.
+	// wantedInSweep is the value of ribOut.sweep, the count of full route selections, when the
+	// entry was last selected. The entry is obsolete unless the two are equal. The field is reset
+	// to 0 if the entry is dropped or replaced between two full selections.
 	wantedInSweep uint64
 	// inPendingDsts is true if the entry's destination is counted in ribOut.pendingDsts.
 	inPendingDsts bool
@@ -107,12 +107,12 @@ const (
 // announcement tracks the sending of one route to one router. One exists per route and router, so
 // data that routers can share belongs in checkedRoute instead.
 type announcement struct {
-	// checked is the route as it was when the announcement was created. Later versions that keep
-	// this announcement have the same encoding.
+	// The field checked holds the route as it was when the announcement was created. If the route
+	// is updated without a new announcement, its encoding stays the same.
 	checked *checkedRoute
 	via     *netip.Addr // next hop; nil for a FlowSpec rule
 	// sentAt is the wanted.Instant at which the announcement was written, in the latest session
-	// that received the table. The write may have failed. It is 0 if there was no write.
+	// that was sent the initial table. The write may have failed. It is 0 if there was no write.
 	sentAt atomic.Int64
 	// withdrawnAt is the wanted.Instant at which the withdrawal was written.
 	withdrawnAt atomic.Int64
@@ -134,16 +134,16 @@ type sendProgress struct {
 	sent   atomic.Uint64 // total number of updates written
 }
 
-// markQueued sets the state of a to d, which must be announceQueued or withdrawQueued, and counts a
-// as queued.
+// markQueued sets the announcement's state to d, which must be announceQueued or withdrawQueued,
+// and counts the announcement as queued.
 func (l *sendProgress) markQueued(a *announcement, d sendState) {
 	if old := a.state.Swap(d); old != announceQueued && old != withdrawQueued {
 		l.queued.Add(1)
 	}
 }
 
-// markUnqueued sets the state of a to d, which must not be a queued state, and stops counting a as
-// queued.
+// markUnqueued sets the announcement's state to d, which must not be a queued state, and stops
+// counting the announcement as queued.
 func (l *sendProgress) markUnqueued(a *announcement, d sendState) {
 	if old := a.state.Swap(d); old == announceQueued || old == withdrawQueued {
 		l.queued.Add(-1)
@@ -193,8 +193,8 @@ func (rib *ribOut) loadTable(now time.Time) {
 }
 
 // clearSendRecords resets the send time and state of every table entry. It runs at the start of the
-// next session, which has a turn for iterating over the table, instead of at the end of the last
-// one: many sessions may end at once, and that work must not delay the other routers. The caller
+// next session, when the worker holds a turn for bulk work (see turnQueue). It does not run when a
+// session ends, because many sessions may end at once and would delay the other routers. The caller
 // must hold mu.
 func (rib *ribOut) clearSendRecords() {
 	for _, e := range rib.table {
@@ -220,8 +220,8 @@ func (rib *ribOut) entriesByUrgency() []*ribEntry {
 	return slices.DeleteFunc(out, func(e *ribEntry) bool { return !rib.peer.carries(e.checked) })
 }
 
-// resetTable updates the selection of routes after a session has ended. The entries keep their send
-// records until clearSendRecords is called.
+// reselectAfterSessionEnd updates the selection of routes after a session has ended. The table
+// entries keep their send times and states until clearSendRecords is called.
 func (rib *ribOut) resetTable(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()

@@ -15,8 +15,8 @@ const confirmationGracePeriod = wanted.Instant(2 * time.Second)
 // withdrawn and replaced routes.
 type revisionConfirmation struct {
 	revision uint64
-	// waitingSince is the time since which a newer revision has been outstanding without progress.
-	// It is 0 if none is outstanding.
+	// waitingSince is the time since which the router has been behind the plan without confirming a
+	// newer revision. It is 0 if the router is not behind.
 	waitingSince wanted.Instant
 
 	// writtenRevision is a newer revision that is confirmed once the router acknowledges all data

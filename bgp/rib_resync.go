@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// resyncSlack is how long End-of-RIB is deferred beyond the time that the paced table should take.
-// A limit is needed because the queue never empties if new rules arrive faster than the pacing
-// rate.
+// resyncSlack is how long End-of-RIB may be deferred beyond the time needed to send the table at
+// the router's rate limit. A bound is needed because the queue never empties if new rules arrive
+// faster than that rate.
 const resyncSlack = 5 * time.Minute
 
 // resyncState describes the period between the start of a session and End-of-RIB. At End-of-RIB, a
@@ -19,8 +19,8 @@ type resyncState struct {
 	// retainedPlan is the plan whose routes the router may still hold although they are not in the
 	// table. It is nil if there is none.
 	retainedPlan *routePlan
-	// until is the latest time to which End-of-RIB is deferred for the paced table. It is 0 if
-	// End-of-RIB does not wait for the table.
+	// until is the deadline for deferring End-of-RIB while the table is sent at the router's rate
+	// limit. It is 0 if End-of-RIB does not wait for the table.
 	until wanted.Instant
 }
 

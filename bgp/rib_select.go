@@ -41,8 +41,9 @@ func (rib *ribOut) selectRoutes(now time.Time) {
 	rib.collectInflight()
 }
 
-// markWanted records that the router should have j, and reports whether j must be announced because
-// the table has no identical route. e is the table entry with the same key, or nil.
+// markRouteSelected records that the router should have route j, and reports whether j must be
+// announced because the table has no identical route. The argument e is the table entry with the
+// same key, or nil.
 func (rib *ribOut) markWanted(j *checkedRoute, e *ribEntry) bool {
 	if e != nil {
 		e.wantedInSweep, e.withdrawNow = rib.sweep, false
@@ -102,10 +103,10 @@ func (rib *ribOut) plannedRoute(k flowspec.Key) *checkedRoute {
 	return nil
 }
 
-// selectIncrementally has the same effect as selectRoutes, but processes only the routes that
-// changed since the assignment last. This matters because a busy speaker assigns ten plans per
-// second to each router. It returns false, and changes nothing, if the difference is unknown or
-// anything other than the routes has changed. The caller must hold mu.
+// selectIncrementally has the same effect as selectRoutes, but processes only the routes that have
+// changed since the previous assignment, last. This matters because a busy speaker assigns ten
+// plans per second to each router. It returns false, and changes nothing, if the difference is
+// unknown or anything other than the routes has changed. The caller must hold mu.
 func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 	a := rib.assigned
 	if last == nil || rib.needsSelection {
@@ -121,7 +122,7 @@ func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 	admitted := rib.budget.applyDelta(last.plan.routes, d, rib.isEligible)
 	rib.adjustWithheld(d)
 	var lost []*ribEntry
-	// The routes in dropped leave toAnnounce, and those in queued are added to it.
+	// These slices collect the routes to remove from toAnnounce and those to add to it.
 	var dropped, queued []*checkedRoute
 	for _, j := range admitted.removed {
 		if rib.toAnnounce.contains(j) {
@@ -149,8 +150,9 @@ func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 	return true
 }
 
-// requeue removes the routes in dropped from toAnnounce and inserts those in queued. A route that
-// is merely renewed keeps its position, so it remains part of the backlog.
+// updateAnnounceQueue removes the dropped routes from toAnnounce and inserts the queued ones. A
+// route that is merely renewed is in both lists; it keeps its position, and so remains part of the
+// backlog.
 func (rib *ribOut) requeue(dropped, queued []*checkedRoute) {
 	gone := len(dropped)
 	for _, j := range queued {
@@ -171,8 +173,9 @@ func (rib *ribOut) requeue(dropped, queued []*checkedRoute) {
 // and is not obsolete.
 func (rib *ribOut) isWanted(e *ribEntry) bool { return e.wantedInSweep == rib.sweep }
 
-// adjustObsolete updates the obsolete list after an incremental selection. It removes the entries
-// that are desired again, and adds the entries of lost that are no longer desired.
+// updateObsoleteEntries updates the obsolete list after an incremental selection. It removes the
+// entries that are desired again. The argument lost holds the entries whose routes were deselected;
+// they are added unless a new route with the same key was selected.
 func (rib *ribOut) adjustObsolete(lost []*ribEntry, now time.Time) {
 	rib.obsolete = slices.DeleteFunc(rib.obsolete, rib.isWanted)
 	for _, e := range rib.obsolete {
@@ -187,8 +190,8 @@ func (rib *ribOut) adjustObsolete(lost []*ribEntry, now time.Time) {
 	rib.sortObsolete()
 }
 
-// collectObsolete rebuilds the obsolete list from the table entries that selectRoutes did not
-// select. seen is the number of entries that it did select.
+// rebuildObsoleteList rebuilds the obsolete list from the table entries that selectRoutes did not
+// select. The argument seen is the number of entries that it did select.
 func (rib *ribOut) collectObsolete(seen int, now time.Time) {
 	rib.obsolete = nil
 	if len(rib.table) == seen {
@@ -262,8 +265,9 @@ func (rib *ribOut) removePendingDst(e *ribEntry) {
 	}
 }
 
-// selectAdditionalRoutes repeats the selection after a trial or a max-prefix probe has allowed more
-// routes, and wakes the worker so that its next step sends them. The caller must hold mu.
+// selectAdditionalRoutes repeats the route selection after a trial of suspect rules or a max-prefix
+// probe has allowed more routes. It wakes the worker so that its next step sends them. The caller
+// must hold mu.
 func (rib *ribOut) selectAdditionalRoutes(now time.Time) {
 	rib.selectRoutes(now)
 	rib.moveQueueToBacklog()
@@ -305,7 +309,8 @@ func (rib *ribOut) rebuildWithheld() {
 	}
 	suspects := rib.suspects.keys()
 	if slices.ContainsFunc(suspects, func(k flowspec.Key) bool { return why[k] != nil }) {
-		// The rule that another node has identified may explain the failed trials.
+		// The Set now withholds one of the suspects, probably because another node identified it.
+		// That rule may explain the failed trials, so reset their count.
 		rib.suspects.failures = 0
 	}
 	rib.suspects.forget(slices.DeleteFunc(suspects, func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.routesFor(k)) > 0 }))

@@ -27,9 +27,9 @@ const (
 	forcedWithdrawalDivisor = 10
 )
 
-// pruneCompletedUpdates polls the TCP acknowledgements. It then removes announcements that are no
-// longer queued from the head of inflight, acknowledged announcements from the head of unacked, and
-// completed withdrawals from withdrawing.
+// pruneCompletedUpdates polls the TCP acknowledgements and stops tracking finished updates. It
+// removes announcements that are no longer queued from the head of rib.inflight, acknowledged
+// announcements from the head of rib.unacked, and completed withdrawals from rib.withdrawing.
 func (rib *ribOut) pruneCompletedUpdates(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
@@ -139,8 +139,8 @@ func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 	return batch
 }
 
-// addToTable creates an entry for j that replaces old, which may be nil. The caller must pass the
-// returned announcement to the outbox.
+// addToTable creates a table entry for route j, replacing the entry old if that is not nil. The
+// caller must pass the returned announcement to the outbox.
 func (rib *ribOut) addToTable(old *ribEntry, j *checkedRoute) *announcement {
 	e := newRIBEntry(j, &rib.assigned.router)
 	e.wantedInSweep = rib.sweep
@@ -178,7 +178,7 @@ func (rib *ribOut) replaceExpiredRoutes() []*announcement {
 	return batch
 }
 
-// replaceEntry stores e in the table in place of old, which may be nil. If the session is
+// replaceEntry stores e in the table, replacing the entry old if that is not nil. If the session is
 // established, it marks the announcement of e as queued.
 func (rib *ribOut) replaceEntry(old, e *ribEntry) {
 	key := e.checked.route.Key
@@ -200,8 +200,8 @@ func (rib *ribOut) replaceEntry(old, e *ribEntry) {
 			rib.peer.lastProgress = time.Now()
 		}
 		rib.progress.markQueued(&e.announcement, announceQueued)
-		// The destination was added to pendingDsts for toAnnounce, and the entry now owns that
-		// count.
+		// The destination was added to pendingDsts when the route entered toAnnounce. From now on,
+		// the entry is responsible for removing it.
 		e.inPendingDsts = true
 		rib.inflight, rib.unacked = append(rib.inflight, e), append(rib.unacked, e)
 		rib.counters.announced++
@@ -247,9 +247,10 @@ func (rib *ribOut) recordWithdrawalWait(now time.Time) {
 	}
 }
 
-// canWithdraw reports whether the obsolete entry e may be withdrawn now. That is the case if no
-// overlapping announcement is pending, so that the withdrawal leaves no gap in protection, or if it
-// must not wait any longer in spite of a gap.
+// canWithdraw reports whether the obsolete entry e may be withdrawn now. It may if no announcement
+// with an overlapping destination is pending, so that the withdrawal leaves no gap in protection.
+// It also may, despite a gap, if there is no session, if e.withdrawNow is set, or if the entry's
+// deadline or NotAfter has passed.
 func (rib *ribOut) canWithdraw(e *ribEntry, now time.Time) bool {
 	if !rib.peer.established || e.withdrawNow {
 		return true
@@ -260,8 +261,8 @@ func (rib *ribOut) canWithdraw(e *ribEntry, now time.Time) bool {
 
 // forcedWithdrawalCount returns how many obsolete routes must be withdrawn before their
 // replacements are sent. That is necessary when the router is full and no other update is in
-// progress or possible; a gap of one message is then unavoidable. withdrawn is the number of
-// regular withdrawals in the current batch.
+// progress or possible; a brief gap in protection is then unavoidable. The argument withdrawn is
+// the number of regular withdrawals in the current batch.
 func (rib *ribOut) forcedWithdrawalCount(withdrawn int) int {
 	updatesInProgress := withdrawn > 0 || len(rib.inflight) > 0
 	nothingToExchange := rib.toAnnounce.size == 0 || len(rib.obsolete) == 0
@@ -306,8 +307,9 @@ func (rib *ribOut) removeEntry(e *ribEntry) *announcement {
 	return &e.announcement
 }
 
-// recordRemoval does the bookkeeping for an entry that leaves the table. It saves the proof that
-// the router accepted the route, and records that a router without a session may still hold it.
+// recordRemoval does the bookkeeping for an entry that leaves the table. If the router is known to
+// accept the route, that is remembered (see saveProof). If the route was ever sent, it notes that
+// the routes that the router retains from a lost session may differ from the table.
 func (rib *ribOut) recordRemoval(e *ribEntry) {
 	rib.suspects.saveProof(rib, e)
 	rib.confirm.diverged = rib.confirm.diverged || e.announcement.sentAt.Load() != 0

@@ -22,7 +22,7 @@ type refusal struct {
 // checkedRoute is a route with the result of the speaker's safety checks: either its encoding,
 // which may be sent, or a refusal. It is immutable once a plan refers to it.
 type checkedRoute struct {
-	// route is a copy, so that a remaining route does not keep an old Set in memory.
+	// route is a copy, so that a long-lived checkedRoute does not keep an old Set in memory.
 	route wanted.Route
 	// refusal is nil if the route passed the checks, in which case nlri, dst and actions are valid.
 	refusal *refusal
@@ -114,8 +114,8 @@ func (j *checkedRoute) encodeAndCheckFlowSpec(g *guard) *refusal {
 	return nil
 }
 
-// hasEffect reports whether action a affects a packet. A traffic-action without the sample bit only
-// controls the evaluation of further rules, so a rule with no other action accepts the packet.
+// hasEffect reports whether the action affects a packet. A traffic-action without the sample bit
+// only controls the evaluation of further rules, so a rule with no other action accepts the packet.
 func hasEffect(a flowspec.Action) bool { return a.Type != flowspec.TrafficAction || a.Sample }
 
 // encodeActions encodes the actions of rule into j.actions, and verifies that each one decodes to

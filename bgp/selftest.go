@@ -86,9 +86,9 @@ func (c guardCase) verify(check guardCheckFunc, req *upstreamRequest) (got wante
 	return got, err
 }
 
-// guardCases returns the self-test cases for FlowSpec and RTBH routes. g has official documentation
-// prefixes that contain protected links, wider allows shorter RTBH prefixes, and none has no
-// official prefixes.
+// guardCases returns the self-test cases for FlowSpec and RTBH routes. It takes three guards: g has
+// official prefixes that contain protected links, the guard wider allows shorter RTBH prefixes, and
+// the guard none has no official prefixes.
 func guardCases(g, wider, none *guard) []guardCase {
 	dst := func(s string) flowspec.Match { return matchForDestination(netip.MustParsePrefix(s)) }
 	offset := dst("2001:db8:1::/48")
@@ -162,8 +162,8 @@ type upstreamGuardCase struct {
 	req *upstreamRequest
 }
 
-// upstreamGuardCases returns the self-test cases for Upstream routes. g is a guard with
-// selfTestServices, and none has no official prefixes.
+// upstreamGuardCases returns the self-test cases for Upstream routes. The guard g knows the
+// upstreams of selfTestServices, and the guard none has no official prefixes.
 func upstreamGuardCases(g, none *guard) []upstreamGuardCase {
 	at := func(router string, names ...string) *upstreamRequest {
 		return &upstreamRequest{router: router, services: names, tags: serviceTags(selfTestServices(), names)}

@@ -33,12 +33,13 @@ import (
 // to count as proven, which exempts it from suspicion.
 const defaultProvenAfter = 5 * time.Second
 
-// trialPollInterval is how often a worker checks the progress of a trial while it has suspect
-// rules.
+// trialPollInterval is how often a worker checks whether the router has accepted the suspect rules
+// that it was resent (a trial).
 const trialPollInterval = 250 * time.Millisecond
 
-// maxTrialFailures is the number of consecutive failed trials after which a rule that was alone on
-// trial is quarantined, even though new rules were also sent during those trials.
+// maxTrialFailures is the number of consecutive times that a suspect rule may be resent as the only
+// suspect and be followed by a rejection. The rule is then quarantined, even if new rules were also
+// sent each time.
 const maxTrialFailures = 3
 
 // suspectReason describes how a router ended a session after it received suspect rules.
@@ -53,27 +54,29 @@ type suspectRules struct {
 	// trial holds the suspects that are currently announced to test whether the router accepts
 	// them. It is nil if no trial is running.
 	trial map[flowspec.Key]bool
-	// queue holds the groups of suspects that are withheld until their trial. Each group is sorted
-	// by key.
+	// queue holds the groups of suspect rules that are withheld until it is their turn to be resent
+	// on trial. Each group is sorted by key.
 	queue [][]flowspec.Key
 	// quarantined maps each rule that the router was found to reject to the text of the rejection.
 	// These rules are withheld from the router.
 	quarantined map[flowspec.Key]string
 	// lastReason describes the most recent rejection by the router.
 	lastReason suspectReason
-	// since is when the current search began.
+	// since is when the current search for a rejected rule began.
 	since time.Time
-	// lastFailedKey is the rule that was alone on trial at each of the most recent rejections.
+	// lastFailedKey is the rule that was the only one on trial at the most recent rejections. The
+	// field failures counts those rejections.
 	lastFailedKey flowspec.Key
 	// failures is the number of consecutive rejections at which lastFailedKey was alone on trial.
 	failures int
 	closes   silentCloses
-	// proven holds the proven rules that have left the table. For rules in the table, see
-	// isEntryProven.
+	// The map proven holds the rules that the router is known to accept and that have left the
+	// table. For rules in the table, see isEntryProven.
 	proven map[flowspec.Key]*checkedRoute
-	// acceptedUntil is provenAfter before the end of the last session that ended without a
-	// rejection. The rules that this session wrote up to that time are proven. Later sessions write
-	// their rules after that time, so it does not apply to them.
+	// acceptedUntil is the time up to which written rules count as accepted by the router. It is
+	// set when a session ends without a rejection, to the end of that session minus
+	// Config.provenAfter. Later sessions write their rules after that time, so it does not apply to
+	// them.
 	acceptedUntil wanted.Instant
 }
 
@@ -126,9 +129,10 @@ func (s *suspectRules) keys() []flowspec.Key {
 	return slices.AppendSeq(slices.AppendSeq(slices.Concat(s.queue...), maps.Keys(s.trial)), maps.Keys(s.quarantined))
 }
 
-// recordRejection advances the search after the router has ended a session because of one of keys,
-// which are sorted most urgent first. It either quarantines the rule that was alone on trial and
-// returns its key and true, or splits the suspects and queues them for further trials.
+// recordRejection advances the search for a bad rule after the router has ended a session. The
+// argument keys lists the rules that may be the cause, most urgent first. If the search has
+// isolated one rule, recordRejection quarantines it and returns its key and true. Otherwise it
+// splits the suspects and queues them for further trials.
 func (s *suspectRules) recordRejection(keys []flowspec.Key, why suspectReason, now time.Time) (banned flowspec.Key, is bool) {
 	if len(s.trial)+len(s.queue) == 0 {
 		s.since = now
@@ -201,9 +205,10 @@ func (s *suspectRules) startNextTrial() bool {
 	return true
 }
 
-// unprovenKeys returns the keys of the rules that may have made the router end the session at now,
-// most urgent first. These are the rules that were sent in the session and are not proven. It marks
-// the rules that were sent at least provenAfter ago as proven. The caller must hold mu.
+// unprovenKeys returns the keys of the rules that may have made the router end the session at the
+// given time, most urgent first. These are the rules that were sent in the session and that the
+// router is not known to accept. As a side effect, it marks the rules that were sent at least
+// provenAfter earlier as accepted (proven). The caller must hold mu.
 func (s *suspectRules) unprovenKeys(rib *ribOut, now wanted.Instant) []flowspec.Key {
 	var out []*checkedRoute
 	for _, e := range rib.table {
@@ -238,8 +243,8 @@ func (s *suspectRules) hasSavedProof(j *checkedRoute) bool {
 	return p != nil && p.sameCommunities(j)
 }
 
-// forgetProofs discards all proofs, so that every rule can become a suspect again. The caller must
-// hold mu.
+// forgetProofs forgets which rules the router is known to accept, so that every rule can become a
+// suspect again. The caller must hold mu.
 func (s *suspectRules) forgetProofs(rib *ribOut) {
 	s.proven, s.acceptedUntil = nil, 0
 	for _, e := range rib.table {
@@ -247,12 +252,12 @@ func (s *suspectRules) forgetProofs(rib *ribOut) {
 	}
 }
 
-// proofPruneThreshold is the number of saved proofs up to which proofs for rules that are no longer
-// in the Set are never pruned.
+// proofPruneThreshold is the size up to which the map suspectRules.proven is never pruned. Above
+// it, rules that are no longer in the Set may be removed from the map.
 const proofPruneThreshold = 64
 
-// saveProof remembers that the router accepted the rule of e, which is leaving the table. It does
-// nothing if the rule is not proven.
+// saveProof remembers that the router accepts the rule of e, which is leaving the table. It does
+// nothing unless the router is known to accept the rule (see isEntryProven).
 func (s *suspectRules) saveProof(rib *ribOut, e *ribEntry) {
 	if !s.isEntryProven(e) {
 		return
@@ -307,8 +312,8 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 	}
 	banned, is := s.recordRejection(keys, why, now)
 	if is && len(keys) > 1 {
-		// The cause may be a rule that the router accepted earlier. If the proofs were kept, good
-		// rules would be quarantined one by one.
+		// The real cause may be a rule that the router accepted earlier. If such rules stayed
+		// exempt from suspicion, good rules would be quarantined one by one.
 		s.forgetProofs(rib)
 	}
 	if is {
@@ -357,8 +362,9 @@ func (n *peerWorker) advanceTrial(now time.Time) {
 	}
 }
 
-// passedTrial reports whether the router has held every rule on trial for at least provenAfter. It
-// ignores rules that will not be sent, and returns true if no trial is running.
+// passedTrial reports whether the router has held every suspect rule that was resent on trial for
+// at least provenAfter. It ignores rules that will not be sent, and returns true if no trial is
+// running.
 func (s *suspectRules) passedTrial(rib *ribOut, at wanted.Instant) bool {
 	for k := range s.trial {
 		e := rib.table[k]

@@ -14,20 +14,22 @@ const (
 	// closesToSuspect is the number of consecutive sessions that the router must close before rules
 	// are withheld. With fewer closes, a router with graceful restart keeps all its rules.
 	closesToSuspect = 4
-	// closesToQuarantine is the number of trials that a rule must fail alone, by a close without a
-	// NOTIFICATION, before it is quarantined. A single close may be a coincidence.
+	// closesToQuarantine is how often the router must close the connection without a NOTIFICATION,
+	// while one rule is the only suspect on trial, before that rule is quarantined. A single close
+	// may be a coincidence.
 	closesToQuarantine = 2
-	// maxFailedControls is the number of consecutive sessions that must break without the suspects
-	// before the suspects are released.
+	// maxFailedControls is the number of consecutive sessions that must break while all suspect
+	// rules are withheld. The suspects are then evidently not the cause, and are announced again.
 	maxFailedControls = 2
-	// closesAfterRelease is the number of closes that are ignored after the suspects were released,
-	// so that a flapping session has all its rules most of the time.
+	// closesAfterRelease is the number of connection closes that are ignored after the suspect
+	// rules were announced again as not being the cause. A flapping session thus has all its rules
+	// most of the time.
 	closesAfterRelease = 20
 	// closeMemory is how long a session must last for earlier closes to be forgotten. It is long
 	// because a paced router needs minutes to receive a full table.
 	closeMemory = 10 * time.Minute
-	// longestFlap is the maximum duration of a session that counts as flapping when the control
-	// period is computed. It prevents one long session from delaying every trial by minutes.
+	// longestFlap is the longest session that controlPeriod treats as flapping. The bound prevents
+	// one long session from delaying every trial of suspect rules by minutes.
 	longestFlap = 30 * time.Second
 )
 
@@ -40,15 +42,17 @@ type silentCloses struct {
 	// failedControls counts the most recent consecutive sessions that broke during the control
 	// period, while all suspects were withheld.
 	failedControls int
-	// recent holds the durations of the last sessions before the search began. It omits the first
-	// closed session, which may have started long before the rule was sent.
+	// recent holds the durations of the last sessions before the search for a rejected rule began.
+	// It omits the first closed session, which may have started long before the rule was sent.
 	recent [closesToSuspect - 1]time.Duration
 }
 
-// controlPeriod returns how long the session must stay up without the suspects before a trial
-// starts. The period is at least provenAfter. It is also at least twice the shortest recent
-// session, to outlast a cause that closes sessions at a fixed interval, and twice the longest
-// recent session that counts as flapping.
+// controlPeriod returns how long the session must stay up without the suspect rules before some of
+// them are resent on trial. It is the largest of:
+//   - provenAfter;
+//   - twice the shortest recent session, to outlast a cause that closes sessions at a fixed
+//     interval;
+//   - twice the longest recent session that lasted at most longestFlap.
 func (c *silentCloses) controlPeriod(provenAfter time.Duration) time.Duration {
 	life := slices.Min(c.recent[:])
 	for _, lasted := range c.recent {
@@ -65,9 +69,9 @@ func (s *suspectRules) isSearchingAfterClose() bool {
 	return s.lastReason.silent && len(s.trial)+len(s.queue) > 0
 }
 
-// recordSessionEnd records the end of a session with the duration lasted. closed is true if the
-// router closed the connection without a NOTIFICATION. It reports whether a rule may have caused
-// that close.
+// recordSessionEnd records the end of a session and its duration. The argument closed is true if
+// the router closed the connection without a NOTIFICATION. The result reports whether a rule may
+// have caused that close.
 func (s *suspectRules) recordSessionEnd(closed bool, lasted, provenAfter time.Duration) bool {
 	if !closed || lasted > closeMemory {
 		s.closes = silentCloses{}

@@ -38,10 +38,10 @@ const (
 // processors, and at least one. The other processors remain free for other work.
 func newTurnQueue() *turnQueue { return &turnQueue{free: max(1, runtime.GOMAXPROCS(0)/2)} }
 
-// tryBegin starts a turn for n and returns the function that ends it, which may be called more than
-// once. If no turn is free, it queues n and returns nil. n is woken when it is granted a turn, and
-// must then call tryBegin, decline or leave. waited returns the cumulative CPU wait time; see
-// totalCPUWait.
+// tryBeginTurn starts a turn for worker n and returns the function that ends it, which may be
+// called more than once. If no turn is free, it queues the worker and returns nil. The worker is
+// woken when it is granted a turn, and must then call tryBeginTurn, declineTurn or leave. The
+// function waited returns the cumulative CPU wait time; see totalCPUWait.
 func (t *turnQueue) tryBegin(n *peerWorker, waited func() time.Duration) (end func()) {
 	if !t.acquireOrEnqueue(n) {
 		return nil
@@ -124,9 +124,9 @@ type turnState struct {
 	queued    bool // the worker is in the waiting list
 }
 
-// tryAcquireTurn reports whether the current step may process all routes of the router, and
-// acquires a turn if it needs one. If it returns false, the worker is woken when it is granted a
-// turn. A router with at most batchSize routes needs no turn.
+// tryAcquireTurn reports whether the current step may do bulk work on all routes of the router, and
+// acquires a turn from the turnQueue if it needs one. If it returns false, the worker is woken when
+// it is granted a turn. A router with at most batchSize routes needs no turn.
 func (n *peerWorker) tryAcquireTurn() bool {
 	if n.turn.end != nil || n.turns == nil || max(len(n.rib.table), n.assigned.plan.classes.countFor(&n.assigned.router)) <= batchSize {
 		return true
@@ -136,8 +136,9 @@ func (n *peerWorker) tryAcquireTurn() bool {
 	return n.turn.end != nil
 }
 
-// endTurn ends the turn of the current step, as soon as the updates queued in it are written. If
-// the worker was granted a turn that the step did not request, that turn is passed on.
+// endTurn ends the current step's turn for bulk work (see turnQueue) once the updates queued in it
+// are written, or after maxTurnWriteWait. If the worker was granted a turn that the step did not
+// request, that turn is passed on.
 func (n *peerWorker) endTurn() {
 	t := n.turn
 	n.turn = turnState{queued: t.queued}

@@ -63,9 +63,10 @@ func Redirect(t RouteTarget) Action { return Action{Type: RTRedirect, Target: t}
 // Mark returns the action that sets the DSCP of matching packets, 0 to 63 (RFC 8955 section 7.5).
 func Mark(dscp uint8) Action { return Action{Type: TrafficMarking, DSCP: dscp} }
 
-// RedirectIP returns the action that forwards matching packets to a instead of their destination.
-// If mirror is true, it sets the C bit: the router sends copies to a and forwards the packets
-// normally (draft-ietf-idr-flowspec-redirect-ip section 2). See AppendCommunity for the encoding.
+// RedirectIP returns the action that forwards matching packets to the given address instead of
+// their destination. If mirror is true, it sets the C bit: the router sends copies to the address
+// and forwards the packets normally (draft-ietf-idr-flowspec-redirect-ip section 2). See
+// AppendCommunity for the encoding.
 func RedirectIP(a netip.Addr, mirror bool) Action {
 	return Action{Type: RedirectToIP, Address: a, Copy: mirror}
 }
@@ -89,19 +90,20 @@ func RouteTargetAddress(a netip.Addr, local uint16) RouteTarget {
 	return RouteTarget{Form: RTFormIPv6, Address: a, Local: uint32(local)}
 }
 
-// Discards reports whether a discards all matching traffic, that is, whether it is a rate limit of
-// 0 (RFC 8955 sections 7.1 and 7.2).
+// Discards reports whether the action discards all matching traffic, that is, whether it is a rate
+// limit of 0 (RFC 8955 sections 7.1 and 7.2).
 func (a Action) Discards() bool {
 	return (a.Type == TrafficRateBytes || a.Type == TrafficRatePackets) && a.Rate == 0
 }
 
-// Validate returns an error if a router could misinterpret a. The type must be known, the fields of
-// that type must be in range, and all other fields must be zero. A rate must be finite, and either
-// 0 or at least 1, because a router may round a smaller rate to 0 and discard all matching traffic.
-// A redirect address must be one to which packets can be forwarded. Errors wrap ErrAction, ErrRate
-// or ErrValue, and name the field and the fix.
+// Validate returns an error if a router could misinterpret the action. The type must be known, the
+// fields of that type must be in range, and all other fields must be zero. A rate must be finite,
+// and either 0 or at least 1, because a router may round a smaller rate to 0 and discard all
+// matching traffic. A redirect address must be one to which packets can be forwarded. Errors wrap
+// ErrAction, ErrRate or ErrValue, and name the field and the fix.
 func (a Action) Validate() error {
-	// The fields of a's own type are cleared in rest, so any field that remains set is an error.
+	// Clear the fields that belong to the action's type in a copy. Any field that remains set is an
+	// error.
 	rest := a
 	rest.Type = 0
 	var err error
@@ -164,7 +166,7 @@ func (a Action) firstNonZeroField() string {
 	return ""
 }
 
-// validateNextHop returns an error if packets cannot be redirected to a.
+// validateNextHop returns an error if packets cannot be redirected to the given address.
 func validateNextHop(a netip.Addr) error {
 	const errPrefix = "cannot use redirect-to-ip: field Address: "
 	switch {
@@ -174,7 +176,7 @@ func validateNextHop(a netip.Addr) error {
 		return refuse(ErrValue, errPrefix+"%q has a zone, which a BGP community cannot carry", a).advise("write a global address")
 	case a.Is4In6():
 		return refuse(ErrValue, errPrefix+"%q is an IPv4-mapped IPv6 address", a).advise("write %s", a.Unmap())
-	case !a.IsGlobalUnicast(): // includes private addresses
+	case !a.IsGlobalUnicast(): // Private addresses count as global unicast.
 		return refuse(ErrValue, errPrefix+"%q is not a unicast address that packets can be forwarded to",
 			a).advise("write a global address")
 	}
@@ -260,7 +262,7 @@ func (r Rule) Validate() error {
 	return nil
 }
 
-// validateForFamily validates a, and checks that it may be used in a rule of family f.
+// validateForFamily validates the action, and checks that it may be used in a rule of family f.
 func (a Action) validateForFamily(f Family) error {
 	if err := a.Validate(); err != nil {
 		return err

@@ -18,7 +18,7 @@ const (
 // A bucket holds consecutive rules that have the same destination prefix, or that have none.
 // Buckets are linked in evaluation order.
 type bucket struct {
-	// first and end delimit the bucket's rules in the RuleSet; end is exclusive.
+	// The bucket holds the rules of the RuleSet with indexes in [first, end).
 	first, end int
 	next       *bucket // next bucket to evaluate, or nil
 	// words is the number of uint64 words in a bit set of the bucket's rules.
@@ -27,8 +27,9 @@ type bucket struct {
 	tables []lookupTable
 }
 
-// buildBuckets divides the rules with indexes in [first, end) into a linked list of buckets that
-// continues at next. It returns the head of the list, which is next if the range is empty.
+// buildBuckets divides the rules with indexes in [first, end) into a linked list of buckets, whose
+// last bucket links to the argument next. It returns the head of the list, or next itself if the
+// range is empty.
 func (c *Compiled) buildBuckets(first, end int, next *bucket) *bucket {
 	if first == end {
 		return next
@@ -56,7 +57,7 @@ func (c *Compiled) buildBuckets(first, end int, next *bucket) *bucket {
 // do not exclude that value.
 type lookupTable struct {
 	kind     ComponentType
-	required uint8 // need* flags that a packet must have
+	required uint8 // needSource, needPorts, etc.; see requiredFields
 	// spans is used for SourcePrefix tables. Addresses in span i use row i+1.
 	spans addressSpans
 	// blockIndex maps value>>8 to an index into rowBlocks. SourcePrefix tables do not use it.
@@ -196,7 +197,8 @@ func (x *lookupTable) fillFromNumbers(components []*Component, words int) {
 // starts[0], which is 0, row 2 those from starts[1], and so on. Adjacent blocks with identical
 // contents are stored once.
 func (x *lookupTable) buildRowIndex(starts []uint64) {
-	// last is the index in starts shared by all values of the previous block, or -1 if they differ.
+	// The variable last is the index in starts that all values of the previous block share, or -1
+	// if they differ.
 	k, last := 0, -1
 	for base := uint64(0); base <= x.kind.maxPacketValue(); base += 256 {
 		for k+1 < len(starts) && starts[k+1] <= base {
@@ -284,8 +286,8 @@ func (s *addressSpans) add(a address) {
 	s.wide = s.wide || a.lo != 0
 }
 
-// find returns the index of the span that contains a. The binary search is branchless, because a
-// CPU could not predict the branches.
+// find returns the index of the span that contains the address. The binary search is branchless,
+// because a CPU could not predict the branches.
 func (s *addressSpans) find(a address) int {
 	at, n := 0, len(s.hi)
 	if !s.wide {
@@ -317,9 +319,9 @@ func compareByAddress(a, b netip.Prefix) int {
 }
 
 // partitionByPrefix divides the address space into spans whose addresses are all contained in the
-// same prefixes. The prefixes must be distinct and of one family. owner holds the longest prefix
-// that contains each span, and parent holds the next enclosing prefix of each prefix. Both are
-// indexes into prefixes, or -1 if there is no such prefix.
+// same prefixes. The prefixes must be distinct and of one family. The result owner holds the
+// longest prefix that contains each span, and the result parent holds the next enclosing prefix of
+// each prefix. Their elements are indexes into prefixes, or -1 if there is no such prefix.
 func partitionByPrefix(prefixes []netip.Prefix) (spans addressSpans, owner, parent []int) {
 	sorted := make([]int, len(prefixes))
 	for i := range sorted {

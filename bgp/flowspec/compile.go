@@ -172,7 +172,7 @@ func addressOf(a netip.Addr) address {
 	return address{binary.BigEndian.Uint64(b[:8]), binary.BigEndian.Uint64(b[8:])}
 }
 
-// addr returns a as an address of family f.
+// addr converts the address to a netip.Addr of family f.
 func (a address) addr(f Family) netip.Addr {
 	if f == IPv4 {
 		return netip.AddrFrom4([4]byte{byte(a.hi >> 56), byte(a.hi >> 48), byte(a.hi >> 40), byte(a.hi >> 32)})
@@ -199,8 +199,8 @@ func addressMask(offset, length int) address {
 // An addressPattern matches the addresses whose bits under mask equal those of value.
 type addressPattern struct{ mask, value address }
 
-// patternOf returns the address pattern of a prefix component. The bits that its offset skips are
-// zero in value.
+// addressPatternOf returns the address pattern of a prefix component. The bits that the component's
+// offset skips are zero in the pattern's value.
 func patternOf(c *Component) addressPattern {
 	return addressPattern{addressMask(int(c.Offset), c.Prefix.Bits()), addressOf(c.Prefix.Addr())}
 }
@@ -218,7 +218,8 @@ const (
 	needTCP
 )
 
-// requiredFields returns the need* flags that a packet must have to match a component of type t.
+// requiredFields returns the packet fields, as flags such as needPorts, that a packet must have to
+// match a component of type t.
 func (t ComponentType) requiredFields() uint8 {
 	switch t {
 	case SourcePrefix:
@@ -266,7 +267,7 @@ func (t ComponentType) maxPacketValue() uint64 {
 // packetFields holds the header fields of a packet in the form that compiled rules test.
 type packetFields struct {
 	dst, src address
-	present  uint8 // need* flags of the available fields
+	present  uint8 // available fields, as flags such as needPorts
 	// values is indexed by component type and limited to maxPacketValue. The Port element is
 	// unused, because a Port component tests SourcePort and DestinationPort.
 	values [FlowLabel + 1]uint32

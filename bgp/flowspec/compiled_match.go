@@ -4,7 +4,7 @@ import "slices"
 
 // A compiledMatch is the match of one rule, prepared for testing against packetFields.
 type compiledMatch struct {
-	required   uint8 // need* flags that a packet must have
+	required   uint8 // required fields, as flags such as needPorts
 	continues  bool  // true if later rules are evaluated too
 	hasOffset  bool  // true if a prefix has an offset
 	src, dst   addressPattern
@@ -112,8 +112,8 @@ func (c *Component) matchingBitmasks() *bitSet {
 	out := new(bitSet)
 	for v := range uint32(c.Type.maxPacketValue()) + 1 {
 		relevant := v & uint32(named)
-		// A value matches if its relevant bits match. If it has other bits too, that result is
-		// already in out.
+		// Only the tested bits decide whether a value matches. If v has other bits too, the result
+		// for its tested bits alone has already been computed.
 		var matches bool
 		if relevant == v {
 			matches = c.mask(uint64(v))

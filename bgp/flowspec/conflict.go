@@ -35,8 +35,8 @@ func (m Match) Conflict() string {
 }
 
 // requiredProtocols returns the protocols that have all the transport header fields that m tests,
-// and the component that restricts them most. header is nil if m tests no such field. If no
-// protocol has all the fields, conflict explains why.
+// and the component that restricts them most. That component is nil if m tests no such field. If no
+// protocol has all the fields, the result conflict explains why.
 func (m Match) requiredProtocols() (header *Component, needed []uint8, conflict string) {
 	for i := range m.Components {
 		c := &m.Components[i]

@@ -2,8 +2,8 @@ package flowspec
 
 import "slices"
 
-// A cube is a product term over bits. It matches the values that have all bits of set and no bit of
-// unset.
+// A cube is a product term over bits. It matches the values in which all bits of the mask set are 1
+// and all bits of the mask unset are 0.
 type cube struct{ set, unset uint64 }
 
 // simplestFlagOps returns the simplest operator list that matches the same TCP flags as c, or nil
@@ -20,9 +20,9 @@ func simplestFlagOps(c *Component) []Op {
 	return cubeOps(coveringCubes(taken, taken, splitBits(named)))
 }
 
-// simplestFragmentOps returns the simplest operator list that matches exactly the fragment values
-// in matched, among those in possible. It may or may not match impossible values. Both arguments
-// are sets in which bit v represents the fragment value v.
+// simplestFragmentOps returns the simplest operator list that matches the fragment values in the
+// set matched, and no other values of the set possible. It may or may not match impossible values.
+// In both sets, bit v represents the fragment value v.
 func simplestFragmentOps(matched, possible uint16, f Family) []Op {
 	named := Fragment.maxValue(f)
 	must := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 })
@@ -41,7 +41,7 @@ func splitBits(v uint64) []uint64 {
 	return out
 }
 
-// truthTable returns the result of f for each subset of the bits in named, in ascending order.
+// truthTable returns the result of f for each subset of the given bit mask, in ascending order.
 func truthTable(named uint64, f func(uint64) bool) []bool {
 	var out []bool
 	for v := uint64(0); ; v = (v - named) & named { // the next subset
@@ -52,10 +52,11 @@ func truthTable(named uint64, f func(uint64) bool) []bool {
 	}
 }
 
-// coveringCubes returns an irredundant set of cubes whose union contains must and is contained in
-// may. must and may are truth tables over bits, in which bits[0] selects the upper half. The result
-// depends only on the Boolean functions, and not on bits that do not affect them. See Minato, "Fast
-// generation of irredundant sum-of-products forms from binary decision diagrams", 1992.
+// coveringCubes returns an irredundant set of cubes (product terms). Their union is true wherever
+// the truth table must is true, and false wherever the truth table may is false. Both tables range
+// over the given bits, of which bits[0] selects the upper half. The result depends only on the
+// Boolean functions, and not on bits that do not affect them. See Minato, "Fast generation of
+// irredundant sum-of-products forms from binary decision diagrams", 1992.
 func coveringCubes(must, may []bool, bits []uint64) []cube {
 	out, _ := irredundantCover(must, may, bits)
 	return out

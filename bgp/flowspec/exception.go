@@ -126,8 +126,8 @@ func (m *Match) exceptPorts(p protocolPorts) []Match {
 	return out
 }
 
-// complement returns the values from 0 to most that are outside ranges, which must be sorted and
-// merged.
+// complementRanges returns the values in [0, most] that are outside the given ranges, which must be
+// sorted and merged.
 func complement(ranges []Range, most uint64) []Range {
 	var out []Range
 	next := uint64(0)

@@ -51,7 +51,8 @@ func (p *parser) parseActions(f Family) ([]Action, error) {
 	}
 }
 
-// parseAction parses the action that begins with word, which is at offset at in the input.
+// parseAction parses the action that begins with the given word. The argument at is the word's
+// offset in the input.
 func (p *parser) parseAction(at int, word string) (Action, error) {
 	switch word {
 	case "discard":
@@ -81,7 +82,8 @@ func (p *parser) parseAction(at int, word string) (Action, error) {
 	return Action{}, p.fail(at, word, ErrAction, "not an action").advise("%s", actionHint)
 }
 
-// acceptWord consumes the next word if it equals word, and reports whether it did.
+// acceptWord consumes the next word of the input if it equals the given word, and reports whether
+// it did.
 func (p *parser) acceptWord(word string) bool {
 	next := p.pos
 	if _, text := p.word(); text == word {
@@ -91,8 +93,8 @@ func (p *parser) acceptWord(word string) bool {
 	return false
 }
 
-// parseOptionalASN parses the "as ASN" that may follow a rate or discard, and returns a with that
-// AS number.
+// parseOptionalASN parses the "as ASN" that may follow a rate or discard, and returns the action
+// with that AS number set.
 func (p *parser) parseOptionalASN(a Action) (Action, error) {
 	if !p.acceptWord("as") {
 		return a, nil

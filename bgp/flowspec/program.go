@@ -47,8 +47,8 @@ func (m Match) TakesFlags() (named uint16, values []uint16) {
 // the rules of the most specific zone that contains its destination, and then against those of each
 // enclosing zone. This is the order of RFC 8955 section 5.1.
 type Zone struct {
-	// Prefix is the destination. It is invalid for the last zone if that holds the rules without a
-	// destination or with an offset.
+	// Prefix is the destination of the zone's rules. It is the zero Prefix for the zone of the
+	// rules that have no destination or one with an offset. That zone comes last.
 	Prefix netip.Prefix
 	// Begin and End delimit the zone's rules in the RuleSet; End is exclusive.
 	Begin, End int

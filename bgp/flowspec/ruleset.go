@@ -136,7 +136,8 @@ func (o *Outcome) apply(i int, actions []Action) {
 	}
 }
 
-// overrides reports whether an action that is already in o prevents a from taking effect.
+// overridesAction reports whether an action that is already in o prevents the given action from
+// taking effect.
 func (o *Outcome) overrides(a *Action) bool {
 	for i := range o.Actions {
 		b := &o.Actions[i].Action
@@ -182,5 +183,6 @@ func (o *Outcome) pruneActionsIfDiscarded() {
 	})
 }
 
-// diverts reports whether a redirects the packet itself, as opposed to a copy.
+// redirectsOriginalPacket reports whether the action redirects the packet itself, as opposed to a
+// copy.
 func (a *Action) diverts() bool { return a.Type == RTRedirect || a.Type == RedirectToIP && !a.Copy }

@@ -40,8 +40,8 @@ const (
 	withICMP
 )
 
-// presentFields returns the need* flags of the transport header fields that packets of the class
-// have.
+// presentFields returns the transport header fields that packets of the class have, as flags such
+// as needPorts.
 func (p packetClass) presentFields() uint8 {
 	switch p {
 	case withTCP:
@@ -89,7 +89,8 @@ func (p packetClass) possibleFragments(f Family) uint16 {
 	return set
 }
 
-// requiredHeaderFields returns the need* flags of the transport header fields that m tests.
+// requiredHeaderFields returns the transport header fields that m tests, as flags such as
+// needPorts.
 func (m *Match) requiredHeaderFields() uint8 {
 	var out uint8
 	for i := range m.Components {
@@ -306,8 +307,8 @@ func commonValue(ms []Match, t ComponentType) (uint64, bool) {
 	return spans[0].Lo, true
 }
 
-// intersectSpans replaces the ranges in to[from:] with their intersection with other. Both lists
-// must be sorted and disjoint.
+// intersectSpans replaces the ranges in to[from:] with their intersection with the list other. Both
+// lists must be sorted and disjoint.
 func intersectSpans(to []Range, from int, other []Range) []Range {
 	var stack [spansOnStack]Range
 	current := append(stack[:0], to[from:]...)
@@ -461,8 +462,8 @@ func haveCommonPorts(ms []Match, p *Packet) bool {
 type portPair struct{ src, dst []Range }
 
 // commonPortPairs returns the port combinations that all of ms match, as a union of portPair
-// values. A "port" component matches if either port does, so each one doubles the number of values
-// to consider.
+// values. A "port" component matches if either the source or the destination port does, so each
+// such component doubles the number of portPair values to consider.
 func commonPortPairs(ms []Match) []portPair {
 	all := []portPair{{commonSpans(nil, ms, SourcePort), commonSpans(nil, ms, DestinationPort)}}
 	for i := range ms {
@@ -493,8 +494,8 @@ func (p *portPair) isMatchedBy(o *Match) bool {
 	if c == nil {
 		return true
 	}
-	// If neither side were contained in the "port" ranges, each side would have a port outside
-	// them, and that pair would not match.
+	// One side must lie entirely within the "port" ranges. Otherwise some source port and some
+	// destination port would both be outside them, and that pair would not match.
 	either := c.appendMatchedRanges(nil, o.Family)
 	return rangesWithin(p.src, either) || rangesWithin(p.dst, either)
 }

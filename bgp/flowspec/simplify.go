@@ -86,7 +86,7 @@ func (s *simplifier) addNumeric(t ComponentType) bool {
 
 func (s *simplifier) addICMP() {
 	kind, code := s.addNumeric(ICMPType), s.addNumeric(ICMPCode)
-	if !kind && !code { // must still require an ICMP header
+	if !kind && !code { // The match must still require an ICMP header.
 		s.out = append(s.out, matchAnyValue(ICMPType))
 	}
 }

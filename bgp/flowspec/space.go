@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// Reaches reports whether m may match a packet whose destination is in one of the prefixes in
-// space. Guards use it to check addresses that no rule may affect. It considers only the
-// destination, and has no false negatives. A match without a destination reaches every address of
-// its family, and a match with an IPv6 offset reaches every address that has the specified bits.
+// Reaches reports whether m may match a packet whose destination is in one of the given prefixes.
+// Safety checks use it for addresses that no rule may affect. It considers only the destination,
+// and has no false negatives. A match without a destination reaches every address of its family,
+// and a match with an IPv6 offset reaches every address that has the specified bits.
 //
 // It errs on the side of true if the other components exclude every packet (see Empty), if a prefix
 // is invalid, or if an IPv4 match overlaps an IPv4-mapped prefix such as ::ffff:203.0.113.0/120.
@@ -33,7 +33,7 @@ func (m Match) Reaches(space ...netip.Prefix) bool {
 }
 
 // ActsOn returns, in ascending order, the indexes of the rules that may match a packet whose
-// destination is in one of the prefixes in space. Like Match.Reaches, it has no false negatives. It
+// destination is in one of the given prefixes. Like Match.Reaches, it has no false negatives. It
 // includes rules that are shadowed by earlier rules, and rules that only accept.
 func (s RuleSet) ActsOn(space ...netip.Prefix) []int {
 	var out []int
@@ -56,11 +56,11 @@ func (r Rule) Shadows(o Rule) bool {
 // A Change describes the effect of adding a rule to a RuleSet. Its rule indexes refer to the set
 // before the addition.
 type Change struct {
-	// At is the position of the new rule. The rule is inserted before rule At, or replaces it if
-	// Replaces is true.
+	// At is the position of the new rule. The new rule is inserted before the rule with that index,
+	// or replaces it if the field Replaces is true.
 	At int
-	// Replaces reports whether rule At has the same match, so that the new rule and its actions
-	// replace it.
+	// Replaces reports whether the rule with index At has the same match, so that the new rule and
+	// its actions replace it.
 	Replaces bool
 	// ShadowedBy is the index of the first rule that shadows the new rule (see Rule.Shadows), or -1
 	// if there is none.
@@ -69,11 +69,11 @@ type Change struct {
 	// evaluation. No such rule is omitted. A rule may be listed wrongly if several earlier rules
 	// together, but none alone, already stop those packets.
 	Loses []int
-	// Shadows lists the rules in Loses that no packet reaches any more.
+	// Shadows lists those rules of the field Loses that no packet reaches any more.
 	Shadows []int
-	// Shares lists the earlier and later rules that apply to some packets together with the new
-	// rule, because the first of the two has a TrafficAction with Continue. As with Loses, no such
-	// rule is omitted, but extra rules may be listed.
+	// Shares lists the rules that are applied to some packet in addition to the new rule, because
+	// whichever of the two comes first has a TrafficAction with Continue. No such rule is omitted,
+	// but extra rules may be listed.
 	Shares []int
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// appendSpans appends the values from 0 to most that a list of numeric operators matches (RFC 8955
+// appendSpans appends the values in [0, most] that a list of numeric operators matches (RFC 8955
 // section 4.2.1.1), as sorted ranges that neither overlap nor touch.
 func appendSpans(to []Range, ops []Op, most uint64) []Range {
 	begin := len(to)
@@ -64,7 +64,7 @@ func removeValue(to []Range, from int, v uint64) []Range {
 	return to
 }
 
-// clipRanges reduces the ranges in to[from:] to the values in keep.
+// clipRanges reduces the ranges in to[from:] to their intersection with the range keep.
 func clipRanges(to []Range, from int, keep Range) []Range {
 	n := from
 	for _, r := range to[from:] {

@@ -161,7 +161,8 @@ func (d *updateDecoder) recordError(err *MalformedError) {
 	}
 }
 
-// result returns the decoded Update, reduced according to the strongest error, and that error.
+// result returns the decoded Update and the error with the strongest handling, if any. The Update
+// contains only the changes that the receiver must still apply under that handling.
 func (d *updateDecoder) result() (Update, error) {
 	u := d.update
 	// The first action of a type takes effect, so the order must not depend on which of the two

@@ -6,7 +6,7 @@ import (
 )
 
 // idleListener is a net.Listener that never accepts a connection: Accept blocks until Close is
-// called. Claim returns one when it does not hold the name.
+// called. Claim returns one when it succeeds without binding the speaker's lock socket.
 type idleListener struct {
 	once   sync.Once
 	closed chan struct{}

@@ -25,8 +25,8 @@ const (
 	// claimTimeout is how long Claim waits for an orphaned speaker to close its sessions and exit.
 	claimTimeout       = 20 * time.Second
 	claimRetryInterval = 50 * time.Millisecond
-	// claimUnansweredTimeout is how long Claim retries if the name is in use but connections to it
-	// fail. A speaker accepts connections as soon as it holds the name.
+	// claimUnansweredTimeout is how long Claim retries if the lock socket is bound but connections
+	// to it fail. A speaker accepts connections as soon as it has bound the socket.
 	claimUnansweredTimeout = 2 * time.Second
 )
 

@@ -90,7 +90,8 @@ func mapSlice[A, B any](in []A, f func(A) B) []B {
 	return out
 }
 
-// packFrame returns the frame of w, which holds the prefixes, routers, RTBH lengths and upstreams.
+// packFrame returns the protobuf Frame of w, which holds the parts of a Set that rarely change: the
+// prefixes, routers, RTBH lengths and upstreams.
 func packFrame(w *wanted.Set) *speakerv1.Frame {
 	return &speakerv1.Frame{
 		Protected: mapSlice(w.Protected, packPrefix), Official: mapSlice(w.Official, packPrefix), Routers: mapSlice(w.Routers, packRouter),

@@ -39,7 +39,8 @@ type FeedDeps struct {
 	Log       *slog.Logger
 	Version   string
 	// Revision, if not nil, returns the revision of the advertised routes. It may differ from that
-	// of the controller's last set if the routes were restored from disk or narrowed.
+	// of the controller's last set if the routes were restored from disk, or if Narrowed has
+	// removed routes that the cluster has withdrawn since.
 	Revision func() uint64
 	// Metrics returns the speaker's metrics, with each metric family marshalled separately.
 	Metrics func() ([][]byte, error)
@@ -60,9 +61,9 @@ type Feed struct {
 	summarySlot, listSlot chan struct{}
 
 	mu      sync.Mutex // guards current and serialises sets
-	current *hashedSet // current is the last accepted set, or nil before the first one.
+	current *hashedSet // last accepted set; nil before the first
 
-	lastPolledAt atomic.Pointer[time.Time] // lastPolledAt is when a controller last called Standing.
+	lastPolledAt atomic.Pointer[time.Time] // when a controller last called Standing
 }
 
 // orphanedAfter is the time without a poll after which the speaker is considered to have no

@@ -58,8 +58,8 @@ func extensionFields() fieldSet {
 // speaker of this version supports.
 func supportedExtensionFields() []string { return slices.Sorted(maps.Keys(extensionFields())) }
 
-// unsupportedFields returns the extension fields of this version that are missing from supported,
-// the list that a speaker has reported.
+// unsupportedFields returns the protobuf fields that this version knows but a speaker does not. The
+// argument lists the fields beyond baselineFields that the speaker has reported as supported.
 func unsupportedFields(supported []string) fieldSet {
 	unknown := extensionFields()
 	for _, f := range supported {
@@ -98,8 +98,8 @@ func stripFields[M proto.Message](m M, s fieldSet) M {
 	return m
 }
 
-// unsupportedFieldsInUse returns the sorted names of the fields that have a value in the set but
-// that the speaker does not support. h may be nil.
+// unsupportedFieldsInUse returns the sorted names of the protobuf fields that have a value in the
+// rule set but that the speaker does not support. It returns nil if h is nil.
 func (h *hashedSet) unsupportedFieldsInUse() []string {
 	if h == nil || len(h.unsupported) == 0 {
 		return nil

@@ -30,8 +30,8 @@ type hashedSet struct {
 // newHashedSet hashes all of w and returns the result.
 func newHashedSet(w *wanted.Set) *hashedSet { return newHashedSetWithout(w, nil) }
 
-// newHashedSetWithout is like newHashedSet, but omits the fields in unknown, which the speaker does
-// not support.
+// newHashedSetWithout is like newHashedSet, but omits the given protobuf fields, which the speaker
+// does not support.
 func newHashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
 	h := &hashedSet{set: *w, unsupported: unknown}
 	h.frameHash = hashMessage(h.packFrame(w))
@@ -45,8 +45,8 @@ func newHashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
 func (h *hashedSet) packFrame(w *wanted.Set) *speakerv1.Frame {
 	f := packFrame(w)
 	if h.unsupported[frameUpstreamsField] {
-		// Such a speaker would reject the whole set because of an Upstream router. Upstream routes
-		// can stay, because it refuses them individually by their kind.
+		// A speaker without support for upstreams would reject the whole set because of an Upstream
+		// router. Upstream routes can stay, because it refuses them individually by their kind.
 		f.Routers = slices.DeleteFunc(f.GetRouters(), func(r *speakerv1.Router) bool { return r.GetCarries() == uint32(wanted.Upstream) })
 	}
 	return stripFields(f, h.unsupported)

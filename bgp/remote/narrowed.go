@@ -55,7 +55,8 @@ type narrower struct {
 	byKey map[flowspec.Key][]*wanted.Route // routes of base by key
 	// byDst indexes the routes of base by destination. It is built on first use.
 	byDst *bart.Table[[]*wanted.Route]
-	// inView holds the keys and groups of the view's routes. An empty group means all groups.
+	// inView holds the pairs of route key and group that the view has. An empty group means all
+	// groups.
 	inView   map[groupKey]bool
 	emitted  map[groupKey]bool
 	routes   []*wanted.Route
@@ -104,9 +105,9 @@ func withheldByKey(list []wanted.Withheld) map[flowspec.Key][]wanted.Withheld {
 	return out
 }
 
-// addViewRoute emits the part of the view's route r that the base set covers. A group gets r itself
-// if the base set has an equal or wider rule for that group. Otherwise it keeps its narrower base
-// rules that lie inside r.
+// addViewRoute adds to the result as much of the view's route r as the controller's set covers. A
+// router group gets r itself if the controller's set has an equal or wider rule for that group.
+// Otherwise the group keeps its narrower rules that lie inside r.
 func (n *narrower) addViewRoute(r *wanted.Route) {
 	for _, t := range n.byKey[r.Key] {
 		n.emitRoute(t, t, r)
@@ -134,10 +135,12 @@ func (n *narrower) addViewRoute(r *wanted.Route) {
 	}
 }
 
-// emitRoute adds a route to the result that combines the base route t with the view's route r. It
-// has the match of m, which is t or r, and the actions of r. It expires with t, or with r if that
-// is earlier and the rule has changed. It is sent to the groups that both t and r list and that do
-// not have r yet, unless they have or will get another route with the key of m.
+// emitCombinedRoute adds a route to the result that combines the controller's route t with the
+// view's route r. The new route has the match of m, which is either t or r, and the actions of r.
+// It expires with t, or with r if that is earlier and the rule has changed.
+//
+// It is sent to the groups that both t and r list. A group is skipped if it already has r, or if it
+// has or will get another route with the key of m.
 func (n *narrower) emitRoute(m, t, r *wanted.Route) {
 	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !isKeyOnly(r) && !slices.Contains(r.Upstreams, name) })
 	sameActions := isKeyOnly(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
@@ -190,8 +193,8 @@ func (n *narrower) emitRoute(m, t, r *wanted.Route) {
 	n.routes = append(n.routes, &out)
 }
 
-// copyWithheld adds the entries of list to the result under the given key. A route that substitutes
-// for another one is thereby withheld from the same routers.
+// copyWithheld adds the given Withheld entries to the result, with their key replaced by the given
+// key. A route that substitutes for another one is thereby withheld from the same routers.
 func (n *narrower) copyWithheld(key flowspec.Key, list []wanted.Withheld) {
 	for _, w := range list {
 		w.Key = key
@@ -287,10 +290,11 @@ func (n *Narrowed) Follow(ctx context.Context, v View) error {
 
 // Standing describes how far a Narrowed has followed the raft log.
 type Standing struct {
-	// Told is the revision of the controller's last set, or 0 if the controller has not sent one
+	// Told is the revision of the last set that the controller sent, or 0 if it has not sent one
 	// yet.
 	Told uint64
-	// Withdrawn is the log index up to which all ended routes have been withdrawn.
+	// Withdrawn is the raft log index up to which the speaker has applied the cluster's
+	// withdrawals.
 	Withdrawn uint64
 	Routes    int // number of announced routes
 }

@@ -33,8 +33,8 @@ type Proxy struct {
 
 	// sendMu is held while a set or a change is sent to the speaker. It is acquired before mu.
 	sendMu sync.Mutex
-	// desired is the set that the speaker should announce, or nil before the first call of Set. It
-	// is guarded by sendMu.
+	// The field desired holds the set that the speaker should announce, or nil before the first
+	// call of Set. It is guarded by sendMu.
 	desired *hashedSet
 	// sentDigest is the digest of the last set that the speaker accepted, or nil if that is
 	// unknown. It is guarded by sendMu.
@@ -42,7 +42,7 @@ type Proxy struct {
 	// changeStream is the open Change stream, or nil if one has to be opened. It is guarded by
 	// sendMu.
 	changeStream *changeStream
-	// desiredSnapshot mirrors desired, for readers that must not wait for sendMu.
+	// desiredSnapshot is a copy of the field desired, for readers that must not wait for sendMu.
 	desiredSnapshot atomic.Pointer[hashedSet]
 
 	mu    sync.Mutex // guards the fields below
@@ -62,10 +62,10 @@ const (
 	logFailureEvery = 10 * time.Second
 )
 
-// NewProxy returns a Proxy for the speaker at the socket path, which need not exist yet. current
-// reports whether a revision is known to be the cluster's latest. Only such a set is sent again,
-// because a restarted speaker may have withdrawn more routes than its controller knows about. If
-// current is nil, every revision counts as the latest.
+// NewProxy returns a Proxy for the speaker at the socket path, which need not exist yet. The
+// callback current reports whether a revision is known to be the cluster's latest. The Proxy
+// resends a set only if it is, because a restarted speaker may have withdrawn more routes than its
+// controller knows about. If the callback is nil, every revision counts as the latest.
 func NewProxy(path string, log *slog.Logger, current func(revision uint64) bool) (*Proxy, error) {
 	conn, err := grpc.NewClient("passthrough:///speaker",
 		// The socket is local to this machine.
@@ -133,8 +133,8 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 	return p.sendFullSet(ctx)
 }
 
-// Ping waits until the speaker responds. Calling it before building a set prevents that set from
-// going stale in the socket of a paused speaker.
+// Ping waits until the speaker responds. Call it before building a set: if the speaker's process is
+// paused, the set would otherwise wait in the socket and be outdated when it is read.
 func (p *Proxy) Ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
@@ -225,9 +225,9 @@ func (p *Proxy) Run(ctx context.Context) error {
 	}
 }
 
-// failureLogThrottle limits the logging of a persistent failure. It suppresses the first
-// logFailureAfter, which a process may need to start, and then allows one message per
-// logFailureEvery.
+// failureLogThrottle limits the logging of a persistent failure. It allows no message until the
+// failure has lasted for logFailureAfter, since the speaker may still be starting. It then allows
+// one message per logFailureEvery.
 type failureLogThrottle struct{ since, last time.Time }
 
 func (c *failureLogThrottle) shouldLog(err error, now time.Time) bool {

@@ -151,8 +151,8 @@ func (s *Server) WithdrawAll(ctx context.Context, req *speakerv1.WithdrawAllRequ
 // withdrawalPollInterval is how often WithdrawAll checks whether all routes are withdrawn.
 const withdrawalPollInterval = 25 * time.Millisecond
 
-// waitUntilWithdrawn waits until no route is announced, wait has elapsed or ctx is done. It returns
-// the last Status that it read.
+// waitUntilWithdrawn waits until no route is announced, the given time has elapsed or ctx is done.
+// It returns the last Status that it read.
 func (s *Server) waitUntilWithdrawn(ctx context.Context, wait time.Duration) wanted.Status {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -233,9 +233,9 @@ func (s *Server) Status(context.Context, *speakerv1.StatusRequest) (*speakerv1.S
 	return &speakerv1.StatusResponse{Speaker: s.speakerProto(&st)}, nil
 }
 
-// describeCaller returns the caller's user name, followed by onBehalfOf, the user who ran sudo, if
-// that is set. onBehalfOf is not verified, which is acceptable because the caller already has full
-// control of the speaker.
+// describeCaller returns the caller's user name. If onBehalfOf, the name of the user who ran sudo,
+// is not empty, it is appended. That name is not verified, which is acceptable because the caller
+// already has full control of the speaker.
 func describeCaller(ctx context.Context, onBehalfOf string) (string, error) {
 	c, err := authorizeCaller(ctx)
 	if err != nil {

@@ -57,7 +57,8 @@ type Store struct {
 	deps   StoreDeps
 	latest atomic.Pointer[wanted.Set] // nil before the first call of Set
 	dirty  chan struct{}              // signals Run to rewrite the file
-	// appendSlot is full while a goroutine is waiting to append to the file.
+	// appendSlot is a semaphore of size one. It is held by the goroutine that is waiting to append
+	// to the file, if any.
 	appendSlot  chan struct{}
 	appends     sync.WaitGroup
 	encodeCache fileEncodeCache // used only by the goroutine of Run
@@ -68,8 +69,8 @@ type Store struct {
 	inFile *hashedSet
 }
 
-// NewStore returns a Store that wraps next. It does not touch the file until one of its methods is
-// called.
+// NewStore returns a Store that wraps the given Announcer. It does not touch the file until one of
+// its methods is called.
 func NewStore(next Announcer, deps StoreDeps) *Store {
 	return &Store{Announcer: next, deps: deps, dirty: make(chan struct{}, 1), appendSlot: make(chan struct{}, 1)}
 }
@@ -111,8 +112,9 @@ func (st *Store) Set(ctx context.Context, w wanted.Set) error {
 	return err
 }
 
-// onlyAddsRoutes reports whether next differs from last only by additional routes, apart from its
-// revision and lease. It returns false if more than maxChanges routes differ.
+// onlyAddsRoutes reports whether the new set differs from the previous one only by additional
+// routes, apart from its revision and lease. It returns false if more than maxChanges routes
+// differ.
 func onlyAddsRoutes(last, next *wanted.Set) bool {
 	hunks, few := wanted.Diff(last.Routes, next.Routes, maxChanges)
 	if !few || !sameFrame(last, next) || !slices.Equal(last.Withheld, next.Withheld) {
@@ -183,8 +185,8 @@ func (st *Store) replaceFile(f *os.File, content *hashedSet) {
 	st.file, st.inFile = f, content
 }
 
-// appendLatest appends to f the change from content to the latest set. content must be the set that
-// f currently holds. It returns the set that f holds afterwards.
+// appendLatestChange appends to the file f the change that leads to the latest set. The argument
+// content must be the set that f currently holds. It returns the set that f holds afterwards.
 func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error) {
 	w := st.latest.Load()
 	if w == nil {
@@ -261,8 +263,8 @@ func (st *Store) rewrite() error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// installFile appends to the rewritten file f the changes that arrived while it was written, and
-// renames it to the Store's path.
+// installRewrittenFile appends to the rewritten file f the changes that arrived while it was
+// written, and renames it to the Store's path.
 func (st *Store) installFile(f *os.File, content *hashedSet) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()

@@ -60,7 +60,7 @@ type fileEncodeCache struct {
 	encodedRoutes [][]byte // parallel to routes
 }
 
-// updateRoutes replaces the cached routes with routes, and encodes those that are new.
+// updateRoutes replaces the cached routes with the given ones, and encodes those that are new.
 func (s *fileEncodeCache) updateRoutes(routes []*wanted.Route) error {
 	hunks, _ := wanted.Diff(s.routes, routes, math.MaxInt)
 	parts, at := make([][]byte, 0, len(routes)), 0

@@ -9,8 +9,8 @@ import (
 // Unit identifies the quantity that a rate counts per second.
 type Unit int
 
-// The units of a rate. Anything is for fields that accept every unit, and therefore require the
-// text to specify one.
+// The units of a rate. Pass the constant Anything to Rate for a setting that accepts every unit;
+// the text must then specify one.
 const (
 	Anything Unit = iota
 	Bits
@@ -28,8 +28,8 @@ var unitPattern = Pattern(`^([kKmMgGtT]?)(i?) ?(?:` +
 	`(pps|p/s|(?i:pkts?|packets?)(?i:ps|/s|/sec|/second| per second)?)|)$`)
 
 // Rate parses a rate such as 10Mbps, 2,5 Gbit/s, 125kB/s or 5kpps, and returns it with its unit:
-// Bits, Bytes or Packets. Multiplier prefixes are powers of 1000, or of 1024 if an "i" follows. If
-// the text has no unit, the unit is field.
+// Bits, Bytes or Packets. Multiplier prefixes are powers of 1000, or of 1024 if an "i" follows. The
+// argument field is the default unit, for text that has none.
 func Rate(text string, field Unit) (float64, Unit, error) {
 	const longest = 400 // the largest float64 has 309 digits
 	if len(text) > longest {
@@ -91,8 +91,8 @@ func formatWithSIPrefix(v float64) string {
 	return strconv.FormatFloat(v, 'g', -1, 64) + []string{"", "k", "M", "G", "T"}[i]
 }
 
-// Measured parses a rate that a detector reports, and returns it in the unit field, which is Bits
-// or Packets. It converts bytes to bits, and rejects other mismatched units.
+// Measured parses a rate that a detector reports. The argument field, Bits or Packets, is the unit
+// of the result. Measured converts bytes to bits, and rejects other mismatched units.
 func Measured(text string, field Unit) (float64, error) {
 	v, unit, err := Rate(strings.TrimPrefix(strings.TrimSpace(text), "+"), field) // some programs write +4e9
 	switch {

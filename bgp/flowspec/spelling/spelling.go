@@ -27,8 +27,9 @@ type Error struct {
 // Error returns the problem and the fix.
 func (e *Error) Error() string { return e.Problem + "; " + e.Fix }
 
-// newError returns an *Error that quotes text, followed by problem. fix is a format string for
-// args. String arguments may be parts of the input, so they are truncated like text.
+// newError returns an *Error whose Problem is the quoted text followed by the given problem, and
+// whose Fix is formatted from fix and args. String arguments may be parts of the input, so they are
+// truncated like the text.
 func newError(text, problem, fix string, args ...any) error {
 	for i, arg := range args {
 		if s, ok := arg.(string); ok {
@@ -151,9 +152,9 @@ type decimal struct {
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var numberPattern = Pattern(`^([0-9.](?:[0-9_.,]|[ '’\x{a0}\x{202f}][0-9]{3})*)(?:[eE]([+-]?[0-9]{1,3}))?`)
 
-// splitNumber parses the number at the start of rest, and returns it with the remaining text,
-// without leading spaces. text is the whole input, for error messages. A comma is a decimal
-// separator unless it could separate thousands.
+// splitNumber parses the number at the start of the argument rest, and returns it with the text
+// that follows it, without leading spaces. The argument text is the whole input, for error
+// messages. A comma is a decimal separator unless it could separate thousands.
 func splitNumber(text, rest string) (decimal, string, error) {
 	// This is the fast path for plain digits, the common case. A request may contain 100,000
 	// numbers.
@@ -205,8 +206,8 @@ func normalizeSeparators(text, s string) (string, error) {
 	return "", newError(text, "is not a number", "write digits, with a point before decimals")
 }
 
-// ID parses an identifier such as M17, which consists of one of letters and a positive number. The
-// letter is case-insensitive, and may be omitted if letters contains only one.
+// ID parses an identifier such as M17, which consists of one of the given letters and a positive
+// number. The letter is case-insensitive, and may be omitted if only one letter is allowed.
 func ID(text, letters string) (letter byte, n uint64, err error) {
 	s := strings.ToUpper(strings.TrimSpace(text))
 	startsWithDigit := s != "" && s[0] >= '1' && s[0] <= '9'
@@ -225,9 +226,9 @@ func ID(text, letters string) (letter byte, n uint64, err error) {
 	return 0, 0, newError(text, "is not an id", "write it as the list shows it, such as %s", strings.Join(examples, " or "))
 }
 
-// Nearest returns the element of known of which word is most likely a misspelling, or "" if there
-// is none. Because a wrong suggestion is worse than none, the closest word must be unique and
-// within an edit distance of 2, or of 1 if word is short.
+// Nearest returns the known word that the given word is most likely a misspelling of, or "" if
+// there is none. Because a wrong suggestion is worse than none, the closest word must be unique and
+// within an edit distance of 2, or of 1 if the given word is short.
 func Nearest(word string, known []string) string {
 	normalize := func(s string) string {
 		return strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(s))

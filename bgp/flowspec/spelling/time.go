@@ -90,7 +90,7 @@ func Duration(text string) (time.Duration, error) {
 
 // Time parses a time such as 2026-12-21T04:03:42Z, or a Unix timestamp in seconds or milliseconds.
 // A space may replace the T, and the seconds or the whole time of day may be omitted. A time
-// without a zone is interpreted in zone, or rejected if zone is nil.
+// without a zone is interpreted in the given location, or rejected if that is nil.
 func Time(text string, zone *time.Location) (time.Time, error) {
 	s := strings.TrimSpace(text)
 	if unixSeconds().MatchString(s) {

@@ -127,8 +127,9 @@ func (c *connection) Write(message []byte) (int, error) {
 	return len(message), nil
 }
 
-// send writes one or more complete messages. It returns errClosed if the write fails, and for every
-// call after a failed write, after a call with last set, or after a NOTIFICATION from the router.
+// send writes one or more complete messages. If the argument last is true, no further writes are
+// allowed. It returns errClosed if the write fails, if an earlier write failed or was the last one,
+// or if the router has sent a NOTIFICATION.
 func (c *connection) send(messages []byte, last bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,7 +146,7 @@ func (c *connection) send(messages []byte, last bool) error {
 // messageScanner splits the byte stream of a connection into BGP messages (RFC 4271 section 4.1).
 // The zero value is positioned at the start of a message.
 type messageScanner struct {
-	head []byte // head holds the start of the current message, up to maxScannedBytes.
+	head []byte // start of the current message, up to maxScannedBytes
 	read int    // bytes of the current message seen
 }
 
@@ -153,8 +154,9 @@ type messageScanner struct {
 // with the longest shutdown communication (RFC 9003) inside a Hard Reset.
 const maxScannedBytes = gobgp.BGP_HEADER_LENGTH + 2 + 2 + 256
 
-// scan consumes the next bytes of the stream. For each message that ends in b, it calls found with
-// the message type and the start of the body. The body is valid only until found returns.
+// scan consumes the next bytes of the stream. For each message that ends in b, it calls the
+// callback with the message type and the start of the body. The body is valid only until the
+// callback returns.
 func (s *messageScanner) scan(b []byte, found func(kind byte, body []byte)) {
 	const header = gobgp.BGP_HEADER_LENGTH
 	for len(b) > 0 {

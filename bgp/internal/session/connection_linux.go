@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Unacknowledged returns the state of the connection's TCP send queue. known is false if the kernel
-// could not be queried.
+// Unacknowledged returns the state of the connection's TCP send queue. The second result is false
+// if the kernel could not be queried.
 func (s *Session) Unacknowledged() (o SendQueue, known bool) {
 	raw, err := s.conn.SyscallConn()
 	if err != nil {

@@ -163,7 +163,7 @@ func (n *Notification) IsAdministrative() bool {
 }
 
 // PrefixLimit returns the address family and the limit that a max-prefix Cease may include (RFC
-// 4486 section 4). known is false if n does not include them.
+// 4486 section 4). The last result is false if n does not include them.
 func (n *Notification) PrefixLimit() (f flowspec.Family, most int, known bool) {
 	if !n.IsMaxPrefix() || len(n.Data) < 7 {
 		return 0, 0, false

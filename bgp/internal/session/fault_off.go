@@ -4,8 +4,8 @@ package session
 
 import "log/slog"
 
-// faultsOn is false and faultAt does nothing in normal builds. See fault_on.go for the versions
-// that crash the process in fault injection tests.
+// faultsOn is false in normal builds, and panicOnFaultUpdate does nothing. See fault_on.go for the
+// versions that crash the process in fault injection tests.
 const faultsOn = false
 
 func faultAt(slog.Record) {}

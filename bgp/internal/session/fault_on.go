@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// faultsOn enables all of GoBGP's log levels, so that faultAt sees the log record for every
-// received UPDATE.
+// faultsOn enables all of GoBGP's log levels, so that panicOnFaultUpdate sees the log record for
+// every received UPDATE.
 const faultsOn = true
 
 // faultAt panics in the GoBGP goroutine that reads an UPDATE, if the UPDATE has the MED in

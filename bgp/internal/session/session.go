@@ -240,8 +240,8 @@ func (s *Session) peerEventHandler(conn *connection) func(*apiutil.WatchEventMes
 	}
 }
 
-// gobgpLogHandler is the slog.Handler for GoBGP. It forwards warnings and errors to next, and drops
-// other records.
+// gobgpLogHandler is the slog.Handler for GoBGP. It forwards warnings and errors to the wrapped
+// handler, and drops other records.
 type gobgpLogHandler struct{ next slog.Handler }
 
 // Enabled implements slog.Handler.

@@ -171,8 +171,8 @@ func (e *encoder) appendGroup(messages []byte, group []Update) ([]byte, error) {
 	return messages, nil
 }
 
-// buildMessage returns an UPDATE that announces or withdraws routes. c determines which of the two,
-// and supplies the address family and the next hop.
+// buildMessage returns an UPDATE that announces the given routes, or withdraws them if c.Withdraw
+// is set. The address family and the next hop are also taken from c.
 func (c Update) buildMessage(attrs []gobgp.PathAttributeInterface, routes []gobgp.PathNLRI) (*gobgp.BGPMessage, error) {
 	// Attributes are sorted by type code (RFC 4271 section 5).
 	with := func(a gobgp.PathAttributeInterface) []gobgp.PathAttributeInterface {
@@ -280,8 +280,8 @@ type UpdateCache struct {
 	next   int // index of the oldest write
 }
 
-// cachedWrite holds a list of updates and their encoded messages for sessions of one form. It is
-// immutable.
+// cachedWrite holds a list of updates and their encoded messages, which are valid for all sessions
+// with the same sessionForm. It is immutable.
 type cachedWrite struct {
 	form     sessionForm
 	changes  []Update
