@@ -10,7 +10,7 @@ import (
 // family. It admits the most urgent routes first.
 type routeBudget struct {
 	maxRoutes int
-	shares    [2]familyBudget // indexed by family; see shareFor
+	shares    [2]familyBudget // indexed by family; see familyBudgetFor
 }
 
 // familyBudget is the part of a routeBudget for one address family. Every admitted route of the
@@ -26,12 +26,14 @@ type familyBudget struct {
 func newRouteBudget(maxRoutes int, limits map[flowspec.Family]*prefixLimit) routeBudget {
 	b := routeBudget{maxRoutes: maxRoutes, shares: [2]familyBudget{{family: flowspec.IPv4, maxRoutes: maxRoutes}, {family: flowspec.IPv6, maxRoutes: maxRoutes}}}
 	for f, l := range limits {
-		b.shareFor(f).maxRoutes = l.allowed
+		b.familyBudgetFor(f).maxRoutes = l.allowed
 	}
 	return b
 }
 
-func (b *routeBudget) shareFor(f flowspec.Family) *familyBudget { return &b.shares[f-flowspec.IPv4] }
+func (b *routeBudget) familyBudgetFor(f flowspec.Family) *familyBudget {
+	return &b.shares[f-flowspec.IPv4]
+}
 
 // excludedCount returns the number of routes that did not fit into the budget.
 func (b *routeBudget) excludedCount() int {
@@ -40,7 +42,7 @@ func (b *routeBudget) excludedCount() int {
 
 // excludes reports whether j did not fit into the budget. It returns false if j is nil.
 func (b *routeBudget) excludes(j *checkedRoute) bool {
-	return j != nil && b.shareFor(j.family()).excluded.contains(j)
+	return j != nil && b.familyBudgetFor(j.family()).excluded.contains(j)
 }
 
 // freeSlots returns how many more routes fit into the family budget s, given both the family's
@@ -52,7 +54,7 @@ func (b *routeBudget) freeSlots(s *familyBudget) int {
 // admit counts j against the budget and reports whether it fits. A route that does not fit is
 // recorded as excluded. Routes must be passed in order of decreasing urgency.
 func (b *routeBudget) admit(j *checkedRoute) bool {
-	s := b.shareFor(j.family())
+	s := b.familyBudgetFor(j.family())
 	if b.freeSlots(s) <= 0 {
 		s.excluded.pushBack(j)
 		return false
@@ -97,16 +99,16 @@ func (b *routeBudget) applyDelta(before []*checkedRoute, d planDelta, isEligible
 			}
 		}
 	}
-	for s := b.nextShareToFill(); s != nil; s = b.nextShareToFill() {
+	for s := b.nextFamilyToFill(); s != nil; s = b.nextFamilyToFill() {
 		s.admitted++
 		changed[s.excluded.pop()]++
 	}
 	return changed.toDelta()
 }
 
-// nextShareToFill returns the family budget that holds the most urgent excluded route for which
+// nextFamilyToFill returns the family budget that holds the most urgent excluded route for which
 // there is now room. It returns nil if no excluded route fits.
-func (b *routeBudget) nextShareToFill() (best *familyBudget) {
+func (b *routeBudget) nextFamilyToFill() (best *familyBudget) {
 	for i := range b.shares {
 		s := &b.shares[i]
 		hasCandidate := s.excluded.size > 0 && b.freeSlots(s) > 0

@@ -162,15 +162,15 @@ func (b *planner) applyDiff(d *setDiff) {
 	if earliestRemoved { // The route with the earliest expiry was removed.
 		b.earliestExpiry = earliestNotAfter(d.to.Routes)
 	}
-	b.classes = b.classes.withAdded(removed, -1).withAdded(added, 1)
-	b.removed, b.added = dropRefused(removed), dropRefused(added)
+	b.classes = b.classes.withRoutesCounted(removed, -1).withRoutesCounted(added, 1)
+	b.removed, b.added = dropRefusedRoutes(removed), dropRefusedRoutes(added)
 	if len(b.removed)+len(b.added) > 0 {
 		b.byUrgency = mergeByUrgency(b.byUrgency, b.removed, b.added)
 	}
 }
 
-// dropRefused removes the refused routes from js in place, and returns the shortened slice.
-func dropRefused(js []*checkedRoute) []*checkedRoute {
+// dropRefusedRoutes removes the refused routes from js in place, and returns the shortened slice.
+func dropRefusedRoutes(js []*checkedRoute) []*checkedRoute {
 	return slices.DeleteFunc(js, func(j *checkedRoute) bool { return j.refusal != nil })
 }
 

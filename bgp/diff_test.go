@@ -235,14 +235,14 @@ func (m *setMutator) flap(quick, whole *peerWorker, now time.Time) {
 			n.rib.needsSelection = n.rib.needsSelection || n == whole
 			n.peer.conn = &fakeSession{}
 			shared := slices.DeleteFunc(n.assigned.router.Families(), func(f flowspec.Family) bool { return !slices.Contains(families, f) })
-			n.markUp(session.Established{Families: shared}, now)
+			n.markSessionUp(session.Established{Families: shared}, now)
 			n.peer.outbox = &outbox{}
 		case n.peer.established && event < len(ends):
 			n.rib.needsSelection = n == whole
-			n.handleEnded(ends[event], now)
+			n.handleSessionEnded(ends[event], now)
 			n.learnFromSessionEnd(now)
 		default:
-			n.advanceTrial(now)
+			n.advanceSuspectTrial(now)
 			n.advanceLimitProbes(now)
 		}
 	}
@@ -266,12 +266,12 @@ func compareCounts(t *testing.T, w *workerFixture) {
 		if _, known := r.unappliedDelta(); !known {
 			return
 		}
-		if !r.countIncrementally() {
+		if !r.countRoutesIncrementally() {
 			t.Error("countIncrementally() = false, want true")
 		}
 		moving := out
 		out, w.n.countCache = start, nil
-		r.countAll()
+		r.countAllRoutes()
 		if d := cmp.Diff(out, moving, cmpopts.EquateComparable(netip.Addr{})); d != "" {
 			t.Errorf("route counts (-countAll +countIncrementally):\n%s", d)
 		}

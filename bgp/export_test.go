@@ -20,7 +20,7 @@ func (s *Speaker) TakeTurn() (end func()) {
 		return sync.OnceFunc(func() {
 			s.turns.mu.Lock()
 			defer s.turns.mu.Unlock()
-			s.turns.grantNext()
+			s.turns.grantTurnToNextWorker()
 		})
 	}
 	return func() { s.turns.leave(n) }
@@ -113,8 +113,8 @@ func (s *Speaker) MetricCounts(router string) (kept, counted RouteCounts) {
 	return routeCountsOf(&st), routeCountsOf(&all)
 }
 
-// ReportCounts returns the route counts of a router as computed by countIncrementally (moving) and
-// by countAll (all). ok is false if countIncrementally cannot be used until the router's worker has
+// ReportCounts returns the route counts of a router as computed by countRoutesIncrementally (moving) and
+// by countAllRoutes (all). ok is false if countRoutesIncrementally cannot be used until the router's worker has
 // caught up.
 func (s *Speaker) ReportCounts(router string) (moving, all wanted.SessionStatus, ok bool) {
 	s.mu.Lock()
@@ -128,10 +128,10 @@ func (s *Speaker) ReportCounts(router string) (moving, all wanted.SessionStatus,
 		v.withSessionReporter(&out, s.workerSnapshot(), func(r *sessionReporter) {
 			r.fillSessionState()
 			start := out
-			ok = r.countIncrementally()
+			ok = r.countRoutesIncrementally()
 			copyRouteCounts(&moving, &out)
 			out, r.worker.countCache = start, nil
-			r.countAll()
+			r.countAllRoutes()
 			copyRouteCounts(&all, &out)
 		})
 	}

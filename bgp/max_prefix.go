@@ -56,7 +56,7 @@ func (l *prefixLimit) isReached(routes int) bool { return l != nil && routes >= 
 
 // hasUntestedCounts reports whether the router's real limit may be higher than l.allowed, because
 // some route counts between l.allowed and l.rejectedCount have not been tried.
-func (l *prefixLimit) isInexact() bool { return l.allowed+1 < l.rejectedCount }
+func (l *prefixLimit) hasUntestedCounts() bool { return l.allowed+1 < l.rejectedCount }
 
 // isProbeDue reports whether a max-prefix probe should end or start now. A running probe ends at
 // probeAt. A scheduled probe starts at probeAt, but only if the family budget s has excluded
@@ -66,9 +66,9 @@ func (l *prefixLimit) isProbeDue(now time.Time, s *familyBudget) bool {
 	return timeReached && (l.probing || s.excluded.size > 0)
 }
 
-// explanation returns a message for the operator that describes the learned limit and how to
+// explainForOperator returns a message for the operator that describes the learned limit and how to
 // resolve it.
-func (l *prefixLimit) explanation(f flowspec.Family, r *wanted.Router) string {
+func (l *prefixLimit) explainForOperator(f flowspec.Family, r *wanted.Router) string {
 	return fmt.Sprintf("the router's max-prefix limit is lower than max_prefix in its Router document: "+
 		"it ended the session at %d %s routes, so it is now sent at most %d; "+
 		"raise the limit on the router and run tidegate speaker unquarantine %s on each node, or set max_prefix to the router's limit",
@@ -167,9 +167,9 @@ func likelyExceededFamily(sent, accepted map[flowspec.Family]int) flowspec.Famil
 func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time) string {
 	l.sessionEndedAt, l.probeDelay = now, minProbeDelay
 	switch failed := ls.byFamily[f] != nil && ls.byFamily[f].probing; {
-	case l.isInexact() && !failed:
+	case l.hasUntestedCounts() && !failed:
 		l.probeDelay = 0 // Probe soon, because many routes may be excluded needlessly.
-	case !l.isInexact() && failed:
+	case !l.hasUntestedCounts() && failed:
 		l.probeDelay = min(max(minProbeDelay, 2*ls.byFamily[f].probeDelay), maxProbeDelay)
 	}
 	if ls.byFamily == nil {
@@ -178,7 +178,7 @@ func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time
 	ls.byFamily[f] = &l
 	ls.log.Error("router's max-prefix limit is lower than max_prefix in its Router document",
 		"family", f, "had", l.rejectedCount, "hears", l.allowed)
-	return l.explanation(f, &ls.assigned.router)
+	return l.explainForOperator(f, &ls.assigned.router)
 }
 
 // scheduleProbes reschedules the max-prefix probes for a session that came up at upSince. It
@@ -205,7 +205,7 @@ func (ls *prefixLimits) scheduleProbes(upSince, now time.Time) {
 // routes than its learned max-prefix limit.
 func (n *peerWorker) advanceLimitProbes(now time.Time) {
 	if n.rib.backlog > 0 {
-		n.limits.prolongProbes(now)
+		n.limits.restartProbeTimers(now)
 		return
 	}
 	if !n.peer.established || !n.limits.anyProbeDue(&n.rib.budget, now) || !n.tryAcquireTurn() {
@@ -215,7 +215,7 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 	defer n.mu.Unlock()
 	for f, l := range n.limits.byFamily {
 		switch {
-		case !l.isProbeDue(now, n.rib.budget.shareFor(f)):
+		case !l.isProbeDue(now, n.rib.budget.familyBudgetFor(f)):
 		case !l.probing:
 			l.allowed = (l.allowed + l.rejectedCount + 1) / 2
 			l.probing = true
@@ -225,7 +225,7 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 			l.probing = false
 			l.probeDelay = minProbeDelay
 			l.probeAt = now.Add(minProbeDelay)
-			if l.isInexact() {
+			if l.hasUntestedCounts() {
 				l.probeAt = now
 			}
 			count := n.rib.routesPerFamily()[f]
@@ -239,9 +239,10 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 	n.rib.selectAdditionalRoutes(now)
 }
 
-// prolongProbes restarts the observation period of the running probes. It is called while routes
-// are still waiting to be sent, because the router cannot reject routes that it has not received.
-func (ls *prefixLimits) prolongProbes(now time.Time) {
+// restartProbeTimers restarts the observation period of the running probes. It is called while
+// routes are still waiting to be sent, because the router cannot reject routes that it has not
+// received.
+func (ls *prefixLimits) restartProbeTimers(now time.Time) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	for _, l := range ls.byFamily {
@@ -254,7 +255,7 @@ func (ls *prefixLimits) prolongProbes(now time.Time) {
 // anyProbeDue reports whether a probe for any family should start or end now.
 func (ls *prefixLimits) anyProbeDue(b *routeBudget, now time.Time) bool {
 	for f, l := range ls.byFamily {
-		if l.isProbeDue(now, b.shareFor(f)) {
+		if l.isProbeDue(now, b.familyBudgetFor(f)) {
 			return true
 		}
 	}

@@ -65,7 +65,7 @@ func (l *limitSimulation) advanceOneSecond() {
 	if !n.peer.established {
 		n.peer.upSince = l.now
 		n.peer.conn = &fakeSession{}
-		n.markUp(session.Established{Families: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}}, l.now)
+		n.markSessionUp(session.Established{Families: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}}, l.now)
 	}
 	n.peer.outbox = &outbox{}
 	n.rib.pruneCompletedUpdates(l.now)
@@ -98,7 +98,7 @@ func (l *limitSimulation) advanceOneSecond() {
 	}
 	l.endedSessions++
 	l.overLimitSince = time.Time{}
-	n.handleEnded(maxPrefixExceeded, l.now)
+	n.handleSessionEnded(maxPrefixExceeded, l.now)
 	n.learnFromSessionEnd(l.now)
 }
 

@@ -26,12 +26,12 @@ func (p *pacer) setRate(perSecond int, now time.Time) {
 	fresh := p.rate == 0
 	p.rate = float64(perSecond)
 	if p.tokens = min(p.tokens, p.rate); fresh {
-		p.fill(now)
+		p.fillBucket(now)
 	}
 }
 
-// fill fills the bucket, so that one second's worth of announcements can be sent at once.
-func (p *pacer) fill(now time.Time) {
+// fillBucket fills the bucket, so that one second's worth of announcements can be sent at once.
+func (p *pacer) fillBucket(now time.Time) {
 	p.tokens = p.rate
 	p.last = now
 	p.nextBatchAt = time.Time{}
@@ -48,15 +48,15 @@ func (p *pacer) accruedTokens(now time.Time) int {
 	return int(p.tokens)
 }
 
-// available returns how many announcements may be sent now, up to limit.
-func (p *pacer) available(limit int, now time.Time) int {
+// sendableCount returns how many announcements may be sent now, up to limit.
+func (p *pacer) sendableCount(limit int, now time.Time) int {
 	if saved := p.accruedTokens(now); saved >= limit || !now.Before(p.nextBatchAt) {
 		return min(limit, saved)
 	}
 	return 0
 }
 
-func (p *pacer) consume(n int) {
+func (p *pacer) consumeTokens(n int) {
 	if p.rate == 0 || n == 0 {
 		return
 	}
@@ -103,7 +103,7 @@ func (rib *ribOut) restartPacedTable(now time.Time) {
 	clear(rib.table)
 	clear(rib.withdrawDeadlines)
 	clear(rib.tableSizes[:])
-	rib.pace.fill(now)
+	rib.pace.fillBucket(now)
 	rib.selectRoutes(now)
 }
 

@@ -177,13 +177,13 @@ func (s *peer) setLastError(why failure) {
 
 // canCarryRoute reports whether the session is established and has negotiated the kind and address
 // family of route j.
-func (s *peer) carries(j *checkedRoute) bool {
+func (s *peer) canCarryRoute(j *checkedRoute) bool {
 	return s.established && s.assigned.router.Carries == j.route.Kind && slices.Contains(s.families, j.family())
 }
 
-// lacksFamily reports whether the plan has routes for the router in a configured address family
-// that the session has not negotiated.
-func (s *peer) lacksFamily() bool {
+// lacksNeededFamily reports whether the plan has routes for the router in a configured address
+// family that the session has not negotiated.
+func (s *peer) lacksNeededFamily() bool {
 	r := &s.assigned.router
 	return slices.ContainsFunc(r.Families(), func(f flowspec.Family) bool {
 		return !slices.Contains(s.families, f) && s.assigned.plan.classes[routeClass{r.Carries, f, r.Group}] > 0

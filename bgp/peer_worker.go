@@ -146,7 +146,7 @@ func (n *peerWorker) step(ctx context.Context, now time.Time) time.Duration {
 	n.sendInitialTable(now)
 	n.rib.serveRouteRefresh()
 	n.checkSessionProgress(now)
-	n.advanceTrial(now)
+	n.advanceSuspectTrial(now)
 	n.advanceLimitProbes(now)
 	n.sendBacklog(now)
 	if !more {
@@ -227,7 +227,7 @@ func (n *peerWorker) handleEvents(now time.Time) {
 				s.refreshFamilies = append(s.refreshFamilies, ev.Family)
 			}
 		case session.Ended:
-			n.handleEnded(ev, now)
+			n.handleSessionEnded(ev, now)
 		}
 		if n.peer.conn == nil {
 			return
@@ -235,8 +235,8 @@ func (n *peerWorker) handleEvents(now time.Time) {
 	}
 }
 
-// handleEnded handles the end of a session or of a connection attempt.
-func (n *peerWorker) handleEnded(ev session.Ended, now time.Time) {
+// handleSessionEnded handles the end of a session or of a connection attempt.
+func (n *peerWorker) handleSessionEnded(ev session.Ended, now time.Time) {
 	wasUp, at := n.peer.established || n.peer.awaitingTurn != nil, n.elapsed()
 	lasted := now.Sub(n.peer.upSince)
 	n.peer.disconnect()
@@ -259,7 +259,7 @@ func (n *peerWorker) handleEnded(ev session.Ended, now time.Time) {
 	if n.peer.wasSilentSinceEstablished(ev, now) {
 		why = silenceFailure(&n.assigned.router, explainSilentSession(&n.assigned.router))
 	}
-	n.markDown(why, ev.Failed != nil || ev.Received.IsCease(), now)
+	n.markSessionDown(why, ev.Failed != nil || ev.Received.IsCease(), now)
 	n.peer.pendingEnd = &sessionEnd{Ended: ev, at: at, suspicious: n.suspects.recordSessionEnd(ev.ClosedSilently(), lasted, n.cfg.provenAfter)}
 	if ev.Received != nil {
 		// A router that sends a NOTIFICATION drops our routes (RFC 4724 section 4).
@@ -300,7 +300,7 @@ func (n *peerWorker) learnFromSessionEnd(now time.Time) bool {
 		n.peer.setLastError(failure{text: limitText})
 	}
 	n.mu.Unlock()
-	n.rib.resetTable(now)
+	n.rib.reselectAfterSessionEnd(now)
 	if soon := now.Add(time.Second); (blamed || limitText != "") && n.peer.connectAt.After(soon) {
 		n.peer.connectAt = soon // Reconnect soon, because the remaining rules are waiting.
 	}
@@ -332,7 +332,7 @@ func (n *peerWorker) sendInitialTable(now time.Time) {
 	ev := *n.peer.awaitingTurn
 	n.peer.awaitingTurn = nil
 	n.rib.loadTable(now)
-	first := n.markUp(ev, now)
+	first := n.markSessionUp(ev, now)
 	n.rib.beginResync(ev.GracefulRestart)
 	o := &outbox{conn: n.peer.conn, progress: &n.rib.progress, elapsed: n.elapsed, onWrite: n.wake, woken: make(chan struct{}, 1), defersEndOfRIB: n.peer.endOfRIBDeferred}
 	stop := make(chan struct{})
@@ -340,14 +340,14 @@ func (n *peerWorker) sendInitialTable(now time.Time) {
 	n.peer.writer.Go(func() { o.run(stop, first) })
 }
 
-// markUp resets the per-session records for a newly established session, and returns the
+// markSessionUp resets the per-session records for a newly established session, and returns the
 // announcements that the session starts with.
-func (n *peerWorker) markUp(ev session.Established, now time.Time) (first []queuedUpdate) {
+func (n *peerWorker) markSessionUp(ev session.Established, now time.Time) (first []queuedUpdate) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.rib.clearSendRecords()
 	n.peer.families = ev.Families
-	n.rib.needsSelection = n.rib.needsSelection || n.peer.lacksFamily()
+	n.rib.needsSelection = n.rib.needsSelection || n.peer.lacksNeededFamily()
 	s := n.peer
 	s.established, s.holdTime = true, ev.HoldTime
 	n.limits.scheduleProbes(s.upSince, now)
@@ -370,20 +370,20 @@ func (n *peerWorker) markUp(ev session.Established, now time.Time) (first []queu
 // schedules a new connection attempt.
 func (n *peerWorker) closeSession(why failure, now time.Time) {
 	n.peer.disconnect()
-	n.markDown(why, true, now)
-	n.rib.resetTable(now)
+	n.markSessionDown(why, true, now)
+	n.rib.reselectAfterSessionEnd(now)
 }
 
 // markSessionDown records that the session has ended, and whether it ended with a Cease. The caller
 // must ensure that reselectAfterSessionEnd is called afterwards.
-func (n *peerWorker) markDown(why failure, ceased bool, now time.Time) {
+func (n *peerWorker) markSessionDown(why failure, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if rib := n.rib; n.peer.established {
 		rib.confirm.recordSessionLoss(n.elapsed()+wanted.Instant(n.peer.routeRetentionTime()), rib.confirm.revision < n.assigned.plan.revision || n.peer.endOfRIBDeferred)
 		rib.resync.retainedPlan = cmp.Or(rib.resync.retainedPlan, n.assigned.plan)
 	}
-	n.rib.needsSelection = n.rib.needsSelection || n.peer.established && n.peer.lacksFamily()
+	n.rib.needsSelection = n.rib.needsSelection || n.peer.established && n.peer.lacksNeededFamily()
 	n.rib.unacked = nil
 	for _, a := range n.rib.withdrawing {
 		n.rib.progress.markUnqueued(a, superseded)
@@ -399,8 +399,8 @@ func (n *peerWorker) resetStuckSession(now time.Time) {
 	n.counters.resets++
 	n.mu.Unlock()
 	n.peer.disconnect()
-	n.markDown(failure{text: why}, false, now) // The router will not read the Cease.
-	n.rib.resetTable(now)
+	n.markSessionDown(failure{text: why}, false, now) // The router will not read the Cease.
+	n.rib.reselectAfterSessionEnd(now)
 }
 
 // checkSessionProgress detects a router that has stopped reading: data is pending, and the router

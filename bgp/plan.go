@@ -124,7 +124,7 @@ func (p *routePlan) mustWithdrawNow(key flowspec.Key, group string) bool {
 // unsendableRouteState returns the state that explains why route j is not sent to a router:
 // refused, drained or expired. It returns "" if none of these applies. The argument refused is the
 // refusal of j at that router, or nil. The receiver is nil before the first plan.
-func (p *routePlan) blockedState(j *checkedRoute, refused *refusal) wanted.RouteState {
+func (p *routePlan) unsendableRouteState(j *checkedRoute, refused *refusal) wanted.RouteState {
 	switch {
 	case refused != nil:
 		return wanted.RouteRefused
@@ -279,10 +279,10 @@ func (b *planner) loadFullSet(set *wanted.Set) {
 		}
 	}
 	slices.SortFunc(b.byUrgency, compareMostUrgentFirst)
-	b.classes = classCounts(nil).withAdded(b.checkedRoutes, 1)
+	b.classes = classCounts(nil).withRoutesCounted(b.checkedRoutes, 1)
 	b.earliestExpiry = earliestNotAfter(routes)
-	b.removed = dropRefused(routesNotIn(b.checkedRoutes, old))
-	b.added = dropRefused(routesNotIn(old, b.checkedRoutes))
+	b.removed = dropRefusedRoutes(routesNotIn(b.checkedRoutes, old))
+	b.added = dropRefusedRoutes(routesNotIn(old, b.checkedRoutes))
 	b.deltaUnknown = !same
 	b.commitSet(set)
 }
@@ -314,7 +314,7 @@ func (b *planner) checkOrReuseRoute(r *wanted.Route, before []*checkedRoute) *ch
 		if o.route.Key != r.Key {
 			break
 		}
-		if j := o.reuseFor(r); j != nil {
+		if j := o.reuseCheckResultFor(r); j != nil {
 			return j
 		}
 	}

@@ -46,7 +46,7 @@ func (s *Speaker) Report(p wanted.Part) wanted.Status {
 		v.withSessionReporter(out, members, func(r *sessionReporter) {
 			r.fillSessionState()
 			if p.Most == 0 {
-				r.useLatestPlan()
+				r.switchToWorkersLatestPlan()
 			}
 			r.fillRouteCounts()
 			if p.Most > 0 && out.Withdrawing > 0 {
@@ -177,7 +177,7 @@ func (rib *ribOut) transitionalRoutes() map[flowspec.Key]routeProgress {
 		}
 	}
 	for _, e := range rib.obsolete {
-		if rib.peer.carries(e.checked) {
+		if rib.peer.canCarryRoute(e.checked) {
 			record(e.checked.route.Key, wanted.RouteSuperseded, &e.announcement)
 		} else {
 			record(e.checked.route.Key, "", nil)
@@ -266,7 +266,7 @@ func (v *reportView) withSessionReporter(out *wanted.SessionStatus, workers map[
 	defer n.mu.Unlock()
 	r := &sessionReporter{reportView: v, out: out, worker: n, transitional: n.rib.transitionalRoutes(), limitTexts: make(map[flowspec.Family]string, len(n.limits.byFamily))}
 	for f, l := range n.limits.byFamily {
-		r.limitTexts[f] = l.explanation(f, &n.assigned.router)
+		r.limitTexts[f] = l.explainForOperator(f, &n.assigned.router)
 	}
 	f(r)
 }
@@ -341,7 +341,7 @@ func (v *reportView) routesFor(k flowspec.Key) []*checkedRoute {
 // switchToWorkersLatestPlan makes the reporter use the plan that was last assigned to the worker.
 // The worker may already have applied a newer plan than the one with which the report began.
 // Reporting the older plan would then require counting every route individually.
-func (r *sessionReporter) useLatestPlan() {
+func (r *sessionReporter) switchToWorkersLatestPlan() {
 	if a := r.worker.latestAssignment.Load(); a != nil && r.plan != nil && !r.plan.drained {
 		r.reportView = &reportView{checkedRoutes: a.plan.checkedRoutes, plan: a.plan, wallTime: r.wallTime}
 	}
@@ -401,7 +401,7 @@ func (r *sessionReporter) progressOf(k flowspec.Key, e *ribEntry) routeProgress 
 // must be in the Set and meant for this router.
 func (r *sessionReporter) routeStatus(j *checkedRoute, w routeProgress) wanted.RouteStatus {
 	refused := cmp.Or(refusalForRouter(&r.out.Router, j), r.worker.rib.withheld.reasons[j.route.Key])
-	rs := wanted.RouteStatus{Key: j.route.Key, State: j.reportedState(w, r.out, r.plan.blockedState(j, refused)), Since: r.wallTime(w.sentAt)}
+	rs := wanted.RouteStatus{Key: j.route.Key, State: j.reportedState(w, r.out, r.plan.unsendableRouteState(j, refused)), Since: r.wallTime(w.sentAt)}
 	if refused != nil {
 		rs.Refusal, rs.Detail = refused.code, refused.text
 	}

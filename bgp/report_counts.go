@@ -22,7 +22,7 @@ type classCounts map[routeClass]int
 
 // withRoutesCounted returns a copy of c in which, for each route in js, delta is added to the
 // counts of that route's classes. A delta of -1 removes the routes.
-func (c classCounts) withAdded(js []*checkedRoute, delta int) classCounts {
+func (c classCounts) withRoutesCounted(js []*checkedRoute, delta int) classCounts {
 	out := maps.Clone(c)
 	if out == nil {
 		out = make(classCounts)
@@ -47,14 +47,14 @@ func (c classCounts) countFor(r *wanted.Router) int {
 	return n
 }
 
-// cachedCounts holds the last result of countAll for a session, and the inputs from which it was
-// computed.
+// cachedCounts holds the last result of countAllRoutes for a session, and the inputs from which it
+// was computed.
 type cachedCounts struct {
 	key    countCacheKey
 	counts wanted.SessionStatus
 }
 
-// countCacheKey summarises the inputs of countAll. While it is unchanged and no update is in
+// countCacheKey summarises the inputs of countAllRoutes. While it is unchanged and no update is in
 // progress, the counts are unchanged too.
 type countCacheKey struct {
 	// first is the address of the first element of checkedRoutes. It identifies the slice, which is
@@ -70,8 +70,8 @@ type countCacheKey struct {
 // fillRouteCounts fills in the session's route counts, and the explanation of a learned max-prefix
 // limit if routes are over the budget.
 func (r *sessionReporter) fillRouteCounts() {
-	if !r.countIncrementally() {
-		r.countAll()
+	if !r.countRoutesIncrementally() {
+		r.countAllRoutes()
 	}
 	for _, s := range r.worker.rib.budget.shares {
 		if s.excluded.size > 0 && r.out.OverBudget > 0 {
@@ -102,10 +102,10 @@ func (r *sessionReporter) unappliedDelta() (planDelta, bool) {
 	return p.deltaSince(n.assigned.plan)
 }
 
-// countIncrementally computes the same counts as countAll, but examines only the routes that are
-// changing, refused or expired, so its cost does not grow with the number of settled routes. It
-// returns false, without filling in the counts, if that is not possible.
-func (r *sessionReporter) countIncrementally() bool {
+// countRoutesIncrementally computes the same counts as countAllRoutes, but examines only the routes
+// that are changing, refused or expired, so its cost does not grow with the number of settled
+// routes. It returns false, without filling in the counts, if that is not possible.
+func (r *sessionReporter) countRoutesIncrementally() bool {
 	delta, known := r.unappliedDelta()
 	if !known {
 		return false
@@ -145,7 +145,7 @@ func (r *sessionReporter) countIncrementally() bool {
 			countRoute(&numbers, &wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
 		}
 	}
-	remaining -= r.countExcluded(&numbers, individual)
+	remaining -= r.countExcludedRoutes(&numbers, individual)
 	if n.peer.established {
 		if unchanged > remaining {
 			return false
@@ -169,7 +169,7 @@ func (r *sessionReporter) countIncrementally() bool {
 // countExcludedRoutes adds the routes that are withheld or over the budget to the counts in the
 // argument numbers, and returns how many it added. It skips the keys in the set individual, which
 // the caller has already counted.
-func (r *sessionReporter) countExcluded(numbers *wanted.SessionStatus, individual map[flowspec.Key]bool) int {
+func (r *sessionReporter) countExcludedRoutes(numbers *wanted.SessionStatus, individual map[flowspec.Key]bool) int {
 	n := r.worker
 	withheld, over := n.rib.withheld.plannedCount, n.rib.budget.excludedCount()
 	if withheld+over == 0 {
@@ -192,9 +192,9 @@ func isSameSlice(a, b []*checkedRoute) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
 
-// countAll fills in the route counts by examining every route. That takes milliseconds for 20,000
-// routes, so the result is cached while nothing changes.
-func (r *sessionReporter) countAll() {
+// countAllRoutes fills in the route counts by examining every route. That takes milliseconds for
+// 20,000 routes, so the result is cached while nothing changes.
+func (r *sessionReporter) countAllRoutes() {
 	n, out := r.worker, r.out
 	from := countCacheKey{
 		plan: r.plan, state: n.peer.state, since: n.peer.since, announced: n.counters.announced, withdrawn: n.counters.withdrawn,

@@ -89,7 +89,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 	load(2, announceQueued, 0)
 	n.rib.toAnnounce = urgencyQueueOf(of(3), of(4))
 	n.rib.outdated = []*ribEntry{load(4, announceSent, 31*second)} // with an earlier action
-	n.rib.budget.shareFor(flowspec.IPv4).excluded = urgencyQueueOf(of(5))
+	n.rib.budget.familyBudgetFor(flowspec.IPv4).excluded = urgencyQueueOf(of(5))
 	load(6, announceSent, 32*second)
 	// Host 7 is refused, but its withdrawal has not been written yet. Host 8 has expired and is
 	// withdrawn. The worker has not processed host 9.

@@ -217,12 +217,12 @@ func (rib *ribOut) entriesByUrgency() []*ribEntry {
 	if len(out) < len(rib.table) {
 		out = slices.SortedFunc(maps.Values(rib.table), func(a, b *ribEntry) int { return compareMostUrgentFirst(a.checked, b.checked) })
 	}
-	return slices.DeleteFunc(out, func(e *ribEntry) bool { return !rib.peer.carries(e.checked) })
+	return slices.DeleteFunc(out, func(e *ribEntry) bool { return !rib.peer.canCarryRoute(e.checked) })
 }
 
 // reselectAfterSessionEnd updates the selection of routes after a session has ended. The table
 // entries keep their send times and states until clearSendRecords is called.
-func (rib *ribOut) resetTable(now time.Time) {
+func (rib *ribOut) reselectAfterSessionEnd(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	rib.peer.sendRecordsStale = true

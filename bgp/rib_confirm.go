@@ -38,7 +38,7 @@ func (c *revisionConfirmation) recordSessionLoss(until wanted.Instant, diverged 
 	c.diverged = diverged
 }
 
-func (c *revisionConfirmation) advance(revision uint64) {
+func (c *revisionConfirmation) advanceToRevision(revision uint64) {
 	if revision > c.revision {
 		c.revision, c.waitingSince = revision, 0
 	}
@@ -58,11 +58,11 @@ func (rib *ribOut) updateConfirmedRevision() {
 	replaced := len(rib.obsolete) == 0 && !slices.ContainsFunc(rib.outdated, func(e *ribEntry) bool { return rib.table[e.checked.route.Key] == e })
 	if !s.established {
 		if now >= c.staleUntil || replaced && !c.diverged {
-			c.advance(revision)
+			c.advanceToRevision(revision)
 		}
 	} else {
 		if s.acks.isAcked(c.writtenAt) {
-			c.advance(c.writtenRevision)
+			c.advanceToRevision(c.writtenRevision)
 		}
 		complete := s.outbox.endOfRIBSent.Load() || !s.mayHoldStaleRoutes
 		// The ackTracker must have seen the last write for its lastWriteAt to be valid.
@@ -70,7 +70,7 @@ func (rib *ribOut) updateConfirmedRevision() {
 		readyToConfirm := replaced && complete && allWritten
 		if c.writtenRevision <= c.revision && readyToConfirm {
 			if c.writtenRevision, c.writtenAt = revision, s.acks.lastWriteAt; s.acks.isAcked(c.writtenAt) {
-				c.advance(revision)
+				c.advanceToRevision(revision)
 			}
 		}
 	}

@@ -60,7 +60,7 @@ func (rib *ribOut) withdrawStaleRoutes(now time.Time) {
 		candidates = d.removed
 	}
 	for _, j := range candidates {
-		if !isRecipientWithFamily(r, j) || !rib.peer.carries(j) {
+		if !isRecipientWithFamily(r, j) || !rib.peer.canCarryRoute(j) {
 			continue
 		}
 		if k := j.route.Key; rib.table[k] == nil && rib.withdrawing[k] == nil && rib.plannedRoute(k) == nil {

@@ -32,19 +32,19 @@ func (rib *ribOut) selectRoutes(now time.Time) {
 		if e != nil {
 			seen++
 		}
-		if rib.markWanted(j, e) {
+		if rib.markRouteSelected(j, e) {
 			rib.toAnnounce.pushBack(j)
 		}
 	}
 	rib.backlog = min(rib.backlog, rib.toAnnounce.size)
-	rib.collectObsolete(seen, now)
-	rib.collectInflight()
+	rib.rebuildObsoleteList(seen, now)
+	rib.rebuildInflightList()
 }
 
 // markRouteSelected records that the router should have route j, and reports whether j must be
 // announced because the table has no identical route. The argument e is the table entry with the
 // same key, or nil.
-func (rib *ribOut) markWanted(j *checkedRoute, e *ribEntry) bool {
+func (rib *ribOut) markRouteSelected(j *checkedRoute, e *ribEntry) bool {
 	if e != nil {
 		e.wantedInSweep, e.withdrawNow = rib.sweep, false
 		delete(rib.withdrawDeadlines, e)
@@ -63,7 +63,7 @@ func (rib *ribOut) markWanted(j *checkedRoute, e *ribEntry) bool {
 // mu.
 func (rib *ribOut) isEligible(j *checkedRoute) bool {
 	r := &rib.assigned.router
-	if !isRecipient(r, &j.route) || !rib.wantsFamily(j) {
+	if !isRecipient(r, &j.route) || !rib.isFamilyUsable(j) {
 		return false
 	}
 	return rib.withheld.reasons[j.route.Key] == nil && refusalForRouter(r, j) == nil
@@ -83,11 +83,11 @@ func isRecipientWithFamily(r *wanted.Router, j *checkedRoute) bool {
 	return isRecipient(r, &j.route) && !ipv4Disabled && !ipv6Disabled
 }
 
-// wantsFamily reports whether the address family of j is usable with this router. It uses the
+// isFamilyUsable reports whether the address family of j is usable with this router. It uses the
 // negotiated families while the session is established, and the configured families otherwise.
-func (rib *ribOut) wantsFamily(j *checkedRoute) bool {
+func (rib *ribOut) isFamilyUsable(j *checkedRoute) bool {
 	if rib.peer.established {
-		return rib.peer.carries(j)
+		return rib.peer.canCarryRoute(j)
 	}
 	return slices.Contains(rib.assigned.router.Families(), j.family())
 }
@@ -120,7 +120,7 @@ func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 		return false
 	}
 	admitted := rib.budget.applyDelta(last.plan.routes, d, rib.isEligible)
-	rib.adjustWithheld(d)
+	rib.updateWithheldRoutes(d)
 	var lost []*ribEntry
 	// These slices collect the routes to remove from toAnnounce and those to add to it.
 	var dropped, queued []*checkedRoute
@@ -135,25 +135,25 @@ func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 			lost = append(lost, e)
 		}
 	}
-	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *ribEntry) bool { return !rib.isWanted(e) })
+	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *ribEntry) bool { return !rib.isEntrySelected(e) })
 	for _, j := range admitted.added {
 		e := rib.table[j.route.Key]
-		if rib.markWanted(j, e) {
+		if rib.markRouteSelected(j, e) {
 			queued = append(queued, j)
 		}
 		if e != nil && rib.peer.established && e.announcement.state.Load() == announceQueued {
 			rib.addPendingDst(e)
 		}
 	}
-	rib.requeue(dropped, queued)
-	rib.adjustObsolete(lost, now)
+	rib.updateAnnounceQueue(dropped, queued)
+	rib.updateObsoleteEntries(lost, now)
 	return true
 }
 
 // updateAnnounceQueue removes the dropped routes from toAnnounce and inserts the queued ones. A
 // route that is merely renewed is in both lists; it keeps its position, and so remains part of the
 // backlog.
-func (rib *ribOut) requeue(dropped, queued []*checkedRoute) {
+func (rib *ribOut) updateAnnounceQueue(dropped, queued []*checkedRoute) {
 	gone := len(dropped)
 	for _, j := range queued {
 		if rib.toAnnounce.contains(j) {
@@ -169,19 +169,19 @@ func (rib *ribOut) requeue(dropped, queued []*checkedRoute) {
 	}
 }
 
-// isWanted reports whether e belongs to the current selection, which means that it is in the table
-// and is not obsolete.
-func (rib *ribOut) isWanted(e *ribEntry) bool { return e.wantedInSweep == rib.sweep }
+// isEntrySelected reports whether e belongs to the current selection, which means that it is in the
+// table and is not obsolete.
+func (rib *ribOut) isEntrySelected(e *ribEntry) bool { return e.wantedInSweep == rib.sweep }
 
 // updateObsoleteEntries updates the obsolete list after an incremental selection. It removes the
 // entries that are desired again. The argument lost holds the entries whose routes were deselected;
 // they are added unless a new route with the same key was selected.
-func (rib *ribOut) adjustObsolete(lost []*ribEntry, now time.Time) {
-	rib.obsolete = slices.DeleteFunc(rib.obsolete, rib.isWanted)
+func (rib *ribOut) updateObsoleteEntries(lost []*ribEntry, now time.Time) {
+	rib.obsolete = slices.DeleteFunc(rib.obsolete, rib.isEntrySelected)
 	for _, e := range rib.obsolete {
 		e.withdrawNow = rib.assigned.plan.mustWithdrawNow(e.checked.route.Key, rib.assigned.router.Group)
 	}
-	if lost = slices.DeleteFunc(lost, rib.isWanted); len(lost) == 0 {
+	if lost = slices.DeleteFunc(lost, rib.isEntrySelected); len(lost) == 0 {
 		return
 	}
 	for _, e := range lost {
@@ -192,13 +192,13 @@ func (rib *ribOut) adjustObsolete(lost []*ribEntry, now time.Time) {
 
 // rebuildObsoleteList rebuilds the obsolete list from the table entries that selectRoutes did not
 // select. The argument seen is the number of entries that it did select.
-func (rib *ribOut) collectObsolete(seen int, now time.Time) {
+func (rib *ribOut) rebuildObsoleteList(seen int, now time.Time) {
 	rib.obsolete = nil
 	if len(rib.table) == seen {
 		return
 	}
 	for _, e := range rib.table {
-		if !rib.isWanted(e) {
+		if !rib.isEntrySelected(e) {
 			rib.addObsolete(e, now)
 		}
 	}
@@ -232,10 +232,10 @@ func (rib *ribOut) addObsolete(e *ribEntry, now time.Time) {
 	}
 }
 
-// collectInflight rebuilds the list of entries whose announcements are queued but not yet written,
-// and adds the destinations of the desired ones to pendingDsts. pendingDsts must not contain the
-// destinations of these entries yet.
-func (rib *ribOut) collectInflight() {
+// rebuildInflightList rebuilds the list of entries whose announcements are queued but not yet
+// written, and adds the destinations of the desired ones to pendingDsts. pendingDsts must not
+// contain the destinations of these entries yet.
+func (rib *ribOut) rebuildInflightList() {
 	for _, e := range rib.inflight {
 		e.inPendingDsts = false
 	}
@@ -244,7 +244,7 @@ func (rib *ribOut) collectInflight() {
 		if e.announcement.state.Load() != announceQueued {
 			continue
 		}
-		if rib.isWanted(e) {
+		if rib.isEntrySelected(e) {
 			rib.addPendingDst(e)
 		}
 		rib.inflight = append(rib.inflight, e)
@@ -285,7 +285,7 @@ func (rib *ribOut) refreshSelection(now time.Time) {
 	for _, e := range rib.inflight {
 		rib.removePendingDst(e)
 	}
-	rib.collectInflight()
+	rib.rebuildInflightList()
 }
 
 // withheldRoutes holds the routes that one router must not receive: those that this node suspects
@@ -314,7 +314,7 @@ func (rib *ribOut) rebuildWithheld() {
 		rib.suspects.failures = 0
 	}
 	rib.suspects.forget(slices.DeleteFunc(suspects, func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.routesFor(k)) > 0 }))
-	rib.suspects.addWithheld(why)
+	rib.suspects.addSuspectRefusals(why)
 	rib.withheld = withheldRoutes{reasons: why}
 	for k := range why {
 		if rib.plannedRoute(k) != nil {
@@ -323,9 +323,9 @@ func (rib *ribOut) rebuildWithheld() {
 	}
 }
 
-// adjustWithheld is the incremental form of rebuildWithheld, for a plan that differs from the
+// updateWithheldRoutes is the incremental form of rebuildWithheld, for a plan that differs from the
 // previous one by d. The caller must hold mu.
-func (rib *ribOut) adjustWithheld(d planDelta) {
+func (rib *ribOut) updateWithheldRoutes(d planDelta) {
 	w, a := &rib.withheld, rib.assigned
 	if len(w.reasons) == 0 && !rib.suspects.hasSuspects() {
 		return

@@ -121,7 +121,7 @@ func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 	if rib.peer.established {
 		limit = min(limit, outboxWindow-rib.peer.outbox.length())
 	}
-	limit = rib.pace.available(limit, now)
+	limit = rib.pace.sendableCount(limit, now)
 	has := rib.routesPerFamily()
 	for len(batch) < limit {
 		j := rib.toAnnounce.first()
@@ -135,7 +135,7 @@ func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 		}
 		batch = append(batch, rib.addToTable(old, rib.toAnnounce.pop()))
 	}
-	rib.pace.consume(len(batch))
+	rib.pace.consumeTokens(len(batch))
 	return batch
 }
 
@@ -231,7 +231,7 @@ func (rib *ribOut) withdrawReadyRoutes(now time.Time) {
 	}
 	rib.recordWithdrawalWait(now)
 	rib.mu.Unlock()
-	rib.addToOutbox(slices.DeleteFunc(batch, func(a *announcement) bool { return !rib.peer.carries(a.checked) }), withdrawQueued)
+	rib.addToOutbox(slices.DeleteFunc(batch, func(a *announcement) bool { return !rib.peer.canCarryRoute(a.checked) }), withdrawQueued)
 }
 
 // recordWithdrawalWait updates the metrics for how long obsolete routes wait for their
@@ -293,7 +293,7 @@ func (rib *ribOut) removeEntry(e *ribEntry) *announcement {
 	delete(rib.withdrawDeadlines, e)
 	rib.tableSizes[e.checked.family()]--
 	rib.recordRemoval(e)
-	if rib.peer.carries(e.checked) {
+	if rib.peer.canCarryRoute(e.checked) {
 		if rib.progress.queued.Load() <= 0 {
 			rib.peer.lastProgress = time.Now()
 		}

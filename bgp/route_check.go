@@ -174,10 +174,10 @@ func decodeActionCommunity(attribute uint8, b []byte) (flowspec.Action, error) {
 // errNotAnAction is wrapped by the errors for extended communities that are not FlowSpec actions.
 var errNotAnAction = errors.New("extended community is not a FlowSpec action")
 
-// reuseFor applies the earlier check result j to r. It returns j itself if the route is unchanged,
-// an updated copy if only fields that do not affect the checks differ, and nil if r must be checked
-// again. The guard must be the one with which j was checked.
-func (j *checkedRoute) reuseFor(r *wanted.Route) *checkedRoute {
+// reuseCheckResultFor applies the earlier check result j to r. It returns j itself if the route is
+// unchanged, an updated copy if only fields that do not affect the checks differ, and nil if r must
+// be checked again. The guard must be the one with which j was checked.
+func (j *checkedRoute) reuseCheckResultFor(r *wanted.Route) *checkedRoute {
 	o := &j.route
 	if o.Key != r.Key || o.Kind != r.Kind || !sameRule(&o.Rule, &r.Rule) || !slices.Equal(o.Upstreams, r.Upstreams) {
 		return nil

@@ -45,10 +45,10 @@ func selfTestGuard(check guardCheckFunc) error {
 		if c.guard != g || c.kind != wanted.FlowSpec {
 			continue
 		}
-		// Cross-check with matchReaches, which does not use the guard's tables: a route that passes
-		// must not reach a forbidden prefix, and a route that is refused as protected must reach
-		// one.
-		acts := matchReaches(c.match, forbidden)
+		// Cross-check with matchOverlapsPrefixes, which does not use the guard's tables: a route
+		// that passes must not reach a forbidden prefix, and a route that is refused as protected
+		// must reach one.
+		acts := matchOverlapsPrefixes(c.match, forbidden)
 		refusedAsProtected := got == wanted.RefusedProtected || got == wanted.RefusedBuiltIn
 		wronglyPassed := got == "" && acts
 		wronglyRefused := refusedAsProtected && !acts
@@ -60,9 +60,9 @@ func selfTestGuard(check guardCheckFunc) error {
 	return nil
 }
 
-// matchReaches reports whether a rule with match m can affect a packet to any prefix in space. It
-// uses package flowspec and is independent of the guard.
-func matchReaches(m flowspec.Match, space []netip.Prefix) bool { return m.Reaches(space...) }
+// matchOverlapsPrefixes reports whether a rule with match m can affect a packet to any prefix in
+// space. It uses package flowspec and is independent of the guard.
+func matchOverlapsPrefixes(m flowspec.Match, space []netip.Prefix) bool { return m.Reaches(space...) }
 
 // guardCase is a self-test case: a synthetic route and the refusal code expected from the guard. An
 // empty code means that the route must pass.

@@ -80,7 +80,7 @@ func (s *sessionDriver) establish() { s.establishFor(flowspec.IPv4) }
 func (s *sessionDriver) establishFor(f flowspec.Family) {
 	s.n.rib.loadTable(s.now())
 	s.n.peer.conn = &fakeSession{}
-	s.n.markUp(session.Established{Families: []flowspec.Family{f}}, s.now())
+	s.n.markSessionUp(session.Established{Families: []flowspec.Family{f}}, s.now())
 	s.n.peer.outbox = &outbox{}
 }
 
@@ -93,7 +93,7 @@ func (s *sessionDriver) write() {
 }
 
 func (s *sessionDriver) end(ev session.Ended) {
-	s.n.handleEnded(ev, s.now())
+	s.n.handleSessionEnded(ev, s.now())
 	s.n.learnFromSessionEnd(s.now())
 }
 

@@ -142,7 +142,7 @@ func TestPendingSessionEndDoesNotUndoRelease(t *testing.T) {
 	s.applyRules(1, 2, 3)
 	s.establish()
 	s.write()
-	s.n.handleEnded(maxPrefixExceeded, s.now())
+	s.n.handleSessionEnded(maxPrefixExceeded, s.now())
 	s.n.releaseRequested.Store(true)
 	s.n.step(t.Context(), s.now())
 	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.excludedCount() > 0 {
@@ -179,7 +179,7 @@ func TestPendingSessionEndIsAnalyzedWithLatestSet(t *testing.T) {
 			s.write()
 			tried := hostMatch(2).Key()
 			*s.n.suspects = suspectRules{trial: map[flowspec.Key]bool{tried: true}, lastFailedKey: tried, failures: maxTrialFailures - 1}
-			s.n.handleEnded(c.end, s.now())
+			s.n.handleSessionEnded(c.end, s.now())
 			a := *s.n.assigned
 			c.change(&a)
 			s.n.assign(&a)

@@ -83,8 +83,9 @@ type suspectRules struct {
 // hasSuspects reports whether any rule is on trial, waiting for a trial or quarantined.
 func (s *suspectRules) hasSuspects() bool { return len(s.trial)+len(s.queue)+len(s.quarantined) > 0 }
 
-// addWithheld adds a refusal to out for each rule that is quarantined or waiting for its trial.
-func (s *suspectRules) addWithheld(out map[flowspec.Key]*refusal) {
+// addSuspectRefusals adds a refusal to out for each rule that is quarantined or waiting for its
+// trial.
+func (s *suspectRules) addSuspectRefusals(out map[flowspec.Key]*refusal) {
 	for k, why := range s.quarantined {
 		out[k] = quarantineRefusal(why)
 	}
@@ -164,13 +165,13 @@ func (s *suspectRules) recordRejection(keys []flowspec.Key, why suspectReason, n
 		}
 		s.quarantined[tried[0]] = why.text
 		s.failures = 0
-		s.holdBack(others)
+		s.queueForTrial(others)
 		return tried[0], true
 	case len(tried) == 0:
-		s.holdBack(splitInHalf(others))
+		s.queueForTrial(splitInHalf(others))
 	default:
-		s.holdBack(splitInHalf(tried))
-		s.holdBack(others)
+		s.queueForTrial(splitInHalf(tried))
+		s.queueForTrial(others)
 	}
 	return "", false
 }
@@ -180,9 +181,9 @@ func splitInHalf(keys []flowspec.Key) (first, second []flowspec.Key) {
 	return keys[:half:half], keys[half:]
 }
 
-// holdBack inserts the given groups of suspects at the head of the queue, in the given order. It
-// skips empty groups.
-func (s *suspectRules) holdBack(parts ...[]flowspec.Key) {
+// queueForTrial inserts the given groups of suspects at the head of the queue, in the given order.
+// It skips empty groups.
+func (s *suspectRules) queueForTrial(parts ...[]flowspec.Key) {
 	for _, part := range slices.Backward(parts) {
 		if len(part) > 0 {
 			s.queue = slices.Insert(s.queue, 0, slices.Sorted(slices.Values(part)))
@@ -286,14 +287,14 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 		keys = s.unprovenKeys(rib, end.at)
 	}
 	if !rejected && len(keys) == 0 {
-		if s.releaseIfUnrelated() {
+		if s.releaseUnrelatedSuspects() {
 			rib.log.Warn("router also closes the session without the suspect rules; announcing them again")
 		}
 		if !rib.peer.sendRecordsStale { // Stale records mean that this session has sent nothing.
 			s.acceptedUntil = end.at - wanted.Instant(rib.cfg.provenAfter)
 		}
 		if s.trial != nil { // The trial was inconclusive, so repeat it.
-			s.holdBack(slices.Collect(maps.Keys(s.trial)))
+			s.queueForTrial(slices.Collect(maps.Keys(s.trial)))
 			s.trial = nil
 		}
 		return false
@@ -326,9 +327,9 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 	return len(keys) > 0
 }
 
-// advanceTrial continues the search for a rejected rule. Once the router has held the rules on
-// trial for long enough, it marks them as proven and announces the next group of suspects.
-func (n *peerWorker) advanceTrial(now time.Time) {
+// advanceSuspectTrial continues the search for a rejected rule. Once the router has held the rules
+// on trial for long enough, it marks them as proven and announces the next group of suspects.
+func (n *peerWorker) advanceSuspectTrial(now time.Time) {
 	s := n.suspects
 	if !n.peer.established || len(s.trial)+len(s.queue) == 0 || n.timerLate {
 		// If this process ran late, the router's NOTIFICATION may still be unread.
@@ -337,7 +338,7 @@ func (n *peerWorker) advanceTrial(now time.Time) {
 	if s.trial == nil && now.Sub(n.peer.upSince) < time.Second {
 		return // Let the rules that are not suspect go first.
 	}
-	if s.trial == nil && s.isSearchingAfterClose() && now.Sub(n.peer.upSince) < s.closes.controlPeriod(n.cfg.provenAfter) {
+	if s.trial == nil && s.isBisectingAfterSilentClose() && now.Sub(n.peer.upSince) < s.closes.controlPeriod(n.cfg.provenAfter) {
 		return // The session must first stay up for the control period; see suspect_close.go.
 	}
 	if s.trial == nil && n.cfg.TrialAfter != nil && now.Sub(s.since) < n.cfg.TrialAfter() {

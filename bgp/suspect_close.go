@@ -63,9 +63,9 @@ func (c *silentCloses) controlPeriod(provenAfter time.Duration) time.Duration {
 	return max(provenAfter, 2*life)
 }
 
-// isSearchingAfterClose reports whether a search for a rejected rule is in progress, and the last
-// rejection was a close without a NOTIFICATION.
-func (s *suspectRules) isSearchingAfterClose() bool {
+// isBisectingAfterSilentClose reports whether a search for a rejected rule is in progress, and the
+// last rejection was a close without a NOTIFICATION.
+func (s *suspectRules) isBisectingAfterSilentClose() bool {
 	return s.lastReason.silent && len(s.trial)+len(s.queue) > 0
 }
 
@@ -80,23 +80,23 @@ func (s *suspectRules) recordSessionEnd(closed bool, lasted, provenAfter time.Du
 		return false
 	}
 	s.closes.count++
-	if !s.isSearchingAfterClose() {
+	if !s.isBisectingAfterSilentClose() {
 		// A session with a trial includes the control period, so recording its duration would
 		// double the next control period.
 		copy(s.closes.recent[1:], s.closes.recent[:])
 		s.closes.recent[0] = lasted
 	}
-	if s.isSearchingAfterClose() && s.trial == nil && lasted < s.closes.controlPeriod(provenAfter) {
+	if s.isBisectingAfterSilentClose() && s.trial == nil && lasted < s.closes.controlPeriod(provenAfter) {
 		s.closes.failedControls++
 	} else {
 		s.closes.failedControls = 0
 	}
-	return s.closes.count >= closesToSuspect || s.isSearchingAfterClose()
+	return s.closes.count >= closesToSuspect || s.isBisectingAfterSilentClose()
 }
 
-// releaseIfUnrelated releases the suspects if the session keeps breaking without them, and reports
-// whether it did so.
-func (s *suspectRules) releaseIfUnrelated() bool {
+// releaseUnrelatedSuspects releases the suspects if the session keeps breaking without them, and
+// reports whether it did so.
+func (s *suspectRules) releaseUnrelatedSuspects() bool {
 	if s.closes.failedControls < maxFailedControls {
 		return false
 	}

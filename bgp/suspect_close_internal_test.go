@@ -21,7 +21,7 @@ func TestPeriodicClosesReleaseSuspects(t *testing.T) {
 		for range maxFailedControls {
 			s.recordSessionEnd(true, period, defaultProvenAfter)
 		}
-		if !s.releaseIfUnrelated() || s.hasSuspects() {
+		if !s.releaseUnrelatedSuspects() || s.hasSuspects() {
 			t.Errorf("closes every %s: the rule is still a suspect after maxFailedControls failed controls, want it released", period)
 		}
 	}

@@ -28,7 +28,7 @@ func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 				for len(s.n.woken) > 0 {
 					<-s.n.woken
 				}
-				if s.n.advanceTrial(s.now()); len(s.n.woken) == 0 {
+				if s.n.advanceSuspectTrial(s.now()); len(s.n.woken) == 0 {
 					t.Error("advanceTrial did not wake the worker, want a wake-up when a trial starts")
 				}
 				s.applyRules(1, 2, 10+i)

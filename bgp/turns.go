@@ -42,7 +42,7 @@ func newTurnQueue() *turnQueue { return &turnQueue{free: max(1, runtime.GOMAXPRO
 // called more than once. If no turn is free, it queues the worker and returns nil. The worker is
 // woken when it is granted a turn, and must then call tryBeginTurn, declineTurn or leave. The
 // function waited returns the cumulative CPU wait time; see totalCPUWait.
-func (t *turnQueue) tryBegin(n *peerWorker, waited func() time.Duration) (end func()) {
+func (t *turnQueue) tryBeginTurn(n *peerWorker, waited func() time.Duration) (end func()) {
 	if !t.acquireOrEnqueue(n) {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (t *turnQueue) tryBegin(n *peerWorker, waited func() time.Duration) (end fu
 		time.AfterFunc(min(turnPauseFactor*(waited()-before), maxTurnPause), func() {
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			t.grantNext()
+			t.grantTurnToNextWorker()
 		})
 	})
 }
@@ -73,14 +73,14 @@ func (t *turnQueue) acquireOrEnqueue(n *peerWorker) bool {
 	return false
 }
 
-// decline passes the turn that was granted to n on to the next worker. If n has not been granted a
-// turn yet, it returns false and n keeps its place in the queue.
-func (t *turnQueue) decline(n *peerWorker) bool {
+// declineTurn passes the turn that was granted to n on to the next worker. If n has not been
+// granted a turn yet, it returns false and n keeps its place in the queue.
+func (t *turnQueue) declineTurn(n *peerWorker) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	called := removeWorker(&t.granted, n)
 	if called {
-		t.grantNext()
+		t.grantTurnToNextWorker()
 	}
 	return called
 }
@@ -90,12 +90,12 @@ func (t *turnQueue) leave(n *peerWorker) {
 	t.mu.Lock()
 	removeWorker(&t.waiting, n)
 	t.mu.Unlock()
-	t.decline(n)
+	t.declineTurn(n)
 }
 
-// grantNext grants a released turn to the first waiting worker and wakes it, or marks the turn as
-// free if no worker is waiting. The caller must hold mu.
-func (t *turnQueue) grantNext() {
+// grantTurnToNextWorker grants a released turn to the first waiting worker and wakes it, or marks
+// the turn as free if no worker is waiting. The caller must hold mu.
+func (t *turnQueue) grantTurnToNextWorker() {
 	if len(t.waiting) == 0 {
 		t.free++
 		return
@@ -131,7 +131,7 @@ func (n *peerWorker) tryAcquireTurn() bool {
 	if n.turn.end != nil || n.turns == nil || max(len(n.rib.table), n.assigned.plan.classes.countFor(&n.assigned.router)) <= batchSize {
 		return true
 	}
-	n.turn.end = n.turns.tryBegin(n, totalCPUWait)
+	n.turn.end = n.turns.tryBeginTurn(n, totalCPUWait)
 	n.turn.requested, n.turn.queued = true, n.turn.end == nil
 	return n.turn.end != nil
 }
@@ -149,7 +149,7 @@ func (n *peerWorker) endTurn() {
 	case t.end != nil:
 		t.end()
 	case t.queued && !t.requested:
-		n.turn.queued = !n.turns.decline(n)
+		n.turn.queued = !n.turns.declineTurn(n)
 	}
 }
 

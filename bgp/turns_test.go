@@ -13,7 +13,7 @@ func TestPauseAfterTurnDependsOnCPUWait(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnPauseFactor * time.Millisecond, time.Second: maxTurnPause} {
 			one, waited := &turnQueue{free: 1}, time.Hour
-			end := one.tryBegin(newIdleWorker(&routerEnv{}), func() time.Duration { return waited })
+			end := one.tryBeginTurn(newIdleWorker(&routerEnv{}), func() time.Duration { return waited })
 			time.Sleep(time.Minute) // a long turn, on the fake clock
 			waited += waits
 			end()
@@ -43,12 +43,12 @@ func TestTurnsAreGrantedInRequestOrder(t *testing.T) {
 	}
 	one.acquireOrEnqueue(ns[1])
 	one.leave(ns[2])
-	one.grantNext()
+	one.grantTurnToNextWorker()
 	one.leave(ns[1])
 	if one.acquireOrEnqueue(ns[4]) || len(ns[3].woken) == 0 || !one.acquireOrEnqueue(ns[3]) {
 		t.Error("after workers 1 and 2 left: the turn did not pass to worker 3, want it woken and served before worker 4")
 	}
-	one.grantNext()
+	one.grantTurnToNextWorker()
 	one.leave(ns[4])
 	if one.free != 1 || len(one.waiting)+len(one.granted) > 0 {
 		t.Errorf("at the end: %d free turns, %d waiting workers, %d granted; want 1, 0, 0", one.free, len(one.waiting), len(one.granted))

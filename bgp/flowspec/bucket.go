@@ -136,7 +136,7 @@ func (x *lookupTable) fillFromPrefixes(components []*Component, words int) {
 		if c == nil {
 			continue
 		}
-		p := patternOf(c)
+		p := addressPatternOf(c)
 		begin := x.spans.find(p.value)
 		for k := begin; k < x.spans.len() && p.contains(x.spans.start(k)); k++ {
 			x.ruleBits[(k+1)*words+i/64] |= 1 << (i % 64)

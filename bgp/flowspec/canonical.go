@@ -41,7 +41,7 @@ func canonicalNumericOps(c *Component, f Family) []Op {
 	if c.Type == IPProtocol {
 		spans = expandToSingleValues(spans)
 	}
-	return spanOps(spans, c.Type, f)
+	return numericOpsForRanges(spans, c.Type, f)
 }
 
 // expandToSingleValues expands spans into single values, or returns spans unchanged if that would
@@ -74,7 +74,7 @@ func canonicalBitmaskOps(t ComponentType, ops []Op) []Op {
 		for end < len(ops) && ops[end].Flags&And != 0 {
 			end++
 		}
-		group := canonicalGroup(ops[i:end])
+		group := canonicalAndGroup(ops[i:end])
 		i = end
 		only := group[0]
 		switch not, single := only.Flags&Not != 0, bits.OnesCount64(only.Value) == 1; {
@@ -94,12 +94,12 @@ func canonicalBitmaskOps(t ComponentType, ops []Op) []Op {
 	}
 	slices.SortFunc(groups, func(a, b []Op) int { return slices.CompareFunc(a, b, compareOps) })
 	groups = slices.CompactFunc(groups, func(a, b []Op) bool { return slices.Equal(a, b) })
-	return joinGroups(t, groups)
+	return flattenAndGroups(t, groups)
 }
 
-// joinGroups flattens AND groups into one list of operators, and normalizes each test of a single
-// bit.
-func joinGroups(t ComponentType, groups [][]Op) []Op {
+// flattenAndGroups flattens AND groups into one list of operators, and normalizes each test of a
+// single bit.
+func flattenAndGroups(t ComponentType, groups [][]Op) []Op {
 	var out []Op
 	for _, g := range groups {
 		for i, o := range g {
@@ -118,10 +118,10 @@ func joinGroups(t ComponentType, groups [][]Op) []Op {
 	return out
 }
 
-// canonicalGroup normalizes a group of ANDed operators. It returns one operator for the bits that
-// must be set, one for the bits that must be clear, and then the remaining operators, sorted. The
-// And flag is cleared in the result.
-func canonicalGroup(ops []Op) []Op {
+// canonicalAndGroup normalizes a group of ANDed operators. It returns one operator for the bits
+// that must be set, one for the bits that must be clear, and then the remaining operators, sorted.
+// The And flag is cleared in the result.
+func canonicalAndGroup(ops []Op) []Op {
 	var set, unset uint64
 	var rest []Op
 	for _, o := range ops {

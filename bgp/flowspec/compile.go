@@ -99,10 +99,10 @@ func (c *Compiled) Evaluate(p *Packet, o *Outcome) {
 	switch {
 	case p.Dst.Is4():
 		from = &c.v4
-		f.extract(p, IPv4)
+		f.fillFromPacket(p, IPv4)
 	case p.Dst.Is6():
 		from = &c.v6
-		f.extract(p, IPv6)
+		f.fillFromPacket(p, IPv6)
 	default:
 		return
 	}
@@ -128,7 +128,7 @@ func (c *Compiled) evaluateSequentially(b *bucket, f *packetFields, o *Outcome) 
 		if !t.matches(f) {
 			continue
 		}
-		o.apply(i, c.set.rules[i].Actions)
+		o.applyRule(i, c.set.rules[i].Actions)
 		if !t.continues {
 			return true
 		}
@@ -151,7 +151,7 @@ func (c *Compiled) evaluateWithTables(b *bucket, f *packetFields, o *Outcome) bo
 			if t.hasOffset && !t.matchesAddresses(f) {
 				continue
 			}
-			o.apply(i, c.set.rules[i].Actions)
+			o.applyRule(i, c.set.rules[i].Actions)
 			if !t.continues {
 				return true
 			}
@@ -201,7 +201,7 @@ type addressPattern struct{ mask, value address }
 
 // addressPatternOf returns the address pattern of a prefix component. The bits that the component's
 // offset skips are zero in the pattern's value.
-func patternOf(c *Component) addressPattern {
+func addressPatternOf(c *Component) addressPattern {
 	return addressPattern{addressMask(int(c.Offset), c.Prefix.Bits()), addressOf(c.Prefix.Addr())}
 }
 
@@ -273,8 +273,8 @@ type packetFields struct {
 	values [FlowLabel + 1]uint32
 }
 
-// extract fills x from p, which must be of family f.
-func (x *packetFields) extract(p *Packet, f Family) {
+// fillFromPacket fills x from p, which must be of family f.
+func (x *packetFields) fillFromPacket(p *Packet, f Family) {
 	x.dst = addressOf(p.Dst)
 	if p.Src.Is4() == (f == IPv4) && p.Src.IsValid() {
 		x.src = addressOf(p.Src)

@@ -25,16 +25,16 @@ type compiledComponent struct {
 type span struct{ lo, size uint32 }
 
 func compileMatch(r *Rule) compiledMatch {
-	t := compiledMatch{continues: r.continues()}
+	t := compiledMatch{continues: r.continuesEvaluation()}
 	for i := range r.Match.Components {
 		c := &r.Match.Components[i]
 		t.required |= c.Type.requiredFields()
 		switch {
 		case c.Type == DestinationPrefix:
-			t.dst = patternOf(c)
+			t.dst = addressPatternOf(c)
 			t.hasOffset = t.hasOffset || c.Offset != 0
 		case c.Type == SourcePrefix:
-			t.src = patternOf(c)
+			t.src = addressPatternOf(c)
 			t.hasOffset = t.hasOffset || c.Offset != 0
 		default:
 			t.components = append(t.components, compileComponent(c))

@@ -17,7 +17,7 @@ func simplestFlagOps(c *Component) []Op {
 	if !slices.Contains(taken, false) {
 		return nil
 	}
-	return cubeOps(coveringCubes(taken, taken, splitBits(named)))
+	return bitmaskOpsForCubes(coveringCubes(taken, taken, splitBits(named)))
 }
 
 // simplestFragmentOps returns the simplest operator list that matches the fragment values in the
@@ -27,7 +27,7 @@ func simplestFragmentOps(matched, possible uint16, f Family) []Op {
 	named := Fragment.maxValue(f)
 	must := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 })
 	may := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 || possible>>v&1 == 0 })
-	return cubeOps(coveringCubes(must, may, splitBits(named)))
+	return bitmaskOpsForCubes(coveringCubes(must, may, splitBits(named)))
 }
 
 // splitBits returns each set bit of v as a separate value, highest first.
@@ -110,9 +110,10 @@ func andNot(a, b []bool) []bool {
 	return out
 }
 
-// cubeOps returns the bitmask operators that match the union of cubes. Single-bit cubes are merged:
-// the set bits into one "any of" operator, and the clear bits into one "not all of" operator.
-func cubeOps(cubes []cube) []Op {
+// bitmaskOpsForCubes returns the bitmask operators that match the union of cubes. Single-bit cubes
+// are merged: the set bits into one "any of" operator, and the clear bits into one "not all of"
+// operator.
+func bitmaskOpsForCubes(cubes []cube) []Op {
 	var set, unset uint64
 	var others []Op
 	for _, c := range cubes {

@@ -103,8 +103,8 @@ func (m *Match) exceptPorts(p protocolPorts) []Match {
 	}
 	ofProtocol := m.withComponent(Proto(p.protocol))
 	var out []Match
-	if open := intersectSpans(commonSpans(nil, []Match{*m}, DestinationPort), 0, complement(p.ports, DestinationPort.maxValue(m.Family))); len(open) > 0 {
-		out = append(out, ofProtocol.withComponent(Component{Type: DestinationPort, Ops: spanOps(open, DestinationPort, m.Family)}))
+	if open := intersectSpans(commonSpans(nil, []Match{*m}, DestinationPort), 0, complementRanges(p.ports, DestinationPort.maxValue(m.Family))); len(open) > 0 {
+		out = append(out, ofProtocol.withComponent(Component{Type: DestinationPort, Ops: numericOpsForRanges(open, DestinationPort, m.Family)}))
 	}
 	if m.requiredHeaderFields() != 0 {
 		return out
@@ -128,7 +128,7 @@ func (m *Match) exceptPorts(p protocolPorts) []Match {
 
 // complementRanges returns the values in [0, most] that are outside the given ranges, which must be
 // sorted and merged.
-func complement(ranges []Range, most uint64) []Range {
+func complementRanges(ranges []Range, most uint64) []Range {
 	var out []Range
 	next := uint64(0)
 	for _, r := range ranges {

@@ -109,8 +109,8 @@ func (s RuleSet) Evaluate(p *Packet) Outcome {
 		if !r.Match.Matches(p) {
 			continue
 		}
-		o.apply(i, r.Actions)
-		if !r.continues() {
+		o.applyRule(i, r.Actions)
+		if !r.continuesEvaluation() {
 			break
 		}
 	}
@@ -118,17 +118,18 @@ func (s RuleSet) Evaluate(p *Packet) Outcome {
 	return o
 }
 
-// continues reports whether rules after r are evaluated too (RFC 8955 section 7.3).
-func (r *Rule) continues() bool {
+// continuesEvaluation reports whether rules after r are evaluated too (RFC 8955 section 7.3).
+func (r *Rule) continuesEvaluation() bool {
 	return slices.ContainsFunc(r.Actions, func(a Action) bool { return a.Type == TrafficAction && a.Continue })
 }
 
-// apply records rule i as applied, and adds those of its actions that no earlier action overrides.
-func (o *Outcome) apply(i int, actions []Action) {
+// applyRule records rule i as applied, and adds those of its actions that no earlier action
+// overrides.
+func (o *Outcome) applyRule(i int, actions []Action) {
 	o.Rules = append(o.Rules, i)
 	for k := range actions {
 		a := &actions[k]
-		if a.Type == TrafficAction && !a.Sample || o.overrides(a) {
+		if a.Type == TrafficAction && !a.Sample || o.overridesAction(a) {
 			continue
 		}
 		o.Actions = append(o.Actions, Applied{Rule: i, Action: *a})
@@ -138,7 +139,7 @@ func (o *Outcome) apply(i int, actions []Action) {
 
 // overridesAction reports whether an action that is already in o prevents the given action from
 // taking effect.
-func (o *Outcome) overrides(a *Action) bool {
+func (o *Outcome) overridesAction(a *Action) bool {
 	for i := range o.Actions {
 		b := &o.Actions[i].Action
 		switch a.Type {
@@ -149,8 +150,8 @@ func (o *Outcome) overrides(a *Action) bool {
 				return true
 			}
 		case RTRedirect, RedirectToIP:
-			secondRedirect := a.diverts() && b.diverts()
-			bothCopy := !a.diverts() && b.Type == a.Type && b.Copy
+			secondRedirect := a.redirectsOriginalPacket() && b.redirectsOriginalPacket()
+			bothCopy := !a.redirectsOriginalPacket() && b.Type == a.Type && b.Copy
 			if secondRedirect || bothCopy && b.Address == a.Address {
 				return true
 			}
@@ -173,7 +174,7 @@ func (o *Outcome) pruneActionsIfDiscarded() {
 			discarded = discarded || !gone
 			return gone
 		case RTRedirect, RedirectToIP:
-			return a.Action.diverts()
+			return a.Action.redirectsOriginalPacket()
 		case TrafficMarking:
 			return true
 		case TrafficAction:
@@ -185,4 +186,6 @@ func (o *Outcome) pruneActionsIfDiscarded() {
 
 // redirectsOriginalPacket reports whether the action redirects the packet itself, as opposed to a
 // copy.
-func (a *Action) diverts() bool { return a.Type == RTRedirect || a.Type == RedirectToIP && !a.Copy }
+func (a *Action) redirectsOriginalPacket() bool {
+	return a.Type == RTRedirect || a.Type == RedirectToIP && !a.Copy
+}

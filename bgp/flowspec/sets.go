@@ -124,11 +124,11 @@ func findCommonPacket(ms []Match) (Packet, bool) {
 			return p, false
 		}
 	}
-	dst, dstOK := commonPattern(ms, DestinationPrefix)
-	src, srcOK := commonPattern(ms, SourcePrefix)
-	length, lengthOK := commonValue(ms, PacketLength)
-	dscp, dscpOK := commonValue(ms, DSCP)
-	label, labelOK := commonValue(ms, FlowLabel)
+	dst, dstOK := commonAddressPattern(ms, DestinationPrefix)
+	src, srcOK := commonAddressPattern(ms, SourcePrefix)
+	length, lengthOK := lowestCommonValue(ms, PacketLength)
+	dscp, dscpOK := lowestCommonValue(ms, DSCP)
+	label, labelOK := lowestCommonValue(ms, FlowLabel)
 	addressesOK := dstOK && srcOK
 	valuesOK := lengthOK && dscpOK && labelOK
 	if !addressesOK || !valuesOK {
@@ -178,8 +178,8 @@ func haveCommonPacketInClass(ms []Match, k packetClass, p *Packet) bool {
 	case withUDP:
 		return haveCommonPorts(ms, p)
 	case withICMP:
-		kind, okKind := commonValue(ms, ICMPType)
-		code, okCode := commonValue(ms, ICMPCode)
+		kind, okKind := lowestCommonValue(ms, ICMPType)
+		code, okCode := lowestCommonValue(ms, ICMPCode)
 		p.ICMPType, p.ICMPCode = uint8(kind), uint8(code)
 		return okKind && okCode
 	case withoutHeader:
@@ -200,8 +200,8 @@ func coversIntersection(o Match, ms []Match) bool {
 		return false
 	}
 	for _, t := range [...]ComponentType{DestinationPrefix, SourcePrefix} {
-		inner, _ := commonPattern(ms, t)
-		if c := o.findComponent(t); c != nil && !inner.isSubsetOf(patternOf(c)) {
+		inner, _ := commonAddressPattern(ms, t)
+		if c := o.findComponent(t); c != nil && !inner.isSubsetOf(addressPatternOf(c)) {
 			return false
 		}
 	}
@@ -296,9 +296,9 @@ func commonSpans(to []Range, ms []Match, t ComponentType) []Range {
 	return to
 }
 
-// commonValue returns the lowest value of component type t that all of ms match, and reports
+// lowestCommonValue returns the lowest value of component type t that all of ms match, and reports
 // whether one exists.
-func commonValue(ms []Match, t ComponentType) (uint64, bool) {
+func lowestCommonValue(ms []Match, t ComponentType) (uint64, bool) {
 	var stack [spansOnStack]Range
 	spans := commonSpans(stack[:0], ms, t)
 	if len(spans) == 0 {
@@ -339,16 +339,16 @@ func rangesWithin(a, b []Range) bool {
 	return true
 }
 
-// commonPattern returns the intersection of the prefixes of component type t in ms, and reports
-// whether it is non-empty.
-func commonPattern(ms []Match, t ComponentType) (addressPattern, bool) {
+// commonAddressPattern returns the intersection of the prefixes of component type t in ms, and
+// reports whether it is non-empty.
+func commonAddressPattern(ms []Match, t ComponentType) (addressPattern, bool) {
 	var out addressPattern
 	for i := range ms {
 		c := ms[i].findComponent(t)
 		if c == nil {
 			continue
 		}
-		p := patternOf(c)
+		p := addressPatternOf(c)
 		if !out.overlaps(p) {
 			return addressPattern{}, false
 		}
@@ -451,8 +451,8 @@ func haveCommonPorts(ms []Match, p *Packet) bool {
 		p.SrcPort, p.DstPort = uint16(pairs[0].src[0].Lo), uint16(pairs[0].dst[0].Lo)
 		return true
 	}
-	src, okSrc := commonValue(ms, SourcePort)
-	dst, okDst := commonValue(ms, DestinationPort)
+	src, okSrc := lowestCommonValue(ms, SourcePort)
+	dst, okDst := lowestCommonValue(ms, DestinationPort)
 	p.SrcPort, p.DstPort = uint16(src), uint16(dst)
 	return okSrc && okDst
 }

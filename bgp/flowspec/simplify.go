@@ -80,7 +80,7 @@ func (s *simplifier) addNumeric(t ComponentType) bool {
 	if isFullRange(spans, t, s.f) {
 		return false
 	}
-	s.out = append(s.out, Component{Type: t, Ops: spanOps(spans, t, s.f)})
+	s.out = append(s.out, Component{Type: t, Ops: numericOpsForRanges(spans, t, s.f)})
 	return true
 }
 
@@ -143,7 +143,7 @@ func (s *simplifier) addPorts() bool {
 	}{{Port, either}, {DestinationPort, dst}, {SourcePort, src}} {
 		if !isFullRange(x.spans, x.t, s.f) {
 			some = true
-			s.out = append(s.out, Component{Type: x.t, Ops: spanOps(x.spans, x.t, s.f)})
+			s.out = append(s.out, Component{Type: x.t, Ops: numericOpsForRanges(x.spans, x.t, s.f)})
 		}
 	}
 	return some
@@ -153,9 +153,9 @@ func isFullRange(spans []Range, t ComponentType, f Family) bool {
 	return len(spans) == 1 && spans[0] == Range{Hi: t.upperBound(f)}
 }
 
-// spanOps returns the numeric operators that match spans, which must be a non-empty, sorted list of
-// ranges of component type t.
-func spanOps(spans []Range, t ComponentType, f Family) []Op {
+// numericOpsForRanges returns the numeric operators that match spans, which must be a non-empty,
+// sorted list of ranges of component type t.
+func numericOpsForRanges(spans []Range, t ComponentType, f Family) []Op {
 	var out []Op
 	for _, r := range spans {
 		switch {
@@ -246,7 +246,7 @@ func safeComponents(c *Component, f Family) []Component {
 		if isFullRange(spans, c.Type, f) && c.Type.requiredFields() == 0 {
 			return nil
 		}
-		ops = spanOps(spans, c.Type, f)
+		ops = numericOpsForRanges(spans, c.Type, f)
 	}
 	var out []Component
 	for _, some := range splitOps(ops, MaxSafeValues) {

@@ -16,7 +16,7 @@ func (m Match) Reaches(space ...netip.Prefix) bool {
 	c := m.findComponent(DestinationPrefix)
 	var dst addressPattern
 	if c != nil {
-		dst = patternOf(c)
+		dst = addressPatternOf(c)
 	}
 	return slices.ContainsFunc(space, func(p netip.Prefix) bool {
 		if !p.IsValid() {
@@ -50,7 +50,7 @@ func (s RuleSet) ActsOn(space ...netip.Prefix) []int {
 // packet that o matches. The result is exact for these two rules, but several rules together may
 // shadow a rule that none of them shadows alone.
 func (r Rule) Shadows(o Rule) bool {
-	return !r.continues() && Compare(r.Match, o.Match) < 0 && o.Match.Inside(r.Match)
+	return !r.continuesEvaluation() && Compare(r.Match, o.Match) < 0 && o.Match.Inside(r.Match)
 }
 
 // A Change describes the effect of adding a rule to a RuleSet. Its rule indexes refer to the set
@@ -81,7 +81,7 @@ type Change struct {
 func (s RuleSet) Adding(r Rule) Change {
 	c := Change{ShadowedBy: -1}
 	c.At, c.Replaces = s.find(r.Match)
-	stops := !r.continues()
+	stops := !r.continuesEvaluation()
 	for i := range s.rules[:c.At] {
 		if s.rules[i].Shadows(r) {
 			c.ShadowedBy = i
@@ -89,13 +89,13 @@ func (s RuleSet) Adding(r Rule) Change {
 		}
 	}
 	for i := range s.rules[:c.At] {
-		if s.rules[i].continues() && s.canSharePacket(i, &r) {
+		if s.rules[i].continuesEvaluation() && s.canSharePacket(i, &r) {
 			c.Shares = append(c.Shares, i)
 		}
 	}
 	after := c.At
 	if c.Replaces {
-		if after++; !s.rules[c.At].continues() && stops {
+		if after++; !s.rules[c.At].continuesEvaluation() && stops {
 			return c // The replaced rule already ends the evaluation for the same packets.
 		}
 	}
@@ -132,7 +132,7 @@ func (s RuleSet) canSharePacket(i int, r *Rule) bool {
 		if k == i || !e.Match.Matches(&one) { // cheap test before the exact one
 			continue
 		}
-		if !e.continues() && Compare(e.Match, r.Match) != 0 && coversIntersection(e.Match, common) {
+		if !e.continuesEvaluation() && Compare(e.Match, r.Match) != 0 && coversIntersection(e.Match, common) {
 			return false
 		}
 	}

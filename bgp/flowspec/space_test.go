@@ -63,7 +63,7 @@ func TestPropertyShadows(t *testing.T) {
 		cases++
 		// If b sorts first and its match is empty, no packet reaches it either, but a does not
 		// shadow it.
-		want := !reached && place == 1 && !a.continues()
+		want := !reached && place == 1 && !a.continuesEvaluation()
 		if got := a.Shadows(b); got != want {
 			t.Fatalf("%v shadows %v: %t, want %t", a, b, got, want)
 		}

@@ -66,11 +66,11 @@ func (e *MalformedError) Error() string {
 // Unwrap returns the cause, e.Err.
 func (e *MalformedError) Unwrap() error { return e.Err }
 
-func malformed(h Handling, attribute uint8, err error) *MalformedError {
+func newMalformedError(h Handling, attribute uint8, err error) *MalformedError {
 	return &MalformedError{Handling: h, Attribute: attribute, Err: err}
 }
 
-func malformedFamily(f Family, attribute uint8, err error) *MalformedError {
+func newDisableFamilyError(f Family, attribute uint8, err error) *MalformedError {
 	return &MalformedError{Handling: DisableFamily, Attribute: attribute, Family: f, Err: err}
 }
 
@@ -179,7 +179,7 @@ func (d *updateDecoder) result() (Update, error) {
 	mayEscalate := d.strongest.Handling > AttributeDiscard && d.strongest.Handling < SessionReset
 	missingNLRI := d.hasOtherAttributes && !d.hasReachableNLRI
 	if mayEscalate && missingNLRI {
-		d.strongest = malformed(SessionReset, d.strongest.Attribute, fmt.Errorf("no reachable NLRI, and %w", d.strongest))
+		d.strongest = newMalformedError(SessionReset, d.strongest.Attribute, fmt.Errorf("no reachable NLRI, and %w", d.strongest))
 	}
 	switch d.strongest.Handling {
 	case AttributeDiscard:
@@ -203,14 +203,14 @@ func splitAttribute(b []byte) (flags, kind uint8, value, rest []byte, err *Malfo
 		header = 4
 	}
 	if len(b) < header {
-		return 0, 0, nil, nil, malformed(TreatAsWithdraw, 0, fmt.Errorf("header: %w", ErrTruncated))
+		return 0, 0, nil, nil, newMalformedError(TreatAsWithdraw, 0, fmt.Errorf("header: %w", ErrTruncated))
 	}
 	n := int(b[2])
 	if header == 4 {
 		n = int(binary.BigEndian.Uint16(b[2:]))
 	}
 	if len(b)-header < n {
-		return 0, 0, nil, nil, malformed(TreatAsWithdraw, b[1], fmt.Errorf("%d octets of %d: %w", len(b)-header, n, ErrTruncated))
+		return 0, 0, nil, nil, newMalformedError(TreatAsWithdraw, b[1], fmt.Errorf("%d octets of %d: %w", len(b)-header, n, ErrTruncated))
 	}
 	return b[0], b[1], b[header : header+n], b[header+n:], nil
 }
@@ -228,12 +228,12 @@ func (d *updateDecoder) decodeAttribute(flags, kind uint8, value []byte) *Malfor
 		return nil
 	}
 	if d.seen[kind] {
-		return malformed(duplicateHandling(kind), kind, fmt.Errorf("duplicate attribute"))
+		return newMalformedError(duplicateHandling(kind), kind, fmt.Errorf("duplicate attribute"))
 	}
 	d.seen[kind] = true
 	var wrong *MalformedError
 	if flags&(optional|transitive) != want {
-		wrong = malformed(TreatAsWithdraw, kind, fmt.Errorf("invalid attribute flags 0x%02x", flags))
+		wrong = newMalformedError(TreatAsWithdraw, kind, fmt.Errorf("invalid attribute flags 0x%02x", flags))
 	}
 	switch kind {
 	case AttrMPReachNLRI:
@@ -263,7 +263,7 @@ func duplicateHandling(kind uint8) Handling {
 // attribute is not for IPv4 or IPv6 FlowSpec.
 func familyOfNLRI(kind uint8, value []byte) (Family, *MalformedError) {
 	if len(value) < 3 {
-		return 0, malformed(SessionReset, kind, fmt.Errorf("family: %w", ErrTruncated))
+		return 0, newMalformedError(SessionReset, kind, fmt.Errorf("family: %w", ErrTruncated))
 	}
 	afi := binary.BigEndian.Uint16(value)
 	f := Family(afi)
@@ -284,7 +284,7 @@ func (d *updateDecoder) decodeMPReach(value []byte) *MalformedError {
 		return err
 	}
 	if len(value) < fixed || len(value) < fixed+int(value[3]) {
-		return malformedFamily(f, AttrMPReachNLRI, fmt.Errorf("next hop: %w", ErrTruncated))
+		return newDisableFamilyError(f, AttrMPReachNLRI, fmt.Errorf("next hop: %w", ErrTruncated))
 	}
 	matches, err := decodeNLRIs(f, AttrMPReachNLRI, value[fixed+int(value[3]):])
 	d.update.Announced = matches
@@ -322,7 +322,7 @@ func decodeNLRIs(f Family, attribute uint8, b []byte) ([]Match, *MalformedError)
 	for len(b) > 0 {
 		m, n, err := DecodeNLRI(f, b)
 		if err != nil {
-			return nil, malformedFamily(f, attribute, err)
+			return nil, newDisableFamilyError(f, attribute, err)
 		}
 		out = append(out, m)
 		b = b[n:]
@@ -369,17 +369,17 @@ func decodeCommunities(attribute uint8, value []byte) ([]Action, *MalformedError
 		size = 20
 		decode = func(b []byte) (Action, bool, error) { return DecodeCommunity6([20]byte(b)) }
 	default:
-		return nil, malformed(TreatAsWithdraw, attribute, fmt.Errorf("this attribute type carries no actions: %w", ErrAction))
+		return nil, newMalformedError(TreatAsWithdraw, attribute, fmt.Errorf("this attribute type carries no actions: %w", ErrAction))
 	}
 	if len(value) == 0 || len(value)%size != 0 {
-		return nil, malformed(TreatAsWithdraw, attribute, fmt.Errorf("length of %d octets is not a positive multiple of %d: %w",
+		return nil, newMalformedError(TreatAsWithdraw, attribute, fmt.Errorf("length of %d octets is not a positive multiple of %d: %w",
 			len(value), size, ErrTruncated))
 	}
 	var out []Action
 	for b := range slices.Chunk(value, size) {
 		a, ok, err := decode(b)
 		if err != nil {
-			return nil, malformed(TreatAsWithdraw, attribute, err)
+			return nil, newMalformedError(TreatAsWithdraw, attribute, err)
 		}
 		if ok {
 			out = append(out, a)

@@ -116,7 +116,7 @@ func (f *Feed) Replace(s grpc.ClientStreamingServer[speakerv1.ReplaceRequest, sp
 		if err != nil {
 			return err
 		}
-		a.add(m)
+		a.addMessage(m)
 	}
 	h, err := a.finish()
 	if err != nil {
@@ -161,7 +161,7 @@ func (f *Feed) applyChange(ctx context.Context, req *speakerv1.ChangeRequest) er
 	if f.current == nil {
 		return errBaseMismatch
 	}
-	h, err := f.current.apply(req)
+	h, err := f.current.applyChange(req)
 	if err != nil {
 		return err
 	}

@@ -33,9 +33,9 @@ func fieldName(f protoreflect.FieldDescriptor) string {
 	return string(f.Parent().Name()) + "." + string(f.Name())
 }
 
-// extensionFields returns the fields of Frame, Route and their nested messages that are not in
+// nonBaselineFields returns the fields of Frame, Route and their nested messages that are not in
 // baselineFields.
-func extensionFields() fieldSet {
+func nonBaselineFields() fieldSet {
 	first, later := strings.Fields(baselineFields), fieldSet{}
 	var walk func(protoreflect.MessageDescriptor)
 	walk = func(m protoreflect.MessageDescriptor) {
@@ -56,21 +56,21 @@ func extensionFields() fieldSet {
 
 // supportedExtensionFields returns the sorted names of the fields beyond baselineFields that a
 // speaker of this version supports.
-func supportedExtensionFields() []string { return slices.Sorted(maps.Keys(extensionFields())) }
+func supportedExtensionFields() []string { return slices.Sorted(maps.Keys(nonBaselineFields())) }
 
 // unsupportedFields returns the protobuf fields that this version knows but a speaker does not. The
 // argument lists the fields beyond baselineFields that the speaker has reported as supported.
 func unsupportedFields(supported []string) fieldSet {
-	unknown := extensionFields()
+	unknown := nonBaselineFields()
 	for _, f := range supported {
 		delete(unknown, f)
 	}
 	return unknown
 }
 
-// strip clears the fields in s from m and from its nested messages. If out is not nil, it adds the
-// names of the cleared fields to out.
-func (s fieldSet) strip(m protoreflect.Message, out fieldSet) {
+// clearFieldsIn clears the fields in s from m and from its nested messages. If out is not nil, it
+// adds the names of the cleared fields to out.
+func (s fieldSet) clearFieldsIn(m protoreflect.Message, out fieldSet) {
 	if len(s) == 0 {
 		return
 	}
@@ -83,10 +83,10 @@ func (s fieldSet) strip(m protoreflect.Message, out fieldSet) {
 			}
 		case f.Message() != nil && f.IsList():
 			for i := range v.List().Len() {
-				s.strip(v.List().Get(i).Message(), out)
+				s.clearFieldsIn(v.List().Get(i).Message(), out)
 			}
 		case f.Message() != nil:
-			s.strip(v.Message(), out)
+			s.clearFieldsIn(v.Message(), out)
 		}
 		return true
 	})
@@ -94,7 +94,7 @@ func (s fieldSet) strip(m protoreflect.Message, out fieldSet) {
 
 // stripFields clears the fields in s from m in place, and returns m.
 func stripFields[M proto.Message](m M, s fieldSet) M {
-	s.strip(m.ProtoReflect(), nil)
+	s.clearFieldsIn(m.ProtoReflect(), nil)
 	return m
 }
 
@@ -105,9 +105,9 @@ func (h *hashedSet) unsupportedFieldsInUse() []string {
 		return nil
 	}
 	found := fieldSet{}
-	h.unsupported.strip(packFrame(&h.set).ProtoReflect(), found)
+	h.unsupported.clearFieldsIn(packFrame(&h.set).ProtoReflect(), found)
 	for _, r := range h.set.Routes {
-		h.unsupported.strip(packRoute(r).ProtoReflect(), found)
+		h.unsupported.clearFieldsIn(packRoute(r).ProtoReflect(), found)
 	}
 	if h.unsupported[frameUpstreamsField] && slices.ContainsFunc(h.set.Routers, func(r wanted.Router) bool { return r.Carries == wanted.Upstream }) {
 		found["routers with carries: upstream"] = true

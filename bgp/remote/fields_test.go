@@ -22,7 +22,7 @@ func TestOlderSpeakerGetsSetWithoutUnknownFields(t *testing.T) {
 	here := newHashedSetWithout(&set, unknown)
 	var a setAssembler
 	for _, p := range here.replaceRequests() {
-		a.add(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
+		a.addMessage(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
 	}
 	there, err := a.finish()
 	if err != nil {
@@ -36,7 +36,7 @@ func TestOlderSpeakerGetsSetWithoutUnknownFields(t *testing.T) {
 	next.Routers = filled[wanted.Set](t, r).Routers
 	next.Routes = next.Routes[:len(next.Routes)-1]
 	here, change := here.diffTo(&next)
-	if there, err = there.apply(marshalRoundTrip(t, change, &speakerv1.ChangeRequest{})); err != nil {
+	if there, err = there.applyChange(marshalRoundTrip(t, change, &speakerv1.ChangeRequest{})); err != nil {
 		t.Fatalf("applying a change: %v", err)
 	}
 	// The expected set is the one that a speaker without these fields would decode.
@@ -69,7 +69,7 @@ func TestOlderSpeakerGetsNoUpstreamRouters(t *testing.T) {
 			here := newHashedSetWithout(&set, tt.unknown)
 			var a setAssembler
 			for _, p := range here.replaceRequests() {
-				a.add(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
+				a.addMessage(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
 			}
 			there, err := a.finish()
 			if err != nil {
@@ -91,7 +91,7 @@ func TestUnsupportedFields(t *testing.T) {
 	if unknown := unsupportedFields(supportedExtensionFields()); len(unknown) > 0 {
 		t.Errorf("unsupportedFields(supportedExtensionFields()) = %v, want none", unknown)
 	}
-	if diff := cmp.Diff(extensionFields(), unsupportedFields(nil)); diff != "" {
+	if diff := cmp.Diff(nonBaselineFields(), unsupportedFields(nil)); diff != "" {
 		t.Errorf("unsupportedFields(nil) (-want +got):\n%s", diff)
 	}
 }

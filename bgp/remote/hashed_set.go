@@ -60,7 +60,7 @@ func (h *hashedSet) updateDigest() {
 	h.digest = computeDigest(h.set.Revision, h.set.LeaseUntil, h.frameHash, h.routesHash, len(h.set.Routes))
 }
 
-func (h *hashedSet) head() *speakerv1.Head {
+func (h *hashedSet) headProto() *speakerv1.Head {
 	return &speakerv1.Head{Revision: h.set.Revision, LeaseUntil: int64(h.set.LeaseUntil), Digest: h.digest}
 }
 
@@ -103,13 +103,13 @@ func (h *hashedSet) diffToWithLimit(w *wanted.Set, limit int) (*hashedSet, *spea
 		req.Splices = append(req.Splices, s)
 	}
 	next.updateDigest()
-	req.Head = next.head()
+	req.Head = next.headProto()
 	return next, req
 }
 
-// apply returns the set that results from applying req to h, and verifies its digest. It is the
-// receiving counterpart of diffTo. Unchanged routes are shared with h.
-func (h *hashedSet) apply(req *speakerv1.ChangeRequest) (*hashedSet, error) {
+// applyChange returns the set that results from applying req to h, and verifies its digest. It is
+// the receiving counterpart of diffTo. Unchanged routes are shared with h.
+func (h *hashedSet) applyChange(req *speakerv1.ChangeRequest) (*hashedSet, error) {
 	if !bytes.Equal(h.digest, req.GetBase()) {
 		return nil, errBaseMismatch
 	}
@@ -170,7 +170,7 @@ type setAssembler struct {
 	count uint64
 }
 
-func (a *setAssembler) add(m *speakerv1.ReplaceRequest) {
+func (a *setAssembler) addMessage(m *speakerv1.ReplaceRequest) {
 	if a.head == nil {
 		a.head, a.count = m.GetHead(), m.GetCount()
 		a.set.Revision, a.set.LeaseUntil = m.GetHead().GetRevision(), wanted.Instant(m.GetHead().GetLeaseUntil())
@@ -202,7 +202,7 @@ const routesPerRequest = 1000
 // replaceRequests splits the set into the messages of a Replace call. The first one holds
 // everything except the routes.
 func (h *hashedSet) replaceRequests() []*speakerv1.ReplaceRequest {
-	first := &speakerv1.ReplaceRequest{Head: h.head(), Frame: h.packFrame(&h.set), Count: uint64(len(h.set.Routes)), KeptOff: mapSlice(h.set.Withheld, packWithheld)}
+	first := &speakerv1.ReplaceRequest{Head: h.headProto(), Frame: h.packFrame(&h.set), Count: uint64(len(h.set.Routes)), KeptOff: mapSlice(h.set.Withheld, packWithheld)}
 	out := []*speakerv1.ReplaceRequest{first}
 	for part := range slices.Chunk(h.set.Routes, routesPerRequest) {
 		out = append(out, &speakerv1.ReplaceRequest{Routes: mapSlice(part, h.packRoute)})

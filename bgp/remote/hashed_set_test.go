@@ -109,7 +109,7 @@ func TestSetRoundTrip(t *testing.T) {
 		want := filled[wanted.Set](t, r)
 		var a setAssembler
 		for _, p := range newHashedSet(&want).replaceRequests() {
-			a.add(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
+			a.addMessage(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
 		}
 		got, err := a.finish()
 		if err != nil {
@@ -201,7 +201,7 @@ func TestPropertyAppliedChangesEqualFullSet(t *testing.T) {
 		if req == nil {
 			t.Fatalf("step %d: diffTo returned no request, want one for a small change", step)
 		}
-		got, err := there.apply(marshalRoundTrip(t, req, &speakerv1.ChangeRequest{}))
+		got, err := there.applyChange(marshalRoundTrip(t, req, &speakerv1.ChangeRequest{}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +269,7 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 		{"invalid prefix", change(func(r *speakerv1.ChangeRequest) { r.Splices[0].Routes[0].Components[0].Prefix = []byte{1} }), errMalformed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if _, err := base.apply(c.req); !errors.Is(err, c.want) {
+			if _, err := base.applyChange(c.req); !errors.Is(err, c.want) {
 				t.Errorf("apply = %v, want %v", err, c.want)
 			}
 		})
@@ -288,7 +288,7 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 	} {
 		var a setAssembler
 		for _, p := range cut(newHashedSet(&many).replaceRequests()) {
-			a.add(p)
+			a.addMessage(p)
 		}
 		if _, err := a.finish(); !errors.Is(err, errMalformed) {
 			t.Errorf("finish() with a missing part = %v, want errMalformed", err)

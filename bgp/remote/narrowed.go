@@ -110,7 +110,7 @@ func withheldByKey(list []wanted.Withheld) map[flowspec.Key][]wanted.Withheld {
 // Otherwise the group keeps its narrower rules that lie inside r.
 func (n *narrower) addViewRoute(r *wanted.Route) {
 	for _, t := range n.byKey[r.Key] {
-		n.emitRoute(t, t, r)
+		n.emitCombinedRoute(t, t, r)
 	}
 	dst, ok := destinationOf(r)
 	if !ok || !slices.ContainsFunc(r.Groups, func(g string) bool { return !n.emitted[groupKey{r.Key, g}] }) {
@@ -122,14 +122,14 @@ func (n *narrower) addViewRoute(r *wanted.Route) {
 	for _, list := range n.byDst.Supernets(dst) {
 		for _, t := range list {
 			if t.Kind == r.Kind && r.Rule.Match.Inside(t.Rule.Match) {
-				n.emitRoute(r, t, r)
+				n.emitCombinedRoute(r, t, r)
 			}
 		}
 	}
 	for _, list := range n.byDst.Subnets(dst) {
 		for _, t := range list {
 			if t.Kind == r.Kind && t.Rule.Match.Inside(r.Rule.Match) && !n.wouldShadowOtherRule(t, r) {
-				n.emitRoute(t, t, r)
+				n.emitCombinedRoute(t, t, r)
 			}
 		}
 	}
@@ -141,7 +141,7 @@ func (n *narrower) addViewRoute(r *wanted.Route) {
 //
 // It is sent to the groups that both t and r list. A group is skipped if it already has r, or if it
 // has or will get another route with the key of m.
-func (n *narrower) emitRoute(m, t, r *wanted.Route) {
+func (n *narrower) emitCombinedRoute(m, t, r *wanted.Route) {
 	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !isKeyOnly(r) && !slices.Contains(r.Upstreams, name) })
 	sameActions := isKeyOnly(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
 	same := m == t && sameActions && len(upstreams) == len(t.Upstreams)

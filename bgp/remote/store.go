@@ -165,7 +165,7 @@ func (st *Store) scheduleSave(w *wanted.Set, wait bool) {
 func (st *Store) updateFile() {
 	if st.file != nil {
 		var err error
-		if st.inFile, err = st.appendLatest(st.file, st.inFile); err == nil {
+		if st.inFile, err = st.appendLatestChange(st.file, st.inFile); err == nil {
 			return
 		}
 		st.deps.Log.Error("cannot save the advertised routes, so after a crash the speaker will wait for its controller; "+
@@ -187,7 +187,7 @@ func (st *Store) replaceFile(f *os.File, content *hashedSet) {
 
 // appendLatestChange appends to the file f the change that leads to the latest set. The argument
 // content must be the set that f currently holds. It returns the set that f holds afterwards.
-func (st *Store) appendLatest(f *os.File, content *hashedSet) (*hashedSet, error) {
+func (st *Store) appendLatestChange(f *os.File, content *hashedSet) (*hashedSet, error) {
 	w := st.latest.Load()
 	if w == nil {
 		return nil, errors.New("the speaker rejected the rule set")
@@ -213,7 +213,7 @@ func (st *Store) Run(ctx context.Context) error {
 		case <-st.dirty:
 		}
 		began := st.deps.Elapsed()
-		err := st.rewrite()
+		err := st.rewriteFile()
 		if err != nil && !failing {
 			st.deps.Log.Error("cannot rewrite the saved routes; check the disk of data_dir", "err", err)
 		}
@@ -230,8 +230,8 @@ func (st *Store) Run(ctx context.Context) error {
 	return nil
 }
 
-// rewrite atomically replaces the file with a compact, synced one that holds the same set.
-func (st *Store) rewrite() error {
+// rewriteFile atomically replaces the file with a compact, synced one that holds the same set.
+func (st *Store) rewriteFile() error {
 	st.mu.Lock()
 	h, w := st.inFile, st.latest.Load()
 	st.mu.Unlock()
@@ -251,7 +251,7 @@ func (st *Store) rewrite() error {
 	}
 	_, err = f.Write(data)
 	if err = cmp.Or(err, f.Sync()); err == nil {
-		err = st.installFile(f, h)
+		err = st.installRewrittenFile(f, h)
 	}
 	if err != nil {
 		return errors.Join(err, f.Close(), os.Remove(f.Name()))
@@ -265,10 +265,10 @@ func (st *Store) rewrite() error {
 
 // installRewrittenFile appends to the rewritten file f the changes that arrived while it was
 // written, and renames it to the Store's path.
-func (st *Store) installFile(f *os.File, content *hashedSet) error {
+func (st *Store) installRewrittenFile(f *os.File, content *hashedSet) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	content, err := st.appendLatest(f, content)
+	content, err := st.appendLatestChange(f, content)
 	if err == nil {
 		err = os.Rename(f.Name(), st.deps.Path)
 	}

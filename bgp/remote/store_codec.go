@@ -23,11 +23,11 @@ func (st *Store) decodeFile(data []byte) (h *hashedSet, sameBoot bool, err error
 		return nil, false, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	a := &setAssembler{}
-	a.add(&speakerv1.ReplaceRequest{Head: k.GetHead(), Frame: k.GetFrame(), Routes: k.GetRoutes(), Count: uint64(len(k.GetRoutes())), KeptOff: k.GetKeptOff()})
+	a.addMessage(&speakerv1.ReplaceRequest{Head: k.GetHead(), Frame: k.GetFrame(), Routes: k.GetRoutes(), Count: uint64(len(k.GetRoutes())), KeptOff: k.GetKeptOff()})
 	h, err = a.finish()
 	for _, c := range k.GetChanges() {
 		if err == nil {
-			h, err = h.apply(c)
+			h, err = h.applyChange(c)
 		}
 	}
 	if err != nil || k.GetBootId() == st.deps.BootID {
@@ -89,7 +89,7 @@ func (st *Store) encodeFile(h *hashedSet) (_ []byte, err error) {
 		}
 	}
 	s.file, err = proto.MarshalOptions{}.MarshalAppend(s.file[:0], &speakerv1.Kept{
-		Head: h.head(), KeptOff: mapSlice(h.set.Withheld, packWithheld), BootId: st.deps.BootID, Elapsed: int64(st.deps.Elapsed()), Wall: st.deps.Now().UnixNano(),
+		Head: h.headProto(), KeptOff: mapSlice(h.set.Withheld, packWithheld), BootId: st.deps.BootID, Elapsed: int64(st.deps.Elapsed()), Wall: st.deps.Now().UnixNano(),
 	})
 	if err != nil {
 		return nil, err

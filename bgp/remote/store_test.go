@@ -154,7 +154,7 @@ func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 				path, probe := filepath.Join(t.TempDir(), "set"), &crashProbe{crash: func() {}}
 				st, next := storeAt(path, probe), storeAt(path, &fakeAnnouncer{})
 				n := &Narrowed{Announcer: st}
-				err := errors.Join(n.Set(t.Context(), wide), st.rewrite())
+				err := errors.Join(n.Set(t.Context(), wide), st.rewriteFile())
 				if st.appends.Wait(); row.diskFails {
 					err = errors.Join(err, st.file.Close())
 				}
@@ -190,7 +190,7 @@ func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 func TestHungDiskDoesNotBlockWithdrawals(t *testing.T) {
 	path, a := filepath.Join(t.TempDir(), "set"), &fakeAnnouncer{}
 	st, routes := storeAt(path, a), []*wanted.Route{hostRoute(1, 1), hostRoute(2, 1)}
-	err := errors.Join(st.Set(t.Context(), wanted.Set{Revision: 1, Routes: routes}), st.rewrite())
+	err := errors.Join(st.Set(t.Context(), wanted.Set{Revision: 1, Routes: routes}), st.rewriteFile())
 	st.mu.Lock()
 	err = errors.Join(err, st.Set(t.Context(), wanted.Set{Revision: 2, Routes: routes[1:]}), st.Set(t.Context(), wanted.Set{Revision: 3}))
 	st.mu.Unlock()

@@ -8,4 +8,4 @@ import "log/slog"
 // versions that crash the process in fault injection tests.
 const faultsOn = false
 
-func faultAt(slog.Record) {}
+func panicOnFaultUpdate(slog.Record) {}

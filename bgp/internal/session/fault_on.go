@@ -12,10 +12,10 @@ import (
 // every received UPDATE.
 const faultsOn = true
 
-// faultAt panics in the GoBGP goroutine that reads an UPDATE, if the UPDATE has the MED in
-// faultMED. This simulates a message that crashes GoBGP, since no real one is known for this
+// panicOnFaultUpdate panics in the GoBGP goroutine that reads an UPDATE, if the UPDATE has the MED
+// in faultMED. This simulates a message that crashes GoBGP, since no real one is known for this
 // version. It exists only in test builds with the tag "faults".
-func faultAt(r slog.Record) {
+func panicOnFaultUpdate(r slog.Record) {
 	if r.Message != "received update" {
 		return
 	}
@@ -27,5 +27,5 @@ func faultAt(r slog.Record) {
 	})
 }
 
-// faultMED is the MED value that triggers faultAt, formatted as GoBGP logs it.
+// faultMED is the MED value that triggers panicOnFaultUpdate, formatted as GoBGP logs it.
 const faultMED = "Med: 64999666"

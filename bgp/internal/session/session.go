@@ -83,7 +83,7 @@ func Dial(ctx context.Context, cfg Config) *Session {
 		if cfg.Connecting != nil {
 			cfg.Connecting(cfg.Label, cfg.Router)
 		}
-		pprof.Do(ctx, pprof.Labels(LabelEngine, cfg.Label), func(ctx context.Context) { err = s.serve(ctx, s.conn) })
+		pprof.Do(ctx, pprof.Labels(LabelEngine, cfg.Label), func(ctx context.Context) { err = s.runGoBGP(ctx, s.conn) })
 		if err != nil {
 			s.emit(Ended{Failed: err})
 		}
@@ -134,10 +134,10 @@ func (s *Session) Events() []Event {
 	return events
 }
 
-// serve starts a GoBGP server and lets it run the session on conn until ctx is done.
-func (s *Session) serve(ctx context.Context, conn *connection) error {
+// runGoBGP starts a GoBGP server and lets it run the session on conn until ctx is done.
+func (s *Session) runGoBGP(ctx context.Context, conn *connection) error {
 	srv := server.NewBgpServer(server.LoggerOption(slog.New(gobgpLogHandler{s.cfg.Log.Handler()}), nil))
-	accept, err := acceptChannel(srv)
+	accept, err := injectAcceptChannel(srv)
 	if err != nil {
 		return err
 	}
@@ -174,10 +174,10 @@ func (s *Session) serve(ctx context.Context, conn *connection) error {
 	return nil
 }
 
-// acceptChannel returns a channel on which srv receives connections as if its own listener had
-// accepted them. It must be called before srv.Serve. GoBGP v4.12.0 has no option for this, so the
-// unexported field is set by reflection.
-func acceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
+// injectAcceptChannel returns a channel on which srv receives connections as if its own listener
+// had accepted them. It must be called before srv.Serve. GoBGP v4.12.0 has no option for this, so
+// the unexported field is set by reflection.
+func injectAcceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
 	accept := make(chan net.Conn)
 	field := reflect.ValueOf(srv).Elem().FieldByName("acceptCh")
 	if !field.IsValid() || field.Type() != reflect.TypeOf(accept) {
@@ -251,7 +251,7 @@ func (l gobgpLogHandler) Enabled(ctx context.Context, level slog.Level) bool {
 
 // Handle implements slog.Handler.
 func (l gobgpLogHandler) Handle(ctx context.Context, r slog.Record) error {
-	faultAt(r)
+	panicOnFaultUpdate(r)
 	if r.Level < slog.LevelWarn || !l.next.Enabled(ctx, r.Level) {
 		return nil
 	}
