@@ -11,7 +11,7 @@ import (
 
 // Preview evaluates a command against this node's State without changing anything, and returns the
 // decision and the index of that State. It fails on a new cluster that has no entries, because the
-// cluster level is not known yet.
+// cluster level (the version of the log format) is not known yet.
 func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, policy.Index, error) {
 	s := c.State()
 	if s.Index() == 0 {
@@ -36,7 +36,8 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 	}
 	d := decide.Decide(s, cmd.Request, e)
 	if _, isApply := cmd.Request.(*decide.ApplyRequest); isApply && len(d.Changes) > 0 {
-		// With the resulting mitigation changes, an apply may exceed the entry size limit.
+		// The documents fit into one log entry, but together with the mitigation changes that they
+		// cause, they may not.
 		digest, err := decide.RequestDigest(cmd.Request)
 		if err != nil {
 			return decide.Decision{}, 0, err
@@ -51,15 +52,17 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 }
 
 const (
-	// largeApplyThreshold is the number of documents above which an apply is slow to validate.
+	// largeApplyThreshold is the number of documents above which an ApplyRequest counts as large,
+	// and so as slow to validate.
 	largeApplyThreshold = 5000
-	// maxValidationAttempts limits how often the documents of one write are validated outside the
-	// decider while other documents keep changing.
+	// maxValidationAttempts limits how often Write validates the documents of one request when
+	// concurrent writes keep changing the stored documents.
 	maxValidationAttempts = 3
 )
 
-// checkApplySize returns ErrTooLarge if r is a large apply whose documents do not fit into one log
-// entry. It is cheaper than validating or hashing the documents.
+// checkApplySize returns ErrTooLarge if r is an ApplyRequest with more than largeApplyThreshold
+// changes that do not fit into one log entry. The check is cheaper than validating or hashing the
+// documents.
 func (c *Controller) checkApplySize(r decide.Request, s *policy.State) error {
 	apply, ok := r.(*decide.ApplyRequest)
 	if !ok {
@@ -72,9 +75,9 @@ func (c *Controller) checkApplySize(r decide.Request, s *policy.State) error {
 	return codec.Fits(s.Level(), changes)
 }
 
-// prevalidateCommand returns cmd with its documents, if any, validated against s and encoded. This
-// takes the work off the decider, where it would delay signals. It returns ErrTooLarge if the
-// documents do not fit into one log entry.
+// prevalidateCommand validates the documents of cmd, if any, against the State s, and returns cmd
+// with the documents already encoded. Doing this work in the decider would delay signals. It
+// returns ErrTooLarge if the documents do not fit into one log entry.
 func (c *Controller) prevalidateCommand(cmd Command, s *policy.State) (Command, error) {
 	n := 0 // documents applied or removed
 	switch r := cmd.Request.(type) {

@@ -56,8 +56,8 @@ type Backup struct {
 // and the names of router passwords.
 func (c *Controller) Backup(w io.Writer) (BackupHead, error) { return c.BackupWithHistory(w, nil) }
 
-// MaxBackupHistory is the approximate number of history bytes that fit into a backup beside the
-// largest State.
+// MaxBackupHistory is the approximate size limit, in bytes, of the history data in a backup. It
+// leaves room for the largest possible State.
 const MaxBackupHistory = maxBackup / 2
 
 // writeBackupHeader writes the first two lines of a backup. The history is added as an extra JSON
@@ -78,8 +78,8 @@ func writeBackupHeader(w io.Writer, head []byte, history func(io.Writer) error) 
 	return err
 }
 
-// BackupWithHistory is like Backup, but also includes data from outside the State, which the
-// function history writes. That function may be nil.
+// BackupWithHistory is like Backup, but also includes data from outside the State. It calls the
+// function history, if not nil, to write that data.
 func (c *Controller) BackupWithHistory(w io.Writer, history func(io.Writer) error) (BackupHead, error) {
 	s := c.State()
 	head := BackupHead{Cluster: c.cfg.Cluster, Level: s.Level(), Index: s.Index(), At: s.At(), Node: c.cfg.NodeID, Version: c.cfg.Version}
@@ -140,7 +140,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 
 // restoreIndexGap is the number of log indexes that a restore skips. The restored log must continue
 // above any index that a speaker has seen since the backup, or the speaker would treat new updates
-// as stale. The gap uses 0.4 % of the 2^32 indexes that a route's MED can distinguish.
+// as stale. A route's MED encodes a log index in 32 bits, and the gap uses up 0.4 % of that range.
 const restoreIndexGap = 1 << 24
 
 // Empty reports whether the data directory contains no raft state yet.
@@ -163,7 +163,7 @@ func (c *Controller) Restore(b *Backup) error {
 	if err != nil {
 		return err
 	}
-	// The snapshot store needs a transport to encode addresses.
+	// The snapshot store needs a transport only to encode the members' addresses.
 	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
 	// An in-memory transport holds no resources.
 	defer func() { _ = t.Close() }()
@@ -198,7 +198,8 @@ func (c *Controller) stateFromBackup(b *Backup) (*policy.State, error) {
 		}
 	}
 	if b.State.Level() < policy.LevelMembers {
-		// The members are recorded when the cluster is finalized.
+		// Below this level the State holds no members. They are recorded when the cluster is
+		// finalized.
 		changes = []policy.Change{&policy.PutLease{}}
 	}
 	e := policy.Entry{
@@ -301,8 +302,8 @@ func (c *Controller) replayAll() (last raft.Log, err error) {
 	return last, c.fsm.stopReason()
 }
 
-// removeOtherMembers appends a log entry that removes all other members, and returns their names.
-// Without it, the leader would add them to the raft configuration again.
+// removeOtherMembers appends a log entry that removes all other members from the State, and returns
+// their names. Without that entry, the leader would add them to the raft configuration again.
 func (c *Controller) removeOtherMembers(s *policy.State, last raft.Log, reason string) (names []string, err error) {
 	it := codec.Item{By: policy.Principal("member/" + c.self.ID), Reason: "recovered as the only survivor: " + reason}
 	for m := range s.Members() {

@@ -19,15 +19,16 @@ import (
 // its own.
 const maxBatchBytes = 256 << 10
 
-// signalsPerClockCheck is the number of signals between two checks of a batch's time limit. Reading
-// the clock is a system call.
+// signalsPerClockCheck is the number of signals that a batch decides between two checks of its time
+// limit. The limit is not checked for each signal, because reading the clock is a system call.
 const signalsPerClockCheck = 16
 
 var (
 	// errBatchFull means that an item must wait for the next batch.
 	errBatchFull = errors.New("batch is full")
-	// errDocumentsChanged means that the documents changed after a large write was validated. The
-	// caller validates it again, because doing so in the decider would delay signals.
+	// errDocumentsChanged means that the stored documents changed after a large write was validated
+	// against them. Write then validates the request again, because doing so in the decider would
+	// delay signals.
 	errDocumentsChanged = errors.New("documents changed")
 )
 
@@ -37,15 +38,16 @@ type batch struct {
 	log    *slog.Logger
 	packer *codec.Packer
 	base   *policy.State // the committed State
-	// state is the provisional State. It becomes invalid when the next item is added.
+	// state is the provisional State: base with the items so far applied. Adding another item
+	// invalidates the previous value.
 	state      *policy.State
-	draft      *policy.Batch // applies the items
+	draft      *policy.Batch // applies the items to produce state
 	rolledBack bool          // an item failed and was rolled back
 	index      policy.Index  // lowest index that the entry can get
 	at         time.Time
 	items      [][]byte
 	size       int
-	// data is the encoded entry if it consists of one large item and was already packed.
+	// data is the encoded log entry if the batch consists of one large item. Otherwise it is nil.
 	data      []byte
 	termCache *signalCache // signals seen earlier in this term
 	// batchCache holds the signals of this batch. It is merged into termCache after the commit.
@@ -56,7 +58,8 @@ type batch struct {
 	deadlinePassed func() bool
 	signalsDecided int // number of signals with a verdict
 
-	// movesDiversions is true if an item may have moved mitigations off a scrubber.
+	// movesDiversions is true if an item may have ended a mitigation's diversion to a scrubber; see
+	// replayDivertedSignals.
 	movesDiversions bool
 
 	writes []*queuedWrite
@@ -76,7 +79,8 @@ func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Tim
 	}
 }
 
-// decide evaluates cmd against the provisional State and adds the resulting changes to the batch.
+// decideAndAdd evaluates cmd against the provisional State and adds the resulting changes to the
+// batch.
 func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
 	d := decide.Decide(b.state, cmd.Request, e)
@@ -88,7 +92,7 @@ func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
 
 // addLeaderCommand decides a command that the leader issues itself, and adds its changes to the
 // batch. These changes are independent of each other, so if they are too large for one entry, it
-// adds only some. The rest remains due for a later batch.
+// adds only some of them. The leader issues the others again in a later batch.
 func (b *batch) addLeaderCommand(cmd Command) error {
 	d := decide.Decide(b.state, cmd.Request, cmd.entry(b.index, b.at))
 	for n := len(d.Changes); n > 0; n /= 2 {
@@ -179,8 +183,8 @@ func (b *batch) addWrite(w *queuedWrite) bool {
 	return true
 }
 
-// decideWrite returns the stored outcome if w repeats an earlier request. Otherwise it decides w
-// and adds its changes to the batch.
+// decideWrite returns the stored outcome if the write repeats an earlier request. Otherwise it
+// decides the write and adds its changes to the batch.
 func (b *batch) decideWrite(w *queuedWrite) (Outcome, error) {
 	if w.cmd.RequestID != "" {
 		if r, ok := b.state.Result(w.alternateRequestID()); ok && r.Digest == w.digest && r.By == w.cmd.By {
@@ -212,8 +216,8 @@ func (b *batch) decideWrite(w *queuedWrite) (Outcome, error) {
 }
 
 // alternateRequestID returns the other request ID under which the same write may have been sent
-// before. A command line with request ID X sends X-M1 and X-M2 if it names M1 and M2, but X if it
-// names only M1.
+// before. Given the request ID X, the CLI sends the IDs X-M1 and X-M2 for a command on the two
+// mitigations M1 and M2, but plain X for a command on M1 alone.
 func (w *queuedWrite) alternateRequestID() policy.RequestID {
 	about := ""
 	switch r := w.cmd.Request.(type) {
@@ -232,9 +236,10 @@ func (w *queuedWrite) alternateRequestID() policy.RequestID {
 	return w.cmd.RequestID + policy.RequestID(about)
 }
 
-// withLeaderObservations returns r with the attack report of this term and the upstream link loads
-// added, if r approves an operation on a mitigation. A step is applied only if the attack
-// continues, and an upstream blackhole is not applied once the links are no longer full.
+// withLeaderObservations adds what only the leader knows to a request that approves an operation on
+// a mitigation: the latest attack report of this term and the upstream link loads. It returns other
+// requests unchanged. The decision needs this data because an escalation step is applied only if
+// the attack continues, and an upstream blackhole only while the links are full.
 func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 	a, ok := r.(*decide.ApproveRequest)
 	if !ok || a.Mitigation == 0 {
@@ -266,8 +271,8 @@ func repeatedOutcome(s *policy.State, r policy.Result, w *queuedWrite) Outcome {
 	return out
 }
 
-// addSignals decides the remaining signals of r. It returns false if some of them must wait for the
-// next batch.
+// addSignals decides the remaining signals of the chunk r. It returns false if some of them must
+// wait for the next batch.
 func (b *batch) addSignals(r *signalChunk) bool {
 	done := r.next
 	for ; done < len(r.signals) && !b.timeLimitReached(); done++ {
@@ -316,7 +321,7 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 		return policy.Verdict{}, false
 	}
 	if len(d.Violations) > 0 || sig.Drill {
-		return d.Verdict, true // The signal is not cached, so its sequence number stays unused.
+		return d.Verdict, true // Not cached, so the sequence number can be used again.
 	}
 	code := d.Verdict.Reason.Code
 	if code == reason.SeqConflict || code == reason.Stale {
@@ -324,7 +329,7 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 		return d.Verdict, true
 	}
 	if !ok || code != s.verdict.Reason.Code {
-		b.recordDetectorEvent(sig, code) // Count each attack once per change of verdict.
+		b.recordDetectorEvent(sig, code) // Count an attack again only when its reason code changes.
 	}
 	latest := cachedSignal{verdict: d.Verdict, index: index, last: policy.Attack{Source: k.source, AttackID: k.attackID, At: b.at, Seq: sig.Seq, Digest: digest}}
 	if d.Verdict.Kind == policy.Ended {
@@ -337,7 +342,8 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 	if m, ok := b.state.Mitigation(latest.last.Mitigation); ok && m.Diversion.Scrubber != "" {
 		latest.diverted = &divertedSignal{by, *sig}
 		if sig.RenewOnly {
-			// A renew-only signal could not start a fallback, so keep the earlier signal.
+			// A renew-only signal cannot start a fallback mitigation if the scrubber fails, so keep
+			// the earlier signal for that purpose.
 			latest.diverted = s.diverted
 		}
 	}
@@ -346,8 +352,8 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 	return d.Verdict, true
 }
 
-// recordOngoingAttack updates the last report of the mitigation in v if the signal shows that its
-// attack continues.
+// recordOngoingAttack updates the lastReport of the mitigation that the verdict names, if the
+// signal shows that the attack continues.
 func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 	if !decide.Renews(&v, sig) {
 		return
@@ -409,8 +415,9 @@ func (b *batch) isCachedVerdictValid(sig *attack.Signal, v policy.Verdict) bool 
 	return !quarantined
 }
 
-// sendResponses completes the writes and signal chunks of the batch after it has been committed,
-// resulting in State s. It also merges the batch's signal cache into that of the term.
+// sendResponses responds to the writes and the fully decided signal chunks of a committed batch.
+// The argument s is the State after the commit. It also merges the batch's signal cache into that
+// of the term.
 func (b *batch) sendResponses(s *policy.State) {
 	b.termCache.merge(b.batchCache, b.at)
 	for _, w := range b.writes {

@@ -6,9 +6,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// logBreakGlass logs and counts the mitigations and requests that bypassed an approval between two
-// States. It runs on every node, in raft's FSM goroutine. It also runs when a node replays its log,
-// so the message includes the time of the entry.
+// logBreakGlass logs and counts the mitigations and requests that bypassed a required approval in
+// the change from the State before to the State now. It runs on every node, in raft's FSM
+// goroutine. It also runs when a node replays its log, so the message includes the time of the
+// entry.
 func (c *Controller) logBreakGlass(before, now *policy.State) {
 	ms, orders := now.PassedSince(before)
 	for _, m := range ms {

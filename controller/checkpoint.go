@@ -19,8 +19,8 @@ const checkpointsKept = 8
 
 // Under load, computing the digests of a large State would keep a CPU busy. After each digest, a
 // node therefore skips checkpoints for checkpointPauseFactor times as long as the digest took. One
-// in every mandatoryCheckpointEvery checkpoints is not skipped, so that all nodes have some in
-// common.
+// in every mandatoryCheckpointEvery checkpoints is mandatory and is computed even then, so that all
+// nodes have some checkpoints in common.
 const (
 	checkpointPauseFactor    = 20
 	mandatoryCheckpointEvery = 8
@@ -33,8 +33,8 @@ const divergedKey = "diverged"
 // ErrDiverged means that this node stopped because its State differs from that of the majority.
 var ErrDiverged = errors.New(divergedText)
 
-// Checkpoint is the digest of the State after the first entry whose index reaches a multiple of
-// Config.CheckEvery (1,024 by default).
+// Checkpoint is a digest of the State that nodes compare to detect divergence. One is due each time
+// the log index reaches or passes a multiple of Config.CheckEvery (1,024 by default).
 type Checkpoint struct {
 	Index  policy.Index
 	Digest [32]byte
@@ -61,8 +61,9 @@ type divergenceChecker struct {
 	members          func() []Member
 }
 
-// onApplied schedules a digest of now if it is a checkpoint. Raft's FSM goroutine calls it after
-// each entry. A State is immutable, so the digest can be computed later.
+// onApplied schedules a digest of the new State if the entry that produced it is a checkpoint.
+// Raft's FSM goroutine calls it after each entry. A State is immutable, so the digest can be
+// computed later.
 func (c *divergenceChecker) onApplied(before, now *policy.State) {
 	crossesMultipleOf := func(every uint64) bool { return uint64(before.Index())/every != uint64(now.Index())/every }
 	if !crossesMultipleOf(c.every) || before.Index() == 0 {
@@ -93,7 +94,7 @@ func (c *divergenceChecker) run(ctx context.Context) {
 		s := c.next
 		c.next, c.mandatoryPending = nil, false // This lets the State be freed after its digest.
 		c.mu.Unlock()
-		if s == nil { // The previous iteration already processed it.
+		if s == nil { // The previous iteration took the State.
 			continue
 		}
 		began := time.Now()
@@ -144,9 +145,9 @@ func (c *divergenceChecker) recordPeerCheckpoints(node string, theirs []Checkpoi
 }
 
 // compareCheckpoints compares this node's checkpoints with those of other nodes at the same
-// indexes. It returns ErrDiverged if a majority agrees on a different digest. Without such a
-// majority, the correct State is unknown, and it only logs and records the differing nodes. The
-// caller must hold c.mu.
+// indexes. It returns ErrDiverged if a majority of the members agrees on a different digest.
+// Without such a majority the correct State is unknown, so the differing nodes are only logged and
+// recorded. The caller must hold c.mu.
 func (c *divergenceChecker) compareCheckpoints() error {
 	members := c.members()
 	differ := map[string]bool{}

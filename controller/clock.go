@@ -12,13 +12,14 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// clockReading holds simultaneous readings of the log time and the machine's elapsed and wall
-// clocks, taken while this node was in sync with a live leader.
+// clockReading holds simultaneous readings of the log time (the clock with which leaders stamp
+// entries), the machine's boot-time monotonic clock and its wall clock. They are taken while this
+// node is in sync with a live leader.
 //
-// Each node saves one with each lease, so that the log time continues after all nodes have
-// restarted. If the log time restarted from the wall clock instead, mitigations would expire early
-// by the amount that the log time was behind the wall clock, or that the wall clock was moved
-// forward.
+// Each node saves a reading with each lease entry, so that the log time can continue after all
+// nodes have restarted. If the log time restarted from the wall clock instead, it would jump
+// forward whenever the wall clock is ahead of it, and mitigations would expire early by that
+// amount.
 type clockReading struct {
 	Log time.Time `json:"log"`
 	// Boot identifies the machine boot to which Elapsed refers. If it is empty, Elapsed is valid
@@ -42,9 +43,9 @@ func loadClockReading(s raft.StableStore) clockReading {
 	return r
 }
 
-// logTimeAt extrapolates the log time from r and the machine's current clocks. Within the same boot
-// it uses the elapsed clock. Across boots it must use the wall clock, which may be wrong, so it
-// treats a negative interval as zero.
+// logTimeAt extrapolates the log time from the saved reading and the machine's current clocks.
+// Within the same boot it uses the monotonic clock reading e. Across boots it must use the wall
+// clock, which may be wrong, so it treats a negative interval as zero.
 func (r clockReading) logTimeAt(boot string, e wanted.Instant, wall time.Time) time.Time {
 	if boot != "" && r.Boot == boot {
 		return r.Log.Add(time.Duration(e - r.Elapsed))
@@ -52,12 +53,13 @@ func (r clockReading) logTimeAt(boot string, e wanted.Instant, wall time.Time) t
 	return r.Log.Add(max(0, wall.Sub(r.Wall)))
 }
 
-// saveClockReading is called after each applied entry, and saves a clockReading if the entry is a
-// current lease. The leader commits a lease regularly, at the start of each term, and when a node
-// returns.
+// saveClockReading is called after each applied entry. It saves a clockReading if the entry renews
+// the lease and is the leader's newest commit. The leader renews the lease regularly, at the start
+// of each term, and when a node reconnects.
 //
-// The write is asynchronous because the disk may hang. The previous reading then remains, and is
-// equally good except for the small amount by which a new leader's clock lags its predecessor's.
+// The write is asynchronous because the disk may hang. The previous reading then stays on disk. It
+// is equally good, except for the small amount by which a new leader's clock lags its
+// predecessor's.
 func (c *Controller) saveClockReading(s *policy.State) {
 	last := c.tracker.lastSync()
 	if last.index != s.Index() || !s.LeaseAt().Equal(s.At()) {
@@ -71,11 +73,11 @@ func (c *Controller) saveClockReading(s *policy.State) {
 	go func() { _ = c.stores.Stable.Set(clockKey(), b) }()
 }
 
-// resumeLogTime returns the log time at the instant e, at which a term or a preview begins. If this
-// process has been in sync with a live leader, it continues that leader's time with the elapsed
-// clock. Otherwise it continues from the saved clockReading, or uses the wall clock if there is no
-// reading or no active mitigation whose lifetime could be affected. The result credible is false if
-// one of the clocks must be wrong.
+// resumeLogTime returns the log time with which a term or a preview begins when the monotonic clock
+// reads e. If this process has been in sync with a live leader, it extrapolates that leader's time.
+// Otherwise it extrapolates from the saved clockReading. It uses the wall clock if there is no
+// reading, or no active mitigation whose lifetime could be affected. The result credible is false
+// if the computed time and the last entry's time are too far apart for both to be right.
 func (t *syncTracker) resumeLogTime(s *policy.State, e wanted.Instant) (at time.Time, credible bool) {
 	if last := t.lastSync(); last.caughtUp() {
 		return last.logTimeAt(s, e), true
@@ -88,13 +90,14 @@ func (t *syncTracker) resumeLogTime(s *policy.State, e wanted.Instant) (at time.
 }
 
 // maxWallClockLead is the largest plausible difference between the wall clock and the time of the
-// last entry. Entry times never decrease, so a single clock that is years ahead would spoil them
-// permanently.
+// last entry. Entry times never decrease, so without this limit one wall clock that is years ahead
+// would make all later entry times wrong.
 const maxWallClockLead = 366 * 24 * time.Hour
 
 // initialLogTime returns the log time for a process that knows only the time of the last entry and
-// the wall clock, and reports whether the two are consistent. An entry dated before this program
-// existed was written with a wrong clock, so it does not limit the result.
+// the wall clock. That is normally the later of the two, but at most maxWallClockLead after the
+// entry. The result credible is false if the two are implausibly far apart. An entry dated before
+// 2025, when this program did not exist, was written with a wrong clock and imposes no upper limit.
 func initialLogTime(last, wall time.Time) (at time.Time, credible bool) {
 	switch earliestPlausible := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC); {
 	case wall.Before(last):

@@ -18,10 +18,11 @@ import (
 
 // Speaker announces routes to routers. In production, package bgp provides it.
 type Speaker interface {
-	// Set replaces the complete desired state of the speaker with w, which the speaker retains. It
-	// may block for a long time, and is never called concurrently.
+	// Set replaces the complete desired state of the speaker with w. The speaker keeps a reference
+	// to w. Set may block for a long time, and is never called concurrently.
 	Set(ctx context.Context, w wanted.Set) error
-	// Report returns the status of the speaker's sessions, with the routes that p selects.
+	// Report returns the status of the speaker's sessions. The argument p selects which routes the
+	// status lists.
 	Report(p wanted.Part) wanted.Status
 }
 
@@ -43,8 +44,8 @@ type Timing struct {
 	// LeaderLease is how long a leader continues without a quorum before it steps down. It must not
 	// exceed Heartbeat.
 	LeaderLease time.Duration
-	// CommitTimeout determines how often an idle leader informs followers of commits. Raft waits
-	// one to two times this duration.
+	// CommitTimeout determines how often an idle leader informs followers of commits. The interval
+	// is random, between one and two times this duration.
 	CommitTimeout time.Duration
 }
 
@@ -99,7 +100,8 @@ type Config struct {
 	// Further signals get the verdict Retry, and further writes fail with ErrOverloaded. The
 	// default is 4096.
 	QueueLength int
-	// LeaseEvery is the interval at which the leader renews the lease. The default is 30 s.
+	// LeaseEvery is the interval at which the leader commits an entry that renews every node's
+	// Lease. The default is 30 s.
 	LeaseEvery time.Duration
 	// Lease is how long a node keeps announcing routes without contact with a live leader. The
 	// default is 60 min.
@@ -111,7 +113,7 @@ type Config struct {
 	// SnapshotEvery is the number of entries after which a snapshot is taken. The default is 8192.
 	SnapshotEvery uint64
 	// SnapshotSize is the uncompressed size of applied entries, in bytes, after which a snapshot is
-	// taken. A busy leader waits for twice as much. The default is 4 MiB.
+	// taken. A busy leader postpones the snapshot until twice this size. The default is 4 MiB.
 	SnapshotSize uint64
 	// TrailingSize is the number of log bytes that are kept after a snapshot, for followers that
 	// lag behind. The default is 32 MiB.
@@ -156,10 +158,10 @@ type Deps struct {
 	// Boot identifies the machine boot to which Elapsed refers. If it is empty, Elapsed is valid
 	// only within this process.
 	Boot string
-	// Now reads the wall clock. It affects entry times only when a process becomes leader without
-	// ever having been in sync with a live leader, and then only after a reboot, without a saved
-	// clock reading, or while no mitigation is active. It is also used to convert the times of
-	// measurements to log time.
+	// Now reads the wall clock. It is used to convert the times of measurements to log time (the
+	// clock with which leaders stamp entries). It affects the log time itself only when a process
+	// becomes leader without ever having been in sync with a live leader. Even then, it matters
+	// only if the machine has rebooted, no clock reading is saved, or no mitigation is active.
 	Now        func() time.Time
 	Speaker    Speaker
 	Streams    Streams
@@ -175,8 +177,8 @@ type Deps struct {
 // MaxEntry is the size limit of a compressed log entry, in bytes.
 const MaxEntry = codec.MaxEntry
 
-// LevelMax is the highest cluster level that this version can read and write. An entry of a higher
-// level stops the node.
+// LevelMax is the highest cluster level (version of the log format) that this program can read and
+// write. An entry of a higher level stops the node.
 const LevelMax = uint32(policy.LevelMax)
 
 const (

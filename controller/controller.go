@@ -64,7 +64,7 @@ type raftRuntime struct {
 	decider        *decider
 	watchdog       *watchdog
 	disk           *monitoredStore
-	resumed        chan raft.Observation // signalled when a follower returns
+	resumed        chan raft.Observation // signalled when a follower reconnects
 	once           sync.Once
 	shutdownFuture raft.Future
 	reloadMu       sync.Mutex // held by reloadConfig
@@ -150,8 +150,8 @@ func (c *Controller) openStores() error {
 	if err != nil {
 		return fmt.Errorf("cannot open snapshots in %q: %w", c.cfg.DataDir, err)
 	}
-	// Snapshots contain the whole state, and raft makes them world-readable if the data directory
-	// is.
+	// Snapshots contain the whole state. Raft creates them world-readable, so other users could
+	// read them if the data directory allowed it.
 	if err := os.Chmod(filepath.Join(c.cfg.DataDir, "snapshots"), 0o700); err != nil {
 		return fmt.Errorf("cannot restrict the permissions of the snapshot directory: %w", err)
 	}
@@ -338,8 +338,8 @@ func (c *Controller) raftConfig() *raft.Config {
 	}
 	conf.SnapshotThreshold = math.MaxUint64 // see snapshotter
 	conf.Logger = newRaftLogger(c.log, c.deps.Elapsed)
-	conf.RestoreCommittedLogs = true     // This makes raft store the commit index; see warmUp.
-	conf.NoSnapshotRestoreOnStart = true // warmUp has already restored the snapshot.
+	conf.RestoreCommittedLogs = true     // Makes raft store the commit index; see restoreFromDisk.
+	conf.NoSnapshotRestoreOnStart = true // restoreFromDisk has already restored the snapshot.
 	// A partitioned node must not depose the leader when it returns.
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
@@ -407,7 +407,8 @@ func (c *Controller) isLatestCommit(term uint64, index policy.Index) bool {
 	return w != nil && w.isLatestCommit(term, index)
 }
 
-// leaderTerm returns the term in which this node is deciding as the leader, or 0 if it is not.
+// leaderTerm returns the raft term in which this node is currently deciding requests as the leader.
+// It returns 0 on any other node.
 func (c *Controller) leaderTerm() uint64 {
 	if r := c.runtime.Load(); r != nil {
 		return r.decider.term.Load()

@@ -27,8 +27,8 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// withRemedy adds recovery instructions to an error that wraps ErrCorrupt. It returns other errors
-// unchanged.
+// withCorruptionRemedy adds recovery instructions to an error that wraps ErrCorrupt. It returns
+// other errors unchanged.
 func (c *Controller) withRemedy(err error) error {
 	switch {
 	case !errors.Is(err, ErrCorrupt):

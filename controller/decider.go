@@ -26,18 +26,20 @@ const (
 	stallTimeout = 9 * time.Second
 	// renewEvery is the interval between the leader's periodic checks for renewals and escalations.
 	renewEvery = time.Second
-	// expireEvery is the minimum interval between two expiry requests. Anything that expires in
-	// between waits for the next one.
+	// expireEvery is the minimum interval between two of the leader's ExpireRequests. Anything that
+	// expires in between is ended by the next request.
 	expireEvery = 10 * time.Millisecond
-	// A batch accepts signals for as long as the previous commit took, within the limits
-	// minBatchTime and maxBatchTime. No signal is answered before the commit, so a long batch
-	// delays all of them. With short batches between distant nodes, commits would take most of the
-	// time.
+	// A batch spends as long on deciding signals as the previous commit took, but at least
+	// minBatchTime and at most maxBatchTime. The upper limit matters because no signal is answered
+	// before the commit, so a long batch delays all of them. Short batches, in turn, would leave a
+	// leader with distant followers waiting for commits most of the time.
 	minBatchTime, maxBatchTime = 20 * time.Millisecond, 100 * time.Millisecond
-	// sessionRetryDelay is how long a leader waits before it starts a new session after a failure.
+	// sessionRetryDelay is how long the decider waits before it starts a new leaderSession after a
+	// failure.
 	sessionRetryDelay = 100 * time.Millisecond
-	// haltGracePeriod is how long raft keeps running after the FSM has halted. It lets raft answer
-	// a barrier queued behind the failing entry, which raft would drop on shutdown.
+	// haltGracePeriod is how long raft keeps running after the FSM has halted. During that time
+	// raft can answer a barrier that is queued behind the failing entry. A shutdown would drop the
+	// barrier without an answer.
 	haltGracePeriod = 10 * time.Millisecond
 )
 
@@ -61,31 +63,32 @@ type decider struct {
 	membersToRecord func() []policy.Member
 	// notLeader returns the error for waiting callers when this node is not the leader.
 	notLeader func() error
-	resumed   <-chan raft.Observation // signalled when a follower returns
+	resumed   <-chan raft.Observation // signalled when a follower reconnects
 	stalled   <-chan struct{}         // closed when the disk hangs
 	// othersHaveQuorum reports whether the other voters could commit without this node.
 	othersHaveQuorum func() bool
 	loads            *linkLoads // inbound load from upstreams
 
 	term atomic.Uint64 // term of the running session; 0 if none
-	// reportTimes holds the report times of the running session, for use by Preview.
+	// reportTimes records when each mitigation's attack was last reported during the current
+	// leaderSession, for use by Preview.
 	reportTimes sharedReportTimes
 }
 
 // leaderSession holds the decider's state during one period of leadership.
 type leaderSession struct {
 	*decider
-	anchor     time.Time      // entry time at start
-	start      wanted.Instant // elapsed clock at start
+	anchor     time.Time      // log time when the session began
+	start      wanted.Instant // monotonic clock when the session began
 	cache      *signalCache
-	leaseAt    time.Time      // when the next lease is due, in entry time
+	leaseAt    time.Time      // when the next lease is due, in log time
 	renewAt    time.Time      // earliest time of the next periodic check
 	expireAt   time.Time      // earliest time of the next expiry request
 	commitTook time.Duration  // duration of the last commit
 	writes     []*queuedWrite // dequeued but not yet answered
 	chunks     []*signalChunk
-	// backlogFirst makes the next batch skip the leader's own commands and start with leftover
-	// work.
+	// backlogFirst makes the next batch skip the leader's own commands and start with the writes
+	// and signals that did not fit into the previous batch.
 	backlogFirst bool
 }
 
@@ -133,12 +136,12 @@ func (d *decider) isLocalStall() bool {
 	}
 }
 
-// awaitFuture waits for a raft future. It returns ErrStopped when stop is closed, and ErrStalled
-// when stalled is closed or after stallTimeout, because a hung disk would otherwise block the
-// caller and the cluster forever.
+// awaitFuture waits for a raft future. It returns ErrStopped if the channel stop is closed first.
+// It returns ErrStalled if the channel stalled is closed or stallTimeout passes, because a hung
+// disk would otherwise block the caller and the cluster forever.
 //
 // A running raft resolves every future, if only by losing leadership. A raft that is shut down
-// drops some, so callers of awaitFuture must have returned before raft is shut down.
+// drops some futures, so callers of awaitFuture must have returned before raft is shut down.
 func awaitFuture(f raft.Future, stop, stalled <-chan struct{}) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
@@ -226,7 +229,8 @@ func (s *leaderSession) loop(ctx context.Context, leads <-chan bool) error {
 		case <-s.queue.wake:
 		case <-t.C:
 		case <-s.resumed:
-			// A lease entry shows the returning node that it is in sync. One per second is enough.
+			// Commit a lease entry soon, which shows the reconnected node that it is in sync. One
+			// per second is enough.
 			s.leaseAt = minTime(s.leaseAt, maxTime(s.fsm.state.Load().LeaseAt().Add(time.Second), s.entryTime()))
 		case <-s.loads.full: // An escalation step may have been waiting for the links to fill.
 			s.renewAt = s.entryTime()
@@ -258,8 +262,8 @@ func maxTime(a, b time.Time) time.Time {
 	return a
 }
 
-// timeUntilDue returns the time until the leader's next scheduled work, such as a lease, an expiry
-// or a periodic check.
+// timeUntilNextWork returns the time until the leader's next scheduled work, such as a lease, an
+// expiry or a periodic check.
 func (s *leaderSession) timeUntilDue() time.Duration {
 	now := s.entryTime()
 	due := s.leaseAt
@@ -275,11 +279,13 @@ func (s *leaderSession) timeUntilDue() time.Duration {
 	return max(due.Sub(now), 0)
 }
 
-// leaderCommands returns the commands that the leader itself must issue at now, such as leases,
-// renewals, expiries, escalations and quarantines. It advances the timers for the periodic ones.
+// leaderCommands returns the commands that the leader itself must issue at the given log time, such
+// as leases, renewals, expiries, escalations and quarantines. It also schedules the next periodic
+// check and expiry request.
 func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Command {
 	var cmds []Command
-	// The log is empty, so there is no older format to stay compatible with.
+	// A cluster with an empty log can start at the highest level, because it has no older format to
+	// stay compatible with.
 	newCluster := st.Index() == 0
 	if newCluster {
 		cmds = append(cmds, Command{By: s.member, Reason: "a new cluster", Request: &decide.FinalizeRequest{Level: policy.LevelMax}})
@@ -294,7 +300,8 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 	}
 	periodicDue := !now.Before(s.renewAt)
 	if periodicDue || s.cache.renewSoon {
-		// Renew first, so that mitigations that are still reported do not expire.
+		// Renew before expiring, so that a mitigation whose attack is still reported does not
+		// expire.
 		cmds = append(cmds, s.renewalCommands(st, now)...)
 	}
 	if t, ok := st.NextDue(); ok && !t.After(now) && !now.Before(s.expireAt) {
@@ -334,7 +341,7 @@ func (s *leaderSession) renewalCommands(st *policy.State, now time.Time) []Comma
 
 // processBatch decides one batch of due and queued work, commits it and responds to the callers.
 func (s *leaderSession) processBatch() error {
-	for range 2 { // The second attempt happens only after a conflict.
+	for range 2 { // Retry once if the entry conflicts.
 		now := s.entryTime()
 		st := s.fsm.state.Load()
 		b := newBatch(s.log, s.packer, st, now, s.cache)
@@ -359,14 +366,16 @@ func (s *leaderSession) processBatch() error {
 			s.metrics.conflicts.Inc()
 			continue
 		}
-		// Count first, so that a caller with a response finds it in the metrics.
+		// Update the metrics before responding, so that a caller who has a response sees it
+		// counted.
 		s.metrics.countBatch(b)
 		b.sendResponses(res.state)
 		if res.state.LeaseAt().Equal(now) {
 			s.leaseAt = now.Add(s.leaseEvery)
 		}
 		s.writes, s.chunks = s.writes[nw:], s.chunks[nr:]
-		// A large item fits only into an empty batch.
+		// If work is left over, start every other batch with it, because a large item fits only
+		// into an empty batch.
 		s.backlogFirst = !s.backlogFirst && len(s.writes)+len(s.chunks) > 0
 		return nil
 	}
@@ -384,8 +393,9 @@ func (s *leaderSession) fillBatch(b *batch) (writes, chunks int) {
 		}
 		writes++
 	}
-	// The rest of a chunk that has had its turn is queued behind the other sources. Several chunks
-	// are left over only after a conflict, and they keep their order.
+	// If a partly decided chunk has had its turn, queue its remaining signals behind those of the
+	// other sources. More than one chunk is left over only after a conflict; those chunks keep
+	// their order.
 	if len(s.chunks) == 1 && s.chunks[0].hadTurn {
 		s.queue.putBack(s.chunks[0])
 		s.chunks = nil
@@ -402,9 +412,9 @@ func (s *leaderSession) fillBatch(b *batch) (writes, chunks int) {
 }
 
 // commit replicates the batch through raft and waits until it is applied. A batch without changes
-// needs no log entry. If it contains writes, commit still verifies leadership, because a leader
-// that was paused may have been replaced and would refuse them based on a stale State. Signals need
-// no such check, because detectors repeat them.
+// needs no log entry. If such a batch contains writes, commit still verifies leadership, because a
+// paused leader may have been replaced and would then refuse the writes based on a stale State.
+// Signals need no such check, because detectors repeat them.
 func (s *leaderSession) commit(b *batch) (applyResult, error) {
 	if len(b.items) == 0 {
 		if len(b.writes) > 0 {
@@ -442,7 +452,8 @@ func (s *leaderSession) submitToRaft(b *batch) (raft.ApplyFuture, error) {
 		}
 	}
 	if !b.rolledBack {
-		// After a rollback, the leader applies the entry in the same way as the followers.
+		// Offer the State only if no item was rolled back. Otherwise the leader applies the entry
+		// in the same way as the followers.
 		s.fsm.precomputed.Store(&precomputedEntry{from: b.base, index: uint64(b.index), data: data, size: b.size, next: b.state})
 	}
 	return s.raft.Apply(data, enqueueTimeout), nil

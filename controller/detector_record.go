@@ -27,9 +27,9 @@ type detectorRecord struct {
 	began             time.Time // start of the current half-window
 	current, previous detectorCounts
 	// lastTooFastMinute is the last minute, counted from the Unix epoch, in which the detector
-	// exceeded its start rate.
+	// exceeded its limit on mitigation starts per minute.
 	lastTooFastMinute int64
-	tooFastStreak     int // consecutive minutes over the start rate
+	tooFastStreak     int // consecutive minutes over that limit
 }
 
 // detectorCounts counts a detector's newly reported attacks, those among them with invalid targets,
@@ -63,7 +63,8 @@ func (c *detectorRecord) recordVerdict(code reason.Code, now time.Time) {
 		c.current.conflicts++
 		return
 	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything:
-		// Links and infrastructure are really attacked, so they do not count as wrong targets.
+		// Attacks on link and infrastructure addresses do happen, so the codes for those targets
+		// are not listed here.
 		c.current.wrongTargets++
 	case reason.StartRate:
 		switch minute := now.Unix() / 60; minute {
@@ -78,8 +79,8 @@ func (c *detectorRecord) recordVerdict(code reason.Code, now time.Time) {
 	c.current.attacks++
 }
 
-// exceededThreshold describes the quarantine threshold that the detector has reached, or returns ""
-// if there is none.
+// describeReachedThreshold describes the quarantine threshold that the detector has reached, or
+// returns "" if there is none.
 func (c *detectorRecord) exceededThreshold(q *inventory.QuarantineThresholds, now time.Time) string {
 	c.rotateWindow(now)
 	sum := c.current.plus(c.previous)
@@ -104,8 +105,8 @@ func (c *detectorRecord) isIdle(now time.Time) bool {
 // election; only a resulting quarantine is replicated.
 type detectorRecords map[string]*detectorRecord
 
-// detectorEvent is the reason code of one verdict, which counts for or against the detector that
-// received it.
+// detectorEvent records the reason code of one verdict and the detector that received it. The
+// events determine whether that detector is quarantined automatically.
 type detectorEvent struct {
 	source string
 	code   reason.Code

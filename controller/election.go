@@ -18,7 +18,8 @@ import (
 // pre-votes one after the other. Only the timing changes; raft still decides who may lead. If that
 // election fails, raft's random timeouts apply.
 
-// watchLeader makes raft check the heartbeat timeout when it expires. It returns when ctx ends.
+// watchLeader makes raft check for a lost leader as soon as the heartbeat timeout expires, instead
+// of at raft's next random check. It returns when ctx ends.
 func (r *raftRuntime) watchLeader(ctx context.Context, log *slog.Logger, timeout time.Duration) {
 	for wait := timeout; ; {
 		select {
@@ -68,9 +69,10 @@ func (c *Controller) awaitElectionTurn() bool {
 	return r.raft.State() == raft.Candidate
 }
 
-// electionDelay returns how long voter i of n waits after its heartbeat timeout before it requests
-// pre-votes. The turns divide the first half of the election timeout. The first turn is delayed by
-// half a turn, because a node denies its pre-vote until it has timed out too.
+// electionDelay returns how long the i'th of n voters waits after its heartbeat timeout before it
+// requests pre-votes. The first half of the election timeout is divided into n equal turns, and
+// each voter waits for the middle of its own. Even the first voter waits, because the other nodes
+// deny their pre-votes until they have timed out too.
 func electionDelay(i, n int, timeout time.Duration) time.Duration {
 	turn := timeout / 2 / time.Duration(n)
 	return time.Duration(i)*turn + turn/2
@@ -79,8 +81,8 @@ func electionDelay(i, n int, timeout time.Duration) time.Duration {
 // pooledConnections is how many idle connections raft keeps to each member.
 const pooledConnections = 4
 
-// electionTransport sends pre-vote requests at this node's turn, and retries vote and pre-vote
-// requests that fail.
+// electionTransport is a Transport that delays pre-vote requests until it is this node's turn (see
+// electionDelay), and retries vote and pre-vote requests that fail.
 type electionTransport struct {
 	Transport
 	awaitTurn func() bool

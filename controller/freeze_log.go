@@ -7,7 +7,8 @@ import "github.com/tidegate/tidegate/policy"
 func (r *reconciler) logFreezeAndQuarantines(now *policy.State) {
 	before := r.lastLogged
 	if before == nil {
-		// This happens only once. Creating a State takes longer than processing an entry.
+		// This branch runs only once, which matters because creating a State takes longer than
+		// processing an entry.
 		before = policy.NewState()
 	}
 	r.lastLogged = now

@@ -19,7 +19,8 @@ const (
 	// leader sends one every 20 ms.
 	maxSilence = wanted.Instant(time.Second)
 	// maxLag is how long a State still counts as current after a newer commit. Without this
-	// tolerance, a busy follower would never advertise.
+	// tolerance, a follower in a busy cluster would always be behind and would never announce
+	// routes.
 	maxLag = wanted.Instant(250 * time.Millisecond)
 )
 
@@ -30,7 +31,7 @@ type commitPoint struct {
 }
 
 // freshness tracks whether this node is in contact with the cluster, and thus whether its commit
-// index is up to date. The zero value has no contact.
+// index is up to date. The zero value describes a node without contact.
 type freshness struct {
 	mu         sync.Mutex  // guards the fields below
 	fromLeader commitPoint // latest commit received from the leader
@@ -56,7 +57,8 @@ func (f *freshness) recordRequest(p commitPoint) {
 }
 
 // recordAck records that a follower accepted a request that was sent at the given instant. The send
-// time is used because the response may have been delayed by a pause.
+// time is used, rather than the time of the response, because a paused process may see the response
+// much later.
 func (f *freshness) recordAck(id raft.ServerID, sent wanted.Instant) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,7 +89,8 @@ func (f *freshness) hasQuorum(voters []policy.Voter, now wanted.Instant) bool {
 	return count > len(voters)/2
 }
 
-// laggedCommit returns a commit point of the same term that is at most maxLag older than p.
+// laggedCommit returns the commit point that a State must have reached to count as current. That is
+// p or an earlier point of the same term, learned at most maxLag before p.
 func (f *freshness) laggedCommit(p commitPoint) commitPoint {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,7 +116,8 @@ func (c *Controller) Current(index uint64) bool {
 	case r.raft.State() == raft.Leader:
 		p, fresh = commitPoint{r.raft.CurrentTerm(), r.raft.CommitIndex(), now}, f.hasQuorum(voters, now)
 	case len(voters) == 1 && voters[0].Leads || c.removalMessage() != "":
-		// No other node decides for a single or removed node.
+		// This node is the only voter or has been removed, so no other node can have a newer State
+		// for it.
 		return index >= uint64(c.State().Index())
 	}
 	if term := c.fsm.term.Load(); !fresh || term != 0 && term < p.term {
@@ -121,7 +125,8 @@ func (c *Controller) Current(index uint64) bool {
 		return false
 	}
 	for i := f.laggedCommit(p).index; i > index; i-- {
-		// Raft's internal entries do not change the State.
+		// The State is still current if the newer entries are all raft's own, which do not change
+		// it.
 		var l raft.Log
 		if i > r.raft.CommitIndex() || c.stores.Log.GetLog(i, &l) != nil || l.Type == raft.LogCommand {
 			return false

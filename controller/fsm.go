@@ -63,7 +63,7 @@ func (f *fsm) apply(l *logEntry) applyResult {
 	}
 	s := f.state.Load()
 	if policy.Index(l.Index) <= s.Index() {
-		// The entry was already applied from the local log at startup (see warmUp).
+		// The entry was already applied from the local log at startup (see restoreFromDisk).
 		return applyResult{state: s}
 	}
 	next, conflict, err := f.nextState(s, l)
@@ -77,16 +77,16 @@ func (f *fsm) apply(l *logEntry) applyResult {
 	}
 	f.appliedEntries.Add(1)
 	f.term.Store(l.Term)
-	// Call this first, so that goroutines woken by the new State see its effects.
+	// Call onApplied before publishing, so that goroutines woken by the new State see its effects.
 	f.onApplied(l.Term, next)
 	f.publish(next)
 	return applyResult{state: next}
 }
 
-// precomputedEntry holds the State that results from an entry that is not committed yet. The leader
-// applies each item when it decides it, because the next decision needs the result and because an
-// item that cannot be applied would halt every node. The leader's FSM reuses that State when the
-// entry is committed.
+// precomputedEntry holds the State that will result from an entry that is not committed yet. The
+// leader has this State because it applies each item as it decides it: the next decision needs the
+// result, and an item that cannot be applied must be caught before it halts every node. The
+// leader's FSM reuses the State when the entry is committed.
 type precomputedEntry struct {
 	from  *policy.State
 	index uint64
@@ -95,7 +95,7 @@ type precomputedEntry struct {
 	next  *policy.State
 }
 
-// matches reports whether a was computed for the entry l and the preceding State s.
+// matches reports whether the precomputed result is that of applying the entry l to the State s.
 func (a *precomputedEntry) matches(s *policy.State, l *logEntry) bool {
 	return a.from == s && a.index == l.Index && bytes.Equal(a.data, l.Data)
 }
@@ -127,7 +127,7 @@ func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, confl
 	return s, false, nil
 }
 
-// entryOf returns the policy.Entry for a log item that is applied to s.
+// policyEntryForItem returns the policy.Entry for a log item that is applied to s.
 func entryOf(it codec.Item, s *policy.State, index policy.Index, at time.Time) policy.Entry {
 	return policy.Entry{
 		Index: index, At: maxTime(at, s.At()), By: it.By, Reason: it.Reason, RequestID: it.RequestID, Digest: sha256.Sum256(it.Raw), Precomputed: it.Precomputed,
@@ -190,8 +190,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// warmUp restores the newest snapshot and applies the locally known committed entries before raft
-// starts, so that a node without a quorum still has its State.
+// restoreFromDisk restores the newest snapshot and applies the locally known committed entries
+// before raft starts, so that a node without a quorum still has its State.
 //
 // Raft 1.8.0 can do this itself (RestoreCommittedLogs), but it fills a queue that has no consumer
 // yet and hangs above about 8,000 entries. It also skips the membership changes in the entries that
@@ -220,8 +220,9 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 	return f.replay(logs, from, min(commit, last))
 }
 
-// restoreNewest restores the newest snapshot. It does not fall back to an older one, even if the
-// log entries for it still exist, because raft assumes that the FSM holds the newest.
+// restoreNewestSnapshot restores the newest snapshot. It does not fall back to an older snapshot,
+// even if the log entries that follow that one still exist, because raft assumes that the FSM holds
+// the newest.
 func (f *fsm) restoreNewest(snaps raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
 	_, r, err := snaps.Open(metas[0].ID)
 	if err != nil {
@@ -230,7 +231,8 @@ func (f *fsm) restoreNewest(snaps raft.SnapshotStore, metas []*raft.SnapshotMeta
 	return f.Restore(r)
 }
 
-// raftStore wraps the log store to report a commit index of 0 to raft. See warmUp for the reason.
+// raftStore wraps the log store to report a commit index of 0 to raft. See restoreFromDisk for the
+// reason.
 type raftStore struct{ LogStore }
 
 // GetCommitIndex implements raft.CommitTrackingLogStore.

@@ -20,7 +20,7 @@ const (
 	// log.
 	warningRepeatInterval = time.Minute
 	// maxTrackedWarnings limits the number of distinct warnings that are tracked. At the limit, all
-	// are dropped and will be logged again.
+	// are forgotten, so each is logged again when it next occurs.
 	maxTrackedWarnings = 256
 )
 

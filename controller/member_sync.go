@@ -41,8 +41,8 @@ type memberSync struct {
 	elapsed    func() wanted.Instant
 	leaderTerm func() uint64
 	stalled    <-chan struct{}
-	// resumed asks the decider to commit a lease. The lease shows a new member that it is in sync,
-	// and until then it announces nothing.
+	// Sending on resumed asks the decider to commit a lease entry. A new member announces nothing
+	// until such an entry shows it that it is in sync.
 	resumed chan<- raft.Observation
 
 	// The fields below belong to the goroutine of run.
@@ -98,7 +98,7 @@ func (k *memberSync) startNextChange() (description string, f raft.Future) {
 		}
 		switch srv, ok := known[id]; {
 		case !ok:
-			k.transport.forgetFollower(id) // The node may have been a member before, with another disk.
+			k.transport.forgetFollower(id) // Forget any progress from an earlier membership.
 			delete(k.caughtUpSince, id)
 			return m.Name + " joins", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
 		case srv.Address != address && srv.Suffrage == raft.Voter:
@@ -147,9 +147,9 @@ func (k *memberSync) gracePeriodExpired(id raft.ServerID) bool {
 	return time.Duration(k.elapsed()-since) >= removalGracePeriod
 }
 
-// isReadyToVote reports whether a non-voter has kept up for promotionDelay. Keeping up means that
-// it responds and knows commit, the commit index of the previous poll. When a member first catches
-// up, isReadyToVote requests a lease for it.
+// isReadyToVote reports whether a non-voter has kept up with the log for promotionDelay. Keeping up
+// means that it responds and has learned the given commit index, which is that of the previous
+// poll. When a member first catches up, isReadyToVote asks the decider to commit a lease entry.
 func (k *memberSync) isReadyToVote(id raft.ServerID, commit uint64) bool {
 	if k.caughtUpSince == nil {
 		k.caughtUpSince = map[raft.ServerID]wanted.Instant{}
@@ -210,8 +210,9 @@ func (w *trackingTransport) recordAppendSuccess(id raft.ServerID, req *raft.Appe
 	defer w.mu.Unlock()
 	c := w.contacts[id]
 	c.at = now
-	// A heartbeat proves nothing about the log. After any other request, the follower has all
-	// entries up to the last one sent.
+	// A heartbeat, which has neither entries nor a previous index, proves nothing about the
+	// follower's log. After any other request, the follower has all entries up to the last one
+	// sent.
 	c.awaitingAck = c.awaitingAck && req.PrevLogEntry+uint64(len(req.Entries)) == 0
 	c.knownCommit = max(c.knownCommit, min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries))))
 	w.contacts[id] = c
@@ -249,8 +250,9 @@ func (c *Controller) othersHaveQuorum() bool {
 	return able > all/2
 }
 
-// withVoters returns a copy of a member removal or leadership transfer request with the current
-// voters added, which only the leader knows. It returns other requests unchanged.
+// withVoters adds the current voters and their responsiveness, which only the leader knows, to a
+// copy of a request that removes a member or transfers leadership. It returns other requests
+// unchanged.
 func (c *Controller) withVoters(r decide.Request) decide.Request {
 	switch r := r.(type) {
 	case *decide.RemoveRequest:
@@ -265,8 +267,9 @@ func (c *Controller) withVoters(r decide.Request) decide.Request {
 	return r
 }
 
-// Transfer moves the leadership from this node to the member named to, or to the most up-to-date
-// member if to is empty. It returns nil once this node knows that another node leads.
+// Transfer moves the leadership from this node to the member with the given name, or to the most
+// up-to-date member if the name is empty. It returns nil once this node knows that another node
+// leads.
 func (c *Controller) Transfer(ctx context.Context, to string) error {
 	r := c.runtime.Load()
 	if r == nil || c.leaderTerm() == 0 {

@@ -65,8 +65,8 @@ func (c *Controller) memberAt(address string) (Member, bool) {
 func (c *Controller) Belongs(name string) bool { return isMember(c.State(), name) }
 
 // Hears reports whether raft should accept traffic from the holder of a member certificate with the
-// given name. It rejects a non-member only while a leader is known. Without a leader, this node may
-// have missed that the name was added again and now leads.
+// given name. It rejects a non-member only while a leader is known. Otherwise this node's member
+// list may be outdated: the removed member may have been added again and may now be the leader.
 func (c *Controller) Hears(name string) bool {
 	r := c.runtime.Load()
 	if r == nil || c.Belongs(name) {
@@ -106,8 +106,8 @@ func (c *Controller) membersToRecord() []policy.Member {
 }
 
 // selfIfAddressChanged returns this node with its configured addresses if it is the only member and
-// the State has different addresses for it. Otherwise it returns nil. This lets a single node move
-// from an unreachable address to one at which a second node can join.
+// the State has different addresses for it. Otherwise it returns nil. A single node can thus change
+// from an address that others cannot reach to one that lets a second node join.
 func (c *Controller) selfIfAddressChanged() []policy.Member {
 	m := policy.Member{Name: c.self.ID, RaftAddress: c.self.RaftAddress, APIAddress: c.self.APIAddress}
 	if len(c.cfg.Members) != 1 || !c.State().Moved(m) {
@@ -142,9 +142,9 @@ func (c *Controller) fillMembershipStatus(r *raft.Raft, st *Status) {
 }
 
 // warnOnMemberMismatch logs a warning and sets Status.Detail if the configured members differ from
-// the stored raft configuration. The config file lists only the initial members. After that, the
-// log defines them, and raft silently ignores the file. Members that an operator added or removed
-// are not reported.
+// the stored raft configuration. The config file lists only the initial members. Once the cluster
+// exists, the log defines the members and raft silently ignores the file. Members that an operator
+// added or removed are not reported.
 func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 	f := r.GetConfiguration()
 	if err := f.Error(); err != nil {

@@ -19,7 +19,7 @@ type pacer struct {
 	began   time.Time // time of the first record after a pause
 }
 
-// restAfterRecord must be called after each record. It returns how long to pause now, which is 0
+// pauseAfterRecord must be called after each record. It returns how long to pause now, which is 0
 // for most records.
 func (p *pacer) restAfterRecord() time.Duration {
 	p.records++

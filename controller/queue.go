@@ -15,8 +15,9 @@ import (
 const (
 	// maxSources limits the number of sources that may have queued work at the same time.
 	maxSources = 256
-	// maxChunkSignals is the maximum number of signals from one source that are decided in one
-	// turn. A turn also ends when its batch ends.
+	// maxChunkSignals is the maximum number of signals in a signalChunk, and thus the most that are
+	// decided for one source before the next source has its turn. A turn also ends when its batch
+	// ends.
 	maxChunkSignals = 256
 	// maxBatchSignals and maxBatchWrites limit the work in one batch.
 	maxBatchSignals = 4096
@@ -57,8 +58,8 @@ type signalChunk struct {
 	// verdicts is parallel to signals. The decider writes to it until done is closed.
 	verdicts []policy.Verdict
 	next     int // index of the first undecided signal
-	// hadTurn is true if the chunk was first in the previous batch and some of its signals were
-	// decided.
+	// hadTurn is true if the chunk has used up its source's turn: it came first in the previous
+	// batch, and some of its signals were decided.
 	hadTurn bool
 	err     error
 	done    chan struct{}
@@ -95,8 +96,8 @@ type sourceQueue[T any] struct {
 	weight int
 }
 
-// push appends w to the queue of its source. It returns false if that would exceed limit for the
-// source, or maxSources.
+// push appends the item w to the queue of its source. It returns false if the source's total size
+// would exceed limit, or the number of sources would exceed maxSources.
 func (l *fairQueue[T]) push(from policy.Principal, w T, size, limit int) bool {
 	ln := l.bySource[from]
 	if ln == nil {
@@ -242,9 +243,10 @@ func (q *queue) putBack(r *signalChunk) {
 	q.chunks.putBack(r.by, r, len(r.signals)-r.next)
 }
 
-// acquireInTurn first yields the items in *taken, and then acquires items from l one at a time,
-// appending each to *taken. Work that does not fit into the batch thus stays in the queue, where
-// sources are served in turn. It skips items that their callers have cancelled.
+// acquireInTurn returns an iterator over the work for a batch. It first yields the items that are
+// already in the slice *taken. It then acquires items from the fairQueue l one at a time, and
+// appends each to that slice. Work that the batch does not reach thus stays in the queue, where
+// sources are served in turn. Items that their callers have cancelled are skipped.
 func acquireInTurn[T interface{ acquire() bool }](q *queue, l *fairQueue[T], taken *[]T) iter.Seq[T] {
 	next := func() (w T, ok bool) {
 		q.mu.Lock()

@@ -12,20 +12,22 @@ import (
 // setRetryDelay is how long the reconciler waits before it retries after Speaker.Set fails.
 const setRetryDelay = time.Second
 
-// handoverLead is how long before an owner's deadline its route key passes to the next owner. The
-// speaker withdraws a route exactly at its NotAfter, so a Set that arrived only then would leave a
-// gap in the announcement. If all owners of a shared key expire within this lead, the route is
-// withdrawn that much early.
+// handoverLead applies when several mitigations need the same route. It is how long before the
+// current owner's deadline the route passes to the next mitigation. The speaker withdraws a route
+// exactly at its NotAfter, so a Set that arrived only then would leave a gap in the announcement.
+// If all mitigations that share the route expire within handoverLead, the route is withdrawn that
+// much early.
 const handoverLead = wanted.Instant(100 * time.Millisecond)
 
-// restPerRoute is how long the reconciler pauses after a Set, per route in the Set. The cost of a
-// Set grows with its routes, so without the pause a node would do little else while attacks start
-// and end constantly. Changes during the pause are combined into the next Set.
+// restPerRoute is how long the reconciler pauses after a call to Speaker.Set, for each route that
+// it passed. The cost of the call grows with the routes, so without the pause a node would do
+// little else while attacks start and end constantly. Changes during the pause are combined into
+// the next call.
 const restPerRoute = time.Microsecond
 
 const (
-	// routersPerRest is the number of routers for which the pause per route grows by another
-	// restPerRoute.
+	// routersPerRest scales the reconciler's pause with the number of routers: for every
+	// routersPerRest routers, it pauses another restPerRoute per route.
 	routersPerRest    = 12
 	maxReconcilerRest = 100 * time.Millisecond
 )
@@ -59,10 +61,12 @@ type mitigationDeadline struct {
 	notAfter wanted.Instant
 }
 
-// pollCurrent is the interval at which a State that cannot be advertised yet is checked again.
+// pollCurrent is the interval at which the reconciler checks again whether the State is current
+// (see Controller.Current) and may thus be announced.
 const pollCurrent = 20 * time.Millisecond
 
-// pinger is implemented by a Speaker that runs in another process, which may be paused.
+// pinger is implemented by a Speaker that runs in another process. Ping shows whether that process
+// responds, since it may be paused.
 type pinger interface {
 	Ping(ctx context.Context) error
 }
@@ -75,10 +79,10 @@ func (r *reconciler) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		updated := r.fsm.updateChannel()
 		var poll, again <-chan time.Time
-		// Until this process has been in sync with a live leader, it may lack rules, and a session
-		// that opens without them makes the router remove them. A removed node announces nothing,
-		// so missing rules do not matter there. If the FSM has halted, the speaker keeps its last
-		// Set.
+		// Send nothing until this process has been in sync with a live leader. Before that, the
+		// State may lack rules, and a BGP session that opens without them makes the router remove
+		// them. A removed node need not wait, because it announces nothing. If the FSM has halted,
+		// the speaker keeps its last Set.
 		if s := r.fsm.state.Load(); (r.tracker.lastSync().caughtUp() || r.isSelfRemoved(s)) && r.fsm.stopReason() == nil {
 			if s != sent {
 				if s = r.currentState(ctx); s == nil {
@@ -101,7 +105,8 @@ func (r *reconciler) run(ctx context.Context) {
 	}
 }
 
-// currentState returns the newest State, or nil if it may be stale by the time the speaker gets it.
+// currentState returns the newest State. It returns nil if that State is not current, or if the
+// speaker does not respond and so might receive it only when it is stale.
 func (r *reconciler) currentState(ctx context.Context) *policy.State {
 	if p, remote := r.speaker.(pinger); remote && p.Ping(ctx) != nil {
 		return nil
@@ -168,8 +173,9 @@ func (r *reconciler) isSelfRemoved(s *policy.State) bool {
 	return ok && !m.Removed.IsZero()
 }
 
-// deadlineFor returns the elapsed-clock time at which the rules of m must be withdrawn, given that
-// the log time is now at the instant e. The result is cached until m.Expires changes.
+// deadlineFor returns the monotonic clock reading at which the rules of the mitigation must be
+// withdrawn. The arguments now and e are simultaneous readings of the log time and the monotonic
+// clock. The result is cached until m.Expires changes.
 func (r *reconciler) deadlineFor(m *policy.Mitigation, now time.Time, e wanted.Instant) wanted.Instant {
 	if d, ok := r.deadlines[m.ID]; ok && d.expires.Equal(m.Expires) {
 		return d.notAfter

@@ -11,8 +11,8 @@ import (
 )
 
 // maxDecodeAheadBytes is the stored size of the largest entry that is decoded ahead during a
-// replay. It bounds memory use, because a thousand entries may be buffered and an apply may take 8
-// MiB.
+// replay. It bounds memory use, because a thousand entries may be buffered and an entry with
+// documents may take 8 MiB.
 const maxDecodeAheadBytes = 4 << 10
 
 // logEntry is a raft log entry that may already have been decoded.
@@ -28,8 +28,8 @@ func (l *logEntry) decode(p *codec.Packer) (codec.Envelope, error) {
 	return p.Unpack(l.Data)
 }
 
-// replay applies the commands in the index range from through to. It returns an error only if the
-// log cannot be read.
+// replay applies the commands whose log indexes lie between from and to, inclusive. It returns an
+// error only if the log cannot be read.
 func (f *fsm) replay(logs raft.LogStore, from, to uint64) error {
 	for l, err := range f.readAheadCommands(logs, from, to) {
 		if err == nil && l.env == nil {

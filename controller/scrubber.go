@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// ratesFreshness is how long the reported rates of diversions remain valid.
+// ratesFreshness is how long the reported traffic rates of diversions to scrubbers remain valid.
 const ratesFreshness = 5 * time.Second
 
 // scrubberReport holds this node's latest scrubber measurements, with times in log time. It is not
@@ -32,7 +32,8 @@ func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []poli
 }
 
 // scrubberRequest builds a request from the latest scrubber measurements. It ignores measurements
-// from before this session, because another leader may have had newer ones since.
+// from before this leaderSession, because another leader may have acted on newer ones in the
+// meantime.
 func (s *leaderSession) scrubberRequest(now time.Time) *decide.ScrubberRequest {
 	req := &decide.ScrubberRequest{Leading: now.Sub(s.anchor)}
 	if r := s.loads.scrubbers.Load(); r != nil && !r.at.Before(s.anchor) {
@@ -49,9 +50,9 @@ type divertedSignal struct {
 	sig attack.Signal
 }
 
-// replayDivertedSignals decides the last signals again for mitigations that this batch ended
-// because their scrubber is unavailable. The next policy thus takes over in the same entry, without
-// a gap, even if the detector reports only once.
+// replayDivertedSignals handles the mitigations that this batch ended because their scrubber is
+// unavailable: it decides the last signal of each of their attacks again. The next matching policy
+// thus takes over in the same log entry, without a gap, even if the detector reports only once.
 func (b *batch) replayDivertedSignals() {
 	if !b.movesDiversions {
 		return

@@ -32,14 +32,14 @@ type cachedSignal struct {
 }
 
 // signalCache holds the signals that the leader has seen in this term. It is discarded when the
-// term ends, and its data reaches the log only with renewals. It enforces the sequence numbers of
-// signals that caused no log entry, and answers repeated signals without evaluating them again.
-// Repetitions are most of what detectors send during an attack.
+// term ends, and its data reaches the log only with renewals. It detects out-of-order signals even
+// if the earlier ones caused no log entry, and it answers repeated signals without evaluating them
+// again. Repetitions are most of what detectors send during an attack.
 //
 // After an election, only the sequence numbers in the log are known: those of signals that changed
-// the State or were the latest at a renewal. A delayed end signal that was overtaken by a later
-// signal and by an election is therefore accepted. The attack's next signal then starts a
-// mitigation again.
+// the State or were the latest at a renewal. The new leader may therefore accept a delayed end
+// signal, although its predecessor had already seen a later signal. The attack's next signal then
+// starts a mitigation again.
 type signalCache struct {
 	young, old map[attackKey]cachedSignal
 	// reported holds the latest report about the attacks of each mitigation.
@@ -47,16 +47,17 @@ type signalCache struct {
 	renewalScans uint64 // number of calls to renewalRequest
 	// renewSoon is true if a reported mitigation may expire before the next periodic renewal check.
 	renewSoon bool
-	// detectorEvents collects the events of one batch. The term's cache merges them into detectors.
+	// detectorEvents collects the events of one batch. After the commit, they are counted in the
+	// field detectors of the term's cache.
 	detectorEvents []detectorEvent
 	detectors      detectorRecords
-	// reportTimes shares the report times with previews of approvals. It is nil in the cache of a
-	// batch.
+	// reportTimes makes the times of attack reports available to Controller.Preview. It is nil in
+	// the cache of a batch.
 	reportTimes *sharedReportTimes
 }
 
-// sharedReportTimes records when this node, as leader, last received a report for each mitigation.
-// It is safe for concurrent use.
+// sharedReportTimes records when this node, as leader, last received a signal for each mitigation's
+// attacks. It is safe for concurrent use.
 type sharedReportTimes struct {
 	mu         sync.Mutex // guards the fields below
 	at         map[policy.MitigationID]time.Time
@@ -107,27 +108,28 @@ type lastReport struct {
 	at              time.Time
 	confidence      float64
 	source          string    // name of the detector
-	stepRequestedAt time.Time // last request for the next step
-	// rate is the rate of the largest recently reported attack. It is 0 if no attack has reported a
-	// rate.
+	stepRequestedAt time.Time // when escalation was last requested
+	// rate is the traffic rate of the largest recently reported attack. It is 0 if no signal has
+	// included a rate.
 	rate       flowspec.BytesPerSecond
 	rateOf     attackKey // the attack that reported rate
 	rateAt     time.Time // when rate was reported
 	due        time.Time // cached result of nextRenewalOrStep
 	ratelessAt time.Time // time of the last signal without a rate
 
-	// observeMode is true if the signal arrived while observe mode was set, which shows that its
-	// detector is not bound by that mode.
+	// observeMode is true if the mitigation was already in observe mode when the signal was
+	// accepted, which shows that the mode does not apply to the signal's detector.
 	observeMode bool
-	// legitimateOf is the attack that last reported that its traffic may be legitimate.
+	// legitimateOf identifies the attack whose signal last stated that the traffic may be
+	// legitimate.
 	legitimateOf attackKey
-	// legitimateAt is the time of that report. It is reset to zero when the same attack reports
-	// otherwise.
+	// legitimateAt is the time of the last signal which stated that the traffic may be legitimate.
+	// It is reset to zero by a signal for the same attack without that statement.
 	legitimateAt time.Time
 }
 
-// mayBeLegitimate reports whether an attack has recently reported that its traffic may be
-// legitimate. Reports of other attacks do not override this.
+// mayBeLegitimate reports whether a recent signal stated that the traffic of one of the attacks may
+// be legitimate. Signals for other attacks do not override that statement.
 func (r *lastReport) mayBeLegitimate(now time.Time) bool {
 	return now.Sub(r.legitimateAt) <= policy.EscalationFreshness
 }
@@ -178,8 +180,8 @@ func (m *signalCache) merge(batch *signalCache, at time.Time) {
 	m.renewSoon = m.renewSoon || batch.renewSoon
 }
 
-// nextRenewalOrStep returns the earliest time at which a renewal or an escalation step of mit can
-// be due.
+// nextRenewalOrStep returns the earliest time at which the mitigation can be due for a renewal or
+// an escalation step.
 func nextRenewalOrStep(mit *policy.Mitigation) time.Time {
 	due := mit.Expires.Add(-mit.Lifetime / 2)
 	if step, ok := mit.StepDue(); ok {
@@ -188,14 +190,15 @@ func nextRenewalOrStep(mit *policy.Mitigation) time.Time {
 	return due
 }
 
-// lookupsPerScan is the approximate number of mitigations that each renewal scan looks up although
-// their cached due time has not come, because an operator may have changed them. They are checked
-// in rotation, since looking up 20,000 would delay signals by 50 ms.
+// lookupsPerScan is the approximate number of mitigations that each renewal scan looks up in the
+// State even though their cached due time has not come. The lookup is needed because an operator
+// may have changed them. Successive scans take different mitigations, since looking up 20,000 at
+// once would delay signals by 50 ms.
 const lookupsPerScan = 2000
 
 // renewalRequest returns a request to renew the mitigations that have less than half of their
-// lifetime left and were reported since that lifetime began. The request includes the latest
-// sequence numbers of their attacks, which are not in the log yet.
+// lifetime left and whose attacks were reported since that lifetime began. The request includes the
+// latest sequence numbers of those attacks, which are not in the log yet.
 func (m *signalCache) renewalRequest(s *policy.State, now time.Time) *decide.RenewRequest {
 	m.renewalScans++
 	parts := uint64(1 + len(m.reported)/lookupsPerScan)
@@ -229,13 +232,15 @@ func (m *signalCache) renewalRequest(s *policy.State, now time.Time) *decide.Ren
 const escalateEvery = 10 * time.Second
 
 // maxEscalations limits the mitigations in one escalation request, separately for local and
-// upstream steps. The others are still due a second later.
+// upstream steps. Any further mitigations wait for the next periodic check, a second later.
 const maxEscalations = 64
 
-// escalationRequest returns a request for the mitigations whose next step is due and whose attack
-// was recently reported in this term. An upstream blackhole step is included only if loads show
-// that the upstream's links are full. Such steps are ordered by attack rate, largest first, and
-// skip the escalateEvery delay unless they were refused for a reason other than the link load.
+// escalationRequest returns a request to escalate the mitigations whose next step is due and whose
+// attack was recently reported in this term.
+//
+// An upstream blackhole step is included only if the given loads show that the upstream's links are
+// full. Such steps are ordered by attack rate, largest first. They need not wait for escalateEvery,
+// unless they were refused for a reason other than the link load.
 func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.EscalateRequest {
 	r := &decide.EscalateRequest{Loads: loads}
 	full := decide.FullUpstreams(s, loads, now)
@@ -284,8 +289,9 @@ func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []
 	return r
 }
 
-// offloadRequest returns the request that updates the rules offloaded to providers. It returns nil
-// if nothing is offloaded and no circuit to a provider that accepts FlowSpec is full.
+// offloadRequest returns the request that updates which FlowSpec rules are offloaded to upstream
+// providers. It returns nil if there is nothing to do: no rule is offloaded, and none of the
+// providers that accept FlowSpec has a full link.
 func (m *signalCache) offloadRequest(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.OffloadRequest {
 	full := slices.ContainsFunc(loads, func(l policy.LinkLoad) bool { return decide.FillsFilteringUpstream(s, l, now) })
 	if !full && s.OffloadedCount() == 0 {
@@ -305,8 +311,9 @@ func (m *signalCache) offloadRequest(s *policy.State, now time.Time, loads []pol
 	return r
 }
 
-// totalAttackRate returns an upper bound on the total rate of the recently reported attacks,
-// excluding those that upstreams already discard. It returns 0 if the total is unknown.
+// attackRateUpperBound returns an upper bound on the total rate of the recently reported attacks.
+// It excludes attacks that upstreams already discard, and those whose traffic may be legitimate. It
+// returns 0 if the total is unknown.
 func (m *signalCache) totalAttackRate(s *policy.State, now time.Time) (all flowspec.BytesPerSecond) {
 	for range s.Pending() { // The attack rate of a pending mitigation is not tracked.
 		return 0
@@ -324,8 +331,8 @@ func (m *signalCache) totalAttackRate(s *policy.State, now time.Time) (all flows
 		switch {
 		case mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0: // Upstreams already discard this attack.
 		case last.mayBeLegitimate(now):
-			// A flash crowd is not counted, so that small attacks beside it are not blamed for the
-			// full circuit.
+			// Possibly legitimate traffic, such as a flash crowd, is not counted. Otherwise small
+			// attacks at the same time would be blamed for the full link.
 		case last.rate == 0 || now.Sub(last.ratelessAt) <= policy.EscalationFreshness:
 			return 0
 		default:
@@ -347,10 +354,10 @@ func (m *signalCache) latestMergedSignals(mit *policy.Mitigation) []policy.Attac
 	return out
 }
 
-// cachedVerdict returns the verdict for sig from the cached signal, and reports whether that is
-// sufficient. It is sufficient if sig is outdated, or repeats the cached signal and the earlier
-// verdict is still valid. The argument batchEmpty must be true only if st is a committed State
-// without provisional changes.
+// cachedVerdict tries to answer the signal sig from the cached one, without evaluating it. It
+// returns true if sig is outdated, or if sig repeats the cached signal and the earlier verdict is
+// still valid. The argument batchEmpty must be true only if st is a committed State without
+// provisional changes.
 func (s *cachedSignal) cachedVerdict(sig *attack.Signal, digest [32]byte, st *policy.State, batchEmpty bool, now time.Time) (policy.Verdict, bool) {
 	if d, outdated := decide.Outdates(&s.last, st, sig, digest, now); outdated {
 		return d.Verdict, true

@@ -29,7 +29,8 @@ type logProgress struct {
 // snapshotter triggers raft snapshots, so that a restart need not replay much of the log. Raft's
 // own trigger counts only entries, but an entry may hold a single lease or a thousand decisions.
 type snapshotter struct {
-	// every holds the thresholds. Reaching either one makes a snapshot due.
+	// every holds the numbers of entries and bytes between two snapshots. Reaching either one makes
+	// a snapshot due.
 	every               logProgress
 	progress            func() logProgress
 	takeSnapshot        func() raft.Future
@@ -66,8 +67,8 @@ func (c *Controller) limitTrailingLogs(r *raftRuntime) error {
 	return r.reloadConfig(func(conf *raft.ReloadableConfig) { conf.TrailingLogs = n })
 }
 
-// trailingEntryCount returns how many of the newest log entries fit into maxBytes. It returns
-// maxEntries if the size limit is not reached.
+// countNewestEntriesThatFit returns how many of the newest log entries fit into maxBytes. It
+// returns maxEntries if the size limit is not reached.
 func trailingEntryCount(log raft.LogStore, maxEntries, maxBytes uint64) (uint64, error) {
 	first, err := log.FirstIndex()
 	if err != nil {
@@ -120,8 +121,8 @@ func (s *snapshotter) run(ctx context.Context) {
 	}
 }
 
-// isDue reports whether a snapshot should start now. It also records now as the progress of the
-// latest poll.
+// isDue reports whether a snapshot should start, given the current progress. It also saves that
+// progress for the next poll.
 func (s *snapshotter) isDue(now logProgress) bool {
 	busy := now.octets-s.atLastPoll.octets > busyLeaderBytes && s.isLeader()
 	s.atLastPoll = now
@@ -143,14 +144,14 @@ func (c *Controller) isSnapshotTurn() bool {
 const (
 	// snapshotQuiet is how long after its last entry a node counts as busy.
 	snapshotQuiet = 100 * time.Millisecond
-	// maxSnapshotBacklog is the number of bytes applied since the start of a snapshot at which the
-	// snapshot stops pausing, because a restart would have to replay them all.
+	// maxSnapshotBacklog is the number of log bytes that may be applied during a snapshot before
+	// the snapshot stops pausing. A restart would have to replay all of them.
 	maxSnapshotBacklog = defaultSnapshotSize
 )
 
-// newSnapshotPause returns the function that a snapshot calls after each record, which pauses while
-// the node is busy. The function decided must return the number of log bytes that this node has
-// applied.
+// newSnapshotPause returns the function that a snapshot calls after each record, and that pauses
+// the snapshot while the node is busy. The argument must be a function that returns the number of
+// log bytes that this node has applied.
 func newSnapshotPause(decided func() uint64) func() {
 	first := decided()
 	seen := first

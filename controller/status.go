@@ -43,12 +43,13 @@ type Status struct {
 	// Behind explains why the node has not applied committed entries. It is empty if the node is up
 	// to date.
 	Behind string
-	// Differs is true if the node's State differs from another node's, and no majority contradicts
-	// this node.
+	// Differs is true if the node's State differs from another node's, but no majority of the
+	// members agrees on a different State.
 	Differs bool
 }
 
-// SpeakerStatus returns the status of this node's speaker, with the routes that part selects.
+// SpeakerStatus returns the status of this node's speaker. The argument part selects which routes
+// the status lists.
 func (c *Controller) SpeakerStatus(part wanted.Part) wanted.Status {
 	return c.deps.Speaker.Report(part)
 }
@@ -111,16 +112,16 @@ func (c *Controller) leaseRemaining() time.Duration {
 	return max(time.Duration(c.tracker.lastSync().leaseUntil-c.deps.Elapsed()), 0)
 }
 
-// GoneAtLatest returns the log time by which the rules of m have left every node, including
-// unreachable ones. This is the earlier of the expiry of m and the end of the lease of a node that
-// is partitioned now, plus the time for which routers retain the rules of a terminated speaker
-// (Config.Restart).
+// GoneAtLatest returns the log time by which every node, including unreachable ones, has withdrawn
+// the rules of m. A node withdraws them when m expires or, if it is partitioned now, when its lease
+// ends. The result is the earlier of these times, plus the time for which routers retain the rules
+// of a terminated speaker (Config.Restart).
 func (c *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
 	return minTime(m.Expires.Add(c.cfg.Restart), c.SilentAtLatest())
 }
 
-// SilentAtLatest returns the log time by which a node that is partitioned now has withdrawn all its
-// routes.
+// SilentAtLatest returns the log time by which the routers have dropped all routes of a node that
+// is partitioned now, because its lease has ended.
 func (c *Controller) SilentAtLatest() time.Time {
 	s := c.State()
 	return maxTime(s.LeaseAt(), s.At()).Add(c.cfg.Lease + c.cfg.Restart)

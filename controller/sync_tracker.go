@@ -14,12 +14,12 @@ type syncTracker struct {
 	elapsed        func() wanted.Instant
 	lease          time.Duration
 	isLatestCommit func(term uint64, index policy.Index) bool
-	// wall reads the wall clock. With boot and savedReading, it lets the log time resume after a
-	// restart.
+	// wall reads the wall clock. Together with the fields boot and savedReading, it lets the log
+	// time resume after a restart.
 	wall func() time.Time
 	boot string // see Deps.Boot
-	// savedReading is the reading that an earlier process saved at its last lease. It is zero if
-	// there is none.
+	// savedReading is the clock reading that an earlier process saved with its last lease entry. It
+	// is the zero value if there is none.
 	savedReading clockReading
 
 	mu            sync.Mutex // guards the fields below
@@ -40,14 +40,16 @@ type syncPoint struct {
 // of its term.
 type leaderClockEstimate struct {
 	term uint64
-	// zero is a lower bound on the leader's clock at the instant when this node's elapsed clock was
-	// zero.
+	// zero is the offset between the two clocks: a lower bound on the time that the leader's clock
+	// showed when this node's monotonic clock read 0.
 	zero time.Time
-	// own is true if this node is the leader, so the estimate is exact.
+	// own is true if this node is itself the leader of the term, in which case the estimate is
+	// exact.
 	own bool
 
-	// The field zero is the maximum of the samples in two windows: the current one, which began at
-	// since, and the previous one.
+	// Samples are collected in windows of clockSampleWindow. The field since is the start of the
+	// current window. currentMax and previousMax are the largest samples of the current and
+	// previous windows, and the field zero is the larger of the two.
 	since                   wanted.Instant
 	currentMax, previousMax time.Time
 }
@@ -58,8 +60,9 @@ type leaderClockEstimate struct {
 // little delay.
 const clockSampleWindow = wanted.Instant(5 * time.Minute)
 
-// withSample returns the estimate updated with a sample of the given term's leader, taken at the
-// instant e. It ignores samples from older terms, and samples of this node's own term as leader.
+// withSample returns the estimate updated with a new sample for the field zero. The sample is of
+// the given term's leader and was taken at the instant e. Samples from older terms, or from a term
+// that this node leads, are ignored.
 func (s leaderClockEstimate) withSample(term uint64, zero time.Time, e wanted.Instant) leaderClockEstimate {
 	switch passed := e - s.since; {
 	case term < s.term || term == s.term && s.own:
@@ -77,19 +80,21 @@ func (s leaderClockEstimate) withSample(term uint64, zero time.Time, e wanted.In
 	return s
 }
 
-// observeLeaderTime records that an entry with the log time at, created by the leader of term, was
-// seen at the instant e. The leader's clock is ahead of the entry by the transit delay, which
-// varies, so the entry with the least delay gives the best estimate. Samples from earlier leaders
-// are discarded: a new leader's clock lags its predecessor's by such a delay, and keeping the old
-// estimate would make mitigations expire early.
+// observeLeaderTime updates the estimate of the leader's clock from one entry. The leader of the
+// given term stamped the entry with the log time at, and this node saw it at the instant e.
+//
+// The leader's clock is ahead of the entry by the transit delay, which varies, so the entry with
+// the least delay gives the best estimate. Samples from earlier leaders are discarded: a new
+// leader's clock lags its predecessor's by such a delay, and keeping the old estimate would make
+// mitigations expire early.
 func (t *syncTracker) observeLeaderTime(term uint64, at time.Time, e wanted.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.leaderClock = t.leaderClock.withSample(term, at.Add(-time.Duration(e)), e)
 }
 
-// setOwnClock records that this node leads the given term, and that its log time is at when the
-// elapsed clock reads e.
+// setOwnClock records that this node leads the given term. The arguments at and e are simultaneous
+// readings of the log time and the monotonic clock.
 func (t *syncTracker) setOwnClock(term uint64, at time.Time, e wanted.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,7 +117,7 @@ func (t *syncTracker) onApplied(term uint64, s *policy.State) {
 	t.lastSyncPoint.at = maxTime(s.At(), t.leaderClock.zero.Add(time.Duration(now)))
 	t.lastSyncPoint.elapsed = now
 	if !s.LeaseAt().IsZero() {
-		// The lease starts at its own entry, which may be slightly older than this one.
+		// The lease runs from the entry that last renewed it, which may be older than this entry.
 		left := t.lease - t.lastSyncPoint.at.Sub(s.LeaseAt())
 		t.lastSyncPoint.leaseUntil = max(t.lastSyncPoint.leaseUntil, now+wanted.Instant(left))
 	}
@@ -126,8 +131,8 @@ func (t *syncTracker) lastSync() syncPoint {
 
 func (m syncPoint) caughtUp() bool { return m.index != 0 }
 
-// logTimeAt estimates the log time at the instant e. The result is not earlier than the time of s,
-// and does not depend on the wall clock.
+// logTimeAt estimates the log time at which the monotonic clock reads e. The result is not earlier
+// than the time of the State s, and does not depend on the wall clock.
 func (m syncPoint) logTimeAt(s *policy.State, e wanted.Instant) time.Time {
 	est := s.At()
 	if m.caughtUp() {

@@ -13,8 +13,8 @@ import (
 const (
 	// maxLoads limits the number of stored loads. One load is kept per upstream and source.
 	maxLoads = 4096
-	// LoadsRemembered is how long a load is displayed and is considered for approvals. Automatic
-	// escalation requires more recent loads; see policy.LoadFreshness.
+	// LoadsRemembered is how long a reported link load is displayed and is considered for
+	// approvals. Automatic escalation requires more recent loads; see policy.LoadFreshness.
 	LoadsRemembered = 2 * time.Minute
 )
 
@@ -36,8 +36,8 @@ func newLinkLoads() *linkLoads {
 	return &linkLoads{full: make(chan struct{}, 1), last: make(map[loadKey]policy.LinkLoad)}
 }
 
-// record stores a load whose time is in log time. If maxLoads are already stored, it evicts the
-// oldest.
+// record stores a link load, whose field At must be in log time. If maxLoads are already stored, it
+// evicts the oldest.
 func (x *linkLoads) record(l policy.LinkLoad) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -57,8 +57,8 @@ func (x *linkLoads) record(l policy.LinkLoad) {
 	x.last[k] = l
 }
 
-// since returns the loads measured at or after t, sorted by upstream and source. It returns nil if
-// x is nil.
+// measuredSince returns the loads measured at or after t, sorted by upstream and source. It returns
+// nil if the receiver is nil.
 func (x *linkLoads) since(t time.Time) []policy.LinkLoad {
 	if x == nil {
 		return nil

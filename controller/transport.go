@@ -71,8 +71,8 @@ func (c *idleTimeoutConn) Write(b []byte) (sent int, err error) {
 // AppendEntries request except a heartbeat carries, shows whether the entry is the newest.
 type trackingTransport struct {
 	Transport
-	// onLeaderTime is called with the leader's term and the log time of the newest command in each
-	// received request.
+	// onLeaderTime is called for each received AppendEntries request that contains a command. Its
+	// arguments are the leader's term and the log time of the newest command.
 	onLeaderTime func(term uint64, made time.Time)
 	rpcs         chan raft.RPC
 	stop         chan struct{}
@@ -207,8 +207,8 @@ func (w *trackingTransport) recordLeaderCommit(term, commit uint64) {
 	}
 }
 
-// applyLag returns how long this node has known of a committed entry beyond the index applied. It
-// returns 0 if the node is up to date.
+// applyLag returns how long this node has known of a committed entry that it has not applied, given
+// its last applied index. It returns 0 if the node is up to date.
 func (w *trackingTransport) applyLag(applied uint64) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -222,8 +222,8 @@ func (w *trackingTransport) applyLag(applied uint64) time.Duration {
 	return time.Duration(now - w.oldestUnapplied.since)
 }
 
-// isLatestCommit reports whether the entry belongs to the term of the newest known leader and has
-// reached that leader's commit index.
+// isLatestCommit reports whether the entry with the given term and index belongs to the newest
+// known leader, and is not older than the last commit that this leader has reported.
 func (w *trackingTransport) isLatestCommit(term uint64, index policy.Index) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -61,8 +61,8 @@ func (d *monitoredStore) trackWrite(f func() error) (err error) {
 	return f()
 }
 
-// writeDelay returns how long the oldest unfinished write has been running. If there is none, waits
-// is 0 and idle is the time since the last write.
+// pendingWriteAndIdleTime returns how long the oldest unfinished write has been running, and 0. If
+// no write is in progress, it returns 0 and the time since the last write.
 func (d *monitoredStore) writeDelay() (waits, idle time.Duration) {
 	now := d.elapsed()
 	d.mu.Lock()
@@ -161,8 +161,8 @@ func (w *watchdog) run(ctx context.Context) error {
 	}
 }
 
-// probe writes a value to test the disk. It ignores errors, which raft will encounter with its next
-// entry.
+// probeDisk writes a value to test the disk. It ignores errors, which raft will encounter with its
+// next entry.
 func (w *watchdog) probe() {
 	_ = w.disk.Set([]byte("watchdog"), binary.BigEndian.AppendUint64(nil, uint64(w.disk.elapsed())))
 }

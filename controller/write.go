@@ -22,8 +22,8 @@ type Command struct {
 	Request   decide.Request
 
 	packed *codec.PackedDocuments // pre-encoded documents, or nil
-	// validatedOn is the State against which the documents were validated. It is set only if
-	// validating them is slow.
+	// validatedOn is the State against which the documents were validated. It is set only if there
+	// are more than largeApplyThreshold documents, which are slow to validate.
 	validatedOn *policy.State
 }
 
@@ -82,7 +82,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 	}
 }
 
-// enqueue hands a write to the decider, and waits until it is decided.
+// enqueueAndWait hands a write to the decider, and waits until it is decided.
 func (c *Controller) enqueue(ctx context.Context, w *queuedWrite) (Outcome, error) {
 	open, room := c.queue.addWrite(w)
 	if !open {

@@ -35,8 +35,8 @@ const (
 	kindRefusals = "refusals" // count of refused calls in one minute
 )
 
-// maxLineBytes is the maximum length of a line. It suffices because a reason has at most 1,000
-// characters and names are short.
+// maxLineBytes is the maximum length of a line. It suffices because the reason text of a record has
+// at most 1,000 characters and names are short.
 const maxLineBytes = 64 << 10
 
 // Digest is a SHA-256 hash. In a file, it is written in hexadecimal.
@@ -69,8 +69,8 @@ type Begin struct {
 	Cluster string    `json:"cluster"`
 	Node    string    `json:"node"`
 	At      time.Time `json:"at"`
-	// After is the "line" field of the previous file's last line. It is zero if this file does not
-	// continue another one.
+	// After is the checksum (JSON field "line") of the previous file's last line. It is zero if
+	// this file does not continue another one.
 	After Digest `json:"after"`
 	// Seq is the sequence number of the last record before this file. It is 0 if there is none or
 	// it is unknown.
@@ -114,8 +114,8 @@ type Gap struct {
 	Why  string    `json:"why"`
 }
 
-// Refusal is a line that counts how often one principal's calls were refused with one code in one
-// minute. The counts of several lines for the same minute add up.
+// Refusal is a line that counts how many of one principal's API calls were refused with one code in
+// one minute. The counts of several lines for the same minute add up.
 type Refusal struct {
 	lineHeader
 	Minute time.Time `json:"minute"`
@@ -204,8 +204,8 @@ func (e *Encoder) writeLine(kind string, h *lineHeader, v any) error {
 	return nil
 }
 
-// lineDigest returns the value of a line's "line" field: the SHA-256 of the previous line's field
-// followed by body, the line up to its own field.
+// lineDigest returns the checksum for a line's "line" field: the SHA-256 of the previous line's
+// checksum followed by body, which is the text of the line up to that field.
 func lineDigest(before Digest, body []byte) Digest {
 	h := sha256.New()
 	h.Write(before[:])

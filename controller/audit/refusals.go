@@ -9,8 +9,8 @@ import (
 )
 
 // maxRefusalKeys is the number of pairs of principal and code that are counted separately in one
-// minute. Further pairs are counted together. It also limits the counts that drain returns before
-// their minute has ended.
+// minute. Further pairs share one counter. It also limits how many counters drain returns for a
+// minute that has not ended yet.
 const maxRefusalKeys = 256
 
 // Refusals counts the calls that this node refused, by principal, code and minute, until the Writer
@@ -22,20 +22,21 @@ type Refusals struct {
 	mu     sync.Mutex // guards the fields below
 	minute time.Time
 	counts map[refusalKey]int
-	// flushedEarly is the number of counts of the current minute that drain has already returned.
+	// flushedEarly is the number of counters that drain has already returned for the current
+	// minute.
 	flushedEarly int
 	pending      []Refusal // counts not yet returned by drain
 }
 
 type refusalKey struct{ by, code string }
 
-// NewRefusals returns an empty Refusals that reads the wall clock from now.
+// NewRefusals returns an empty Refusals. The function now must read the wall clock.
 func NewRefusals(now func() time.Time) *Refusals {
 	return &Refusals{now: now, counts: map[refusalKey]int{}}
 }
 
-// Note counts one call of principal by that was refused with the given code. It stores nothing
-// about the request.
+// Note counts one refused call, under the caller's principal name and the refusal code. It stores
+// nothing about the request.
 func (r *Refusals) Note(by, code string) {
 	r.total.Add(1)
 	r.mu.Lock()
@@ -48,8 +49,8 @@ func (r *Refusals) Note(by, code string) {
 	r.counts[k]++
 }
 
-// advanceMinute moves the counts to pending and starts a new minute if the current one has ended.
-// The caller must hold mu.
+// advanceMinute starts a new minute if the current one has ended, after moving its counts to the
+// field pending. The caller must hold mu.
 func (r *Refusals) advanceMinute() {
 	minute := r.now().UTC().Truncate(time.Minute)
 	if minute.Equal(r.minute) {
@@ -60,8 +61,8 @@ func (r *Refusals) advanceMinute() {
 	r.flushedEarly = 0
 }
 
-// moveCountsToPending moves the current counts to pending. It drops the oldest pending counts
-// beyond a limit, in case drain is not called. The caller must hold mu.
+// moveCountsToPending moves the current counts to the field pending. It drops the oldest pending
+// counts beyond a limit, in case drain is not called. The caller must hold mu.
 func (r *Refusals) moveCountsToPending() {
 	var out []Refusal
 	for k, n := range r.counts {
@@ -73,9 +74,10 @@ func (r *Refusals) moveCountsToPending() {
 	clear(r.counts)
 }
 
-// drain removes and returns the counts since the last call. To keep a client that is refused
-// continuously from filling the files, it returns at most maxRefusalKeys counts of a minute early,
-// and holds back the rest until the minute ends. If all is true, it holds nothing back.
+// drain removes and returns the counts since the last call. For a minute that has not ended yet, it
+// returns at most maxRefusalKeys counters in total and holds back the rest, so that a client that
+// is refused continuously cannot fill the files. If the argument all is true, it holds nothing
+// back.
 func (r *Refusals) drain(all bool) []Refusal {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -6,13 +6,13 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// maxRetainedStates limits the states that retainStates keeps, in case the disk hangs. They cover
-// 15 s.
+// maxRetainedStates limits the number of States that retainStates keeps, in case the disk hangs. At
+// four per second, the limit is reached after 15 s.
 const maxRetainedStates = 60
 
-// retainStates saves the source's State now and then four times a second, until stop is called,
-// which returns the saved states. Verifying a large file takes seconds, during which older records
-// may be evicted from the current State.
+// retainStates saves the source's State immediately and then four times a second. Calling the
+// returned function stop ends this and returns the saved States. They are needed because verifying
+// a large file takes seconds, during which unwritten records may be evicted from the current State.
 func retainStates(source Source) (stop func() []*policy.State) {
 	ctx, cancel := context.WithCancel(context.Background())
 	held := make(chan []*policy.State, 1)

@@ -16,10 +16,10 @@ type rotatedFile struct {
 	modTime time.Time
 }
 
-// checkRotatedFiles reports audit files before the current one that were modified or removed.
-// Normally it reads only the files' names, sizes and modification times. It verifies a file's
-// content if its size or time has changed, or if this process sees the file for the first time and
-// it was modified after the next file began. It verifies at most one file per call, because new
+// checkRotatedFiles reports older audit files that were modified or removed. Normally it reads only
+// the files' names, sizes and modification times. It verifies a file's content if the size or time
+// has changed. When this process first sees a file, it verifies the content unless the file was
+// last modified before the next one began. It verifies at most one file per call, because new
 // records wait meanwhile.
 func (w *Writer) checkRotatedFiles() {
 	files, err := Files(w.cfg.Dir)
@@ -60,9 +60,9 @@ func (w *Writer) checkRotatedFiles() {
 	}
 }
 
-// verifyRotatedFile verifies the named file and reports its first problem as tampering. next
-// optionally holds the first line of the following file, against which the end of this file is
-// checked.
+// verifyRotatedFile verifies the named file and reports its first problem as tampering. The
+// optional argument next holds the first line of the following file, against which the end of this
+// file is checked.
 func (w *Writer) verifyRotatedFile(name string, next ...File) {
 	f, err := os.Open(name)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 // later lines.
 const maxProblems = 20
 
-// Problem describes a place where an audit file differs from anything that the Writer would have
-// written.
+// Problem describes a line of an audit file that the Writer cannot have written in that form or
+// position.
 type Problem struct {
 	File string // name as passed to Verify
 	Line int    // line number, starting at 1
@@ -42,7 +42,8 @@ type Report struct {
 	Torn bool
 
 	lastDigest Digest // "line" field of the last line
-	// seq and hash identify the last record so far, according to a record, Begin or Gap line.
+	// seq and hash identify the last audit record so far. They come from the latest record, Begin
+	// or Gap line.
 	seq  uint64
 	hash Digest
 	// completeBytes is the offset of the end of the last complete line in the last file.
@@ -96,7 +97,7 @@ type verifier struct {
 
 	line           int
 	prevDigest     Digest // "line" field of the previous line
-	prevFileDigest Digest // prevFileDigest is the "line" field of the previous file's last line.
+	prevFileDigest Digest // "line" field of the previous file's last line
 }
 
 func (v *verifier) verifyFile(in io.Reader) error {

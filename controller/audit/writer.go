@@ -24,8 +24,8 @@ const (
 )
 
 const (
-	// minBatchInterval is the minimum time between two batches. Each batch ends with an fsync,
-	// which would delay raft's own.
+	// minBatchInterval is the minimum time between two batches. Each batch ends with an fsync, and
+	// frequent ones would delay the fsyncs of the raft log.
 	minBatchInterval = 250 * time.Millisecond
 	// idleInterval is how long the Writer waits for new records before it writes the refusal
 	// counts, which thus reach the disk within a second.
@@ -71,7 +71,7 @@ type Writer struct {
 	name        string
 	enc         *Encoder
 	baseSize    int64     // size of the file when enc was created
-	lastModTime time.Time // lastModTime is the file's modification time after this node's last write.
+	lastModTime time.Time // modification time after the last write
 
 	// rotated holds the older files that checkRotatedFiles has seen, by name.
 	rotated map[string]rotatedFile
@@ -99,7 +99,7 @@ func NewWriter(cfg Config, deps Deps) *Writer {
 }
 
 // Written returns the sequence number of the last record in the files, and a description of the
-// current write error or of detected tampering. failure is empty if there is neither.
+// current write error or of detected tampering. The description is empty if there is neither.
 func (w *Writer) Written() (seq uint64, failure string) {
 	for _, p := range []*atomic.Pointer[string]{&w.failure, &w.tampering} {
 		if text := p.Load(); text != nil {
@@ -145,8 +145,8 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits until d has passed, wake is ready or ctx is done. It returns true if it was ended by
-// ctx.
+// sleep waits until the duration d has passed, the channel wake is ready or ctx is done. It returns
+// true if it was ended by ctx.
 func sleep(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -179,8 +179,8 @@ func (w *Writer) closeFile() {
 }
 
 // writeBatch checks the files for tampering, appends the new records and refusal counts, and syncs
-// the file. It rotates the file if it has reached MaxFile. If last is true, it also writes the
-// counts that would be held back.
+// the file. It rotates the file if it has reached MaxFile. If the argument last is true, it also
+// writes the refusal counts that Refusals.drain normally holds back.
 func (w *Writer) writeBatch(last bool) error {
 	if w.file != nil && !w.isFileUnmodified() {
 		w.reportTampering(w.name, "the audit file was modified, replaced or removed externally; compare it with the files of other nodes")
@@ -312,7 +312,7 @@ func Files(dir string) ([]string, error) {
 	return out, nil
 }
 
-// open resumes the newest audit file, or creates the first one.
+// openNewestFile resumes the newest audit file, or creates the first one.
 func (w *Writer) open() error {
 	if err := os.MkdirAll(w.cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("cannot create audit directory: %w", err)
@@ -330,8 +330,8 @@ func (w *Writer) open() error {
 }
 
 // resumeFile verifies the newest file and prepares to append to it. If the file was modified, it
-// starts a new one. It truncates an incomplete last line, which a crash during a write leaves
-// behind and which was never reported as written.
+// starts a new one. It removes an incomplete last line, as left by a crash during a write. Such a
+// line was never reported as written.
 func (w *Writer) resumeFile() error {
 	f, err := os.OpenFile(w.name, os.O_RDWR|os.O_APPEND, 0)
 	if err != nil {
@@ -376,8 +376,8 @@ func (w *Writer) resumeFile() error {
 	return nil
 }
 
-// rotate closes the current file, starts the next one and removes the oldest files. reason is empty
-// for a normal rotation by size.
+// rotate closes the current file, starts the next one and removes the oldest files. The argument
+// reason is empty for a normal rotation by size.
 func (w *Writer) rotate(reason string) error {
 	b := Begin{Seq: w.seq, Hash: w.hash, Why: reason}
 	if w.enc != nil {

@@ -26,8 +26,8 @@ type Alerts struct {
 	MailTo        []string // staff addresses
 	// MailSeverity is the lowest severity that is mailed. Empty means info.
 	MailSeverity string
-	// MaxThrough is the percentage of an attack that may pass the mitigation before an alert fires.
-	// Zero means incident.DefaultMaxThrough.
+	// MaxThrough is the percentage of an attack's traffic that may get past the mitigation before
+	// an alert fires. Zero means incident.DefaultMaxThrough.
 	MaxThrough float64
 	// MaxLoss is the percentage of a legitimate service's traffic that the rules may drop before an
 	// alert fires. Zero means analyzer.DefaultMaxLoss.
@@ -108,7 +108,7 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 	}
 }
 
-// isURL reports whether text is an HTTP or HTTPS URL with a host and without credentials.
+// isHTTPURL reports whether text is an HTTP or HTTPS URL with a host and without credentials.
 func isURL(text string) bool {
 	u, err := url.Parse(text)
 	if err != nil {
@@ -118,8 +118,8 @@ func isURL(text string) bool {
 	return isHTTP && u.Host != "" && u.User == nil
 }
 
-// readSecretName reads the optional secret name at key, and reports a problem if it is not a key of
-// secrets.
+// readSecretName reads the optional name of a secret from the given config key. It reports a
+// problem if the config file defines no secret with that name.
 func readSecretName(s *strict.Section, key string, secrets map[string]string) string {
 	name := s.Text(key)
 	if _, ok := secrets[name]; name != "" && !ok {

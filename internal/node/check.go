@@ -30,7 +30,7 @@ const (
 	Bad     Grade = "bad"     // the node would fail to start or work
 )
 
-// Finding is the result of one configuration check. What names the checked setting.
+// Finding is the result of one configuration check. Its field What names the checked setting.
 type Finding struct {
 	Grade Grade  `json:"grade"`
 	What  string `json:"what"`
@@ -128,8 +128,9 @@ func (c *checker) checkMembership() {
 	}
 }
 
-// listensOn reports whether a listener on listen accepts connections to advertised: the ports are
-// equal, and the host is equal or a wildcard. It does not resolve names.
+// listensOn reports whether a listener with the given listen address accepts connections to the
+// advertised address: the ports are equal, and the listen host is equal or a wildcard. It does not
+// resolve names.
 func listensOn(listen, advertised string) bool {
 	lh, lp, _ := net.SplitHostPort(listen)
 	ch, cp, _ := net.SplitHostPort(advertised)
@@ -165,7 +166,7 @@ func (c *checker) checkCertificates() {
 	default:
 		c.add(Good, "tls", "%s, valid until %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	}
-	if !c.cfg.ownsPKI() { // The node reissues its own at startup.
+	if !c.cfg.ownsPKI() { // A self-issued certificate is reissued at startup.
 		c.checkCertificateHosts(cert.Leaf, id)
 	}
 	if info, err := os.Stat(f.Key); err == nil && info.Mode().Perm()&0o077 != 0 {
@@ -261,8 +262,8 @@ func (c *checker) checkListenAddresses() {
 	}
 }
 
-// CheckAddress returns an error if a is not an address of this machine. The error lists the
-// machine's addresses.
+// CheckAddress returns an error if the IP address does not belong to this machine. The error lists
+// the machine's addresses.
 func CheckAddress(a netip.Addr) error {
 	l, err := net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err == nil {

@@ -84,9 +84,9 @@ type Process string
 
 // These are the ways to run the speaker.
 const (
-	InProcess  Process = ""           // in the node's own process
+	InProcess  Process = ""           // in the same process as the node
 	Supervised Process = "supervised" // in a child process that the node restarts
-	External   Process = "external"   // as a service: tidegate speaker run
+	External   Process = "external"   // started separately with `tidegate speaker run`
 )
 
 // SpeakerSocket returns the path of the Unix socket on which this node's speaker accepts requests.
@@ -101,7 +101,7 @@ func (c Config) SpeakerSocket() string {
 // routes, so that they survive a crash.
 func (c Config) savedRoutesFile() string { return filepath.Join(c.DataDir, "speaker-set") }
 
-// drainFile returns the path of the file that stores the speaker's drain request.
+// drainFile returns the path of the file that records that an operator has drained the speaker.
 func (c Config) drainFile() string { return filepath.Join(c.DataDir, "speaker-out.json") }
 
 // Cluster configures the node's cluster membership. Without Members, the node runs standalone.
@@ -310,8 +310,8 @@ func readBGP(s *strict.Section) BGP {
 	return b
 }
 
-// readSourceAddresses reads a source address of either family from key, and an additional IPv6
-// address from key with the suffix _ipv6.
+// readSourceAddresses reads the source addresses of BGP sessions. The given config key holds an
+// IPv4 or IPv6 address, and the same key with the suffix _ipv6 may hold an additional IPv6 address.
 func readSourceAddresses(s *strict.Section, key string) (either, ipv6 netip.Addr) {
 	read := func(key string) netip.Addr {
 		text := s.Text(key)

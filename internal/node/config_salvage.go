@@ -8,8 +8,8 @@ import (
 )
 
 // SalvageConfig returns the readable parts of a config file that ReadConfig rejects, with defaults
-// for the rest. It lets commands find a node that is still running. The result must not be used to
-// start a node.
+// for the rest. CLI commands use it to reach a node that is still running although its config file
+// has become invalid. The result must not be used to start a node.
 func SalvageConfig(file string) (cfg Config, ok bool) {
 	data, err := readFileLimited(file)
 	if err != nil || len(data) > maxConfigSize {
@@ -29,7 +29,7 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 	return readTopLevel(top, dir), true
 }
 
-// validSections returns the top-level sections of a YAML file that have no syntax error.
+// validYAMLSections returns the top-level sections of a YAML file that have no syntax error.
 func validSections(data []byte) (valid []byte) {
 	section := regexp.MustCompile(`(?m)^\w.*(?:\n[^\w\n].*|\n$)*`)
 	for _, one := range section.FindAll(data, -1) {

@@ -15,8 +15,8 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
-// newCounterPoller returns the poller of the routers' FlowSpec counters, and its dependencies,
-// whose store and clock the API shares.
+// newCounterPoller returns the poller of the routers' FlowSpec counters. It also returns the
+// poller's dependencies, because the API needs the same store and clock.
 func (w *wiring) newCounterPoller() (counters.Deps, *counters.Poller, error) {
 	start := time.Now()
 	deps := counters.Deps{
@@ -73,7 +73,8 @@ func (c Counters) targets(secrets map[string]string) ([]counters.Target, error) 
 	return out, nil
 }
 
-// target returns the polling target for r. Its reader connects on the first poll.
+// pollingTarget returns the polling target for the router. The target does not connect until the
+// first poll.
 func (r PolledRouter) target(secrets map[string]string) (counters.Target, error) {
 	t := counters.Target{Router: r.Name, Via: r.Via, Kind: r.Reader, Address: r.Address.String()}
 	if r.Reader == junosSNMP {

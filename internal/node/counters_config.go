@@ -26,8 +26,9 @@ type Counters struct {
 // depending on Reader.
 type PolledRouter struct {
 	Name string
-	// Via names the Router document of the route reflector through which this router receives
-	// rules. If it is empty, Name is itself a Router document.
+	// Via is the name of the route reflector through which this router receives rules, as given in
+	// the reflector's Router document. If Via is empty, Name must itself be the name of a Router
+	// document.
 	Via     string
 	Reader  string
 	Address netip.AddrPort

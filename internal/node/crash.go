@@ -24,8 +24,9 @@ import (
 
 // A message from a router can crash the speaker, because GoBGP decodes it in its own goroutine,
 // where the panic cannot be recovered. The runtime then writes that goroutine's stack to a file,
-// labelled with the number of its BGP engine. The next speaker process reads the file and
-// identifies the router. It stops connecting to a router that has caused two crashes.
+// labelled with the number of its BGP engine (GoBGP server instance). The next speaker process
+// reads the file and identifies the router. It stops connecting to a router that has caused two
+// crashes.
 
 const (
 	crashLimit     = 2              // crashes until a router is quarantined
@@ -80,7 +81,8 @@ func newCrashTracker(dir string, log *slog.Logger, now func() time.Time) (*crash
 	if w.output, err = os.OpenFile(crashFile(dir), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600); err != nil {
 		return nil, fmt.Errorf("cannot record crashes: %w", err)
 	}
-	// The runtime detects changes to GODEBUG, and then includes goroutine labels in tracebacks.
+	// This setting makes tracebacks include goroutine labels. The runtime notices changes to
+	// GODEBUG while the process runs.
 	if err := os.Setenv("GODEBUG", strings.TrimPrefix(os.Getenv("GODEBUG")+",tracebacklabels=1", ",")); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot record crashes: %w", err), w.output.Close())
 	}
@@ -91,7 +93,8 @@ func newCrashTracker(dir string, log *slog.Logger, now func() time.Time) (*crash
 }
 
 func (w *crashTracker) close() {
-	// Router messages cannot cause later crashes, so stop recording. Errors do not matter here.
+	// The sessions are closed, so no router can cause a crash any more. Stop recording, and ignore
+	// errors.
 	_ = debug.SetCrashOutput(nil, debug.CrashOptions{})
 	_ = w.output.Close()
 }
@@ -119,8 +122,8 @@ func (w *crashTracker) writeJSON(file string, v any) {
 	}
 }
 
-// recordCrash logs the crash report in text. If a router's message caused the crash, it also
-// updates and saves that router's record.
+// recordCrash logs a summary of the given crash report. If a router's message caused the crash, it
+// also updates and saves that router's record.
 func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord, now time.Time) {
 	summary, engine := parseCrash(text)
 	culprit, known := engines[engine]
@@ -154,8 +157,8 @@ func (w *crashTracker) quarantineReason(a netip.Addr) string {
 }
 
 // releaseRouter deletes the crash record of a router, identified by name or address, and returns a
-// description of that record. It updates the file first, because a record that remained on disk
-// would return with the next process.
+// description of that record. It updates the file before the map, because the next process would
+// reload a record that remained on disk.
 func (w *crashTracker) releaseRouter(router string) (description string, hadCrashes bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -189,7 +192,7 @@ func formatTimes(n int) string {
 	return fmt.Sprintf("%d times", n)
 }
 
-// recordConnection records on disk that engine is about to connect to router r.
+// recordConnection records on disk that the given BGP engine is about to connect to the router r.
 func (w *crashTracker) recordConnection(engine string, r wanted.Router) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -199,8 +202,8 @@ func (w *crashTracker) recordConnection(engine string, r wanted.Router) {
 	}
 }
 
-// parseCrash returns the panic or fatal error line of a crash report, and the BGP engine that was
-// reading a router's message. engine is empty if the crash happened elsewhere.
+// parseCrash returns the panic or fatal error line of a crash report, and the number of the BGP
+// engine that was reading a router's message. That number is "" if the crash happened elsewhere.
 func parseCrash(text []byte) (summary, engine string) {
 	lines := strings.Split(string(text), "\n")
 	if i := slices.IndexFunc(lines, func(l string) bool {

@@ -105,7 +105,7 @@ func (w *wiring) deskTLS() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: cannot use desk.cert %q with desk.key %q: %w; write a certificate and its key in PEM, or leave both out", ErrTLS, own.Cert, own.Key, err)
 		}
-		// Enables the expiry warning.
+		// Register the certificate with the watcher, which warns before it expires.
 		w.certWatcher.Accepted(auth.Certificate{Identity: "desk.cert", Serial: c.Leaf.SerialNumber.Text(16), Expires: c.Leaf.NotAfter})()
 		return []tls.Certificate{c}, nil
 	}

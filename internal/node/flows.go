@@ -24,10 +24,11 @@ type Flows struct {
 	ClickHouse ClickHouse
 	Nfdump     Nfdump
 	Collector  string // URL of a `tidegate flows` collector
-	// Shards lists the URLs of further collectors that split the customers with Collector.
+	// Shards lists the URLs of additional collectors. The customers are divided among them and the
+	// collector in the field Collector.
 	Shards []string
 
-	// NoRefinement disables refining signals with data from the store.
+	// NoRefinement disables the refinement of attack signals with flow records from the store.
 	NoRefinement bool
 }
 
@@ -146,7 +147,7 @@ const flowCheckTimeout = 20 * time.Second
 func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, flowCheckTimeout)
 	defer cancel()
-	secrets, _ := readSecretFiles(cfg.Secrets) // Check reports unreadable secrets and certificates
+	secrets, _ := readSecretFiles(cfg.Secrets) // The function Check reports these errors.
 	var client func() *tls.Config
 	if keys, err := loadKeys(cfg, slog.New(slog.DiscardHandler)); err == nil {
 		client = keys.Client
@@ -173,8 +174,9 @@ func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 	return c.findings
 }
 
-// recentFlows sums recent flows by exporter, trying several periods until one has flows. A newly
-// started collector has just a few seconds of data, and nfcapd provides only completed files.
+// recentFlows sums recent flows by exporter, trying several periods until one has flows. Different
+// periods are needed because a newly started collector has just a few seconds of data, whereas
+// nfcapd's data is available only once a file is complete.
 func recentFlows(ctx context.Context, store flow.Store, now time.Time) (a *flow.SumResult, err error) {
 	for _, period := range []time.Duration{2 * time.Minute, 5 * time.Second, 15 * time.Minute, 2 * time.Hour} {
 		a, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, By: []flow.Column{flow.Exporter}})

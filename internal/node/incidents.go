@@ -65,8 +65,8 @@ func restoreHistory(cfg Config, b *controller.Backup) error {
 	return nil
 }
 
-// watchIncidents returns the scheduler that keeps the incidents up to date, and registers their
-// metrics.
+// newIncidentScheduler returns the scheduler that keeps the incidents up to date, and registers
+// their metrics.
 func (w *wiring) watchIncidents(
 	incidents *incident.Store, past *history.History, store flow.Store, collectors *collectorhealth.Registry, prober *probes.Prober,
 ) *analyzer.Scheduler {

@@ -69,7 +69,7 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	zone := sub.Text("time_zone")
 	var err error
 	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" {
-		// "Local" may differ between nodes.
+		// Reject "Local", because the local time zone may differ between nodes.
 		sub.Bad("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
 	}
 	sub.Done()
@@ -137,8 +137,8 @@ func (m Mail) loadTemplates() (*mail.Texts, error) {
 	return own, err
 }
 
-// linkMailTemplates returns the templates for customer emails about links, or nil if this node
-// sends no mail to customers.
+// linkMailTemplates returns the templates for emails to customers about their link addresses, or
+// nil if this node sends no mail to customers.
 func (w *wiring) linkMailTemplates() *mail.Texts {
 	if w.n.cfg.Mail.Server == "" || w.n.cfg.Mail.StaffOnly {
 		return nil

@@ -89,8 +89,8 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	return &Node{cfg: cfg, deps: deps, log: deps.Logger.With("node", cfg.Node), secrets: secrets}, nil
 }
 
-// readSecretFiles reads the secret in each file, without a trailing newline. Both maps are keyed by
-// secret name.
+// readSecretFiles takes a map from secret names to file paths, and returns a map from the same
+// names to the file contents without a trailing newline.
 func readSecretFiles(files map[string]string) (map[string]string, error) {
 	out := make(map[string]string, len(files))
 	for name, path := range files {
@@ -314,7 +314,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		}},
 		{"tls", func(ctx context.Context) error { return w.keys.Run(ctx, w.n.deps.Reload, time.Now) }},
 		{"certificates", func(ctx context.Context) error { return w.certWatcher.Run(ctx, w.keys.Review) }},
-		{"audit", w.afterRestore(trail.Run)}, // stops after the producers of records
+		{"audit", w.afterRestore(trail.Run)}, // stops after the controller and the API
 	}
 	components = append(components, w.speakerComponents()...)
 	components = append(components, []component{
@@ -356,8 +356,8 @@ func (w *wiring) buildComponents() ([]component, error) {
 		}
 		components = append(components, pages)
 	}
-	// Open the history last: it is closed by its component, which does not run after an error
-	// above.
+	// Open the history last. Its component closes it, and that component would never run if one of
+	// the steps above failed.
 	past.Open()
 	return components, nil
 }
@@ -437,8 +437,8 @@ func (w *wiring) close() error {
 	return errors.Join(errs...)
 }
 
-// healthInterval is the interval at which readiness is updated in the gRPC health service. /readyz
-// evaluates it per request.
+// healthInterval is the interval at which readiness is updated in the gRPC health service. In
+// contrast, /readyz evaluates readiness on each request.
 const healthInterval = 250 * time.Millisecond
 
 // watchHealth keeps the serving status of s in line with the node's readiness and logs changes,

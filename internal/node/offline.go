@@ -51,8 +51,8 @@ func Recover(cfg Config, version, reason string, log *slog.Logger) (controller.R
 	return out, errors.Join(err, c.Close(), restoreDataDirOwner(cfg))
 }
 
-// Restore restores a backup into the data directory of a stopped node. If replace is set, it first
-// moves existing data aside, and returns the directory that holds it.
+// Restore restores a backup into the data directory of a stopped node. If the argument replace is
+// true, it first moves any existing data into a subdirectory, and returns that subdirectory's path.
 func Restore(cfg Config, version string, b *controller.Backup, replace bool, now time.Time, log *slog.Logger) (aside string, err error) {
 	c, err := openOfflineController(cfg, version, log)
 	if err != nil {
@@ -79,8 +79,8 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 	return aside, errors.Join(err, c.Close(), restoreDataDirOwner(cfg))
 }
 
-// moveAside moves the raft log, the snapshots and the audit files into a new subdirectory of dir,
-// and returns its path.
+// moveOldDataAside moves the raft log, the snapshots and the audit files into a new subdirectory of
+// dir, and returns its path.
 func moveAside(dir string, now time.Time) (string, error) {
 	to := filepath.Join(dir, "before-restore-"+now.UTC().Format("20060102T150405Z"))
 	if err := os.Mkdir(to, 0o700); err != nil {

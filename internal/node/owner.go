@@ -30,7 +30,7 @@ func restoreDataDirOwner(cfg Config) error {
 	if os.Geteuid() != 0 || !ok {
 		return nil
 	}
-	root, err := os.OpenRoot(cfg.DataDir) // Symbolic links cannot escape it.
+	root, err := os.OpenRoot(cfg.DataDir) // Symbolic links cannot lead out of an os.Root.
 	if err != nil {
 		return err
 	}

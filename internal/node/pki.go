@@ -33,11 +33,12 @@ func (c Config) OwnPKI() OwnPKI {
 	}
 }
 
-// ownsPKI reports whether the node issues its own certificates, because none are configured.
+// issuesOwnCertificates reports whether the node issues its own certificates, because none are
+// configured.
 func (c Config) ownsPKI() bool { return c.TLS == (TLSFiles{}) }
 
 // MakesPKI reports whether the node's next start creates the initial admin certificate. That is the
-// case for a standalone node that has no configured certificates and has not created it yet.
+// case if the node is standalone, has no configured certificates, and has no admin certificate yet.
 func (c Config) MakesPKI() bool {
 	_, err := os.Stat(auth.FilesIn(c.OwnPKI().Admin).Cert)
 	return c.ownsPKI() && len(c.Cluster.Members) == 0 && errors.Is(err, fs.ErrNotExist)

@@ -4,6 +4,6 @@ package node
 
 import "syscall"
 
-// newSessionAttr returns nil on systems other than Linux, on which tidegate is used just for
-// trials.
+// newSessionAttr returns nil on systems other than Linux, where tidegate is meant only for
+// evaluation.
 func newSessionAttr() *syscall.SysProcAttr { return nil }

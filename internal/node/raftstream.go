@@ -12,9 +12,10 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// raftStreams is the raft transport between nodes, over mutual TLS. It can be passed to raft before
-// its port is open, so that the data directory is locked first. A second process then reports the
-// locked directory rather than a port in use.
+// raftStreams is the raft transport between nodes, over mutual TLS. It can be passed to the
+// controller before its port is open, so that the controller locks the data directory first. A
+// second process for the same node then fails with the locked directory rather than with a port in
+// use.
 type raftStreams struct {
 	server  *tls.Config
 	client  func() *tls.Config
@@ -48,7 +49,8 @@ func newRaftStreams(cfg Config, server *tls.Config, client func() *tls.Config) *
 // maxRaftConns limits the number of inbound raft connections. Each member needs just a few.
 const maxRaftConns = 256
 
-// open starts to accept connections on l, from members that accepts allows. It is called once.
+// open starts to accept connections on the listener. The function accepts decides by name which
+// members may send raft messages. open must be called only once.
 func (s *raftStreams) open(l net.Listener, accepts func(name string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +91,7 @@ func (c *memberConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	auth.HandshakeFailed(c.Conn, err)
 	if t, ok := c.Conn.(*tls.Conn); ok && c.name == "" && n > 0 {
-		// The handshake requires a certificate.
+		// PeerCertificates is not empty, because the handshake requires a client certificate.
 		id, idErr := auth.FromCertificate(t.ConnectionState().PeerCertificates[0], c.cluster)
 		if idErr != nil {
 			return 0, idErr

@@ -2,9 +2,10 @@ package node
 
 import "context"
 
-// afterRestore returns a function that calls run once the controller's state is restored. It delays
-// the audit writer, which first verifies its newest file and would slow the restore by seconds. If
-// the node stops earlier, run is still called, so that the writer saves its last records.
+// afterRestore wraps the function run so that it starts only once the controller's state is
+// restored. It is used for the audit writer, which first verifies its newest file and would slow
+// the restore by seconds. If the node stops before the restore is complete, run is still called, so
+// that the writer saves its last records.
 func (w *wiring) afterRestore(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {

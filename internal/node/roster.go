@@ -54,8 +54,9 @@ func (r *roster) members() []Member {
 	return r.cfg.Cluster.Members
 }
 
-// trialDelay returns how long this node waits before it tests which rule a router rejects. It
-// allows 10 seconds for each member with a lower ID, so that one node finds out for all.
+// rejectedRuleTestDelay returns how long this node waits before it tests which rule a router
+// rejects. It waits 10 seconds for each member with a lower ID, so that one node identifies the
+// rule for the whole cluster.
 func (r *roster) trialDelay() time.Duration {
 	const each = 10 * time.Second
 	before := time.Duration(0)

@@ -48,8 +48,8 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 	return c
 }
 
-// readAlgorithm reads an algorithm name and validates it against known. It also accepts Net-SNMP's
-// spellings, such as AES-256-C.
+// readAlgorithm reads an algorithm name and checks that it is one of the known algorithms. It also
+// accepts Net-SNMP's spellings, such as AES-256-C.
 func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) string {
 	text := sub.Text(key)
 	name := strings.ToLower(strings.ReplaceAll(text, "-", ""))

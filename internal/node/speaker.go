@@ -30,9 +30,9 @@ type speaker interface {
 	OwnQuarantined() []wanted.Withheld
 }
 
-// restartTime returns the graceful restart time: how long routers keep the routes of a speaker that
-// exits without closing its sessions. It is zero for an in-process speaker, which nothing restarts
-// immediately.
+// gracefulRestartTime returns how long routers keep the routes of a speaker that exits without
+// closing its sessions (BGP graceful restart). It is zero for an in-process speaker, because no
+// supervisor would restart that speaker immediately.
 func (c Config) restartTime() time.Duration {
 	if c.Speaker.Process == InProcess {
 		return 0
@@ -40,7 +40,7 @@ func (c Config) restartTime() time.Duration {
 	return bgp.MaxRestartTime
 }
 
-// bgpConfig returns the configuration of this node's speaker, for any Process setting.
+// bgpConfig returns the configuration of this node's speaker, whichever process it runs in.
 func (c Config) bgpConfig(r *roster) bgp.Config {
 	return bgp.Config{
 		ASN: c.BGP.ASN, RouterID: c.BGP.RouterID, LocalAddress: c.BGP.LocalAddress, LocalIPv6: c.BGP.LocalIPv6,
@@ -50,7 +50,7 @@ func (c Config) bgpConfig(r *roster) bgp.Config {
 	}
 }
 
-// makeSpeaker creates the in-process speaker, or a proxy for a speaker in another process.
+// createSpeaker creates the in-process speaker, or a proxy for a speaker in another process.
 func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
 	log := w.n.log.With("part", "bgp")
 	if w.n.cfg.Speaker.Process == InProcess {
@@ -68,8 +68,9 @@ func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
 	return err
 }
 
-// speakerComponents returns the components that run the in-process speaker, or that connect to a
-// separate speaker process and, unless it is External, supervise it.
+// speakerComponents returns the components for the node's speaker. For an in-process speaker, they
+// run it and serve its socket. For a separate speaker process, they connect to it and, unless it is
+// External, supervise it.
 func (w *wiring) speakerComponents() []component {
 	if w.localSpeaker != nil {
 		socketConfig := remote.Config{Node: w.n.cfg.Node, Others: w.roster.otherMembers}
@@ -89,9 +90,10 @@ func (w *wiring) speakerComponents() []component {
 	return []component{{"speaker process", s.run}, link}
 }
 
-// newUnquarantineHandler returns the handler for unquarantine requests. The handler calls release
-// to allow connections to a router whose messages crashed the speaker. It also releases the rules
-// that were withheld because the router reset its session after receiving them.
+// newUnquarantineHandler returns the handler for requests to unquarantine a router. The handler
+// first calls the function release, which allows connections again to a router whose messages
+// crashed the speaker. It then releases the rules that were withheld because the router reset its
+// session after receiving them.
 func newUnquarantineHandler(release func(string) (string, bool, error), s *bgp.Speaker) func(string) (string, bool, error) {
 	return func(router string) (known string, was bool, err error) {
 		if known, was, err = release(router); err != nil {
@@ -109,7 +111,7 @@ func newUnquarantineHandler(release func(string) (string, bool, error), s *bgp.S
 	}
 }
 
-// gatherer returns a Gatherer for the metrics of this process and of the speaker.
+// metricsGatherer returns a Gatherer for the metrics of this process and of the speaker.
 func (w *wiring) gatherer() prometheus.Gatherer {
 	if w.proxy == nil {
 		return w.registry
@@ -134,7 +136,7 @@ func (w *wiring) gatherer() prometheus.Gatherer {
 }
 
 // marshalMetrics gathers the speaker's metrics and encodes each family as protobuf, for
-// wiring.gatherer to decode in the node's process.
+// wiring.metricsGatherer to decode in the node's process.
 func marshalMetrics(from prometheus.Gatherer) ([][]byte, error) {
 	families, err := from.Gather()
 	if err != nil {
@@ -173,7 +175,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	}
 	roster := newRoster(cfg)
 	conf := cfg.bgpConfig(roster)
-	_, err = os.Stat(enginesFile(cfg.DataDir)) // Its existence shows an earlier session.
+	_, err = os.Stat(enginesFile(cfg.DataDir)) // If the file exists, an earlier speaker has run.
 	conf.Restarted = err == nil
 	crashes, err := newCrashTracker(cfg.DataDir, log, time.Now)
 	if err != nil {
@@ -209,10 +211,11 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	server := remote.New(socketConfig, s, feed, log)
 	log.Info("speaker starts", "version", deps.Version, "socket", cfg.SpeakerSocket())
 	err = runComponents(ctx, []component{
-		// Held until the sessions are closed.
+		// The claim on the speaker's name is listed first, so that it is held until the sessions
+		// are closed.
 		{"claim", func(ctx context.Context) error { return server.Serve(ctx, claim) }},
 		{"bgp", func(ctx context.Context) error {
-			if !verified { // Restored rules may be obsolete by now.
+			if !verified { // Restored routes may be obsolete, so wait for the controller.
 				select {
 				case <-feed.Fed():
 				case <-time.After(remote.ControllerWait):
@@ -237,9 +240,10 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	return err
 }
 
-// speakerName returns a name for the identity that routers see. Two speakers with the same name
-// would displace each other's sessions. The nodes of a cluster share their routers, which
-// distinguish them by source address.
+// speakerName returns a name that identifies this speaker as routers see it. Two speakers with the
+// same name would displace each other's BGP sessions. For a cluster member the name depends only on
+// the cluster and the source address, because the members share their routers, which tell them
+// apart by that address.
 func (c Config) speakerName() string {
 	from := "an address that the kernel chooses"
 	if c.BGP.LocalAddress.IsValid() {
@@ -252,8 +256,9 @@ func (c Config) speakerName() string {
 	return name
 }
 
-// listenAsSoleSpeaker opens the speaker's socket and claims the speaker's name on this machine. If
-// an orphaned speaker holds the name, possibly with another data directory, it is stopped first.
+// listenAsSoleSpeaker opens the speaker's socket, and ensures that no other process on this machine
+// runs under the same speakerName. If a speaker that has lost its controller still holds the name,
+// possibly with another data directory, that speaker is stopped first.
 func listenAsSoleSpeaker(ctx context.Context, cfg Config, log *slog.Logger) (listener, claim net.Listener, err error) {
 	// Listen first, so that a speaker with the same data directory causes an error and is not
 	// stopped.
@@ -281,9 +286,9 @@ func listenAsSoleSpeaker(ctx context.Context, cfg Config, log *slog.Logger) (lis
 }
 
 // newFollowerComponent returns the component that runs a withdrawalFollower, and a cleanup
-// function. The component is idle for a standalone node with its own certificates. Restored routes
-// are compared with the cluster's immediately, before any session opens; verified reports whether
-// another node responded.
+// function. The component is idle for a standalone node with its own certificates. Before
+// returning, and so before any session opens, newFollowerComponent compares the restored routes
+// with the cluster's. The result verified reports whether another node responded.
 func newFollowerComponent(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster, log *slog.Logger, removed func()) (p component, verified bool, end func()) {
 	idle := component{"follower", func(ctx context.Context) error { <-ctx.Done(); return nil }}
 	if cfg.ownsPKI() {

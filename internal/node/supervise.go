@@ -13,8 +13,8 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// supervisor keeps the speaker process running. It adopts a speaker that is still running because
-// the previous node process was killed or crashed.
+// supervisor keeps the speaker process running. If a speaker has outlived a node process that was
+// killed or crashed, the supervisor adopts it instead of starting a new one.
 type supervisor struct {
 	command []string
 	socket  string
@@ -108,7 +108,7 @@ func (s *supervisor) speakerIsGone() bool {
 }
 
 // runProcess starts a speaker process and waits until it exits, or stops it when ctx is done. The
-// process gets its own session, so that it survives signals that kill this process.
+// process gets its own Unix session, so that it survives signals sent to this process's group.
 func (s *supervisor) runProcess(ctx context.Context) error {
 	cmd := exec.Command(s.command[0], s.command[1:]...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
@@ -152,8 +152,8 @@ func exitError(err error) error {
 	return err
 }
 
-// stopSpeaker sends a shutdown request to the speaker, and waits up to stopTimeout for ended to
-// return true.
+// stopSpeaker sends a shutdown request to the speaker, and waits up to stopTimeout until the
+// function ended reports that the speaker has exited.
 func (s *supervisor) stopSpeaker(ended func() bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()

@@ -24,13 +24,15 @@ const (
 	followTimeout = time.Second
 	// acknowledgeWait is how long routers usually take to acknowledge a withdrawal.
 	acknowledgeWait = 100 * time.Millisecond
-	// maxControllerLag is how far a controller that still makes progress may lag behind the other
-	// nodes. Following the other nodes transfers all routes each time, which on a busy machine
-	// would keep the controller from catching up.
+	// maxControllerLag is how far the local controller may lag behind the other nodes, while still
+	// making progress, before the speaker takes its routes from them instead. Some lag is tolerated
+	// because each such query transfers all routes, which on a busy machine would keep the
+	// controller from catching up.
 	maxControllerLag = wanted.Instant(2 * time.Second)
-	// stallTimePerRoute is how long a controller may make no progress, per announced route and up
-	// to maxControllerLag in total. It scales with the routes because following the other nodes
-	// costs more with more routes.
+	// stallTimePerRoute determines how long the local controller may make no progress before it
+	// counts as stalled: this duration for each announced route, up to maxControllerLag in total.
+	// The time scales with the routes because fetching them from the other nodes costs more when
+	// there are many.
 	stallTimePerRoute = wanted.Instant(100 * time.Microsecond)
 )
 
@@ -47,7 +49,7 @@ type withdrawalFollower struct {
 	// onRemoved is called when the cluster has removed this node and all its routes are withdrawn.
 	onRemoved func()
 
-	clusterRevision uint64 // clusterRevision is the latest revision that another node has reported.
+	clusterRevision uint64 // latest revision that another node has reported
 	// localRevision is the revision that the local controller had sent to the speaker at the last
 	// query.
 	localRevision uint64
@@ -55,7 +57,7 @@ type withdrawalFollower struct {
 	// clusterRevision.
 	stalledSince wanted.Instant
 
-	dueRevision uint64 // dueRevision is the revision that the local controller must reach by dueAt.
+	dueRevision uint64 // revision that the local controller must reach by dueAt
 	dueAt       wanted.Instant
 }
 
@@ -131,9 +133,10 @@ func (f *withdrawalFollower) syncOnce(ctx context.Context) bool {
 	return true
 }
 
-// isControllerLagging reports whether the local controller, now at revision, fails to keep up with
-// the other nodes. That is the case if it has stalled behind their latest revision, or lags by more
-// than maxControllerLag. It also updates the state that tracks the controller's progress.
+// isControllerLagging reports whether the local controller, which has reached the given revision,
+// fails to keep up with the other nodes. That is the case if it has stalled behind their latest
+// revision, or lags by more than maxControllerLag. The method also updates the fields that track
+// the controller's progress.
 func (f *withdrawalFollower) isControllerLagging(revision uint64, routes int) bool {
 	now := f.speaker.Elapsed()
 	stalled := revision == f.localRevision && now-f.stalledSince >= min(maxControllerLag, wanted.Instant(routes)*stallTimePerRoute)

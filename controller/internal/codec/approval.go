@@ -16,7 +16,7 @@ func orderKinds() []policy.OrderKind {
 	return []policy.OrderKind{"", policy.OrderWithdrawAll, policy.OrderApply}
 }
 
-// orderStates returns the statuses of a pending request, indexed by their numbers in
+// orderStatuses returns the statuses of a pending request, indexed by their numbers in
 // raftv1.OrderStatus.
 func orderStates() []policy.OrderStatus {
 	return []policy.OrderStatus{

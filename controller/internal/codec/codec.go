@@ -72,7 +72,8 @@ func convertInt[To, From interface {
 }
 
 // convertEnum converts between a domain enum and a protobuf enum that use the same numbers, where
-// zero means unset. If v is not in names, it records an error and returns 0.
+// zero means unset. If v is not a key of the protobuf enum's table of names, it records an error
+// and returns 0.
 func convertEnum[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]string, description string) To {
 	if _, ok := names[int32(v)]; !ok {
 		c.failUnknown(description, v)
@@ -81,8 +82,8 @@ func convertEnum[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]str
 	return To(v)
 }
 
-// stringToEnum returns the protobuf enum number of a string-valued domain enum, which is the index
-// of v in values. If v is not in values, it records an error and returns 0.
+// stringToEnum returns the protobuf enum number of the string-valued domain enum v, which is its
+// index in the slice values. If v is not in that slice, it records an error and returns 0.
 func stringToEnum[To ~int32, From ~string](c *codec, v From, values []From, description string) To {
 	for i, w := range values {
 		if w == v {
@@ -93,8 +94,8 @@ func stringToEnum[To ~int32, From ~string](c *codec, v From, values []From, desc
 	return 0
 }
 
-// enumToString returns the element of values at index v. If v is out of range, it records an error
-// and returns "".
+// enumToString converts the protobuf enum number v to its string-valued domain enum, which is
+// values[v]. If v is out of range, it records an error and returns "".
 func enumToString[To ~string, From ~int32](c *codec, v From, values []To, description string) To {
 	if v < 0 || int(v) >= len(values) {
 		c.failUnknown(description, int32(v))

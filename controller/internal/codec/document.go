@@ -88,7 +88,7 @@ func (c *codec) unpackDocument(d *raftv1.Document) inventory.Document {
 	return out
 }
 
-// packFields encodes the struct that v points to with encodeFields.
+// packFields calls encodeFields on the struct that v points to.
 func (c *codec) packFields(v any) []byte { return c.encodeFields(reflect.ValueOf(v).Elem()) }
 
 // unpackFields decodes a struct that packFields encoded. It returns the zero value if b is empty.

@@ -46,8 +46,8 @@ type Item struct {
 	Changes   []policy.Change
 	// Raw is the item's encoding in the entry. It is set only in decoded items.
 	Raw []byte
-	// Precomputed is the result of the item's leading document changes. It is nil if they were not
-	// precomputed.
+	// Precomputed holds the result of applying the document changes at the start of Changes, if
+	// PackDocuments computed it in advance. Otherwise it is nil.
 	Precomputed *policy.Precomputed
 }
 
@@ -98,8 +98,8 @@ func PackItem(level policy.Level, it Item) ([]byte, error) {
 
 // tooLargeError reports that an entry would exceed the size limit of the raft log.
 type tooLargeError struct {
-	// size, limit and releaseLimit are in bytes. releaseLimit is the limit from policy.LevelRelease
-	// on.
+	// size, limit and releaseLimit are in bytes. releaseLimit is the limit that applies at
+	// policy.LevelRelease and above.
 	size, limit, releaseLimit int
 	form                      string
 }
@@ -218,7 +218,7 @@ func readItems(body []byte) ([]Item, error) {
 	return items, nil
 }
 
-// readItem decodes one item, and stores raw in its Raw field.
+// readItem decodes one item. The item's field Raw keeps the encoded bytes.
 func readItem(raw []byte) (Item, error) {
 	var it raftv1.Item
 	if err := unmarshalStrict(raw, &it); err != nil {

@@ -14,8 +14,8 @@ func newLinkChanges() []policy.Change {
 	return []policy.Change{nil, &policy.NoteLinkDay{}, &policy.PutLinks{}, &policy.PutLinkPlan{}, &policy.PutLinkBlock{}, &policy.PutLetter{}}
 }
 
-// packLinkChange encodes a change of the link ledger with encodeFields. It returns nil for any
-// other change.
+// packLinkChange encodes a change to the link ledger (the State's records about customer links),
+// using encodeFields. It returns nil for any other change.
 func (c *codec) packLinkChange(ch policy.Change) *raftv1.Change {
 	kind := slices.IndexFunc(newLinkChanges(), func(k policy.Change) bool { return reflect.TypeOf(k) == reflect.TypeOf(ch) })
 	if kind < 1 {

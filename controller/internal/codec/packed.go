@@ -11,8 +11,9 @@ import (
 )
 
 // PackedDocuments caches the encoded and decoded form of a decision's documents, so that Pack does
-// not have to repeat that work. The documents are those of the decision's leading changes, or those
-// of the pending request in its first change.
+// not have to repeat that work. The documents come from the PutDocument and DeleteDocument changes
+// at the start of the decision. If the first change stores a request that awaits approval, they
+// come from that request.
 type PackedDocuments struct {
 	level policy.Level
 	// raw is the encoding of the documents, as fields of a raftv1.Item or a raftv1.Order.
@@ -28,9 +29,9 @@ type PackedDocuments struct {
 	requestDocs, decodedRequestDocs []inventory.Document
 }
 
-// PackDocuments encodes the documents with which changes begin, at the level of s. It returns nil
-// if there are none, or if they cannot be encoded or applied. The error then surfaces when the
-// decision is made.
+// PackDocuments encodes the documents at the start of a list of changes, in the format of the
+// cluster level of s. It returns nil if there are none, or if they cannot be encoded or applied.
+// Any such error is reported later, when the decision is made.
 func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 	p := &PackedDocuments{level: s.Level()}
 	if o := leadingRequestWithDocuments(changes); o != nil {
@@ -82,8 +83,8 @@ func (p *PackedDocuments) packRequestDocuments(docs []inventory.Document) *Packe
 	return p
 }
 
-// leadingRequestWithDocuments returns the pending request that the first change stores, if it has
-// documents. Otherwise it returns nil.
+// leadingRequestWithDocuments returns the pending request in the first change, if that change is a
+// PutOrder whose request has documents. Otherwise it returns nil.
 func leadingRequestWithDocuments(changes []policy.Change) *policy.PendingRequest {
 	if len(changes) > 0 {
 		if put, ok := changes[0].(*policy.PutOrder); ok && len(put.Order.Documents) > 0 {
@@ -107,8 +108,9 @@ func (p *PackedDocuments) Size() int {
 	return len(p.raw)
 }
 
-// Pack encodes an item like PackItem, and returns a function that decodes the result. Both reuse
-// the cached documents if the item begins with them and the level is the same. p may be nil.
+// Pack encodes an item like PackItem, and also returns a function that decodes the result. Encoding
+// and decoding reuse the cached documents if the item begins with them and the cluster level is the
+// same. The receiver may be nil.
 func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read func() (Item, error), err error) {
 	if p != nil && p.level == level {
 		if o := leadingRequestWithDocuments(it.Changes); o != nil && slices.Equal(o.Documents, p.requestDocs) {
@@ -122,8 +124,9 @@ func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read fu
 	return raw, func() (Item, error) { return readItem(raw) }, err
 }
 
-// packItemWithChanges encodes an item whose changes are the cached ones followed by more. It relies
-// on the fact that concatenated protobuf messages decode as one merged message.
+// packItemWithChanges encodes an item whose changes are the cached ones followed by those in the
+// argument more. It relies on the fact that concatenated protobuf messages decode as one merged
+// message.
 func (p *PackedDocuments) packItemWithChanges(it Item, more []policy.Change) (raw []byte, read func() (Item, error), err error) {
 	head, err := PackItem(p.level, Item{By: it.By, Reason: it.Reason, RequestID: it.RequestID})
 	if err != nil {

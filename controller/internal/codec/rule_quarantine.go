@@ -6,8 +6,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// packRuleQuarantine converts a change that quarantines or releases a rule that a router rejects to
-// its protobuf form. It returns nil for any other change.
+// packRuleQuarantine returns the protobuf form of a change that starts or ends the quarantine of a
+// rule. A rule is quarantined when a router rejects it. The result is nil for any other change.
 func packRuleQuarantine(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutQuarantinedRule:

@@ -22,7 +22,7 @@ import (
 const (
 	snapshotMagic  = "tidegate\x00\x01"
 	snapshotFormat = 1
-	maxRecord      = maxBody // A record is at most as large as the entry from which it came.
+	maxRecord      = maxBody // A record is at most as large as its log entry.
 )
 
 // recordWriter writes length-prefixed snapshot records, and counts and hashes them for the trailer.
@@ -113,8 +113,8 @@ type recordReader struct {
 	buf []byte
 }
 
-// records returns an iterator over the records between the header and the trailer. Another
-// goroutine reads them ahead.
+// records returns an iterator over the records between the header and the trailer. A separate
+// goroutine reads and parses them ahead of the consumer.
 func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	return func(yield func(policy.Record, error) bool) {
 		for rec, err := range readahead.Seq(r.readAll) {
@@ -131,8 +131,8 @@ func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	}
 }
 
-// readAll passes each record between the header and the trailer to put, and stops early if put
-// returns false.
+// readAll calls the function put with each record between the header and the trailer, and stops
+// early if it returns false.
 func (r *recordReader) readAll(put func(*raftv1.Record) bool) (err error) {
 	defer func() { // A damaged snapshot must not crash the process.
 		if p := recover(); p != nil {

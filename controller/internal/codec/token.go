@@ -6,8 +6,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// packCredentialChange converts a change that creates a bearer token, or revokes a token, a
-// certificate or sign-ins, to its protobuf form. It returns nil for any other change.
+// packCredentialChange returns the protobuf form of a change that creates a bearer token or revokes
+// a credential (a token, a certificate or web sign-ins). It returns nil for any other change.
 func packCredentialChange(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutToken:
@@ -29,8 +29,8 @@ func packCredentialChange(ch policy.Change) *raftv1.Change {
 	return nil
 }
 
-// unpackCredentialChange converts a change that creates a bearer token, or revokes a token, a
-// certificate or sign-ins, from its protobuf form. It returns nil for any other change.
+// unpackCredentialChange is the inverse of packCredentialChange. It returns nil for a change that
+// does not concern credentials.
 func (c *codec) unpackCredentialChange(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutToken:

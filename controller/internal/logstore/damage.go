@@ -61,8 +61,8 @@ const (
 	boltChecksumOffset  = 56
 )
 
-// checkLength returns codec.ErrCorrupt if the file has no valid meta page, or is shorter than the
-// page count in its newest one. A missing or empty file passes.
+// checkNotTruncated returns codec.ErrCorrupt if the bbolt file has no valid meta page, or has fewer
+// pages than its newest meta page states. A missing or empty file passes.
 func checkLength(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {

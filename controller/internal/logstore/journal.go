@@ -23,12 +23,12 @@ const (
 	markSize     = 16
 )
 
-// markKey returns the bbolt key of the mark with which the journal's valid records begin. If the
-// key is absent, the journal has no valid records.
+// journalMarkKey returns the bbolt key that stores the journal's mark: the 16 bytes with which each
+// valid journal record begins. If the key is absent, the journal has no valid records.
 func markKey() []byte { return []byte("journal") }
 
-// importJournal moves into bbolt the entries that an older version left in its write-ahead journal
-// when it was killed.
+// importJournal moves log entries from a write-ahead journal into bbolt. Only older versions write
+// such a journal, and they leave entries in it if they are killed.
 //
 // Each journal record holds one StoreLogs call. With sizes in bytes, it consists of the mark (16),
 // the CRC-32C of the body (4), the length of the body (4) and the body. The body consists of the

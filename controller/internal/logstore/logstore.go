@@ -24,9 +24,10 @@ import (
 type Store struct {
 	db           *bbolt.DB
 	path         string
-	stagedCommit atomic.Uint64 // stagedCommit is the commit index that the next StoreLogs call writes.
+	stagedCommit atomic.Uint64 // commit index for the next StoreLogs call
 
-	// writeMu serialises writes to the log, so that recent stays consistent with the file.
+	// writeMu serialises writes to the log, so that the cache in the field recent stays consistent
+	// with the file.
 	writeMu sync.Mutex
 
 	mu     sync.Mutex // guards recent
@@ -107,8 +108,8 @@ func (s *Store) readBoundaryIndex(move func(*bbolt.Cursor) ([]byte, []byte)) (n 
 	return n, err
 }
 
-// boundaryIndex returns the index of the first or last log entry, depending on the cursor method
-// move. It returns 0 if the log is empty.
+// boundaryIndex returns the index of the first or last log entry, depending on whether the argument
+// move is Cursor.First or Cursor.Last. It returns 0 if the log is empty.
 func boundaryIndex(tx *bbolt.Tx, move func(*bbolt.Cursor) ([]byte, []byte)) uint64 {
 	k, _ := move(tx.Bucket(logBucket()).Cursor())
 	if k == nil {
@@ -163,8 +164,8 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// putLogs writes the entries in tx, and raises the stored commit index to commit, but not beyond
-// the last entry.
+// putLogs writes the entries within the transaction. It also raises the stored commit index to the
+// given one, but not beyond the last entry.
 func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 	b := tx.Bucket(logBucket())
 	b.FillPercent = 0.9 // Entries are appended, so the pages can be nearly full.
@@ -179,7 +180,7 @@ func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 	return tx.Bucket(metaBucket()).Put(commitKey(), indexKey(commit))
 }
 
-// DeleteRange implements raft.LogStore. The range includes both from and to.
+// DeleteRange implements raft.LogStore. Both ends of the range are inclusive.
 func (s *Store) DeleteRange(from, to uint64) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()

@@ -8,15 +8,17 @@ import (
 	"sync"
 )
 
-// Values are passed in batches, because each single value would wake the other goroutine.
+// Values are passed in batches, because passing them singly would wake the other goroutine for each
+// one.
 const (
 	batchSize        = 64
 	maxQueuedBatches = 16
 )
 
-// Seq returns an iterator over the values that read passes to put, followed by the error of read,
-// if any. read runs in another goroutine, because decoding a log takes as long as applying it. read
-// must return once put returns false.
+// Seq calls the producer function read in a separate goroutine, and returns an iterator over the
+// values that it passes to its callback put. If the producer fails, the iterator yields its error
+// last. The producer must return once put returns false. Running it concurrently pays off because
+// decoding a log takes as long as applying it.
 func Seq[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		batches, stop := make(chan []T, maxQueuedBatches), make(chan struct{})
@@ -42,8 +44,8 @@ func Seq[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 	}
 }
 
-// sendBatches calls read and sends its values to the channel to in batches, until read returns or
-// stop is closed.
+// sendBatches calls the producer function read and sends its values to the given channel in
+// batches, until the producer returns or the channel stop is closed.
 func sendBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-chan struct{}) error {
 	var batch []T
 	send := func() bool {
