@@ -24,7 +24,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 		if cp.Report = (&policy.AttackReport{ID: a.Mitigation}); c.runtime.Load() != nil {
 			cp.Report.At = c.runtime.Load().decider.reportTimes.lastReportTime(a.Mitigation)
 		}
-		cp.Loads = c.loads.since(now.Add(-LoadsRemembered))
+		cp.Loads = c.loads.measuredSince(now.Add(-LoadsRemembered))
 		cmd.Request = &cp
 	}
 	err := c.checkApplySize(cmd.Request, s)
@@ -32,7 +32,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 		cmd, err = c.prevalidateCommand(cmd, s)
 	}
 	if err != nil {
-		return refusal(reason.TooLarge, err), s.Index(), nil
+		return refusedDecision(reason.TooLarge, err), s.Index(), nil
 	}
 	d := decide.Decide(s, cmd.Request, e)
 	if _, isApply := cmd.Request.(*decide.ApplyRequest); isApply && len(d.Changes) > 0 {

@@ -247,7 +247,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 		return out, fmt.Errorf("cannot recover: %w%s; recover from another surviving node, or restore a backup", ErrDiverged,
 			divergenceDetail(why))
 	}
-	last, err := c.replayAll()
+	last, err := c.replayWholeLog()
 	if err != nil {
 		return out, err
 	}
@@ -272,15 +272,15 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	return out, f.stopReason()
 }
 
-// replayAll applies the whole log to the FSM, including uncommitted entries, and returns the last
-// entry.
-func (c *Controller) replayAll() (last raft.Log, err error) {
+// replayWholeLog applies the whole log to the FSM, including uncommitted entries, and returns the
+// last entry.
+func (c *Controller) replayWholeLog() (last raft.Log, err error) {
 	metas, err := c.stores.Snapshots.List()
 	if err != nil {
 		return last, fmt.Errorf("cannot list snapshots: %w", err)
 	}
 	if len(metas) > 0 {
-		if err := c.fsm.restoreNewest(c.stores.Snapshots, metas); err != nil {
+		if err := c.fsm.restoreNewestSnapshot(c.stores.Snapshots, metas); err != nil {
 			return last, err
 		}
 		last.Index, last.Term = metas[0].Index, metas[0].Term

@@ -81,7 +81,7 @@ func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Tim
 
 // decideAndAdd evaluates cmd against the provisional State and adds the resulting changes to the
 // batch.
-func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
+func (b *batch) decideAndAdd(cmd Command, digest [32]byte) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
 	d := decide.Decide(b.state, cmd.Request, e)
 	if len(d.Changes) == 0 {
@@ -126,15 +126,15 @@ func (b *batch) addDecision(cmd Command, digest [32]byte, d decide.Decision) (de
 	case errors.Is(err, errBatchFull):
 		return decide.Decision{}, err
 	case errors.Is(err, ErrTooLarge):
-		return refusal(reason.TooLarge, err), nil
+		return refusedDecision(reason.TooLarge, err), nil
 	case err != nil:
 		b.log.Error("cannot apply a decision; discarding it", "error", err)
-		return refusal(reason.Internal, errors.New("the decision came out inconsistent and was thrown away; the log of the leader says more")), nil
+		return refusedDecision(reason.Internal, errors.New("the decision came out inconsistent and was thrown away; the log of the leader says more")), nil
 	}
 	return d, nil
 }
 
-func refusal(code reason.Code, err error) decide.Decision {
+func refusedDecision(code reason.Code, err error) decide.Decision {
 	return decide.Decision{Verdict: policy.Verdict{
 		Kind: policy.Refused, Reason: reason.Reason{Code: code, Text: err.Error()},
 	}}
@@ -162,7 +162,7 @@ func (b *batch) addItem(e policy.Entry, changes []policy.Change, prepacked *code
 	if err != nil {
 		return err
 	}
-	if b.state, err = b.draft.Apply(entryOf(it, b.state, b.index, b.at), it.Changes); err != nil {
+	if b.state, err = b.draft.Apply(policyEntryForItem(it, b.state, b.index, b.at), it.Changes); err != nil {
 		b.rolledBack = true
 		return err
 	}
@@ -202,7 +202,7 @@ func (b *batch) decideWrite(w *queuedWrite) (Outcome, error) {
 		return Outcome{}, errBatchFull // Return before deciding, because the item cannot fit.
 	}
 	cmd.Request = b.withLeaderObservations(cmd.Request)
-	d, err := b.decide(cmd, w.digest)
+	d, err := b.decideAndAdd(cmd, w.digest)
 	acceptedWithoutChanges := len(d.Changes) == 0 && d.Verdict.Kind != policy.Refused
 	if err == nil && w.cmd.RequestID != "" && acceptedWithoutChanges {
 		// Store the result, so that a retry also gets "nothing to do" regardless of later changes.
@@ -251,7 +251,7 @@ func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 	}
 	cp := *a
 	cp.Report = &policy.AttackReport{ID: a.Mitigation, At: last.at, Confidence: last.confidence, Source: last.source, Rate: last.rate}
-	cp.Loads = b.loads.since(b.at.Add(-LoadsRemembered))
+	cp.Loads = b.loads.measuredSince(b.at.Add(-LoadsRemembered))
 	return &cp
 }
 
@@ -259,7 +259,7 @@ func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 // refuses the write if the ID was used for a different request or by another principal.
 func repeatedOutcome(s *policy.State, r policy.Result, w *queuedWrite) Outcome {
 	if r.Digest != w.digest || r.By != w.cmd.By {
-		return Outcome{Index: s.Index(), Decision: refusal(reason.RequestIDReused,
+		return Outcome{Index: s.Index(), Decision: refusedDecision(reason.RequestIDReused,
 			fmt.Errorf("request id %q was used for another request at index %d", string(r.RequestID), r.Index))}
 	}
 	out := Outcome{Repeated: true, Index: r.Index, Decision: decide.Decision{Verdict: r.Verdict}}
@@ -316,7 +316,7 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 	if len(b.items) == 0 {
 		index = b.state.Index()
 	}
-	d, err := b.decide(Command{By: by, Request: &decide.SignalRequest{Signal: *sig}}, [32]byte{})
+	d, err := b.decideAndAdd(Command{By: by, Request: &decide.SignalRequest{Signal: *sig}}, [32]byte{})
 	if err != nil {
 		return policy.Verdict{}, false
 	}

@@ -116,7 +116,7 @@ func (c *divergenceChecker) run(ctx context.Context) {
 func (c *divergenceChecker) digest(ctx context.Context, s *policy.State) [32]byte {
 	var p pacer
 	return s.DigestPaced(func() {
-		if rest := p.restAfterRecord(); rest > 0 && !c.hasMandatoryPending() {
+		if rest := p.pauseAfterRecord(); rest > 0 && !c.hasMandatoryPending() {
 			select {
 			case <-time.After(rest):
 			case <-ctx.Done():

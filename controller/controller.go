@@ -143,7 +143,7 @@ func (c *Controller) openStores() error {
 	c.closers = append(c.closers, lock)
 	store, err := logstore.Open(filepath.Join(c.cfg.DataDir, "raft.db"))
 	if err != nil {
-		return c.withRemedy(err)
+		return c.withCorruptionRemedy(err)
 	}
 	c.closers = append(c.closers, store)
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLogger(c.log, c.deps.Elapsed))
@@ -179,7 +179,7 @@ func (c *Controller) loadState() error {
 		defer c.deps.Restored()
 	}
 	began := time.Now()
-	if err := c.fsm.warmUp(c.stores.Log, c.stores.Snapshots); err != nil {
+	if err := c.fsm.restoreFromDisk(c.stores.Log, c.stores.Snapshots); err != nil {
 		return err
 	}
 	if index := c.State().Index(); index > 0 && c.fsm.stopReason() == nil {
@@ -203,12 +203,12 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 		}
 	}()
 	if err := c.loadState(); err != nil {
-		return c.withRemedy(err)
+		return c.withCorruptionRemedy(err)
 	}
 	c.haltIfDivergedBefore()
 	r, err := c.startRaft()
 	if err != nil {
-		return c.withRemedy(err)
+		return c.withCorruptionRemedy(err)
 	}
 	g, gctx := errgroup.WithContext(ctx)
 	decided := make(chan struct{})

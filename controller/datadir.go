@@ -29,7 +29,7 @@ func lockDir(dir string) (*os.File, error) {
 
 // withCorruptionRemedy adds recovery instructions to an error that wraps ErrCorrupt. It returns
 // other errors unchanged.
-func (c *Controller) withRemedy(err error) error {
+func (c *Controller) withCorruptionRemedy(err error) error {
 	switch {
 	case !errors.Is(err, ErrCorrupt):
 		return err

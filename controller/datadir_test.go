@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestWithRemedyAddsRecoveryInstructions checks that withRemedy adds recovery instructions to
+// TestWithRemedyAddsRecoveryInstructions checks that withCorruptionRemedy adds recovery instructions to
 // ErrCorrupt that depend on whether the node has peers, and returns other errors unchanged.
 func TestWithRemedyAddsRecoveryInstructions(t *testing.T) {
 	three := []Member{{ID: "n1", RaftAddress: "a:1"}, {ID: "n2", RaftAddress: "b:1"}, {ID: "n3", RaftAddress: "c:1"}}
@@ -20,10 +20,10 @@ func TestWithRemedyAddsRecoveryInstructions(t *testing.T) {
 		{"a node that is alone", Config{Members: three[:1]}, "restore a backup"},
 	} {
 		c := &Controller{cfg: tt.cfg}
-		if got := c.withRemedy(ErrCorrupt); !errors.Is(got, ErrCorrupt) || !strings.Contains(got.Error(), tt.want) {
+		if got := c.withCorruptionRemedy(ErrCorrupt); !errors.Is(got, ErrCorrupt) || !strings.Contains(got.Error(), tt.want) {
 			t.Errorf("%s: withRemedy(ErrCorrupt) = %v, want ErrCorrupt containing %q", tt.name, got, tt.want)
 		}
-		if got := c.withRemedy(ErrLocked); got != ErrLocked { //nolint:errorlint // the very value
+		if got := c.withCorruptionRemedy(ErrLocked); got != ErrLocked { //nolint:errorlint // the very value
 			t.Errorf("%s: withRemedy(ErrLocked) = %v, want ErrLocked unchanged", tt.name, got)
 		}
 	}

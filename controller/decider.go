@@ -190,7 +190,7 @@ func (d *decider) runSession(ctx context.Context, leads <-chan bool) error {
 	d.term.Store(term)
 	defer d.term.Store(0)
 	d.queue.start()
-	return s.loop(ctx, leads)
+	return s.processUntilStopped(ctx, leads)
 }
 
 func (d *decider) newSession(term uint64) *leaderSession {
@@ -216,7 +216,7 @@ func (s *leaderSession) entryTime() time.Time {
 	return s.anchor.Add(time.Duration(s.elapsed() - s.start))
 }
 
-func (s *leaderSession) loop(ctx context.Context, leads <-chan bool) error {
+func (s *leaderSession) processUntilStopped(ctx context.Context, leads <-chan bool) error {
 	for {
 		if err := s.processBatch(); err != nil {
 			return err
@@ -224,7 +224,7 @@ func (s *leaderSession) loop(ctx context.Context, leads <-chan bool) error {
 		if len(s.writes)+len(s.chunks) > 0 || s.cache.renewSoon {
 			continue
 		}
-		t := time.NewTimer(s.timeUntilDue())
+		t := time.NewTimer(s.timeUntilNextWork())
 		select {
 		case <-s.queue.wake:
 		case <-t.C:
@@ -264,7 +264,7 @@ func maxTime(a, b time.Time) time.Time {
 
 // timeUntilNextWork returns the time until the leader's next scheduled work, such as a lease, an
 // expiry or a periodic check.
-func (s *leaderSession) timeUntilDue() time.Duration {
+func (s *leaderSession) timeUntilNextWork() time.Duration {
 	now := s.entryTime()
 	due := s.leaseAt
 	if t, ok := s.fsm.state.Load().NextDue(); ok {
@@ -313,7 +313,7 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 		if st.UsesScrubbers() {
 			cmds = append(cmds, Command{By: s.member, Reason: "health and load of scrubbers", Request: s.scrubberRequest(now)})
 		}
-		loads := s.loads.since(now.Add(-policy.LoadFreshness))
+		loads := s.loads.measuredSince(now.Add(-policy.LoadFreshness))
 		if r := s.cache.offloadRequest(st, now, loads); r != nil {
 			cmds = append(cmds, Command{By: s.member, Reason: "filtering by providers", Request: r})
 		}

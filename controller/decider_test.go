@@ -136,7 +136,7 @@ func TestFailedItemIsRolledBack(t *testing.T) {
 		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), newSignalCache())
 		b.index = policy.Index(s.raft.LastIndex() + 1)
 		cmd := start("203.0.113.9/32", "")
-		if _, err := b.decide(cmd, [32]byte{}); err != nil {
+		if _, err := b.decideAndAdd(cmd, [32]byte{}); err != nil {
 			t.Fatal(err)
 		}
 		end := &policy.EndMitigation{ID: 1, Cause: policy.EndExpired}

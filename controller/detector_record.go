@@ -81,7 +81,7 @@ func (c *detectorRecord) recordVerdict(code reason.Code, now time.Time) {
 
 // describeReachedThreshold describes the quarantine threshold that the detector has reached, or
 // returns "" if there is none.
-func (c *detectorRecord) exceededThreshold(q *inventory.QuarantineThresholds, now time.Time) string {
+func (c *detectorRecord) describeReachedThreshold(q *inventory.QuarantineThresholds, now time.Time) string {
 	c.rotateWindow(now)
 	sum := c.current.plus(c.previous)
 	switch {
@@ -134,7 +134,7 @@ func (w detectorRecords) quarantineCommands(s *policy.State, now time.Time) []Co
 	var out []Command
 	for _, source := range slices.Sorted(maps.Keys(w)) {
 		c := w[source]
-		why := c.exceededThreshold(&sg.Quarantine, now)
+		why := c.describeReachedThreshold(&sg.Quarantine, now)
 		if why == "" {
 			if c.isIdle(now) {
 				delete(w, source)

@@ -49,10 +49,10 @@ func TestDetectorRecordExceededThreshold(t *testing.T) {
 					c.recordVerdict(code, at(n.after))
 				}
 			}
-			if why := c.exceededThreshold(limits, at(row.asked)); (why != "") != row.beyond {
+			if why := c.describeReachedThreshold(limits, at(row.asked)); (why != "") != row.beyond {
 				t.Errorf("exceededThreshold = %q, want exceeded = %t", why, row.beyond)
 			}
-			if why := c.exceededThreshold(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
+			if why := c.describeReachedThreshold(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
 				t.Errorf("exceededThreshold without thresholds = %q, want \"\"", why)
 			}
 		})

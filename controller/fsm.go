@@ -119,7 +119,7 @@ func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, confl
 	}
 	b := policy.NewBatch(s)
 	for i, it := range env.Items {
-		if s, err = b.Apply(entryOf(it, s, policy.Index(l.Index), env.At), it.Changes); err != nil {
+		if s, err = b.Apply(policyEntryForItem(it, s, policy.Index(l.Index), env.At), it.Changes); err != nil {
 			return nil, false, fmt.Errorf("item %d of %d: %w", i+1, len(env.Items), err)
 		}
 		f.appliedBytes.Add(uint64(len(it.Raw)))
@@ -128,7 +128,7 @@ func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, confl
 }
 
 // policyEntryForItem returns the policy.Entry for a log item that is applied to s.
-func entryOf(it codec.Item, s *policy.State, index policy.Index, at time.Time) policy.Entry {
+func policyEntryForItem(it codec.Item, s *policy.State, index policy.Index, at time.Time) policy.Entry {
 	return policy.Entry{
 		Index: index, At: maxTime(at, s.At()), By: it.By, Reason: it.Reason, RequestID: it.RequestID, Digest: sha256.Sum256(it.Raw), Precomputed: it.Precomputed,
 	}
@@ -197,14 +197,14 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 // yet and hangs above about 8,000 entries. It also skips the membership changes in the entries that
 // it restores. Raft is therefore given a commit index of 0, and Apply skips the entries that raft
 // delivers again.
-func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
+func (f *fsm) restoreFromDisk(logs LogStore, snaps raft.SnapshotStore) error {
 	metas, err := snaps.List()
 	if err != nil {
 		return fmt.Errorf("cannot list snapshots: %w", err)
 	}
 	from := uint64(1)
 	if len(metas) > 0 {
-		if err := f.restoreNewest(snaps, metas); err != nil {
+		if err := f.restoreNewestSnapshot(snaps, metas); err != nil {
 			return err
 		}
 		from = metas[0].Index + 1
@@ -223,7 +223,7 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 // restoreNewestSnapshot restores the newest snapshot. It does not fall back to an older snapshot,
 // even if the log entries that follow that one still exist, because raft assumes that the FSM holds
 // the newest.
-func (f *fsm) restoreNewest(snaps raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
+func (f *fsm) restoreNewestSnapshot(snaps raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
 	_, r, err := snaps.Open(metas[0].ID)
 	if err != nil {
 		return fmt.Errorf("cannot open snapshot %q: %w", metas[0].ID, err)

@@ -21,7 +21,7 @@ type pacer struct {
 
 // pauseAfterRecord must be called after each record. It returns how long to pause now, which is 0
 // for most records.
-func (p *pacer) restAfterRecord() time.Duration {
+func (p *pacer) pauseAfterRecord() time.Duration {
 	p.records++
 	switch p.records % pacedRecords {
 	case 1:

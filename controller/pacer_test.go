@@ -19,12 +19,12 @@ func TestPacerPauseScalesWithWork(t *testing.T) {
 			{2 * time.Millisecond, 16 * time.Millisecond},
 		} {
 			for i := range pacedRecords - 1 {
-				if rest := p.restAfterRecord(); rest != 0 {
+				if rest := p.pauseAfterRecord(); rest != 0 {
 					t.Fatalf("restAfterRecord() = %v after %d records, want 0", rest, i+1)
 				}
 			}
 			time.Sleep(c.work) // advances the fake clock
-			rest := p.restAfterRecord()
+			rest := p.pauseAfterRecord()
 			if rest != c.want {
 				t.Errorf("after %v of work: restAfterRecord() = %v, want %v", c.work, rest, c.want)
 			}

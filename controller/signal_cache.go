@@ -279,7 +279,7 @@ func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []
 	slices.SortFunc(upstream, decide.LargestFirst)
 	r.Reports = append(r.Reports[:min(len(r.Reports), maxEscalations)], upstream[:min(len(upstream), maxEscalations)]...)
 	if len(upstream) > 0 {
-		r.Attacks = m.totalAttackRate(s, now)
+		r.Attacks = m.attackRateUpperBound(s, now)
 	}
 	for _, a := range r.Reports {
 		last := m.reported[a.ID]
@@ -314,7 +314,7 @@ func (m *signalCache) offloadRequest(s *policy.State, now time.Time, loads []pol
 // attackRateUpperBound returns an upper bound on the total rate of the recently reported attacks.
 // It excludes attacks that upstreams already discard, and those whose traffic may be legitimate. It
 // returns 0 if the total is unknown.
-func (m *signalCache) totalAttackRate(s *policy.State, now time.Time) (all flowspec.BytesPerSecond) {
+func (m *signalCache) attackRateUpperBound(s *policy.State, now time.Time) (all flowspec.BytesPerSecond) {
 	for range s.Pending() { // The attack rate of a pending mitigation is not tracked.
 		return 0
 	}

@@ -60,7 +60,7 @@ func (c *Controller) newSnapshotter(r *raftRuntime) *snapshotter {
 // snapshot. Raft's own limit counts only entries, each of which may take megabytes. A follower that
 // lags further catches up faster from a snapshot.
 func (c *Controller) limitTrailingLogs(r *raftRuntime) error {
-	n, err := trailingEntryCount(c.stores.Log, raft.DefaultConfig().TrailingLogs, c.cfg.TrailingSize)
+	n, err := countNewestEntriesThatFit(c.stores.Log, raft.DefaultConfig().TrailingLogs, c.cfg.TrailingSize)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (c *Controller) limitTrailingLogs(r *raftRuntime) error {
 
 // countNewestEntriesThatFit returns how many of the newest log entries fit into maxBytes. It
 // returns maxEntries if the size limit is not reached.
-func trailingEntryCount(log raft.LogStore, maxEntries, maxBytes uint64) (uint64, error) {
+func countNewestEntriesThatFit(log raft.LogStore, maxEntries, maxBytes uint64) (uint64, error) {
 	first, err := log.FirstIndex()
 	if err != nil {
 		return 0, err
@@ -158,7 +158,7 @@ func newSnapshotPause(decided func() uint64) func() {
 	var p pacer
 	var busyUntil time.Time
 	return func() {
-		rest := p.restAfterRecord()
+		rest := p.pauseAfterRecord()
 		if rest == 0 {
 			return
 		}

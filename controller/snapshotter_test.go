@@ -112,7 +112,7 @@ func TestTrailingEntryCount(t *testing.T) {
 		{"all fit", 100, 55, 100},
 		{"fewer are kept", 2, 55, 2},
 	} {
-		if got, err := trailingEntryCount(store, c.most, c.octets); got != c.want || err != nil {
+		if got, err := countNewestEntriesThatFit(store, c.most, c.octets); got != c.want || err != nil {
 			t.Errorf("%s: trailingEntryCount = %d, %v; want %d, nil", c.name, got, err, c.want)
 		}
 	}

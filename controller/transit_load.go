@@ -59,7 +59,7 @@ func (x *linkLoads) record(l policy.LinkLoad) {
 
 // measuredSince returns the loads measured at or after t, sorted by upstream and source. It returns
 // nil if the receiver is nil.
-func (x *linkLoads) since(t time.Time) []policy.LinkLoad {
+func (x *linkLoads) measuredSince(t time.Time) []policy.LinkLoad {
 	if x == nil {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (c *Controller) ReportLoad(l policy.LinkLoad) {
 // LoadsRemembered, sorted by upstream and source.
 func (c *Controller) Loads() []policy.LinkLoad {
 	wall, now := c.deps.Now(), c.logTime()
-	out := c.loads.since(now.Add(-LoadsRemembered))
+	out := c.loads.measuredSince(now.Add(-LoadsRemembered))
 	for i := range out {
 		out[i].At = wall.Add(out[i].At.Sub(now))
 	}

@@ -63,7 +63,7 @@ func (d *monitoredStore) trackWrite(f func() error) (err error) {
 
 // pendingWriteAndIdleTime returns how long the oldest unfinished write has been running, and 0. If
 // no write is in progress, it returns 0 and the time since the last write.
-func (d *monitoredStore) writeDelay() (waits, idle time.Duration) {
+func (d *monitoredStore) pendingWriteAndIdleTime() (waits, idle time.Duration) {
 	now := d.elapsed()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -78,7 +78,7 @@ func (d *monitoredStore) writeDelay() (waits, idle time.Duration) {
 
 // describeProblem describes a hanging or failed disk write. It returns "" if there is none.
 func (d *monitoredStore) describeProblem() string {
-	if waits, _ := d.writeDelay(); waits >= overdueAfter {
+	if waits, _ := d.pendingWriteAndIdleTime(); waits >= overdueAfter {
 		return fmt.Sprintf("its disk has not responded for %s", waits.Round(time.Second))
 	}
 	d.mu.Lock()
@@ -140,7 +140,7 @@ func (w *watchdog) run(ctx context.Context) error {
 		if !w.isLeader() {
 			continue
 		}
-		waits, idle := w.disk.writeDelay()
+		waits, idle := w.disk.pendingWriteAndIdleTime()
 		warned = warned && waits >= diskHangLimit
 		switch {
 		case waits >= diskHangLimit && !w.othersHaveQuorum():
@@ -156,13 +156,13 @@ func (w *watchdog) run(ctx context.Context) error {
 			close(w.stalled)
 			return ErrStalled
 		case waits == 0 && idle >= probeAfter:
-			go w.probe() // Do not wait for the probe, because it may be the write that hangs.
+			go w.probeDisk() // Do not wait for the probe, because it may be the write that hangs.
 		}
 	}
 }
 
 // probeDisk writes a value to test the disk. It ignores errors, which raft will encounter with its
 // next entry.
-func (w *watchdog) probe() {
+func (w *watchdog) probeDisk() {
 	_ = w.disk.Set([]byte("watchdog"), binary.BigEndian.AppendUint64(nil, uint64(w.disk.elapsed())))
 }

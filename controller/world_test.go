@@ -403,7 +403,7 @@ func (w *world) settle() error {
 		}
 	}
 	if w.leader != nil {
-		w.wakeAt = w.now + max(min(w.leader.session.timeUntilDue(), time.Hour), time.Millisecond)
+		w.wakeAt = w.now + max(min(w.leader.session.timeUntilNextWork(), time.Hour), time.Millisecond)
 		if mem := w.leader.session.cache; len(mem.reported)+len(mem.detectors)+len(w.scrubbers) > 0 {
 			// A real leader would scan every second.
 			w.wakeAt = max(w.wakeAt, min(w.now+worldTick, w.dueAt()))

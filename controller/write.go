@@ -54,7 +54,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 	if _, repeated := s.Result(cmd.RequestID); !repeated {
 		// Check the size first, because hashing many documents takes a second.
 		if err := c.checkApplySize(cmd.Request, s); err != nil {
-			return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
+			return Outcome{Decision: refusedDecision(reason.TooLarge, err), Index: s.Index()}, nil
 		}
 	}
 	digest, err := decide.RequestDigest(cmd.Request)
@@ -66,7 +66,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 		validated := cmd
 		if _, repeated := s.Result(cmd.RequestID); !repeated {
 			if validated, err = c.prevalidateCommand(cmd, s); err != nil {
-				return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
+				return Outcome{Decision: refusedDecision(reason.TooLarge, err), Index: s.Index()}, nil
 			}
 		}
 		if i == maxValidationAttempts {
@@ -75,7 +75,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 			validated.validatedOn = nil
 		}
 		validated.Request = c.withVoters(validated.Request)
-		out, err := c.enqueue(ctx, &queuedWrite{cmd: validated, digest: digest, done: make(chan struct{})})
+		out, err := c.enqueueAndWait(ctx, &queuedWrite{cmd: validated, digest: digest, done: make(chan struct{})})
 		if !errors.Is(err, errDocumentsChanged) {
 			return out, err
 		}
@@ -83,7 +83,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 }
 
 // enqueueAndWait hands a write to the decider, and waits until it is decided.
-func (c *Controller) enqueue(ctx context.Context, w *queuedWrite) (Outcome, error) {
+func (c *Controller) enqueueAndWait(ctx context.Context, w *queuedWrite) (Outcome, error) {
 	open, room := c.queue.addWrite(w)
 	if !open {
 		return Outcome{}, c.notLeaderError()

@@ -189,7 +189,7 @@ func (w *Writer) writeBatch(last bool) error {
 	var states []*policy.State
 	if w.file == nil {
 		stop := retainStates(w.deps.Source)
-		err := w.open()
+		err := w.openNewestFile()
 		if states = stop(); err != nil {
 			return err
 		}
@@ -313,7 +313,7 @@ func Files(dir string) ([]string, error) {
 }
 
 // openNewestFile resumes the newest audit file, or creates the first one.
-func (w *Writer) open() error {
+func (w *Writer) openNewestFile() error {
 	if err := os.MkdirAll(w.cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("cannot create audit directory: %w", err)
 	}

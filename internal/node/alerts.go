@@ -60,7 +60,7 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 		sub.Bad("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
 	}
 	for _, item := range sub.Texts("alertmanager") {
-		if !isURL(item.Value) {
+		if !isHTTPURL(item.Value) {
 			// Do not quote the URL in the message, because it may contain a password.
 			item.Bad("is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
 		}
@@ -68,7 +68,7 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	}
 	for _, one := range sub.List("webhooks") {
 		w := AlertWebhook{URL: one.Text("url"), Secret: readSecretName(one, "secret", secrets)}
-		if !isURL(w.URL) {
+		if !isHTTPURL(w.URL) {
 			one.Bad("url", "must be a URL without credentials, such as https://ops.example.net/alerts")
 		}
 		if w.Secret == "" {
@@ -109,7 +109,7 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 }
 
 // isHTTPURL reports whether text is an HTTP or HTTPS URL with a host and without credentials.
-func isURL(text string) bool {
+func isHTTPURL(text string) bool {
 	u, err := url.Parse(text)
 	if err != nil {
 		return false

@@ -66,10 +66,10 @@ func (c *checker) checkDesk() {
 		return
 	}
 	if _, err := tls.LoadX509KeyPair(d.Cert, d.Key); err != nil {
-		c.add(Bad, "desk.cert", "cannot use %q with desk.key %q: %s", d.Cert, d.Key, err)
+		c.addFinding(Bad, "desk.cert", "cannot use %q with desk.key %q: %s", d.Cert, d.Key, err)
 		return
 	}
-	c.add(Good, "desk.cert", "%s", d.Cert)
+	c.addFinding(Good, "desk.cert", "%s", d.Cert)
 }
 
 // CheckMachine runs the subset of Check that concerns this machine: the data directory, addresses,
@@ -94,7 +94,7 @@ type checker struct {
 	findings []Finding
 }
 
-func (c *checker) add(g Grade, subject, format string, args ...any) {
+func (c *checker) addFinding(g Grade, subject, format string, args ...any) {
 	c.findings = append(c.findings, Finding{Grade: g, What: subject, Text: fmt.Sprintf(format, args...)})
 }
 
@@ -102,7 +102,7 @@ func (c *checker) add(g Grade, subject, format string, args ...any) {
 // about an even number of members.
 func (c *checker) checkMembership() {
 	if len(c.cfg.Cluster.Members) == 0 {
-		c.add(Good, "node", "%s, standalone", c.cfg.Node)
+		c.addFinding(Good, "node", "%s, standalone", c.cfg.Node)
 		return
 	}
 	var others []string
@@ -112,19 +112,19 @@ func (c *checker) checkMembership() {
 			continue
 		}
 		if !listensOn(c.cfg.Cluster.Raft, m.Raft) {
-			c.add(Caution, "cluster.raft", "listens on %s, but the other nodes connect to %s", c.cfg.Cluster.Raft, m.Raft)
+			c.addFinding(Caution, "cluster.raft", "listens on %s, but the other nodes connect to %s", c.cfg.Cluster.Raft, m.Raft)
 		}
 		if !listensOn(c.cfg.API, m.API) {
-			c.add(Caution, "api", "listens on %s, but the other nodes connect to %s", c.cfg.API, m.API)
+			c.addFinding(Caution, "api", "listens on %s, but the other nodes connect to %s", c.cfg.API, m.API)
 		}
 	}
 	if len(others) == 0 {
-		c.add(Good, "node", "%s of cluster %s, the only member", c.cfg.Node, c.cfg.Cluster.Name)
+		c.addFinding(Good, "node", "%s of cluster %s, the only member", c.cfg.Node, c.cfg.Cluster.Name)
 		return
 	}
-	c.add(Good, "node", "%s of cluster %s, with %s", c.cfg.Node, c.cfg.Cluster.Name, strings.Join(others, ", "))
+	c.addFinding(Good, "node", "%s of cluster %s, with %s", c.cfg.Node, c.cfg.Cluster.Name, strings.Join(others, ", "))
 	if n := len(c.cfg.Cluster.Members); n%2 == 0 {
-		c.add(Caution, "cluster.members", "%d members tolerate no more node failures than %d; use an odd number", n, n-1)
+		c.addFinding(Caution, "cluster.members", "%d members tolerate no more node failures than %d; use an odd number", n, n-1)
 	}
 }
 
@@ -142,35 +142,35 @@ func listensOn(listen, advertised string) bool {
 
 func (c *checker) checkCertificates() {
 	f := c.cfg.certificateFiles()
-	if c.cfg.ownsPKI() {
+	if c.cfg.issuesOwnCertificates() {
 		if _, err := os.Stat(f.Cert); err != nil {
-			c.add(Good, "tls", "no certificates configured: the first start creates them in %s", filepath.Join(c.cfg.DataDir, "pki"))
+			c.addFinding(Good, "tls", "no certificates configured: the first start creates them in %s", filepath.Join(c.cfg.DataDir, "pki"))
 			return
 		}
 	}
 	if _, err := loadKeys(c.cfg, slog.New(slog.DiscardHandler)); err != nil {
-		c.add(Bad, "tls", "%s", err)
+		c.addFinding(Bad, "tls", "%s", err)
 		return
 	}
 	cert, pool, id, _, err := f.Load()
 	if err != nil {
-		c.add(Bad, "tls", "%s", err)
+		c.addFinding(Bad, "tls", "%s", err)
 		return
 	}
 	left := cert.Leaf.NotAfter.Sub(c.now)
 	switch _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: pool, CurrentTime: c.now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}); {
 	case err != nil:
-		c.add(Bad, "tls", "%q cannot be verified with the CA %q: %s", f.Cert, f.CA, err)
+		c.addFinding(Bad, "tls", "%q cannot be verified with the CA %q: %s", f.Cert, f.CA, err)
 	case left < certificateWarningPeriod:
-		c.add(Caution, "tls", "%s, expires on %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
+		c.addFinding(Caution, "tls", "%s, expires on %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	default:
-		c.add(Good, "tls", "%s, valid until %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
+		c.addFinding(Good, "tls", "%s, valid until %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	}
-	if !c.cfg.ownsPKI() { // A self-issued certificate is reissued at startup.
+	if !c.cfg.issuesOwnCertificates() { // A self-issued certificate is reissued at startup.
 		c.checkCertificateHosts(cert.Leaf, id)
 	}
 	if info, err := os.Stat(f.Key); err == nil && info.Mode().Perm()&0o077 != 0 {
-		c.add(Caution, "tls.key", "%q can be read by others (mode %o); chmod 600 it", f.Key, info.Mode().Perm())
+		c.addFinding(Caution, "tls.key", "%q can be read by others (mode %o); chmod 600 it", f.Key, info.Mode().Perm())
 	}
 }
 
@@ -196,7 +196,7 @@ func (c *checker) checkCertificateHosts(cert *x509.Certificate, id auth.Identity
 		}
 		seen[host] = true
 		if err := cert.VerifyHostname(host); err != nil {
-			c.add(grade, "tls.cert", "the certificate of %s is not valid for %q, where %s connect to it: issue it with --host %s", id, host, callers, host)
+			c.addFinding(grade, "tls.cert", "the certificate of %s is not valid for %q, where %s connect to it: issue it with --host %s", id, host, callers, host)
 		}
 	}
 }
@@ -212,20 +212,20 @@ func (c *checker) checkDataDir() {
 			_, err = os.Stat(parent)
 		}
 		if err := checkWritable(parent); err != nil {
-			c.add(Bad, "data_dir", "%q does not exist and cannot be created: %s", dir, err)
+			c.addFinding(Bad, "data_dir", "%q does not exist and cannot be created: %s", dir, err)
 			return
 		}
-		c.add(Good, "data_dir", "%s, created at the first start", dir)
+		c.addFinding(Good, "data_dir", "%s, created at the first start", dir)
 	case err != nil:
-		c.add(Bad, "data_dir", "%s", err)
+		c.addFinding(Bad, "data_dir", "%s", err)
 	case !info.IsDir():
-		c.add(Bad, "data_dir", "%q is not a directory", dir)
+		c.addFinding(Bad, "data_dir", "%q is not a directory", dir)
 	default:
 		if err := checkWritable(dir); err != nil {
-			c.add(Bad, "data_dir", "cannot write to %q: %s", dir, err)
+			c.addFinding(Bad, "data_dir", "cannot write to %q: %s", dir, err)
 			return
 		}
-		c.add(Good, "data_dir", "%s", dir)
+		c.addFinding(Good, "data_dir", "%s", dir)
 	}
 }
 
@@ -252,12 +252,12 @@ func (c *checker) checkListenAddresses() {
 		l, err := net.Listen("tcp", a.address)
 		switch {
 		case errors.Is(err, syscall.EADDRINUSE):
-			c.add(Caution, a.key, "%s is in use: is this node already running?", a.address)
+			c.addFinding(Caution, a.key, "%s is in use: is this node already running?", a.address)
 		case err != nil:
-			c.add(Bad, a.key, "cannot open %s: %s", a.address, explainListenError(a.address, err))
+			c.addFinding(Bad, a.key, "cannot open %s: %s", a.address, explainListenError(a.address, err))
 		default:
 			_ = l.Close() // The listener was just a test.
-			c.add(Good, a.key, "%s", a.address)
+			c.addFinding(Good, a.key, "%s", a.address)
 		}
 	}
 }
@@ -303,12 +303,12 @@ func (c *checker) checkBGPAddresses() {
 			continue
 		}
 		if err := CheckAddress(a.address); err != nil {
-			c.add(Bad, "bgp."+a.key, "%s", err)
+			c.addFinding(Bad, "bgp."+a.key, "%s", err)
 			good = false
 		}
 	}
 	if good {
-		c.add(Good, "bgp", "AS %d, router id %s", b.ASN, b.RouterID)
+		c.addFinding(Good, "bgp", "AS %d, router id %s", b.ASN, b.RouterID)
 	}
 }
 
@@ -317,16 +317,16 @@ func (c *checker) checkBGPAddresses() {
 func (c *checker) checkSpeakerSocket() {
 	path := c.cfg.SpeakerSocket()
 	if err := remote.CheckPath(path); err != nil {
-		c.add(Bad, "speaker.socket", "%s", err)
+		c.addFinding(Bad, "speaker.socket", "%s", err)
 		return
 	}
 	if dir := filepath.Dir(path); dir != filepath.Clean(c.cfg.DataDir) {
 		if err := checkWritable(dir); err != nil {
-			c.add(Bad, "speaker.socket", "cannot write to %q: %s", dir, err)
+			c.addFinding(Bad, "speaker.socket", "cannot write to %q: %s", dir, err)
 			return
 		}
 	}
-	c.add(Good, "speaker.socket", "%s", path)
+	c.addFinding(Good, "speaker.socket", "%s", path)
 }
 
 func (c *checker) checkSecrets() {
@@ -338,14 +338,14 @@ func (c *checker) checkSecrets() {
 	for _, name := range names {
 		path := c.cfg.Secrets[name]
 		if _, err := readSecretFiles(map[string]string{name: path}); err != nil {
-			c.add(Bad, "secrets."+name, "%s", err)
+			c.addFinding(Bad, "secrets."+name, "%s", err)
 			continue
 		}
 		if info, err := os.Stat(path); err == nil && info.Mode().Perm()&0o077 != 0 {
-			c.add(Caution, "secrets."+name, "%q can be read by others (mode %o); chmod 600 it", path, info.Mode().Perm())
+			c.addFinding(Caution, "secrets."+name, "%q can be read by others (mode %o); chmod 600 it", path, info.Mode().Perm())
 			continue
 		}
-		c.add(Good, "secrets."+name, "%s", path)
+		c.addFinding(Good, "secrets."+name, "%s", path)
 	}
 }
 
@@ -361,9 +361,9 @@ func (c *checker) checkWebhooks() {
 			w.Secret = secrets[w.SecretName]
 		}
 		if err := webhook.CheckSecret(w.Hook); err != nil {
-			c.add(Bad, subject, "%s: %s", w.Name, err)
+			c.addFinding(Bad, subject, "%s: %s", w.Name, err)
 			continue
 		}
-		c.add(Good, subject, "%s, for detector/%s", w.Name, w.Source)
+		c.addFinding(Good, subject, "%s, for detector/%s", w.Name, w.Source)
 	}
 }

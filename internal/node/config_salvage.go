@@ -21,7 +21,7 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 	}
 	top, ok := strict.NewReader(file).Top(data)
 	if !ok {
-		top, ok = strict.NewReader(file).Top(validSections(data))
+		top, ok = strict.NewReader(file).Top(validYAMLSections(data))
 	}
 	if !ok {
 		return Config{}, false
@@ -30,7 +30,7 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 }
 
 // validYAMLSections returns the top-level sections of a YAML file that have no syntax error.
-func validSections(data []byte) (valid []byte) {
+func validYAMLSections(data []byte) (valid []byte) {
 	section := regexp.MustCompile(`(?m)^\w.*(?:\n[^\w\n].*|\n$)*`)
 	for _, one := range section.FindAll(data, -1) {
 		if _, ok := strict.NewReader("").Top(one); ok {

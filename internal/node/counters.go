@@ -26,7 +26,7 @@ func (w *wiring) newCounterPoller() (counters.Deps, *counters.Poller, error) {
 			return self
 		},
 	}
-	targets, err := w.n.cfg.Counters.targets(w.n.secrets)
+	targets, err := w.n.cfg.Counters.pollingTargets(w.n.secrets)
 	if err != nil {
 		return deps, nil, err
 	}
@@ -45,7 +45,7 @@ func (c Config) CounterTarget(name string) (counters.Target, error) {
 		if err != nil {
 			return counters.Target{}, err
 		}
-		return r.target(secrets)
+		return r.pollingTarget(secrets)
 	}
 	return counters.Target{}, fmt.Errorf("there is no router %q under counters in the config file, which has %q", name, names)
 }
@@ -61,10 +61,10 @@ func (c Config) readRouterSecrets(r PolledRouter) (map[string]string, error) {
 	return readSecretFiles(files)
 }
 
-func (c Counters) targets(secrets map[string]string) ([]counters.Target, error) {
+func (c Counters) pollingTargets(secrets map[string]string) ([]counters.Target, error) {
 	var out []counters.Target
 	for _, r := range c.Routers {
-		t, err := r.target(secrets)
+		t, err := r.pollingTarget(secrets)
 		if err != nil {
 			return nil, err
 		}
@@ -75,7 +75,7 @@ func (c Counters) targets(secrets map[string]string) ([]counters.Target, error) 
 
 // pollingTarget returns the polling target for the router. The target does not connect until the
 // first poll.
-func (r PolledRouter) target(secrets map[string]string) (counters.Target, error) {
+func (r PolledRouter) pollingTarget(secrets map[string]string) (counters.Target, error) {
 	t := counters.Target{Router: r.Name, Via: r.Via, Kind: r.Reader, Address: r.Address.String()}
 	if r.Reader == junosSNMP {
 		t.Reader = snmp.NewJunos(r.SNMP.clientConfig(secrets), r.Address, r.VRF)
@@ -134,11 +134,11 @@ func (c *checker) checkPolledRouters() {
 		subject := "counters." + r.Name
 		switch _, err := c.cfg.CounterTarget(r.Name); {
 		case err != nil:
-			c.add(Bad, subject, "%s", err)
+			c.addFinding(Bad, subject, "%s", err)
 		case r.GNMI.Plaintext:
-			c.add(Caution, subject, "%s at %s sends its password without TLS", r.Reader, r.Address)
+			c.addFinding(Caution, subject, "%s at %s sends its password without TLS", r.Reader, r.Address)
 		default:
-			c.add(Good, subject, "%s at %s (untested on hardware); try it with tidegate router record %s", r.Reader, r.Address, r.Name)
+			c.addFinding(Good, subject, "%s at %s (untested on hardware); try it with tidegate router record %s", r.Reader, r.Address, r.Name)
 		}
 		if !slices.Contains(checked, r.SNMP) {
 			checked = append(checked, r.SNMP)

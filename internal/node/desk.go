@@ -39,7 +39,7 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 	d := Desk{Listen: readListenAddress(sub, "listen", DefaultDesk), URL: sub.Text("url"), Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")), Drills: resolvePath(dir, sub.Text("drills"))}
 	if d.URL == "" && isWildcardAddress(d.Listen) {
 		sub.Bad("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
-	} else if d.URL != "" && !isURL(d.URL) {
+	} else if d.URL != "" && !isHTTPURL(d.URL) {
 		sub.Bad("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
 	}
 	if (d.Cert == "") != (d.Key == "") {

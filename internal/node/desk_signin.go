@@ -28,7 +28,7 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 	o := &OIDC{SecretName: readSecretName(sub, "secret", secrets), Provider: signin.Provider{
 		Issuer: sub.Text("issuer"), ClientID: sub.Text("client_id"), Name: sub.Text("name"), Groups: sub.Text("groups"), Roles: map[string]auth.Role{},
 	}}
-	if !isURL(o.Issuer) || !strings.HasPrefix(o.Issuer, "https://") {
+	if !isHTTPURL(o.Issuer) || !strings.HasPrefix(o.Issuer, "https://") {
 		sub.Bad("issuer", "is not an HTTPS URL such as https://login.example.net/realms/ops")
 	}
 	if o.ClientID == "" {

@@ -20,16 +20,16 @@ func (c *checker) checkCollectors() {
 	summary, at, err := collectorhealth.ReadSavedSummary(c.cfg.collectorsFile())
 	switch {
 	case err != nil:
-		c.add(Caution, subject, "%s", err)
+		c.addFinding(Caution, subject, "%s", err)
 	case summary.GetCollectors() == 0:
 	case len(summary.GetProblems()) > 0:
 		for _, p := range summary.GetProblems() {
-			c.add(Caution, subject, "%s (as of %s)", p.GetText(), at.UTC().Format(time.RFC3339))
+			c.addFinding(Caution, subject, "%s (as of %s)", p.GetText(), at.UTC().Format(time.RFC3339))
 		}
 	case summary.GetState() != collectorhealth.OK || c.now.Sub(at) > collectorsFileMaxAge:
-		c.add(Caution, subject, "collector status unknown since %s; while the node runs, see tidegate detector status",
+		c.addFinding(Caution, subject, "collector status unknown since %s; while the node runs, see tidegate detector status",
 			at.UTC().Format(time.RFC3339))
 	default:
-		c.add(Good, subject, "%d of %d collectors are working", summary.GetCollectorsWorking(), summary.GetCollectors())
+		c.addFinding(Good, subject, "%d of %d collectors are working", summary.GetCollectorsWorking(), summary.GetCollectors())
 	}
 }

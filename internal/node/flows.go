@@ -63,7 +63,7 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 		f.ClickHouse = ClickHouse{
 			URL: c.Text("url"), User: c.Text("user"), PasswordSecret: readSecretName(c, "password_secret", secrets), Database: c.Text("database"), Table: c.Text("table"),
 		}
-		if !isURL(f.ClickHouse.URL) {
+		if !isHTTPURL(f.ClickHouse.URL) {
 			// Do not quote the URL in the message, because it may contain a password.
 			c.Bad("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
 		}
@@ -75,11 +75,11 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 	}
 	if c, ok := sub.Sub("collector"); ok {
 		stores++
-		if f.Collector = c.Text("url"); !isURL(f.Collector) {
+		if f.Collector = c.Text("url"); !isHTTPURL(f.Collector) {
 			c.Bad("url", "is not a valid URL such as http://127.0.0.1:7490")
 		}
 		for _, item := range c.Texts("shards") {
-			if !isURL(item.Value) {
+			if !isHTTPURL(item.Value) {
 				item.Bad("is not a valid URL such as http://127.0.0.1:7490")
 			}
 			f.Shards = append(f.Shards, item.Value)
@@ -162,13 +162,13 @@ func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 		subject, err = "flows.nfdump", cmp.Or(files.Check(ctx, now), err)
 	}
 	if err != nil {
-		c.add(Caution, subject, "%s", err)
+		c.addFinding(Caution, subject, "%s", err)
 		return c.findings
 	}
-	c.add(Good, "flows", "the flow store has recent flows of %s", format.Plural(len(answer.Rows), "router"))
+	c.addFinding(Good, "flows", "the flow store has recent flows of %s", format.Plural(len(answer.Rows), "router"))
 	for _, r := range answer.Rows {
 		if r.Rate == 0 {
-			c.add(Caution, subject, "router %q does not export its sampling rate, so its rates are too low; set it in the flow store", r.Exporter)
+			c.addFinding(Caution, subject, "router %q does not export its sampling rate, so its rates are too low; set it in the flow store", r.Exporter)
 		}
 	}
 	return c.findings

@@ -67,7 +67,7 @@ func restoreHistory(cfg Config, b *controller.Backup) error {
 
 // newIncidentScheduler returns the scheduler that keeps the incidents up to date, and registers
 // their metrics.
-func (w *wiring) watchIncidents(
+func (w *wiring) newIncidentScheduler(
 	incidents *incident.Store, past *history.History, store flow.Store, collectors *collectorhealth.Registry, prober *probes.Prober,
 ) *analyzer.Scheduler {
 	cluster := analyzer.Cluster{State: w.controller.State, Leads: w.isLeader}

@@ -113,7 +113,7 @@ func readMailOAuth(s *strict.Section) *mail.OAuth {
 		return nil
 	}
 	o := &mail.OAuth{TokenURL: sub.Text("token_url"), ClientID: sub.Text("client_id"), Scope: sub.Text("scope")}
-	if !isURL(o.TokenURL) || !strings.HasPrefix(o.TokenURL, "https://") {
+	if !isHTTPURL(o.TokenURL) || !strings.HasPrefix(o.TokenURL, "https://") {
 		sub.Bad("token_url", "is not an HTTPS URL such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token")
 	}
 	if o.ClientID == "" {
@@ -200,12 +200,12 @@ func (c *checker) checkMail() {
 		return
 	}
 	if _, err := m.loadRootCAs(); m.CA != "" && err != nil {
-		c.add(Bad, "mail.ca", "%s; no mail can be sent", err)
+		c.addFinding(Bad, "mail.ca", "%s; no mail can be sent", err)
 		return
 	}
 	if _, err := m.loadTemplates(); err != nil {
-		c.add(Caution, "mail.templates", "%s; until this is fixed, the built-in templates are used", err)
+		c.addFinding(Caution, "mail.templates", "%s; until this is fixed, the built-in templates are used", err)
 		return
 	}
-	c.add(Good, "mail", "from %s via %s", m.From, m.Server)
+	c.addFinding(Good, "mail", "from %s via %s", m.From, m.Server)
 }

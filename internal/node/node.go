@@ -78,10 +78,10 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := cfg.Counters.targets(secrets); err != nil {
+	if _, err := cfg.Counters.pollingTargets(secrets); err != nil {
 		return nil, err
 	}
-	if !cfg.ownsPKI() {
+	if !cfg.issuesOwnCertificates() {
 		if _, err := loadKeys(cfg, deps.Logger); err != nil {
 			return nil, err
 		}
@@ -181,7 +181,7 @@ func (n *Node) newWiring() (*wiring, error) {
 	}
 	w := &wiring{n: n, registry: prometheus.NewRegistry(), restored: make(chan struct{})}
 	w.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if err := w.makeSpeaker(elapsed); err != nil {
+	if err := w.createSpeaker(elapsed); err != nil {
 		return nil, err
 	}
 	deps := controller.Deps{
@@ -193,7 +193,7 @@ func (n *Node) newWiring() (*wiring, error) {
 	}
 	w.controller, err = controller.New(controller.Config{
 		Cluster: n.cfg.Cluster.Name, NodeID: n.cfg.Node, DataDir: n.cfg.DataDir, Version: n.deps.Version, Members: w.members, Join: n.cfg.Cluster.Join,
-		Restart: n.cfg.restartTime(), Timing: n.cfg.Cluster.Timing,
+		Restart: n.cfg.gracefulRestartTime(), Timing: n.cfg.Cluster.Timing,
 	}, deps)
 	if err != nil {
 		return nil, errors.Join(err, w.close())
@@ -213,7 +213,7 @@ func (w *wiring) configureRaft(deps *controller.Deps) error {
 	for _, m := range cfg.Cluster.Members {
 		w.members = append(w.members, controller.Member{ID: m.ID, RaftAddress: m.Raft, APIAddress: m.API})
 	}
-	if cfg.ownsPKI() {
+	if cfg.issuesOwnCertificates() {
 		return fmt.Errorf("%w: a cluster section needs a tls section", ErrTLS)
 	}
 	var err error
@@ -229,7 +229,7 @@ func (w *wiring) configureRaft(deps *controller.Deps) error {
 // order; they stop in reverse order.
 func (w *wiring) buildComponents() ([]component, error) {
 	cfg, log := w.n.cfg, w.n.log
-	if cfg.ownsPKI() {
+	if cfg.issuesOwnCertificates() {
 		if err := ensureOwnPKI(cfg, log); err != nil {
 			return nil, err
 		}
@@ -274,7 +274,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	}
 	past := newHistory(cfg, incidents, w.controller, log)
 	prober := w.newProber()
-	scheduler := w.watchIncidents(incidents, past, store, detectors, prober)
+	scheduler := w.newIncidentScheduler(incidents, past, store, detectors, prober)
 	var notifier *notify.Notifier // set before the server starts serving
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
@@ -310,7 +310,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	notifier = w.newNotifier(incidents, detectors, mailer)
 	components := []component{
 		{"http", func(ctx context.Context) error {
-			return serveHTTP(ctx, w.httpListener, newStatusHandler(w.unreadyReasons, w.gatherer()))
+			return serveHTTP(ctx, w.httpListener, newStatusHandler(w.unreadyReasons, w.metricsGatherer()))
 		}},
 		{"tls", func(ctx context.Context) error { return w.keys.Run(ctx, w.n.deps.Reload, time.Now) }},
 		{"certificates", func(ctx context.Context) error { return w.certWatcher.Run(ctx, w.keys.Review) }},
@@ -338,7 +338,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: incidents, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
 		{"alerts", notifier.Run},
 	}...)
-	if w.localSpeaker != nil && !cfg.ownsPKI() {
+	if w.localSpeaker != nil && !cfg.issuesOwnCertificates() {
 		f := &withdrawalFollower{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), onRemoved: func() {}}
 		components = append(components, component{"follower", f.run}) // stops before the API closes the dialer
 	}

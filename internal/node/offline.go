@@ -61,7 +61,7 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 	empty, err := c.Empty()
 	if err == nil && !empty && replace {
 		if err = c.Close(); err == nil {
-			aside, err = moveAside(cfg.DataDir, now)
+			aside, err = moveOldDataAside(cfg.DataDir, now)
 		}
 		if err != nil {
 			return aside, err
@@ -81,7 +81,7 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 
 // moveOldDataAside moves the raft log, the snapshots and the audit files into a new subdirectory of
 // dir, and returns its path.
-func moveAside(dir string, now time.Time) (string, error) {
+func moveOldDataAside(dir string, now time.Time) (string, error) {
 	to := filepath.Join(dir, "before-restore-"+now.UTC().Format("20060102T150405Z"))
 	if err := os.Mkdir(to, 0o700); err != nil {
 		return "", fmt.Errorf("cannot move the old data aside: %w", err)

@@ -35,18 +35,18 @@ func (c Config) OwnPKI() OwnPKI {
 
 // issuesOwnCertificates reports whether the node issues its own certificates, because none are
 // configured.
-func (c Config) ownsPKI() bool { return c.TLS == (TLSFiles{}) }
+func (c Config) issuesOwnCertificates() bool { return c.TLS == (TLSFiles{}) }
 
 // MakesPKI reports whether the node's next start creates the initial admin certificate. That is the
 // case if the node is standalone, has no configured certificates, and has no admin certificate yet.
 func (c Config) MakesPKI() bool {
 	_, err := os.Stat(auth.FilesIn(c.OwnPKI().Admin).Cert)
-	return c.ownsPKI() && len(c.Cluster.Members) == 0 && errors.Is(err, fs.ErrNotExist)
+	return c.issuesOwnCertificates() && len(c.Cluster.Members) == 0 && errors.Is(err, fs.ErrNotExist)
 }
 
 // certificateFiles returns the paths of the node's certificate files.
 func (c Config) certificateFiles() auth.Files {
-	if c.ownsPKI() {
+	if c.issuesOwnCertificates() {
 		return auth.FilesIn(c.OwnPKI().Node)
 	}
 	return auth.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key, Trust: c.TLS.Trust}

@@ -42,8 +42,8 @@ func (c *checker) checkProbes() {
 	network := probes.NewNetwork()
 	defer network.Close()
 	if err := network.Open(false); err != nil {
-		c.add(Caution, "probes", "this user %s", err)
+		c.addFinding(Caution, "probes", "this user %s", err)
 		return
 	}
-	c.add(Good, "probes", "this user may open ICMP sockets")
+	c.addFinding(Good, "probes", "this user may open ICMP sockets")
 }

@@ -57,7 +57,7 @@ func (r *roster) members() []Member {
 // rejectedRuleTestDelay returns how long this node waits before it tests which rule a router
 // rejects. It waits 10 seconds for each member with a lower ID, so that one node identifies the
 // rule for the whole cluster.
-func (r *roster) trialDelay() time.Duration {
+func (r *roster) rejectedRuleTestDelay() time.Duration {
 	const each = 10 * time.Second
 	before := time.Duration(0)
 	for _, m := range r.members() {

@@ -97,13 +97,13 @@ func (c *checker) checkSNMPSection(subject string, s SNMP) {
 	}
 	for _, name := range []string{s.PasswordSecret, s.PrivacySecret} {
 		if secrets, err := readSecretFiles(map[string]string{name: c.cfg.Secrets[name]}); name != "" && err == nil && len(secrets[name]) < minSNMPPasswordLen {
-			c.add(Caution, subject, "the password in secrets.%s is shorter than %d characters, which routers refuse", name, minSNMPPasswordLen)
+			c.addFinding(Caution, subject, "the password in secrets.%s is shorter than %d characters, which routers refuse", name, minSNMPPasswordLen)
 			return
 		}
 	}
 	if s.User == "" {
-		c.add(Good, subject, "SNMPv2c")
+		c.addFinding(Good, subject, "SNMPv2c")
 		return
 	}
-	c.add(Good, subject, "SNMPv3 as %s", s.User)
+	c.addFinding(Good, subject, "SNMPv3 as %s", s.User)
 }

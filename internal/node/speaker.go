@@ -33,7 +33,7 @@ type speaker interface {
 // gracefulRestartTime returns how long routers keep the routes of a speaker that exits without
 // closing its sessions (BGP graceful restart). It is zero for an in-process speaker, because no
 // supervisor would restart that speaker immediately.
-func (c Config) restartTime() time.Duration {
+func (c Config) gracefulRestartTime() time.Duration {
 	if c.Speaker.Process == InProcess {
 		return 0
 	}
@@ -45,13 +45,13 @@ func (c Config) bgpConfig(r *roster) bgp.Config {
 	return bgp.Config{
 		ASN: c.BGP.ASN, RouterID: c.BGP.RouterID, LocalAddress: c.BGP.LocalAddress, LocalIPv6: c.BGP.LocalIPv6,
 		RTBHAddress: c.BGP.RTBHAddress, RTBHIPv6: c.BGP.RTBHIPv6, UpstreamAddress: c.BGP.UpstreamAddress, UpstreamIPv6: c.BGP.UpstreamIPv6,
-		OutFile: c.drainFile(), RestartTime: c.restartTime(),
-		TrialAfter: r.trialDelay,
+		OutFile: c.drainFile(), RestartTime: c.gracefulRestartTime(),
+		TrialAfter: r.rejectedRuleTestDelay,
 	}
 }
 
 // createSpeaker creates the in-process speaker, or a proxy for a speaker in another process.
-func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
+func (w *wiring) createSpeaker(elapsed func() wanted.Instant) (err error) {
 	log := w.n.log.With("part", "bgp")
 	if w.n.cfg.Speaker.Process == InProcess {
 		w.roster = newRoster(w.n.cfg)
@@ -112,7 +112,7 @@ func newUnquarantineHandler(release func(string) (string, bool, error), s *bgp.S
 }
 
 // metricsGatherer returns a Gatherer for the metrics of this process and of the speaker.
-func (w *wiring) gatherer() prometheus.Gatherer {
+func (w *wiring) metricsGatherer() prometheus.Gatherer {
 	if w.proxy == nil {
 		return w.registry
 	}
@@ -291,7 +291,7 @@ func listenAsSoleSpeaker(ctx context.Context, cfg Config, log *slog.Logger) (lis
 // with the cluster's. The result verified reports whether another node responded.
 func newFollowerComponent(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster, log *slog.Logger, removed func()) (p component, verified bool, end func()) {
 	idle := component{"follower", func(ctx context.Context) error { <-ctx.Done(); return nil }}
-	if cfg.ownsPKI() {
+	if cfg.issuesOwnCertificates() {
 		return idle, false, func() {}
 	}
 	keys, err := loadKeys(cfg, log)

@@ -18,7 +18,7 @@ func orderKinds() []policy.OrderKind {
 
 // orderStatuses returns the statuses of a pending request, indexed by their numbers in
 // raftv1.OrderStatus.
-func orderStates() []policy.OrderStatus {
+func orderStatuses() []policy.OrderStatus {
 	return []policy.OrderStatus{
 		"", policy.OrderPending, policy.OrderApproved, policy.OrderRejected, policy.OrderLapsed, policy.OrderBreakGlass,
 	}
@@ -70,7 +70,7 @@ func (c *codec) packPendingRequest(o policy.PendingRequest) *raftv1.Order {
 		At:        packTime(o.At),
 		Until:     packTime(o.Until),
 		Why:       packOptionalReason(o.Why),
-		Status:    stringToEnum[raftv1.OrderStatus](c, o.Status, orderStates(), "status of an order"),
+		Status:    stringToEnum[raftv1.OrderStatus](c, o.Status, orderStatuses(), "status of an order"),
 		DecidedBy: string(o.DecidedBy),
 		DecidedAt: packTime(o.DecidedAt),
 		Note:      o.Note,
@@ -99,7 +99,7 @@ func (c *codec) unpackPendingRequest(o *raftv1.Order) policy.PendingRequest {
 		At:        c.unpackTime(o.GetAt()),
 		Until:     c.unpackTime(o.GetUntil()),
 		Why:       unpackReason(o.GetWhy()),
-		Status:    enumToString(c, o.GetStatus(), orderStates(), "status of an order"),
+		Status:    enumToString(c, o.GetStatus(), orderStatuses(), "status of an order"),
 		DecidedBy: policy.Principal(o.GetDecidedBy()),
 		DecidedAt: c.unpackTime(o.GetDecidedAt()),
 		Note:      o.GetNote(),

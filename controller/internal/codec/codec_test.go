@@ -136,7 +136,7 @@ func enumStrings(t reflect.Type) []string {
 	case reflect.TypeFor[inventory.BlockKind]():
 		return convertStrings[string](blockKinds())
 	case reflect.TypeFor[inventory.Validation]():
-		return convertStrings[string](validations())
+		return convertStrings[string](validationModes())
 	case reflect.TypeFor[policy.EndCause]():
 		return convertStrings[string](endCauses())
 	case reflect.TypeFor[space.ExemptionKind]():
@@ -148,7 +148,7 @@ func enumStrings(t reflect.Type) []string {
 	case reflect.TypeFor[policy.ScrubberState]():
 		return []string{"", string(policy.ScrubberUp), string(policy.ScrubberDown), string(policy.ScrubberUnknown)}
 	case reflect.TypeFor[policy.OrderStatus]():
-		return convertStrings[string](orderStates())
+		return convertStrings[string](orderStatuses())
 	}
 	return nil
 }
@@ -339,12 +339,12 @@ func TestEnumsAreComplete(t *testing.T) {
 		"DocumentKind":  {len(raftv1.DocumentKind_name), len(DocumentKinds())},
 		"LinkState":     {len(raftv1.LinkState_name), len(linkStates())},
 		"BlockKind":     {len(raftv1.BlockKind_name), len(blockKinds())},
-		"Validation":    {len(raftv1.Validation_name), len(validations())},
+		"Validation":    {len(raftv1.Validation_name), len(validationModes())},
 		"EndCause":      {len(raftv1.EndCause_name), len(endCauses())},
 		"ExemptionKind": {len(raftv1.ExemptionKind_name), len(exemptionKinds())},
 		"AskKind":       {len(raftv1.AskKind_name), len(askKinds())},
 		"OrderKind":     {len(raftv1.OrderKind_name), len(orderKinds())},
-		"OrderStatus":   {len(raftv1.OrderStatus_name), len(orderStates())},
+		"OrderStatus":   {len(raftv1.OrderStatus_name), len(orderStatuses())},
 	} {
 		if n[0] != n[1] {
 			t.Errorf("%s has %d protobuf values and %d strings, want the same number", name, n[0], n[1])

@@ -171,7 +171,7 @@ func (c *codec) checkEnumValue(v reflect.Value) {
 	case *inventory.BlockKind:
 		stringToEnum[int32](c, *x, blockKinds(), "block kind")
 	case *inventory.Validation:
-		stringToEnum[int32](c, *x, validations(), "validation")
+		stringToEnum[int32](c, *x, validationModes(), "validation")
 	}
 }
 

@@ -29,7 +29,7 @@ func blockKinds() []inventory.BlockKind {
 	}
 }
 
-func validations() []inventory.Validation {
+func validationModes() []inventory.Validation {
 	return []inventory.Validation{"", inventory.ValidationIBGP9117, inventory.ValidationDisabled}
 }
 
@@ -253,7 +253,7 @@ func (c *codec) packRouter(d *inventory.Router) *raftv1.Router {
 		Families: mapSlice(d.Families, func(f flowspec.Family) raftv1.Family {
 			return convertEnum[raftv1.Family](c, f, raftv1.Family_name, "family")
 		}),
-		Validation:     stringToEnum[raftv1.Validation](c, d.Validation, validations(), "validation"),
+		Validation:     stringToEnum[raftv1.Validation](c, d.Validation, validationModes(), "validation"),
 		Profile:        d.Profile,
 		MaxPrefix:      int64(d.MaxPrefix),
 		RulesPerSecond: int64(d.RulesPerSecond),
@@ -278,7 +278,7 @@ func (c *codec) unpackRouter(d *raftv1.Router) *inventory.Router {
 		Families: mapSlice(d.GetFamilies(), func(f raftv1.Family) flowspec.Family {
 			return convertEnum[flowspec.Family](c, f, raftv1.Family_name, "family")
 		}),
-		Validation:     enumToString(c, d.GetValidation(), validations(), "validation"),
+		Validation:     enumToString(c, d.GetValidation(), validationModes(), "validation"),
 		Profile:        d.GetProfile(),
 		MaxPrefix:      convertInt[int](c, d.GetMaxPrefix()),
 		RulesPerSecond: convertInt[int](c, d.GetRulesPerSecond()),

@@ -63,7 +63,7 @@ const (
 
 // checkNotTruncated returns codec.ErrCorrupt if the bbolt file has no valid meta page, or has fewer
 // pages than its newest meta page states. A missing or empty file passes.
-func checkLength(path string) error {
+func checkNotTruncated(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil

@@ -25,7 +25,7 @@ const (
 
 // journalMarkKey returns the bbolt key that stores the journal's mark: the 16 bytes with which each
 // valid journal record begins. If the key is absent, the journal has no valid records.
-func markKey() []byte { return []byte("journal") }
+func journalMarkKey() []byte { return []byte("journal") }
 
 // importJournal moves log entries from a write-ahead journal into bbolt. Only older versions write
 // such a journal, and they leave entries in it if they are killed.
@@ -36,7 +36,7 @@ func markKey() []byte { return []byte("journal") }
 // output of encodeLog.
 func importJournal(tx *bbolt.Tx, path string) error {
 	meta := tx.Bucket(metaBucket())
-	mark := meta.Get(markKey())
+	mark := meta.Get(journalMarkKey())
 	if mark == nil {
 		return nil
 	}
@@ -56,7 +56,7 @@ func importJournal(tx *bbolt.Tx, path string) error {
 	if len(logs) > 0 && logs[0].Index != boundaryIndex(tx, (*bbolt.Cursor).Last)+1 {
 		return fmt.Errorf("%w: its journal %q does not continue from the last log entry", codec.ErrCorrupt, path)
 	}
-	return errors.Join(putLogs(tx, logs, commit), meta.Delete(markKey()))
+	return errors.Join(putLogs(tx, logs, commit), meta.Delete(journalMarkKey()))
 }
 
 // journalRecordSize returns the size of a journal record with a body of the given length, rounded

@@ -56,7 +56,7 @@ func commitKey() []byte    { return []byte("commit") }
 // Open opens or creates the store at path. It returns codec.ErrCorrupt if the file is truncated or
 // damaged, or if a journal that it refers to is missing.
 func Open(path string) (*Store, error) {
-	err := checkLength(path)
+	err := checkNotTruncated(path)
 	if err == nil {
 		err = checkPages(path)
 	}
