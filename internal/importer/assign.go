@@ -9,9 +9,9 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// assignPrefixes adds the official prefixes and links to their customers. A link with no owner or
-// several owners, or one that contains other customers' links, cannot be part of a customer
-// document and is protected by a block instead.
+// assignPrefixes adds the official prefixes and links to their customers. A link cannot be part of
+// a customer document if it has no owner, has several owners, or contains other customers' links.
+// Such a link is added to a protected block instead.
 func (c *Collection) assignPrefixes() {
 	for _, p := range slices.SortedFunc(maps.Keys(c.official), netip.Prefix.Compare) {
 		n := c.Customer(c.official[p].customer)
@@ -55,15 +55,16 @@ func (c *Collection) assignPrefixes() {
 	}
 }
 
-// inferNesting sets a customer's Within field if all of its official prefixes lie directly inside
-// those of one other customer, unless the source has already set the field.
+// inferNesting detects customers that lie within another customer's address space. It sets a
+// customer's Within field if all of its official prefixes lie directly inside those of one other
+// customer, unless the source has already set the field.
 func (c *Collection) inferNesting() {
 	var space bart.Table[string]
 	for p, o := range c.official {
 		space.Insert(p, o.customer)
 	}
-	// This maps each customer to the owners of the prefixes that directly enclose its own. An empty
-	// ID means that a prefix is not enclosed.
+	// For each customer, the map around holds the IDs of the customers whose prefixes directly
+	// enclose its prefixes. An empty ID stands for a prefix that is not enclosed.
 	around := map[string]map[string]bool{}
 	for p, o := range c.official {
 		outer := ""

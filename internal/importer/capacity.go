@@ -77,10 +77,11 @@ func splitBundle(text string) (links int, speed string) {
 	return links, cmp.Or(m[2], m[3])
 }
 
-// ParseCapacity parses the capacity of a customer's access line. A bare number uses the unit in
-// title, the name of its column or field. Without such a unit it is an error, because inventories
-// use bit/s, kbit/s and Mbit/s alike. An ambiguous value is also an error, unless mark or title
-// resolves the ambiguity.
+// ParseCapacity parses text as the capacity of a customer's access line. The argument title is the
+// name of the column or field, and supplies the unit for a bare number. A bare number without such
+// a unit is an error, because inventories use bit/s, kbit/s and Mbit/s alike. An ambiguous value
+// such as "1,000" or "10 GB" is also an error, unless the file's decimal mark or the title resolves
+// the ambiguity.
 func ParseCapacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, error) {
 	written := spelling.Short(text)
 	links, text := splitBundle(text)

@@ -46,8 +46,8 @@ type Collection struct {
 	links          map[netip.Prefix]*claimedLink
 	blocks         map[netip.Prefix]inventory.BlockKind
 
-	// LinksOnly makes the import add links to existing customers, regardless of who wrote their
-	// documents, and leave their other fields unchanged.
+	// LinksOnly makes the import only add links to existing customers, and leave their other fields
+	// unchanged. This includes customers that were not created by an import of this source.
 	LinksOnly bool
 
 	// Errors lists the input that is unreadable or ambiguous. If there are errors, the documents
@@ -96,9 +96,9 @@ type claimedLink struct {
 	places map[string]string
 }
 
-// New returns an empty Collection for the named source. fields lists the customer fields that the
-// source provides, by their names in documents. The fields id and name are always included. All
-// other fields keep their values from the existing document.
+// New returns an empty Collection for the named source. The argument fields lists the customer
+// fields that the source provides, by their names in documents. The fields "id" and "name" are
+// always included. All other fields keep their values from the existing document.
 func New(name string, fields ...string) *Collection {
 	c := &Collection{
 		name: name, providedFields: map[string]bool{"id": true, "name": true}, customers: map[string]*pb.Customer{},
@@ -114,8 +114,8 @@ func New(name string, fields ...string) *Collection {
 // the source's protected blocks start with the same string.
 func SourceTag(source string) string { return "import-" + source }
 
-// IsName reports whether source is a valid source name. It must also yield valid tags and block
-// names.
+// IsName reports whether source is a valid name for an import source. The tag and the block name
+// that are derived from it must be valid names too.
 func IsName(source string) bool {
 	return inventory.IsName(source) && inventory.IsName(SourceTag(source)+"-links")
 }
@@ -180,8 +180,8 @@ func (c *Collection) AddOfficial(customer string, p netip.Prefix, place string) 
 	}
 }
 
-// Link adds the link with prefix p. customer is empty if the owner is unknown, and l holds the
-// link's other attributes.
+// Link adds the link with prefix p to the collection. The argument customer is the ID of the owner,
+// or empty if the owner is unknown. The argument l holds the link's other attributes.
 func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place string) {
 	if !c.countPrefix(place) {
 		return
@@ -208,7 +208,8 @@ func (c *Collection) Block(p netip.Prefix) { c.Protect(inventory.BlockLinks, p) 
 // Protect adds p to the protected block of the given kind.
 func (c *Collection) Protect(kind inventory.BlockKind, p netip.Prefix) { c.blocks[p.Masked()] = kind }
 
-// copyUnsetFields sets each unset field of to to its value in from.
+// copyUnsetFields copies each field of the second message into the first, unless the first already
+// has that field set.
 func copyUnsetFields(to, from proto.Message) {
 	have := to.ProtoReflect()
 	from.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -230,8 +231,9 @@ type Result struct {
 	Customers, Official, Links, Protected int
 }
 
-// Documents builds the inventory documents from c. known holds the existing documents. Of these, it
-// replaces only the ones that an earlier import of this source wrote, unless LinksOnly is set.
+// Documents builds the inventory documents from c. The argument known holds the existing documents.
+// The result replaces an existing document only if an earlier import of this source wrote it, or if
+// c.LinksOnly is set and the document is a customer.
 func (c *Collection) Documents(known []*pb.Document) *Result {
 	c.assignPrefixes()
 	c.inferNesting()
@@ -305,8 +307,9 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 	return out
 }
 
-// withAddedLinks returns a copy of old with the links of n added. For a link that both have, it
-// fills in the attributes that old lacks.
+// withAddedLinks returns a copy of the existing customer old, to which the links of the imported
+// customer n are added. For a link that both have, it fills in the attributes that the existing
+// link lacks.
 func withAddedLinks(old, n *pb.Customer) *pb.Customer {
 	out := &pb.Customer{}
 	proto.Merge(out, old)
@@ -320,9 +323,9 @@ func withAddedLinks(old, n *pb.Customer) *pb.Customer {
 	return out
 }
 
-// retainProtectedPrefixes keeps protecting the prefixes in the blocks from earlier imports, unless
-// they are now covered by customers' links. A prefix may be missing from the source only because
-// the source is incomplete.
+// retainProtectedPrefixes keeps protecting the prefixes in the blocks from earlier imports of this
+// source, unless customers' links now cover them. They are kept because a prefix may be missing
+// merely because the source is incomplete.
 func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 	links := Protected(slices.Concat(known, customers), func(*pb.ProtectedBlock) bool { return false })
 	for _, d := range known {
@@ -344,8 +347,9 @@ func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 	}
 }
 
-// warnOfLostOfficial warns about each official prefix of old that the import turns into a link. It
-// inserts these warnings at the front, so that no limit hides them.
+// warnOfficialBecomesLink warns about each official prefix of the existing customer old that is a
+// link in the imported customer n. It inserts these warnings at the front of the list, so that no
+// limit on the number of warnings hides them.
 func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 	for _, l := range n.GetLinks() {
 		if !slices.Contains(old.GetOfficial(), l.GetPrefix()) {
@@ -357,9 +361,10 @@ func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 	}
 }
 
-// mergeExisting copies the values that the source does not provide from the existing customer old
-// into n. sourceLinks holds all links in the source. Existing links that overlap none of them are
-// kept, because another source may have added them.
+// mergeExistingCustomer copies the values that the source does not provide from the existing
+// customer old into the imported customer n. The argument sourceLinks holds all links in the
+// source. Existing links that overlap none of them are kept, because another source may have added
+// them.
 func (c *Collection) mergeExisting(n, old *pb.Customer, sourceLinks *bart.Lite) {
 	before := map[string]*pb.Link{}
 	for _, l := range old.GetLinks() {
@@ -398,8 +403,8 @@ func (c *Collection) mergeExisting(n, old *pb.Customer, sourceLinks *bart.Lite) 
 	})
 }
 
-// validateCustomer records the errors that an apply would report for n on its own, without checks
-// against other documents.
+// validateCustomer records the errors that `tidegate apply` would report for the customer n by
+// itself. It makes no checks against other documents.
 func (c *Collection) validateCustomer(n *pb.Customer) {
 	d := &inventory.Customer{ID: inventory.CustomerID(n.GetId()), Name: n.GetName(), Contacts: n.GetContacts(), Tags: n.GetTags()}
 	for _, p := range n.GetOfficial() {
@@ -421,8 +426,9 @@ func (c *Collection) ownsBlock(b *pb.ProtectedBlock) bool {
 // maxBlockPrefixes is the maximum number of prefixes in a protected block.
 const maxBlockPrefixes = 4096
 
-// buildProtectedBlocks groups the protected prefixes of c into blocks, by kind. It records an error
-// if a block would replace a known block that this source did not write.
+// buildProtectedBlocks groups the protected prefixes of c into blocks, by kind. The argument known
+// holds the existing documents. It is an error, recorded in c, if a new block would replace an
+// existing one that this source did not write.
 func (c *Collection) buildProtectedBlocks(known []*pb.Document) []*pb.ProtectedBlock {
 	byKind := map[inventory.BlockKind][]netip.Prefix{}
 	for _, p := range slices.SortedFunc(maps.Keys(c.blocks), netip.Prefix.Compare) {

@@ -12,8 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Protected returns the addresses in the links of docs, and in those protected blocks of docs for
-// which includeBlock returns true.
+// Protected returns the set of addresses that the documents protect from rules. It includes all
+// customer links, and the protected blocks for which includeBlock returns true.
 func Protected(docs []*pb.Document, includeBlock func(*pb.ProtectedBlock) bool) *netipx.IPSet {
 	var b netipx.IPSetBuilder
 	for _, d := range docs {
@@ -45,8 +45,9 @@ func protectedPrefixes(d *pb.Document) []netip.Prefix {
 	return out
 }
 
-// Protection returns the documents that an import may apply without review: the source's protected
-// blocks, extended by every prefix that r newly protects. blocks is nil if there is nothing to add.
+// Protection returns the documents that an import may apply without review. These are the source's
+// protected blocks, extended by every prefix that the import result r protects and the existing
+// documents (the argument known) do not. The result blocks is nil if there is nothing to add.
 //
 // A prefix that contains an official prefix and is wider than a /30 or /126 is returned in
 // needReview instead, because an operator must confirm that no rule may apply there.

@@ -45,8 +45,8 @@ type Config struct {
 	// Waiting, if set, is called before a unary request is sent to a server. The function that it
 	// returns is called when that server has responded or failed.
 	Waiting func(server string) (done func())
-	// Dial, if set, replaces the default dialer. The nodes of a lab need it, because they run in a
-	// separate network.
+	// Dial, if set, replaces the default dialer. It is needed to reach the nodes of a test lab,
+	// which run in a separate network.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
@@ -55,8 +55,8 @@ type Client struct {
 	pb.SignalServiceClient
 	pb.InventoryServiceClient
 	pb.RuleServiceClient
-	// Mitigations and the services below it are not embedded, because several services use the same
-	// method names.
+	// Mitigations and the service clients that follow it are named fields, not embedded ones,
+	// because several services use the same method names.
 	Mitigations pb.MitigationServiceClient
 	Cluster     pb.ClusterServiceClient
 	Audit       pb.AuditServiceClient
@@ -177,8 +177,8 @@ func (c *Client) ClusterStatus(ctx context.Context) (*pb.StatusResponse, error) 
 	return first, nil
 }
 
-// leaderSearchTimeout is how long ClusterStatus waits for the other servers, which themselves wait
-// one second for unreachable nodes.
+// leaderSearchTimeout is how long ClusterStatus waits for the status of the other servers. It
+// allows for the one second that each of these servers waits for unreachable nodes.
 const leaderSearchTimeout = 3 * time.Second
 
 // serverPool implements grpc.ClientConnInterface over several servers. It sends a call to the first
@@ -201,8 +201,9 @@ const roundPause = 100 * time.Millisecond
 // the server that caused the delay.
 const slowServerThreshold = time.Second
 
-// tryServers calls f with each connection in turn until the result is not Unavailable. It repeats
-// the round until retryFor has passed, ctx is about to end, or the failure is permanent.
+// tryServers calls f with each connection in turn until f returns something other than the gRPC
+// code Unavailable. If all servers are unavailable, it starts another round, until p.retryFor has
+// passed, ctx is about to end, or the failure is permanent.
 func (p *serverPool) tryServers(ctx context.Context, f func(*grpc.ClientConn) error) error {
 	until := time.Now().Add(p.retryFor)
 	for {
@@ -253,7 +254,7 @@ func (p *serverPool) Invoke(ctx context.Context, method string, args, reply any,
 	// The response must begin before this deadline.
 	callCtx, cancel := context.WithTimeout(ctx, cmp.Or(p.timeout, math.MaxInt64))
 	defer cancel()
-	untried := len(p.conns) // This counts the servers that have not been tried in the current round.
+	untried := len(p.conns) // servers not yet tried in the current round
 	return p.tryServers(callCtx, func(c *grpc.ClientConn) error {
 		if p.onAttempt != nil {
 			defer p.onAttempt(p.servers[len(p.conns)-untried])()
@@ -277,9 +278,9 @@ func (p *serverPool) Invoke(ctx context.Context, method string, args, reply any,
 	})
 }
 
-// splitDeadline returns a context with an equal share of the remaining time for one of the given
-// number of servers. A hung server keeps its connections open, and would otherwise use up all of
-// the time.
+// splitDeadline divides the time that remains in ctx equally among the given number of servers, and
+// returns a context that expires after one share. Without this limit a hung server, which keeps its
+// connections open, would use up all of the time.
 func splitDeadline(ctx context.Context, servers int) (context.Context, context.CancelFunc) {
 	until, ok := ctx.Deadline()
 	if !ok || servers < 2 {

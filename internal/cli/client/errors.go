@@ -52,8 +52,8 @@ type UsageError struct{ Text string }
 
 func (e *UsageError) Error() string { return e.Text }
 
-// NotFoundError reports that a named object does not exist. The command line creates it itself, in
-// contrast to a NotFound status from a server.
+// NotFoundError reports that a named object does not exist. It is created by the command line,
+// whereas a server reports a missing object with the gRPC code NotFound.
 type NotFoundError struct{ Text string }
 
 func (e *NotFoundError) Error() string { return e.Text }
@@ -151,8 +151,8 @@ type Explanation struct {
 // Explain formats err for the user.
 func Explain(err error) Explanation { return explain(err, messagePrefix) }
 
-// ExplainRead is like Explain for a command that writes nothing, so that a timeout leaves no
-// outcome in doubt.
+// ExplainRead is like Explain, but is for read-only commands. Its text for a timeout omits the
+// warning that a write may have been applied.
 func ExplainRead(err error) Explanation { return explain(err, readMessagePrefix) }
 
 // explain formats err for the user. If err is a gRPC status, the text begins with the result of
@@ -193,8 +193,9 @@ func unwrapStatus(err error) (*status.Status, bool) {
 	return nil, false
 }
 
-// Locate converts the field violations in err into errors with their positions in the files of
-// docs. It returns err unchanged if err has no field violations.
+// Locate converts the field violations in err into a *UsageError that gives the position of each
+// violation in the files from which docs were read. It returns err unchanged if err has no field
+// violations.
 func Locate(err error, docs []*manifest.Document) error {
 	if fields := api.FieldViolations(err); len(fields) > 0 {
 		return LocateAll(fields, docs)
@@ -212,7 +213,8 @@ func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 	return &UsageError{Text: strings.Join(lines, "\n")}
 }
 
-// readMessagePrefix is like messagePrefix for a command that writes nothing.
+// readMessagePrefix is like messagePrefix, but is for read-only commands. Its prefix for a timeout
+// does not mention a write.
 func readMessagePrefix(c codes.Code) string {
 	if c == codes.DeadlineExceeded {
 		return "no answer in time: "

@@ -24,7 +24,8 @@ type advancedPayload struct {
 		Type      string `json:"attack_type"`
 		Protocol  string `json:"attack_protocol"`
 		Direction string `json:"attack_direction"`
-		// Threshold replaces Direction in newer versions of FastNetMon.
+		// Threshold is the direction of the exceeded threshold. Newer versions of FastNetMon send
+		// it instead of the field Direction.
 		Threshold string  `json:"attack_detection_threshold_direction"`
 		Power     float64 `json:"initial_attack_power"`
 		Bytes     float64 `json:"total_incoming_traffic"` // bytes per second
@@ -97,8 +98,8 @@ func parseAdvancedPayload(text []byte) (Call, AttackDetails, error) {
 	return c, r, nil
 }
 
-// newCall parses the victim's address and the action. It maps the actions of FastNetMon Advanced to
-// Details and Unban.
+// newCall parses the victim's address and the action. It maps the additional actions of FastNetMon
+// Advanced to the constants Details and Unban.
 func newCall(victim, action string) (Call, error) {
 	a, err := netip.ParseAddr(victim)
 	if err != nil || a.Zone() != "" || a.IsUnspecified() {

@@ -41,8 +41,8 @@ type Call struct {
 	Action   Action
 }
 
-// Parse parses one invocation of the script from its arguments and its standard input, text. It
-// accepts three forms:
+// Parse parses one invocation of the notify script. The argument args holds the script's arguments,
+// and text holds its standard input. Parse accepts three forms:
 //   - the arguments VICTIM DIRECTION PPS ban|attack_details|unban, with a text report;
 //   - the JSON of FastNetMon Advanced, in which case the arguments are ignored;
 //   - the arguments ban|unban VICTIM of FastNetMon Advanced, without usable JSON.

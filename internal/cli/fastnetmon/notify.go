@@ -35,7 +35,8 @@ type Notifier struct {
 	Store    *Store
 	Reporter Reporter
 	Now      func() time.Time
-	// Renamed maps FastNetMon's attack types to vectors. See VectorSignals.
+	// Renamed maps FastNetMon's attack types to the attack vectors to report for them. It overrides
+	// the automatic choice in VectorSignals.
 	Renamed map[string]string
 	Drill   bool
 }

@@ -35,13 +35,14 @@ type AttackDetails struct {
 	// packet dump. These lists are truncated for each protocol, and lack TCP flags and fragment
 	// marks.
 	FlowList bool
-	// Block is the ID of a partial block, in which FastNetMon Advanced filters with FlowSpec rules.
-	// It is empty for a ban. Only FastNetMon Advanced sets Block and the fields below it.
+	// Block is the ID of a partial block, in which FastNetMon Advanced filters the attack with
+	// FlowSpec rules instead of banning the host. It is empty for a ban. Only FastNetMon Advanced
+	// sets this field and those that follow.
 	Block string
 	// Status is true if the call is a status update for a ban or a partial block.
 	Status bool
 	Rules  []flowspec.Match
-	// Skipped holds the reasons for which rules could not be used.
+	// Skipped holds messages that explain why some of FastNetMon's FlowSpec rules were not used.
 	Skipped []string
 }
 
@@ -146,8 +147,8 @@ func parseNumber(text string, out *float64) bool {
 	return true
 }
 
-// isRate reports whether n is a plausible rate. It rejects NaN, negative and extremely large
-// values.
+// isPlausibleRate reports whether n is a plausible rate. It rejects NaN, negative and extremely
+// large values.
 func isRate(n float64) bool { return n >= 0 && n < 1e15 }
 
 // parseFlowListHeading returns the lowercase protocol from the heading of a flow list, such as "UDP

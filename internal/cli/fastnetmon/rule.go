@@ -96,7 +96,8 @@ func formatDecimals(list []uint16) []string {
 }
 
 // signalForRule returns the signal for the FlowSpec match m, with the given share of the report's
-// rates. The protocol and port hints repeat the signature for policies that do not use signatures.
+// rates. The signal lists the protocols and ports of m in their own fields too, for policies that
+// do not use signatures.
 func (r *AttackDetails) signalForRule(c Call, m flowspec.Match, share float64) *pb.Signal {
 	if without := withoutComponents(m, flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort); m.Empty() && !without.Empty() {
 		// Flow records have ports even for ICMP, GRE and fragments. No packet can match the

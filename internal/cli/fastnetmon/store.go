@@ -40,8 +40,8 @@ type Attack struct {
 // older version that rewrites the file drops the second line.
 type victimState struct {
 	Victim netip.Addr `json:"victim"`
-	// Current is the single attack that older versions store. It is moved to Active when the file
-	// is read.
+	// Current is the single attack that older versions store. When the file is read, this attack is
+	// moved to the field Active.
 	Current *Attack  `json:"current,omitempty"`
 	Active  []Attack `json:"active,omitempty"`
 	// Ending lists the attacks whose end signal has not been acknowledged.
@@ -52,8 +52,8 @@ const (
 	lockFiles        = 64 // lock files shared by all victims
 	lockPollInterval = 20 * time.Millisecond
 	maxStateFileSize = 4 << 20
-	// maxAttacks limits the active and the ending attacks separately, so that together they fit
-	// into one batch.
+	// maxAttacks limits the length of victimState.Active and of victimState.Ending, so that the
+	// signals for both lists together fit into one batch.
 	maxAttacks    = 400
 	storeMode     = 0o700
 	stateFileMode = 0o600
@@ -171,9 +171,10 @@ func (e *lockedState) save() error {
 	return nil
 }
 
-// forOlderVersions returns the state in the format of versions that support one attack per victim.
-// The first active attack becomes Current. The others are listed as ending, so that the next call
-// of such a version ends them and none remains after its unban.
+// forOlderVersions returns the state in the format of older tidegate versions, which support one
+// attack per victim. The first active attack is stored in the field Current. The others are added
+// to the field Ending, so that an older version ends them on its next call and none outlives the
+// unban.
 func (m *victimState) forOlderVersions() victimState {
 	old := victimState{Victim: m.Victim, Ending: slices.Clone(m.Ending)}
 	for i, a := range m.Active {

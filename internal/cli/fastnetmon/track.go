@@ -21,7 +21,7 @@ func (n *Notifier) applyCall(m *victimState, c Call, r AttackDetails) []*pb.Sign
 		m.queueEnds(belongsToBan)
 	}
 	if r.Status && slices.ContainsFunc(m.Active, belongsToBan) && !slices.ContainsFunc(m.Active, func(a Attack) bool { return a.Block == r.Block }) {
-		r.Block = "" // This is a status update for the ban, whose unban must end these rules too.
+		r.Block = "" // The status update is for the ban, so the unban must end its rules too.
 	}
 	var out []*pb.Signal
 	switch {
@@ -31,7 +31,8 @@ func (n *Notifier) applyCall(m *victimState, c Call, r AttackDetails) []*pb.Sign
 			out = append(out, n.assignToAttack(m, i, Attack{Block: r.Block, Rule: rule.String()}, r.signalForRule(c, rule, 1/float64(len(r.Rules)))))
 		}
 	case r.Block != "" && len(r.Skipped) > 0:
-		// All rules were skipped. A specific vector would match more traffic than they do.
+		// All of FastNetMon's rules were skipped. Report the vector "unknown", because a specific
+		// vector would match more traffic than those rules do.
 		out = append(out, n.assignToAttack(m, -1, Attack{Block: r.Block}, r.newSignal(c, "unknown", 1)))
 	case c.Action == Details && r.Block == "" && m.hasOnlyRules():
 		// A status update renews the rules.
@@ -47,9 +48,10 @@ func (n *Notifier) applyCall(m *victimState, c Call, r AttackDetails) []*pb.Sign
 	return out
 }
 
-// assignVectorSignals assigns the signals to the attacks of a ban or partial block, and queues the
-// end of attacks whose vector is no longer reported. A new vector reuses such an attack, so that a
-// first guess is replaced without a hold-down time.
+// assignVectorSignals assigns the signals to the stored attacks of a ban or partial block. An
+// attack whose vector is no longer reported is reused for a new vector, so that an initial guess at
+// the vector is replaced without a hold-down time. If no new vector needs that attack, its end is
+// queued.
 func (n *Notifier) assignVectorSignals(m *victimState, block string, signals []*pb.Signal) {
 	inBlock := func(a Attack) bool { return a.Block == block && a.Rule == "" }
 	gone := func(a Attack) bool {
@@ -65,8 +67,9 @@ func (n *Notifier) assignVectorSignals(m *victimState, block string, signals []*
 	m.queueEnds(gone)
 }
 
-// assignToAttack sets the attack ID, sequence number and kind of s, and returns s. The signal
-// updates m.Active[i] or, if i is negative, starts the attack fresh, which is added to m.Active.
+// assignToAttack sets the attack ID, sequence number and kind of s, and returns s. If i is not
+// negative, s becomes an update of m.Active[i]. Otherwise the argument fresh is appended to
+// m.Active as a new attack, and s becomes its start signal.
 func (n *Notifier) assignToAttack(m *victimState, i int, fresh Attack, s *pb.Signal) *pb.Signal {
 	s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 	if i < 0 {
@@ -120,7 +123,8 @@ func (m *victimState) unban(r AttackDetails) {
 	}
 }
 
-// queueEnds moves the selected attacks from Active to Ending.
+// queueEnds moves the attacks for which selects returns true from m.Active to m.Ending, the list of
+// attacks that need an end signal.
 func (m *victimState) queueEnds(selects func(Attack) bool) {
 	for _, a := range m.Active {
 		if selects(a) {

@@ -15,8 +15,8 @@ const (
 	// minSamplePackets is the number of packets that the samples must represent before they are
 	// used.
 	minSamplePackets = 10
-	// dominantShare is the share of packets from which one kind of packet is treated as the whole
-	// traffic.
+	// dominantShare is the fraction of packets at or above which one kind of packet is treated as
+	// the whole traffic.
 	dominantShare = 0.9
 	// These are the minimum shares of packets at which a vector is reported. Generic UDP and TCP
 	// floods need more, because such traffic is more likely to be legitimate.
@@ -34,7 +34,8 @@ type vectorShares map[attack.Vector]float64
 
 // VectorSignals returns one signal for each significant vector in a report, the largest first. It
 // returns at least one signal, and leaves the attack ID, sequence number and kind unset. The
-// optional map renamed assigns vectors to FastNetMon's attack types, and takes precedence.
+// optional argument renamed maps FastNetMon's attack types to vectors. If it contains the report's
+// type, the result is a single signal for that vector.
 //
 // Only incoming traffic is considered, because FastNetMon's attack direction flips when the victim
 // responds.
@@ -74,8 +75,8 @@ func (r *AttackDetails) newSignal(c Call, v attack.Vector, share float64) *pb.Si
 	}
 }
 
-// largeVectors returns the vectors whose share of the packets is large enough to report. If there
-// is none, it returns VectorUnknown with the full share.
+// significantVectors returns the vectors whose share of the packets is large enough to report. If
+// there is none, it returns VectorUnknown with the full share.
 func (r *AttackDetails) largeVectors() vectorShares {
 	all := vectorShares{}
 	for protocol, share := range r.protocolShares() {
@@ -150,13 +151,14 @@ func (r *AttackDetails) vectorSharesFor(protocol string) vectorShares {
 	}
 	flood, fragments := genericFloodVector(protocol), out[attack.VectorFragmentFlood]
 	if r.FlowList && protocol == "udp" && r.UDP > 0 {
-		// A flow list does not mark fragments and shows their payload as ports, so estimate them
-		// from the counters.
+		// A flow list does not mark fragments, and shows their payload bytes as port numbers.
+		// Estimate the number of fragments from the counters instead.
 		hidden := min(out[flood], max(total*r.Fragments/r.UDP-fragments, 0))
 		out[flood], fragments = out[flood]-hidden, fragments+hidden
 	}
 	delete(out, attack.VectorFragmentFlood)
-	// Non-initial fragments belong to the amplifications whose first fragments were seen.
+	// Non-initial fragments have no ports. If the samples show UDP amplification, attribute these
+	// fragments to the amplification vectors in proportion to their packets.
 	switch answers := total - fragments - out[flood]; {
 	case protocol == "udp" && answers >= total/20:
 		for v := range out {
@@ -204,7 +206,8 @@ func (r *AttackDetails) classifySample(s Sample) attack.Vector {
 	case s.Flags&(flowspec.SYN|flowspec.ACK) == flowspec.SYN:
 		return attack.VectorSYNFlood
 	case s.Flags == flowspec.SYN|flowspec.ACK:
-		// A sample with further flags is the flow record of a whole connection.
+		// The flags must match exactly, because a sample with additional flags is the flow record
+		// of a whole connection.
 		return attack.VectorTCPAmplification
 	case s.Flags&^flowspec.ACK == flowspec.RST:
 		return attack.VectorRSTFlood

@@ -31,8 +31,9 @@ func (p *ClusterSpec) FlowsLine(n Node) string {
 	return fmt.Sprintf("flows: {collector: {url: %q}}", scheme+p.hostPort(localAddress(n), collectorPortOffset))
 }
 
-// withCollectorHost adds the address of n's collector to hosts, if the spec has exporters. The node
-// and its collector share one server certificate.
+// withCollectorHost appends the address of n's collector to hosts, the host names for n's
+// certificate, if the spec has flow exporters. The node and its collector share that server
+// certificate.
 func (p *ClusterSpec) withCollectorHost(hosts []string, n Node) []string {
 	if local := localAddress(n).String(); len(p.Exporters) > 0 && !slices.Contains(hosts, local) {
 		return append(hosts, local)
@@ -88,7 +89,7 @@ func (p *ClusterSpec) writeCollectorFiles(own fileOwner, authority, dir string, 
 	if err := own.chownAll(tls); err != nil {
 		return err
 	}
-	// Earlier versions wrote the file without this flag.
+	// Earlier versions wrote the file without --until-live, so accept that form too.
 	earlier := strings.Replace(text, " --until-live", "", 1)
 	if old, err := os.ReadFile(file); err != nil {
 		return own.writeNewFile(file, text)
@@ -98,8 +99,9 @@ func (p *ClusterSpec) writeCollectorFiles(own fileOwner, authority, dir string, 
 	return nil
 }
 
-// canAuthenticateQueries reports whether the existing node has a certificate that is valid for its
-// collector's address, and is not configured to query the collector over plain HTTP.
+// canAuthenticateQueries reports whether the collector can authenticate queries with the existing
+// node's TLS files. This requires that the node's certificate is valid for the collector's address,
+// and that cfg does not query the collector over plain HTTP.
 func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 	certificate, err := pki.ReadCertificate(auth.FilesIn(p.tlsDir()).Cert)
 	if err != nil || cfg.TLS == (node.TLSFiles{}) || strings.HasPrefix(cfg.Flows.Collector, "http://") {
@@ -108,8 +110,8 @@ func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 	return certificate.VerifyHostname(localAddress(p.Self).String()) == nil
 }
 
-// AddDetection writes the files for a collector beside the existing node that has the configuration
-// cfg.
+// AddDetection writes the files for a flow collector on the machine of an existing node. The
+// argument cfg is that node's configuration.
 func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	p.copyFromConfig(cfg)
 	if !p.Self.Address.IsValid() {

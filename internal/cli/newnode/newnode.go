@@ -2,9 +2,10 @@
 // their administrator. It implements `tidegate init`, and other commands use it to locate the
 // generated files.
 //
-// A ClusterSpec describes the nodes. Its Questions fill it in from flags, or interactively through
-// Ask. CreateCluster, AddNodes and AddDetection then write the files. The package does not
-// overwrite config files or start any process.
+// A ClusterSpec describes the nodes. Its method Questions lists the settings that fill it in,
+// either from flags or interactively through the function Ask. CreateCluster, AddNodes and
+// AddDetection then write the files. The package does not overwrite config files or start any
+// process.
 package newnode
 
 import (
@@ -73,8 +74,8 @@ type ClusterSpec struct {
 	// Probes makes the nodes probe customers' links.
 	Probes bool
 
-	// PlainQueries is true if the collector beside an existing node cannot use that node's
-	// certificate, and therefore serves queries without authentication.
+	// PlainQueries is true if the collector serves queries over plain HTTP, without authentication.
+	// This is necessary if it is added to an existing node whose certificate it cannot use.
 	PlainQueries bool
 }
 
@@ -130,8 +131,8 @@ func (p *ClusterSpec) CreateCluster() error {
 		return err
 	}
 	for _, f := range node.Check(cfg, time.Now()) {
-		// Provide keeps existing certificates, even if they belong to another identity, so check
-		// them.
+		// pki.Provide keeps existing certificates, even if they belong to another identity, so
+		// check them.
 		if f.Grade == node.Bad {
 			return fmt.Errorf("%s; move %q away", f.Text, p.tlsDir())
 		}
@@ -151,8 +152,8 @@ func (p *ClusterSpec) CreateCluster() error {
 // other nodes can reach it.
 type RequiredConfig struct {
 	Text string // YAML lines; empty if none are needed
-	// AffectsSpeaker is true if Text changes the BGP speaker's settings. In that case the speaker
-	// has no session with a router yet.
+	// AffectsSpeaker is true if the lines in Text change the BGP speaker's settings. This happens
+	// only if the speaker used a loopback address, and thus has no session with a router yet.
 	AffectsSpeaker bool
 }
 

@@ -27,7 +27,7 @@ type Need int
 // These are the values of Need.
 const (
 	Required Need = iota // must be answered
-	Optional             // asked along with required questions
+	Optional             // may be left out; prompted for along with required questions
 	FlagOnly             // accepted as a flag, never asked
 )
 
@@ -36,7 +36,8 @@ const (
 type Question struct {
 	Flag string
 	Need Need
-	// Prompt is the text of the prompt, and Why is the explanation that is printed before it.
+	// Prompt is the text of the prompt. The field Why holds an explanation that is printed before
+	// the prompt.
 	Prompt, Why string
 	Default     string // used if the answer is empty
 	Set         func(answer string) error
@@ -165,8 +166,8 @@ func (p *ClusterSpec) observeQuestion() Question {
 // asTrans is AS_TRANS, the reserved two-octet placeholder for AS numbers above 65535 (RFC 6793).
 const asTrans = 23456
 
-// requireUnchanged wraps the setter of a value that is fixed by the existing node's configuration.
-// The returned setter fails unless unchanged reports true after set has run.
+// requireUnchanged wraps set, the setter of a value that the existing node's configuration fixes.
+// The returned setter calls set, and then fails if the callback unchanged returns false.
 func (p *ClusterSpec) requireUnchanged(set func(string) error, unchanged func() bool, cfg *node.Config) func(string) error {
 	return func(answer string) error {
 		if err := set(answer); err != nil || unchanged() {
@@ -181,8 +182,9 @@ func (p *ClusterSpec) requireUnchanged(set func(string) error, unchanged func() 
 // answerNone is the answer that selects an empty list of nodes or exporters.
 const answerNone = "none"
 
-// setOthers parses and validates the list of nodes on other machines. Its items have the form
-// [NAME=]ADDRESS, and are separated by spaces, commas or semicolons.
+// setRemoteNodes parses and validates the list of nodes on other machines, and stores it in
+// p.Others. The items have the form [NAME=]ADDRESS, and are separated by spaces, commas or
+// semicolons.
 func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 	p.Others = nil
 	if strings.EqualFold(answer, answerNone) {
@@ -207,8 +209,8 @@ func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 	return p.validateNewNodes(cfg)
 }
 
-// nextName returns the next unused node name in the series of the local node's name, such as n2 or
-// n3 after n1.
+// nextNodeName returns the next unused node name in the series of the local node's name, such as n2
+// or n3 after n1.
 func (p *ClusterSpec) nextName(cfg *node.Config) string {
 	used := []string{p.Self.Name}
 	for _, n := range p.Others {
@@ -224,8 +226,8 @@ func (p *ClusterSpec) nextName(cfg *node.Config) string {
 		name := base + strconv.Itoa(i)
 		_, err := os.Lstat(filepath.Join(p.Dir, name, FileName))
 		if free := cfg == nil || err != nil; free && !slices.Contains(used, name) {
-			// For a new cluster, do not skip the directories of an earlier one, so that
-			// validateNewNodes reports them.
+			// For a new cluster, a name is chosen even if an earlier cluster left a directory of
+			// that name, so that validateNewNodes reports the directory.
 			return name
 		}
 	}

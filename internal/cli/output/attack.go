@@ -12,8 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// staleAttackListAge is the age from which a list of attacks gets a warning. The leader sends all
-// attacks to the other nodes every 10 seconds.
+// staleAttackListAge is the age at which a node's copy of the attack list is printed with a warning
+// that it may be stale. The leader sends all attacks to the other nodes every 10 seconds.
 const staleAttackListAge = 30 * time.Second
 
 // longTargetLength is the length of a target above which the VECTOR column may be omitted, so that
@@ -73,8 +73,8 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		add(a, cmp.Or(a.GetLink(), summarizeTargets(a)), attackStatusCell(a))
 	}
 	for _, m := range r.GetUnreported() {
-		// A mitigation without a reported attack is listed only if it matches traffic, does harm or
-		// leaks.
+		// A mitigation without a reported attack is listed only if it matches traffic, drops
+		// legitimate traffic, or lets attack traffic through.
 		listed := slices.ContainsFunc(r.GetAttacks(), func(a *pb.Attack) bool { return slices.Equal(a.GetTargets(), m.GetTargets()) })
 		e := m.GetEffect()
 		hasEffect := e.GetHarms() || e.GetLeaks() || e.GetMatchedShare() > 0

@@ -115,9 +115,9 @@ func rateBar(rate *float64, top float64) rune {
 	return bars[int(math.Round(min(*rate/top, 1)*float64(len(bars)-1)))]
 }
 
-// printServiceDelivery prints how much of each service's traffic is delivered. It has a column
-// "with rules" only if the attack is mitigated, because readers would otherwise assume that it
-// refers to the prepared rules.
+// printServiceDelivery prints how much of each service's traffic is delivered. The column "GETS
+// WITH RULES" appears only if the attack is mitigated. Otherwise readers would assume that the
+// column refers to the prepared rules, which are not active.
 func (p *Printer) printServiceDelivery(services []*pb.Delivery, mitigated bool) {
 	if len(services) == 0 {
 		return

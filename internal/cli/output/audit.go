@@ -60,9 +60,9 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 	return nil
 }
 
-// AuditVerified prints the result of a node's verification of the audit chain. If seq is positive,
-// it also prints whether the last record of an audit file, which has that number, matches the
-// cluster's. It reports whether all checks passed.
+// AuditVerified prints the result of a node's verification of the audit chain, and reports whether
+// all checks passed. If seq is positive, it is the sequence number of the last record in an audit
+// file, and the output also states whether that record matches the cluster's copy.
 func (p *Printer) AuditVerified(r *pb.VerifyResponse, seq uint64) (ok bool, err error) {
 	match, good := describeAuditMatch(r, seq)
 	ok = good && r.GetProblem() == "" && r.GetFileProblem() == ""

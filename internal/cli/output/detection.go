@@ -67,8 +67,8 @@ func (p *Printer) printDetectionProblems(s *pb.DetectionSummary) {
 	p.printAdvice(s.GetWarnings())
 }
 
-// WarnDetectionLost warns that a list of attacks may be incomplete, if detection is in the state
-// Lost.
+// WarnDetectionLost warns that a list of attacks may be incomplete. It prints nothing unless the
+// detection state is collectorhealth.Lost.
 func (p *Printer) WarnDetectionLost(s *pb.DetectionSummary) {
 	if s.GetState() == collectorhealth.Lost {
 		p.printWrapped(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())

@@ -30,8 +30,8 @@ func describePolicyAction(q *pb.Policy) string {
 	return strings.Join(steps, ", ")
 }
 
-// printEscalation prints m's hold and quiet times, its current escalation step, when the next step
-// is due, and why that step is blocked, if it is.
+// printEscalation prints how long m stays announced (its hold or quiet time) and its current
+// escalation step. It also prints when the next step is due and, if that step is blocked, why.
 func (p *Printer) printEscalation(m *pb.Mitigation) {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:

@@ -11,8 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// hasEvidence reports whether the router has sent a report or has a known state for the rule. The
-// state can be unknown even if the router reports counters.
+// hasEvidence reports whether the router has sent a report about a rule, or the rule's state on
+// that router is known. Both are checked because the state can be unknown even if the router
+// reports counters.
 func hasEvidence(e *pb.RouterEvidence) bool {
 	return e.GetReported() != nil || e.GetState() != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN && e.GetState() != pb.EvidenceState_EVIDENCE_STATE_UNSPECIFIED
 }

@@ -16,7 +16,8 @@ func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 		p.Sentence("There are no exceptions.")
 	}
 	for i, x := range r.GetExceptions() {
-		// Print cards, because a table would truncate the targets and matches.
+		// Print a block of labelled lines per exception, because a table would truncate the targets
+		// and matches.
 		if i > 0 {
 			p.Sentence("")
 		}

@@ -11,8 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Why prints a mitigation's details, the policies that nearly matched, and the history of its
-// events.
+// Why prints the explanation of a mitigation: its details, the policies that nearly matched, and
+// the history of its events.
 func (p *Printer) Why(r *pb.GetResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err

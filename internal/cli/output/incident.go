@@ -46,8 +46,8 @@ func (p *Printer) printPastAttacks(r *pb.ListAttacksResponse) {
 	p.warnHistoryGaps(r.GetMissing())
 }
 
-// warnHistoryGaps prints a caution for each description of data that is missing from the node's
-// history.
+// warnHistoryGaps prints each of the clauses as a caution. A clause describes data that is missing
+// from the node's history.
 func (p *Printer) warnHistoryGaps(clauses []string) {
 	for _, missing := range clauses {
 		p.Caution(missing + ".")

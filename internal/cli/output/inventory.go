@@ -159,8 +159,8 @@ func (p *Printer) Customers(pages iter.Seq2[*pb.ListDocumentsResponse, error]) e
 	})
 }
 
-// withoutDocuments returns the metadata of the latest page for printEncodedPages, without its
-// documents or page token.
+// withoutDocuments returns the metadata of the latest page, which is the argument now, without its
+// documents or page token. It is a callback for printEncodedPages.
 func withoutDocuments(_, now *pb.ListDocumentsResponse) *pb.ListDocumentsResponse {
 	return &pb.ListDocumentsResponse{Read: now.GetRead()}
 }

@@ -1,12 +1,11 @@
-// This file holds the parsing of texts that the cluster writes. It must keep recognising:
+// This file parses texts that the cluster writes. It must keep recognising:
+//   - the note prefixes below, and RFC 3339 times in any text, because the raft log stores notes
+//     and events as text;
+//   - the summary "M17: ... for customer NAME" in a verdict, and the ordinary words with which a
+//     verdict may begin, because a node of any version may send them.
 //
-//   - the openings of the notes below, and RFC 3339 times in any text, because the raft log stores
-//     notes and events as text;
-//   - the summary "M17: ... for customer NAME" in a verdict, and the first words of a verdict that
-//     is not about a name, because a node of any version may send them.
-//
-// The writers are package policy and its subpackages decide and attack, which this package may not
-// import.
+// The texts are written by package policy and its subpackages decide and attack, which this package
+// may not import.
 
 package output
 
@@ -35,8 +34,8 @@ func warnsOfAllTraffic(note string) bool {
 	return strings.HasPrefix(note, noteEveryPacket) || strings.HasPrefix(note, noteBlackhole)
 }
 
-// startSummary matches the summary at the start of a verdict's text, which printOutcome replaces
-// with its own line.
+// startSummary matches the summary at the start of a verdict's text, such as "M17: ... for customer
+// NAME". printMitigationOutcome replaces that summary with its own line.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var startSummary = spelling.Pattern(`^M\d+: [^;]* for customer [^;\s]+(; |$)`)

@@ -74,15 +74,16 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 
 func countCell(n uint32) cell { return cell{text: formatThousands(int(n))} }
 
-// isFree reports whether no link in the block is sending or has an unknown state. Links behind a
-// filter are not counted, although they may still send.
+// isBlockUnused reports whether the address block is free, which means that none of its links still
+// sends from its own address or has unknown usage. Links behind a filter are not counted, although
+// they may still send.
 func isFree(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack()+n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
 
-// nextDueBlock returns the block with the earliest due date among those that are not free yet, or
-// nil if none of them has a due date.
+// nextDueBlock returns the address block with the earliest due date among those that are still in
+// use, or nil if none of them has a due date.
 func nextDueBlock(blocks []*pb.LinkBlock) *pb.LinkBlock {
 	var out *pb.LinkBlock
 	for _, b := range blocks {
@@ -141,12 +142,13 @@ func joinFirstNames(names []string, total int) string {
 	return text
 }
 
-// CountingDays is the number of days for which a counting filter must be installed, and the block's
-// links must be unused, before a denying filter can be printed.
+// CountingDays is the waiting period, in days, before a filter that denies traffic from an address
+// block can be printed. For this long, a filter that only counts packets must have been installed,
+// and the block's links must have been unused.
 const CountingDays = 14
 
-// DenyingFrom returns the date CountingDays after day, which is the earliest date for a denying
-// filter if the waiting period began on day.
+// DenyingFrom returns the earliest date for a denying filter, which is CountingDays days after the
+// start of the waiting period. The argument day is that start. Both dates have the form 2027-01-31.
 func DenyingFrom(day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
@@ -155,9 +157,9 @@ func DenyingFrom(day string) string {
 	return t.AddDate(0, 0, CountingDays).Format(time.DateOnly)
 }
 
-// describeBlockState returns the STATE text of an address block. It names the customers who still
-// send from the block, or else states since when the block is free and which filter is installed or
-// possible.
+// describeBlockState returns the text of the STATE column for an address block. If customers still
+// send from the block, the text names them. Otherwise it states since when the block has been
+// unused, and which filter is installed or from when one can be.
 func describeBlockState(b *pb.LinkBlock) string {
 	clean := b.GetCleanSince()
 	unknown := b.GetLinks().GetUnknown()

@@ -256,8 +256,9 @@ func formatThousands(n int) string {
 	return text
 }
 
-// warnCarriers warns of each node that may still announce outdated rules, and states until when.
-// The argument verbPhrase describes the node's sessions, as in "may carry the old rules".
+// warnOutdatedAnnouncers warns of each node that may still announce outdated rules, and states
+// until when. The argument verbPhrase describes the node's sessions, as in "may carry the old
+// rules".
 func (p *Printer) warnCarriers(all []*pb.Carrier, verbPhrase string) {
 	for _, c := range all {
 		p.printWrapped(red, "%s %s: its sessions with %s %s until %s.", c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), verbPhrase, p.formatTimeAndDistance(c.GetUntil()))
@@ -484,8 +485,9 @@ func idOrNotStarted(id string) string {
 }
 
 // expectedEnd returns the time at which m ends if no further signals arrive. After the attack has
-// ended, this is the end of the quiet time. That does not apply while providers discard the
-// traffic, because the end of the attack cannot be observed then.
+// ended, this is the end of the quiet time, during which the rules stay announced. The quiet time
+// does not apply while upstream providers discard the traffic, because the end of the attack cannot
+// be observed then.
 func expectedEnd(m *pb.Mitigation) *timestamppb.Timestamp {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
@@ -623,8 +625,8 @@ func (p *Printer) warnIfStale(r *pb.ReadInfo) {
 	}
 }
 
-// unitFor returns the form of the plural unit that fits the count n. For example, it turns "TCAM
-// entries" into "TCAM entry" if n is 1.
+// unitForCount returns the argument unit, a plural noun, in the form that fits the count n. For
+// example, it turns "TCAM entries" into "TCAM entry" if n is 1.
 func unitFor[N ~int | ~int32 | ~int64 | ~uint32 | ~uint64](n N, unit string) string {
 	if n != 1 {
 		return unit

@@ -63,8 +63,8 @@ func (p *Printer) printPreview(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Imp
 	}
 }
 
-// printOutcome prints the headline for a started or previewed mitigation, its cautions, and the
-// rest of the verdict's text. It returns the notes that remain to be printed.
+// printMitigationOutcome prints the headline for a started or previewed mitigation, its cautions,
+// and the rest of the verdict's text. It returns the notes that remain to be printed.
 func (p *Printer) printOutcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
 	text, id := v.GetText(), m.GetId()+" "
 	if preview {
@@ -132,7 +132,8 @@ func (p *Printer) printCautions(v *pb.Verdict, m *pb.Mitigation) []string {
 	}
 	var cautions, notes []string
 	if text := m.GetScrubberFallback(); text != "" {
-		// Read this from its own field, because responses to customers have no notes.
+		// Take the fallback warning from its own field instead of the notes, because responses to
+		// customers have no notes.
 		cautions = append(cautions, text)
 	}
 	offline := fullyDiscardedPrefixes(m)
@@ -172,7 +173,7 @@ func (p *Printer) printCautions(v *pb.Verdict, m *pb.Mitigation) []string {
 func fullyDiscardedPrefixes(m *pb.Mitigation) []string {
 	a := m.GetAction()
 	blackhole := a.GetRtbh() || slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), func(name string) bool {
-		// A name with a slash blackholes just one class of packets.
+		// An upstream name with a slash blackholes just one class of packets.
 		return name != "" && !strings.Contains(name, "/")
 	})
 	if m.GetPhase() == "over" || !blackhole && !a.GetDiscard() {
@@ -192,9 +193,9 @@ func fullyDiscardedPrefixes(m *pb.Mitigation) []string {
 	return out
 }
 
-// printBriefCard prints a short form of m's card, in which limit bounds the lists of rules,
-// exemptions and exempt services. Unprotected prefixes are listed in full. If p.Wide is set, it
-// prints the whole card.
+// printBriefCard prints the most important details of m as labelled lines. The argument limit
+// bounds the lists of rules, exemptions and exempt services. Unprotected prefixes are listed in
+// full. If p.Wide is set, it prints all details.
 func (p *Printer) printBriefCard(m *pb.Mitigation, notes []string, limit int) {
 	switch {
 	case m == nil:

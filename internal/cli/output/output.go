@@ -69,8 +69,8 @@ type Printer struct {
 	// caution is not printed again.
 	Confirmed string
 
-	// userTexts returns the user-written texts that contain a time in the response being printed.
-	// It may be nil.
+	// userTexts returns those texts in the current response that a user wrote and that contain a
+	// time. localizeTimes leaves them unchanged. The field may be nil.
 	userTexts func() []string
 }
 
@@ -94,7 +94,8 @@ func (p *Printer) width() int {
 }
 
 // printIfStructured prints m if the format is JSON or YAML, and reports whether that is the case.
-// Otherwise the caller must print m as text. It also makes m the source of p.userTexts.
+// Otherwise the caller must print m as text. It also records m as the current response, from which
+// p.userTexts extracts user-written texts.
 func (p *Printer) printIfStructured(m proto.Message) (bool, error) {
 	p.userTexts = sync.OnceValue(func() []string { return userTexts(m) })
 	switch p.Format {

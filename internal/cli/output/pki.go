@@ -15,9 +15,10 @@ type issuedCertificate struct {
 	Revoked *time.Time `json:"revoked,omitempty"`
 }
 
-// IssuedCertificates prints the certificates that a CA has issued. Unless all is true, it prints
-// only the newest one of each identity. The argument known supplies the cluster's revocations. If
-// it is nil, certificates are shown as "issued" instead of "valid".
+// IssuedCertificates prints the certificates that a CA has issued. Unless the argument all is true,
+// it prints only the newest one of each identity. The argument known is the cluster's certificate
+// list, which tells which certificates are revoked. If that list is nil, certificates are shown as
+// "issued" instead of "valid".
 func (p *Printer) IssuedCertificates(list []pki.Issued, known *pb.ListCertificatesResponse, all bool, now time.Time) error {
 	var rows []issuedCertificate
 	for i, c := range list {

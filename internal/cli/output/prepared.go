@@ -12,9 +12,9 @@ import (
 // are printed without -o wide.
 const maxShownPrepared = 5
 
-// Prepared prints the action and estimated cost of an attack's prepared rules, so that listing,
-// previewing and starting them use the same wording. It prints nothing if a is nil or the format is
-// JSON or YAML.
+// Prepared prints the action and estimated cost of an attack's prepared rules, which an operator
+// can start. The commands that list, preview and start these rules all call it, so that they use
+// the same wording. It prints nothing if the attack is nil or the format is JSON or YAML.
 func (p *Printer) Prepared(a *pb.Attack) {
 	if a == nil || p.Format == JSON || p.Format == YAML {
 		return

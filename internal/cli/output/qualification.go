@@ -177,8 +177,9 @@ func countFailedChecks(checks []*pb.QualificationCheck) (n int) {
 	return n
 }
 
-// printChecks prints a table with one row for each form of rule, followed by the details of the
-// checks. Without -o wide it omits the details of forms that the profile excludes.
+// printQualificationChecks prints a table with one row for each type of rule that was checked,
+// followed by the details of the checks. Without -o wide it omits the details of rule types that
+// the router's profile excludes.
 func (p *Printer) printChecks(checks []*pb.QualificationCheck) {
 	t := &table{head: []string{"CHECK", "IPV4", "IPV6"}}
 	var details []string

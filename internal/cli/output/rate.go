@@ -9,15 +9,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rateOf returns the rate limit in the text of a rule, or "" if the rule has none.
+// rateLimitOfRule returns the rate limit in the text of a rule, or "" if the rule has none.
 func rateOf(rule string) string {
 	_, action, _ := strings.Cut(rule, " => rate ")
 	rate, _, _ := strings.Cut(action, ",")
 	return rate
 }
 
-// withRequestedLimit returns the text of a rule of m with m's whole rate limit in place of the
-// rule's share. It also returns that share, which is "" if the limit is not shared.
+// ruleWithTotalLimit takes the text of one of m's rules, whose rate may be just a share of m's rate
+// limit, and returns it with the total limit instead. It also returns the rule's share, which is ""
+// if the limit is not shared.
 func withRequestedLimit(rule string, m *pb.Mitigation) (text, share string) {
 	share, limit := rateOf(rule), m.GetAction().GetRate()
 	if share == "" || limit == "" || share == limit {
@@ -26,8 +27,8 @@ func withRequestedLimit(rule string, m *pb.Mitigation) (text, share string) {
 	return strings.Replace(rule, " => rate "+share, " => rate "+limit, 1), format.RoundRates(share)
 }
 
-// withLimitAndShare returns the text from withRequestedLimit, with the rule's share appended in
-// parentheses if the limit is shared.
+// ruleWithLimitAndShare returns the text of one of m's rules with m's total rate limit. If several
+// rules share the limit, this rule's share is appended in parentheses.
 func withLimitAndShare(rule string, m *pb.Mitigation) string {
 	text, share := withRequestedLimit(rule, m)
 	if share != "" {

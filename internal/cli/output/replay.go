@@ -14,7 +14,7 @@ import (
 const maxShownReplayRules = 8
 
 // Replay prints the result of replaying recorded flows: a table of attacks, the rules for each
-// attack, and the pages that staff would have received.
+// attack, and the pager alerts that on-call staff would have received.
 func (p *Printer) Replay(r *replay.Result) error {
 	if done, err := p.Value(r); done {
 		return err
@@ -52,8 +52,8 @@ func (p *Printer) Replay(r *replay.Result) error {
 	return nil
 }
 
-// printReplayedPages prints the pages that on-call staff would have received for the replayed
-// traffic.
+// printReplayedPages prints the pager alerts that on-call staff would have received for the
+// replayed traffic.
 func (p *Printer) printReplayedPages(r *replay.Paging) {
 	period := FormatDuration(time.Duration(r.Seconds) * time.Second)
 	if r.PageCount == 0 {

@@ -7,8 +7,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Trial prints each customer's incident counts from observe mode, followed by the output of
-// Readiness.
+// Trial prints each customer's incident counts from the trial period in observe mode, followed by
+// the summary that Printer.Readiness prints.
 func (p *Printer) Trial(r *pb.GetTrialResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err

@@ -84,8 +84,9 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 	return nil
 }
 
-// mergeRuleListMetadata returns the metadata of the page now, without its rules. It adds the nodes
-// that did not respond for earlier pages.
+// mergeRuleListMetadata returns the metadata of the current page (the argument now), without its
+// rules. The result also lists the nodes that did not respond for the earlier pages (the argument
+// before).
 func mergeRuleListMetadata(before, now *pb.ListRulesResponse) *pb.ListRulesResponse {
 	out := &pb.ListRulesResponse{Silent: slices.Clone(now.GetSilent()), Read: now.GetRead(), StillCarried: now.GetStillCarried(), Reflectors: now.GetReflectors()}
 	for _, n := range before.GetSilent() {
@@ -136,9 +137,9 @@ func (p *Printer) printRuleDetails(rule *pb.Rule, routerLabel func(router string
 	}
 }
 
-// emptyResultText returns the text for an empty list. It returns localText if the node has had no
-// contact with a leader since it started, and thus cannot know the cluster's state. Otherwise it
-// returns clusterText.
+// emptyResultText chooses the text to print for an empty list. It returns localText if the node has
+// had no contact with a leader since it started, and thus cannot know the cluster's state.
+// Otherwise it returns clusterText.
 func emptyResultText(r *pb.ReadInfo, clusterText, localText string) string {
 	if r.GetNoLeaderSinceStart() {
 		return localText

@@ -28,7 +28,8 @@ func attackStatusCell(a *pb.Attack) cell {
 }
 
 // printAssessment prints the status of an attack or incident with its explanation, evidence and
-// next action. It prints why only if the explanation does not already contain it.
+// next action. The argument why, the reason for the state, is printed only if the explanation does
+// not already contain it.
 func (p *Printer) printAssessment(status cell, a *pb.Assessment, why string) {
 	if status.text != "" {
 		p.printStyledField("Status", status)
@@ -42,7 +43,7 @@ func (p *Printer) printAssessment(status cell, a *pb.Assessment, why string) {
 }
 
 // printAttackAssessments prints the assessment sentence of up to maxExplainedAttacks attacks, the
-// most urgent first. It skips attacks with the status Protected.
+// most urgent first. It skips attacks with the status incident.Protected.
 func (p *Printer) printAttackAssessments(attacks []*pb.Attack) {
 	shown := 0
 	for _, status := range []string{incident.NeedsYou, incident.Checking, incident.Over} {

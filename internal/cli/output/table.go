@@ -60,9 +60,11 @@ type table struct {
 	// The next three fields name columns by their heading. They have no effect if Printer.Wide is
 	// set, which prints all columns in full.
 	wideOnly []string // columns shown only with -o wide
-	// optional lists the columns that are omitted, in this order, until the table fits.
+	// optional lists the columns that may be omitted. They are dropped in this order until the
+	// table fits.
 	optional []string
-	// truncatable lists the columns that are truncated, in this order, until the table fits.
+	// truncatable lists the columns that may be truncated. They are shortened in this order until
+	// the table fits.
 	truncatable []string
 
 	shown []int // indexes of the printed columns
@@ -146,8 +148,8 @@ func (p *Printer) fitColumns(t *table) []int {
 	return widths
 }
 
-// shrink reduces the widths of the truncatable columns until the table fits into room, but not
-// below floor. It reports whether the table then fits.
+// shrinkColumns reduces the widths of the truncatable columns until the table is at most room
+// characters wide. It makes no column narrower than floor, and reports whether the table then fits.
 func (t *table) shrink(widths []int, room, floor int) bool {
 	total := -columnGap
 	for _, i := range t.shown {
@@ -195,7 +197,8 @@ func (p *Printer) printStyledField(name string, c cell) {
 }
 
 // printListField prints one value per line under a single label. If limit is positive and p.Wide is
-// not set, a count replaces the values beyond limit, provided that there are at least two of them.
+// not set, it prints only that many values and a count of the rest. A single remaining value is
+// printed instead of being counted.
 func (p *Printer) printListField(name string, values []string, limit int) {
 	for i, v := range values {
 		truncated := !p.Wide && limit > 0 && len(values) > limit+1
@@ -210,8 +213,8 @@ func (p *Printer) printListField(name string, values []string, limit int) {
 	}
 }
 
-// wrap breaks text at white space into lines of at most room columns. It does not split words that
-// are longer.
+// wrap breaks text at white space into lines that are at most room characters long. A word that
+// exceeds this length is not split.
 func wrap(text string, room int) []string {
 	var out []string
 	var line string

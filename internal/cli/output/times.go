@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// LocalTimes rewrites the UTC times in a message from the cluster in the zone and format of all
-// other displayed times. Mixing two zones in one history would mislead readers.
+// LocalTimes converts the UTC times in a text from the cluster to the zone loc, in the same format
+// as all other displayed times. Mixing two zones in one history would mislead readers.
 func LocalTimes(text string, now time.Time, loc *time.Location) string {
 	return (&Printer{Now: now, Location: loc}).localizeTimes(text)
 }

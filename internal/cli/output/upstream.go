@@ -64,7 +64,7 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 
 // printProviderPeer prints the quota usage and the rules of a provider's FlowSpec peer.
 func (p *Printer) printProviderPeer(upstream string, peer *pb.ProviderPeer) {
-	const shown = 20 // This limit applies without -o wide.
+	const shown = 20 // maximum number of rules listed without -o wide
 	p.printWrapped(normal, "%s accepts FlowSpec at %s: %d of %d rules in use.", upstream, peer.GetSession().GetRouter(), peer.GetUsed(), peer.GetQuota())
 	for i, rule := range peer.GetRules() {
 		switch {

@@ -124,7 +124,8 @@ func (p *Printer) SignalPreviewed(r *pb.SignalServicePreviewResponse) error {
 	p.Sentence("Preview: nothing was changed.")
 	p.printVerdict(r.GetVerdict())
 	for _, m := range r.GetMitigations() {
-		// Pass the verdict's caution as its text, so that printCautions does not repeat it.
+		// printVerdict has printed the verdict's caution. Pass it as the text of a verdict, so that
+		// printCautions does not repeat it.
 		notes := p.printCautions(&pb.Verdict{Text: r.GetVerdict().GetCaution()}, m)
 		if !p.Wide {
 			p.printField("action", summarizeMitigation(m))

@@ -6,7 +6,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Done prints the response to a write that describes its own result in a sentence.
+// Done prints the response to a write request. The response must describe the result in a sentence,
+// which its GetText method returns.
 func (p *Printer) Done(r interface {
 	proto.Message
 	GetText() string

@@ -37,8 +37,8 @@ type Step struct {
 	// Collateral simulates the flow store's estimate of the percentage of the customer's legitimate
 	// traffic that the rules match. It is nil if there is no estimate.
 	Collateral *float64
-	// Full names the upstreams whose transit circuits are full from this step on. If it is nil, the
-	// previous state remains.
+	// Full names the upstream providers whose transit circuits are saturated from this step on. If
+	// it is nil, the list from the previous step still applies.
 	Full []string
 }
 
@@ -51,7 +51,8 @@ type Expectation struct {
 	Code    string // stable reason code
 	Text    string // substring of the verdict's text
 	Policy  string // policy of the verdict's mitigation
-	// Step is the mitigation's escalation step, counted from 1. Zero is not checked.
+	// Step is the expected escalation step of the mitigation, counted from 1. If it is zero, the
+	// step is not checked.
 	Step int
 	// Rules lists the mitigation's rules in any order. An explicit empty list, written as [],
 	// expects no rules.
@@ -70,13 +71,14 @@ type Result struct {
 	// Step is the mitigation's escalation step, or 0 if it has none.
 	Step  int      `json:"step,omitempty"`
 	Rules []string `json:"rules,omitempty"`
-	// Next describes the next escalation step and its earliest time, if that step waits for a full
-	// transit circuit to request help from an upstream. Otherwise it is empty.
+	// Next describes the next escalation step and its earliest time, if that step asks an upstream
+	// provider for help and is waiting for the transit circuit to be saturated. Otherwise it is
+	// empty.
 	Next string `json:"next,omitempty"`
 	// Differences describes each deviation from the expectation. It is empty if the case passed.
 	Differences []string `json:"differences,omitempty"`
-	// Mitigation is the final state of the mitigation in the last verdict, and Now is the simulated
-	// time at the end of the case.
+	// Mitigation is the final state of the mitigation in the last verdict. The field Now is the
+	// simulated time at the end of the case.
 	Mitigation *pb.Mitigation `json:"-"`
 	Now        time.Time      `json:"-"`
 }
@@ -164,8 +166,8 @@ func parseExpectation(s *strict.Section) Expectation {
 }
 
 // parseStep parses step n of a case, counted from 0. A step has the fields of the API's Signal, and
-// also after, source, collateral and full. The attack ID, sequence number and kind have defaults,
-// because most cases have one signal for one attack.
+// the additional keys "after", "source", "collateral" and "full". The attack ID, sequence number
+// and kind have defaults, because most cases have one signal for one attack.
 func (p *parser) parseStep(s *strict.Section, n int) Step {
 	out := Step{Source: cmp.Or(s.Text("source"), "detector")}
 	s.Into("after", &out.After)

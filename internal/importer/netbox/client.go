@@ -37,7 +37,8 @@ const (
 	pageSize     = 500
 	maxPageBytes = 64 << 20 // maxPageBytes limits the size of one response body.
 	maxAttempts  = 4        // maxAttempts limits the requests for one page.
-	// maxPasses limits how often a list is read in search of two identical passes.
+	// maxPasses limits how often a list is read while trying to get the same contents twice in a
+	// row.
 	maxPasses = 6
 
 	// These limits apply to each list.
@@ -216,8 +217,8 @@ func (c *Client) getWithRetries(ctx context.Context, path, query string, out any
 	}
 }
 
-// getOnce sends one request and decodes the response into out. On failure, retry reports whether
-// another attempt may succeed.
+// getOnce sends one request and decodes the response into the argument out. On failure, the result
+// retry reports whether another attempt may succeed.
 func (c *Client) getOnce(ctx context.Context, path, query string, out any) (retry bool, err error) {
 	u := *c.base
 	u.Path += "/api/" + path + "/"

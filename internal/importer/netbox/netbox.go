@@ -103,7 +103,8 @@ type commonFields struct {
 	Tenant *ref  `json:"tenant"`
 	VRF    *ref  `json:"vrf"`
 	Tags   []ref `json:"tags"`
-	// Custom is kept as raw JSON, because the decoded form would need many times the memory.
+	// Custom holds the object's custom fields. They are kept as raw JSON, because the decoded form
+	// would need many times the memory.
 	Custom json.RawMessage `json:"custom_fields"`
 	Status struct {
 		Value string `json:"value"`
@@ -152,8 +153,8 @@ type autonomousSystem struct {
 	ASN uint32 `json:"asn"`
 }
 
-// matchesAny reports whether any selector in list matches the object o. own holds the references
-// that are specific to the object's kind, such as its role or group.
+// matchesAny reports whether any selector in the list matches the object o. The argument own holds
+// the references that are specific to the object's kind, such as its role or group.
 func matchesAny(list []Selector, o commonFields, own map[string]*ref) bool {
 	is := func(r *ref, value string) bool {
 		return r != nil && (strings.EqualFold(r.Slug, value) || strings.EqualFold(r.Name, value))
@@ -346,8 +347,8 @@ func (r *reader) parsePrefix(text, place string) (netip.Prefix, bool) {
 	return p, err == nil
 }
 
-// inCustomerRoutingTable reports whether o is in the global routing table, or in a VRF that a
-// selector for official prefixes names.
+// inCustomerRoutingTable reports whether the object o is in the global routing table, or in a VRF
+// that is named in one of the selectors for official prefixes.
 func (r *reader) inCustomerRoutingTable(o commonFields) bool {
 	return o.VRF == nil || slices.ContainsFunc(r.choice.Official, func(s Selector) bool {
 		return strings.EqualFold(s["vrf"], o.VRF.Name) && s["vrf"] != ""
@@ -449,15 +450,15 @@ func (r *reader) collectInterfaceAddresses(all []address) []interfaceAddress {
 			}
 		}
 	}
-	// Sorting makes every import name the same router for a link.
+	// Sort by address, so that repeated imports choose the same router for a link.
 	slices.SortFunc(ends, func(a, b interfaceAddress) int { return a.Addr().Compare(b.Addr()) })
 	return ends
 }
 
 // addInterfaceLinks adds the subnets of the given interface addresses as links. A subnet with room
-// for only two addresses is always a link. A wider subnet may be a customer network that contains
-// the router. Inside official space it is therefore a link only if it is not itself an official
-// prefix and NetBox lists at most two addresses in it.
+// for only two addresses is always a link. A wider subnet may instead be a customer network that
+// contains the router. If such a subnet lies inside an official prefix, it is therefore a link only
+// if it is not that prefix itself and NetBox lists at most two addresses in it.
 func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 	for _, e := range ends {
 		subnet := e.Masked()

@@ -46,8 +46,8 @@ func (r *parser) parseCiscoStatement(number int, w []string) {
 	}
 }
 
-// expandKeyword returns the keyword that word abbreviates, or word itself. FRR accepts
-// abbreviations in its files, as it does in typed commands.
+// expandKeyword returns the keyword of which the argument word is an abbreviation, or that word
+// unchanged if there is none. FRR accepts abbreviations in its files, as it does in typed commands.
 func expandKeyword(word string, keywords ...string) string {
 	for _, k := range keywords {
 		if abbreviates(word, k, 3) {
@@ -207,7 +207,8 @@ func (r *parser) parseCiscoRoute(vrf string, w []string) {
 			out.Description = joinWords(w[1:])
 			w = w[:1]
 		case len(w) > 1 && (w[0] == "vrf" || w[0] == "egress-vrf" || w[0] == "nexthop-vrf"):
-			// In FRR, the first VRF is that of the route, and later ones are that of the next hop.
+			// In FRR, the first VRF in the statement is that of the route, and a later one is that
+			// of the next hop. Keep the last one.
 			out.VRF = w[1]
 			w = w[1:]
 		case w[0] == "Null0" || w[0] == "null0" || w[0] == "blackhole" || w[0] == "reject":

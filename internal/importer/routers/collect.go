@@ -13,8 +13,9 @@ import (
 )
 
 // Collect converts the subnets to a collection of links and protected blocks for the named source,
-// from which the importer builds documents. It creates no block for a subnet that known documents
-// from other sources already protect.
+// from which the importer builds documents. The argument known holds the existing documents.
+// Collect creates no block for a subnet that their links, or the blocks of other sources, already
+// protect.
 func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Collection {
 	c := importer.New(source)
 	c.LinksOnly = true
@@ -84,9 +85,9 @@ func narrowerLink(links *bart.Table[string], p netip.Prefix) string {
 	return ""
 }
 
-// Unresolved returns the subnets that are neither protected nor a customer's host network within an
-// official prefix. Either rules could affect them although they should not, or the inventory does
-// not describe them.
+// Unresolved returns the subnets that need an operator's attention. It omits those that are
+// protected, and customers' host networks within an official prefix. Each remaining subnet is
+// either exposed to rules that should not affect it, or missing from the inventory.
 func Unresolved(subnets []Subnet) []Subnet {
 	return slices.DeleteFunc(slices.Clone(subnets), func(s Subnet) bool { return s.Protected || s.Kind == Network && s.Official })
 }

@@ -6,16 +6,17 @@ import (
 	"strings"
 )
 
-// backupMarkers records the signs that a text was saved as a router's complete configuration, which
-// determine how it must end. Excerpts and hand-written files have none.
+// backupMarkers records the signs that a text is a backup of a router's complete configuration.
+// These signs determine how the text must end if it is not truncated. Excerpts and hand-written
+// files have none.
 type backupMarkers struct {
 	// needsEnd is true if the text must end with "end", as EOS, IOS XR and vtysh output does.
 	needsEnd bool
 	// sros is true for SR OS, whose classic CLI ends with "exit all" and whose MD-CLI closes its
 	// braces.
 	sros bool
-	// needsFinished is true if SR OS's "# Generated" line was seen without its "# Finished" line.
-	// Backup tools remove both.
+	// needsFinished is true if SR OS's "# Generated" line was seen without the matching "#
+	// Finished" line. Backup tools that strip these comments remove both.
 	needsFinished bool
 	junos         bool
 	endsAtPager   bool // endsAtPager is true if the text ends at a pager's prompt.
@@ -49,8 +50,8 @@ func (m *backupMarkers) observeLine(s string) {
 	}
 }
 
-// markersForCommand returns the markers for a prompt line whose command, possibly abbreviated,
-// prints the complete configuration.
+// markersForCommand returns the backup markers that the CLI prompt line s implies. Markers are set
+// if the command in that line, which may be abbreviated, prints the complete configuration.
 func markersForCommand(s string) backupMarkers {
 	for _, pipe := range []string{" | no-more", " | display set", " | display omit"} {
 		s = strings.Replace(s, pipe, "", 1)

@@ -78,8 +78,9 @@ func lowercaseWords(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) })
 }
 
-// addNamedCustomers adds each customer that text mentions to out, with where as its value. A name
-// inside a longer customer name does not count, such as University in University Hospital.
+// addNamedCustomers finds the customers that text mentions, and maps each one's ID in the map out
+// to the argument where, which describes the place of the mention. A name inside a longer customer
+// name does not count, such as University in University Hospital.
 func (c *customerIndex) addNamedCustomers(out map[string]string, where, text string) {
 	w := lowercaseWords(text)
 	type match struct {

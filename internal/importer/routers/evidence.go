@@ -19,17 +19,18 @@ type evidence struct {
 	// farAddresses holds the addresses of attached routers. It is sorted once the whole router has
 	// been processed.
 	farAddresses []netip.Addr
-	// routed4 and routed6 are true if a router with an unknown global address is attached, because
-	// routes or BGP sessions of that family use the interface name or a link-local address.
+	// routed4 and routed6 are true if routes or BGP sessions of that address family use the
+	// interface name or a link-local address. This shows that a router is attached, but not its
+	// global address.
 	routed4, routed6 bool
 	peerASNs         map[uint32]bool // AS numbers of eBGP neighbours
 	// isCore is true if an IGP, LDP or iBGP has neighbours on the interface.
 	isCore bool
-	// strongCustomers maps each customer ID that a static route or an AS number points to, to a
-	// description of that evidence.
+	// strongCustomers holds the customers that a static route or an AS number points to. It maps
+	// each customer ID to a description of that evidence.
 	strongCustomers map[string]string
-	// weakCustomers maps each customer ID that a description or name mentions, to the place of the
-	// mention.
+	// weakCustomers holds the customers that a description or name merely mentions. It maps each
+	// customer ID to the place of the mention.
 	weakCustomers map[string]string
 }
 
@@ -62,9 +63,10 @@ type routerIndex struct {
 	evidence map[*Interface]*evidence
 }
 
-// outgoingInterface returns the interface that is connected to the address a in the VRF, or else
-// the interface with the given name. Routes and sessions may cross VRFs, so it finally tries the
-// other VRFs, if exactly one of them is connected to a. It returns nil if it finds none.
+// outgoingInterface returns the interface whose subnet in the given VRF contains the address a, or
+// else the interface with the given name. Because routes and sessions may cross VRFs, it finally
+// accepts an interface in another VRF, if only one VRF has a subnet that contains the address. It
+// returns nil if it finds no interface.
 func (s *routerIndex) outgoingInterface(vrf string, a netip.Addr, name string) *Interface {
 	if i := s.connectedInterface(vrf, a); i != nil {
 		return i
@@ -130,8 +132,8 @@ func (f *finder) addRouter(r *Router) {
 }
 
 // addDynamicNeighbourRanges records the parts of the connected subnets from which the router
-// accepts dynamic BGP neighbours. A range that covers all addresses is ignored for LANs, because it
-// is no evidence about them.
+// accepts dynamic BGP neighbours. A range that covers all addresses (/0) is ignored for subnets
+// wider than a /29 or /64, because it does not show that routers are attached to such a LAN.
 func (f *finder) addDynamicNeighbourRanges(s *routerIndex) {
 	seen := map[Route]bool{}
 	for _, l := range s.Listens {
@@ -165,9 +167,10 @@ func (f *finder) interfaceEvidence(i *Interface) *evidence {
 	return c
 }
 
-// addRemoteEdge records a as the address of another network's router that is not in a connected
-// subnet, because its subnet is configured elsewhere or is several hops away. It ignores the
-// operator's own addresses, and private addresses in a VRF unless they are in an official prefix.
+// addRemoteEdge records an address as a Subnet of kind Edge. The address belongs to another
+// network's router, and is outside the connected subnets because its subnet is configured elsewhere
+// or is several hops away. The operator's own addresses are ignored, and so are private addresses
+// in a VRF unless they are in an official prefix.
 func (f *finder) addRemoteEdge(s *routerIndex, a netip.Addr, vrf, description, why string) {
 	if !a.IsGlobalUnicast() || f.ownAddresses[a] {
 		return

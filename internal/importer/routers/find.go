@@ -102,8 +102,8 @@ type finder struct {
 	out     []Subnet
 }
 
-// Find returns the classified subnets of the routers, sorted by prefix. It uses the existing
-// inventory documents in known to identify customers.
+// Find returns the classified subnets of the routers, sorted by prefix. The argument known holds
+// the existing inventory documents, which are used to identify customers.
 func Find(routers []*Router, known []*pb.Document) []Subnet {
 	f := finder{customerIndex: newCustomerIndex(known), ownAddresses: map[netip.Addr]bool{}, subnets: map[netip.Prefix][]subnetInterface{}, dynamic: map[netip.Prefix][]netip.Prefix{}}
 	for _, r := range routers {
@@ -205,8 +205,9 @@ func (f *finder) isLink(p netip.Prefix, c *evidence, official bool) bool {
 	return importer.IsNoWiderThan(p, 24, 48) && slices.Contains(f.dynamic[p], p)
 }
 
-// addFarEnds adds an Edge for each known router address and dynamic neighbour range in s, which is
-// not protected as a whole.
+// addFarEnds protects the routers in the subnet s, which is not protected as a whole. It adds a
+// Subnet of kind Edge for each remote router address in the list far, and for each range of dynamic
+// BGP neighbours in s.
 func (f *finder) addFarEnds(s Subnet, far []netip.Addr) {
 	around := s.Prefix
 	s.Kind = Edge
@@ -244,16 +245,17 @@ func infrastructureKind(p netip.Prefix, first *Interface, all *evidence, routers
 	return "", ""
 }
 
-// add sets the subnet's Protected and Official fields from the existing documents, and appends it
-// to the result.
+// addSubnet sets the subnet's Protected and Official fields from the existing documents, and
+// appends it to the result.
 func (f *finder) add(s Subnet) {
 	s.Protected = f.protected.ContainsPrefix(s.Prefix)
 	_, _, s.Official = f.official.LookupPrefixLPM(s.Prefix)
 	f.out = append(f.out, s)
 }
 
-// otherHostAddress returns the remote address of a subnet with two usable addresses, if near holds
-// exactly one. Otherwise it returns the zero address.
+// otherHostAddress returns the remote address of the subnet p, given the local addresses in the
+// argument near. It returns the zero address unless the subnet has two usable addresses and there
+// is exactly one local address.
 func otherHostAddress(p netip.Prefix, near []netip.Addr) netip.Addr {
 	if len(near) != 1 || p.Addr().BitLen()-p.Bits() > 2 || p.IsSingleIP() {
 		return netip.Addr{}
@@ -268,15 +270,16 @@ func otherHostAddress(p netip.Prefix, near []netip.Addr) netip.Addr {
 	return a
 }
 
-// linkOwner returns the customer of the link p and the evidence for it. The inventory takes
-// precedence. Otherwise the evidence must point to exactly one customer; if it does not, customer
-// is empty and why lists the candidates. The link is disputed if the inventory names a customer and
-// the router's configuration points only to others.
+// linkOwner returns the customer of the link p, and the evidence for it in the result why. The
+// inventory takes precedence. Otherwise the evidence must point to exactly one customer; if it does
+// not, the customer is empty and the evidence text lists the candidates. The link is disputed if
+// the inventory names a customer and the router's configuration points only to others.
 func (f *finder) linkOwner(p netip.Prefix, c *evidence) (customer, why string, disputed bool) {
 	found := maps.Clone(c.weakCustomers)
 	maps.Copy(found, c.strongCustomers)
 	for id := range found {
-		// A customer's link also serves the customers within it, so prefer the outer one.
+		// If one candidate lies within another, keep only the outer customer, whose link also
+		// serves the customers within it.
 		for outer, steps := f.parent[id], 0; outer != "" && outer != id && steps < 100; outer, steps = f.parent[outer], steps+1 {
 			if found[outer] != "" {
 				delete(found, id)

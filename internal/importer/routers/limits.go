@@ -43,7 +43,7 @@ func (b *objectBudget) spend() {
 	}
 }
 
-// guard returns a handler that calls f only while no limit has been exceeded.
+// skipAfterLimit returns a handler that calls f only while no limit has been exceeded.
 func (b *objectBudget) guard(f statementHandler) statementHandler {
 	return func(number int, w []string) {
 		if b.err == nil {

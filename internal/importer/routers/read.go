@@ -18,8 +18,8 @@ import (
 // links.
 func Read(file, text string) ([]*Router, []importer.Finding, error) {
 	if !strings.Contains(text, "\n") {
-		// The file has classic Mac OS line endings. In other files, carriage returns come from a
-		// pager.
+		// A file without line feeds has classic Mac OS line endings. In other files, a lone
+		// carriage return comes from a pager and must stay.
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
 	r := parser{file: file, budget: &objectBudget{}}
@@ -118,8 +118,9 @@ func (r *parser) parseConfiguration(c configuration) error {
 	return cmp.Or(err, truncatedErr)
 }
 
-// reportUnassignedAddresses adds a finding for each line with an interface address that none of the
-// parsed interfaces has, which means that its context was not understood.
+// reportUnassignedAddresses adds a finding for each line that sets an interface address whose
+// subnet is on none of the parsed interfaces. Such a line shows that the parser did not understand
+// the enclosing block.
 func (r *parser) reportUnassignedAddresses(all []configLine, found []*Router) {
 	known, reported := map[netip.Prefix]bool{}, map[int]bool{}
 	for _, one := range found {
@@ -224,8 +225,8 @@ func detectSyntax(all []configLine) syntax {
 	return unknownSyntax
 }
 
-// syntaxByWord returns the syntax that a line outside of braces implies, given its first word and
-// the rest.
+// syntaxFromFirstWord returns the syntax that a line outside of braces implies, given the line's
+// first word and the rest of it.
 func syntaxByWord(first, rest string) syntax {
 	switch first {
 	case "set", "deactivate":

@@ -49,8 +49,8 @@ type Interface struct {
 	budget   *objectBudget
 	unparsed []addressMention // unparsed holds the lines with an address that were not understood.
 	mentions []addressMention
-	// partialAddresses holds the addresses whose prefix length is still missing, and the lengths
-	// whose address is.
+	// partialAddresses holds the addresses whose prefix length has not been read yet, and the
+	// prefix lengths whose address has not been read yet.
 	partialAddresses map[string]partialAddress
 	passive          bool
 	service          string
@@ -179,7 +179,8 @@ func (i *Interface) scanForAddresses(line int, w []string) {
 	}
 }
 
-// addFarEnd appends word to list if it is a global unicast address, and reports whether it is.
+// addFarEnd parses word as the address of a remote router and appends it to the list. It does so
+// only for a global unicast address, and reports whether it appended one.
 func (i *Interface) addFarEnd(list *[]netip.Addr, word string) bool {
 	a, _ := parseAddress(word)
 	if a.IsGlobalUnicast() {
@@ -474,8 +475,10 @@ func (b *routerBuilder) build() *Router {
 	return b.Router
 }
 
-// finish performs the checks that need all addresses of the interface. It records incomplete
-// addresses and mentions outside its subnets as not understood.
+// checkUnresolvedAddresses runs after all statements about the interface have been read. It records
+// two kinds of line as not understood: addresses that still lack a prefix length, and unrecognized
+// statements with an address outside the interface's subnets. It also clears the field Core of a
+// passive interface, and sorts the peers.
 func (i *Interface) finish() {
 	i.Core = i.Core && !i.passive
 	for _, p := range i.partialAddresses {
@@ -498,7 +501,7 @@ func sortedUnique(all []netip.Addr) []netip.Addr {
 	return slices.Compact(all)
 }
 
-// interfacesByName returns the interfaces, keyed both by name and by shortName.
+// interfacesByName returns the interfaces, keyed both by their full and by their abbreviated names.
 func (r *Router) interfacesByName() map[string]*Interface {
 	out := map[string]*Interface{}
 	for _, i := range r.Interfaces {
@@ -507,7 +510,8 @@ func (r *Router) interfacesByName() map[string]*Interface {
 	return out
 }
 
-// shortName abbreviates an interface name, so that Ethernet1 and Et1 yield the same result.
+// shortInterfaceName abbreviates an interface name, so that Ethernet1 and Et1 yield the same
+// result.
 func shortName(name string) string {
 	if at := strings.IndexAny(name, "0123456789"); at > 2 && name[0] >= 'A' && name[0] <= 'Z' {
 		return name[:2] + name[at:]

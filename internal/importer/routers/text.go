@@ -202,9 +202,9 @@ type statementHandler func(number int, w []string)
 // hiddenMarker is the token that replaces a part of the configuration that Junos did not print.
 const hiddenMarker = "<hidden>"
 
-// stripComments removes the comments from a line of a syntax with braces. The argument open and the
-// boolean result indicate whether a /* comment is open before and after the line. A comment cannot
-// begin in quotes or inside a word, such as the wildcard ge-*/*/*.
+// stripComments removes the comments from a line of a configuration that uses braces. The argument
+// open is true if the line begins inside a /* comment, and the boolean result is true if it ends
+// inside one. A comment cannot begin in quotes or inside a word, such as the wildcard ge-*/*/*.
 func stripComments(s string, open bool) (string, bool) {
 	if !open && !strings.Contains(s, "/*") && !strings.Contains(s, "#") {
 		return s, false
@@ -289,8 +289,8 @@ func scanBraces(all []configLine, perLine bool, f statementHandler) error {
 	return nil
 }
 
-// scanIndented calls f for each statement in a text whose blocks are marked by indentation. If
-// quotes is true, a quoted string counts as one word.
+// scanIndented calls f for each statement in a text whose blocks are marked by indentation. If the
+// argument quotes is true, a quoted string counts as one word.
 func scanIndented(all []configLine, quotes bool, f statementHandler) error {
 	type level struct{ indent, length int }
 	var path []string

@@ -51,10 +51,11 @@ func OperatorASNs(docs []*pb.Document) []uint32 {
 	return out
 }
 
-// Check reads VRPs from file and returns a warning for each official prefix that no ROA covers, or
-// that neither the customer's AS (from its tags) nor an AS in operator may originate. A ROA for a
-// covering prefix counts regardless of its maximum length, because the addresses may be announced
-// as part of that prefix.
+// Check reads VRPs from file and compares them with the official prefixes in docs. It returns a
+// warning for each prefix that no ROA covers, or whose ROAs authorize neither the customer's AS
+// (from its tags) nor one of the operator's own AS numbers, which the argument operator lists. A
+// ROA for a covering prefix counts regardless of its maximum length, because the addresses may be
+// announced as part of that prefix.
 func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.Finding, error) {
 	// This maps each official prefix to the AS numbers that may originate it.
 	origins := map[netip.Prefix][]uint32{}
@@ -136,8 +137,8 @@ func readVRPs(file io.Reader, f func(netip.Prefix, uint32) error) error {
 	return err
 }
 
-// decodeVRPs parses the JSON in in and calls f for each element of the "roas" array. It resets the
-// read limit before each value, because the decoder buffers a whole value in memory.
+// decodeVRPs parses JSON from the given reader and calls f for each element of the "roas" array. It
+// resets the read limit before each value, because the decoder buffers a whole value in memory.
 func decodeVRPs(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
 	d := json.NewDecoder(in)
 	d.UseNumber()

@@ -136,9 +136,10 @@ func (t *table) refineColumns(mapped map[string]Field) {
 	t.detectExport()
 }
 
-// lengthColumn returns an unread column that appears to hold the prefix length for address, or nil
-// if there is none. The column must contain only lengths. It must also directly follow a column of
-// official prefixes, or its value in row must make address the start of a subnet.
+// lengthColumn returns a column that is not imported but appears to hold the prefix length for the
+// given address, or nil if there is none. The column must contain only lengths. In addition, it
+// must directly follow a column of official prefixes, or the address must be the start of a subnet
+// with the length in this row.
 func (t table) lengthColumn(row []cell, address string) *column {
 	for i, has := range t.stats {
 		if has.filled == 0 || has.lengths != has.filled || t.fieldAt(i) != "" {

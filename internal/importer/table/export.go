@@ -69,9 +69,9 @@ func infobloxTables(s sheet, mapped map[string]Field) []table {
 	return out
 }
 
-// detectExport recognises an IPAM export by its column titles, or by a prefix column that precedes
-// the customer column. It then locates the role, VRF and status columns, and drops columns that do
-// not describe the customer.
+// detectIPAMExport recognises an IPAM export by its column titles, or by a prefix column that
+// precedes the customer column. It then locates the role, VRF and status columns, and drops columns
+// that do not describe the customer.
 func (t *table) detectExport() {
 	titled := func(names ...string) int {
 		return slices.IndexFunc(t.rows[t.row], func(c cell) bool { return slices.Contains(names, normalizeName(c.text)) })
@@ -107,8 +107,9 @@ func (t *table) detectExport() {
 	}
 }
 
-// dropPrefixColumns drops the ID, parent and name columns of an IPAM export if they describe the
-// prefix instead of the customer. names is the index of the column with the customer names.
+// dropNonCustomerColumns drops the ID, parent and name columns of an IPAM export if they describe
+// the prefix instead of the customer. The argument names is the index of the column with the
+// customer names.
 func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool {
 		switch title := normalizeName(cellAt(t.rows[t.row], c.index).text); {
@@ -125,8 +126,8 @@ func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 	})
 }
 
-// isRowNumberColumn reports whether the column has no duplicates and holds no non-numeric value in
-// a row with a prefix.
+// isRowNumberColumn reports whether the column appears to number the rows. That is the case if it
+// has no duplicates, and its cells are numeric or empty in all rows that have a prefix.
 func (t table) isRowNumberColumn(index int) bool {
 	return !t.hasDuplicates(index) && !slices.ContainsFunc(t.body, func(i int) bool {
 		prefix, _ := t.firstValue(t.rows[i], Official)

@@ -131,8 +131,8 @@ const maxHeaderSearchRows = 50
 const maxTitleText = 512
 
 // findHeader returns the row with the most recognised column titles, or a header with row -1 if
-// there is none. A group of columns may have a shared title in a merged cell in the row above.
-// mapped holds the user's mapping from titles or column letters to fields.
+// there is none. A group of columns may have a shared title in a merged cell in the row above. The
+// argument mapped holds the user's mapping from titles or column letters to fields.
 func findHeader(rows [][]cell, mapped map[string]Field) header {
 	best := header{row: -1}
 	for i, row := range rows[:min(len(rows), maxHeaderSearchRows)] {
@@ -147,9 +147,10 @@ func findHeader(rows [][]cell, mapped map[string]Field) header {
 	return best
 }
 
-// readHeader interprets row as column titles and above as the titles of column groups, and returns
-// the recognised columns. A prefix column in an unrecognised group could mean anything, so it is
-// used for official prefixes only if no other column holds them.
+// readHeader interprets the cells of a row as column titles, and returns the recognised columns.
+// The argument above is the preceding row, which may hold the titles of column groups. A prefix
+// column in an unrecognised group could mean anything, so it is used for official prefixes only if
+// no other column holds them.
 func readHeader(row, above []cell, mapped map[string]Field) []column {
 	first := slices.IndexFunc(above, func(c cell) bool { return c.text != "" })
 	if first == 0 && !slices.ContainsFunc(above[1:], func(c cell) bool { return c.text != "" }) {
@@ -207,8 +208,8 @@ var (
 	titleAffixPattern = spelling.Pattern(`(?i)^(?:EA-|custom_)|[ _(\[]+(?:in )?[kmgt]?(?:bps|bits?|bits?/s|b/s)[)\]]?$`)
 )
 
-// fieldOf returns the field of the column with the given title and letter. The user's mapping takes
-// precedence over the common titles.
+// fieldForColumn returns the field of the column with the given title and letter. The user's
+// mapping takes precedence over the common titles.
 func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
 	if f, ok := userMappedField(title, letter, mapped); ok {
 		return f, true

@@ -6,8 +6,8 @@ import (
 )
 
 // joinRanges merges each pair of first-address and last-address columns into one column of ranges.
-// In a table that also has prefixes, such a pair lists the host range of each prefix, so it is
-// ignored unless the user has mapped it.
+// If the table also has prefixes, such a pair merely lists the host range of each prefix. The pair
+// is then ignored, unless the user has mapped it to fields.
 func (t *table) joinRanges() {
 	hasPrefixes := t.hasField(Mask) || slices.ContainsFunc(t.columns, func(c column) bool { return c.field == Official && t.stats[c.index].subnets > 0 })
 	hasAddresses := func(c *column) bool { return t.stats[c.index].addresses > 0 && t.stats[c.index].subnets == 0 }
@@ -33,8 +33,8 @@ func (t *table) joinRanges() {
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.field == First || c.field == Last })
 }
 
-// joinRange rewrites the cells of the column first as "FIRST-LAST" ranges, and marks the column
-// last as ignored.
+// joinRange merges two columns that hold the first and the last address of a range. It rewrites the
+// cells of the first column as "FIRST-LAST", and marks the other column as ignored.
 func (t *table) joinRange(first, last *column) {
 	if linkHintPattern().MatchString(first.title) {
 		first.field = Link

@@ -40,8 +40,8 @@ func cellAt(row []cell, i int) cell {
 	return row[i]
 }
 
-// readSheets parses data as an .xlsx workbook or as delimited text, depending on its content.
-// legacy is true if the encoding of the text had to be assumed.
+// readSheets parses data as an .xlsx workbook or as delimited text, depending on its content. The
+// result legacy is true if the text is not Unicode and was assumed to be Windows-1252.
 func readSheets(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, err error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
@@ -74,7 +74,7 @@ func readDelimited(text string, mapped map[string]Field) ([][]cell, error) {
 	best, most := separators[0], -1
 	for _, sep := range separators {
 		rows, err := parseCSV(text, sep, skipped, maxHeaderSearchRows)
-		// One recognised title outweighs both of the following criteria together.
+		// The factor 4 makes one recognised title outweigh the two bonuses below together.
 		score := 4 * len(findHeader(rows, mapped).columns)
 		if err == nil {
 			score++
@@ -89,9 +89,10 @@ func readDelimited(text string, mapped map[string]Field) ([][]cell, error) {
 	return parseCSV(text, best, skipped, math.MaxInt)
 }
 
-// parseCSV parses up to limit records from text, separated by sep. skipped is the number of lines
-// that were removed before text. Rows are numbered as in a spreadsheet, where a record with
-// embedded line breaks is one row. On error it also returns the rows read so far.
+// parseCSV parses at most limit records from text, whose cells are separated by sep. The argument
+// skipped is the number of lines that were removed from the start of the file. Rows are numbered as
+// in a spreadsheet, where a record with embedded line breaks is one row. On error it also returns
+// the rows read so far.
 func parseCSV(text string, sep rune, skipped, limit int) ([][]cell, error) {
 	in := &io.LimitedReader{R: strings.NewReader(text)}
 	r := csv.NewReader(in)

@@ -26,8 +26,8 @@ import (
 )
 
 // Read parses a spreadsheet file and returns a Collection for the named source. It recognises
-// columns by their common titles. mapped assigns fields to further titles or to column letters, and
-// takes precedence.
+// columns by their common titles. The argument mapped assigns fields to other titles or to column
+// letters, and takes precedence over the common titles.
 func Read(source string, data []byte, mapped map[string]Field) (*importer.Collection, error) {
 	sheets, legacy, err := readSheets(data, mapped)
 	if err != nil {
@@ -93,8 +93,8 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 	if len(all) == 0 {
 		r.unread = append(r.unread, table{sheet: s})
 	}
-	// One table of an export may lack a customer column and still contain links, so it is enough
-	// that any table qualifies.
+	// In an export with several tables, one table may lack a customer column and still contain
+	// links. It is therefore enough that any table of the sheet has a customer or link column.
 	named := false
 	for n := range all {
 		all[n].refineColumns(mapped)
@@ -216,8 +216,8 @@ func (r *reader) markSeen(id string, f Field, value string) bool {
 	return true
 }
 
-// registerIDs records the customers in t that have an explicit ID, so that other rows can refer to
-// them by ID or by name.
+// registerCustomerIDs records the customers in t that have an explicit ID, so that other rows can
+// refer to them by ID or by name.
 func (r *reader) registerIDs(t table) {
 	r.forEachRow(t, func(i int, row []cell) {
 		id, column := t.firstValue(row, ID)
@@ -248,8 +248,8 @@ var (
 	invalidNameCharsPattern = spelling.Pattern(`[^A-Za-z0-9._-]+`)
 )
 
-// makeID converts text to a customer ID. It records an error if the result is invalid, or if a
-// different text has produced the same ID.
+// makeCustomerID converts text to a customer ID. It records an error if the result is invalid, or
+// if a different text has produced the same ID.
 func (r *reader) makeID(text, place string) string {
 	if m := zeroDecimalsPattern().FindStringSubmatch(text); m != nil {
 		text = m[1]
@@ -364,8 +364,8 @@ func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 		filled > 1 && !slices.ContainsFunc(t.columns, func(c column) bool { return !strings.HasSuffix(c.title, cellAt(row, c.index).text) })
 }
 
-// importRow adds the prefixes, links and other attributes in row to the customer id, which may be
-// empty.
+// importRow adds the prefixes, links and other attributes in a row to the customer with the given
+// ID. The ID is empty if the row has no customer.
 func (r *reader) importRow(t table, i int, row []cell, id string) {
 	l := &pb.Link{}
 	l.Pe, _ = t.firstValue(row, PE)
@@ -409,8 +409,8 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 	}
 }
 
-// addProperty adds the contacts, tags, AS numbers or enclosing customer in a cell to the customer
-// id. It ignores other fields.
+// addCustomerProperty adds the contacts, tags, AS numbers or enclosing customer in a cell to the
+// customer with the given ID. It ignores columns of other fields.
 func (r *reader) addProperty(id string, c *column, text, place string) {
 	switch c.field {
 	case Contacts:
@@ -452,8 +452,8 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 	}
 }
 
-// withoutDecimals removes the zero decimals that a spreadsheet appends to an AS number. It leaves a
-// value such as "65.000" unchanged, because the dot may be a thousands separator.
+// trimZeroDecimals removes the zero decimals that a spreadsheet appends to an AS number. It leaves
+// a value such as "65.000" unchanged, because the dot may be a thousands separator.
 func withoutDecimals(text string) string {
 	if strings.HasSuffix(text, ".000") && len(text) <= len("999.000") {
 		return text
@@ -518,7 +518,8 @@ func splitValues(text string) []string {
 }
 
 // parsePrefixes parses the prefixes and address ranges in a cell, and records errors for invalid
-// ones. mask comes from a separate column and applies to addresses without a prefix length.
+// ones. The argument mask comes from a separate column, and applies to addresses without a prefix
+// length.
 func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) []netip.Prefix {
 	if value.date {
 		r.Errorf(place, "the spreadsheet converted this value to a date (%s); format the column as text, and type the prefix again", value.text)

@@ -202,7 +202,7 @@ func resolvePartPath(dir, target string) string {
 }
 
 // readPart unpacks the named part of the workbook within the size limits, and decodes its XML into
-// out. If the part does not exist, it leaves out unchanged and returns nil.
+// the argument out. If the part does not exist, it decodes nothing and returns nil.
 func (b *workbookReader) readPart(name string, out any) error {
 	f := b.files[name]
 	if f == nil {

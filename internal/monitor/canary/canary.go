@@ -37,13 +37,14 @@ type sessionSnapshot struct {
 // readings vary because times are computed backwards from the moment at which the status is read.
 const timestampTolerance = time.Second
 
-// Poll returns the results of the canary trials that have ended. A session failure during a trial
-// counts as a rejection of the rules whatever its cause, because a router that crashes reports no
+// Poll returns the results of the canary trials that have ended. In a canary trial, one router
+// receives a mitigation's rules before the others do. A failure of its BGP session during the trial
+// counts as a rejection of the rules whatever the cause, because a router that crashes reports no
 // error. An orderly shutdown (Cease) does not count, and the trial restarts with the next session.
 func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest) {
 	previousPoll := t.lastPoll
-	// Set lastPoll before reading the state, so that any canary missing from that state is sent
-	// after lastPoll.
+	// Set lastPoll before reading the state. The rules of any canary trial that is missing from
+	// that state are then sent after lastPoll.
 	t.lastPoll = now
 	st := node.State()
 	if st.CanaryCount() == 0 {
@@ -83,9 +84,9 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest
 	return results
 }
 
-// sessionFailed reports whether the session with the canary router of m has failed since the trial
-// began. A router may drop the session in response to a rule before the monitor first sees the
-// canary, so on that first poll any failure since previousPoll counts.
+// sessionFailed reports whether the session with the canary router of m has failed since the canary
+// trial began. A router may drop the session in response to a rule before the monitor has noticed
+// the trial. On the first poll of a trial, any failure since previousPoll therefore counts.
 func (t *Monitor) sessionFailed(m *policy.Mitigation, session *wanted.SessionStatus, previousPoll time.Time) bool {
 	up := session.State.Up()
 	was, known := t.sessions[m.ID]

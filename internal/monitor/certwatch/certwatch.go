@@ -93,7 +93,7 @@ type Watcher struct {
 	mu      sync.Mutex // guards the fields below
 	used    map[certKey]*Use
 	refused map[certKey]refusal
-	changed bool // true if used has unsaved changes
+	changed bool // true if the map used has unsaved changes
 }
 
 // New returns a Watcher that persists the accepted certificates in the file at path, so that expiry
@@ -115,8 +115,8 @@ func New(path string, cluster Cluster, log *slog.Logger) *Watcher {
 	return w
 }
 
-// Run calls review whenever the number of revoked certificates changes, and saves the file
-// periodically and on exit. It returns when ctx is done.
+// Run calls the function review whenever the number of revoked certificates changes. It also saves
+// the accepted certificates to the file periodically and on exit. It returns when ctx is done.
 func (w *Watcher) Run(ctx context.Context, review func()) error {
 	defer w.save()
 	tick := time.NewTicker(saveInterval)

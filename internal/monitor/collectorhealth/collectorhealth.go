@@ -41,8 +41,8 @@ const (
 	// MaxExporters is the maximum number of exporters per collector. It matches the collector's own
 	// limit.
 	MaxExporters = 4096
-	// maxForgotten is the maximum number of forgotten names that are remembered. The oldest is
-	// dropped first.
+	// maxForgotten limits the number of entries in Registry.forgotten, the record of removed
+	// collectors and exporters. The oldest entry is dropped first.
 	maxForgotten = 4096
 )
 
@@ -65,7 +65,9 @@ type Registry struct {
 	mu sync.Mutex // guards the fields below
 	// The values of collectors are replaced, never modified in place.
 	collectors map[collectorKey]*pb.Collector
-	// forgotten maps a collector name or an exporter address to the time at which it was forgotten.
+	// forgotten records the collectors and exporters that were removed, so that their old reports
+	// are not accepted again. It maps a collector name or an exporter address to the time of the
+	// removal.
 	forgotten map[string]time.Time
 	// lines maps customer IDs to their lines. The map is replaced, never modified in place.
 	lines   map[string]customerLine
@@ -84,8 +86,8 @@ func (r *Registry) Empty() bool {
 	return len(r.collectors) == 0
 }
 
-// Report stores a report that was received directly from a collector, and takes ownership of c.
-// sentAt is the send time on the collector's clock.
+// Report stores the report c, which was received directly from a collector, and takes ownership of
+// it. The argument sentAt is the send time on the collector's clock.
 func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) error {
 	c.Detector = detector
 	c.LastContact = timestamppb.New(sentAt)
@@ -103,8 +105,8 @@ func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) er
 	return nil
 }
 
-// evictLongestDown forgets the detector's collector that has been down the longest. It returns
-// false if none is down. The caller must hold mu.
+// evictLongestDownCollector removes the detector's collector that has been down the longest. It
+// returns false if none is down. The caller must hold mu.
 func (r *Registry) evictLongestDown(detector string) bool {
 	var oldest *pb.Collector
 	contact := r.now().Add(-downAfter)
@@ -140,9 +142,10 @@ func (r *Registry) collectorCount(detector string) int {
 	return n
 }
 
-// storeMerged stores a copy of c, adding the exporters that appear only in other, which may be nil.
-// The merge is needed because a restarted collector does not know about routers that have stopped
-// exporting. Forgotten collectors and exporters are dropped. The caller must hold mu.
+// storeMerged stores a copy of the report c. It adds the exporters that appear only in the argument
+// other, a second report of the same collector, which may be nil. The merge is needed because a
+// restarted collector does not know about routers that have stopped exporting. Forgotten collectors
+// and exporters are dropped. The caller must hold mu.
 func (r *Registry) storeMerged(c, other *pb.Collector) {
 	if r.isForgotten(c.GetName(), c.GetLastContact()) {
 		delete(r.collectors, keyOf(c))
@@ -224,8 +227,8 @@ func cloneWithoutCustomers(c *pb.Collector) *pb.Collector {
 	return proto.CloneOf(out)
 }
 
-// shiftTimes adds by to each timestamp in c, which converts the timestamps to another machine's
-// clock.
+// shiftTimes adds the given offset to each timestamp in c, which converts the timestamps to another
+// machine's clock.
 func shiftTimes(c *pb.Collector, by time.Duration) {
 	times := []**timestamppb.Timestamp{&c.LastContact, &c.Started, &c.LastTick, &c.LossySince, &c.InventoryConfirmed}
 	for _, e := range c.GetExporters() {

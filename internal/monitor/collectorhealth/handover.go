@@ -8,13 +8,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// handoverMarginSeconds is how much longer one collector must have watched a customer than another
-// to count as the customer's former shard. It exceeds the report interval, so that two collectors
-// never wait for each other.
+// handoverMarginSeconds helps to detect that a customer has moved between shards. A collector
+// counts as the customer's former one if it has watched the customer for more than this many
+// seconds longer than another collector. The margin exceeds the report interval, so that two
+// collectors never wait for each other.
 const handoverMarginSeconds = 15
 
-// defendedElsewhere returns the customers of the collector own that a collector of another shard
-// has watched for longer and still defends.
+// customersDefendedElsewhere returns those customers of the given collector (the argument own) that
+// a collector of another shard still defends and has watched for longer.
 func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
 	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
 		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
@@ -36,7 +37,8 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 		restarting := ageAtLastReport(other, nil) < startGrace
 		for _, c := range other.GetCustomers() {
 			defends := !c.GetObserve() && (c.GetState() != unseen || restarting)
-			// The list also contains the customers that are moving away from this collector.
+			// A collector's report also lists the customers that are moving away from it to another
+			// shard.
 			seconds, listed := ownSeconds[c.GetCustomer()]
 			longer := c.GetWatchedSeconds() > seconds+handoverMarginSeconds
 			document, exists := state.Customer(inventory.CustomerID(c.GetCustomer()))
@@ -53,8 +55,8 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 	return slices.Compact(customers)
 }
 
-// partialCircuits returns the shared circuits with at least one customer that c does not watch. The
-// collector would miss an overload of these circuits.
+// partlyWatchedCircuits returns the shared circuits with at least one customer that the collector c
+// does not watch. The collector would miss an overload of these circuits.
 func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
 	watched := map[string]bool{}
 	for _, one := range c.GetCustomers() {

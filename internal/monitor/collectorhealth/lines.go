@@ -49,14 +49,16 @@ func (r *Registry) LineEvidence(s *policy.State) map[string]congestion.Evidence 
 type LineDescription struct {
 	State  string // such as "congested (measured by probes)"
 	Probes string // such as "25 % lost, 48.0 ms of added delay"
-	// Capacity is empty if it is the configured capacity.
+	// Capacity describes the line's capacity and how it was determined. It is empty if the capacity
+	// is just the configured one.
 	Capacity string
 	// Adoptable is true if the capacity was measured, so that "tidegate customer adopt-capacity"
 	// accepts it.
 	Adoptable bool
 }
 
-// DescribeLine formats the assessment of a line for display. l may be nil.
+// DescribeLine formats the assessment of a customer's access line for display. The argument may be
+// nil.
 func DescribeLine(l *pb.Line) LineDescription {
 	var out LineDescription
 	if l.GetSource() != "" {

@@ -27,8 +27,9 @@ const (
 	maxNames = 1000
 )
 
-// NewAdvice returns a slice with one piece of advice about names, or nil if names is empty. text is
-// a format string whose first argument is an abbreviated list of the names, followed by args.
+// NewAdvice returns a slice with one piece of advice about the given names, or nil if there are
+// none. The argument text is a format string. Its first operand is an abbreviated list of the
+// names, and args supplies the remaining ones.
 func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advice {
 	if len(names) == 0 {
 		return nil
@@ -37,8 +38,8 @@ func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advi
 	return []*pb.Advice{{Kind: kind, Text: fmt.Sprintf(text, args...), Names: names[:min(len(names), maxNames)]}}
 }
 
-// LiveText returns the number of live customers as text, such as "5 of 41 live". It returns an
-// empty string if the summary counts no customers.
+// LiveText returns the number of live customers, whose attacks are mitigated and not just observed,
+// as text such as "5 of 41 live". It returns an empty string if the summary counts no customers.
 func LiveText(s *pb.DetectionSummary) string {
 	if s.GetCustomers() == 0 {
 		return ""
@@ -53,8 +54,9 @@ type effectiveModes struct {
 	warnings []*pb.Advice
 }
 
-// computeModes determines which customers are live. It reads the cluster's modes from the
-// replicated state, so a change is visible before the collectors have fetched it.
+// computeModes determines which customers are live, which means that their attacks are mitigated
+// and not just observed. It reads the cluster's modes from the replicated state, so a change is
+// visible before the collectors have fetched it.
 func (j *evaluation) computeModes() effectiveModes {
 	m := effectiveModes{live: map[inventory.CustomerID]bool{}}
 	if j.state == nil || len(j.collectors) == 0 {
@@ -101,8 +103,8 @@ func alwaysObserves(c *pb.Collector) bool {
 	return c.GetLocalMode() == AlwaysObserves || (c.GetLocalMode() == "" && c.GetObserve())
 }
 
-// isReplaced reports whether c is down and a collector that is not down watches all of c's
-// customers. The last settings of a collector count until it is replaced.
+// isCollectorReplaced reports whether c is down and a collector that is not down watches all of c's
+// customers. Until then, the last reported settings of c still count toward the customers' modes.
 func (j *evaluation) isReplaced(c *evaluatedCollector) bool {
 	return c.GetState() == down && slices.ContainsFunc(j.collectors, func(other *evaluatedCollector) bool {
 		return other.GetState() != down && other.watchesAllOf(c)
@@ -170,8 +172,8 @@ func (r *Registry) Detectors() (names []string) {
 	return slices.Compact(names)
 }
 
-// UnusedSettings returns a warning about the documents whose detection settings apply to none of
-// the given detectors, which are the detectors that have collectors.
+// UnusedSettings returns a warning about the documents whose detection settings apply to no
+// collector. The argument detectors lists the detectors that have collectors.
 func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Advice {
 	var unused []string
 	for _, d := range documents {

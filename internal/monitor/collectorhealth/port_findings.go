@@ -14,8 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// These kinds of problem concern port counters, or are revealed by them. None of them pages,
-// because detection continues.
+// These kinds of problem concern port counters, or are revealed by them. They are warnings and page
+// no one, because detection continues.
 const (
 	PortCounters = "port_counters"
 	Capacity     = "capacity"
@@ -63,8 +63,9 @@ type finding struct {
 	text             string
 }
 
-// update records the current evidence for the problem, which is empty if there is none. A confirmed
-// finding is cleared when it has not been confirmed again for the retention period.
+// update records the current evidence for the problem, which is empty if there is none. Evidence
+// that has persisted for confirmAfter confirms the finding. The finding is cleared once it has not
+// been confirmed again for the retention period.
 func (f *finding) update(evidence string, now time.Time, retention time.Duration) {
 	switch {
 	case evidence == "":
@@ -110,7 +111,7 @@ func resetLineForPoll(l customerLine, c *inventory.Customer) customerLine {
 func (l *customerLine) updateFindings(now time.Time, hasRules, hasNested bool) {
 	if l.load != nil {
 		l.missingReason = ""
-		// Pass Surging so that steady discards also count as congestion.
+		// Pass congestion.Surging so that steady discards also count as congestion.
 		l.port.Add(ports.Reading(l.load), congestion.Surging)
 	}
 	l.counters.update(l.missingReason, now, 0)

@@ -41,9 +41,9 @@ type lineReading struct {
 	sampled                bool
 }
 
-// WatchPorts periodically reads the ports listed in the customer documents until ctx is done.
-// poller is nil if the node has no SNMP credentials. Every node runs WatchPorts, so the readings do
-// not depend on a leader.
+// WatchPorts periodically reads the ports listed in the customer documents until ctx is done. The
+// argument poller is nil if the node has no SNMP credentials. Every node runs WatchPorts, so the
+// readings do not depend on a leader.
 func (r *Registry) WatchPorts(ctx context.Context, current func() *policy.State, poller Poller) error {
 	if poller != nil {
 		defer poller.Close()

@@ -63,8 +63,8 @@ type evaluatedCollector struct {
 	exporters map[string]*pb.Exporter
 }
 
-// evaluate computes the state of each collector and exporter at now, and lists their problems with
-// those that page first. s may be nil.
+// evaluate computes the state of each collector and exporter at the time now, and lists their
+// problems. Problems of severity Page come first. The replicated state s may be nil.
 func (r *Registry) evaluate(now time.Time, s *policy.State) *evaluation {
 	j := &evaluation{now: now, state: s, lines: r.allLines()}
 	for _, c := range r.sortedCollectors() {
@@ -97,8 +97,9 @@ func (r *Registry) evaluate(now time.Time, s *policy.State) *evaluation {
 	return j
 }
 
-// addProblem records a problem with severity Page, or with severity Warning if covered is true. e
-// may be nil.
+// addProblem records a problem of collector c and, if e is not nil, of that exporter. The argument
+// covered is true if detection continues despite the problem. The severity is then Warning, and
+// otherwise Page.
 func (j *evaluation) addProblem(kind string, covered bool, c *evaluatedCollector, e *pb.Exporter, text, advice string) {
 	p := &pb.DetectionProblem{
 		Kind: kind, Severity: Page, Detector: c.GetDetector(), Collector: c.GetName(), Exporter: e.GetAddress(), Text: text, Advice: advice,
@@ -135,7 +136,7 @@ func (j *evaluation) checkCollector(c *evaluatedCollector) {
 		j.addProblem(Loss, j.isCollectorCovered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
 			"Give it more CPU, raise net.core.rmem_max, or sample fewer packets.")
 	case hasLasted(c.Collector, c.GetInventoryConfirmed(), staleAfter):
-		// This does not page, because the collector still defends the prefixes that it knows.
+		// This is only a warning, because the collector still defends the prefixes that it knows.
 		j.addProblem(StaleInventory, true, c, nil,
 			name+" has had no current "+
 				"inventory for "+formatSeconds(ageAtLastReport(c.Collector, c.GetInventoryConfirmed()))+", so it misses inventory changes",
@@ -223,7 +224,8 @@ func (c *evaluatedCollector) isOverloaded() bool {
 
 func isHealthyExporter(e *pb.Exporter) bool { return e.GetState() == OK }
 
-// canSubstitute reports whether other would start the mitigations that c can no longer start.
+// canSubstitute reports whether the collector in the argument other would start the mitigations
+// that the collector c can no longer start.
 func (j *evaluation) canSubstitute(other, c *evaluatedCollector) bool {
 	running := other.GetState() == working && len(other.customers) > 0
 	keepsUp := !other.isOverloaded() && other.GetKafkaProblem() == ""

@@ -16,10 +16,11 @@ import (
 // collectors. gRPC clients accept up to 4 MiB.
 const maxResponseBytes = 2 << 20
 
-// Answer builds the response to a collector's report. The response contains the latest services of
-// the collectors that receive flows which this collector lacks, and states whether another
-// collector needs this collector's services. Collectors with the same exporters exchange no
-// services.
+// Answer builds the response to a collector's report. Collectors learn the customers' legitimate
+// services from their flows, so one that lacks an exporter may miss some. The response therefore
+// contains the latest services from the collectors that receive flows which this collector lacks.
+// It also states whether another collector needs this collector's services. Collectors with the
+// same exporters exchange no services.
 //
 // Exempting a service weakens a rule, so the response also lists the untrusted detectors and the
 // forgotten collectors, whose services must no longer be used.
@@ -85,8 +86,8 @@ func mayShareCustomers(a, b *pb.Collector) bool {
 	return a.GetShards() != b.GetShards() || a.GetShard() == b.GetShard()
 }
 
-// exportersMissingAt returns the addresses of the exporters that deliver flows to other but not to
-// c.
+// exportersMissingAt returns the addresses of the exporters that deliver flows to the second
+// collector but not to the first.
 func exportersMissingAt(c, other *pb.Collector) []string {
 	delivers := func(to *pb.Collector, e *pb.Exporter) bool {
 		state := exporterState(to, e)

@@ -27,15 +27,16 @@ func ShardText(c *pb.Collector) string {
 	return ShardOf(c).String()
 }
 
-// watchesAllOf reports whether the shard of c includes all customers in the shard of other.
+// watchesAllOf reports whether the shard of c includes all customers in the shard of the given
+// collector.
 func (c *evaluatedCollector) watchesAllOf(other *evaluatedCollector) bool {
 	own := ShardOf(c.Collector)
 	return own.Whole() || own == ShardOf(other.Collector)
 }
 
-// newestSharded returns the most recently started sharded collector, whose shard count is assumed
-// to be the intended one. It returns nil if no collector is sharded, or if all sharded collectors
-// have just started.
+// newestShardedCollector returns the most recently started sharded collector, whose shard count is
+// assumed to be the intended one. It returns nil if no collector is sharded, or if all sharded
+// collectors have just started.
 func (j *evaluation) newestSharded() *evaluatedCollector {
 	var newest *evaluatedCollector
 	settled := false

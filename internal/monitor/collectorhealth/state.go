@@ -52,8 +52,9 @@ const (
 	lossy  = "lossy"
 )
 
-// collectorState returns the state of c at now. Shortly after a restart of this node, it returns
-// Unknown for a collector that was up when the file was saved and has not reported since.
+// collectorState returns the state of the collector c at the time now. Shortly after a restart of
+// this node, it returns Unknown for a collector that was up when the Registry was last saved and
+// has not reported since.
 func (r *Registry) collectorState(c *pb.Collector, now time.Time) string {
 	contact := c.GetLastContact().AsTime()
 	restored := contact.Before(r.started) && r.savedAt.Sub(contact) < downAfter
@@ -100,8 +101,9 @@ func ageAtLastReport(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
 	return c.GetLastContact().AsTime().Sub(t.AsTime())
 }
 
-// hasLasted reports whether a condition that began at since had lasted for period at the time of
-// c's last report. It returns false if since is nil.
+// conditionHasLasted reports whether a condition had lasted for at least the given period at the
+// time of c's last report. The argument since is the start of the condition. If it is nil, the
+// result is false.
 func hasLasted(c *pb.Collector, since *timestamppb.Timestamp, period time.Duration) bool {
 	return since != nil && ageAtLastReport(c, since) >= period
 }

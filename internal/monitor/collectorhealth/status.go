@@ -65,8 +65,8 @@ func (j *evaluation) summary(m effectiveModes) *pb.DetectionSummary {
 	return out
 }
 
-// Status returns the state of all collectors and of the named customer, or of all customers if
-// customer is empty.
+// Status returns the state of all collectors and of the named customer. If the name is empty, it
+// includes all customers.
 func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResponse {
 	j := r.evaluate(r.now(), s)
 	m := j.computeModes()
@@ -106,8 +106,9 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 	return out
 }
 
-// bestViews returns, for each customer, the report of the collector with the most advanced state
-// for that customer. Ties go to the higher baseline. Collectors that receive no flows are ignored.
+// bestCustomerReports returns, for each customer, the report of the collector with the most
+// advanced state for that customer (unseen, then learning, then watched). Ties go to the higher
+// baseline. Collectors that receive no flows are ignored.
 func (j *evaluation) bestViews() map[string]*pb.CustomerDetection {
 	best := map[string]*pb.CustomerDetection{}
 	for _, c := range j.collectors {

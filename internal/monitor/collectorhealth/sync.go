@@ -64,8 +64,8 @@ func (r *Registry) newMemoryMessage() *pb.CollectorMemory {
 	return out
 }
 
-// Merge merges the result of another node's NewerThan into r. It modifies m and retains parts of
-// it.
+// Merge merges m, the result of calling NewerThan on another node, into r. It modifies m and
+// retains parts of it.
 func (r *Registry) Merge(m *pb.CollectorMemory) {
 	skew := r.now().Sub(m.GetSentAt().AsTime())
 	r.mu.Lock()

@@ -63,8 +63,8 @@ type Store struct {
 // stored.
 type routerCounters struct {
 	source *pb.CounterSource // Node and LastAnswer are unset
-	// at is the time of the report or poll, and maxAge how long it remains valid. maxAge is 0 until
-	// the router has been polled.
+	// at is the time of the report or poll. The field maxAge is how long the result remains valid,
+	// and is 0 until the router has been polled.
 	at, maxAge time.Duration
 	answered   *time.Duration // time of the last response, or nil
 	// standby is true if the router is not polled because this node is not the leader.
@@ -181,8 +181,9 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 }
 
 // Rates returns the sum of the routers' rates for each mitigation, and omits mitigations without
-// any data. A count is not Known if a router that is polled or sends reports should have one of the
-// rules but provides no rate for it, because the attack may pass there.
+// any data. If a router that is polled or sends reports should have one of the rules but provides
+// no rate for it, the attack may pass there. The passed rate of that mitigation is then
+// incident.Unknown.
 func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]incident.Count {
 	out := make(map[policy.MitigationID]incident.Count)
 	reports := slices.DeleteFunc(s.snapshot(now), func(r *routerCounters) bool { return r.standby })
@@ -218,8 +219,8 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 	return out
 }
 
-// Reports returns the routers' valid reports, limited to the rules that p selects. complete holds
-// the reports that list all of a router's rules, and incomplete the others.
+// Reports returns the routers' valid reports, limited to the rules that p selects. The first result
+// holds the reports that list all of a router's rules, and the second holds the others.
 func (s *Store) Reports(now time.Duration, p wanted.Part) (complete, incomplete []*pb.RouterReport) {
 	for _, r := range s.snapshot(now) {
 		if !r.isValid(now) {
@@ -248,8 +249,8 @@ func (s *Store) Reports(now time.Duration, p wanted.Part) (complete, incomplete 
 	return complete, incomplete
 }
 
-// Sources returns the status of each router that is polled or sends reports, sorted by name. wall
-// is the wall-clock time that corresponds to now.
+// Sources returns the status of each router that is polled or sends reports, sorted by name. The
+// arguments now and wall are the current time on the monotonic clock and on the wall clock.
 func (s *Store) Sources(node string, now time.Duration, wall time.Time) []*pb.CounterSource {
 	var out []*pb.CounterSource
 	for _, r := range s.snapshot(now) {

@@ -26,8 +26,8 @@ type ruleIndex struct {
 	byCanonical, bySemantic map[flowspec.Key][]*indexedRule
 }
 
-// newRuleIndex builds the index for st. It reuses the entries of the earlier index old, which may
-// be nil.
+// newRuleIndex builds the index for st. It reuses the entries of an earlier index, unless the
+// argument old is nil.
 func newRuleIndex(st *policy.State, old *ruleIndex) *ruleIndex {
 	n := st.RuleCount()
 	x := &ruleIndex{state: st, byKey: make(map[flowspec.Key]*indexedRule, n), byCanonical: make(map[flowspec.Key][]*indexedRule, n), bySemantic: make(map[flowspec.Key][]*indexedRule, n)}

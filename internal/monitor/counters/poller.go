@@ -113,8 +113,8 @@ func (p *Poller) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitForLeadership waits until the node's leadership equals leads. It returns false if ctx is
-// done.
+// waitForLeadership waits until the node is the leader if the argument leads is true, or until it
+// is not the leader otherwise. It returns false if ctx is done.
 func (p *Poller) waitForLeadership(ctx context.Context, leads bool) bool {
 	for p.deps.Leads() != leads {
 		if sleep.For(ctx, leaderCheckInterval) != nil {
@@ -124,8 +124,8 @@ func (p *Poller) waitForLeadership(ctx context.Context, leads bool) bool {
 	return ctx.Err() == nil
 }
 
-// pollLoop polls one router until ctx is done. The first poll waits for pause, which spreads the
-// routers over the interval.
+// pollLoop polls one router until ctx is done. The argument pause delays the first poll, which
+// spreads the routers' polls over the interval.
 func (p *Poller) pollLoop(ctx context.Context, t *Target, pause time.Duration) {
 	defer t.Reader.Close()
 	var history tracker

@@ -29,8 +29,8 @@ type sample struct {
 
 	packets, bytes               uint64
 	droppedPackets, droppedBytes uint64
-	// unsized is the number of packets whose size is not included in bytes, because their policer
-	// counts no bytes.
+	// unsized is the number of packets whose size is not included in the field bytes, because their
+	// policer counts no bytes.
 	unsized uint64
 }
 
@@ -72,12 +72,13 @@ func (h *series) advance(s sample) (before sample, ok bool) {
 	return before, true
 }
 
-// addLive adds a sample of counters that are up to date when they are read.
+// addLiveSample adds a sample of counters that are up to date when they are read.
 func (h *series) addLive(s sample) {
 	if h.started && s.at-h.last.at < minWindow {
 		return
 	}
-	// After a stall, the counters may be cached after all, so the period of the change is unknown.
+	// Counters that did not change in the previous sample may be cached after all. The period that
+	// the next change covers is then unknown, so no rate is computed.
 	wasStalled := h.stalled
 	before, ok := h.advance(s)
 	if h.rates = nil; ok && !wasStalled {
@@ -85,8 +86,8 @@ func (h *series) addLive(s sample) {
 	}
 }
 
-// addCached adds a sample of counters that the router refreshes at an unknown interval. Rates are
-// therefore measured between samples in which the values changed.
+// addCachedSample adds a sample of counters that the router refreshes at an unknown interval. Rates
+// are therefore measured between samples in which the values changed.
 func (h *series) addCached(s sample) {
 	if h.started && s.at-h.last.at < minWindow/4 {
 		return
@@ -124,7 +125,8 @@ func (h *series) isHitting() bool {
 	return h.rates != nil || h.lastHit != nil && h.last.at-*h.lastHit <= 5*h.last.gap/2
 }
 
-// isIdle reports whether counters without rates show that no traffic matches the rule.
+// isIdle reports whether the counters show that no traffic matches the rule, because they are zero
+// or have stopped increasing. It is meant for a series without rates.
 func (h *series) isIdle(cached bool) bool {
 	neverMatched := h.last.counters() == sample{}.counters()
 	stopped := h.stalled && (!cached || !h.isHitting())

@@ -40,9 +40,9 @@ type matchedTable struct {
 	// rows maps each rule to its row. The value is nil if several rules or rows match the same
 	// packets.
 	rows map[*indexedRule]*telemetry.Rule
-	// foreign holds the names of the rows that match none of tidegate's rules, by destination.
-	// unreadable is a row without a match or a destination. Either may be one of tidegate's rules
-	// that the router shows in a distorted form.
+	// foreign holds the names of the rows that match none of tidegate's rules, by destination. The
+	// field unreadable is a row without a match or a destination. Either kind of row may be one of
+	// tidegate's rules that the router shows in a distorted form.
 	foreign    map[netip.Prefix]string
 	unreadable *telemetry.Rule
 }
@@ -89,8 +89,9 @@ func (l matchedTable) unlistedReason(t *telemetry.Table, m flowspec.Match) strin
 	return ""
 }
 
-// update adds to r the evidence for each rule that the router should have. The poll began at start
-// and ended at r.at.
+// update adds to r the evidence for each rule that the router should have, based on the polled
+// table t. The argument start is the time at which the poll began, and r.at is the time at which it
+// ended.
 func (k *tracker) update(r *routerCounters, x *ruleIndex, router *inventory.Router, t *telemetry.Table, start time.Duration) {
 	l := x.matchTable(t)
 	next := tracker{make(map[flowspec.Key]*ruleHistory, len(k.listed)), make(map[flowspec.Key]time.Duration)}

@@ -41,11 +41,11 @@ const (
 	// backgroundPackets is the number of packets per day that an unused address may receive. An
 	// upload of 10 kbit/s causes more acknowledgements than this.
 	backgroundPackets = 20_000
-	// floodFactor is the ratio of other inbound traffic to answers above which a link counts as
-	// flooded.
+	// floodFactor is the ratio of other inbound traffic to answers (inbound data that suggests use
+	// of the link) above which a link counts as flooded.
 	floodFactor = 10
-	// minAnswerHours is the number of hours of a day in which a link must receive answers to count
-	// as in use. Attacks that look like answers are shorter.
+	// minAnswerHours is the number of hours of a day in which a link must receive answers to its
+	// own traffic to count as in use. Attacks that look like such answers last for less time.
 	minAnswerHours = 3
 	// Inbound traffic above floodBytes counts as use only if it lasts for sustainedHours of a day,
 	// or if the link was active on recurringDays recent days.
@@ -76,8 +76,8 @@ const (
 	// OtherInterface means that the link's traffic entered through another interface than the
 	// inventory specifies. Its address may also have been spoofed.
 	OtherInterface = "other_interface"
-	// WrongInterface means that the link had OtherInterface in the last two weeks, and that its
-	// traffic was not seen on the inventory's interface on this day.
+	// WrongInterface means that a day in the last two weeks had the reason OtherInterface, and that
+	// the link's traffic was not seen on the inventory's interface on this day.
 	WrongInterface = "wrong_interface"
 	// OneWay means that the link received answers, although it was not seen sending.
 	OneWay = "one_way"
@@ -148,9 +148,9 @@ func classifyDay(n *network, d *dayStats, u *trafficHistory, past func(*link) li
 	return r
 }
 
-// classifyLink evaluates the traffic that was seen for a link. It returns the link's use if the
-// link is in use, or else the reason why it may be. If both results are empty, the traffic shows no
-// sign of use.
+// classifyLink evaluates the traffic that was seen for a link. If the link is in use, it returns
+// the ledger entry for that use. If the traffic is inconclusive, it returns the reason instead. If
+// both results are empty, the traffic shows no sign of use.
 func (j *dayClassifier) classifyLink(l *link) (*ledger.Use, string) {
 	t := j.links[l.prefix]
 	if t == nil {
@@ -183,7 +183,8 @@ func (j *dayClassifier) classifyLink(l *link) (*ledger.Use, string) {
 	case own.overLimit, other.overLimit:
 		return nil, ledger.OverLimit
 	case in >= detectableBytes+2*ownTally.all.bytes, j.hasSustainedAnswers(l, t, answers):
-		// Exempt traffic between the link's two ends also counts as inbound, so it is allowed for.
+		// The inbound threshold allows for twice the link's own traffic, because exempt traffic
+		// between the link's two ends also counts as inbound.
 		return nil, ledger.Receiving
 	case own.packets > strayPackets:
 		return nil, LittleTraffic
@@ -191,9 +192,10 @@ func (j *dayClassifier) classifyLink(l *link) (*ledger.Use, string) {
 	return nil, ""
 }
 
-// splitByInterface separates the traffic from the link's address that entered through the
-// customer's interfaces or exit from the rest, whose source may be spoofed. busiest is the
-// interface through which most of the rest entered.
+// splitByInterface divides the traffic from the link's address by ingress interface. The result own
+// is the traffic that entered through one of the customer's interfaces or through the argument
+// exit. The result other is the rest, whose source may be spoofed, and busiest is the interface
+// through which most of the rest entered.
 func (t *linkTraffic) splitByInterface(l *link, exit routerInterface) (own, other *tally, busiest routerInterface) {
 	own, other = newTally(), newTally()
 	most := uint64(0)
@@ -215,7 +217,8 @@ func (t *linkTraffic) splitByInterface(l *link, exit routerInterface) (own, othe
 func (j *dayClassifier) inferUse(l *link, t *linkTraffic, answers usage, busiest routerInterface) *ledger.Use {
 	sustained := j.hasSustainedAnswers(l, t, answers)
 	if sent := t.sent[busiest]; sent != nil {
-		// Spoofed packets are short if they provoke replies, and long ones get no replies.
+		// The packets must be long and answered to count. Spoofed packets that provoke replies are
+		// short, and long spoofed packets get no replies.
 		u := sent.usage()
 		longAndAnswered := u.bytes > maxShortPacket*u.packets && t.arrived > max(backgroundPackets, u.packets/10)
 		if u.active && (sustained || longAndAnswered) {
@@ -236,8 +239,8 @@ func (j *dayClassifier) inferUse(l *link, t *linkTraffic, answers usage, busiest
 	return use
 }
 
-// hasSustainedAnswers reports whether a link received answers in a pattern that a flood does not
-// explain.
+// hasSustainedAnswers reports whether a link received enough answers, meaning inbound data that
+// suggests use, in a pattern that a flood does not explain.
 func (j *dayClassifier) hasSustainedAnswers(l *link, t *linkTraffic, answers usage) bool {
 	hours := uint64(bits.OnesCount32(t.answered))
 	if answers.bytes < inUseBytes || answers.samples < minSamples || hours < minAnswerHours {
@@ -275,8 +278,8 @@ func (j *dayClassifier) isFamilyRecorded(l *link) bool {
 	return v.nonLinkBytes(l.iface) >= inUseBytes && !v.routers[l.iface.Router].hasGap()
 }
 
-// confirmsInterface reports whether traffic from the link, such as BGP or BFD, entered through one
-// of its customer's interfaces.
+// confirmsInterface reports whether at least minSamples sampled packets from the link, such as BGP
+// or BFD, entered through one of its customer's interfaces.
 func (j *dayClassifier) confirmsInterface(l *link) bool {
 	samples := uint64(0)
 	if t := j.links[l.prefix]; t != nil {
@@ -335,8 +338,8 @@ func (j *dayClassifier) unknownReason(l *link) string {
 	case !j.isFamilyRecorded(l):
 		return NoFamily
 	case 3*of.rate*longestPacket/uint64(1+before.unseen) >= detectableBytes:
-		// If no packet was sampled, then with 95 % confidence fewer than 3 times the sampling rate
-		// were sent.
+		// If no packet was sampled, then with 95 % confidence the link sent fewer packets than 3
+		// times the sampling rate. Even that many could amount to detectableBytes per day.
 		return LowSampling
 	}
 	return ""

@@ -38,9 +38,10 @@ type dayStats struct {
 
 // volumes holds total traffic volumes, which serve as evidence that flows were recorded.
 type volumes struct {
-	routers   map[string]*routerSamples
-	entered   map[routerInterface]uint64      // bytes, by input interface
-	fromLinks map[routerInterface]uint64      // part of entered with a link source
+	routers map[string]*routerSamples
+	entered map[routerInterface]uint64 // bytes, by input interface
+	// Bytes with a link's source address, by input interface.
+	fromLinks map[routerInterface]uint64
 	received  map[inventory.CustomerID]uint64 // bytes to official prefixes
 }
 
@@ -122,8 +123,8 @@ func (d *dayStats) addHour(n *network, hour int, h *hourResults) {
 	d.hours |= 1 << hour
 	d.missing = d.missing || h.missing
 	d.damage = cmp.Or(d.damage, h.damage)
-	// Scans reach every address, so the arrived query can reach maxRows. Rows are sorted largest
-	// first, so a small last row shows that only such noise was omitted.
+	// Scans reach every address, so the query for all traffic to the links can return maxRows rows.
+	// Rows are sorted largest first, so a small last row shows that only such noise was omitted.
 	lostArrivals := len(h.arrived) >= maxRows && h.arrived[maxRows-1].Bytes >= inUseBytes/hoursOfDay
 	d.truncated = d.truncated || lostArrivals || max(len(h.volume), len(h.sent), len(h.answers)) >= maxRows
 	for _, p := range h.uncounted {
@@ -163,8 +164,9 @@ type conversation struct {
 	service service
 }
 
-// addSent adds a row of traffic from a link address. If the source belongs to no link of the
-// inventory, the row may count as a stray. data holds the inbound traffic of the same hour.
+// addSentTraffic adds a row of traffic from an address in the link address space. If the source
+// belongs to no link of the inventory, the row may be counted in d.strays. The argument data holds
+// the inbound traffic of the same hour.
 func (d *dayStats) addSent(n *network, r *flow.Row, data map[conversation]trafficSum) {
 	l, s := n.linkAt(r.Source), serviceOf(r.Protocol, r.SourcePort, r.DestinationPort)
 	in := data[conversation{r.Source, s}]

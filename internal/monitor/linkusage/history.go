@@ -47,8 +47,8 @@ func (u *trafficHistory) add(d *dayStats) {
 	storeDay(u.received, slot, d.received)
 }
 
-// storeDay replaces one slot of each series with the value in today. It deletes series that no
-// longer have any traffic.
+// storeDay replaces one slot of each series with its value in the map today. It deletes series that
+// no longer have any traffic.
 func storeDay[K comparable](of map[K]*[historyDays]uint64, slot ledger.Day, today map[K]uint64) {
 	for k, v := range of {
 		if v[slot] = 0; *v == [historyDays]uint64{} {
@@ -63,10 +63,10 @@ func storeDay[K comparable](of map[K]*[historyDays]uint64, slot ledger.Day, toda
 	}
 }
 
-// baseline returns the volume that the series of reached on a quarter of the known days before d.
-// Weekends do not lower this value, and holidays lower it only after three weeks, so that an idle
-// customer is not mistaken for one that has stopped using its link addresses. It returns false if
-// too few days are known.
+// baseline returns the volume that the given series reached or exceeded on a quarter of the known
+// days before d. Weekends do not lower this value, and holidays lower it only after three weeks, so
+// that an idle customer is not mistaken for one that has stopped using its link addresses. It
+// returns false if too few days are known.
 func (u *trafficHistory) baseline(d ledger.Day, of *[historyDays]uint64) (uint64, bool) {
 	var known []uint64
 	for slot, at := range u.days {

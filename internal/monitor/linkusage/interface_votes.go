@@ -12,8 +12,9 @@ type interfaceVote struct {
 	votes uint64
 }
 
-// vote counts sampled packets of a link for interface at, using the Boyer-Moore majority vote. An
-// interface that received more than half of the packets wins, even if the rest are spoofed.
+// vote counts sampled packets of a link as votes for the given interface, using the Boyer-Moore
+// majority vote. An interface that received more than half of the packets wins, even if the rest
+// are spoofed.
 func (j interfaceVotes) vote(link netip.Prefix, at routerInterface, samples uint64) {
 	v := j[link]
 	switch {
@@ -27,9 +28,10 @@ func (j interfaceVotes) vote(link netip.Prefix, at routerInterface, samples uint
 	j[link] = v
 }
 
-// minVotes is the lead that an interface needs to be assigned to a link. maxCustomersPerInterface
-// is the most customers that may be assigned to one interface, because the links of many customers
-// appear to enter through interfaces to other networks.
+// minVotes is the lead in votes that an interface needs to be assigned to a link.
+// maxCustomersPerInterface is the largest number of customers that may be assigned to one
+// interface. An interface with more probably leads to another network, through which many links'
+// addresses appear to enter.
 const minVotes, maxCustomersPerInterface = 10, 3
 
 // inferInterfaces assigns each link the interface at which it appears to end, if no flow names the

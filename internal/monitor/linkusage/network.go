@@ -107,7 +107,7 @@ func (n *network) linkAt(a netip.Addr) *link {
 }
 
 // interfaceOf returns the canonical form of an interface, so that the names in flows and in the
-// inventory compare equal. router may be a name or an address.
+// inventory compare equal. The router may be given by name or by address.
 func (n *network) interfaceOf(router, iface string) routerInterface {
 	if name, known := n.routers[router]; known {
 		router = name
@@ -127,8 +127,8 @@ func (c *customer) hasInterface(at routerInterface) bool {
 	return at != routerInterface{} && slices.Contains(c.interfaces, at)
 }
 
-// customerOfNet returns the customer that receives the traffic to the /24 or /48 that starts at
-// first. It returns false if that network belongs to no customer or to several.
+// customerOfNet returns the customer that receives the traffic to the /24 or /48 that starts at the
+// given address. It returns false if that network belongs to no customer or to several.
 func (n *network) customerOfNet(first netip.Addr) (inventory.CustomerID, bool) {
 	bits := 24
 	if first.Is6() {

@@ -49,8 +49,9 @@ func (a *hourlyQuerier) hasGivenUp(d ledger.Day) bool {
 	return a.failures[failureKey{day: d}] >= maxDayFailures
 }
 
-// fillDay queries the finished hours that d still lacks. It first loads the preceding days into the
-// traffic history. It returns errPending if the store may still deliver a recent hour.
+// queryMissingHours queries the finished hours that d still lacks. It first loads the preceding
+// days into the traffic history. It returns errPending if the store may still deliver a recent
+// hour.
 func (a *hourlyQuerier) fillDay(ctx context.Context, n *network, d *dayStats, now time.Time) error {
 	for earlier := d.day - 1; earlier >= d.day-queriedHistoryDays; earlier-- {
 		if f := (failureKey{day: earlier, historyOnly: true}); !a.history.hasDay(earlier) && a.failures[f] < maxDayFailures {
@@ -59,7 +60,8 @@ func (a *hourlyQuerier) fillDay(ctx context.Context, n *network, d *dayStats, no
 				err = a.attributeFailure(ctx, f, now, err)
 			}
 			if err != nil && !errors.As(err, new(dayError)) {
-				// A failure of one day is ignored, because the other days provide the baseline.
+				// The whole store has failed. A failure of just one day (a dayError) is ignored
+				// instead, because the other days provide the baseline.
 				return err
 			}
 		}
@@ -110,8 +112,8 @@ type boundQuery struct {
 	rows *[]flow.Row
 }
 
-// hourQueries returns the queries for the hour that starts at from, except the volume query. Their
-// results go into h.
+// hourQueries returns the queries for the hour that starts at the given time, except the volume
+// query. Their results go into h.
 func (a *hourlyQuerier) hourQueries(n *network, d *dayStats, from time.Time, h *hourResults) []boundQuery {
 	to := from.Add(time.Hour)
 	out := []boundQuery{{withFlags(sentQuery(from, to, n.queryPrefixes)), &h.sent}, {answersQuery(from, to, n.queryPrefixes), &h.answers}, {arrivedQuery(from, to, n.queryPrefixes), &h.arrived}}
@@ -213,7 +215,8 @@ func (a *hourlyQuerier) runQuery(ctx context.Context, q flow.SumQuery, h *hourRe
 		}
 	}
 	if !slices.Contains(q.By, flow.DestinationNet) {
-		// The received query is excluded, because its official prefixes may contain links.
+		// Skip this for receivedQuery, which groups by DestinationNet, because its official
+		// prefixes may contain links.
 		h.uncounted = append(h.uncounted, answer.Uncounted...)
 	}
 	h.missing = h.missing || answer.Missing > maxGap
@@ -223,8 +226,8 @@ func (a *hourlyQuerier) runQuery(ctx context.Context, q flow.SumQuery, h *hourRe
 	return answer.Rows, nil
 }
 
-// requiredFieldName returns the name of the field that the store lacks according to u, or "" if the
-// field is not required.
+// requiredFieldName returns a name for the field that the store reports as unknown in the argument
+// u. It returns "" if the classification does not need that field.
 func requiredFieldName(u flow.Unknown) string {
 	switch {
 	case u.Component != 0:
@@ -239,9 +242,10 @@ func requiredFieldName(u flow.Unknown) string {
 	return ""
 }
 
-// attributeFailure determines whether err affects only the day of f, or the whole store. In the
-// latter case it returns the store's error. A day whose flows are missing or damaged is abandoned
-// at once, without an error. Other failures return a dayError and count toward maxDayFailures.
+// attributeFailure determines whether err affects only the day that f identifies, or the whole
+// store. If the whole store has failed, it returns the store's error. A day whose flows are missing
+// or damaged is abandoned at once, without an error. Other failures return a dayError and count
+// toward maxDayFailures.
 func (a *hourlyQuerier) attributeFailure(ctx context.Context, f failureKey, now time.Time, err error) error {
 	if errors.Is(err, errMissingField) {
 		return err

@@ -82,8 +82,8 @@ func receivedQuery(from, to time.Time, official []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{From: from, To: to, Where: prefixMatches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
 }
 
-// prefixMatches returns one match for each prefix. side makes the prefix the source or the
-// destination, and others are added to every match.
+// prefixMatches returns one match for each prefix. The function side turns the prefix into a source
+// or a destination component. The remaining arguments are components that are added to every match.
 func prefixMatches(prefixes []netip.Prefix, side func(netip.Prefix) flowspec.Component, others ...flowspec.Component) []flowspec.Match {
 	out := make([]flowspec.Match, 0, len(prefixes))
 	for _, p := range prefixes {

@@ -20,8 +20,8 @@ const (
 	icmp, igmp, tcp, udp, rsvp, gre, esp, ah, icmp6, eigrp, ospf, pim, vrrp = 1, 2, 6, 17, 46, 47, 50, 51, 58, 88, 89, 103, 112
 )
 
-// serviceOf returns the service of a flow. here is the port on the link's side and there the port
-// on the remote side. A port is 0 if it belongs to no known service.
+// serviceOf returns the service of a flow. The argument here is the port on the link's side, and
+// the argument there is the port on the remote side. A port is 0 if it belongs to no known service.
 func serviceOf(protocol uint8, here, there uint16) service {
 	if there != 0 {
 		return service{protocol: protocol, port: there}
@@ -58,8 +58,8 @@ func (s service) String() string {
 type purpose uint8
 
 const (
-	// forCustomer is traffic that uses the link's address on behalf of the customer's hosts. This
-	// is the use that has to end.
+	// forCustomer is traffic that uses the link's address on behalf of the customer's hosts, as
+	// with NAT. Customers must stop this use before the address can be filtered.
 	forCustomer   purpose = iota
 	forLink               // routing protocols and ICMP
 	forManagement         // monitoring of the customer's router
@@ -99,7 +99,7 @@ func (s service) purpose() purpose {
 	return forCustomer
 }
 
-// purposeUnless returns p, or forCustomer if customer is true.
+// purposeUnless returns forCustomer if the argument customer is true, and p otherwise.
 func (s service) purposeUnless(customer bool, p purpose) purpose {
 	if customer {
 		return forCustomer

@@ -24,12 +24,13 @@ const (
 	payload         packetClass = iota
 	acknowledgement             // short packets of a TCP connection
 	refusal                     // lone RSTs and SYN-ACKs
-	// shortTCP is short TCP packets that neither flags nor inbound data classify further.
+	// shortTCP is the class of short TCP packets that neither their flags nor inbound data classify
+	// further.
 	shortTCP
 )
 
-// classify returns the class of a row of traffic from a link. answered is true if data of the same
-// service arrived during that hour.
+// classifyPackets returns the class of the packets in a row of traffic from a link. The argument
+// answered is true if data of the same service arrived during that hour.
 func classify(r *flow.Row, s service, answered bool) packetClass {
 	if s.protocol != tcp || r.Bytes > maxShortPacket*r.Packets || s.purpose() == forLink {
 		return payload
@@ -62,8 +63,8 @@ type tallyKey struct {
 
 func newTally() *tally { return &tally{rows: make(map[tallyKey]trafficSum)} }
 
-// add counts a row of traffic from the link. data is the inbound traffic of the same service during
-// that hour.
+// add counts a row of traffic from the link. The argument data is the inbound traffic of the same
+// service during that hour.
 func (t *tally) add(r *flow.Row, s service, data trafficSum) {
 	answered := data.packets > 0 && data.packets <= maxPerACK*r.Packets
 	k := tallyKey{s, classify(r, s, answered)}

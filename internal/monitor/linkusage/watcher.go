@@ -23,9 +23,9 @@ import (
 const (
 	// checkInterval is the time between two checks for finished hours.
 	checkInterval = 5 * time.Second
-	// exportDelay is how long after its end an hour is queried, because routers export flows late.
-	// maxStoreDelay is how long after its end the Watcher waits for a store that lacks some or all
-	// of the hour.
+	// exportDelay is how long the Watcher waits after the end of an hour before it queries that
+	// hour, because routers export flows late. maxStoreDelay is how long after the end of an hour
+	// it keeps waiting for flows that the store lacks.
 	exportDelay, maxStoreDelay = 10 * time.Minute, 2 * time.Hour
 	// After a failure, the store is queried again after initialBackoff, and then with doubling
 	// delays of up to maxBackoff.
@@ -119,8 +119,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// check processes the days that are due if this node is the leader, and updates the problem text.
-// After a failure, it backs off.
+// checkDueDays processes the days that are due if this node is the leader, and updates the problem
+// text. After a failure, it backs off.
 func (w *Watcher) check(ctx context.Context) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
 		clear(w.days) // The current leader classifies these days.
@@ -307,8 +307,8 @@ func finishedHours(d ledger.Day, now time.Time) uint32 {
 	return 1<<min(n, hoursOfDay) - 1
 }
 
-// buildReport classifies a day. Below policy.LevelDefence, it removes the values that older nodes
-// do not understand.
+// buildReport classifies the links' use on one day. If the cluster level is below
+// policy.LevelDefence, it removes the values that older nodes do not understand.
 func (w *Watcher) buildReport(n *network, d *dayStats) ledger.Report {
 	st := w.deps.Cluster.State()
 	n.inferInterfaces(w.querier.votes, w.querier.history, d)

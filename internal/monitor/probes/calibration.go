@@ -28,14 +28,14 @@ const (
 	jitterDeviations = 4
 
 	// recalibrateAfter is the interval between calibrations of a link, which pick up changes of
-	// equipment and filters. With 2,000 links they use a fifth of the budget.
+	// equipment and filters. With 2,000 links, calibrations use a fifth of the probing budget.
 	recalibrateAfter = time.Hour
 	// firstRetry is the delay before a failed calibration is repeated. The delay doubles with each
 	// failure, up to maxRetry.
 	//
 	// A link is also recalibrated after maxRetry if congestion may have distorted its calibration,
-	// or if it has had bad echoes for that long without anomalous traffic. The bad echoes are then
-	// assumed to be its normal state.
+	// or if it has had lost or late echoes for that long without anomalous traffic. Those echoes
+	// are then assumed to be its normal state.
 	firstRetry = 30 * time.Second
 	maxRetry   = 15 * time.Minute
 )
@@ -61,16 +61,16 @@ func (p probePace) interval() time.Duration {
 type calibration struct {
 	probePace
 	customerEnd int // customerEnd is the index of the customer's end in target.ends.
-	// hasControl is true if our own end replies reliably, so that it can serve as a control
-	// measurement.
+	// hasControl is true if the operator's end of the link replies reliably, so that it can serve
+	// as a control measurement.
 	hasControl bool
 	// ambiguous is true if it is unknown which end is the customer's.
 	ambiguous bool
 	// provisional is true if the calibration was made during anomalous traffic and may include
 	// queueing delay or loss. It then cannot prove that the line is uncongested.
 	provisional bool
-	// roundTrip and jitter are the baseline timing. If the link has a control, roundTrip excludes
-	// the round-trip time to our end and is therefore valid for every node.
+	// roundTrip and jitter are the baseline timing. If hasControl is true, roundTrip excludes the
+	// round-trip time to the operator's end and is therefore valid for every node.
 	roundTrip, jitter time.Duration
 	steadyLoss        float64
 }

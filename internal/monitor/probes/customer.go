@@ -11,7 +11,7 @@ import (
 
 const (
 	// priorityDuration is how long a customer keeps probing priority after a call to Prober.Want.
-	// It exceeds the ten seconds between two harm checks.
+	// It exceeds the ten seconds between two checks of whether the customer is harmed.
 	priorityDuration = 15 * time.Second
 	// fullRateDuration is how long a customer is probed at full rate after it gains priority
 	// because of anomalous traffic.
@@ -95,7 +95,7 @@ func recentStats(p congestion.Probes) congestion.ProbeStats {
 	return p.Last(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
 }
 
-// severity returns a score that is higher for a worse link. Queueing delay ranks above loss,
+// congestionScore returns a score that is higher for a worse link. Queueing delay ranks above loss,
 // because loss may be caused by a policer.
 func severity(s congestion.ProbeStats) float64 {
 	const clean, unknown, lossy, queue = 0, 1, 2, 3

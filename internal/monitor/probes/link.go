@@ -19,8 +19,8 @@ const (
 	alertDuration = 30 * time.Second
 	// maxEchoes is the number of echoes that are kept per link. It covers ten seconds at full rate.
 	maxEchoes = 40
-	// A run of bad echoes counts from its second bad echo, and ends after three consecutive good
-	// ones.
+	// A run of bad (lost or late) echoes counts from its second bad echo, and ends after three
+	// consecutive good ones.
 	badToBegin = 2
 	goodToEnd  = 3
 	// silentEchoes is the number of consecutive lost echoes after which a link counts as silent.
@@ -177,9 +177,10 @@ func (l *link) interval(now time.Time) time.Duration {
 	return l.router.backgroundInterval
 }
 
-// recordRound converts a finished round into an echo and stores it. noRepliesSince is true if no
-// other machine has answered this or any later round. For a link without a control, that counts as
-// a lost control request.
+// recordRound converts a finished round into an echo and stores it. The argument noRepliesSince is
+// true if no other machine has answered this or any later round. If only the customer's end of the
+// link is probed, that silence counts as a lost control request, so that the loss is not attributed
+// to the line.
 func (l *link) recordRound(r *round, now time.Time, noRepliesSince bool) {
 	e := l.measureRound(r)
 	if e.Lost {

@@ -9,8 +9,9 @@ import (
 // to both IPv4 and IPv6.
 const groupRangeFile = "/proc/sys/net/ipv4/ping_group_range"
 
-// groupRangeIncluding returns the narrowest value for ping_group_range that includes group and all
-// currently permitted groups. It also reports whether group is already permitted.
+// groupRangeIncluding returns the narrowest value for ping_group_range that includes the given
+// group ID and all currently permitted ones. It also reports whether that group is already
+// permitted.
 func groupRangeIncluding(group int) (text string, permitted bool) {
 	data, _ := os.ReadFile(groupRangeFile) // An unreadable file is treated as permitting no group.
 	var low, high int
@@ -20,13 +21,15 @@ func groupRangeIncluding(group int) (text string, permitted bool) {
 	return fmt.Sprint(min(low, group), max(high, group)), low <= group && group <= high
 }
 
-// permitCommand returns the sysctl command that allows group to open ICMP sockets.
+// pingGroupSysctlCommand returns the sysctl command that allows the given group to open ICMP
+// sockets.
 func permitCommand(group int) string {
 	text, _ := groupRangeIncluding(group)
 	return fmt.Sprintf("sysctl -w net.ipv4.ping_group_range=%q", text)
 }
 
-// Permit allows group to open ICMP sockets until the next reboot. It requires root privileges.
+// Permit allows the group with the given ID to open ICMP sockets until the next reboot. It requires
+// root privileges.
 func Permit(group int) error {
 	text, permitted := groupRangeIncluding(group)
 	if permitted {

@@ -52,9 +52,9 @@ type Detector interface {
 	SetProbes(map[string]congestion.Probes)
 }
 
-// Poll periodically calls query for the customers that d requests and passes the results to d,
-// until ctx is done. A failed call clears d's probes, so that the detector relies on other
-// evidence.
+// Poll runs in a collector until ctx is done. It periodically calls the function query for the
+// customers that the detector d wants probed, and passes the results to d. A failed call clears d's
+// probe results, so that the detector relies on other evidence.
 func Poll(ctx context.Context, d Detector, query func(context.Context, []string) (*pb.PollProbesResponse, error)) error {
 	for wait := pollInterval; sleep.For(ctx, wait) == nil; {
 		wait = pollInterval

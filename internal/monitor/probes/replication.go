@@ -56,7 +56,8 @@ func (p *Prober) Memory() *pb.ProbeMemory {
 	return p.scheduler.summaries()
 }
 
-// Copy stores the result of the leader's Memory on a follower. It does nothing if m is nil.
+// Copy stores m, the result of calling Prober.Memory on the leader, on a follower. It does nothing
+// if m is nil.
 func (p *Prober) Copy(m *pb.ProbeMemory) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

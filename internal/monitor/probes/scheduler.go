@@ -12,7 +12,7 @@ import (
 
 // These budgets are in rounds per second. A round is one request to each end of a link, or 46 kbit
 // on the wire including the replies. Background probing and probing of customers with priority have
-// separate budgets. All links that name no router share one router's budgets.
+// separate budgets. Links that name no router are budgeted as if they were all on one router.
 const (
 	backgroundRounds = 100 // 4.6 Mbit/s
 	priorityRounds   = 400 // 100 links at full rate
@@ -64,8 +64,8 @@ func (b *budget) bucket(priority bool) *float64 {
 type router struct {
 	budget
 	links []*link
-	// awake lists the links that may need work before the next refresh. A tick skips all other
-	// links.
+	// awake lists the links that may need work before the next call of refreshLinks. A tick skips
+	// all other links.
 	awake              []*link
 	backgroundInterval time.Duration
 }

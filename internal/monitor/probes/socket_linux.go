@@ -152,8 +152,8 @@ func newReply(token Token, from unix.Sockaddr, control []byte) Reply {
 		}
 	}
 	if to == r.From {
-		// The kernel uses a local destination address as the source too, so this reply came from
-		// this machine.
+		// A request to one of this machine's own addresses is sent from that same address, so this
+		// reply came from this machine.
 		r.Hops = 0
 	}
 	return r

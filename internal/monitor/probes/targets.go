@@ -42,8 +42,8 @@ func targetsOf(c *inventory.Customer) []target {
 	return out
 }
 
-// refresh applies changes of the inventory and the mitigations, opens the sockets that the links
-// need, and recomputes which links are awake.
+// refreshLinks applies changes of the inventory and the mitigations, opens the sockets that the
+// links need, and recomputes which links the scheduler must examine on each tick.
 func (s *scheduler) refresh(now time.Time) {
 	s.lastRefresh = now
 	if state := s.State(); state != s.state {
@@ -105,8 +105,8 @@ func isFilteredByMitigation(s *policy.State, l *link) bool {
 	}
 	icmp := icmpNumbersFor(to.Is6())
 	packet := flowspec.Packet{
-		// The node's address is unknown. Like it, the probe address is not an attacker's, so it
-		// serves as a substitute.
+		// The node's source address is unknown. The probe address stands in for it, because neither
+		// belongs to an attacker.
 		Src: to,
 		Dst: to, Protocol: icmp.protocol, HasPorts: true, ICMPType: icmp.request,
 		Length: uint32(l.pace().size()), Fragment: flowspec.FragmentBits(to.Is4(), false, 0),

@@ -33,7 +33,7 @@ func Probe(ctx context.Context, check inventory.HealthCheck) error {
 		return sanitizeError(err)
 	}
 	transport := &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
-	// This ends a stalled TLS handshake, which would outlive ctx.
+	// Closing the idle connections ends a stalled TLS handshake, which would otherwise outlive ctx.
 	defer transport.CloseIdleConnections()
 	resp, err := transport.RoundTrip(req)
 	if err != nil {

@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// diversionRates returns the reported attack rate of each diversion. An attack counts once, even if
-// several detectors report it. An active diversion without reports has the rate 0 if complete is
-// true, meaning that the store has had time to receive all current attacks. Otherwise it is
-// omitted.
+// diversionRates returns the reported attack rate of each diversion to a scrubber. An attack counts
+// once, even if several detectors report it. The argument complete is true if the store has had
+// time to receive all current attacks. An active diversion without reports then has the rate 0, and
+// is otherwise omitted.
 func diversionRates(st *policy.State, incidents *incident.Store, complete bool, now time.Time) []policy.DiversionRate {
 	all := slices.Collect(st.Diversions())
 	if len(all) == 0 {
@@ -41,8 +41,9 @@ func diversionRates(st *policy.State, incidents *incident.Store, complete bool, 
 	return out
 }
 
-// divertingMitigations returns the one mitigation among candidates that diverts attack a to a
-// scrubber. If there is none, it returns all standby mitigations that would divert the attack.
+// divertingMitigations returns the one mitigation among the candidates that diverts the given
+// attack to a scrubber. If there is none, it returns all standby mitigations that would divert the
+// attack.
 func divertingMitigations(st *policy.State, a *incident.SignalRecord, candidates []*policy.Mitigation) []*policy.Mitigation {
 	if len(candidates) == 0 {
 		return nil

@@ -37,7 +37,8 @@ func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 			problems[u.Name] = fmt.Sprintf("router counters show %s inbound, more than twice the capacity of %s; "+
 				"correct the capacity or the interfaces", load.Rate, u.Capacity)
 		case problem == "" || st.Fills(load):
-			// An incomplete sum is a lower bound, so it is still usable if it fills the links.
+			// An incomplete sum is a lower bound, so it is still usable if it already shows that
+			// the transit circuits are full.
 			w.deps.Cluster.ReportLoad(load)
 		default:
 			problems[u.Name] = problem
@@ -47,8 +48,8 @@ func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 	w.deps.Routers.Poll(ctx, all)
 }
 
-// sumInterfaceLoads returns the total inbound rate on the interfaces that connect to u, and the
-// ports to poll. If the sum lacks an interface, incomplete holds the reason.
+// sumInterfaceLoads returns the total inbound rate on the interfaces that connect to the upstream
+// u, and the ports to poll. If the sum lacks an interface, the result incomplete holds the reason.
 func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]netip.Addr, now time.Time) (sum policy.LinkLoad, ports []snmp.Port, incomplete string) {
 	sum = policy.LinkLoad{Upstream: u.Name, At: now, Source: FromRouters}
 	agents := make(map[string]netip.AddrPort)

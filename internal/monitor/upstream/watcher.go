@@ -184,7 +184,7 @@ type volume struct {
 }
 
 // queryIngress queries the flow store for the traffic per ingress interface in the minute that ends
-// at to.
+// at the given time.
 func (w *Watcher) queryIngress(ctx context.Context, st *policy.State, to time.Time) (*ingressTraffic, error) {
 	ctx, cancel := context.WithTimeout(ctx, flowQueryTimeout)
 	defer cancel()
@@ -221,9 +221,9 @@ func (w *Watcher) queryIngress(ctx context.Context, st *policy.State, to time.Ti
 	return out, nil
 }
 
-// upstreamRate returns the inbound rate from u, and a non-empty problem if the rate is incomplete
-// or implausible. An incomplete rate is a lower bound, so it is returned without a problem if it
-// already fills the links.
+// upstreamRate returns the inbound rate from the upstream u, and a non-empty problem if the rate is
+// incomplete or implausible. An incomplete rate is a lower bound, so it is returned without a
+// problem if it already shows that the transit circuits are full.
 func (e *ingressTraffic) upstreamRate(st *policy.State, u *inventory.Upstream) (rate flowspec.BytesPerSecond, problem string) {
 	problem = e.incompleteReason
 	// A router may have two BGP sessions with the provider over one link, which must count once.
