@@ -273,8 +273,8 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			}
 			continue
 		case old != nil:
-			c.warnOfLostOfficial(n, old)
-			c.mergeExisting(n, old, &sourceLinks)
+			c.warnOfficialBecomesLink(n, old)
+			c.mergeExistingCustomer(n, old, &sourceLinks)
 		}
 		if !slices.Contains(n.GetTags(), SourceTag(c.name)) {
 			n.Tags = append(n.GetTags(), SourceTag(c.name))
@@ -350,7 +350,7 @@ func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 // warnOfficialBecomesLink warns about each official prefix of the existing customer old that is a
 // link in the imported customer n. It inserts these warnings at the front of the list, so that no
 // limit on the number of warnings hides them.
-func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
+func (c *Collection) warnOfficialBecomesLink(n, old *pb.Customer) {
 	for _, l := range n.GetLinks() {
 		if !slices.Contains(old.GetOfficial(), l.GetPrefix()) {
 			continue
@@ -365,7 +365,7 @@ func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 // customer old into the imported customer n. The argument sourceLinks holds all links in the
 // source. Existing links that overlap none of them are kept, because another source may have added
 // them.
-func (c *Collection) mergeExisting(n, old *pb.Customer, sourceLinks *bart.Lite) {
+func (c *Collection) mergeExistingCustomer(n, old *pb.Customer, sourceLinks *bart.Lite) {
 	before := map[string]*pb.Link{}
 	for _, l := range old.GetLinks() {
 		before[l.GetPrefix()] = l

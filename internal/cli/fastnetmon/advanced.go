@@ -70,7 +70,7 @@ func parseAdvancedPayload(text []byte) (Call, AttackDetails, error) {
 		Megabits: a.Bytes * 8 / 1e6, Flows: a.Flows,
 	}
 	for _, n := range []*float64{&c.PPS, &r.Total, &r.TCP, &r.SYN, &r.UDP, &r.ICMP, &r.Fragments, &r.Megabits, &r.Flows} {
-		if !isRate(*n) {
+		if !isPlausibleRate(*n) {
 			*n = 0
 		}
 	}

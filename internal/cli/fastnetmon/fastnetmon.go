@@ -61,7 +61,7 @@ func Parse(args []string, text []byte) (Call, AttackDetails, error) {
 	case 4:
 		c, err := newCall(args[0], args[3])
 		c.Outgoing = args[1] == outgoing
-		if pps, err := strconv.ParseFloat(args[2], 64); err == nil && isRate(pps) {
+		if pps, err := strconv.ParseFloat(args[2], 64); err == nil && isPlausibleRate(pps) {
 			c.PPS = pps
 		}
 		return c, ParseReport(text, c.Victim), err

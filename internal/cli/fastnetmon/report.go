@@ -140,7 +140,7 @@ func (r *AttackDetails) parseField(line string) bool {
 func parseNumber(text string, out *float64) bool {
 	word, _, _ := strings.Cut(text, " ")
 	n, err := strconv.ParseFloat(word, 64)
-	if err != nil || !isRate(n) {
+	if err != nil || !isPlausibleRate(n) {
 		return false
 	}
 	*out = n
@@ -149,7 +149,7 @@ func parseNumber(text string, out *float64) bool {
 
 // isPlausibleRate reports whether n is a plausible rate. It rejects NaN, negative and extremely
 // large values.
-func isRate(n float64) bool { return n >= 0 && n < 1e15 }
+func isPlausibleRate(n float64) bool { return n >= 0 && n < 1e15 }
 
 // parseFlowListHeading returns the lowercase protocol from the heading of a flow list, such as "UDP
 // flows: 199".

@@ -46,7 +46,7 @@ func VectorSignals(c Call, r AttackDetails, renamed map[string]string) []*pb.Sig
 	if c.Outgoing { // The attack type describes the outgoing traffic in this case.
 		r.Type = ""
 	}
-	large, sum := r.largeVectors(), 0.0
+	large, sum := r.significantVectors(), 0.0
 	vectors := slices.SortedFunc(maps.Keys(large), func(a, b attack.Vector) int { return cmp.Or(cmp.Compare(large[b], large[a]), cmp.Compare(a, b)) })
 	for _, v := range vectors {
 		sum += large[v]
@@ -77,7 +77,7 @@ func (r *AttackDetails) newSignal(c Call, v attack.Vector, share float64) *pb.Si
 
 // significantVectors returns the vectors whose share of the packets is large enough to report. If
 // there is none, it returns VectorUnknown with the full share.
-func (r *AttackDetails) largeVectors() vectorShares {
+func (r *AttackDetails) significantVectors() vectorShares {
 	all := vectorShares{}
 	for protocol, share := range r.protocolShares() {
 		for v, part := range r.vectorSharesFor(protocol) {

@@ -87,7 +87,7 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 	members := Question{
 		Flag: "member", Need: Optional, Prompt: "Addresses of two more machines",
 		Why: "A cluster of three nodes keeps working when one fails. You can add nodes later.",
-		Set: func(answer string) error { return p.setOthers(answer, cfg) },
+		Set: func(answer string) error { return p.setRemoteNodes(answer, cfg) },
 	}
 	if cfg != nil {
 		p.copyFromConfig(cfg)
@@ -185,7 +185,7 @@ const answerNone = "none"
 // setRemoteNodes parses and validates the list of nodes on other machines, and stores it in
 // p.Others. The items have the form [NAME=]ADDRESS, and are separated by spaces, commas or
 // semicolons.
-func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
+func (p *ClusterSpec) setRemoteNodes(answer string, cfg *node.Config) error {
 	p.Others = nil
 	if strings.EqualFold(answer, answerNone) {
 		return nil
@@ -194,7 +194,7 @@ func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 		n := Node{}
 		name, address, named := strings.Cut(word, "=")
 		if !named {
-			name, address = p.nextName(cfg), word
+			name, address = p.nextNodeName(cfg), word
 		}
 		if err := auth.CheckName(name); err != nil {
 			return fmt.Errorf("%q: %w", word, err)
@@ -211,7 +211,7 @@ func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 
 // nextNodeName returns the next unused node name in the series of the local node's name, such as n2
 // or n3 after n1.
-func (p *ClusterSpec) nextName(cfg *node.Config) string {
+func (p *ClusterSpec) nextNodeName(cfg *node.Config) string {
 	used := []string{p.Self.Name}
 	for _, n := range p.Others {
 		used = append(used, n.Name)

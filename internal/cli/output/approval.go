@@ -202,6 +202,6 @@ func (p *Printer) printApprovalCounts(r *pb.StatusResponse) {
 	}
 	if n := r.GetBreakGlassMitigations(); n > 0 {
 		p.printStyledField("break-glass", cell{fmt.Sprintf("%s active without approval",
-			format.Plural(int(n), "mitigation")+isAre(int(n))), red})
+			format.Plural(int(n), "mitigation")+isOrAreSuffix(int(n))), red})
 	}
 }

@@ -58,7 +58,7 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 	}
 	for _, b := range r.GetBlocks() {
 		n, due := b.GetLinks(), cell{text: orDash(b.GetDue())}
-		if !isFree(b) && isDue(b.GetDue(), p.Now) {
+		if !isBlockUnused(b) && isDue(b.GetDue(), p.Now) {
 			due.style = red
 		}
 		t.add(cell{b.GetName(), bold}, due, countCell(n.GetSending()), countCell(n.GetAgreed()), countCell(n.GetUnknown()), countCell(n.GetClean()), countCell(n.GetFiltered()),
@@ -77,7 +77,7 @@ func countCell(n uint32) cell { return cell{text: formatThousands(int(n))} }
 // isBlockUnused reports whether the address block is free, which means that none of its links still
 // sends from its own address or has unknown usage. Links behind a filter are not counted, although
 // they may still send.
-func isFree(b *pb.LinkBlock) bool {
+func isBlockUnused(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack()+n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
@@ -87,7 +87,7 @@ func isFree(b *pb.LinkBlock) bool {
 func nextDueBlock(blocks []*pb.LinkBlock) *pb.LinkBlock {
 	var out *pb.LinkBlock
 	for _, b := range blocks {
-		if isFree(b) || b.GetDue() == "" {
+		if isBlockUnused(b) || b.GetDue() == "" {
 			continue
 		}
 		if out == nil || b.GetDue() < out.GetDue() {

@@ -88,7 +88,7 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 	}
 	p.printTable(t)
 	for _, why := range slices.Sorted(maps.Keys(idle)) {
-		p.printWrapped(red, "%s not in force: %s.", firstAndCount(idle[why])+isAre(len(idle[why])), why)
+		p.printWrapped(red, "%s not in force: %s.", firstAndCount(idle[why])+isOrAreSuffix(len(idle[why])), why)
 	}
 	if shown < int(last.GetTotal()) {
 		p.Sentence("%s of %s shown: --page and --limit show others.", formatThousands(shown), formatThousands(int(last.GetTotal())))
@@ -176,7 +176,7 @@ func (p *Printer) Extended(r *pb.ExtendResponse) error {
 			p.Caution(text + ".")
 		}
 	}
-	p.warnCarriers(r.GetStillCarried(), "may carry the old rules")
+	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the old rules")
 	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
 }
@@ -190,7 +190,7 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 	m := r.GetMitigation()
 	p.Sentence("%s for %s has ended (%s): %s removed.",
 		m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
-	p.warnCarriers(r.GetStillCarried(), "may carry the rules")
+	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the rules")
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
@@ -227,7 +227,7 @@ func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 		return nil
 	}
 	p.printEndedIDs(r.GetIds())
-	p.warnCarriers(r.GetStillCarried(), "may carry the rules")
+	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the rules")
 	p.warnFrozen(r.GetFreeze())
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())
@@ -259,13 +259,13 @@ func formatThousands(n int) string {
 // warnOutdatedAnnouncers warns of each node that may still announce outdated rules, and states
 // until when. The argument verbPhrase describes the node's sessions, as in "may carry the old
 // rules".
-func (p *Printer) warnCarriers(all []*pb.Carrier, verbPhrase string) {
+func (p *Printer) warnOutdatedAnnouncers(all []*pb.Carrier, verbPhrase string) {
 	for _, c := range all {
 		p.printWrapped(red, "%s %s: its sessions with %s %s until %s.", c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), verbPhrase, p.formatTimeAndDistance(c.GetUntil()))
 	}
 }
 
-func isAre(n int) string {
+func isOrAreSuffix(n int) string {
 	if n == 1 {
 		return " is"
 	}
@@ -349,7 +349,7 @@ func ruleLines(m *pb.Mitigation, showShares bool) []string {
 	}
 	out := slices.Clone(m.GetRules())
 	for i, r := range out {
-		if out[i] = withLimitAndShare(r, m); !showShares && out[i] != r {
+		if out[i] = ruleWithLimitAndShare(r, m); !showShares && out[i] != r {
 			out[i], _, _ = strings.Cut(r, " => ")
 		}
 		if id := by[r]; id != "" {
@@ -418,7 +418,7 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 		return fmt.Sprintf("%s is committed, but no router receives it: no session with %s carries %s rules; see tidegate peers.", m.GetId(), routers, family)
 	default:
 		return fmt.Sprintf("%s is committed, but no router receives it yet: 0 of %s with %s established; see tidegate peers.",
-			m.GetId(), format.Plural(sessions, "session"), routers+isAre(sessions))
+			m.GetId(), format.Plural(sessions, "session"), routers+isOrAreSuffix(sessions))
 	}
 }
 
@@ -557,7 +557,7 @@ func tableUsageLines(m *pb.Mitigation) []string {
 	for _, price := range m.GetPrices() {
 		cost := "cost unknown without a profile"
 		if len(price.GetRuleEntries()) > 0 {
-			cost = fmt.Sprintf("%s = %d %s (%s)", describeEntryCosts(price.GetRuleEntries()), price.GetEntries(), unitFor(price.GetEntries(), price.GetUnit()), price.GetProfile())
+			cost = fmt.Sprintf("%s = %d %s (%s)", describeEntryCosts(price.GetRuleEntries()), price.GetEntries(), unitForCount(price.GetEntries(), price.GetUnit()), price.GetProfile())
 		}
 		for _, r := range price.GetRouters() {
 			name, holds := r.GetRouter(), "it holds"
@@ -627,7 +627,7 @@ func (p *Printer) warnIfStale(r *pb.ReadInfo) {
 
 // unitForCount returns the argument unit, a plural noun, in the form that fits the count n. For
 // example, it turns "TCAM entries" into "TCAM entry" if n is 1.
-func unitFor[N ~int | ~int32 | ~int64 | ~uint32 | ~uint64](n N, unit string) string {
+func unitForCount[N ~int | ~int32 | ~int64 | ~uint32 | ~uint64](n N, unit string) string {
 	if n != 1 {
 		return unit
 	}

@@ -37,8 +37,8 @@ func (p *Printer) Started(r MitigationResult) error {
 }
 
 func (p *Printer) printMitigationResult(v *pb.Verdict, m *pb.Mitigation, carriers []*pb.Carrier) {
-	notes := p.printOutcome(v, m, false)
-	p.warnCarriers(carriers, "may carry the old rules")
+	notes := p.printMitigationOutcome(v, m, false)
+	p.warnOutdatedAnnouncers(carriers, "may carry the old rules")
 	p.printBriefCard(m, notes, maxBriefLines)
 }
 
@@ -55,7 +55,7 @@ func (p *Printer) Previewed(r *pb.PreviewResponse) error {
 }
 
 func (p *Printer) printPreview(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact) {
-	notes := p.printOutcome(v, m, true)
+	notes := p.printMitigationOutcome(v, m, true)
 	p.printListField("impact", impact.SummaryLines(estimate, m), maxShownRules)
 	p.printBriefCard(m, notes, maxShownRules)
 	if !p.Wide {
@@ -65,7 +65,7 @@ func (p *Printer) printPreview(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Imp
 
 // printMitigationOutcome prints the headline for a started or previewed mitigation, its cautions,
 // and the rest of the verdict's text. It returns the notes that remain to be printed.
-func (p *Printer) printOutcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
+func (p *Printer) printMitigationOutcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
 	text, id := v.GetText(), m.GetId()+" "
 	if preview {
 		id = ""

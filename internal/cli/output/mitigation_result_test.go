@@ -155,7 +155,7 @@ func TestWithLimitAndShare(t *testing.T) {
 		"rate 6.2992125Mbps, sample": "rate 800Mbps, sample (share 6.3Mbps)",
 		"discard":                    "discard",
 	} {
-		if got := withLimitAndShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
+		if got := ruleWithLimitAndShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
 			t.Errorf("withLimitAndShare with action %q = %q, want the action %q", action, got, want)
 		}
 	}

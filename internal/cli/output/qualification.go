@@ -35,7 +35,7 @@ func (p *Printer) QualifyReport(r *QualifyReport) error {
 		return p.printSelectedFields([]string{"qualification", "checks", "documents"},
 			&pb.GetQualificationResponse{Qualification: r.Qualification, Checks: r.Checks}, &pb.ListDocumentsResponse{Documents: r.Documents})
 	}
-	p.printChecks(r.Checks)
+	p.printQualificationChecks(r.Checks)
 	if r.Qualification == nil {
 		p.printWrapped(red, "No result was stored.")
 	} else {
@@ -75,7 +75,7 @@ func (p *Printer) Qualification(r *pb.GetQualificationResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.printChecks(r.GetChecks())
+	p.printQualificationChecks(r.GetChecks())
 	p.printQualification(r.GetQualification(), r.GetChecks())
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -180,7 +180,7 @@ func countFailedChecks(checks []*pb.QualificationCheck) (n int) {
 // printQualificationChecks prints a table with one row for each type of rule that was checked,
 // followed by the details of the checks. Without -o wide it omits the details of rule types that
 // the router's profile excludes.
-func (p *Printer) printChecks(checks []*pb.QualificationCheck) {
+func (p *Printer) printQualificationChecks(checks []*pb.QualificationCheck) {
 	t := &table{head: []string{"CHECK", "IPV4", "IPV6"}}
 	var details []string
 	seenBy := map[string][]*pb.QualificationCheck{}
@@ -195,7 +195,7 @@ func (p *Printer) printChecks(checks []*pb.QualificationCheck) {
 		if c.GetFamily() == "ipv6" {
 			column = 2
 		}
-		t.rows[row][column] = checkCell(c)
+		t.rows[row][column] = checkOutcomeCell(c)
 		measured = measured || c.GetOutcome() != "not-measured"
 		hiddenAsExcluded := !c.GetPermitted() && !p.Wide
 		if c.GetDetail() == "" || c.GetCaveat() || hiddenAsExcluded {
@@ -244,7 +244,7 @@ func (p *Printer) printCheckDetail(same []*pb.QualificationCheck) {
 	}
 }
 
-func checkCell(c *pb.QualificationCheck) cell {
+func checkOutcomeCell(c *pb.QualificationCheck) cell {
 	text := strings.ReplaceAll(c.GetOutcome(), "-", " ")
 	switch {
 	case !c.GetPermitted() && c.GetOutcome() == "not-measured":

@@ -10,7 +10,7 @@ import (
 )
 
 // rateLimitOfRule returns the rate limit in the text of a rule, or "" if the rule has none.
-func rateOf(rule string) string {
+func rateLimitOfRule(rule string) string {
 	_, action, _ := strings.Cut(rule, " => rate ")
 	rate, _, _ := strings.Cut(action, ",")
 	return rate
@@ -19,8 +19,8 @@ func rateOf(rule string) string {
 // ruleWithTotalLimit takes the text of one of m's rules, whose rate may be just a share of m's rate
 // limit, and returns it with the total limit instead. It also returns the rule's share, which is ""
 // if the limit is not shared.
-func withRequestedLimit(rule string, m *pb.Mitigation) (text, share string) {
-	share, limit := rateOf(rule), m.GetAction().GetRate()
+func ruleWithTotalLimit(rule string, m *pb.Mitigation) (text, share string) {
+	share, limit := rateLimitOfRule(rule), m.GetAction().GetRate()
 	if share == "" || limit == "" || share == limit {
 		return rule, ""
 	}
@@ -29,8 +29,8 @@ func withRequestedLimit(rule string, m *pb.Mitigation) (text, share string) {
 
 // ruleWithLimitAndShare returns the text of one of m's rules with m's total rate limit. If several
 // rules share the limit, this rule's share is appended in parentheses.
-func withLimitAndShare(rule string, m *pb.Mitigation) string {
-	text, share := withRequestedLimit(rule, m)
+func ruleWithLimitAndShare(rule string, m *pb.Mitigation) string {
+	text, share := ruleWithTotalLimit(rule, m)
 	if share != "" {
 		text += " (share " + share + ")"
 	}
@@ -40,12 +40,12 @@ func withLimitAndShare(rule string, m *pb.Mitigation) string {
 // rateLimitOwner returns the mitigation whose rate limit the announced rule enforces. It returns
 // nil if the rule has no rate limit or the mitigation is unknown.
 func (p *Printer) rateLimitOwner(rule *pb.Rule) *pb.Mitigation {
-	rate := rateOf(rule.GetRule())
+	rate := rateLimitOfRule(rule.GetRule())
 	if rate == "" || p.Owner == nil {
 		return nil
 	}
 	for _, id := range rule.GetMitigations() {
-		if m := p.Owner(id); slices.ContainsFunc(m.GetRules(), func(own string) bool { return rateOf(own) == rate }) {
+		if m := p.Owner(id); slices.ContainsFunc(m.GetRules(), func(own string) bool { return rateLimitOfRule(own) == rate }) {
 			return m
 		}
 	}

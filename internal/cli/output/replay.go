@@ -32,7 +32,7 @@ func (p *Printer) Replay(r *replay.Result) error {
 		if a.Doubtful {
 			verdict = "doubtful"
 		}
-		t.add(plainCells(fmt.Sprint(i+1), p.dateTime(a.Start), FormatDuration(a.End.Sub(a.Start)), a.Customer, target, a.Vector,
+		t.add(plainCells(fmt.Sprint(i+1), p.formatDateTime(a.Start), FormatDuration(a.End.Sub(a.Start)), a.Customer, target, a.Vector,
 			format.Rate(a.PeakBits), verdict, fmt.Sprint(len(a.Rules)), incident.StatusText(a.Status))...)
 	}
 	p.printTable(t)
@@ -43,12 +43,12 @@ func (p *Printer) Replay(r *replay.Result) error {
 		}
 		p.printReplayedRules("", a.Rules)
 		p.printReplayedRules("suggested: ", a.Suggested)
-		if text := estimateText(a.Estimate); text != "" {
+		if text := describeReplayEstimate(a.Estimate); text != "" {
 			p.Sentence("   Estimate: %s.", text)
 		}
 	}
 	p.printReplayedPages(&r.Paging)
-	p.Sentence("\nReplayed %s from %s to %s. Nothing was announced.", format.Plural(int(r.Flows), "flow"), p.dateTime(r.From), p.dateTime(r.To))
+	p.Sentence("\nReplayed %s from %s to %s. Nothing was announced.", format.Plural(int(r.Flows), "flow"), p.formatDateTime(r.From), p.formatDateTime(r.To))
 	return nil
 }
 
@@ -67,7 +67,7 @@ func (p *Printer) printReplayedPages(r *replay.Paging) {
 		if page.Uncertain {
 			alerts += " (uncertain)"
 		}
-		p.Sentence("%s for %s: %s", p.dateTime(page.Start), FormatDuration(page.End.Sub(page.Start)), alerts)
+		p.Sentence("%s for %s: %s", p.formatDateTime(page.Start), FormatDuration(page.End.Sub(page.Start)), alerts)
 		p.Sentence("   %s", page.Summary)
 	}
 	if r.UncertainPages > 0 {
@@ -77,7 +77,7 @@ func (p *Printer) printReplayedPages(r *replay.Paging) {
 	p.Sentence("A replay has no probes. In live operation, probes measure the lines, so pages may differ.")
 }
 
-func (p *Printer) dateTime(t time.Time) string {
+func (p *Printer) formatDateTime(t time.Time) string {
 	if p.Location != nil {
 		t = t.In(p.Location)
 	}
@@ -94,7 +94,7 @@ func (p *Printer) printReplayedRules(label string, rules []string) {
 	}
 }
 
-func estimateText(e replay.Estimate) string {
+func describeReplayEstimate(e replay.Estimate) string {
 	var parts []string
 	if e.AttackMatched != nil {
 		parts = append(parts, "matches "+format.Percent(*e.AttackMatched)+" of the attack")

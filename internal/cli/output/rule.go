@@ -115,7 +115,7 @@ func routerLabeler(r *pb.ListRulesResponse) func(router string) string {
 // printRuleDetails prints one rule with its sessions and the routers' reports. The argument
 // withEvidenceSummary is false if the caller prints a common evidence summary below several rules.
 func (p *Printer) printRuleDetails(rule *pb.Rule, routerLabel func(router string) string, withEvidenceSummary bool) {
-	p.Sentence("%s", p.colourize(cell{withLimitAndShare(rule.GetRule(), p.rateLimitOwner(rule)), bold}))
+	p.Sentence("%s", p.colourize(cell{ruleWithLimitAndShare(rule.GetRule(), p.rateLimitOwner(rule)), bold}))
 	p.Sentence("    %s, %s of %s, ends %s, MED %d", orDash(rule.GetKind()), strings.Join(rule.GetMitigations(), ", "), orDash(rule.GetCustomer()),
 		p.formatTimeAndDistance(rule.GetExpires()), rule.GetMed())
 	for _, g := range sessionGroupsFor(rule, routerLabel) {

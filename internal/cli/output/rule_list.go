@@ -86,7 +86,7 @@ func (p *Printer) addRuleRow(l *ruleList, rule *pb.Rule, routerLabel func(router
 		state = cell{"quarantined: " + k.GetRouter(), red}
 		l.addProblem("%s", p.describeRuleQuarantine(k))
 	}
-	text, share := withRequestedLimit(rule.GetRule(), p.rateLimitOwner(rule))
+	text, share := ruleWithTotalLimit(rule.GetRule(), p.rateLimitOwner(rule))
 	match, action, _ := strings.Cut(text, " => ")
 	if share != "" {
 		action += " (shared)"

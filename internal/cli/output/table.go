@@ -136,21 +136,21 @@ func (p *Printer) fitColumns(t *table) []int {
 			}
 		}
 		for _, h := range t.optional {
-			if !t.shrink(slices.Clone(t.widths), room, readableWidth) {
+			if !t.shrinkColumns(slices.Clone(t.widths), room, readableWidth) {
 				t.shown = slices.DeleteFunc(t.shown, func(i int) bool { return t.head[i] == h })
 			}
 		}
 	}
 	widths := slices.Clone(t.widths)
-	if !t.shrink(widths, room, readableWidth) {
-		t.shrink(widths, room, minColumnWidth)
+	if !t.shrinkColumns(widths, room, readableWidth) {
+		t.shrinkColumns(widths, room, minColumnWidth)
 	}
 	return widths
 }
 
 // shrinkColumns reduces the widths of the truncatable columns until the table is at most room
 // characters wide. It makes no column narrower than floor, and reports whether the table then fits.
-func (t *table) shrink(widths []int, room, floor int) bool {
+func (t *table) shrinkColumns(widths []int, room, floor int) bool {
 	total := -columnGap
 	for _, i := range t.shown {
 		total += widths[i] + columnGap

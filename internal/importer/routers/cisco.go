@@ -61,7 +61,7 @@ func expandKeyword(word string, keywords ...string) string {
 // indentation is optional in that file.
 func indentStanzas(all []configLine) {
 	endsStanza := func(first string) bool {
-		return first != "vrf" && (syntaxByWord(first, "") != unknownSyntax || hasPrefix(first, "allow-", "source", "mapping"))
+		return first != "vrf" && (syntaxFromFirstWord(first, "") != unknownSyntax || hasAnyPrefix(first, "allow-", "source", "mapping"))
 	}
 	inside := false
 	for n, l := range all {

@@ -22,30 +22,30 @@ type backupMarkers struct {
 	endsAtPager   bool // endsAtPager is true if the text ends at a pager's prompt.
 }
 
-func hasPrefix(s string, prefixes ...string) bool {
+func hasAnyPrefix(s string, prefixes ...string) bool {
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(s, p) })
 }
 
 // observeLine updates the markers from an unindented line.
 func (m *backupMarkers) observeLine(s string) {
 	if _, vendor, ok := strings.Cut(s, "RANCID-CONTENT-TYPE: "); ok {
-		m.needsEnd = vendor == "cisco" || hasPrefix(vendor, "arista", "cisco-xr", "ios-xr", "ios-exr", "frr")
-		m.sros, m.junos = hasPrefix(vendor, "sros"), hasPrefix(vendor, "jun")
+		m.needsEnd = vendor == "cisco" || hasAnyPrefix(vendor, "arista", "cisco-xr", "ios-xr", "ios-exr", "frr")
+		m.sros, m.junos = hasAnyPrefix(vendor, "sros"), hasAnyPrefix(vendor, "jun")
 	}
 	switch {
-	case hasPrefix(s, "! Command: show run", "! Command: show start", "! Startup-config ", "!! IOS XR Configuration", "Building configuration", "Current configuration"),
+	case hasAnyPrefix(s, "! Command: show run", "! Command: show start", "! Startup-config ", "!! IOS XR Configuration", "Building configuration", "Current configuration"),
 		// These lines remain if a backup tool strips the header.
-		hasPrefix(s, "! device: ", "! boot system ", "transceiver qsfp default-mode ", "no aaa root", "!! Last configuration change", "interface MgmtEth"),
-		hasPrefix(s, "! Last configuration change", "! Cisco IOS ", "! Node   "):
+		hasAnyPrefix(s, "! device: ", "! boot system ", "transceiver qsfp default-mode ", "no aaa root", "!! Last configuration change", "interface MgmtEth"),
+		hasAnyPrefix(s, "! Last configuration change", "! Cisco IOS ", "! Node   "):
 		// The last prefix is from "show platform".
 		m.needsEnd = true
-	case hasPrefix(s, "# TiMOS-", `echo "System Configuration"`):
+	case hasAnyPrefix(s, "# TiMOS-", `echo "System Configuration"`):
 		m.sros = true
-	case hasPrefix(s, "# Generated "):
+	case hasAnyPrefix(s, "# Generated "):
 		m.needsFinished = m.sros
-	case hasPrefix(s, "# Finished"):
+	case hasAnyPrefix(s, "# Finished"):
 		m.needsFinished = false
-	case hasPrefix(s, "## Last c"):
+	case hasAnyPrefix(s, "## Last c"):
 		m.junos = true
 	}
 }
@@ -75,7 +75,7 @@ func (c configuration) checkComplete(s syntax) error {
 		missing = `the final "# Finished"`
 	case c.junos && mayBeJunos &&
 		!slices.ContainsFunc(c.lines, func(l configLine) bool {
-			return l.indent <= c.lines[0].indent && hasPrefix(l.text, "interfaces ", "protect: interfaces ")
+			return l.indent <= c.lines[0].indent && hasAnyPrefix(l.text, "interfaces ", "protect: interfaces ")
 		}):
 		missing = `the "interfaces" section`
 	default:

@@ -71,7 +71,7 @@ func (s *routerIndex) outgoingInterface(vrf string, a netip.Addr, name string) *
 	if i := s.connectedInterface(vrf, a); i != nil {
 		return i
 	}
-	if i := cmp.Or(s.names[name], s.names[shortName(name)]); i != nil {
+	if i := cmp.Or(s.names[name], s.names[shortInterfaceName(name)]); i != nil {
 		return i
 	}
 	var only *Interface
@@ -176,7 +176,7 @@ func (f *finder) addRemoteEdge(s *routerIndex, a netip.Addr, vrf, description, w
 		return
 	}
 	if vrf == "" || !isPrivate(a) || f.official.Contains(a) {
-		f.add(Subnet{
+		f.addSubnet(Subnet{
 			Prefix: netip.PrefixFrom(a, a.BitLen()), Kind: Edge, Router: s.Name, VRF: vrf, Description: description, Why: why,
 			place: s.Name + " (" + s.File + ")",
 		})

@@ -187,7 +187,7 @@ func (f *finder) classifySubnet(p netip.Prefix, ends []subnetInterface) {
 	}
 	containsOfficialHosts := s.Kind != Link && !importer.IsNoWiderThan(p, 30, 126) && f.official.OverlapsPrefix(p)
 	s.keepsHostsMitigable = s.Kind == Network || containsOfficialHosts
-	f.add(s)
+	f.addSubnet(s)
 	if s.keepsHostsMitigable {
 		f.addFarEnds(s, all.farAddresses)
 	}
@@ -216,13 +216,13 @@ func (f *finder) addFarEnds(s Subnet, far []netip.Addr) {
 	s.keepsHostsMitigable = false
 	for _, a := range far {
 		s.Prefix, s.Why = netip.PrefixFrom(a, a.BitLen()), "far end in "+around.String()
-		f.add(s)
+		f.addSubnet(s)
 	}
 	for _, p := range f.dynamic[around] {
 		s.Prefix = p
 		s.Why = "dynamic BGP neighbours in " + around.String()
 		s.keepsHostsMitigable = !importer.IsNoWiderThan(p, 24, 48)
-		f.add(s)
+		f.addSubnet(s)
 	}
 }
 
@@ -247,7 +247,7 @@ func infrastructureKind(p netip.Prefix, first *Interface, all *evidence, routers
 
 // addSubnet sets the subnet's Protected and Official fields from the existing documents, and
 // appends it to the result.
-func (f *finder) add(s Subnet) {
+func (f *finder) addSubnet(s Subnet) {
 	s.Protected = f.protected.ContainsPrefix(s.Prefix)
 	_, _, s.Official = f.official.LookupPrefixLPM(s.Prefix)
 	f.out = append(f.out, s)

@@ -37,14 +37,14 @@ type objectBudget struct {
 	err     error
 }
 
-func (b *objectBudget) spend() {
+func (b *objectBudget) countObject() {
 	if b.objects++; b.objects == maxObjects+1 {
 		b.err = limitError(maxObjects, "interfaces, addresses, BGP neighbours and static routes")
 	}
 }
 
 // skipAfterLimit returns a handler that calls f only while no limit has been exceeded.
-func (b *objectBudget) guard(f statementHandler) statementHandler {
+func (b *objectBudget) skipAfterLimit(f statementHandler) statementHandler {
 	return func(number int, w []string) {
 		if b.err == nil {
 			f(number, w)

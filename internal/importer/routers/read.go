@@ -79,7 +79,7 @@ type parser struct {
 // parseConfiguration detects the syntax of one configuration, parses it and appends its routers to
 // r.routers.
 func (r *parser) parseConfiguration(c configuration) error {
-	r.routerBuilder = newBuilder(r.file, r.budget)
+	r.routerBuilder = newRouterBuilder(r.file, r.budget)
 	r.fallbackName = c.host
 	before, kind := len(r.routers), detectSyntax(c.lines)
 	truncatedErr := c.checkComplete(kind)
@@ -91,16 +91,16 @@ func (r *parser) parseConfiguration(c configuration) error {
 	var err error
 	switch kind {
 	case junosBraces:
-		err = scanBraces(c.lines, false, r.budget.guard(r.parseJunosStatement))
+		err = scanBraces(c.lines, false, r.budget.skipAfterLimit(r.parseJunosStatement))
 	case junosSet:
-		scanSetCommands(c.lines, r.budget.guard(r.parseJunosStatement))
+		scanSetCommands(c.lines, r.budget.skipAfterLimit(r.parseJunosStatement))
 	case srosBraces:
 		if n := len(c.lines); scanBraces(c.lines, true, func(int, []string) {}) != nil && n > 0 && !strings.HasSuffix(c.lines[n-1].text, "}") {
 			c.lines, truncatedErr = c.lines[:n-1], errBraces
 		}
-		err = scanBraces(c.lines, true, r.budget.guard(r.parseSROSStatement))
+		err = scanBraces(c.lines, true, r.budget.skipAfterLimit(r.parseSROSStatement))
 	case srosClassic:
-		err = scanIndented(c.lines, true, r.budget.guard(r.parseSROSStatement))
+		err = scanIndented(c.lines, true, r.budget.skipAfterLimit(r.parseSROSStatement))
 	case cisco:
 		if hasLostIndentation(c.lines) {
 			return errIndent
@@ -108,7 +108,7 @@ func (r *parser) parseConfiguration(c configuration) error {
 		if c.hasDebianInterfaces {
 			indentStanzas(c.lines)
 		}
-		err = scanIndented(c.lines, false, r.budget.guard(r.parseCiscoStatement))
+		err = scanIndented(c.lines, false, r.budget.skipAfterLimit(r.parseCiscoStatement))
 	case unknownSyntax:
 	}
 	r.finishRouter()
@@ -145,10 +145,10 @@ func (r *parser) reportUnassignedAddresses(all []configLine, found []*Router) {
 // interfaceAddress returns the prefix in a line of any syntax that appears to set an interface
 // address, or the zero prefix. The prefix length may be in the next line.
 func interfaceAddress(text, next string) netip.Prefix {
-	if !strings.Contains(text, "add") && !hasPrefix(text, "ip a", "ipv6 a") || hasPrefix(text, "no ", "delete ", "/*", "#", "!") {
+	if !strings.Contains(text, "add") && !hasAnyPrefix(text, "ip a", "ipv6 a") || hasAnyPrefix(text, "no ", "delete ", "/*", "#", "!") {
 		return netip.Prefix{}
 	}
-	if hasPrefix(next, "netmask ", "prefix-length ") {
+	if hasAnyPrefix(next, "netmask ", "prefix-length ") {
 		text += " " + next
 	}
 	w := slices.DeleteFunc(appendTokens(nil, text), func(s string) bool { return s == "virtual" || s == "{" })
@@ -178,7 +178,7 @@ func interfaceAddress(text, next string) netip.Prefix {
 func (r *parser) setHostname(name string) {
 	if r.Name != "" && r.Name != name && len(r.Interfaces) > 0 {
 		r.finishRouter()
-		r.routerBuilder = newBuilder(r.file, r.budget)
+		r.routerBuilder = newRouterBuilder(r.file, r.budget)
 	}
 	r.Name = strings.Clone(name)
 }
@@ -217,7 +217,7 @@ func detectSyntax(all []configLine) syntax {
 		case block && first != "}" && !strings.HasPrefix(first, "/*"):
 			return srosBraces
 		default:
-			if s := syntaxByWord(first, rest); s != unknownSyntax {
+			if s := syntaxFromFirstWord(first, rest); s != unknownSyntax {
 				return s
 			}
 		}
@@ -227,7 +227,7 @@ func detectSyntax(all []configLine) syntax {
 
 // syntaxFromFirstWord returns the syntax that a line outside of braces implies, given the line's
 // first word and the rest of it.
-func syntaxByWord(first, rest string) syntax {
+func syntaxFromFirstWord(first, rest string) syntax {
 	switch first {
 	case "set", "deactivate":
 		return junosSet

@@ -109,7 +109,7 @@ type routerBuilder struct {
 	services map[string]string
 }
 
-func newBuilder(file string, limit *objectBudget) *routerBuilder {
+func newRouterBuilder(file string, limit *objectBudget) *routerBuilder {
 	return &routerBuilder{
 		Router: &Router{File: file}, budget: limit, interfaces: map[string]*Interface{}, neighbours: map[string]*Neighbour{}, services: map[string]string{},
 	}
@@ -122,7 +122,7 @@ func (b *routerBuilder) interfaceNamed(name, vrf string) *Interface {
 	i := b.interfaces[key]
 	if i == nil {
 		i = &Interface{Name: strings.Clone(name), VRF: strings.Clone(vrf), budget: b.budget}
-		b.budget.spend()
+		b.budget.countObject()
 		b.interfaces[strings.Clone(key)] = i
 		b.Interfaces = append(b.Interfaces, i)
 	}
@@ -142,7 +142,7 @@ func (i *Interface) addAddress(line int, p netip.Prefix) {
 		i.Line = line
 	}
 	i.Addresses = append(i.Addresses, p)
-	if i.budget.spend(); len(i.Addresses) > maxAddresses {
+	if i.budget.countObject(); len(i.Addresses) > maxAddresses {
 		i.budget.err = limitError(maxAddresses, "addresses on "+i.Name)
 	}
 }
@@ -173,7 +173,7 @@ func (i *Interface) scanForAddresses(line int, w []string) {
 		}
 		if a, ok := parseAddress(word); ok && a.IsGlobalUnicast() {
 			i.mentions = append(i.mentions, addressMention{a, line, joinWords(w)})
-			i.budget.spend()
+			i.budget.countObject()
 			return
 		}
 	}
@@ -185,7 +185,7 @@ func (i *Interface) addFarEnd(list *[]netip.Addr, word string) bool {
 	a, _ := parseAddress(word)
 	if a.IsGlobalUnicast() {
 		*list = append(*list, a)
-		i.budget.spend()
+		i.budget.countObject()
 	}
 	return a.IsGlobalUnicast()
 }
@@ -193,7 +193,7 @@ func (i *Interface) addFarEnd(list *[]netip.Addr, word string) bool {
 // addUnparsedLine records a line with an address that was not understood.
 func (i *Interface) addUnparsedLine(line int, text string) {
 	i.unparsed = append(i.unparsed, addressMention{line: line, text: text})
-	i.budget.spend()
+	i.budget.countObject()
 }
 
 // handleMalformedAddress handles an address statement whose value is not a prefix. The value is
@@ -311,7 +311,7 @@ func (b *routerBuilder) addRoute(r Route) {
 	r.Interface = strings.Clone(r.Interface)
 	r.Description = strings.Clone(r.Description)
 	b.Routes = append(b.Routes, r)
-	b.budget.spend()
+	b.budget.countObject()
 }
 
 // addListenRanges records the prefixes in a statement about dynamic BGP neighbours.
@@ -321,7 +321,7 @@ func (b *routerBuilder) addListenRanges(vrf string, w []string) {
 			b.addListenRanges(vrf, []string{"0.0.0.0/0", "::/0"})
 		} else if p, err := netip.ParsePrefix(word); err == nil {
 			b.Listens = append(b.Listens, Route{Prefix: p.Masked(), VRF: strings.Clone(vrf)})
-			b.budget.spend()
+			b.budget.countObject()
 		}
 	}
 }
@@ -332,7 +332,7 @@ func (b *routerBuilder) neighbourEntry(scope, name, vrf string) *Neighbour {
 	key := scope + " " + name
 	if b.neighbours[key] == nil {
 		b.neighbours[key] = &Neighbour{VRF: strings.Clone(vrf)}
-		b.budget.spend()
+		b.budget.countObject()
 	}
 	return b.neighbours[key]
 }
@@ -439,7 +439,7 @@ func (b *routerBuilder) build() *Router {
 				i.Description, i.Down = cmp.Or(i.Description, p.Description), i.Down || p.Down
 			}
 		}
-		i.finish()
+		i.checkUnresolvedAddresses()
 		i.Service = strings.TrimSpace(b.services["text "+i.service] + " " + b.services[b.services[i.service]])
 	}
 	b.Interfaces = slices.DeleteFunc(b.Interfaces, func(i *Interface) bool { return len(i.Addresses)+len(i.Peers)+len(i.Tunnels)+len(i.unparsed) == 0 })
@@ -453,7 +453,7 @@ func (b *routerBuilder) build() *Router {
 		if n.internal || g.internal && n.ASN == 0 {
 			n.ASN = b.ASN
 		}
-		if n.Address.IsValid() || n.Interface != "" && cmp.Or(b.interfaces[" "+n.Interface], names[shortName(n.Interface)]) != nil {
+		if n.Address.IsValid() || n.Interface != "" && cmp.Or(b.interfaces[" "+n.Interface], names[shortInterfaceName(n.Interface)]) != nil {
 			b.Neighbours = append(b.Neighbours, n)
 		}
 	}
@@ -479,7 +479,7 @@ func (b *routerBuilder) build() *Router {
 // two kinds of line as not understood: addresses that still lack a prefix length, and unrecognized
 // statements with an address outside the interface's subnets. It also clears the field Core of a
 // passive interface, and sorts the peers.
-func (i *Interface) finish() {
+func (i *Interface) checkUnresolvedAddresses() {
 	i.Core = i.Core && !i.passive
 	for _, p := range i.partialAddresses {
 		if p.IsGlobalUnicast() {
@@ -505,14 +505,14 @@ func sortedUnique(all []netip.Addr) []netip.Addr {
 func (r *Router) interfacesByName() map[string]*Interface {
 	out := map[string]*Interface{}
 	for _, i := range r.Interfaces {
-		out[i.Name], out[shortName(i.Name)] = i, i
+		out[i.Name], out[shortInterfaceName(i.Name)] = i, i
 	}
 	return out
 }
 
 // shortInterfaceName abbreviates an interface name, so that Ethernet1 and Et1 yield the same
 // result.
-func shortName(name string) string {
+func shortInterfaceName(name string) string {
 	if at := strings.IndexAny(name, "0123456789"); at > 2 && name[0] >= 'A' && name[0] <= 'Z' {
 		return name[:2] + name[at:]
 	}

@@ -119,7 +119,7 @@ func splitConfigurations(text string) ([]configuration, error) {
 			c = configuration{host: m[1], backupMarkers: markersForCommand(s)}
 			continue
 		}
-		if hasPrefix(s, starts...) && (!c.hasDebianInterfaces || !strings.HasPrefix(s, frrHeader)) {
+		if hasAnyPrefix(s, starts...) && (!c.hasDebianInterfaces || !strings.HasPrefix(s, frrHeader)) {
 			if c.hasContent || c.needsEnd && s == c.header {
 				out, c = append(out, c), configuration{}
 			}
@@ -144,7 +144,7 @@ func (c *configuration) addLine(number int, s string) {
 	}
 	comment := text[0] == '!' || text[0] == '#'
 	c.hasDebianInterfaces = c.hasDebianInterfaces || strings.HasPrefix(text, "iface ")
-	isStatement := !comment && !hasPrefix(s, "Building configuration", "Current configuration")
+	isStatement := !comment && !hasAnyPrefix(s, "Building configuration", "Current configuration")
 	c.hasContent = c.hasContent || isStatement && !datePattern().MatchString(s)
 	identifiesSyntax := text[0] == '!' && len(c.lines) == 0
 	if !comment || identifiesSyntax || strings.Contains(text, "*/") {

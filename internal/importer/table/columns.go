@@ -133,7 +133,7 @@ func (t *table) refineColumns(mapped map[string]Field) {
 	}
 	slices.SortFunc(t.columns, func(a, b column) int { return cmp.Compare(a.index, b.index) })
 	t.joinRanges()
-	t.detectExport()
+	t.detectIPAMExport()
 }
 
 // lengthColumn returns a column that is not imported but appears to hold the prefix length for the

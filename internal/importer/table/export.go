@@ -72,7 +72,7 @@ func infobloxTables(s sheet, mapped map[string]Field) []table {
 // detectIPAMExport recognises an IPAM export by its column titles, or by a prefix column that
 // precedes the customer column. It then locates the role, VRF and status columns, and drops columns
 // that do not describe the customer.
-func (t *table) detectExport() {
+func (t *table) detectIPAMExport() {
 	titled := func(names ...string) int {
 		return slices.IndexFunc(t.rows[t.row], func(c cell) bool { return slices.Contains(names, normalizeName(c.text)) })
 	}
@@ -103,14 +103,14 @@ func (t *table) detectExport() {
 		t.status = unread("status")
 	}
 	if owner >= 0 {
-		t.dropPrefixColumns(t.columns[owner].index, certain, prefixFirst)
+		t.dropNonCustomerColumns(t.columns[owner].index, certain, prefixFirst)
 	}
 }
 
 // dropNonCustomerColumns drops the ID, parent and name columns of an IPAM export if they describe
 // the prefix instead of the customer. The argument names is the index of the column with the
 // customer names.
-func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
+func (t *table) dropNonCustomerColumns(names int, certain, prefixFirst bool) {
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool {
 		switch title := normalizeName(cellAt(t.rows[t.row], c.index).text); {
 		case c.userMapped:

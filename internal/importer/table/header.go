@@ -172,12 +172,12 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 			group = ""
 		}
 		title := strings.TrimSpace(group + " " + own)
-		f, ok := fieldOf(title, columnLetters(i), mapped)
+		f, ok := fieldForColumn(title, columnLetters(i), mapped)
 		_, userMapped := userMappedField(title, columnLetters(i), mapped)
 		if !ok && group != "" {
 			_, userMapped = userMappedField(own, "", mapped)
-			f, ok = fieldOf(own, "", mapped)
-			switch around, known := fieldOf(group, "", nil); {
+			f, ok = fieldForColumn(own, "", mapped)
+			switch around, known := fieldForColumn(group, "", nil); {
 			case f == First && around == Link:
 				f = Link
 			case f != Official, userMapped && around != Link:
@@ -210,7 +210,7 @@ var (
 
 // fieldForColumn returns the field of the column with the given title and letter. The user's
 // mapping takes precedence over the common titles.
-func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
+func fieldForColumn(title, letter string, mapped map[string]Field) (Field, bool) {
 	if f, ok := userMappedField(title, letter, mapped); ok {
 		return f, true
 	}

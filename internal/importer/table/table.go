@@ -75,7 +75,7 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 		r.reportUnreadTable(t)
 	}
 	for _, t := range r.tables {
-		r.registerIDs(t)
+		r.registerCustomerIDs(t)
 	}
 	for _, t := range r.tables {
 		r.importTable(t)
@@ -218,13 +218,13 @@ func (r *reader) markSeen(id string, f Field, value string) bool {
 
 // registerCustomerIDs records the customers in t that have an explicit ID, so that other rows can
 // refer to them by ID or by name.
-func (r *reader) registerIDs(t table) {
+func (r *reader) registerCustomerIDs(t table) {
 	r.forEachRow(t, func(i int, row []cell) {
 		id, column := t.firstValue(row, ID)
 		if column == nil {
 			return
 		}
-		id = r.makeID(id, t.cellLocation(i, column))
+		id = r.makeCustomerID(id, t.cellLocation(i, column))
 		r.explicitIDs[id] = true
 		if name, _ := t.firstValue(row, Name); name != "" && r.markSeen(id, Name, normalizeName(name)) {
 			if same := r.names[normalizeName(name)]; len(same) == 1 {
@@ -250,7 +250,7 @@ var (
 
 // makeCustomerID converts text to a customer ID. It records an error if the result is invalid, or
 // if a different text has produced the same ID.
-func (r *reader) makeID(text, place string) string {
+func (r *reader) makeCustomerID(text, place string) string {
 	if m := zeroDecimalsPattern().FindStringSubmatch(text); m != nil {
 		text = m[1]
 	}
@@ -283,7 +283,7 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 			r.Errorf(place, "the spreadsheet converted the id to %q; format the column as text, and type the id again", id)
 			return ""
 		}
-		id = r.makeID(id, place)
+		id = r.makeCustomerID(id, place)
 	case nameColumn != nil:
 		switch same := r.names[normalizeName(name)]; {
 		case r.explicitIDs[name]:
@@ -294,7 +294,7 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 		case len(same) == 1:
 			return same[0]
 		}
-		id = r.makeID(strings.ToLower(removeAccents(name)), t.cellLocation(i, nameColumn))
+		id = r.makeCustomerID(strings.ToLower(removeAccents(name)), t.cellLocation(i, nameColumn))
 	default:
 		return ""
 	}
@@ -389,7 +389,7 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 			r.setCapacity(id, c, value, place)
 		case c.field != Official && c.field != Link:
 			if id != "" {
-				r.addProperty(id, c, value.text, place)
+				r.addCustomerProperty(id, c, value.text, place)
 			}
 		case strings.HasPrefix(value.text, "#"):
 			r.Errorf(place, "the spreadsheet shows the error %s here; correct the formula", spelling.Short(value.text))
@@ -411,7 +411,7 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 
 // addCustomerProperty adds the contacts, tags, AS numbers or enclosing customer in a cell to the
 // customer with the given ID. It ignores columns of other fields.
-func (r *reader) addProperty(id string, c *column, text, place string) {
+func (r *reader) addCustomerProperty(id string, c *column, text, place string) {
 	switch c.field {
 	case Contacts:
 		// Parse the whole cell before splitting it, because a quoted display name may contain a
@@ -436,8 +436,8 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 			r.Errorf(place, "%q may be one AS number or several; remove the comma, or add a space after it", spelling.Short(text))
 			return
 		}
-		for _, s := range splitValues(withoutDecimals(text)) {
-			if asn, err := spelling.ASN(withoutDecimals(s)); err != nil {
+		for _, s := range splitValues(trimZeroDecimals(text)) {
+			if asn, err := spelling.ASN(trimZeroDecimals(s)); err != nil {
 				r.Errorf(place, "%v", err)
 			} else {
 				r.addTag(id, importer.ASTag(asn))
@@ -454,7 +454,7 @@ func (r *reader) addProperty(id string, c *column, text, place string) {
 
 // trimZeroDecimals removes the zero decimals that a spreadsheet appends to an AS number. It leaves
 // a value such as "65.000" unchanged, because the dot may be a thousands separator.
-func withoutDecimals(text string) string {
+func trimZeroDecimals(text string) string {
 	if strings.HasSuffix(text, ".000") && len(text) <= len("999.000") {
 		return text
 	}

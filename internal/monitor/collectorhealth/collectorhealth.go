@@ -54,7 +54,7 @@ var ErrTooMany = errors.New("the detector has too many collectors; forget retire
 // overwrite the reports of another detector's collectors.
 type collectorKey struct{ detector, name string }
 
-func keyOf(c *pb.Collector) collectorKey { return collectorKey{c.GetDetector(), c.GetName()} }
+func collectorKeyOf(c *pb.Collector) collectorKey { return collectorKey{c.GetDetector(), c.GetName()} }
 
 // Registry holds the latest report of each collector that a node knows, and the port readings of
 // customers' lines. It is safe for concurrent use.
@@ -95,9 +95,9 @@ func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) er
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	old := r.collectors[keyOf(c)]
+	old := r.collectors[collectorKeyOf(c)]
 	for old == nil && r.collectorCount(detector) >= MaxCollectors {
-		if !r.evictLongestDown(detector) {
+		if !r.evictLongestDownCollector(detector) {
 			return ErrTooMany
 		}
 	}
@@ -107,7 +107,7 @@ func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) er
 
 // evictLongestDownCollector removes the detector's collector that has been down the longest. It
 // returns false if none is down. The caller must hold mu.
-func (r *Registry) evictLongestDown(detector string) bool {
+func (r *Registry) evictLongestDownCollector(detector string) bool {
 	var oldest *pb.Collector
 	contact := r.now().Add(-downAfter)
 	for k, c := range r.collectors {
@@ -148,7 +148,7 @@ func (r *Registry) collectorCount(detector string) int {
 // and exporters are dropped. The caller must hold mu.
 func (r *Registry) storeMerged(c, other *pb.Collector) {
 	if r.isForgotten(c.GetName(), c.GetLastContact()) {
-		delete(r.collectors, keyOf(c))
+		delete(r.collectors, collectorKeyOf(c))
 		return
 	}
 	merged := shallowCopy(c)
@@ -161,7 +161,7 @@ func (r *Registry) storeMerged(c, other *pb.Collector) {
 			merged.Exporters = append(merged.Exporters, e)
 		}
 	}
-	r.collectors[keyOf(c)] = merged
+	r.collectors[collectorKeyOf(c)] = merged
 }
 
 func (r *Registry) isForgotten(name string, lastHeard *timestamppb.Timestamp) bool {

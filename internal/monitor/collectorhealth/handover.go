@@ -16,10 +16,10 @@ const handoverMarginSeconds = 15
 
 // customersDefendedElsewhere returns those customers of the given collector (the argument own) that
 // a collector of another shard still defends and has watched for longer.
-func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
+func (r *Registry) customersDefendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
 	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
 		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
-		stale := hasLasted(other, other.GetInventoryConfirmed(), staleAfter)
+		stale := conditionHasLasted(other, other.GetInventoryConfirmed(), staleAfter)
 		if !otherShard || stale {
 			return true
 		}
@@ -33,7 +33,7 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 		ownSeconds[c.GetCustomer()] = c.GetWatchedSeconds()
 	}
 	for _, other := range former {
-		partial := partialCircuits(state, other)
+		partial := partlyWatchedCircuits(state, other)
 		restarting := ageAtLastReport(other, nil) < startGrace
 		for _, c := range other.GetCustomers() {
 			defends := !c.GetObserve() && (c.GetState() != unseen || restarting)
@@ -57,7 +57,7 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 
 // partlyWatchedCircuits returns the shared circuits with at least one customer that the collector c
 // does not watch. The collector would miss an overload of these circuits.
-func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
+func partlyWatchedCircuits(state *policy.State, c *pb.Collector) map[string]bool {
 	watched := map[string]bool{}
 	for _, one := range c.GetCustomers() {
 		watched[one.GetCustomer()] = true

@@ -62,7 +62,7 @@ func (j *evaluation) computeModes() effectiveModes {
 	if j.state == nil || len(j.collectors) == 0 {
 		return m
 	}
-	collectors := slices.DeleteFunc(slices.Clone(j.collectors), j.isReplaced)
+	collectors := slices.DeleteFunc(slices.Clone(j.collectors), j.isCollectorReplaced)
 	for _, c := range collectors {
 		live, overridden := j.customerModesAt(c)
 		for _, id := range live {
@@ -105,7 +105,7 @@ func alwaysObserves(c *pb.Collector) bool {
 
 // isCollectorReplaced reports whether c is down and a collector that is not down watches all of c's
 // customers. Until then, the last reported settings of c still count toward the customers' modes.
-func (j *evaluation) isReplaced(c *evaluatedCollector) bool {
+func (j *evaluation) isCollectorReplaced(c *evaluatedCollector) bool {
 	return c.GetState() == down && slices.ContainsFunc(j.collectors, func(other *evaluatedCollector) bool {
 		return other.GetState() != down && other.watchesAllOf(c)
 	})

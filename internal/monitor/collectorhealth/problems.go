@@ -135,7 +135,7 @@ func (j *evaluation) checkCollector(c *evaluatedCollector) {
 	case c.isOverloaded():
 		j.addProblem(Loss, j.isCollectorCovered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
 			"Give it more CPU, raise net.core.rmem_max, or sample fewer packets.")
-	case hasLasted(c.Collector, c.GetInventoryConfirmed(), staleAfter):
+	case conditionHasLasted(c.Collector, c.GetInventoryConfirmed(), staleAfter):
 		// This is only a warning, because the collector still defends the prefixes that it knows.
 		j.addProblem(StaleInventory, true, c, nil,
 			name+" has had no current "+
@@ -219,7 +219,7 @@ func (j *evaluation) isQuarantined(detector string) bool {
 }
 
 func (c *evaluatedCollector) isOverloaded() bool {
-	return hasLasted(c.Collector, c.GetLossySince(), sustainedLossAfter)
+	return conditionHasLasted(c.Collector, c.GetLossySince(), sustainedLossAfter)
 }
 
 func isHealthyExporter(e *pb.Exporter) bool { return e.GetState() == OK }

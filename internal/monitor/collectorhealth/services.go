@@ -27,14 +27,14 @@ const maxResponseBytes = 2 << 20
 func (r *Registry) Answer(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
 	out := &pb.ReportCollectorResponse{}
 	all := r.sortedCollectors()
-	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return keyOf(c) == collectorKey{detector, name} })
+	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return collectorKeyOf(c) == collectorKey{detector, name} })
 	if i < 0 {
 		return out
 	}
 	own := all[i]
 	out.UntrustedDetectors = untrustedDetectors(state, all, r.now())
 	out.ForgottenCollectors = r.forgottenCollectors(all)
-	out.DefendedElsewhere = r.defendedElsewhere(state, own, all)
+	out.DefendedElsewhere = r.customersDefendedElsewhere(state, own, all)
 	size := 0
 	for _, n := range rand.Perm(len(all)) {
 		// The random order gives every collector a turn when the services do not all fit.

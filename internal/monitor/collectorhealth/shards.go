@@ -37,7 +37,7 @@ func (c *evaluatedCollector) watchesAllOf(other *evaluatedCollector) bool {
 // newestShardedCollector returns the most recently started sharded collector, whose shard count is
 // assumed to be the intended one. It returns nil if no collector is sharded, or if all sharded
 // collectors have just started.
-func (j *evaluation) newestSharded() *evaluatedCollector {
+func (j *evaluation) newestShardedCollector() *evaluatedCollector {
 	var newest *evaluatedCollector
 	settled := false
 	for _, c := range j.collectors {
@@ -58,7 +58,7 @@ func (j *evaluation) newestSharded() *evaluatedCollector {
 // checkShards records a problem if a shard has no collector, including a shard whose collector has
 // never reported.
 func (j *evaluation) checkShards() {
-	newest := j.newestSharded()
+	newest := j.newestShardedCollector()
 	if newest == nil {
 		return
 	}

@@ -80,12 +80,12 @@ func exporterState(c *pb.Collector, e *pb.Exporter) string {
 	switch {
 	case ageAtLastReport(c, e.GetLastDatagram()) >= limit:
 		return silent
-	case hasLasted(c, e.GetUnusedSince(), UnusedAfter):
+	case conditionHasLasted(c, e.GetUnusedSince(), UnusedAfter):
 		// This case also applies if no flows are decoded because their template is missing.
 		return unused
 	case ageAtLastReport(c, e.GetLastFlow()) >= silentAfter:
 		return idle
-	case hasLasted(c, e.GetLossySince(), sustainedLossAfter):
+	case conditionHasLasted(c, e.GetLossySince(), sustainedLossAfter):
 		return lossy
 	default:
 		return OK
@@ -104,6 +104,6 @@ func ageAtLastReport(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
 // conditionHasLasted reports whether a condition had lasted for at least the given period at the
 // time of c's last report. The argument since is the start of the condition. If it is nil, the
 // result is false.
-func hasLasted(c *pb.Collector, since *timestamppb.Timestamp, period time.Duration) bool {
+func conditionHasLasted(c *pb.Collector, since *timestamppb.Timestamp, period time.Duration) bool {
 	return since != nil && ageAtLastReport(c, since) >= period
 }

@@ -77,7 +77,7 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 	if len(j.collectors) == 0 {
 		return out
 	}
-	best := j.bestViews()
+	best := j.bestCustomerReports()
 	for c := range s.Customers() {
 		if customer != "" && string(c.ID) != customer {
 			continue
@@ -109,7 +109,7 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 // bestCustomerReports returns, for each customer, the report of the collector with the most
 // advanced state for that customer (unseen, then learning, then watched). Ties go to the higher
 // baseline. Collectors that receive no flows are ignored.
-func (j *evaluation) bestViews() map[string]*pb.CustomerDetection {
+func (j *evaluation) bestCustomerReports() map[string]*pb.CustomerDetection {
 	best := map[string]*pb.CustomerDetection{}
 	for _, c := range j.collectors {
 		if !slices.ContainsFunc(c.GetExporters(), deliversFlows) {
@@ -132,7 +132,7 @@ func InventoryText(c *pb.Collector) string {
 	switch {
 	case c.GetInventoryIndex() == 0:
 		return "-"
-	case hasLasted(c, c.GetInventoryConfirmed(), staleAfter):
+	case conditionHasLasted(c, c.GetInventoryConfirmed(), staleAfter):
 		return fmt.Sprint(c.GetInventoryIndex(), " (stale)")
 	}
 	return fmt.Sprint(c.GetInventoryIndex())

@@ -27,19 +27,19 @@ func (r *Registry) NewerThan(digest *pb.CollectorMemory) *pb.CollectorMemory {
 	skew := out.GetSentAt().AsTime().Sub(digest.GetSentAt().AsTime())
 	theirs := map[collectorKey]*pb.Collector{}
 	for _, c := range digest.GetCollectors() {
-		theirs[keyOf(c)] = c
+		theirs[collectorKeyOf(c)] = c
 	}
 	for _, c := range r.sortedCollectors() {
-		known := theirs[keyOf(c)]
+		known := theirs[collectorKeyOf(c)]
 		ahead := c.GetLastContact().AsTime().Sub(known.GetLastContact().AsTime().Add(skew))
-		if known == nil || ahead > minTimeAdvance || hasMoreExporters(c, known) {
+		if known == nil || ahead > minTimeAdvance || hasAdditionalExporters(c, known) {
 			out.Collectors = append(out.Collectors, c)
 		}
 	}
 	return out
 }
 
-func hasMoreExporters(c, other *pb.Collector) bool {
+func hasAdditionalExporters(c, other *pb.Collector) bool {
 	known := map[string]bool{}
 	for _, e := range other.GetExporters() {
 		known[e.GetAddress()] = true
@@ -78,7 +78,7 @@ func (r *Registry) Merge(m *pb.CollectorMemory) {
 	}
 	for _, c := range m.GetCollectors() {
 		shiftTimes(c, skew)
-		own := r.collectors[keyOf(c)]
+		own := r.collectors[collectorKeyOf(c)]
 		if own == nil || c.GetLastContact().AsTime().Sub(own.GetLastContact().AsTime()) > minTimeAdvance {
 			r.storeMerged(c, own)
 		} else {

@@ -95,7 +95,7 @@ func (r *routerCounters) recordRefusal(e *pb.RuleEvidence) {
 
 func (r *routerCounters) isValid(now time.Duration) bool { return r.maxAge > 0 && now-r.at <= r.maxAge }
 
-func (s *Store) set(r *routerCounters) {
+func (s *Store) setRouterCounters(r *routerCounters) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.reports == nil {
@@ -161,9 +161,9 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 		}
 		sample := sample{at: now, packets: rule.GetPackets(), bytes: rule.GetBytes(), droppedPackets: rule.GetDiscardedPackets(), droppedBytes: rule.GetDiscardedBytes()}
 		if req.GetCachedCounters() {
-			h.addCached(sample)
+			h.addCachedSample(sample)
 		} else {
-			h.addLive(sample)
+			h.addLiveSample(sample)
 		}
 		rule.Rates = h.rates
 		after[key] = h
@@ -176,7 +176,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 		s.series = make(map[string]map[flowspec.Key]*series)
 	}
 	s.series[router] = after
-	s.set(r)
+	s.setRouterCounters(r)
 	return nil
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestLiveRates checks that addLive computes rates from consecutive samples, and gives none for the
+// TestLiveRates checks that addLiveSample computes rates from consecutive samples, and gives none for the
 // first sample, after a counter reset, or during and directly after a stall.
 func TestLiveRates(t *testing.T) {
 	const bytes = 1_000_000 // 1 MB per second is 8 Mbit/s.
@@ -26,14 +26,14 @@ func TestLiveRates(t *testing.T) {
 		{"reset", 125, 5, 5, 0, 0},
 		{"after the reset", 130, 10, 5, 8e6, 0},
 	} {
-		h.addLive(sample{at: row.seconds * time.Second, bytes: row.matched * bytes, droppedBytes: row.discarded * bytes})
+		h.addLiveSample(sample{at: row.seconds * time.Second, bytes: row.matched * bytes, droppedBytes: row.discarded * bytes})
 		if (h.rates == nil) != (row.bits == 0) || h.rates.GetBitsPerSecond() != row.bits || h.rates.GetDiscardedBitsPerSecond() != row.dropped {
 			t.Errorf("%s: rates = %v, want %g bit/s, %g of them discarded (nil if both are 0)", row.name, h.rates, row.bits, row.dropped)
 		}
 	}
 }
 
-// TestCachedRates checks addCached for routers that refresh their counters every 1 to 90 seconds. A
+// TestCachedRates checks addCachedSample for routers that refresh their counters every 1 to 90 seconds. A
 // rate must be unknown or within 25 % of the real one. It must become known after a few refreshes,
 // stay known while the traffic lasts, and be cleared after the traffic stops.
 func TestCachedRates(t *testing.T) {
@@ -43,7 +43,7 @@ func TestCachedRates(t *testing.T) {
 			var h series
 			for now := 0; now <= stop+3*refresh+3*poll; now += poll {
 				counted := uint64(1e6 + min(stop, (now+phase)/refresh*refresh-phase))
-				h.addCached(sample{at: time.Duration(now) * time.Second, packets: counted, bytes: 1000 * counted, droppedPackets: counted, droppedBytes: 900 * counted})
+				h.addCachedSample(sample{at: time.Duration(now) * time.Second, packets: counted, bytes: 1000 * counted, droppedPackets: counted, droppedBytes: 900 * counted})
 				known, settled := h.rates != nil, now >= 4*poll+3*refresh+poll
 				if now <= stop && known && (math.Abs(h.rates.GetBitsPerSecond()/8000-1) > 0.25 || math.Abs(h.rates.GetDiscardedBitsPerSecond()/h.rates.GetBitsPerSecond()-0.9) > 1e-9) ||
 					now <= stop && settled && !known {

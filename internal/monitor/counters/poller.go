@@ -77,14 +77,14 @@ func NewPoller(targets []Target, interval time.Duration, deps Deps) *Poller {
 
 const notLeaderProblem = "only the leader polls counters: there is no leader, or its config file lacks this router"
 
-func (t *Target) source(state, problem string) *pb.CounterSource {
+func (t *Target) counterSource(state, problem string) *pb.CounterSource {
 	return &pb.CounterSource{Router: t.Router, Via: t.Via, Reader: t.Kind, Address: t.Address, State: state, Problem: problem}
 }
 
 // markWaiting discards the counters of all targets, and marks them as waiting for their first poll.
 func (p *Poller) markWaiting() {
 	for i := range p.targets {
-		p.deps.Store.set(&routerCounters{source: p.targets[i].source(Waiting, "")})
+		p.deps.Store.setRouterCounters(&routerCounters{source: p.targets[i].counterSource(Waiting, "")})
 	}
 }
 
@@ -92,7 +92,7 @@ func (p *Poller) markWaiting() {
 // because it is not the leader.
 func (p *Poller) markStandby() {
 	for i := range p.targets {
-		p.deps.Store.set(&routerCounters{source: p.targets[i].source(Waiting, notLeaderProblem), standby: true})
+		p.deps.Store.setRouterCounters(&routerCounters{source: p.targets[i].counterSource(Waiting, notLeaderProblem), standby: true})
 	}
 }
 
@@ -157,7 +157,7 @@ func (p *Poller) pollLoop(ctx context.Context, t *Target, pause time.Duration) {
 			answered = new(r.at)
 		}
 		r.answered = answered
-		p.deps.Store.set(r)
+		p.deps.Store.setRouterCounters(r)
 		if pause = max(p.interval-r.source.GetPollDuration().AsDuration(), p.interval/5); failures >= backoffAfter {
 			pause = 3 * p.interval
 		}
@@ -176,7 +176,7 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *routerC
 		cancel()
 	}
 	// The result stays valid until the next poll has timed out, even after a backoff.
-	r := &routerCounters{source: t.source(OK, ""), at: p.deps.Elapsed(), maxAge: (TimeoutIntervals + 4) * p.interval, incomplete: "the last poll did not cover the rule"}
+	r := &routerCounters{source: t.counterSource(OK, ""), at: p.deps.Elapsed(), maxAge: (TimeoutIntervals + 4) * p.interval, incomplete: "the last poll did not cover the rule"}
 	r.source.PollDuration = durationpb.New(r.at - start)
 	if err != nil {
 		*history = tracker{}

@@ -116,7 +116,7 @@ func (readerFunc) Close()                                                       
 func (w *fixture) poll(t telemetry.Table) *pb.RuleEvidence {
 	w.now += interval
 	r := w.poller.poll(w.t.Context(), &Target{Router: "edge1", Reader: readerFunc(func(context.Context) (*telemetry.Table, error) { return &t, nil })}, &w.history)
-	w.store.set(r)
+	w.store.setRouterCounters(r)
 	for key := range w.State().Routes() {
 		return r.rules[key]
 	}
@@ -251,7 +251,7 @@ func TestRateDependsOnSecondRoutersCounters(t *testing.T) {
 		return func(w *fixture, poll uint64) {
 			if first <= poll && poll <= last {
 				reader := readerFunc(func(context.Context) (*telemetry.Table, error) { return new(tableOf(w.rule(match, packets))), err })
-				w.store.set(w.poller.poll(w.t.Context(), &Target{Router: name, Reader: reader}, &history))
+				w.store.setRouterCounters(w.poller.poll(w.t.Context(), &Target{Router: name, Reader: reader}, &history))
 			}
 		}
 	}
@@ -413,7 +413,7 @@ func BenchmarkRound(b *testing.B) {
 			table.Rules[i].Matched = telemetry.Count{Packets: uint64(w.now), Bytes: 100 * uint64(w.now)}
 		}
 		for i := range histories {
-			w.store.set(w.poller.poll(b.Context(), &Target{Router: fmt.Sprint("r", i), Via: "edge1", Reader: reader}, &histories[i]))
+			w.store.setRouterCounters(w.poller.poll(b.Context(), &Target{Router: fmt.Sprint("r", i), Via: "edge1", Reader: reader}, &histories[i]))
 		}
 		rates := w.store.Rates(w.State(), w.now)
 		maps.DeleteFunc(rates, func(_ policy.MitigationID, c incident.Count) bool { return !c.Known() })

@@ -73,7 +73,7 @@ func (h *series) advance(s sample) (before sample, ok bool) {
 }
 
 // addLiveSample adds a sample of counters that are up to date when they are read.
-func (h *series) addLive(s sample) {
+func (h *series) addLiveSample(s sample) {
 	if h.started && s.at-h.last.at < minWindow {
 		return
 	}
@@ -88,7 +88,7 @@ func (h *series) addLive(s sample) {
 
 // addCachedSample adds a sample of counters that the router refreshes at an unknown interval. Rates
 // are therefore measured between samples in which the values changed.
-func (h *series) addCached(s sample) {
+func (h *series) addCachedSample(s sample) {
 	if h.started && s.at-h.last.at < minWindow/4 {
 		return
 	}

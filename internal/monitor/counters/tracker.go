@@ -182,7 +182,7 @@ func (h *ruleHistory) add(row *telemetry.Rule, rule flowspec.Rule, at time.Durat
 	if !sameLimit || row.Policers > 0 && s.packets-s.droppedPackets < h.last.packets-h.last.droppedPackets {
 		h = &ruleHistory{limit: limit, policers: row.Policers}
 	}
-	h.addCached(s)
+	h.addCachedSample(s)
 	return h
 }
 

@@ -136,7 +136,7 @@ func (d *dayStats) addHour(n *network, hour int, h *hourResults) {
 	}
 	data := d.addAnswers(n, hour, h.answers)
 	for i := range h.sent {
-		d.addSent(n, &h.sent[i], data)
+		d.addSentTraffic(n, &h.sent[i], data)
 	}
 	for i := range h.arrived {
 		r := &h.arrived[i]
@@ -167,11 +167,11 @@ type conversation struct {
 // addSentTraffic adds a row of traffic from an address in the link address space. If the source
 // belongs to no link of the inventory, the row may be counted in d.strays. The argument data holds
 // the inbound traffic of the same hour.
-func (d *dayStats) addSent(n *network, r *flow.Row, data map[conversation]trafficSum) {
+func (d *dayStats) addSentTraffic(n *network, r *flow.Row, data map[conversation]trafficSum) {
 	l, s := n.linkAt(r.Source), serviceOf(r.Protocol, r.SourcePort, r.DestinationPort)
 	in := data[conversation{r.Source, s}]
 	if l == nil {
-		c := classify(r, s, in.packets > 0)
+		c := classifyPackets(r, s, in.packets > 0)
 		heavy := s.purpose() != forLink && r.Bytes >= detectableBytes/hoursOfDay
 		isData := c == payload || c == acknowledgement
 		if (s.purpose() == forCustomer || heavy) && isData {

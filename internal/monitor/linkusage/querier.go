@@ -52,7 +52,7 @@ func (a *hourlyQuerier) hasGivenUp(d ledger.Day) bool {
 // queryMissingHours queries the finished hours that d still lacks. It first loads the preceding
 // days into the traffic history. It returns errPending if the store may still deliver a recent
 // hour.
-func (a *hourlyQuerier) fillDay(ctx context.Context, n *network, d *dayStats, now time.Time) error {
+func (a *hourlyQuerier) queryMissingHours(ctx context.Context, n *network, d *dayStats, now time.Time) error {
 	for earlier := d.day - 1; earlier >= d.day-queriedHistoryDays; earlier-- {
 		if f := (failureKey{day: earlier, historyOnly: true}); !a.history.hasDay(earlier) && a.failures[f] < maxDayFailures {
 			err := a.loadHistoryDay(ctx, n, earlier)
@@ -116,7 +116,7 @@ type boundQuery struct {
 // query. Their results go into h.
 func (a *hourlyQuerier) hourQueries(n *network, d *dayStats, from time.Time, h *hourResults) []boundQuery {
 	to := from.Add(time.Hour)
-	out := []boundQuery{{withFlags(sentQuery(from, to, n.queryPrefixes)), &h.sent}, {answersQuery(from, to, n.queryPrefixes), &h.answers}, {arrivedQuery(from, to, n.queryPrefixes), &h.arrived}}
+	out := []boundQuery{{groupedByTCPFlags(sentQuery(from, to, n.queryPrefixes)), &h.sent}, {answersQuery(from, to, n.queryPrefixes), &h.answers}, {arrivedQuery(from, to, n.queryPrefixes), &h.arrived}}
 	for f := range families {
 		if n.hasFamily[f] {
 			out = append(out, boundQuery{familyVolumeQuery(from, to, f), &h.family[f]})

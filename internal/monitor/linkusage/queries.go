@@ -53,7 +53,7 @@ func familyVolumeQuery(from, to time.Time, f family) flow.SumQuery {
 	return q
 }
 
-func withFlags(q flow.SumQuery) flow.SumQuery {
+func groupedByTCPFlags(q flow.SumQuery) flow.SumQuery {
 	q.By = append(q.By, flow.TCPFlags)
 	return q
 }

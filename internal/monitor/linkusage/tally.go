@@ -31,7 +31,7 @@ const (
 
 // classifyPackets returns the class of the packets in a row of traffic from a link. The argument
 // answered is true if data of the same service arrived during that hour.
-func classify(r *flow.Row, s service, answered bool) packetClass {
+func classifyPackets(r *flow.Row, s service, answered bool) packetClass {
 	if s.protocol != tcp || r.Bytes > maxShortPacket*r.Packets || s.purpose() == forLink {
 		return payload
 	}
@@ -67,7 +67,7 @@ func newTally() *tally { return &tally{rows: make(map[tallyKey]trafficSum)} }
 // service during that hour.
 func (t *tally) add(r *flow.Row, s service, data trafficSum) {
 	answered := data.packets > 0 && data.packets <= maxPerACK*r.Packets
-	k := tallyKey{s, classify(r, s, answered)}
+	k := tallyKey{s, classifyPackets(r, s, answered)}
 	t.all = t.all.plus(trafficSumOf(r))
 	t.rows[k] = t.rows[k].plus(trafficSumOf(r))
 	t.unrated = t.unrated || r.Rate == 0

@@ -89,7 +89,7 @@ func (s scenario) verdict(t *testing.T) string {
 		}
 	}
 	n, a, d := networkOf(&inv), newHourlyQuerier(store), newDayStats(firstDay)
-	if err := a.fillDay(t.Context(), n, d, (firstDay + 1).Time().Add(exportDelay)); err != nil {
+	if err := a.queryMissingHours(t.Context(), n, d, (firstDay + 1).Time().Add(exportDelay)); err != nil {
 		t.Fatal(err)
 	}
 	n.inferInterfaces(n.votes, a.history, d)

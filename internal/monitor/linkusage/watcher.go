@@ -109,7 +109,7 @@ func (w *Watcher) setProblem(problem string) {
 // Run checks for finished hours every checkInterval until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
 	for ctx.Err() == nil && w.deps.Store != nil {
-		w.check(ctx)
+		w.checkDueDays(ctx)
 		select {
 		case <-ctx.Done():
 		case <-time.After(checkInterval):
@@ -121,7 +121,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 
 // checkDueDays processes the days that are due if this node is the leader, and updates the problem
 // text. After a failure, it backs off.
-func (w *Watcher) check(ctx context.Context) {
+func (w *Watcher) checkDueDays(ctx context.Context) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
 		clear(w.days) // The current leader classifies these days.
 		w.backoff = 0
@@ -237,7 +237,7 @@ func (w *Watcher) processDay(ctx context.Context, n *network, of ledger.Day, now
 	d := w.days[of]
 	n.inferInterfaces(w.querier.votes, w.querier.history, d)
 	intact := d.damage == nil
-	err := w.querier.fillDay(ctx, n, d, now)
+	err := w.querier.queryMissingHours(ctx, n, d, now)
 	if intact && d.damage != nil {
 		w.damage = fmt.Sprintf("no link can count as clean on %s: %v", of, d.damage)
 		w.damageUntil = now.Add(24 * time.Hour)
@@ -267,7 +267,7 @@ func (w *Watcher) backfill(ctx context.Context, n *network, now time.Time) error
 			continue
 		}
 		d := newDayStats(of)
-		err := w.querier.fillDay(ctx, n, d, now)
+		err := w.querier.queryMissingHours(ctx, n, d, now)
 		if err == nil && d.isComplete() {
 			r := w.buildReport(n, d)
 			r.Backfill = added

@@ -79,7 +79,7 @@ func (c *customer) worstLinkProbes(now time.Time) congestion.Probes {
 		all = append(all, l.snapshot(now))
 	}
 	worst := slices.MaxFunc(all, func(a, b congestion.Probes) int {
-		return cmp.Compare(severity(recentStats(a)), severity(recentStats(b)))
+		return cmp.Compare(congestionScore(recentStats(a)), congestionScore(recentStats(b)))
 	})
 	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibration.provisional })
 	worst.Partial = provisional || !c.allLinesMeasuredBy(links)
@@ -97,7 +97,7 @@ func recentStats(p congestion.Probes) congestion.ProbeStats {
 
 // congestionScore returns a score that is higher for a worse link. Queueing delay ranks above loss,
 // because loss may be caused by a policer.
-func severity(s congestion.ProbeStats) float64 {
+func congestionScore(s congestion.ProbeStats) float64 {
 	const clean, unknown, lossy, queue = 0, 1, 2, 3
 	switch {
 	case s.Queue:

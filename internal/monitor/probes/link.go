@@ -122,7 +122,7 @@ func (l *link) wake() {
 	}
 }
 
-func (l *link) pace() probePace {
+func (l *link) currentPace() probePace {
 	switch {
 	case l.calibrationRun != nil:
 		return l.calibrationRun.probePace
@@ -152,7 +152,7 @@ func (l *link) destinations() []netip.Addr {
 func (l *link) overdueRatio(now time.Time) float64 {
 	waited := now.Sub(l.lastSent)
 	switch {
-	case waited < l.pace().interval():
+	case waited < l.currentPace().interval():
 		return 0
 	case l.calibrationRun != nil:
 		return math.MaxInt32 + waited.Seconds()

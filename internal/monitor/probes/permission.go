@@ -23,7 +23,7 @@ func groupRangeIncluding(group int) (text string, permitted bool) {
 
 // pingGroupSysctlCommand returns the sysctl command that allows the given group to open ICMP
 // sockets.
-func permitCommand(group int) string {
+func pingGroupSysctlCommand(group int) string {
 	text, _ := groupRangeIncluding(group)
 	return fmt.Sprintf("sysctl -w net.ipv4.ping_group_range=%q", text)
 }
@@ -36,7 +36,7 @@ func Permit(group int) error {
 		return nil
 	}
 	if err := os.WriteFile(groupRangeFile, []byte(text), 0); err != nil {
-		return fmt.Errorf("cannot permit probes with %s: %w", permitCommand(group), err)
+		return fmt.Errorf("cannot permit probes with %s: %w", pingGroupSysctlCommand(group), err)
 	}
 	return nil
 }

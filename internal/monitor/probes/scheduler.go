@@ -110,7 +110,7 @@ type scheduler struct {
 
 func newScheduler(deps Deps, inherited map[string]*pb.ProbeSummary) *scheduler {
 	s := &scheduler{Deps: deps, inherited: inherited, outstanding: map[Token]*request{}, lastStep: deps.Now()}
-	s.refresh(s.lastStep)
+	s.refreshLinks(s.lastStep)
 	return s
 }
 
@@ -122,7 +122,7 @@ func (s *scheduler) step() {
 	now := s.Now()
 	s.receiveReplies()
 	if now.Sub(s.lastRefresh) >= refreshInterval {
-		s.refresh(now)
+		s.refreshLinks(now)
 	}
 	elapsed := now.Sub(s.lastStep)
 	s.lastStep = now
@@ -196,7 +196,7 @@ func (s *scheduler) sendRound(l *link) {
 		q := &request{to: to, round: r}
 		rand.Read(q.token[:])
 		q.sent = s.Now()
-		if err := s.Network.Send(to, l.pace().size(), q.token); err != nil {
+		if err := s.Network.Send(to, l.currentPace().size(), q.token); err != nil {
 			r.err = err
 		}
 		s.outstanding[q.token] = q

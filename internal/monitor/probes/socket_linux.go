@@ -54,7 +54,7 @@ func (all sockets) Open(ipv6 bool) error {
 		fd, err = unix.Socket(domain, unix.SOCK_RAW|flags, protocol)
 	}
 	if errors.Is(err, os.ErrPermission) {
-		return fmt.Errorf("is not permitted to open an ICMP socket; allow its group with: %s", permitCommand(os.Getegid()))
+		return fmt.Errorf("is not permitted to open an ICMP socket; allow its group with: %s", pingGroupSysctlCommand(os.Getegid()))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot open an ICMP socket: %w", err)
@@ -139,16 +139,16 @@ func newReply(token Token, from unix.Sockaddr, control []byte) Reply {
 		type kind struct{ level, name int32 }
 		switch (kind{m.Header.Level, m.Header.Type}) {
 		case kind{unix.SOL_SOCKET, unix.SCM_TIMESTAMPNS}:
-			stamp := decode[unix.Timespec](m.Data)
+			stamp := decodeControlMessage[unix.Timespec](m.Data)
 			waited := r.At.Sub(time.Unix(stamp.Unix()))
 			// Adjusting r.At instead of replacing it preserves its monotonic clock reading.
 			r.At = r.At.Add(-max(waited, 0))
 		case kind{unix.SOL_IP, unix.IP_TTL}, kind{unix.SOL_IPV6, unix.IPV6_HOPLIMIT}:
-			r.Hops = hopsFromTTL(int(decode[int32](m.Data)))
+			r.Hops = hopsFromTTL(int(decodeControlMessage[int32](m.Data)))
 		case kind{unix.SOL_IP, unix.IP_PKTINFO}:
-			to = netip.AddrFrom4(decode[unix.Inet4Pktinfo](m.Data).Addr)
+			to = netip.AddrFrom4(decodeControlMessage[unix.Inet4Pktinfo](m.Data).Addr)
 		case kind{unix.SOL_IPV6, unix.IPV6_PKTINFO}:
-			to = netip.AddrFrom16(decode[unix.Inet6Pktinfo](m.Data).Addr)
+			to = netip.AddrFrom16(decodeControlMessage[unix.Inet6Pktinfo](m.Data).Addr)
 		}
 	}
 	if to == r.From {
@@ -159,7 +159,7 @@ func newReply(token Token, from unix.Sockaddr, control []byte) Reply {
 	return r
 }
 
-func decode[T any](data []byte) (value T) {
+func decodeControlMessage[T any](data []byte) (value T) {
 	// A truncated message leaves the zero value.
 	_, _ = binary.Decode(data, binary.NativeEndian, &value)
 	return value

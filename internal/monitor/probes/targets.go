@@ -44,7 +44,7 @@ func targetsOf(c *inventory.Customer) []target {
 
 // refreshLinks applies changes of the inventory and the mitigations, opens the sockets that the
 // links need, and recomputes which links the scheduler must examine on each tick.
-func (s *scheduler) refresh(now time.Time) {
+func (s *scheduler) refreshLinks(now time.Time) {
 	s.lastRefresh = now
 	if state := s.State(); state != s.state {
 		s.state = state
@@ -109,7 +109,7 @@ func isFilteredByMitigation(s *policy.State, l *link) bool {
 		// belongs to an attacker.
 		Src: to,
 		Dst: to, Protocol: icmp.protocol, HasPorts: true, ICMPType: icmp.request,
-		Length: uint32(l.pace().size()), Fragment: flowspec.FragmentBits(to.Is4(), false, 0),
+		Length: uint32(l.currentPace().size()), Fragment: flowspec.FragmentBits(to.Is4(), false, 0),
 	}
 	for m := range s.ActiveOf(l.customer.document.ID) {
 		routed := len(m.Rules) == 0 && slices.ContainsFunc(m.Targets, func(p netip.Prefix) bool { return p.Contains(to) })
