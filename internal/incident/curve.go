@@ -267,7 +267,7 @@ func (c *curveSet) recordStep(s *policy.State, step int64, sums []Sum, maxThroug
 		}
 		if _, lasts := unreached.isPersistent(sum.Mitigation); lasts || sum.Estimated {
 			one.leakStreak = 0
-			one.leaks = false // Router counters provide no evidence of a leak in this case.
+			one.leaks = false // Counters show no leak if the rules are undelivered or Through is estimated.
 			continue
 		}
 		if sum.Arrives <= 0 || sum.Through < 0 {

@@ -101,7 +101,7 @@ func mergeByKey[E any](a, b []E, compareKeys func(x, y E) int, merge func(x, y E
 // with the longer encoding, and then to the greater bytes, so that every node picks the same one.
 func pickGreater[M proto.Message](a, b M, order int) M {
 	if order == 0 {
-		x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // a message that cannot be encoded loses
+		x, _ := proto.MarshalOptions{Deterministic: true}.Marshal(a) // If encoding fails, the other message wins.
 		y, _ := proto.MarshalOptions{Deterministic: true}.Marshal(b)
 		order = cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))
 	}

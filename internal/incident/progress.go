@@ -297,7 +297,7 @@ func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
 
 // end marks the incident and its attacks as ended, and clears its page.
 func (r *incidentRecord) end() {
-	r.overview.PagedFor = noNeed // A restored record has already ended, but still has its page.
+	r.overview.PagedFor = noNeed // A record loaded from the history has an end time, but PagedFor is still set.
 	if r.overview.GetEnded() != nil {
 		return
 	}

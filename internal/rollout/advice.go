@@ -107,6 +107,6 @@ func thresholdPreventsStart(s *policy.State, ref inventory.DocumentRef, confiden
 	}
 	p, _ := s.Policy(ref.Name)
 	inStep := slices.ContainsFunc(p.Ladder, func(step inventory.Step) bool { return step.MinConfidence > confidence })
-	inCondition := !inStep && p.TrustHints <= confidence // the threshold must be in the condition
+	inCondition := !inStep && p.TrustHints <= confidence // The threshold must then be in the policy's condition.
 	return max(p.MinConfidence, p.First().MinConfidence) > confidence || inCondition
 }

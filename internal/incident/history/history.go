@@ -298,7 +298,7 @@ func (h *History) coverageStart(tx *bolt.Tx, since time.Time) time.Time {
 // continue, into the incident store.
 func (h *History) resumeRecentEntries() {
 	now := h.deps.Now()
-	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a read failure.
+	_ = h.file.view(func(tx *bolt.Tx) error { // The method Missing reports a read failure.
 		var day pb.GetTrafficResponse
 		if getMessage(tx, metaBucket, []byte(dayKey), &day) == nil {
 			h.deps.Incidents.ResumeDay(&day)

@@ -180,7 +180,7 @@ func (h *History) loadEntry(key []byte, withSources bool) *pb.HistoryEntry {
 	e := proto.CloneOf(h.pending[string(key)])
 	h.mu.Unlock()
 	var stored *pb.HistoryEntry
-	_ = h.file.view(func(tx *bolt.Tx) error { // Missing reports a read failure.
+	_ = h.file.view(func(tx *bolt.Tx) error { // The method Missing reports a read failure.
 		stored = h.getEntry(tx, key, withSources)
 		return nil
 	})

@@ -383,7 +383,7 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 		if _, a.Own = m.By.Scope(); r.Expires != nil {
 			a.Expires = formatTime(*r.Expires, zone)
 		}
-		if a.Provider != "" && !a.CutOff { // The provider discards only a class of packets.
+		if a.Provider != "" && !a.CutOff { // The provider discards only some packets, such as NTP responses.
 			a.Action = "discard"
 		}
 		if r.Ended != nil {
