@@ -7,8 +7,9 @@ import (
 )
 
 // Event returns the display name and the text of an event in a mitigation's history. The API names
-// the email events "told", "not-told" and "mail-delayed". The text of the first two begins with the
-// kinds of notice, which Event moves into the name.
+// the email events "told", "not-told" and "mail-delayed". The text of a "told" or "not-told" event
+// begins with the kinds of notice that the email contained, and Event moves those into the display
+// name.
 func Event(kind, text string) (string, string) {
 	kinds, text := cutNoticeKinds(kind, text)
 	switch kind {
@@ -97,9 +98,9 @@ func EventTitle(kind string) string {
 	}[kind], kind)
 }
 
-// AuditReason returns the display text for the reason in an audit record that the principal by
-// wrote. The leader's own reasons are reworded here, because their stored text is part of the hash
-// chain and cannot change.
+// AuditReason returns the display text for the reason in an audit record. The first argument is the
+// principal that wrote the record. The leader's own reasons are reworded for display, because their
+// stored text is part of the hash chain and cannot change.
 func AuditReason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
 		return RoundRatesUnlessQuoted(by, reason)

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Scale returns the SI prefix with which v has at most three integer digits, and the factor of that
-// prefix.
+// Scale returns the SI prefix, such as "M", that reduces v to at most three integer digits, and the
+// factor of that prefix.
 func Scale(v float64) (prefix string, size float64) {
 	size = 1
 	for _, next := range "kMGTPE" {

@@ -29,8 +29,8 @@ const (
 	AuditRenewed   = "still reported"
 )
 
-// writtenRate matches a rate with decimals as rules and documents spell it, and the optional word
-// that makes it a rate limit.
+// writtenRate matches a rate with decimals as rules and documents spell it, such as "2.048Mbps". It
+// includes a preceding word "rate", which marks a rate limit.
 var writtenRate = regexp.MustCompile(`(rate )?\b([0-9]{1,3}\.([0-9]+))([kMGT]?)([bp]ps)\b`)
 
 // WithoutDrillPrefix removes DrillPrefix from a verdict.

@@ -22,8 +22,9 @@ func PreparedAction(limitBits float64, routerRate string) string {
 	return ProposalAction(limitBits)
 }
 
-// ProposalOutcome compares the shares of legitimate traffic that arrive with and without a rule. As
-// in DeliveredShare, it gives no number for a full line.
+// ProposalOutcome compares the shares of legitimate traffic that arrive with and without a rule. If
+// traffic would be lost without the rule, it says that the line is full instead of giving a number
+// (see DeliveredShare).
 func ProposalOutcome(with, without float64) string {
 	text := "up to " + Percent(with) + " of the legitimate traffic arrives with the rule"
 	if without < 1 {
@@ -33,7 +34,7 @@ func ProposalOutcome(with, without float64) string {
 }
 
 // ProposalCost returns a sentence about the estimated effect of a prepared rule on legitimate
-// traffic. with and without are the shares that arrive with and without the rule, and worstService
+// traffic. The first two arguments are the shares that arrive with and without the rule. The third
 // is the share that the most affected service loses.
 func ProposalCost(with, without, worstService float64, doubtful bool) string {
 	text := fmt.Sprintf("Estimate: %s; the worst-hit service loses %s.", ProposalOutcome(with, without), Percent(worstService))

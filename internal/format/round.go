@@ -36,8 +36,9 @@ func RoundRates(text string) string {
 	})
 }
 
-// RoundRatesUnlessQuoted rounds the rates in a text that was stored for the principal by. If by is
-// a person, the text may quote that person, so it is returned unchanged.
+// RoundRatesUnlessQuoted rounds the rates in a stored text. The first argument is the principal for
+// which the text was stored. If that is a person, the text may quote that person, so it is returned
+// unchanged.
 func RoundRatesUnlessQuoted(by, text string) string {
 	role, _, _ := strings.Cut(by, "/")
 	if role == "operator" || role == "admin" || role == "approver" || role == "customer" {

@@ -14,8 +14,8 @@ import (
 // StatusText formats a status for display, by replacing underscores with spaces.
 func StatusText(status string) string { return strings.ReplaceAll(status, "_", " ") }
 
-// buildAssessment returns the text that explains status v to an operator: a sentence, the evidence
-// about the customer's line, and the recommended action.
+// buildAssessment returns the texts that explain the attack's status to an operator: a summary
+// sentence, the evidence about the customer's access line, and the recommended action.
 func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	e := row.Effect
 	out := &pb.Assessment{
@@ -33,7 +33,7 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 }
 
 // describeStatus returns a sentence, without the final full stop, that explains why the attack has
-// status v.
+// the given status.
 func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	explanation := format.WithoutOptions(row.Why.Text)
 	switch {

@@ -36,8 +36,9 @@ func Consolidate(live, stored *pb.Incident) *pb.Incident {
 	return out
 }
 
-// mergeLive is like mergeIncidents, but live may still be ongoing, in which case the result is too.
-// It takes ownership of live.
+// mergeLiveIncident merges the in-memory copy of an incident (the argument live) with a stored
+// copy. Unlike mergeIncidents, it accepts a live copy that is still ongoing, and the result is then
+// ongoing too. It takes ownership of the live copy.
 func mergeLive(live, stored *pb.Incident) *pb.Incident {
 	replaceEndTimes(live, nil, endOfTime())
 	out := mergeIncidents(live, stored)
@@ -60,8 +61,9 @@ func replaceEndTimes(in *pb.Incident, from, to *timestamppb.Timestamp) {
 	}
 }
 
-// deduplicate combines the versions of each event and attack that different nodes have recorded. It
-// compares them by similarity, which is not associative, so it cannot be part of MergeEntries.
+// deduplicateEventsAndAttacks combines the versions of each event and attack that different nodes
+// have recorded. Versions are matched by similarity, so the result depends on the order of merging.
+// This step therefore cannot be part of MergeEntries, which must be associative.
 func deduplicate(in *pb.Incident) {
 	replaceEndTimes(in, nil, endOfTime())
 	in.Timeline = deduplicateEvents(in.GetTimeline())
@@ -86,7 +88,7 @@ func deduplicateEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 		}
 		previous := latest[topic]
 		same := previous != nil && (e.GetWhat() == "attack" || e.GetText() == previous.GetText())
-		// A node that joins late logs these events again, at any distance.
+		// A node that joins late logs need and creation events again, however much time has passed.
 		lasting := topic == "need" || isCreationEvent(e)
 		if same && (lasting || e.GetAt().AsTime().Sub(previous.GetAt().AsTime()) < Step) {
 			continue
@@ -132,9 +134,9 @@ func deduplicateAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
 	return out
 }
 
-// continuesAttack reports whether later describes the same attack as earlier, which must not have
-// ended after it. later must cover all targets of earlier, because the targets determine who may
-// see the traffic.
+// continuesAttack reports whether two summaries describe the same attack. The summary named later
+// must be the one that ended last. It must also cover all targets of the earlier summary, because
+// an attack's targets determine who may see its traffic.
 func continuesAttack(later, earlier *pb.AttackSummary) bool {
 	a := later.GetAttack()
 	b := earlier.GetAttack()
@@ -147,8 +149,9 @@ func continuesAttack(later, earlier *pb.AttackSummary) bool {
 	return a.GetVector() == b.GetVector() && slices.Equal(a.GetTargets(), b.GetTargets())
 }
 
-// mergeSummaryVersions merges the summaries at the indexes in group. Rates reported by a detector
-// appear in the chart only after the end of the flow samples.
+// mergeSummaryVersions merges the summaries whose indexes are listed in the argument group. The
+// merged chart uses flow samples as far as they reach, and rates reported by detectors only after
+// that.
 func mergeSummaryVersions(all []*pb.AttackSummary, group []int) *pb.AttackSummary {
 	var sampledUntil time.Time
 	for _, i := range group {

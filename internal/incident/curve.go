@@ -22,8 +22,8 @@ const (
 	Step = 10 * time.Second
 	// Span is how far back traffic curves reach at the resolution of Step.
 	Span = time.Hour
-	// LongStep is the period of one point in the total curve of all attacks, when more than Span is
-	// requested.
+	// LongStep is the period of one point in the total curve of all attacks, when the requested
+	// period is longer than Span.
 	LongStep = 5 * time.Minute
 	// LongSpan is how far back the total curve reaches at the resolution of LongStep.
 	LongSpan = 24 * time.Hour
@@ -54,13 +54,13 @@ const Unknown = -1.0
 // bits per second. Either may be Unknown.
 type Point struct{ Arrives, Through float64 }
 
-// Sum is the attack traffic of one step, either for one mitigation or for the unmitigated attacks
-// on one customer.
+// Sum is the attack traffic of one 10-second step, either for one mitigation or for the unmitigated
+// attacks on one customer.
 type Sum struct {
 	Mitigation policy.MitigationID // 0 for unmitigated traffic
 	Customer   inventory.CustomerID
 	Point
-	// Estimated is true if Through comes from flow samples.
+	// Estimated is true if the rate Through comes from flow samples.
 	Estimated bool
 }
 
@@ -136,8 +136,8 @@ func (c encodedRate) decode() float64 {
 
 type encodedPoint struct{ arrives, through encodedRate }
 
-// formatCurve holds the last hour of traffic of one mitigation, of one customer's unmitigated attacks, or
-// of all attacks together.
+// formatCurve holds the last hour of attack traffic for one mitigation, for one customer's
+// unmitigated attacks, or for all attacks together.
 type formatCurve struct {
 	lastStep int64 // step number of the newest point
 	ring     [pointsPerCurve]encodedPoint
@@ -180,11 +180,13 @@ func (c *formatCurve) updateLeakState(tooMuch bool) {
 	}
 }
 
-// longStepMean accumulates the points of one LongStep, to compute their mean for the 24-hour curve.
+// longStepMean accumulates the points of one five-minute LongStep, to compute their mean for the
+// 24-hour curve.
 type longStepMean struct {
 	Step             int64 // number of the long step
 	Arrives, Through float64
-	// Arrived and Measured count the points that were added to Arrives and to Through.
+	// Arrived is the number of rates summed in the field Arrives, and Measured is the number summed
+	// in the field Through.
 	Arrived, Measured int
 }
 
@@ -286,8 +288,8 @@ func (c *curveSet) recordStep(s *policy.State, step int64, sums []Sum, maxThroug
 	c.evictOld(step)
 }
 
-// evictOld deletes the curves that have no point within Span of step. If more than maxCurves
-// remain, it also deletes the least recently updated ones.
+// evictOldCurves deletes the curves that have had no point during the hour (Span) before the given
+// step. If more than maxCurves remain, it also deletes the least recently updated ones.
 func (c *curveSet) evictOld(step int64) {
 	type aged struct {
 		curveKey
@@ -345,9 +347,10 @@ func (c *curveSet) latestCountedPoint(k curveKey) (p Point, leaks bool) {
 	return p, one.leaks
 }
 
-// Curve returns the attack traffic of the period last, with the start time of the first point and
-// the length of each point. A customer or a mitigation restricts the result. Without either, Curve
-// returns the total of all attacks, and uses LongStep if last exceeds Span.
+// Curve returns the recent attack traffic, with the start time of the first point and the length of
+// each point. The argument last is how far to look back from now. A non-empty customer or a
+// non-zero mitigation restricts the result. Without either, Curve returns the total of all attacks,
+// in points of LongStep if the period is longer than Span.
 func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.MitigationID, last time.Duration, now time.Time) (start time.Time, step time.Duration, out []Point) {
 	c := &store.curves
 	c.mu.Lock()
@@ -388,8 +391,9 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 	return stepStartTime(first), Step, out
 }
 
-// EstimatedSince reports whether any Through rate that Curve returns for the same customer and
-// mitigation has come from flow samples since the given time.
+// EstimatedSince reports whether, since the given time, any Through rate of the selected curves was
+// estimated from flow samples. The arguments customer and mitigation select curves as they do for
+// Curve.
 func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation policy.MitigationID, since time.Time) bool {
 	c := &store.curves
 	c.mu.Lock()
@@ -407,9 +411,9 @@ func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation pol
 	return false
 }
 
-// sumCurvesAt adds up the points of the curves at one step. If no curve has a point, the result is
-// Unknown if gapIsUnknown is set (a mitigation was not measured), and otherwise zero (no attack on
-// a customer was reported).
+// sumCurvesAt adds up the points of the curves at one step. If no curve has a point there,
+// gapIsUnknown decides the result. True yields Unknown rates, for a mitigation that was not
+// measured. False yields zero, for a customer without a reported attack.
 func sumCurvesAt(curves []*formatCurve, step int64, gapIsUnknown bool) Point {
 	var t pointSum
 	found := false

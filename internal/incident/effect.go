@@ -21,8 +21,8 @@ import (
 // must not be modified after it has been published.
 type Effect struct {
 	At time.Time
-	// NoAttack and NoLegitimate explain why the estimates of the attack traffic and of the
-	// legitimate traffic are unknown.
+	// NoAttack explains why the attack traffic could not be estimated, and NoLegitimate does the
+	// same for the legitimate traffic.
 	NoAttack, NoLegitimate  string
 	Bits, Packets           float64
 	Matched, Passed         float64 // shares of the attack
@@ -51,8 +51,8 @@ type Effect struct {
 	Line *pb.Line
 
 	Health Health
-	// Settling is true during the wait for evidence, in which a leak or a missing rule does not
-	// page yet.
+	// Settling is true while evidence about the customer's state is still awaited. During that
+	// time, a leak or a missing rule does not page the operator.
 	Settling bool
 	// QuietSince is the time at which the attack traffic stopped. It is zero if the attack
 	// continues or may continue.
@@ -83,12 +83,13 @@ const (
 	StoreSilent
 )
 
-// UnmatchedExporter is the text of Effect.NoAttack when Effect.IngressUnknown is set.
+// UnmatchedExporter is the explanation in Effect.NoAttack when it is unknown at which router the
+// attack enters (see Effect.IngressUnknown).
 const UnmatchedExporter = "a router lacks the rules, and the flow exporter's address matches no Router document"
 
-// MarkIngressUnknown clears the estimates that assume that the attack enters at a router that has
-// the rules. If a leak was found, its estimates remain, because it is a leak wherever the attack
-// enters.
+// MarkIngressUnknown records that the attack may enter at a router that lacks the rules, and clears
+// the estimates that assume otherwise. The estimates of a detected leak are kept, because the
+// traffic leaks wherever the attack enters.
 func (e *Effect) MarkIngressUnknown() {
 	e.LineBits = 0
 	e.DroppedBits = Unknown
@@ -108,7 +109,8 @@ func (e *Effect) isAttackFlowing() bool {
 	return max(e.Bits, e.PassedBits) > 0 && !e.Paused && e.QuietSince.IsZero()
 }
 
-// NoEffect returns an Effect whose rates and shares are Unknown, with why as the explanation.
+// NoEffect returns an Effect whose rates and shares are Unknown. The argument is the explanation
+// for the missing estimates.
 func NoEffect(why string) *Effect {
 	return &Effect{
 		NoAttack: why, NoLegitimate: why, Bits: Unknown, Packets: Unknown, Matched: Unknown, Passed: Unknown, PassedBits: Unknown, DroppedBits: Unknown,
@@ -169,8 +171,8 @@ type Effects struct {
 	// Attacks holds the estimate for each report. Reports with the same targets share one Effect.
 	Attacks     map[Key]*Effect
 	Mitigations map[policy.MitigationID]*Effect
-	// Others applies to attacks and mitigations that are not in the maps, and explains why they
-	// have no estimate.
+	// Others is the placeholder for attacks and mitigations that are not in the two maps. It
+	// explains why they have no estimate.
 	Others *Effect
 }
 
@@ -283,9 +285,9 @@ func (out *Status) applyEstimate(s *policy.State, a *SignalRecord, e *Effect) {
 	}
 }
 
-// observedLoad returns the rate, in bits per second, that an attack in state Observed contributes
-// toward LargeAttackThreshold. It returns 0 for other states, for drills, in observe mode, and for
-// traffic that may be legitimate.
+// observedLoad returns the rate, in bits per second, that a deliberately unmitigated attack (state
+// Observed) contributes toward LargeAttackThreshold. It returns 0 for other states, for drills, in
+// observe mode, and for traffic that may be legitimate.
 func (l *Listed) observedLoad() float64 {
 	if l.State != Observed || l.Customer == "" {
 		return 0
@@ -300,9 +302,10 @@ func (l *Listed) observedLoad() float64 {
 	}
 }
 
-// markLargeObservedAttacks sets Hit on a customer's observed attacks if together they reach
-// LargeAttackThreshold, as in carpet bombing. Several detectors may see the same traffic, so each
-// detector has its own sum. An estimate that several attacks share counts once in that sum.
+// markLargeObservedAttacks sets the field Hit on a customer's attacks in state Observed if together
+// they reach LargeAttackThreshold, as in carpet bombing. Several detectors may see the same
+// traffic, so each detector has its own sum. An estimate that several attacks share counts once in
+// that sum.
 func markLargeObservedAttacks(s *policy.State, all []Listed) {
 	type seen struct {
 		customer inventory.CustomerID

@@ -21,8 +21,8 @@ func NewHistoryEntry(in *pb.Incident) *pb.HistoryEntry {
 	return &pb.HistoryEntry{Entry: &pb.HistoryEntry_Incident{Incident: in}}
 }
 
-// toStored returns a copy of the incident for the history. The copy ends at the incident's last
-// activity, because nothing later is known after a crash.
+// toStoredIncident returns a copy of the incident for the history file. The copy's end time is the
+// incident's last activity, because after a crash nothing later would be known.
 func (r *incidentRecord) toStored() *pb.Incident {
 	out := r.withDetails()
 	out.Sources = r.sources.proto()
@@ -34,8 +34,9 @@ func (r *incidentRecord) toStored() *pb.Incident {
 }
 
 // Unsaved returns the history entries that need saving, and marks them as saved. These are the
-// incidents that began, ended, were marked, changed their page or left memory since the last call.
-// If all is true, it also returns all other changed incidents and mitigation histories.
+// incidents that, since the last call, began, ended, were marked by an operator, changed their
+// reason for paging, or were removed from memory. If the argument all is true, Unsaved also returns
+// every other changed incident and mitigation history.
 func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	var out []*pb.HistoryEntry
 	if all {
@@ -112,8 +113,9 @@ func (r *incidentRecord) mergeFrom(in *pb.Incident) {
 // IncidentKeyString returns a key that is equal for all incidents of the same kind and victim.
 func IncidentKeyString(in *pb.Incident) string { return incidentKeyOf(in).String() }
 
-// IsDuplicateOf reports whether in records an attack that is also part of earlier, an incident with
-// the same kind and victim. Duplicates arise when a node misses the beginning of an incident.
+// IsDuplicateOf reports whether the first incident records an attack that is also part of the
+// earlier incident. Both must have the same kind and victim. Duplicates arise when a node misses
+// the beginning of an incident.
 func IsDuplicateOf(in, earlier *pb.Incident) bool {
 	if earlier.GetMark().GetNotAnAttack() && !in.GetMark().GetNotAnAttack() {
 		return false // A "not an attack" mark must not spread to other traffic.

@@ -15,8 +15,9 @@ type Facts struct {
 	Doubtful    bool
 	Harmful     bool
 	NeedsPerson bool
-	// Contradiction names the setting that measurements contradict, such as "capacity_too_low".
-	// MeasuredCapacity is the capacity that they suggest, in bits per second.
+	// Contradiction names a configured setting that measurements contradict, such as
+	// "capacity_too_low". MeasuredCapacity is the line capacity that the measurements suggest, in
+	// bits per second.
 	Contradiction    string
 	MeasuredCapacity float64
 	// Refined is true if the leader has added the result of its flow analysis to the signal.

@@ -65,9 +65,10 @@ func keepMarkedDuplicate(in *pb.Incident) {
 	}
 }
 
-// EndsFalseAlarm reports whether mark is the automatic mark that is set when a new attack follows
-// legitimate traffic. The reason is checked because earlier versions also set an automatic mark
-// when the marked traffic itself turned out to be an attack.
+// EndsFalseAlarm reports whether the mark was set automatically, to end an operator's "not an
+// attack" mark when a new attack began. It also checks the mark's reason, because earlier versions
+// set an automatic mark in a second case too: when the marked traffic itself turned out to be an
+// attack.
 func EndsFalseAlarm(mark *pb.IncidentMark) bool {
 	return mark.GetBy() == Automatic && citesNewAttack(mark)
 }
@@ -80,8 +81,8 @@ func FalseAlarmCount(in *pb.Incident) int {
 	return len(in.GetFalseAlarms())
 }
 
-// predatesAutomaticMark reports whether attack a began before the incident's automatic mark, so
-// that the operator's earlier "not an attack" mark still applies to it.
+// predatesAutomaticMark reports whether the attack began before tidegate automatically ended the
+// incident's "not an attack" mark. The operator's mark still applies to such an attack.
 func predatesAutomaticMark(in *pb.Incident, a *pb.Attack) bool {
 	return in.GetMark().GetBy() == Automatic && compareTimes(a.GetFirstReported(), in.GetMark().GetAt()) < 0
 }
@@ -93,8 +94,8 @@ func excludeFalseAlarmsFromPeak(in *pb.Incident, attacks []*pb.AttackSummary) {
 	if FalseAlarmCount(in) == 0 {
 		return
 	}
-	// Earlier versions also ended a mark when the marked report changed its vector. The peak of
-	// such a report must be kept.
+	// Earlier versions also ended a "not an attack" mark when the marked report changed its vector.
+	// Such a report is a real attack, so its peak rate must be kept.
 	endedByNewAttack := slices.ContainsFunc(attacks, func(s *pb.AttackSummary) bool {
 		return compareTimes(s.GetAttack().GetFirstReported(), in.GetMark().GetAt()) == 0
 	})
@@ -120,8 +121,9 @@ func excludeFalseAlarmsFromPeak(in *pb.Incident, attacks []*pb.AttackSummary) {
 	in.PeakPacketsPerSecond = 0
 }
 
-// WithholdLegitimate removes from the sampled sources of from the addresses that may have sent the
-// legitimate traffic recorded in marked. The two arguments may be the same incident.
+// WithholdLegitimate removes the likely senders of legitimate traffic from the sampled sources of
+// the first incident. The second incident records which traffic counts as legitimate. The two
+// arguments may be the same incident.
 func WithholdLegitimate(from, marked *pb.Incident) {
 	sources := from.GetSources()
 	before := len(sources.GetSources())
@@ -147,8 +149,8 @@ func WithholdLegitimate(from, marked *pb.Incident) {
 	sources.Withheld += uint32(before - len(sources.GetSources()))
 }
 
-// isLegitimateAttack reports whether the reported attack a counts as legitimate traffic, because of
-// a mark, an exception or a false alarm.
+// isLegitimateAttack reports whether a reported attack counts as legitimate traffic, because of a
+// "not an attack" mark, an exception, or a mitigation that was withdrawn as a false alarm.
 func isLegitimateAttack(in *pb.Incident, a *pb.Attack) bool {
 	mark := in.GetMark()
 	undone := mark != nil && mark.GetBy() != Automatic && !mark.GetNotAnAttack()
@@ -159,8 +161,8 @@ func isLegitimateAttack(in *pb.Incident, a *pb.Attack) bool {
 }
 
 // senderMatcher returns a predicate that reports whether a sampled source matches the period, the
-// targets and the vector of attack s. A source with several destinations may have sent to any of
-// the sampled prefixes.
+// targets and the vector of the summarized attack. The argument sampled lists the prefixes whose
+// traffic was sampled. A source with several destinations may have sent to any of them.
 func senderMatcher(s *pb.AttackSummary, in *pb.Incident, sampled []netip.Prefix) func(*pb.SampledSource) bool {
 	const icmp, icmpV6 = 1, 58
 	a := s.GetAttack()

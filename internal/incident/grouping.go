@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// staleReportAge is the time in which a detector that sets Facts.AllVectors misses three reports.
+// staleReportAge is how long a collector's report may go without an update before it counts as
+// stale. It equals three reporting intervals, and applies only to reports that set
+// Facts.AllVectors.
 const staleReportAge = 45 * time.Second
 
 // isSameTraffic reports whether two reports on overlapping targets describe the same packets.
@@ -105,8 +107,9 @@ func (p unionFind) groups() [][]int {
 	return slices.DeleteFunc(members, func(set []int) bool { return len(set) == 0 })
 }
 
-// withoutStaleReports returns group without the reports that lag more than staleReportAge behind
-// the newest one, such as those of a failed collector. It drops only reports that set AllVectors.
+// withoutStaleReports filters a group of report indexes. It drops the reports that are more than
+// staleReportAge older than the newest one, such as those of a failed collector. Only reports that
+// set AllVectors are dropped.
 func withoutStaleReports(reports []*SignalRecord, group []int) []int {
 	if len(group) == 1 {
 		return group
@@ -117,9 +120,10 @@ func withoutStaleReports(reports []*SignalRecord, group []int) []int {
 	})
 }
 
-// markEndedElsewhere flags other collectors' reports on the targets of an attack that one collector
-// has ended. If such a report is not repeated, its collector has failed, and the report expires
-// early so that it does not keep the attack listed. The caller must hold store.mu.
+// markEndedElsewhere is called when one collector has ended an attack. It flags the other
+// collectors' reports on the same targets. If a flagged report is not repeated, its collector has
+// failed, and the report expires early so that it does not keep the attack listed. The caller must
+// hold store.mu.
 func (store *Store) markEndedElsewhere(ended *SignalRecord) {
 	if !ended.AllVectors {
 		return
@@ -134,9 +138,10 @@ func (store *Store) markEndedElsewhere(ended *SignalRecord) {
 	}
 }
 
-// ApportionRates returns the reports with rates that can be summed per detector. If one detector
-// has several reports of the same attack, the highest rate among them is divided evenly between
-// copies of those reports. Each detector still counts the attack once.
+// ApportionRates returns the reports with their rates adjusted so that they can be summed per
+// detector. If one detector has several reports of the same attack, they are replaced by copies
+// that share the highest of their rates evenly. The sum for each detector thus counts the attack
+// once.
 func ApportionRates(reports []*SignalRecord) []*SignalRecord {
 	out := make([]*SignalRecord, 0, len(reports))
 	for _, group := range groupReportsByAttack(reports, true) {

@@ -62,9 +62,9 @@ func (store *Store) HarmCheckFailure() string {
 	return ""
 }
 
-// AllMergedAttacks returns the result of Rows, preceded by a synthetic attack for each finding of
-// the harm check whose traffic no detector reports. Such traffic is thus listed and recorded like
-// any attack. The caller must not modify the result.
+// AllMergedAttacks returns the attacks that Rows returns, preceded by synthetic attacks for harmful
+// traffic that the harm check has found but no detector reports. Such traffic is thus listed and
+// recorded like any attack. The caller must not modify the result.
 func (store *Store) AllMergedAttacks(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
 	rows := store.trackedAttacks(s, customer, now)
 	lingers := func(row MergedAttack) bool { return row.lingers }
@@ -130,9 +130,9 @@ func (store *Store) hasReportedIncident(harm *SignalRecord) bool {
 	})
 }
 
-// applyHarmFindings attaches the findings of the harm check to the attacks, and sets Hit on those
-// of harmed customers. It sets Harmless on attacks that may be legitimate traffic and that together
-// stay below LargeAttackThreshold.
+// applyHarmFindings attaches the findings of the harm check to the attacks, and sets the field Hit
+// on attacks whose customer is harmed. It sets the field Harmless on attacks that may be legitimate
+// traffic and that together stay below LargeAttackThreshold.
 func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	harmed := map[inventory.CustomerID]*pb.Harm{}
 	for _, h := range harms {
@@ -161,9 +161,9 @@ func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	}
 }
 
-// markBystanders flags the attacks on links that are not the cause of their customer's harm,
-// because a larger attack targets the official addresses. A link has its own incident, whose page
-// would direct the operator to the wrong remedy.
+// markBystanders flags attacks on link addresses that do not cause their customer's harm, because a
+// larger attack targets the customer's official addresses. An attack on a link has its own
+// incident, and paging for that incident would direct the operator to the wrong remedy.
 func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Harm) {
 	largest := map[inventory.CustomerID]float64{}
 	for i := range rows {
@@ -178,7 +178,8 @@ func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Har
 		row := &rows[i]
 		suffers := harmed[row.Customer] != nil || row.Effect.Health == Harmed
 		if suffers && row.Link.IsValid() && max(row.Inbound, 0) < largest[row.Customer] {
-			// Rules may have stopped the larger attack, so the finding's own target decides.
+			// Rules may have stopped the larger attack, so the target named in the harm finding
+			// decides which attack is to blame.
 			blamed := ParsePrefixes([]string{harmed[row.Customer].GetTarget()})
 			row.bystander = !impact.Overlap(row.Targets, blamed)
 		}

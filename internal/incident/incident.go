@@ -23,8 +23,8 @@ const (
 	// ResumeWithin is how long an incident may be quiet and still be resumed. Pulse attacks pause
 	// for several minutes.
 	ResumeWithin = 10 * time.Minute
-	// groupingWindow is how close the start of an incident must be to that of a group's first
-	// incident for both to count as one campaign.
+	// groupingWindow is the largest difference between the start of an incident and the start of a
+	// group's first incident at which the incident still joins that group (one attack campaign).
 	groupingWindow = time.Minute
 	// maxListLength limits the number of attacks in an incident, and the length of its lists of
 	// targets, vectors, detectors and mitigations.
@@ -74,9 +74,9 @@ func incidentKeyOf(in *pb.Incident) incidentKey {
 	return a.incidentKey(in.GetKind())
 }
 
-// newIncidentID derives an ID from an incident's key and start time, neither of which a restore
-// resets. Followers of an older leader, which assigns no IDs, therefore derive the same ID
-// independently.
+// newIncidentID derives an ID from an incident's key and start time, which both survive a restore
+// from backup. If the leader runs an older version that assigns no IDs, its followers therefore
+// derive the same ID independently.
 func newIncidentID(key string, began time.Time) string {
 	sum := sha256.Sum256([]byte(key))
 	return fmt.Sprintf("%s-%x", began.UTC().Format(idTimeLayout), sum[:4])
@@ -101,8 +101,8 @@ type incidentRecord struct {
 	// loggedChanges maps each of the incident's mitigations to the index of its last change that
 	// was copied into the timeline.
 	loggedChanges map[policy.MitigationID]policy.Index
-	// inheritedPage is the need that was paged before a restart, or that the leader has paged. The
-	// page keeps that need until this node has evidence of its own.
+	// inheritedPage is the reason for paging that was saved before a restart or received from the
+	// leader. This node keeps paging for that reason until it has evidence of its own.
 	inheritedPage pb.IncidentNeed
 
 	// estimated is true if flow samples have contributed to the chart.
@@ -110,10 +110,11 @@ type incidentRecord struct {
 	// restored is true if the incident was loaded from a saved entry and has not been active since.
 	restored bool
 	dirty    bool // dirty is true if the incident has changed since it was saved.
-	// needsPromptSave is true if the incident began, ended, was marked or changed its page since it
-	// was saved.
+	// needsPromptSave is true if, since it was last saved, the incident began, ended, was marked or
+	// changed its reason for paging.
 	needsPromptSave bool
-	// superseded is true if the harm check has found other traffic since the incident was marked.
+	// superseded is true if the harm check has found other traffic since the incident was marked as
+	// not an attack.
 	superseded bool
 	// markedPeak is the incident's peak rate, in bits per second, at the time when it was marked.
 	markedPeak float64
@@ -126,14 +127,14 @@ type incidentSet struct {
 	// markedByVictim lists the open incidents that were marked as not an attack as of the last
 	// tick, newest first. Its keys have no markedID.
 	markedByVictim map[incidentKey][]*incidentRecord
-	// retired holds the incidents that were removed from open but have not been saved yet.
+	// retired holds the incidents that were removed from the map open but have not been saved yet.
 	retired     []*pb.Incident
 	groupLeader *pb.Incident // groupLeader is the first incident of the latest group.
 	lastTick    time.Time
 }
 
 // newIncidentRecord returns the in-memory record for a saved or new incident. It takes ownership of
-// in.
+// its argument.
 func newIncidentRecord(in *pb.Incident) *incidentRecord {
 	deduplicate(in)
 	r := &incidentRecord{
@@ -169,7 +170,8 @@ func StripDetails(in *pb.Incident) {
 	in.Sources = nil
 }
 
-// withDetails returns a copy of the incident with all details except its sources.
+// copyWithDetails returns a copy of the incident with its timeline, charts and attacks, but without
+// its sources.
 func (r *incidentRecord) withDetails() *pb.Incident {
 	out := proto.CloneOf(r.overview)
 	out.Traffic = r.chart.proto(r.estimated)
@@ -277,8 +279,8 @@ func (r *incidentRecord) applyMark(mark *pb.IncidentMark) {
 	}
 }
 
-// appendUnique appends the non-empty names that list does not contain yet, up to a length of
-// maxListLength.
+// appendUnique appends the non-empty names that are not in the list yet. It stops when the list has
+// maxListLength elements.
 func appendUnique(list []string, names ...string) []string {
 	for _, name := range names {
 		if name != "" && len(list) < maxListLength && !slices.Contains(list, name) {

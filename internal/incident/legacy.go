@@ -38,11 +38,12 @@ func (a *SignalRecord) AddLegacyFacts() {
 	a.Verdict.Omitted = a.omittedInText()
 }
 
-// HasID reports whether id identifies attack a. Each collector has its own ID for an attack, and an
-// older node lists only one of them, so in that case a similar collector ID matches too.
+// HasID reports whether the attack is known under the given attack ID. Each collector assigns its
+// own ID to an attack, and an older node lists only one of them. In that case, a collector ID with
+// the same address and nearly the same start time matches too.
 func HasID(a *pb.Attack, id string) bool {
-	// This is the most seconds between two collectors' first reports. A later attack begins at
-	// least 90 seconds after this one.
+	// maxStartSkew is the largest difference, in seconds, between two collectors' first reports of
+	// one attack. A separate attack on the same address begins at least 90 seconds later.
 	const maxStartSkew = 30
 	if len(a.GetAttackIds()) > 0 {
 		return slices.Contains(a.GetAttackIds(), id)
@@ -87,7 +88,9 @@ func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 		a.Incident = in.GetId()
 		in.Attacks = append(in.Attacks, s)
 		in.Ended = laterTimestamp(in.GetEnded(), s.GetEnded())
-		if !HadRules(in) { // Keep a state that shows rules, because nothing else records them.
+		if !HadRules(in) {
+			// Do not overwrite a state that proves that rules were announced. No other field
+			// records that.
 			in.State = a.GetState()
 			in.WhyCode = a.GetWhyCode()
 			in.Why = a.GetWhy()

@@ -17,17 +17,19 @@ import (
 
 // These texts are exchanged between nodes.
 const (
-	// NotYet is the explanation that corresponds to SamplesPending.
+	// NotYet is the text of Effect.NoAttack while the first flow samples are pending.
 	NotYet = "the first samples are awaited"
-	// NoAnswer is the explanation that corresponds to StoreSilent.
+	// NoAnswer is the text of Effect.NoAttack when the flow store did not respond in time.
 	NoAnswer = "the flow store did not answer"
-	// RefinedPrefix begins the explanation of a refined signal.
+	// RefinedPrefix begins the explanation of a signal to which the leader has added its flow
+	// analysis.
 	RefinedPrefix = "Flow analysis: "
 )
 
 // These texts are stored in the incident history.
 const (
-	// NewAttack is the prefix of the reason in the automatic mark that ends an operator's mark.
+	// NewAttack begins the reason of the mark that tidegate sets automatically when a new attack
+	// ends an operator's "not an attack" mark.
 	NewAttack = "a new attack began"
 	// harmCheckDetector is the detector name used for harmful traffic that no real detector
 	// reports. No certificate can have this name.
@@ -56,8 +58,9 @@ func ParseMissingCause(text string) MissingCause {
 	}
 }
 
-// DefaultEffect returns the Effect of the attacks for which the leader has sent no estimate, given
-// the leader's explanation. Settling is set if the leader is still waiting for samples.
+// DefaultEffect returns the placeholder Effect for attacks for which the leader has sent no
+// estimate. The argument is the leader's explanation. The field Settling is set if the leader is
+// still waiting for samples.
 func DefaultEffect(why string) *Effect {
 	e := NoEffect(why)
 	e.Cause = ParseMissingCause(why)
@@ -70,15 +73,16 @@ func CutRefinedPrefix(explanation string) (rest string, refined bool) {
 	return strings.CutPrefix(explanation, RefinedPrefix)
 }
 
-// omittedInText returns the warnings about omitted signatures in an older leader's verdict. It
-// ignores the detector's explanation, which the verdict quotes.
+// parseOmittedSignatures extracts the warnings about omitted signatures from the text of an older
+// leader's verdict. It ignores the detector's explanation, which the verdict quotes.
 func (a *SignalRecord) omittedInText() string {
 	own := a.Verdict
 	own.Reason.Text = strings.ReplaceAll(own.Reason.Text, "["+a.Explanation+"]", "")
 	return own.OmittedSignatures()
 }
 
-// mentionsVectorOrTarget reports whether the text of an event has name as its vector or its target.
+// mentionsVectorOrTarget reports whether the text of an event mentions the given name as its vector
+// or its target.
 func mentionsVectorOrTarget(e *pb.IncidentEvent, name string) bool {
 	asVector := attack.Vector(name).Words() + targetSeparator
 	asTarget := targetSeparator + name

@@ -91,8 +91,8 @@ func (l *Listed) compare(o *Listed) int {
 		cmp.Compare(l.Source, o.Source), cmp.Compare(l.ID, o.ID))
 }
 
-// sortRank returns the primary sort key for lists. Attacks that affect their customer or are not
-// mitigated sort first, and each of the two groups is ordered by state.
+// sortRank returns the primary sort key for attack lists. Attacks that affect their customer or are
+// not mitigated sort before all others. Within each of these two groups, the order is by state.
 func (l *Listed) sortRank() State {
 	if l.Hit || l.State <= Awaiting {
 		return l.State

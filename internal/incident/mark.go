@@ -35,15 +35,16 @@ func (k incidentKey) withMarkedID(id string) incidentKey {
 	return k
 }
 
-// rekeyMarkedIncidents records new false alarms, moves each incident whose mark has changed to its
-// new key, and rebuilds markedByVictim. It returns the identities of the moved incidents by their
-// new keys.
+// rekeyMarkedIncidents moves each incident whose "not an attack" mark was set or removed to its new
+// map key. It also records new false alarms and rebuilds markedByVictim. It returns the identities
+// of the moved incidents by their new keys.
 func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Identity, leads bool) map[string]Identity {
 	moved := map[string]Identity{}
 	t.markedByVictim = map[incidentKey][]*incidentRecord{}
 	for k, r := range maps.Clone(t.open) {
-		// A follower waits for the leader's mark. It may have missed a real attack, which its own
-		// mark would then hide on every node.
+		// A follower records false alarms only after the leader has marked the incident. The
+		// follower may have missed a real attack, and a mark of its own would then hide that attack
+		// on every node.
 		if _, markedByLeader := names[k.withMarkedID(r.overview.GetId()).String()]; leads || markedByLeader {
 			r.recordFalseAlarms(t.state)
 		}
@@ -74,10 +75,10 @@ func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Ident
 	return moved
 }
 
-// endMarkAtLaterAttack handles attacks that were added to an incident by a node that did not know
-// its "not an attack" mark yet. If a further attack began after the mark was set, it returns an
-// automatic mark that ends the mark at that time, so that the attack still alerts and counts.
-// Otherwise it returns mark.
+// endMarkAtLaterAttack ends a "not an attack" mark if a further attack began after the mark was
+// set. A node that did not know the mark yet may have added such an attack to the incident. The
+// result is then an automatic mark dated at the start of that attack, so that the attack still
+// alerts and counts. Otherwise the given mark is returned unchanged.
 func endMarkAtLaterAttack(mark *pb.IncidentMark, attacks []*pb.AttackSummary) *pb.IncidentMark {
 	if !mark.GetNotAnAttack() {
 		return mark
@@ -131,9 +132,9 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 	return endMarkAtLaterAttack(mark, distinct)
 }
 
-// findVictimsAwaitingMarks fills t.awaitingMark with the victims for which the leader has a mark
-// that this follower lacks. Recording pauses for those victims, because it would mix the traffic of
-// two incidents.
+// findVictimsAwaitingMarks fills t.awaitingMark with the victims whose incident the leader has
+// marked as not an attack, while this follower has not received the mark yet. Recording pauses for
+// those victims, because it would mix the traffic of two incidents.
 func (t *tickPass) findVictimsAwaitingMarks(names map[string]Identity) {
 	t.awaitingMark = map[string]bool{}
 	for key := range names {
@@ -144,8 +145,9 @@ func (t *tickPass) findVictimsAwaitingMarks(names map[string]Identity) {
 	}
 }
 
-// findMarkedKey returns the key of the newest marked incident of victim k that satisfies test, or k
-// if there is none. The caller must hold all.mu.
+// findMarkedKey searches the victim's incidents that are marked as not an attack, and returns the
+// key of the newest one that satisfies the predicate. If there is none, it returns the victim's key
+// k. The caller must hold all.mu.
 func (all *incidentSet) findMarkedKey(k incidentKey, test func(*incidentRecord) bool) incidentKey {
 	if i := slices.IndexFunc(all.markedByVictim[k], test); i >= 0 {
 		return k.withMarkedID(all.markedByVictim[k][i].overview.GetId())
@@ -153,9 +155,10 @@ func (all *incidentSet) findMarkedKey(k incidentKey, test func(*incidentRecord) 
 	return k
 }
 
-// keyForAttack returns the key of a marked incident of victim k that covers the attack, or
-// otherwise k. An attack that already belongs to the unmarked incident stays there while it fades,
-// unless an exception applies to it. The caller must hold all.mu.
+// keyForAttack returns the key of the victim's incident whose "not an attack" mark covers the
+// attack. If there is none, it returns the victim's key k. An attack that already belongs to the
+// unmarked incident stays in it while the traffic fades, unless an exception applies to the attack.
+// The caller must hold all.mu.
 func (all *incidentSet) keyForAttack(k incidentKey, row *MergedAttack) incidentKey {
 	if all.open[k].findAttack(row) != nil && row.Why.Code != reason.Excepted {
 		return k
@@ -221,8 +224,9 @@ func (t *tickPass) keyForHarm(k incidentKey, h *pb.Harm) incidentKey {
 	return t.findMarkedKey(k, func(r *incidentRecord) bool { return compareTimes(h.GetSince(), r.overview.GetMark().GetAt()) <= 0 })
 }
 
-// withoutMarkedPeriod returns the attack without the start time and the peak rate from the period
-// in which it belonged to a marked incident. It returns row itself if there was no such period.
+// withoutMarkedPeriod handles an attack that earlier belonged to an incident marked as not an
+// attack. It returns a copy whose start time and peak rate exclude that earlier period. If there
+// was no such period, it returns the attack unchanged.
 func (t *tickPass) withoutMarkedPeriod(k incidentKey, row *MergedAttack) *MergedAttack {
 	var since time.Time
 	if a := t.open[k].findAttack(row); a != nil {

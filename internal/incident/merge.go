@@ -41,7 +41,7 @@ func preferExtreme[M proto.Message](fields string, direction int) mergeRule[M] {
 
 // mergeMessages merges a and b by applying the rules in order. Each rule consumes its fields, so a
 // rule for a submessage receives only the fields that earlier rules have left in it. The arguments
-// are not modified, but the result may be a itself.
+// are not modified, but the result may be the first argument itself.
 func mergeMessages[M proto.Message](a, b M, rules []mergeRule[M]) M {
 	if proto.Equal(a, b) {
 		return a
@@ -57,7 +57,8 @@ func mergeMessages[M proto.Message](a, b M, rules []mergeRule[M]) M {
 	return out
 }
 
-// extractFields moves the listed fields out of from into a new message, which it returns.
+// extractFields moves the listed fields from the given message into a new message, which it
+// returns.
 func extractFields[M proto.Message](from M, fields string) M {
 	out, _ := from.ProtoReflect().New().Interface().(M) // New returns a message of the same type.
 	for path := range strings.FieldsSeq(fields) {

@@ -194,9 +194,10 @@ func originOf(s *pb.AttackSummary) string {
 // mergeAttackSummaries merges two lists of attack summaries. It keeps the largest attacks, sorted
 // by start time.
 //
-// Truncating the list is associative only if merging never changes an attack's rank, so the
-// magnitude of the peak rate is part of the key. Summaries with sampled charts are also kept
-// separate from those with reported charts. Consolidate later combines these versions.
+// The result must not depend on the order of merging, even when the list is truncated. Merging must
+// therefore never change an attack's rank, so only summaries whose peak rates have the same binary
+// order of magnitude are merged. Summaries with sampled charts are also kept separate from those
+// with reported charts. Consolidate later combines these versions.
 func mergeAttackSummaries(a, b []*pb.AttackSummary) []*pb.AttackSummary {
 	magnitude := func(s *pb.AttackSummary) int { return math.Ilogb(s.GetAttack().GetPeakBitsPerSecond()) }
 	compareKeys := func(x, y *pb.AttackSummary) int {

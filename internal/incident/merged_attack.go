@@ -17,8 +17,8 @@ type MergedAttack struct {
 	Listed
 	Mitigations []policy.MitigationID
 	Detectors   []string
-	// Prepared is the report whose proposal (or, in observe mode, whose signatures) an operator can
-	// start. It is nil if there is none.
+	// Prepared is the report that contains prepared rules, which an operator can start: the
+	// detector's proposal or, in observe mode, its signatures. It is nil if there is none.
 	Prepared *SignalRecord
 	// Reports lists the attack's reports that are not stale, most urgent first.
 	Reports []*SignalRecord
@@ -41,7 +41,7 @@ type MergedAttack struct {
 }
 
 // mergeAttacks returns one MergedAttack for each group of reports about the same attack. For large
-// attacks in state Observed, it sets Hit both in the result and in all.
+// attacks in state Observed, it sets the field Hit both in the result and in the given reports.
 func mergeAttacks(s *policy.State, all []Listed) []MergedAttack {
 	reports := make([]*SignalRecord, len(all))
 	for i := range all {

@@ -14,8 +14,8 @@ import (
 // have lacked them. The time is zero if unknown.
 type Lacking map[policy.MitigationID]map[string]time.Time
 
-// AnyMitigation is a special key in Lacking. It lists all routers while none of them has a BGP
-// session.
+// AnyMitigation is a special key in a Lacking map. While no router has a BGP session, the entry for
+// this key lists all routers.
 const AnyMitigation policy.MitigationID = 0
 
 // Add records that a router has lacked the rules of a mitigation since the given time.
@@ -33,8 +33,9 @@ type missingRulesSnapshot struct {
 	at time.Time
 }
 
-// SetMissingRules stores which routers lack which rules, and takes ownership of found. It keeps the
-// start times from the previous call. The leader calls it once per step.
+// SetMissingRules stores which routers lack which rules, and takes ownership of the given map. A
+// router that already lacked the rules at the previous call keeps its earlier start time. The
+// leader calls SetMissingRules once per step.
 func (store *Store) SetMissingRules(found Lacking, now time.Time) {
 	defer store.edits.Add(1)
 	before := store.missingRules.Load().Lacking

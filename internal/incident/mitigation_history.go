@@ -177,8 +177,9 @@ func (hs *mitigationHistories) collectUnsaved() []*pb.HistoryEntry {
 	return out
 }
 
-// resume loads a saved history that was updated within the last day. An existing history in memory
-// is replaced only if the saved one is clearly longer. The maxima of both are kept.
+// loadSavedHistory loads a saved mitigation history if it was updated within the last day. It
+// replaces a history in memory only if the saved one covers clearly more steps. In either case, the
+// higher of the two values is kept for each maximum, such as the peak rate.
 func (hs *mitigationHistories) resume(in *pb.MitigationHistory, now time.Time) {
 	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
 		return
@@ -220,8 +221,9 @@ func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
 	return nil
 }
 
-// FillFromHistory overwrites the points of a mitigation's curve that precede this node's first
-// recorded step with values from the mitigation's history. start is the time of the first point.
+// FillFromHistory fills in the part of a mitigation's traffic curve that this node did not record
+// itself. It overwrites the points before the node's first recorded step with values from the
+// mitigation's history. The argument start is the time of the first point.
 func (store *Store) FillFromHistory(history *pb.GetTrafficResponse, start time.Time, points []Point) {
 	store.curves.mu.Lock()
 	first := store.curves.firstStep

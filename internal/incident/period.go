@@ -49,7 +49,8 @@ func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
 		return
 	}
 	usual := a.summary.GetUsualBitsPerSecond()
-	// Above this rate, the attack filled half of the step and clearly exceeds the baseline.
+	// A step above this rate clearly exceeds the baseline, and was under attack for at least half
+	// of its duration.
 	flooded := usual + max(usual, row.Peak/2)
 	chart := a.chart.proto(true)
 	points := chart.GetPoints()
@@ -68,8 +69,9 @@ func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
 }
 
 // absentSince returns the time since which the attack has been absent from the flow samples, or
-// zero if it is present. before is the previous result. A pause that is too short for the status
-// Over counts too, because the detector may end its report before that status is reached.
+// zero if it is present. The argument is the result of the previous call. Even a pause that is too
+// short to yield the status Over counts, because the detector may end its report before that status
+// is reached.
 func (row *MergedAttack) absentSince(before time.Time) time.Time {
 	since := row.Effect.QuietSince
 	if since.IsZero() && row.Effect.Paused {
@@ -89,7 +91,7 @@ func (row *MergedAttack) mayHaveStopped(at time.Time) bool {
 }
 
 // quietSince returns the time at which the last attack of an incident stopped, or nil if an attack
-// is ongoing. urgent is the attack that determines the incident's status.
+// is ongoing. The argument urgent is the attack that determines the incident's status.
 func (r *incidentRecord) quietSince(a *incidentActivity, urgent *MergedAttack) *timestamppb.Timestamp {
 	var since *timestamppb.Timestamp
 	if urgent.isQuiet() {
@@ -110,9 +112,9 @@ func (r *incidentRecord) quietSince(a *incidentActivity, urgent *MergedAttack) *
 	return since
 }
 
-// ForDisplay returns a copy of an incident as the API presents it, or nil if in is nil. The copy
-// ends, with the status Over, when the traffic stopped, although the record stays open for as long
-// as a detector keeps the rules active.
+// ForDisplay returns a copy of an incident as the API presents it, or nil for a nil incident. Once
+// the attack traffic has stopped, the copy has that time as its end and the status Over. The record
+// itself stays open for as long as a detector keeps the rules active.
 func ForDisplay(in *pb.Incident) *pb.Incident {
 	if in == nil {
 		return nil

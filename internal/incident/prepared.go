@@ -60,8 +60,8 @@ func sumSignatureEffects(signatures []attack.Signature) *SignatureEffect {
 	return &e
 }
 
-// storePreparedRules copies into the report the rules of a signal that an operator may want to
-// start: the proposal and, in observe mode, the signatures.
+// storePreparedRules copies a signal's prepared rules into the report, so that an operator can
+// start them later. These are the detector's proposal and, in observe mode, its signatures.
 func (a *SignalRecord) storePreparedRules(sig *attack.Signal) {
 	a.SignatureEffect = sumSignatureEffects(sig.Signatures)
 	startable := sig.Proposal != nil || (a.ObserveMode && len(sig.Signatures) > 0)
@@ -69,7 +69,8 @@ func (a *SignalRecord) storePreparedRules(sig *attack.Signal) {
 		a.Unlisted = slices.Clone(sig.Targets[len(a.Targets):])
 	}
 	if p := sig.Proposal; p != nil {
-		// The command options in the text would show a different rate.
+		// The verdict's text suggests command-line options whose rate differs from the proposal's,
+		// so they are removed.
 		a.Verdict.Reason.Text = format.WithoutOptions(a.Verdict.Reason.Text)
 		a.Proposal = &Proposal{
 			Limit: p.LimitBitsPerSecond, IngressRouters: p.IngressRouters,
@@ -169,8 +170,8 @@ func (o *PreparedRules) Match() string {
 	return userinput.JoinMatches(space.FamilyOfFirst(o.Targets), o.Matches)
 }
 
-// maxMatchesInCommand is the most matches that a suggested command lists. With more, the command
-// would be too long to read.
+// maxMatchesInCommand is the maximum number of matches that a suggested command lists. With more,
+// the command would be too long to read.
 const maxMatchesInCommand = 3
 
 // Command returns the shell command that starts the mitigation. If there are many matches or

@@ -87,7 +87,8 @@ func (t *tickPass) mostUrgentAttack(r *incidentRecord, a *incidentActivity) *Mer
 		rows[0].Harmless = r.overview.GetKind() == kindManual
 	}
 	out := slices.MaxFunc(rows, func(x, y MergedAttack) int {
-		// The finding is the same for all attacks, and would hide which of them causes it.
+		// The harm finding is the same for all of the customer's attacks. It is left out of the
+		// comparison, because it would hide which attack causes the harm.
 		x.Harm = nil
 		y.Harm = nil
 		return cmp.Or(x.Judge().compare(y.Judge()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
@@ -97,7 +98,8 @@ func (t *tickPass) mostUrgentAttack(r *incidentRecord, a *incidentActivity) *Mer
 }
 
 // updateStatus sets the incident's status and assessment, and the older fields State, WhyCode and
-// Why that overlap with them. It then updates the outcome, the time series, the page and the need.
+// Why that overlap with them. It then updates the outcome, the time series, and the fields PagedFor
+// and Need.
 func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 	in := r.overview
 	row := t.mostUrgentAttack(r, a)
@@ -128,9 +130,9 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 	t.updateNeed(r, v)
 }
 
-// updatePage sets PagedFor. It keeps the need that first paged for as long as the incident has any
-// need, so that further needs do not page again. A request for approval is replaced once it has
-// been handled.
+// updatePage sets the incident's field PagedFor, the reason why the operator was paged. The first
+// reason is kept for as long as the incident needs an operator, so that further reasons do not page
+// again. The exception is a request for approval, which is replaced once it has been handled.
 func (r *incidentRecord) updatePage(rows []*MergedAttack, v StatusWithReason, now time.Time) {
 	in := r.overview
 	first := cmp.Or(r.inheritedPage, in.GetPagedFor())
@@ -144,7 +146,8 @@ func (r *incidentRecord) updatePage(rows []*MergedAttack, v StatusWithReason, no
 	case v.Status != NeedsYou && v.Reason != RecoveringCode:
 		in.PagedFor = noNeed
 	case v.Reason == TransitFullCode:
-		// A full transit circuit has a single page for all of its victims.
+		// A full transit circuit causes one page for all of its victims, so this incident does not
+		// page separately.
 	case first == noNeed || answered:
 		in.PagedFor = v.need()
 	default:
@@ -206,7 +209,8 @@ func (t *tickPass) updateNeed(r *incidentRecord, v StatusWithReason) {
 		event.Detail = in.GetAssessment().GetSentence()
 	}
 	if event.GetText() != r.lastNeedEventText() {
-		// A restored record has lost its need, but its timeline may already have the event.
+		// A record loaded from the history has an empty Need, but its timeline may already contain
+		// the event.
 		r.logEvent(event)
 	}
 }
@@ -220,9 +224,9 @@ type attackRate struct {
 	sampledUntil     time.Time // sampledUntil is the end of the latest sampled period.
 }
 
-// minAgeToSumRates is the age from which an attack's rate is added to those of older attacks. Rates
-// are means over the last step, so until then an attack that has moved still counts at its previous
-// target too.
+// minAgeToSumRates is how old an attack must be before its rate is added to the rates of older
+// attacks. Rates are means over the last step, so an attack that has just moved to a new target
+// would otherwise be counted at both targets.
 const minAgeToSumRates = 2 * Step
 
 // totalAttackRate returns the current attack traffic of an incident. It sums the attacks younger
@@ -295,7 +299,7 @@ func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
 	}
 }
 
-// end marks the incident and its attacks as ended, and clears its page.
+// markEnded marks the incident and its attacks as ended, and clears its reason for paging.
 func (r *incidentRecord) end() {
 	r.overview.PagedFor = noNeed // A record loaded from the history has an end time, but PagedFor is still set.
 	if r.overview.GetEnded() != nil {

@@ -47,8 +47,8 @@ func sourcesFrom(in *pb.SampledSources) sourceSet {
 	return out
 }
 
-// mergeSourceVersion extends s with the period, destinations, source ports and TCP flags from
-// another record of the same source. The counts of s do not change.
+// mergeSourceVersion merges the period, destinations, source ports and TCP flags of another record
+// of the same source into s. The packet and byte counts of s do not change.
 func mergeSourceVersion(s, other *pb.SampledSource) {
 	s.OtherDestinations = s.GetOtherDestinations() || other.GetOtherDestinations() || s.GetDestination() != other.GetDestination()
 	s.OtherSourcePorts = s.GetOtherSourcePorts() || other.GetOtherSourcePorts() || s.GetSourcePort() != other.GetSourcePort()
@@ -71,8 +71,8 @@ func deduplicateSources(in *pb.SampledSources) {
 }
 
 // addFlows adds flow records to the totals of their sources. It counts a record only if it is newer
-// than those already counted for that source, because overlapping victims deliver the same records
-// again.
+// than those already counted for that source, because victims with overlapping targets yield the
+// same records.
 func (all *sourceSet) addFlows(records []flow.Record) {
 	counted := map[sourceKey]time.Time{}
 	for k, s := range all.byKey {

@@ -45,7 +45,7 @@ const (
 	GetsThroughCode reason.Code = "gets_through"
 	HarmsCode       reason.Code = "harms"     // the rules drop legitimate traffic
 	UnreachedCode   reason.Code = "unreached" // no router receives the rules
-	PartCode        reason.Code = "part"      // providers discard only part of it
+	PartCode        reason.Code = "part"      // upstream providers discard only part of the attack
 )
 
 // Status describes how an attack is being mitigated, and with which effect.
@@ -56,13 +56,14 @@ type Status struct {
 	Why        reason.Reason
 	// Share is the share of the attack that gets through, or Unknown.
 	Share float64
-	// Estimated is true if Share, and possibly State, come from Effect instead of router counters.
+	// Estimated is true if the field Share, and possibly State, was derived from the flow estimate
+	// in Effect instead of from router counters.
 	Estimated bool
 	Effect    *Effect
 	// Inbound is the attack's rate in bits per second, from Effect if known and otherwise from the
 	// detector. It is 0 if unknown.
 	Inbound float64
-	Hit     bool // true if the customer is affected
+	Hit     bool // true if the attack affects the customer
 
 	// Acts is true if the mitigation's rules are announced.
 	Acts bool
@@ -75,12 +76,14 @@ type Status struct {
 	Undelivered bool
 	// RoutersMissingRules lists the routers that lack the rules, formatted for display.
 	RoutersMissingRules string
-	// HarmedByLimit is true if the mitigation Effect.HarmedBy is a rate limit.
+	// HarmedByLimit is true if the mitigation that drops legitimate traffic (Effect.HarmedBy) is a
+	// rate limit.
 	HarmedByLimit bool
 }
 
-// Status returns the mitigation status of one report. For an attack in state Observed, Hit also
-// depends on the customer's other attacks, which only List and Rows take into account.
+// Status returns the mitigation status of one report. For an attack in state Observed, the field
+// Hit also depends on the customer's other attacks. Only the methods List and Rows take those into
+// account.
 func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	out := store.statusFromCounters(s, a)
 	if out.State == Gone {
@@ -110,8 +113,8 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	return out
 }
 
-// addRuleStatus sets the fields of out that describe the announcement and delivery of the
-// mitigation's rules, and HarmedByLimit.
+// addRuleStatus sets the status fields that describe the announcement and delivery of the
+// mitigation's rules, and the field HarmedByLimit.
 func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && hasActiveRules(m) && out.State != Observed {
 		out.Acts = true
@@ -125,8 +128,8 @@ func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 	}
 }
 
-// placeholderAttack returns a MergedAttack without reports that represents mitigation id, so that a
-// status can be derived for a mitigation that no detector reports. id may be 0.
+// placeholderAttack returns a MergedAttack without reports that stands in for the given mitigation.
+// It lets a status be derived for a mitigation whose attack no detector reports. The ID may be 0.
 func (store *Store) placeholderAttack(s *policy.State, customer string, id policy.MitigationID) MergedAttack {
 	e := store.Effects().OfMitigation(id)
 	report := &SignalRecord{Customer: inventory.CustomerID(customer)}
@@ -226,8 +229,9 @@ func (a *SignalRecord) isDiscardedUpstream(s *policy.State) bool {
 	return m.Action.Upstreams != "" || len(m.OffloadedTo()) > 0
 }
 
-// hasActiveRules reports whether m currently announces rules. An announced mitigation has none
-// while it is suspended, or during some probes.
+// hasActiveRules reports whether m currently announces rules. A mitigation in an announced phase
+// has no rules while it is suspended, or while they are lifted to probe whether the attack
+// continues.
 func hasActiveRules(m *policy.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m.Suspended() }
 
 // Percent formats a share as a percentage. It returns "nothing" if the share is zero or negative.
@@ -278,7 +282,8 @@ func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation 
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})
 	}
-	// The destination prefixes of a prepared mitigation may lie inside the target.
+	// The destination prefixes of a mitigation started from prepared rules may be narrower than the
+	// attack's target.
 	prepared := a.Proposal != nil || len(a.Signatures) > 0
 	for m := range s.ActiveNear(a.Customer, a.Targets[:1], prepared) {
 		if coversAttack(m) {

@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Count holds the rates that routers count at a mitigation's rules, in bits per second. Met is the
-// traffic that matched the rules, and Passed is the part that they let through. If a router reports
-// no rate for one of the rules, Passed is Unknown and Met is a lower bound.
+// Count holds the rates that routers count at a mitigation's rules, in bits per second. The field
+// Met is the traffic that matched the rules, and Passed is the part that the rules let through. If
+// a router reports no rate for one of the rules, Passed is Unknown and Met is a lower bound.
 type Count struct {
 	Met, Passed float64
 	// Routers is the number of routers that report a rate, possibly zero, for every rule.

@@ -39,7 +39,7 @@ const (
 	DefaultMaxThrough = 0.05
 )
 
-// Config sets the threshold up to which an attack counts as held.
+// Config sets the threshold up to which an attack counts as stopped (state Held).
 type Config struct {
 	// MaxThrough is the share of an attack that may get through the announced rules without
 	// counting as a leak. Zero selects DefaultMaxThrough.
@@ -82,8 +82,8 @@ type SignalRecord struct {
 
 	// Confidence is the detector's confidence from 0 to 1. It is 0 if the detector gave none.
 	Confidence float64
-	// PartOf is the ID of the first report, if the detector sends several reports about this
-	// attack.
+	// PartOf is the attack ID of the first report, if the detector splits this attack into several
+	// reports.
 	PartOf     string
 	Proposal   *Proposal // nil if the detector proposed no rule
 	Signatures []string  // set in observe mode only
@@ -101,8 +101,9 @@ type SignalRecord struct {
 	// report. It is not sent to followers.
 	EndedElsewhere bool
 
-	// ObservedInfrastructure is true if the targets are infrastructure and the detector is in
-	// observe mode, in which the verdict does not show that.
+	// ObservedInfrastructure is true if a detector in observe mode reports an attack on
+	// infrastructure addresses. In that mode, the verdict does not reveal that the targets are
+	// infrastructure.
 	ObservedInfrastructure bool
 }
 
@@ -174,7 +175,8 @@ func New(cfg Config) *Store {
 }
 
 // Add records a signal that this node has evaluated as the leader, with its verdict. It ignores
-// malformed signals, and drills other than those of observe mode.
+// malformed signals and drills. Signals from a detector in observe mode are recorded, although they
+// are flagged as drills too.
 func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time, facts Facts) {
 	exercise := sig.Drill && !facts.ObserveMode
 	if exercise || v.Reason.Code == reason.Malformed {
@@ -210,7 +212,8 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	// In observe mode the verdict is always that of a drill, so the signal itself is checked.
+	// In observe mode, every verdict has the reason "drill", so the signal's RenewOnly flag is
+	// checked instead.
 	nothingToRenew := v.Reason.Code == reason.NothingToRenew || (sig.Drill && sig.RenewOnly)
 	switch before, known := store.attacks[k]; {
 	case known && (wasNotEvaluated(v) || nothingToRenew):
@@ -225,8 +228,8 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 		a.Transits = before.Transits
 		a.Peak = max(a.Peak, before.Peak)
 	case wasNotEvaluated(v), nothingToRenew:
-		// Do not create a report for an unevaluated signal, or for a restored attack that no sample
-		// confirms.
+		// Do not create a report for an unevaluated signal, or for a mere renewal of an attack that
+		// the detector has restored but no new sample confirms.
 		return
 	default:
 		store.evictIfFull()
@@ -286,8 +289,9 @@ func wasNotEvaluated(v policy.Verdict) bool {
 	}
 }
 
-// evictIfFull deletes a tenth of the reports of the detector that has the most, if MaxAttacks is
-// reached. Evicting in bulk keeps the scan over all reports rare. The caller must hold store.mu.
+// evictIfFull makes room once MaxAttacks reports are stored, by deleting a tenth of the reports of
+// the detector that has the most. Evicting in bulk keeps the scan over all reports rare. The caller
+// must hold store.mu.
 func (store *Store) evictIfFull() {
 	if len(store.attacks) < MaxAttacks {
 		return
@@ -320,8 +324,8 @@ func (store *Store) notifyChanged() {
 	store.changed = make(chan struct{})
 }
 
-// Changed returns a channel that is closed at the next change for the followers, such as the start
-// or end of an attack.
+// Changed returns a channel that is closed as soon as there is a change to send to the followers,
+// such as the start or end of an attack.
 func (store *Store) Changed() <-chan struct{} {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -396,9 +400,9 @@ func (store *Store) deleteReports(shouldDelete func(*SignalRecord) bool) {
 	}
 }
 
-// Lead discards outdated reports after the cluster has had no leader for longer than
-// ReportValidity. Attacks that have not been reported since are deleted, because their end signals
-// may have been lost. As in Attacks, those that upstream providers discard are kept. Only the
+// Lead discards outdated reports if the cluster has had no leader for longer than ReportValidity.
+// It deletes the attacks that have not been reported since the leaderless period began, because
+// their end signals may have been lost. Attacks that upstream providers discard are kept. Only the
 // leader calls Lead.
 func (store *Store) Lead(s *policy.State, now time.Time) {
 	store.mu.Lock()

@@ -20,8 +20,8 @@ import (
 const (
 	// ChartBefore is how long before the first report an attack's chart begins.
 	ChartBefore = 5 * time.Minute
-	// maxAttackPause is how long an attack may be absent, or a node may take to restart, before a
-	// further report starts a new summary.
+	// maxAttackPause is the longest gap in an attack's reports after which the attack continues in
+	// the same summary. The gap may be a pause in the attack or a restart of the node.
 	maxAttackPause = 2 * time.Minute
 )
 
@@ -98,8 +98,9 @@ func (r *incidentRecord) updateAttacks(s *policy.State, act *incidentActivity, n
 }
 
 // findOrAddAttack returns a recent attack record with the same vector and targets, which is the
-// same traffic under another report ID, or else adds a new record. It skips the records in taken,
-// and returns nil if the incident is full.
+// same traffic under another report ID. If there is none, it adds a new record, or returns nil if
+// the incident is full. Records in the set named taken belong to other current attacks, and are
+// skipped.
 func (r *incidentRecord) findOrAddAttack(row *MergedAttack, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
 	for _, a := range r.attacks {
 		same := a.summary.GetAttack().GetVector() == string(row.Vector) && slices.Equal(a.targets, targets)
@@ -137,9 +138,9 @@ func (r *incidentRecord) dropSmallestEndedAttack() bool {
 	return true
 }
 
-// updateAttack replaces the attack in summary a with its current state, but keeps the earlier start
-// time, peak rate and mitigations. It adds a timeline event if the attack is new, or has a new
-// vector or new targets.
+// updateAttack updates an attack record with the attack's current state, but keeps the earlier
+// start time, peak rate and mitigations. It adds a timeline event if the attack is new, or has a
+// new vector or new targets.
 func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *MergedAttack, targets []netip.Prefix, now time.Time) {
 	listed := row.Proto(s)
 	listed.Incident = r.overview.GetId()
@@ -159,7 +160,8 @@ func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *Mer
 	}
 	if previous != nil && !slices.Equal(a.targets, targets) && !allOwnedBy(s, row.Customer, a.targets) {
 		// The samples so far may include other customers' traffic, so they are discarded. The
-		// summary needs a new origin, or a merge would restore them.
+		// summary gets a new Origin identifier, because merging it with a saved copy would
+		// otherwise bring the samples back.
 		origin := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendln(nil, a.summary.GetOrigin(), targets)))
 		a.reset(row.First)
 		a.summary.Origin = origin
@@ -189,7 +191,8 @@ func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *Mer
 	}
 }
 
-// endAttacks sets the end time of each ongoing attack summary that is not in current.
+// endAttacks sets the end time of each ongoing attack summary that is not in the given set of
+// current attacks.
 func (r *incidentRecord) endAttacks(current map[*attackRecord]bool) {
 	for _, a := range r.attacks {
 		if !current[a] && a.summary.GetEnded() == nil {
@@ -200,8 +203,8 @@ func (r *incidentRecord) endAttacks(current map[*attackRecord]bool) {
 
 // Measurement holds the result of sampling the flows to a victim.
 type Measurement struct {
-	// Description is a partial summary in which only sampled, composition, services,
-	// usual_bits_per_second and missing are set.
+	// Description is a partial summary in which only the fields Sampled, Composition, Services,
+	// UsualBitsPerSecond and Missing are set.
 	Description *pb.AttackSummary
 	// Chart is the sampled traffic over time. It may be nil, and its rates may be Unknown.
 	Chart *impact.Chart

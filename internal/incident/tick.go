@@ -15,8 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// staleUpdateAge is the time in which three updates from the leader are missed. A follower then
-// stops updating incidents, because it would only repeat the last state that it received.
+// staleUpdateAge is the age at which the leader's last update counts as stale, which is after three
+// missed updates. A follower then stops updating incidents, because it would only repeat the last
+// state that it received.
 const staleUpdateAge = 3 * Step
 
 // catchUpTime is how long a new leader that does not know the open incidents waits for them. It
@@ -27,7 +28,8 @@ const catchUpTime = 5 * time.Second
 type incidentActivity struct {
 	began   time.Time
 	attacks []*MergedAttack // most urgent first
-	// summaryCount is the number of leading attacks for which a summary may be created.
+	// summaryCount is how many attacks, counted from the start of the list above, may get a new
+	// summary.
 	summaryCount int
 	// mitigations lists the mitigations that have no report.
 	mitigations []*policy.Mitigation
@@ -43,10 +45,11 @@ type tickPass struct {
 	now     time.Time
 	effects Effects
 	active  map[incidentKey]*incidentActivity
-	// awaitingMark holds the keys of the victims for which the leader has a mark that this node
-	// lacks.
+	// awaitingMark holds the keys of the victims whose incident the leader has marked as not an
+	// attack, while this node has not received the mark yet.
 	awaitingMark map[string]bool
-	activeKeys   []incidentKey // activeKeys lists the keys of active in a deterministic order.
+	// activeKeys lists the keys of the map active in a deterministic order.
+	activeKeys []incidentKey
 }
 
 // Tick updates the incidents from the current attacks, mitigations and harm findings, and publishes
@@ -235,7 +238,8 @@ func (t *tickPass) assignMitigation(m *policy.Mitigation) {
 	}
 	switch {
 	case m.Policy != "":
-		// Reports are lost in a restart, for example.
+		// The mitigation is active but has no report, for example because reports are lost in a
+		// restart.
 		reportsLost := m.Phase == policy.Active && t.now.Before(m.Expires)
 		e := t.effects.OfMitigation(m.ID)
 		needsAttention := e.Harms || e.Leaks
@@ -253,10 +257,10 @@ func (a *incidentActivity) addMitigation(m *policy.Mitigation) {
 	a.mitigations = append(a.mitigations, m)
 }
 
-// openIncidents opens an incident for each active key that has none, using the leader's ID from
-// names, and returns the identities of the new incidents. An open incident whose ID differs from
-// the leader's is replaced. If names has no ID, a new one is generated if mayName is true, and
-// otherwise the incident is not opened yet.
+// openIncidents opens an incident for each active key that has none, and returns the identities of
+// the new incidents. The argument names holds the IDs that the leader has assigned. An open
+// incident whose ID differs from the leader's is replaced. If the leader has assigned no ID, a new
+// one is generated if mayName is true, and otherwise the incident is not opened yet.
 func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opened map[string]Identity) {
 	opened = map[string]Identity{}
 	for _, k := range t.activeKeys {
@@ -266,7 +270,7 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 		}
 		id := names[key].ID
 		if t.open[k.withMarkedID(id)] != nil && id != k.markedID {
-			// The ID belongs to an incident that has since been marked.
+			// The ID belongs to an incident that has since been marked as not an attack.
 			id = ""
 		}
 		if r := t.open[k]; r != nil {
@@ -295,8 +299,8 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 	return opened
 }
 
-// groupFor returns the group ID for a new incident. named is the group that the leader has
-// assigned, if any, and takes precedence.
+// groupIDFor returns the group ID for a new incident. The second argument is the group that the
+// leader has assigned, if any. For an attack incident, it takes precedence.
 func (t *tickPass) groupFor(in *pb.Incident, named string) string {
 	if in.GetKind() != kindAttack {
 		return in.GetId()
@@ -309,8 +313,8 @@ func (t *tickPass) groupFor(in *pb.Incident, named string) string {
 
 func (t *tickPass) elapsed() time.Duration { return min(max(t.now.Sub(t.lastTick), 0), Step) }
 
-// updateIncidents updates or ends each open incident. It returns the identities of those whose page
-// has changed.
+// updateIncidents updates or ends each open incident. It returns the identities of the incidents
+// whose reason for paging has changed.
 func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 	repaged = map[string]Identity{}
 	elapsed := t.elapsed()

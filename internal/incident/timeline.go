@@ -83,8 +83,8 @@ func (r *incidentRecord) addMitigation(id policy.MitigationID) {
 	}
 }
 
-// logMitigations copies new events of the incident's mitigations into its timeline. The cluster
-// state drops a mitigation long before the incident expires.
+// logMitigations copies new events of the incident's mitigations into its timeline. The copy is
+// needed because the cluster state drops a mitigation long before the incident expires.
 func (r *incidentRecord) logMitigations(s *policy.State) {
 	for _, id := range slices.Sorted(maps.Keys(r.loggedChanges)) {
 		m, ok := s.Mitigation(id)

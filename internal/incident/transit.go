@@ -27,8 +27,8 @@ const TransitFullCode reason.Code = "transit_full"
 // enter more by hand.
 const maxRequestedRules = 40
 
-// AttributeTransits sets Transits in each report to the full transit circuits that its attack
-// contributes to. The leader calls it before each Step.
+// AttributeTransits records, in the field Transits of each report, the saturated transit circuits
+// that its attack contributes to. The leader calls it before each call of Step.
 func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, now time.Time) {
 	full := slices.DeleteFunc(slices.Clone(loads), func(l *pb.TransitLoad) bool { return !l.GetFull() })
 	fills := map[Key][]string{}
@@ -46,8 +46,9 @@ func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, 
 	}
 }
 
-// findSaturatedCircuits returns, for each report, the upstreams in full whose circuits the attack
-// fills. All reports on one customer are summed, which is needed to recognise carpet bombing.
+// findSaturatedCircuits returns, for each report, the names of the upstreams whose saturated
+// circuits the attack contributes to. The last argument lists the saturated circuits. All reports
+// on one customer are summed, which is needed to recognise carpet bombing.
 func findSaturatedCircuits(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad) map[Key][]string {
 	byCustomer := map[inventory.CustomerID][]*SignalRecord{}
 	for _, a := range reports {

@@ -69,8 +69,9 @@ func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*poli
 	return out
 }
 
-// SetUnreached stores which of the AnnouncedMitigations no router receives. It keeps earlier start
-// times from the previous call. The leader calls it once per step.
+// SetUnreached stores which of the mitigations returned by AnnouncedMitigations reach no router. A
+// mitigation that was already unreached at the previous call keeps its earlier start time. The
+// leader calls SetUnreached once per step.
 func (store *Store) SetUnreached(found map[policy.MitigationID]Unreached, now time.Time) {
 	defer store.edits.Add(1)
 	store.mu.Lock()

@@ -12,8 +12,9 @@ import (
 // Update is the attack state that the leader sends to its followers.
 type Update struct {
 	At time.Time
-	// Full is true if Attacks is the complete set and Sums covers the step that ended at At.
-	// Otherwise Attacks holds only the attacks that began since the last step.
+	// Full is true for a full update, in which Attacks is the complete set and Sums covers the step
+	// that has just ended. In a partial update, Attacks holds only the attacks that began since the
+	// last step.
 	Full    bool
 	Attacks []*SignalRecord
 	Ended   []Key // empty in a full update
@@ -29,8 +30,8 @@ type Update struct {
 	Incidents map[string]Identity
 }
 
-// Identity holds the ID, the group and the paged need that the leader has assigned to an incident.
-// Alerts include all three, so a new leader that used other values would page again.
+// Identity holds the ID, the group and the reason for paging that the leader has assigned to an
+// incident. Alerts include all three, so a new leader that used other values would page again.
 type Identity struct {
 	ID, Group string
 	PagedFor  pb.IncidentNeed

@@ -43,8 +43,8 @@ const (
 	Harmed Health = "harmed"
 	// Busy means that the line is busy with bulk transfers.
 	Busy Health = "busy"
-	// Crowded means that the traffic that passes the rules looks like a flash crowd, and fits the
-	// configured capacity.
+	// Crowded means that the traffic passing the rules looks like a flash crowd (a surge of real
+	// users) and fits within the line's configured capacity.
 	Crowded       Health = "crowded"
 	HealthUnknown Health = "unknown"
 )
@@ -62,9 +62,9 @@ type StatusWithReason struct {
 	Reason reason.Code
 }
 
-// Judge derives the status of a current attack from the fields of row alone. Statuses are also set
-// elsewhere: StatusOf derives one for attacks from older nodes, and setEnded, ForDisplay and
-// SetDisplayedEnd set Over on ended incidents and attacks.
+// Judge derives the status of a current attack from the attack's own fields alone. Statuses are
+// also set elsewhere: StatusOf derives one for attacks from older nodes, and setEnded, ForDisplay
+// and SetDisplayedEnd set the status Over on ended incidents and attacks.
 func (row *MergedAttack) Judge() StatusWithReason {
 	e := row.Effect
 	problem := row.unresolvedProblem()
@@ -222,8 +222,8 @@ func StatusRank(status string) int {
 	return slices.Index([]string{Over, Watching, Protected, Checking, NeedsYou}, status)
 }
 
-// compare orders statuses by the attention that they need. Within NeedsYou, an unverified customer
-// ranks lowest.
+// compare orders statuses by how much attention they need. Among the statuses NeedsYou, the reason
+// UnverifiedCode ranks lowest.
 func (v StatusWithReason) compare(o StatusWithReason) int {
 	rank := func(v StatusWithReason) pb.IncidentNeed {
 		if v.Reason == UnverifiedCode {

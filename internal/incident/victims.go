@@ -21,12 +21,13 @@ const MaxVictims = 200
 type Victim struct {
 	Customer inventory.CustomerID
 	Targets  []netip.Prefix
-	// Since is the earliest start of its attacks. The baseline is sampled from before this time.
+	// Since is the earliest start of the victim's attacks. The baseline is sampled from before this
+	// time.
 	Since       time.Time
 	Rows        []*MergedAttack
 	Mitigations []policy.MitigationID
-	// Automatic is true if a policy's mitigation is active on the targets without a report, as
-	// after a restart.
+	// Automatic is true if a policy has an active mitigation on the targets although no detector
+	// reports an attack, as happens after a restart.
 	Automatic bool
 }
 
@@ -53,7 +54,8 @@ func (all *victimList) getOrAdd(customer inventory.CustomerID, targets []netip.P
 }
 
 // Victims returns the victims to sample: first those of the largest attacks, then those of the
-// newest mitigations without an attack. more is true if the list was truncated at MaxVictims.
+// newest mitigations without an attack. The second result is true if the list was truncated at
+// MaxVictims.
 func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, more bool) {
 	all := victimList{byKey: map[string]*Victim{}}
 	taken := map[policy.MitigationID]bool{}
@@ -84,8 +86,9 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 	return all.list, false
 }
 
-// addAttack adds an attack to the victim, with those of its mitigations that are not yet in taken.
-// It records the added mitigations in taken.
+// addAttack adds an attack and its mitigations to the victim. The set named taken holds the
+// mitigations that already belong to a victim. Those are skipped, and the added ones are inserted
+// into the set.
 func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[policy.MitigationID]bool) {
 	v.Rows = append(v.Rows, row)
 	if row.First.Before(v.Since) {

@@ -36,7 +36,7 @@ type Alert struct {
 	StartsAt    time.Time         `json:"startsAt"`
 	EndsAt      time.Time         `json:"endsAt"`
 	// Page is the URL of the web UI page that shows what to do, or empty if no web UI is
-	// configured. Alertmanager calls it the source.
+	// configured. Alertmanager shows it as the alert's "Source" link.
 	Page string `json:"generatorURL,omitempty"`
 }
 
@@ -54,14 +54,15 @@ func (a Alert) withVerbatimDescription(description string) Alert {
 	return a
 }
 
-// withLabel sets a label and returns a. Such labels distinguish the alerts that belong to one
-// incident.
+// withLabel sets a label and returns the alert. Additional labels distinguish the alerts that
+// belong to one incident.
 func (a Alert) withLabel(label, value string) Alert {
 	a.Labels[label] = value
 	return a
 }
 
-// webPath returns the path of the web UI page for the alert. about is the alert's incident, or nil.
+// webPath returns the path of the web UI page for the alert. The argument is the alert's incident,
+// or nil.
 func (a Alert) webPath(about *pb.Incident) string {
 	if id := a.Labels["approval"]; id != "" && id != about.GetAssessment().GetMitigation() {
 		return "/approvals#" + id
@@ -305,8 +306,9 @@ func getsThroughAlert(s *policy.State, r reportedAttack) Alert {
 // policy time to ask the provider to discard traffic, and allows for a new measurement.
 const upstreamGracePeriod = 30 * time.Second
 
-// fullUpstreamAlerts returns the alerts for transit circuits that stay full. It updates since,
-// which maps each upstream's name to the time since which its circuit has been full.
+// fullUpstreamAlerts returns the alerts for transit circuits that stay full. The map argument
+// holds, for each upstream, the time since which its circuit has been full. The function updates
+// that map.
 func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[string]time.Time, now time.Time) []Alert {
 	all := slices.Collect(s.Upstreams())
 	if len(all) == 0 {

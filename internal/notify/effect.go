@@ -77,8 +77,8 @@ func doubtfulTrafficAlerts(s *policy.State, effects incident.Effects) (out []Ale
 }
 
 // unreportedLeakAlerts returns alerts for mitigations that let through an attack that no detector
-// reports. It returns at most one for each customer, and skips the customers in alerted, which
-// already have such an alert.
+// reports. It returns at most one for each customer. The argument alerted holds the customers that
+// already have a leak alert, and these are skipped.
 func unreportedLeakAlerts(s *policy.State, store *incident.Store, alerted map[inventory.CustomerID]reportedAttack, now time.Time) (out []Alert) {
 	effects, done := store.Effects(), map[inventory.CustomerID]bool{}
 	if len(effects.Mitigations) == 0 {
@@ -102,8 +102,8 @@ func estimatedLeakAlert(c inventory.CustomerID, target netip.Prefix, summary str
 		fmt.Sprintf("Get rules for the remaining attack traffic: tidegate mitigation suggest --target %s", target)).withLabel("customer", string(c))
 }
 
-// isObservedByChoice reports whether an attack is only observed because its mitigation was ended or
-// not approved, or because of a probe.
+// isObservedByChoice reports whether an attack is deliberately left unmitigated: its mitigation was
+// ended or not approved, or its rules are lifted to probe whether the attack continues.
 func isObservedByChoice(why reason.Code) bool {
 	return slices.Contains([]reason.Code{reason.MitigationOver, reason.StaysWithdrawn, reason.NotApproved, reason.Probe}, why)
 }
@@ -115,9 +115,9 @@ func largeObservedAlert(s *policy.State, r reportedAttack) Alert {
 		fmt.Sprintf("%s: %s, observed but not mitigated.", customerName(s, r.Customer), r.description()), "Why: "+r.Why.Text+".").withLabel("customer", string(r.Customer))
 }
 
-// customerHarmAlerts returns a page for each customer that the harm check finds harmed or cannot
-// verify, unless the customer is recovering. Mode, verdicts and exceptions do not suppress these
-// pages.
+// customerHarmAlerts returns a paging alert for each customer that the harm check finds harmed or
+// cannot verify as online, unless the customer is recovering. Observe mode, verdicts and exceptions
+// do not suppress these alerts.
 func customerHarmAlerts(s *policy.State, harms []*pb.Harm) (out []Alert) {
 	for _, h := range harms {
 		if h.GetRecovering() {

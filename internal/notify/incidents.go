@@ -36,8 +36,8 @@ func isNotifiable(one *pb.Incident) bool {
 }
 
 // isLikelyTransfer reports whether an incident consists of TCP traffic that may be legitimate, with
-// neither a mitigation nor a sign of harm. It returns false once the harm check has been unable to
-// rule out harm for minAlertDuration, so that the incident is announced.
+// neither a mitigation nor a sign of harm. If the harm check cannot rule out harm for as long as
+// minAlertDuration, the result becomes false, so that the incident gets its alert.
 func isLikelyTransfer(one *pb.Incident) bool {
 	doubtfulTCP := one.GetWhyCode() == string(reason.Doubtful) && slices.Equal(one.GetVectors(), []string{string(attack.VectorACKFlood)})
 	troubled := one.GetStatus() == incident.NeedsYou || one.GetHarm() != nil || len(one.GetMitigations()) > 0

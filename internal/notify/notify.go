@@ -72,7 +72,7 @@ type Config struct {
 	// Pages is the base URL of the web UI, to which alerts link. If it is empty, alerts have no
 	// link.
 	Pages string
-	// Receivers all get every alert, as Alertmanager expects.
+	// Receivers lists the HTTP endpoints. Each of them gets every alert, as Alertmanager expects.
 	Receivers []Receiver
 
 	MailTo []string // staff email addresses

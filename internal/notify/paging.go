@@ -14,8 +14,8 @@ const (
 	alertPartlyEnforced = "TidegateMitigationPartlyEnforced"
 )
 
-// pageAlertNames maps the reason for an incident's page to the name of the alert that pages.
-// Approvals are absent, because the approval alert itself is then the page.
+// pageAlertNames maps each reason why an incident needs an operator to the name of the alert that
+// pages for it. Approvals have no entry, because the approval alert itself pages.
 func pageAlertNames() map[pb.IncidentNeed]string {
 	return map[pb.IncidentNeed]string{
 		pb.IncidentNeed_INCIDENT_NEED_REVIEW:        "TidegateIncidentNeedsReview",
@@ -28,8 +28,8 @@ func pageAlertNames() map[pb.IncidentNeed]string {
 }
 
 // pageOncePerIncident ensures that each incident that needs an operator has one paging alert, and
-// downgrades its other alerts to severity "info". The page keeps its name until no operator is
-// needed, so it does not resolve and fire again when the cause changes.
+// downgrades its other alerts to severity "info". The paging alert keeps its name until no operator
+// is needed, so it does not resolve and fire again when the cause changes.
 func pageOncePerIncident(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAttack) []Alert {
 	names := pageAlertNames()
 	followsStatus := map[string]bool{alertLinkAttacked: true}
@@ -37,7 +37,8 @@ func pageOncePerIncident(alerts []Alert, incidents []*pb.Incident, rows []incide
 		followsStatus[name] = true
 	}
 	type victim struct{ customer, link string }
-	// The rows are checked as well, because an incident is updated from them only at the next tick.
+	// The current attacks are checked as well, because an incident is updated from them only at the
+	// next tick.
 	urgent := map[victim]bool{}
 	for i := range rows {
 		if row := &rows[i]; row.Judge().Status == incident.NeedsYou {
@@ -54,7 +55,8 @@ func pageOncePerIncident(alerts []Alert, incidents []*pb.Incident, rows []incide
 		v := victim{one.GetCustomer(), one.GetLink()}
 		hasPaged := one.GetPagedFor() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 		if one.GetEnded() != nil {
-			// An incident that was restored with its page resumes at the next tick.
+			// An incident that was paging when it was saved, and was loaded after a restart,
+			// resumes at the next tick.
 			decided[v] = decided[v] || hasPaged
 			continue
 		}
@@ -85,8 +87,9 @@ func pageOncePerIncident(alerts []Alert, incidents []*pb.Incident, rows []incide
 	return append(alerts, slices.DeleteFunc(pages, func(a Alert) bool { return firing[a.fingerprint()] })...)
 }
 
-// downgradeApprovals lowers the approval alerts of an incident that already has a page to severity
-// "info". If the incident has no other page, its first approval alert remains one.
+// downgradeApprovals lowers the approval alerts of an incident that already has a paging alert to
+// severity "info". If the incident has no other paging alert, its first approval alert keeps the
+// severity "page".
 func downgradeApprovals(alerts []Alert, incidents []*pb.Incident) {
 	approvals := map[string]Alert{}
 	for _, a := range alerts {
@@ -122,8 +125,8 @@ func incidentPageAlert(one *pb.Incident, name string) Alert {
 	return a
 }
 
-// addIncidentStatus adds the status and the evidence of the alert's incident as annotations. about
-// may be nil.
+// addIncidentStatus adds the status and the evidence of the alert's incident as annotations. The
+// incident may be nil.
 func (a Alert) addIncidentStatus(about *pb.Incident) {
 	if why := about.GetAssessment(); why != nil {
 		a.Annotations["status"] = about.GetStatus()
@@ -135,8 +138,8 @@ func (a Alert) addIncidentStatus(about *pb.Incident) {
 	}
 }
 
-// noRouterAlerts returns a page for each router while no router has a BGP session, whether or not
-// there is an attack.
+// noRouterAlerts returns a paging alert for each router while no router has a BGP session, whether
+// or not there is an attack.
 func noRouterAlerts(store *incident.Store) (out []Alert) {
 	for _, router := range store.RoutersWithout(incident.AnyMitigation) {
 		summary := "Attacks cannot be mitigated: no router has a BGP session (" + router + ")."

@@ -23,12 +23,13 @@ const (
 	batchQuiet = 10 * time.Second
 	batchLimit = 30 * time.Second
 	// threadInterval is the minimum time between two emails of a thread, unless the second one
-	// contains a page.
+	// contains an alert with severity "page".
 	threadInterval = time.Minute
 	// resolveAfter is how long an alert must have stopped firing before its resolution is emailed,
 	// so that a flapping alert is emailed once.
 	resolveAfter = 20 * time.Second
-	// flapGap is how long an alert may stop firing before its pending email is dropped.
+	// flapGap is how long an alert that has not been emailed yet may stop firing before its pending
+	// email is dropped.
 	flapGap = 5 * time.Second
 	// maxUnmailed is the number of alerts that may wait for a failing mail server. Above it, alerts
 	// that no longer fire are dropped.
@@ -121,7 +122,8 @@ func (m *staffMailer) sendDueMails(ctx context.Context, current *firingAlerts) {
 }
 
 // followLeadership loads the previous leader's records of emailed alerts when this node becomes the
-// leader. While the node is not the leader, it discards the state of all alerts except its own.
+// leader. While the node is not the leader, it discards the state of all alerts except those about
+// the node itself.
 func (m *staffMailer) followLeadership(ctx context.Context) {
 	if _, leads, _ := m.deps.Cluster.Leader(); !leads {
 		m.leaderSince = time.Time{}
@@ -163,7 +165,8 @@ func (m *staffMailer) changesByThread(current *firingAlerts, now time.Time) map[
 			continue
 		}
 		responsible := a.isNodeLocal() || !m.leaderSince.IsZero()
-		// An alert about this address will have resolved by the time it can be emailed.
+		// An alert that email to this address fails is not emailed to this address, because it has
+		// resolved by the time that is possible.
 		ownFailure := a.Labels["address"] == m.to
 		if responsible && !ownFailure && severityRank(a.Labels["severity"]) >= severityRank(cmp.Or(m.cfg.MailSeverity, severityInfo)) {
 			m.unmailed[fingerprint] = &unmailedAlert{Alert: a, lastFiring: now}
@@ -242,8 +245,8 @@ func (m *staffMailer) send(ctx context.Context, n *threadChanges, incidents map[
 			stillFiring++
 		}
 	}
-	// A page keeps its own subject, because the pages of one thread may concern different
-	// customers.
+	// An email with a paging alert keeps its own subject, because the paging alerts of one thread
+	// may concern different customers.
 	switch {
 	case slices.ContainsFunc(n.firing, Alert.IsPage):
 	case len(n.resolved) > 0 && n.resolved[0].Incident == "":

@@ -38,8 +38,8 @@ func (n *threadChanges) sort() {
 }
 
 // subject returns an email subject that names a victim of the thread, preferably a new one, and
-// counts the others. It returns "" if the thread has no victim. earlier holds the IDs of the
-// incidents that were already emailed.
+// counts the others. It returns "" if the thread has no victim. The argument earlier holds the IDs
+// of the incidents that were already emailed.
 func (n *threadChanges) subject(incidents map[string]*pb.Incident, earlier []string) string {
 	var victims []string
 	for _, id := range earlier {

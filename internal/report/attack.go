@@ -63,9 +63,9 @@ func attackOf(s *pb.AttackSummary) *Attack {
 	return out
 }
 
-// attackForCustomer is like attackOf, but omits the detector's explanation and the breakdowns by
-// router and interface. It returns nil if the attack also targeted addresses outside c's official
-// prefixes.
+// attackForCustomer converts an attack summary for a customer's version of a report. Unlike
+// attackOf, it omits the detector's explanation and the breakdowns by router and interface. It
+// returns nil if the attack also targeted addresses outside the customer's official prefixes.
 func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
 	for _, target := range s.GetAttack().GetTargets() {
 		if !c.owns(target) {

@@ -48,8 +48,8 @@ type Query struct {
 // hasEndedAt reports whether the period has ended at time t.
 func (q Query) hasEndedAt(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
 
-// WrongCustomerError is the error for a requested mitigation that belongs to customer Of instead of
-// Customer.
+// WrongCustomerError is the error for a requested mitigation that belongs to another customer. The
+// field Customer is the customer of the query, and Of is the mitigation's actual customer.
 type WrongCustomerError struct{ ID, Customer, Of string }
 
 // Error implements error.
@@ -173,10 +173,10 @@ func (api API) fetchLinkAttacks(ctx context.Context, q Query) ([]LinkAttack, err
 	}
 }
 
-// callerCustomer returns the ID of the customer that makes the calls. It is used after the cluster
-// status was denied, and recognises a customer by the fact that it sees exactly one customer
-// document. For other callers it returns the error denied. It fails if named is a different
-// customer.
+// callerCustomer returns the ID of the customer whose credentials make the calls. It is used after
+// access to the cluster status was denied. A customer is recognised by the fact that it sees
+// exactly one customer document. For any other caller, the original error (the last argument) is
+// returned. It is an error if the query has named a different customer.
 func (api API) callerCustomer(ctx context.Context, named string, denied error) (string, error) {
 	r, err := api.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Customer"})
 	if err != nil || len(r.GetDocuments()) != 1 {
@@ -301,8 +301,8 @@ func (api API) fetchAuditRecords(ctx context.Context, mitigations []*pb.Mitigati
 	}
 }
 
-// fetchCustomers returns the customers of mitigations by ID, together with the customer customerID
-// unless that is empty. A deleted customer has its ID as its name, and no prefixes.
+// fetchCustomers returns the customers of the given mitigations by ID. If customerID is not empty,
+// that customer is included too. A deleted customer has its ID as its name, and no prefixes.
 func (api API) fetchCustomers(ctx context.Context, customerID string, mitigations []*pb.Mitigation) (map[string]Customer, error) {
 	out := map[string]Customer{}
 	if customerID != "" {

@@ -23,9 +23,9 @@ const (
 	// minEvidencePeriod is the shortest period over which a rate is averaged. It equals the period
 	// that nodes sample at a time. A shorter one would overstate the rate of a single sample.
 	minEvidencePeriod = 10 * time.Second
-	// minOwnPeriodSamples is the number of samples from which a source's rate is averaged over its
-	// own period of activity. With fewer, it is averaged over the sampled period of the whole
-	// incident.
+	// minOwnPeriodSamples is the number of samples that a source needs for its rate to be averaged
+	// over its own period of activity. With fewer, it is averaged over the sampled period of the
+	// whole incident.
 	minOwnPeriodSamples = 5
 
 	spoofedWarning   = "may be spoofed: flow samples do not prove who sent a packet"

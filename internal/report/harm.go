@@ -10,8 +10,8 @@ import (
 type Harm struct {
 	Minutes        float64 `json:"minutes"`
 	UnknownMinutes float64 `json:"unknown_minutes"`
-	// MedianSecondsToBack is the median of the incidents' SecondsToBack. It is nil if no evidence
-	// showed a customer online.
+	// MedianSecondsToBack is the median time until a customer was back online (see
+	// Incident.SecondsToBack). It is nil if no evidence showed a customer online.
 	MedianSecondsToBack *float64 `json:"median_seconds_to_back"`
 	// Unrecorded is the number of ended incidents that an older version recorded without harm data.
 	Unrecorded int `json:"unrecorded_incidents"`

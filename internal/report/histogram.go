@@ -24,8 +24,8 @@ type Bar struct {
 	Label     string    `json:"-"`
 }
 
-// calendarUnit is the width of a histogram's bars. Formatting a time with layout truncates it to
-// the start of its bar.
+// calendarUnit is the width of a histogram's bars. Formatting a time with the unit's layout
+// truncates it to the start of its bar.
 type calendarUnit struct {
 	name, layout string
 	next         func(time.Time) time.Time

@@ -18,8 +18,8 @@ type Outcome struct {
 	// unless Estimated is true.
 	Passed    *float64 `json:"passed_share"`
 	Estimated bool     `json:"passed_estimated"`
-	// Matched is the share of the attack that the rules match. It and the following fields are
-	// always estimated from flow samples.
+	// Matched is the share of the attack that the rules match. This field and the following ones
+	// are always estimated from flow samples.
 	Matched        *float64 `json:"matched_share"`
 	LegitimateLost *float64 `json:"legitimate_lost_share"`
 	Service        string   `json:"service,omitempty"` // the most affected service

@@ -31,8 +31,8 @@ type Overview struct {
 
 	Incidents int `json:"incidents"`
 	Mitigated int `json:"mitigated"`
-	// Failed is the number of incidents whose rules reached no router, or during whose rules harm
-	// was recorded.
+	// Failed is the number of incidents whose rules reached no router, or in which the customer was
+	// harmed although rules were active.
 	Failed   int `json:"rules_failed"`
 	OnLinks  int `json:"on_links"`
 	Observed int `json:"in_observe_mode"`
@@ -99,8 +99,8 @@ func (all groupsByKey) sorted() Groups {
 	return out
 }
 
-// overviewOf sums up incidents, which must be sorted by start time. If from is zero, the period
-// starts with the first incident.
+// overviewOf sums up incidents, which must be sorted by start time. If the start of the period is
+// the zero time, the period starts with the first incident.
 func overviewOf(all []Incident, from, to time.Time) *Overview {
 	o := &Overview{}
 	customers := groupsByKey{}

@@ -106,8 +106,8 @@ func unmitigatedOf(s *pb.AttackSummary) Unmitigated {
 	return out
 }
 
-// fetchSummary waits for pause, and then fetches the full summary of a recorded attack. It returns
-// nil if the node finds no attack, or a different one, on that target.
+// fetchSummary waits for the given pause, and then fetches the full summary of a recorded attack.
+// It returns nil if the node finds no attack, or a different one, on the attack's first target.
 func (api API) fetchSummary(ctx context.Context, a *pb.Attack, pause time.Duration) (*pb.AttackSummary, error) {
 	select {
 	case <-ctx.Done():
@@ -124,9 +124,9 @@ func (api API) fetchSummary(ctx context.Context, a *pb.Attack, pause time.Durati
 	return r.GetSummary(), nil
 }
 
-// matchesLinkAttack returns a function that reports whether a LinkAttack is this attack on link. It
-// compares days, because the link ledger has one attack per link and day. The ledger has no entry
-// for an attack that was only observed.
+// matchesLinkAttack returns a function that reports whether a LinkAttack is the same attack as u on
+// the given link. It compares days, because the link ledger has one attack per link and day. The
+// ledger has no entry for an attack that was only observed.
 func (u Unmitigated) matchesLinkAttack(link string) func(LinkAttack) bool {
 	return func(row LinkAttack) bool {
 		return row.Link == link && row.Began.UTC().Format(time.DateOnly) == u.Began.UTC().Format(time.DateOnly)

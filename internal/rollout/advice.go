@@ -34,8 +34,8 @@ func policyAdvice(s *policy.State, detectors []string) []*pb.Advice {
 	return append(proposalAdvice(s), confidenceAdvice(s, detectors)...)
 }
 
-// proposalAdvice lists the policies that are not in observe mode, if no policy has "require:
-// proposal" to accept the detector's proposals.
+// proposalAdvice advises adding a policy that accepts the detector's proposals ("require:
+// proposal") if there is none. The advice names the policies that are not in observe mode.
 func proposalAdvice(s *policy.State) []*pb.Advice {
 	var names []string
 	for _, p := range allPolicies(s) {
@@ -54,8 +54,9 @@ func proposalAdvice(s *policy.State) []*pb.Advice {
 		"None of the policies (%s) has require: proposal, so a flood that resembles legitimate traffic may get no rule. %s.", fix)
 }
 
-// These are the confidences that the built-in detector reports for unwanted traffic, and for other
-// harmful floods with a clean signature.
+// These are the confidences that the built-in detector reports. The first applies to unwanted
+// traffic, and the second to other harmful floods that have a clean signature (one that spares the
+// legitimate traffic).
 const (
 	unwantedConfidence = 0.95
 	floodConfidence    = 0.85

@@ -59,8 +59,8 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 }
 
 // customersKeepingMode returns the IDs of the customers that keep a detection mode set by an
-// earlier command, where that may be unexpected. Either the mode differs from a new mode in a
-// Detector document, or the customer was deleted and is being added again.
+// earlier command, although the operator may not expect that. Either the mode differs from a new
+// mode in a Detector document, or the customer was deleted and is being added again.
 func customersKeepingMode(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		ref := d.Ref()
@@ -84,9 +84,9 @@ func customersKeepingMode(s *policy.State, documents []inventory.Document, detec
 	return slices.Compact(ids)
 }
 
-// customersRequestedLive returns the IDs of the customers for which the documents set the detection
-// mode to mitigate: in their own document, or in a Detector document if they have no mode of their
-// own.
+// customersRequestedLive returns the IDs of the customers whose detection mode the documents set to
+// "mitigate". A customer's own document can do so, and a Detector document does so for all
+// customers that have no mode of their own.
 func customersRequestedLive(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		switch {

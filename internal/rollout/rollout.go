@@ -25,8 +25,9 @@ type Facts struct {
 	HasAlertReceiver bool
 }
 
-// Trial counts the incidents that were reported in observe mode, and lists what is missing before
-// going live. It covers the given customers, or all if customers is empty.
+// Trial summarises a trial period in observe mode. It counts the incidents that were reported in
+// that mode, and lists what is missing before going live. It covers the given customers, or all if
+// none are given.
 func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	status := f.Collectors.Status(f.State, "")
 	out := &pb.GetTrialResponse{Summary: status.GetSummary(), Tally: &pb.TrialTally{}}

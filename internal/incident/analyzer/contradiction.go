@@ -14,13 +14,14 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// minConfirmedShare is the share of the matched traffic in the flow samples that router counters
-// must confirm. Sampling error and slowly refreshed counters explain less than a factor of two.
+// minConfirmedShare is the share of the traffic that matches the rules in the flow samples that
+// router counters must also count. Sampling error and slowly refreshed counters account for a
+// difference of less than a factor of two.
 const minConfirmedShare = 0.5
 
-// sumRouterCounts adds up the router counters of all mitigations in r. complete is true only if
-// every router that has a rule reports its rate, because the attack may enter at a router that does
-// not.
+// sumRouterCounts adds up the router counters of all mitigations in r. The sum is reported as
+// complete only if every router that has a rule reports its rate, because the attack may enter at a
+// router that reports none.
 func sumRouterCounts(r *impact.ActiveRules, store *incident.Store) (sum incident.Count, complete bool) {
 	seen := map[uint64]bool{}
 	for _, rule := range r.Rules.Rules {
@@ -38,8 +39,9 @@ func sumRouterCounts(r *impact.ActiveRules, store *incident.Store) (sum incident
 }
 
 // applyRouterContradiction corrects the estimate once router counters or the exported forwarding
-// status have contradicted it for latchDelay. The estimate uses the same samples as the rule, so it
-// cannot detect an exporter that reports wrong packet lengths or flags.
+// status have contradicted it for latchDelay. This check is needed because the rule and the
+// estimate derive from the same flow samples, so the estimate cannot reveal an exporter that
+// reports wrong packet lengths or flags.
 func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
 	if out.Bits <= 0 || out.Matched <= 0 {
 		v.contradicted.set(false, now)
@@ -71,10 +73,10 @@ func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measur
 	out.Stopped = false
 }
 
-// checkOverblocking sets Overblocks in the estimate once routers have dropped far more than the
-// rules match in the samples for latchDelay. This happens when a router ignores a FlowSpec
-// component, which the samples cannot show. The counters of one router are sufficient, because
-// other routers can only add to them.
+// checkOverblocking sets the field Overblocks in the estimate if, for the duration of latchDelay,
+// routers drop far more traffic than the rules match in the samples. This happens when a router
+// ignores a FlowSpec component, which the samples cannot show. The counters of one router are
+// sufficient, because other routers can only add to them.
 func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
 	var dropped, most float64
 	var by policy.MitigationID

@@ -40,8 +40,8 @@ func (d *attackDescription) nextChartStart(now time.Time) time.Time {
 }
 
 // updateDescription updates the victim's attack description from a measurement, and returns the
-// result for the incident store. failure explains why the measurement failed, if it did. Earlier
-// results are kept in that case.
+// result for the incident store. If the measurement failed, the last argument explains why, and the
+// earlier results are kept.
 func (v *victim) updateDescription(s *policy.State, m *measurement, failure string) incident.Measurement {
 	d := &v.description
 	d.lastAttempt = m.began

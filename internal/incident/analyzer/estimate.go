@@ -23,7 +23,8 @@ const maxRateLimitedShare = 0.2
 // state for latchDelay.
 type latch struct {
 	on bool
-	// since is the time since which the condition has differed from on. It is zero if they agree.
+	// since is the time since which the condition has differed from the field on. It is zero if
+	// they agree.
 	since time.Time
 }
 
@@ -40,8 +41,8 @@ func (l *latch) set(on bool, now time.Time) bool {
 	return l.on
 }
 
-// estimateEffect derives an Effect from a measurement, leaving Unknown the values that the samples
-// cannot establish. It also updates the victim's leak and harm latches.
+// estimateEffect derives an Effect from a measurement. Values that the samples cannot establish are
+// Unknown. It also updates the victim's debounced leak and harm states.
 func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.ActiveRules, now time.Time) *incident.Effect {
 	v.peak = maxRate(v.peak, v.reported)
 	// Routers that sample after filtering export only the traffic that passes.
@@ -66,7 +67,8 @@ func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Act
 		out.DroppedBits = m.Dropped.Bits
 	}
 	out.Paused = m.Paused && v.sawAttack && !mayHide
-	// A discarded transfer soon stops sending, so the highest rate is kept until the rules change.
+	// A legitimate transfer soon stops sending when rules discard it, so the highest dropped rate
+	// is kept until the rules change.
 	v.doubtful = max(v.doubtful, impact.DoubtfulDropRate(&m.Effect))
 	out.Doubtful = v.doubtful
 	leaks := v.estimateAttack(out, cfg, m, r, mayHide)
@@ -97,8 +99,8 @@ func (v *victim) unusableReason(m *impact.Measurement, r *impact.ActiveRules) st
 	return ""
 }
 
-// estimateAttack sets the rates and shares of the attack traffic in out, and reports whether too
-// much of the attack passes the rules.
+// estimateAttack sets the rates and shares of the attack traffic in the given Effect, and reports
+// whether too much of the attack passes the rules.
 func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
 	if !m.Sampled() {
@@ -149,8 +151,9 @@ func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Meas
 	return leaks
 }
 
-// estimateLegitimateLoss sets the rate and the lost shares of the legitimate traffic in out, and
-// reports whether a service certainly loses too much.
+// estimateLegitimateLoss sets the rate and the lost shares of the legitimate traffic in the given
+// Effect. It reports whether the rules certainly cost one of the customer's services too much
+// traffic.
 func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (harms bool) {
 	switch {
 	case r.Offline:

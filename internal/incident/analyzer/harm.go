@@ -16,19 +16,20 @@ const (
 	// floodLoad is the load above which traffic that does not back off causes harm. The margin
 	// above 1 allows for sampling error.
 	floodLoad = 1.05
-	// busyLoad is the load above which traffic that normally fills a line causes harm. That is TCP
-	// from many clients, and traffic that a rate limit passes.
+	// busyLoad is the load above which harm is assumed even for traffic that is expected to fill a
+	// line, namely TCP from many clients and traffic that a rate limit passes.
 	busyLoad = 1.25
 
-	// These thresholds are the remaining shares of the baseline TCP traffic. The more the anomalous
-	// traffic resembles a transfer, the lower the threshold that applies. In measurements, a real
-	// flood that left 60 % let a sixth of the web pages load, and parallel transfers left 40 to 52
-	// %.
+	// These thresholds are the shares of the baseline TCP traffic that remain during an anomaly.
+	// The more the anomalous traffic resembles a bulk transfer, the lower the threshold that
+	// applies. In measurements, only a sixth of the web pages loaded under a real flood that left
+	// 60% of the baseline, and parallel transfers left 40% to 52%.
 	impairedShare  = 2.0 / 3
 	collapsedShare = 0.5
 	starvedShare   = 1.0 / 3
-	// provenDropShare is the share of the baseline below which the samples must prove the traffic
-	// to be, whichever threshold applies. Steady traffic varies by a tenth within minutes.
+	// provenDropShare is an additional condition for each of the thresholds above: the samples must
+	// prove statistically that the traffic is below this share of its baseline. Steady traffic
+	// varies by a tenth within minutes.
 	provenDropShare = 0.85
 	// dropStdErrors is the number of standard errors by which the traffic must be below
 	// provenDropShare. It is high because each check is another chance of a false positive. On an
@@ -89,10 +90,10 @@ func (e *harmEvidence) utilization() (unusual, all float64) {
 	return unusual, all
 }
 
-// baselineDroppedBelow reports whether the customer's normal TCP traffic has dropped below share, a
-// fraction of its baseline. The estimate must also be below provenDropShare by more than
+// baselineDroppedBelow reports whether the customer's normal TCP traffic has dropped below the
+// given share of its baseline. The estimate must also be below provenDropShare by more than
 // dropStdErrors standard errors (dropStdErrorsWhenFull on an overloaded line). Bursty traffic must
-// drop below its normal dips (Lull), unless it is below collapsedShare.
+// drop below its normal dips (e.Left.Lull), unless it is below collapsedShare.
 func (e *harmEvidence) baselineDroppedBelow(share float64) bool {
 	needed := dropStdErrors
 	if _, load := e.utilization(); load > congestion.CrowdMargin {
@@ -105,9 +106,9 @@ func (e *harmEvidence) baselineDroppedBelow(share float64) bool {
 // download.
 func (e *harmEvidence) isBulkTransfer() bool { return e.Transfer && e.FullSize && e.Partners }
 
-// baselineMayHaveDropped reports whether the baseline TCP traffic seems to have dropped, or cannot
-// be measured. It requires no statistical proof, because it supports the finding of an overload,
-// which rests on many more samples.
+// baselineMayHaveDropped reports whether the baseline TCP traffic seems to have dropped, or has no
+// samples left. No statistical proof is required, because the result only corroborates an overload,
+// and that finding rests on many more samples.
 func (e *harmEvidence) baselineMayHaveDropped() bool {
 	canCompare := e.Baseline && e.recentBaseline && !e.Incomplete
 	return canCompare && (e.Left.Samples == 0 || e.Left.Share < 1-baselineTolerance)
@@ -156,7 +157,8 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 	if !e.recentBaseline || !e.hasSubstantialExcess() || !congested {
 		return false
 	}
-	// A rate limit is meant to restore the baseline traffic, and only its return ends a page.
+	// A rate limit is meant to restore the baseline traffic, and an existing page ends only when
+	// that traffic returns.
 	mustReturn := e.Limited || e.alreadyHarmed
 	mayBeTransfer := e.Transfer && e.FullSize && !mustReturn
 	switch {

@@ -24,11 +24,11 @@ import (
 
 const (
 	// checkInterval is the minimum time between two checks of a customer, and between two
-	// screenings.
+	// screenings (quick passes over all customers' loads).
 	checkInterval = 10 * time.Second
 	// minHarmDuration is how long harm must be observed before it counts. It exceeds the 20 seconds
-	// for which a single burst is visible in the samples, and gives the detector time to act.
-	// Including screening and sampling, the page is sent within 90 seconds.
+	// for which a single burst is visible in the samples, and gives the detector time to act. Even
+	// with the delays of screening and sampling added, the operator is paged within 90 seconds.
 	minHarmDuration = 30 * time.Second
 	// maxUnconfirmedAge is how long a finding is kept without usable flow samples. Missing data
 	// does not show that the harm has ended.
@@ -36,8 +36,9 @@ const (
 	// recentRulesWindow is how long after a rule change a drop in the baseline traffic is
 	// attributed to the rules.
 	recentRulesWindow = 5 * time.Minute
-	// firstBaselineDelay is the time after which an unharmed suspect without a baseline gets one. A
-	// customer has no baseline if it has been a suspect since its first flows.
+	// firstBaselineDelay is the time after which a traffic baseline is sampled for an unharmed
+	// suspect that has none. A customer has no baseline if it has been a suspect since its first
+	// flows.
 	firstBaselineDelay = time.Minute
 	// maxSuspects limits the number of customers that are checked at the same time. Each needs
 	// about 1.5 MB.
@@ -70,7 +71,8 @@ type suspect struct {
 	id inventory.CustomerID
 	// since is the time before which the baseline is sampled.
 	since time.Time
-	// lastRequested is the last time at which there was a reason to check the customer.
+	// lastRequested is the last time at which an incident or a screening gave a reason to check the
+	// customer.
 	lastRequested time.Time
 	session       *impact.Session
 	rules         *impact.ActiveRules
@@ -83,8 +85,9 @@ type suspect struct {
 	// passing is the rate of all traffic that the rules pass. It is nil until the first check.
 	passing *signature.Rate
 
-	// credit grows while harm is observed, and shrinks half as fast while it is not. This makes a
-	// pulsing flood count, and keeps the finding from flapping.
+	// credit is the accumulated time of observed harm. It grows while harm is observed, and shrinks
+	// half as fast otherwise. A pulsing flood therefore counts as harm, and the finding does not
+	// flap.
 	credit    time.Duration
 	harmSince time.Time // time at which credit began to grow
 	harm      *pb.Harm  // nil if the customer is not harmed
@@ -108,7 +111,8 @@ type suspect struct {
 	assessment *congestion.Assessment // nil until the first check
 }
 
-// hasNoAlert reports whether neither a harm finding nor an unverified finding is active or pending.
+// hasNoAlert reports whether the customer has no finding, either active or building up, that it is
+// harmed or cannot be verified as online.
 func (c *suspect) hasNoAlert() bool { return c.credit == 0 && c.verification.paged.credit == 0 }
 
 // tick adds the customers with attack incidents to the suspects, removes idle suspects, and
@@ -339,8 +343,8 @@ func (h *harmCheck) hasRulesAgainstAttack(mitigations []*policy.Mitigation, c *s
 	return attacked && len(slices.DeleteFunc(mitigations, standing)) > 0
 }
 
-// sharedCircuit returns the customer's shared circuit as a bottleneck, with the load of the
-// circuit's other customers in Elsewhere.
+// sharedCircuit returns the customer's shared circuit as a bottleneck. Its field Elsewhere holds
+// the load of the circuit's other customers.
 func (h *harmCheck) sharedCircuit(s *policy.State, customer *inventory.Customer) signature.Bottleneck {
 	line := signature.Bottleneck{Capacity: signature.Rate{Bits: 8 * float64(customer.Circuit.Capacity)}}
 	if line.Capacity.Bits == 0 {
@@ -411,8 +415,9 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	c.harm.Recovering = recovering
 }
 
-// samplesMayPredate reports whether the samples may still show a drop in the baseline traffic that
-// the rules have since ended. Under a rate limit, senders need longer to recover.
+// samplesMayPredateRules reports whether the samples are so old that they may still show a drop in
+// the baseline traffic that the rules have since ended. Under a rate limit, senders need longer to
+// recover.
 func (e *harmEvidence) samplesMayPredate(rules *impact.ActiveRules) bool {
 	if _, load := e.utilization(); e.Limited && load >= fullUseUtilization && e.fitsStatedCapacity() {
 		// The limit is sized for the configured capacity.
@@ -423,8 +428,8 @@ func (e *harmEvidence) samplesMayPredate(rules *impact.ActiveRules) bool {
 
 func (c *suspect) newHarm(s *policy.State, e *harmEvidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
 	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
-	// Host receives most of the passing traffic. It is not the target if the harm comes from a
-	// flood that the rules should drop.
+	// e.Host is the address that receives most of the passing traffic. It is not the attack's
+	// target if the harm comes from a flood that the rules should drop.
 	floodFiltered := e.defended && !e.hasSubstantialExcess()
 	innocent := floodFiltered && (e.rulesSeemIgnored() || e.isDownUnderAttack(e.assessLine()))
 	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() && !innocent {
@@ -437,9 +442,10 @@ func (c *suspect) newHarm(s *policy.State, e *harmEvidence, cause pb.HarmCause, 
 	return harm
 }
 
-// recordHarmlessCheck reduces the credit after a check that found no harm, and clears the finding
-// when the credit reaches zero. A customer that remains a suspect, such as one with a busy line,
-// periodically gets a new baseline, but not while a flood could become part of it.
+// recordHarmlessCheck reduces the accumulated harm time (c.credit) after a check that found no
+// harm, and clears the finding when that time reaches zero. A customer that remains a suspect, such
+// as one with a busy line, periodically gets a new baseline, but not while a flood could become
+// part of it.
 func (c *suspect) recordHarmlessCheck(e *harmEvidence, elapsed time.Duration, now time.Time) {
 	c.credit = max(c.credit-elapsed/2, 0)
 	if c.credit > 0 {

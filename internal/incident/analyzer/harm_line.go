@@ -27,7 +27,7 @@ type lineHistory struct {
 }
 
 // updateLineHistory adds the latest port reading to the history of a customer's line, and returns
-// that history. surging is true if the customer has anomalous traffic.
+// that history. The argument surging is true if the customer has anomalous traffic.
 func (h *harmCheck) updateLineHistory(id inventory.CustomerID, surging bool, now time.Time) *lineHistory {
 	m := h.lines[id]
 	if m == nil {
@@ -99,8 +99,8 @@ func (e *harmEvidence) addLineMeasurements(m *lineHistory, probes congestion.Pro
 	}
 }
 
-// baselineState classifies the customer's baseline TCP traffic as collapsed, fallen, well or
-// unmeasured, as evidence for the state of the line.
+// baselineState classifies the customer's baseline TCP traffic as evidence for the state of the
+// line. The result is Collapsed, Fallen, Well (normal) or Unmeasured.
 func (e *harmEvidence) baselineState() congestion.Usual {
 	left := e.Left
 	left.Share = min(left.Share, 1) // An apparent rise must not compensate for too few samples.
@@ -172,8 +172,8 @@ func (e *harmEvidence) trafficKind() congestion.Traffic {
 }
 
 // checkWithoutFlows checks a line using only its probes and port counters while the flow store does
-// not respond, for example because the flood has overwhelmed the collector. ongoing is true if the
-// customer has an open incident.
+// not respond, for example because the flood has overwhelmed the collector. The argument ongoing is
+// true if the customer has an open incident.
 func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool, now time.Time) {
 	if !ongoing || now.Sub(c.lastChecked) < 2*h.interval() {
 		c.lineFails = latch{}

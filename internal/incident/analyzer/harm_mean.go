@@ -30,8 +30,9 @@ type checkAverages struct {
 	leftFrom   time.Time
 }
 
-// smooth adds a check to the averages, and replaces h.Unusual and h.Left with the averaged values.
-// The anomalous rate is averaged only while harmSeen is true.
+// smoothCheckResult adds a check to the averages. It then replaces the check's anomalous rate
+// (h.Unusual) and its remaining baseline share (h.Left) with the averaged values. The anomalous
+// rate is averaged only while harmSeen is true.
 func (m *checkAverages) smooth(h *impact.Health, harmSeen bool) {
 	change := math.Abs(h.Unusual.Wire() - m.unusual.Wire())
 	changed := change > changeStdErrors*math.Sqrt(h.UnusualVariance)

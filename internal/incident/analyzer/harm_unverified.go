@@ -41,9 +41,10 @@ func (e *harmEvidence) isOnline() bool {
 	return assessment.State == congestion.Clear && !lossElsewhere && !probesSpared
 }
 
-// reliesOnCapacity reports whether the anomalous traffic would fill a line with a tenth of the
-// configured capacity, or no capacity is configured. Inventories often list the port speed instead
-// of the subscribed rate.
+// dependsOnConfiguredCapacity reports whether the customer can be assumed to be online only if the
+// configured capacity is right. That is the case if the anomalous traffic reaches a tenth of that
+// capacity, or if no capacity is configured. Inventories often list the port speed instead of the
+// subscribed rate.
 func (e *harmEvidence) reliesOnCapacity() bool {
 	unusual, _ := e.utilization()
 	return max(unusual, e.line.Utilization(e.Unusual)) >= minCauseShare || e.line.Capacity.Bits == 0
@@ -73,9 +74,10 @@ func (e *harmEvidence) isUnverified() bool {
 	return suspicious && !e.isOnline()
 }
 
-// looksLikeFlood reports whether unverified traffic justifies a page. Traffic that may be a
-// transfer or a flash crowd generally needs an additional sign of harm. sudden is true if the time
-// of day cannot explain the growth.
+// looksLikeFlood reports whether the traffic of a customer that cannot be verified as online
+// justifies a page. Traffic that may be a transfer or a flash crowd generally needs an additional
+// sign of harm. The argument sudden is true if the time of day cannot explain the growth of the
+// traffic.
 func (e *harmEvidence) looksLikeFlood(sudden bool) bool {
 	low := e.recentBaseline && e.baselineSeemsLow()
 	switch {
@@ -97,9 +99,9 @@ func (e *harmEvidence) looksLikeFlood(sudden bool) bool {
 	}
 }
 
-// debounce filters a condition with a time credit, which grows while the condition holds and
-// shrinks while it does not. It turns on when the credit reaches unverifiedAfter, and off when the
-// credit is back at zero.
+// debounce delays the changes of a condition. It accumulates time (its credit) while the condition
+// holds, and loses time while it does not. It turns on when the credit reaches unverifiedAfter, and
+// off when the credit is back at zero.
 type debounce struct {
 	credit time.Duration
 	since  time.Time // time at which credit began to grow
@@ -130,7 +132,7 @@ type verification struct {
 	// customer is online.
 	lineFull      bool
 	listed, paged debounce
-	finding       *pb.Harm // nil unless paged is on
+	finding       *pb.Harm // nil unless the debounced condition paged is on
 
 	// marked is the time of the latest mark on one of the customer's incidents.
 	marked    time.Time

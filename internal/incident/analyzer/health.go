@@ -36,8 +36,8 @@ type recoveryState struct {
 }
 
 // updateHealth sets the customer's health from one check, and reports whether the customer is
-// recovering from harm that has paged. A brief improvement counts only after a rule change, because
-// it may otherwise be a pause in a pulse wave attack.
+// recovering from harm that caused a page. A brief improvement counts only after a rule change,
+// because it may otherwise be a pause in a pulse wave attack.
 func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool) {
 	switch {
 	case c.seemsHarmed:
@@ -113,8 +113,9 @@ func (v *victim) updatePulseState(health incident.Health, now time.Time) bool {
 	return v.pulses
 }
 
-// updateQuietSince sets QuietSince in the victim's estimate once the attack has been absent for
-// latchDelay from samples or counters that would show it.
+// updateQuietSince sets the field QuietSince in the victim's estimate once the attack has been
+// absent for latchDelay. The absence counts only if the flow samples or router counters would show
+// the attack.
 func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offloaded bool) {
 	count, complete := sumRouterCounts(m.rules, store)
 	countersIdle := complete && count.Met == 0

@@ -88,15 +88,16 @@ type Limiter struct {
 	backoffUntil time.Time  // no query starts before this time
 }
 
-// NewLimiter returns a Limiter that reads the time from now and logs failures to log.
+// NewLimiter returns a Limiter that uses the given clock function and logs failures to the given
+// logger.
 func NewLimiter(now func() time.Time, log *slog.Logger) *Limiter {
 	return &Limiter{slots: make(chan struct{}, maxConcurrentQueries), now: now, log: log}
 }
 
-// RunQuery runs query in one of the Limiter's slots, and returns its result or an explanation of
-// the failure. It returns as soon as ctx is done, but the slot stays occupied until query returns.
-// A store on a hung disk may never return, so this limits the leaked goroutines to the number of
-// slots.
+// RunQuery runs the query in one of the Limiter's slots, and returns its result or an explanation
+// of the failure. RunQuery returns as soon as ctx is done, but the slot stays occupied until the
+// query returns. A store on a hung disk may never respond, and the slots then limit the number of
+// leaked goroutines.
 func RunQuery[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, unknown string) {
 	value, _, unknown = RunQueryWithCause(ctx, l, query)
 	return value, unknown

@@ -42,8 +42,8 @@ type Refiner struct {
 	running int // number of running analyses
 	// adopted is true once this leader has taken over the previous leader's attacks.
 	adopted bool
-	// slow is true if an analysis has exceeded firstAnalysisWait. Signals do not wait for analyses
-	// while it is set.
+	// slow is true if an analysis has taken longer than firstAnalysisWait. While it is true,
+	// signals do not wait for analyses.
 	slow        bool
 	lastSuccess time.Time // time of the last successful analysis
 	failures    failureLog
@@ -67,7 +67,7 @@ type victimAnalysis struct {
 	finding      flowAnalysis
 	// version is incremented whenever a new finding requires different rules.
 	version int
-	waiting int // number of signals being decided
+	waiting int // number of signals on this victim that are currently being decided
 
 	// distrusted lists the FlowSpec components that signatures must not use, because routers have
 	// contradicted the samples.
@@ -80,18 +80,19 @@ type trackedAttack struct {
 	victim    *victimAnalysis // nil if the attack is not refined
 	principal policy.Principal
 	signal    attack.Signal // latest signal from the detector
-	// adopted is true if signal was reconstructed after a leader change, and therefore lacks the
-	// detector's hints.
-	adopted      bool
-	facts        incident.Facts
-	retryAt      time.Time // retryAt is the earliest time at which a failed resubmission is retried.
+	// adopted is true if the field signal was reconstructed after a leader change, and therefore
+	// lacks the detector's hints.
+	adopted bool
+	facts   incident.Facts
+	// retryAt is the earliest time at which a failed resubmission is retried.
+	retryAt      time.Time
 	lastReported time.Time
 	// version is the version of the finding with which the signal was last decided.
 	version int
 
-	// deciding counts the detector's signals that are being decided, and repeating is non-nil
-	// during a resubmission and closed after it. The two exclude each other, so a resubmission
-	// never overtakes an update or an end signal.
+	// The field deciding counts the detector's signals that are being decided. The channel
+	// repeating is non-nil during a resubmission, and is closed after it. Deciding and resubmitting
+	// exclude each other, so a resubmission never overtakes an update or an end signal.
 	deciding  int
 	repeating chan struct{}
 }
@@ -110,8 +111,9 @@ func (r *Refiner) isEnabled() bool {
 	return r.deps.Leads() && r.deps.State().Level() >= policy.LevelDefence
 }
 
-// isRefinable reports whether s is a valid start or update signal for which the detector has not
-// analysed the traffic itself. Distinct hints from a confident detector are left as they are.
+// isRefinable reports whether s is a valid start or update signal whose detector has not analysed
+// the traffic itself. It returns false if a confident detector has sent distinctive hints, because
+// those are used as they are.
 func isRefinable(s *attack.Signal) bool {
 	analysedByDetector := len(s.Signatures) > 0 || s.Inseparable || s.Surge
 	if s.Kind == attack.SignalEnd || analysedByDetector {
@@ -129,8 +131,9 @@ type pendingSignal struct {
 	version  int
 }
 
-// Report refines the signals in place, sets Refined in the corresponding facts, and returns the
-// Decider's verdicts. It waits up to firstAnalysisWait for the first analysis of a new victim.
+// Report submits a detector's signals to the Decider, and returns the verdicts. It first refines
+// the signals in place, and sets the field Refined in the corresponding facts. It waits up to
+// firstAnalysisWait for the first analysis of a new victim.
 func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
 	if !r.isEnabled() {
 		return r.decide(ctx, by, signals)

@@ -43,7 +43,8 @@ func (f flowAnalysis) updatedWith(r *impact.Suggestion) flowAnalysis {
 	case len(f.proposals) > 0:
 		return f
 	case r.Verdict == signature.Doubtful:
-		// There is no clean signature, or the verdict would be Separable.
+		// There is no clean signature (one that spares the legitimate traffic), or the verdict
+		// would be Separable.
 		next.verdict = signature.Inseparable
 		return next
 	case r.Verdict == signature.Surge:

@@ -30,8 +30,8 @@ func (r *Refiner) tick(time.Time) {
 	clear(r.victims)
 }
 
-// next returns a job that resubmits a signal whose finding has changed. If there is none, it
-// returns the most overdue analysis, preferring new victims, or nil.
+// next returns a job that resubmits a signal whose finding has changed. If there is no such signal,
+// it returns the most overdue analysis, preferring new victims. It returns nil if no job may start.
 func (r *Refiner) next(now time.Time) *job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,8 +133,9 @@ func (r *Refiner) adoptRefinedAttacks() {
 	}
 }
 
-// cleanSignatures reconstructs signatures from the matches of an active mitigation, if its policy
-// requires clean signatures. Otherwise it returns nil.
+// recoverCleanSignatures reconstructs signatures from the matches of an active mitigation, if its
+// policy requires clean signatures (ones that spare the legitimate traffic). Otherwise it returns
+// nil.
 func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
 	if m == nil || m.Phase != policy.Active || len(m.Variants) > attack.MaxSignatures {
 		return nil
@@ -150,9 +151,9 @@ func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signat
 	return out
 }
 
-// expire removes the attacks whose mitigation has ended or whose last report is too old, and the
-// victims that no attack uses. It also clears findings without signatures that the flow store no
-// longer confirms. The caller must hold r.mu.
+// expireAttacksAndVictims removes the attacks whose mitigation has ended or whose last report is
+// too old, and the victims that no attack refers to. If the flow store has been failing for longer
+// than staleAfter, it also clears the findings that have no signatures. The caller must hold r.mu.
 func (r *Refiner) expire() {
 	s := r.deps.State()
 	now := r.deps.Scheduler.now()
@@ -243,8 +244,8 @@ func (r *Refiner) newAnalysisJob(v *victimAnalysis, start time.Time) *job {
 	}}
 }
 
-// recordResult updates the victim's finding from a successful analysis. before is the finding at
-// the time when that analysis started.
+// recordResult updates the victim's finding from a successful analysis. The argument before is the
+// finding at the time when that analysis started.
 func (v *victimAnalysis) recordResult(before flowAnalysis, result *impact.Suggestion) {
 	v.failingSince = time.Time{}
 	if result.Verdict == signature.Inseparable {
@@ -260,8 +261,8 @@ func (v *victimAnalysis) recordResult(before flowAnalysis, result *impact.Sugges
 }
 
 // analysisInterval returns the delay until a victim's next analysis. The delay is short while the
-// attack is young, and grows with the cost of an analysis and the number of victims. Repeated
-// analyses run one at a time anyway.
+// attack is young. It grows with the duration of an analysis and with the number of victims, whose
+// repeated analyses run one at a time.
 func (r *Refiner) analysisInterval(age, cost time.Duration) time.Duration {
 	interval := min(max(age/4, time.Second), 5*time.Second)
 	if !r.deps.Scheduler.isStoreInMemory() {

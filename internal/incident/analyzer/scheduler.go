@@ -50,8 +50,9 @@ type task interface {
 	next(now time.Time) *job
 }
 
-// Scheduler runs the background flow queries of Watch and NewRefiner, both of which must be called
-// before Run. It also caches the traffic baselines that these queries share.
+// Scheduler runs the background flow queries of the tasks that Watch and NewRefiner register. Both
+// functions must be called before Run. The Scheduler also caches the traffic baselines that these
+// queries share.
 type Scheduler struct {
 	store flow.Sampler
 	now   func() time.Time
@@ -154,7 +155,8 @@ func (s *Scheduler) isStoreInMemory() bool {
 }
 
 // Session returns a query session that shares its baseline with the other sessions for the same
-// attack. reported is the time of the attack's first report, or zero if there is no attack.
+// attack. The argument reported is the time of the attack's first report, or zero if there is no
+// attack.
 func (s *Scheduler) Session(targets []netip.Prefix, reported time.Time) *impact.Session {
 	key := incident.VictimKey(targets)
 	s.mu.Lock()
@@ -181,7 +183,7 @@ func (s *Scheduler) touchSession(key string, now time.Time) {
 
 const (
 	// pauseFactor is the length of the pause after a job, as a multiple of the job's duration. The
-	// pause leaves the flow store to attack detection, which is more important.
+	// pause keeps the flow store free for attack detection, which is more important.
 	pauseFactor = 3
 	// maxPausePerRound limits the sum of the pauses in one round over all victims.
 	maxPausePerRound = 15 * time.Second
@@ -195,8 +197,9 @@ type jobThrottle struct {
 
 func (t *jobThrottle) isFree(now time.Time) bool { return !t.busy && !now.Before(t.pausedUntil) }
 
-// acquire marks the throttle as busy, and returns a wrapper of j that releases it and starts the
-// pause. jobsPerRound is the number of jobs that share maxPausePerRound.
+// acquire marks the throttle as busy, and returns a wrapped job that releases the throttle and
+// starts the pause when it finishes. The argument jobsPerRound is the number of jobs that share
+// maxPausePerRound.
 func (t *jobThrottle) acquire(j job, began time.Time, jobsPerRound int) *job {
 	t.busy = true
 	return &job{query: j.query, record: func(err error, now time.Time) {

@@ -87,8 +87,8 @@ func (h *harmCheck) nextScreeningJob(now time.Time) *job {
 }
 
 // selectSuspects updates the average loads, and returns the customers that need a detailed check,
-// in order of descending utilization. It selects a customer whose line is nearly full, whose load
-// has risen sharply, or for which discards reports a congested port.
+// in order of descending utilization. It selects a customer whose line is nearly full or whose load
+// has risen sharply. It also selects one for which the callback discards reports a congested port.
 func (sc *screening) selectSuspects(s *policy.State, measured *impact.Loads, discards func(id inventory.CustomerID, risen bool) bool) []inventory.CustomerID {
 	loads := measured.Rates
 	sc.seconds = min(sc.seconds+measured.Seconds, averageSpan*measured.Seconds)

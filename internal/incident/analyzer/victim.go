@@ -33,8 +33,8 @@ type victim struct {
 	limitedSince time.Time
 	due          time.Time
 	queried      bool
-	// outdatedSince is the time since which effect has described earlier rules. It is zero if
-	// effect is current.
+	// outdatedSince is the time at which the rules changed, so that the field effect describes
+	// earlier rules. It is zero if that estimate is current.
 	outdatedSince time.Time
 	effect        *incident.Effect
 
@@ -61,8 +61,8 @@ type victim struct {
 	lastHarmed time.Time
 	pulses     bool // see updatePulseState
 
-	// lastEstimated is the last time at which samples showed the effect of the rules. It and the
-	// following fields are reset when the rules change.
+	// lastEstimated is the last time at which samples showed the effect of the rules. This field
+	// and the following ones are reset when the rules change.
 	lastEstimated            time.Time
 	contradicted, overblocks latch
 	// doubtful is the highest rate of possibly legitimate traffic that the current rules have
@@ -84,7 +84,8 @@ func (v *victim) unknownEffect(why string, now time.Time) *incident.Effect {
 		v.harms.set(false, now)
 		return out
 	}
-	// A tolerated leak must not turn into a page when the health is lost.
+	// A leak that did not page because the customer was online must not start paging merely because
+	// the customer's health is no longer known.
 	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded
 	out.Leaks = v.effect.Leaks && !tolerated
 	toleratedLimit := tolerated && !v.limitedSince.IsZero()
@@ -97,9 +98,9 @@ func (v *victim) unknownEffect(why string, now time.Time) *incident.Effect {
 	return out
 }
 
-// setEffectUnknown replaces the victim's estimate with the result of unknownEffect. It also keeps
-// recent overblocking, and keeps Unconfirmed for rate-limited or unmitigated traffic, because
-// missing data does not show that the customer is online.
+// setEffectUnknown replaces the victim's estimate with the result of unknownEffect. A recent
+// finding of overblocking is kept. The field Unconfirmed is kept for rate-limited or unmitigated
+// traffic, because missing data does not show that the customer is online.
 func (v *victim) setEffectUnknown(cause incident.MissingCause, why string, now time.Time) {
 	none := v.unknownEffect(why, now)
 	none.Cause = cause
@@ -173,7 +174,7 @@ func (v *victim) inheritEffect(effects incident.Effects, now time.Time) {
 	for _, id := range v.Mitigations {
 		known = cmp.Or(known, effects.Mitigations[id])
 	}
-	// setEffectUnknown produces such an estimate.
+	// An estimate with a leak or harm but no sample time was carried over by setEffectUnknown.
 	unconfirmed := known != nil && known.At.IsZero() && (known.Leaks || known.Harms)
 	if known == nil || (now.Sub(known.At) >= staleAfter && !unconfirmed) {
 		known = incident.PendingEffect()

@@ -181,8 +181,9 @@ type measurement struct {
 	official bool
 	rules    *impact.ActiveRules
 	began    time.Time
-	// chartFrom is the start of the chart to query. It is zero unless the attack is to be described
-	// too, in which case customerRules holds the rules on the customer's whole address space.
+	// chartFrom is the start of the chart to query. It is zero unless this measurement also
+	// describes the attack's composition. In that case, customerRules holds the rules on the
+	// customer's whole address space.
 	chartFrom     time.Time
 	customerRules []signature.Rule
 
@@ -292,8 +293,9 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 	}
 }
 
-// lineAssessment returns the harm check's recent assessment of a victim's line. Unless that has a
-// measured capacity, it uses the capacity for which the detector has sized its rate limits.
+// lineAssessment returns the harm check's recent assessment of a victim's line. If that assessment
+// has no measured capacity, it is given the capacity for which the detector has sized its rate
+// limits.
 func (w *watcher) lineAssessment(v *victim, now time.Time) congestion.Assessment {
 	assessment := congestion.Assessment{State: congestion.Unknown}
 	switch c := w.harm.suspects[v.Customer]; {

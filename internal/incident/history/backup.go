@@ -43,9 +43,9 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 }
 
 // Export writes the history to w for a backup, as a gzip stream of length-delimited entries.
-// Incidents precede mitigations, and both are written newest first. Export stops once it has
-// written more than limit bytes. If the export is incomplete, a final entry lists the reasons.
-// Export returns an error only if writing fails.
+// Incidents precede mitigations, and both are written newest first. Export stops once the number of
+// bytes written exceeds the given limit. If the export is incomplete, a final entry lists the
+// reasons. Export returns an error only if writing fails.
 func (h *History) Export(w io.Writer, limit int) error {
 	h.Save(true)
 	counter := &countingWriter{Writer: w}
@@ -75,8 +75,8 @@ func (h *History) Export(w io.Writer, limit int) error {
 	return out.Close()
 }
 
-// previousKey returns the highest key below above, or nil if there is none. Each call uses its own
-// transaction, so that a slow client does not block writes.
+// previousKey returns the highest index key that is less than the given key, or nil if there is
+// none. Each call uses its own transaction, so that a slow client does not block writes.
 func (h *History) previousKey(above []byte) (below []byte, err error) {
 	err = h.file.view(func(tx *bolt.Tx) error {
 		for key := range iterateDescending(tx, indexBucket, above) {

@@ -15,7 +15,8 @@ import (
 
 const (
 	// compactionInterval is the time between compactions, and thus how long deleted source
-	// addresses may remain on disk. It leaves time for retries within a day.
+	// addresses may remain on disk. It is shorter than a day, so that a failed compaction can be
+	// retried within the same day.
 	compactionInterval = 20 * time.Hour
 	// compactSuffix is appended to the name of the compacted copy until that copy is complete.
 	compactSuffix = ".compact"

@@ -83,7 +83,8 @@ func newIndexEntry(sequence uint64, e *pb.HistoryEntry) (indexEntry, error) {
 
 func targetsOf(in *pb.Incident) []netip.Prefix { return incident.ParsePrefixes(in.GetTargets()) }
 
-// overviewOf returns a consolidated copy of an incident without its details, or nil if in is nil.
+// incidentOverview returns a consolidated copy of an incident without its details, or nil for a nil
+// incident.
 func overviewOf(in *pb.Incident) *pb.Incident {
 	brief := incident.Consolidate(nil, proto.CloneOf(in))
 	if brief != nil {

@@ -77,8 +77,9 @@ func (f *dbFile) markDamaged(db *bolt.DB) {
 	}
 }
 
-// recoverFromDamage runs work. If work panics, it marks the file as damaged and returns errDamaged.
-// bbolt panics on an unreadable page, and a truncated file causes a fault in its memory map.
+// recoverFromDamage calls the given function. If that function panics, recoverFromDamage marks the
+// file as damaged and returns errDamaged. The bbolt library panics on an unreadable page, and a
+// truncated file causes a fault in its memory map.
 func (f *dbFile) recoverFromDamage(db *bolt.DB, work func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -191,8 +192,9 @@ func checkFormat(path string) error {
 // damaged if opening fails because of its content.
 func (f *dbFile) openOrCreate(now time.Time) error {
 	var err error
-	// A panic during opening leaks the file lock. The read-only format check comes first because
-	// its lock is shared, so the file stays readable for salvage.
+	// A panic during opening leaks the file lock. The read-only format check runs first because it
+	// takes only a shared lock, so that after a panic the file can still be opened to salvage its
+	// entries.
 	if info, statErr := os.Stat(f.path); statErr == nil && info.Size() > 0 {
 		err = checkFormat(f.path)
 	}
@@ -249,8 +251,8 @@ func isDiskNearlyFull(dir string) bool { return lacksDiskSpace(dir, 0) }
 
 func bucket(tx *bolt.Tx, name string) *bolt.Bucket { return tx.Bucket([]byte(name)) }
 
-// iterateDescending yields the keys and values of a bucket in descending key order. It starts at
-// the highest key less than below, or at the last key if below is nil.
+// iterateDescending yields the keys and values of a bucket in descending key order. If the last
+// argument is not nil, only keys less than it are yielded.
 func iterateDescending(tx *bolt.Tx, name string, below []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		c := bucket(tx, name).Cursor()

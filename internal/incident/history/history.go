@@ -48,8 +48,8 @@ const (
 	checkpointInterval      = 30 * time.Second
 	checkpointDelayPerEntry = 50 * time.Millisecond
 	expireInterval          = time.Hour
-	// reviewPauseFactor is the time between reviews as a multiple of a review's duration. It limits
-	// reviews to 2 % of one CPU.
+	// reviewPauseFactor is the time between two runs of reviewIncidents, as a multiple of the
+	// duration of one run. It limits these runs to 2 % of one CPU.
 	reviewPauseFactor = 50
 	// maxPending limits the number of entries that wait in memory while the file cannot be written.
 	maxPending = 2000
@@ -89,11 +89,11 @@ type History struct {
 	mu       sync.Mutex // guards the fields below
 	pending  map[string]*pb.HistoryEntry
 	writeErr error // result of the last write
-	// droppedEntries counts the entries that were lost because pending was full.
+	// droppedEntries counts the entries that were lost because the map pending was full.
 	droppedEntries int
 	purgeFailed    bool // true if the last Expire failed
-	// reviewSince is the earliest start of the incidents that need a review. It is nil if none
-	// does.
+	// reviewSince is the earliest start time of the incidents that reviewIncidents must examine. It
+	// is nil if there are none.
 	reviewSince *time.Time
 	peers       map[string]*Peer
 	// copied is closed when another node has stored all changes up to awaitedCursor. It is nil if
@@ -231,8 +231,8 @@ func (h *History) Failing() bool {
 	return h.writeErr != nil || h.purgeFailed
 }
 
-// Missing returns clauses that explain why the history may be incomplete for the period that begins
-// at since. They contain no file names, because customers read them.
+// Missing returns clauses that explain why the history may be incomplete from the given time
+// onward. They contain no file names, because customers read them.
 func (h *History) Missing(since time.Time) []string {
 	var out []string
 	oldest := h.deps.Now().Add(-h.cfg.Keep)
@@ -255,8 +255,8 @@ func (h *History) Missing(since time.Time) []string {
 	return append(out, h.currentProblems(err)...)
 }
 
-// currentProblems returns clauses that explain why the history may be incomplete at present.
-// unreadable is the error from reading the file, if any.
+// currentProblems returns clauses that explain why the history may be incomplete at present. The
+// argument is the error from reading the file, or nil.
 func (h *History) currentProblems(unreadable error) (out []string) {
 	if h.file.path == "" {
 		return nil
@@ -279,9 +279,9 @@ func (h *History) currentProblems(unreadable error) (out []string) {
 }
 
 // coverageStart returns the time at which the records begin. That is the file's creation time, or
-// the start of its oldest incident if that is earlier because of migration, a restore or
-// replication. It returns zero if the file was created before since, which avoids reading that
-// incident.
+// the start of its oldest incident if a migration, a restore or replication added an earlier one.
+// If the file was created before the argument since, the whole period is covered, and coverageStart
+// returns zero without reading the oldest incident.
 func (h *History) coverageStart(tx *bolt.Tx, since time.Time) time.Time {
 	var created timestamppb.Timestamp
 	if since.IsZero() || getMessage(tx, metaBucket, []byte(createdKey), &created) != nil || created.AsTime().Before(since) {

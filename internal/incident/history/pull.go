@@ -34,9 +34,9 @@ type Peer struct {
 	name string
 
 	lastCompared time.Time
-	// differences holds this node's and the peer's digest for each range that differed at the last
-	// comparison. Such a range is copied again only when one of the digests changes, because nodes
-	// with different retention periods never agree.
+	// differences holds this node's and the peer's digest for each key range that differed at the
+	// last comparison. Such a range is copied again only when one of the digests changes, because
+	// nodes with different retention periods never agree.
 	differences map[string][2]uint64
 	ranges      []string // key ranges that remain to be copied
 	cursor      []byte   // position within ranges[0]
@@ -49,8 +49,8 @@ type Peer struct {
 	hasUncopiedEntries bool
 }
 
-// AddPeer registers another node for replication, and returns its Peer. Missing reports the history
-// as incomplete while that node does not respond.
+// AddPeer registers another node for replication, and returns its Peer. While that node does not
+// respond, the method Missing reports the history as incomplete.
 func (h *History) AddPeer(name string) *Peer {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -191,8 +191,8 @@ func (p *Peer) fetchAndMerge(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHis
 	return r, err
 }
 
-// lastFullSync returns the latest time at which this node had all entries of at least one peer.
-// alone is true if there are no peers.
+// lastFullSync returns the latest time at which this node had all entries of at least one peer. The
+// second result is true if there are no peers.
 func (h *History) lastFullSync() (latest time.Time, alone bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -24,16 +24,15 @@ type Filter struct {
 	Target     netip.Prefix
 	Vector     string
 	Mitigation string
-	// Since and Until select the incidents and attacks that had not ended before Since and that
-	// began before Until.
+	// Since and Until delimit a period. They select the incidents and attacks that overlap it.
 	Since, Until time.Time
 	HideHarmless bool
 	Before       string // only incidents with a lower ID
 }
 
-// overlapsPeriod reports whether the period from began to ended overlaps the filter's period. ended
-// is the end of the traffic, and closed is the end of the record. A filter by mitigation uses
-// closed, because a mitigation may have started after the traffic ended.
+// overlapsPeriod reports whether an incident or attack overlaps the filter's period. The argument
+// ended is the end of its traffic, and closed is the end of its record. A filter by mitigation uses
+// the end of the record, because a mitigation may have started after the traffic ended.
 func (f *Filter) overlapsPeriod(began, ended, closed *timestamppb.Timestamp) bool {
 	if f.Mitigation != "" {
 		ended = closed
@@ -84,9 +83,9 @@ func (f *Filter) indexPrefilter() func(indexEntry) bool {
 	}
 }
 
-// List returns up to limit incidents that match f, without details and newest first. The caller
-// must not modify them. If the file cannot be read, List returns the incidents in memory, and
-// Missing reports the failure.
+// List returns the incidents that match the filter, up to the given limit, without details and
+// newest first. The caller must not modify them. If the file cannot be read, List returns the
+// incidents in memory, and the method Missing reports the failure.
 func (h *History) List(f Filter, limit int) []*pb.Incident {
 	recent := map[string]*pb.Incident{}
 	h.mu.Lock()
@@ -198,7 +197,8 @@ func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.Atta
 			in := h.Incident(brief.GetId(), false)
 			selects := f.SelectsAttack
 			if !slices.ContainsFunc(in.GetAttacks(), selects) {
-				// The requested target may be one of those that an attack does not list.
+				// An attack lists only its first targets, so the requested target may be one of the
+				// unlisted ones.
 				anyTarget := f
 				anyTarget.Target = netip.Prefix{}
 				selects = func(s *pb.AttackSummary) bool {

@@ -25,7 +25,7 @@ func (h *History) scheduleReviewFrom(t time.Time) {
 	}
 }
 
-// review makes the corrections that merging two copies of one entry cannot make. It merges
+// reviewIncidents makes the corrections that merging two copies of one entry cannot make. It merges
 // incidents that were recorded under two IDs. It also records the false alarms that were declared
 // by an older version, or after the incident had left memory. Only Run calls it.
 func (h *History) review(s *policy.State) {
@@ -64,9 +64,9 @@ func (h *History) review(s *policy.State) {
 	}
 }
 
-// findReviewCandidates scans the incidents that had not ended before since. overlapping pairs the
-// ID of each incident that began during an earlier incident of the same victim with the ID of that
-// earlier one. falseAlarmIDs lists the incidents that have false alarms still to be recorded.
+// findReviewCandidates scans the incidents that had not ended before the given time. The first
+// result lists pairs of IDs: an incident, and an earlier incident of the same victim during which
+// it began. The second result lists the incidents whose false alarms are not recorded yet.
 func (h *History) findReviewCandidates(s *policy.State, since time.Time) (overlapping [][2]string, falseAlarmIDs []string, err error) {
 	longest := map[string]*pb.Incident{}
 	err = h.file.view(func(tx *bolt.Tx) error {

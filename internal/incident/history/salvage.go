@@ -60,8 +60,8 @@ func (f *dbFile) salvageAll(now time.Time) error {
 	return nil
 }
 
-// salvage copies the readable entries of the damaged file old into f. It collects the keys from two
-// buckets, in case one of them has lost pages.
+// salvageEntriesFrom copies the readable entries of the given damaged file into f. It collects the
+// keys from two buckets, in case one of them has lost pages.
 func (f *dbFile) salvage(old *dbFile) error {
 	keys := map[string]bool{}
 	for _, name := range []string{indexBucket, entriesBucket} {

@@ -54,8 +54,8 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// The requester advances its cursor only after it has stored the entries. A cursor beyond that
-	// of the response belongs to another file.
+	// The requester advances its cursor only after it has stored the entries. A request cursor that
+	// is beyond the response's cursor belongs to another history file, and confirms nothing.
 	stored := bytes.Compare(h.awaitedCursor, req.GetCursor()) <= 0 && bytes.Compare(req.GetCursor(), out.GetCursor()) <= 0
 	servedChanges := err == nil && req.GetRange() == ""
 	if h.copied != nil && servedChanges && stored {
@@ -88,8 +88,8 @@ func (h *History) Copied() <-chan struct{} {
 	return h.copied
 }
 
-// changedKeys yields the cursor and the entry key of each change after cursor. It starts from the
-// beginning if cursor belongs to another file, or is ahead of this file.
+// changedKeys yields the cursor and the entry key of each change after the given cursor. It starts
+// from the beginning if that cursor belongs to another file, or is ahead of this file.
 func changedKeys(tx *bolt.Tx, cursor []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(cursor, key []byte) bool) {
 		changes := bucket(tx, changesBucket)
@@ -121,8 +121,9 @@ func keysMissingAtPeer(tx *bolt.Tx, req *pb.SyncHistoryRequest) iter.Seq2[[]byte
 	}
 }
 
-// entryChecksums yields each key with the given prefix whose entry had not ended before since. The
-// value combines the stored checksums of the entry and of its sources.
+// entryChecksums yields the key and a checksum of each entry that has the given key prefix and had
+// not ended before the given time. The checksum combines the stored checksums of the entry and of
+// its sources.
 func entryChecksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byte, uint64] {
 	return func(yield func([]byte, uint64) bool) {
 		parts := []*bolt.Bucket{bucket(tx, entriesBucket), bucket(tx, sourcesBucket)}
@@ -146,7 +147,8 @@ func entryChecksums(tx *bolt.Tx, prefix string, since time.Time) iter.Seq2[[]byt
 func rangeDigests(tx *bolt.Tx, since time.Time) map[string]uint64 {
 	out := map[string]uint64{}
 	for key, sum := range entryChecksums(tx, "", since) {
-		// This omits the last 14 digits of the nanoseconds, so a range covers 28 hours.
+		// A mitigation's range omits the last 14 digits of its creation time in nanoseconds, and so
+		// covers about 28 hours.
 		length := len("M017987")
 		if isIncidentKey(key) {
 			length = len("I20270102")

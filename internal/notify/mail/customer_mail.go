@@ -26,7 +26,8 @@ type customerMail struct {
 	// hasActiveMitigation is true if the customer has an active mitigation, whether or not this
 	// email is about it.
 	hasActiveMitigation bool
-	// link is set if the email is about the customer's links, and nil if it is about notices.
+	// link is set if the email is about the customer's links. It is nil if the email carries
+	// notices about mitigations.
 	link *links.Letter
 	// incident determines the email's thread. It is nil if the email belongs to no thread.
 	incident *pb.Incident
@@ -74,7 +75,7 @@ func (c *Config) dueMails(s *policy.State) []*customerMail {
 	return out
 }
 
-// closingTimes returns the due time of the final email for each customer that has no active
+// finalMailDueTimes returns the due time of the final email for each customer that has no active
 // mitigation left. That email need not wait for further changes.
 func closingTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 	out := map[inventory.CustomerID]time.Time{}
@@ -90,7 +91,7 @@ func closingTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 
 // sendTime returns the time at which a notice is sent: its due time, or the time of the customer's
 // final email if that is earlier. During the customer's quiet hours, the notice is postponed until
-// they end, unless it reports that addresses are cut off.
+// they end, unless it reports that all traffic to some addresses is discarded.
 func (c *Config) sendTime(customer *inventory.Customer, w *policy.Waiting, closing time.Time) time.Time {
 	due := w.Due
 	if !closing.IsZero() && closing.Before(due) {
@@ -151,8 +152,8 @@ func (l *customerMail) noticeKeys() []policy.NoticeKey {
 	return out
 }
 
-// mailOutcome is the result of an email, to be recorded in the raft log. link is set for an email
-// about links, and Mailed for any other.
+// mailOutcome is the result of an email, to be recorded in the raft log. The field link is set for
+// an email about links, and the embedded Mailed for any other.
 type mailOutcome struct {
 	policy.Mailed
 	link *links.Letter
@@ -172,8 +173,8 @@ func (l *customerMail) failedOutcome(cause string) mailOutcome {
 	return mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys(), Address: l.to, What: policy.EventNotTold, Text: l.to + ": " + cleanLine(cause, 300)}}
 }
 
-// linkOutcome returns the outcome that removes an email about links from the queue. failed is the
-// cause of the failure, or "" if the email was sent.
+// linkOutcome returns the outcome that removes an email about links from the queue. The argument is
+// the cause of the failure, or "" if the email was sent.
 func (l *customerMail) linkOutcome(failed string) mailOutcome {
 	done := *l.link
 	done.Queued, done.Failed = time.Time{}, failed

@@ -45,8 +45,8 @@ func (s *Sender) Failures() map[inventory.CustomerID][]string {
 	return out
 }
 
-// recordAttempt records the result of a send attempt that started at began. It returns the text of
-// the failure if the failure should be reported, and otherwise "".
+// recordAttempt records the result of an attempt to send an email. It returns the text of the
+// failure if the failure should be reported, and otherwise "".
 func (s *Sender) recordAttempt(l *customerMail, began time.Time, err error) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

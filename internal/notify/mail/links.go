@@ -27,11 +27,11 @@ type LinkMail struct {
 	// Agreed is the date by which the customer has agreed to stop sending. It is empty if there is
 	// no agreement or the date has passed.
 	Agreed string
-	// Due is the earliest future date on which the block of a sending link must be free. It is
-	// empty if there is none.
+	// Due is the earliest future deadline for vacating the address block of a link that still sends
+	// traffic. It is empty if there is none.
 	Due string
-	// Stopped is the last date on which one of the links sent traffic, if each has had a clean day
-	// since then. Otherwise it is empty.
+	// Stopped is the last date on which one of the links sent traffic, provided that each link has
+	// had a day without traffic since then. Otherwise it is empty.
 	Stopped string
 	Page    string // URL of the instructions
 }
@@ -42,8 +42,8 @@ type Link struct {
 	At     string // the operator's router and interface
 	// Rate is the mean rate on Day, such as "412Mbps". It is empty if the link no longer sends.
 	Rate string
-	// Basis is "unscaled" if Rate is a lower bound, and "inbound" if Rate is the traffic that the
-	// link received.
+	// Basis is "unscaled" if Rate is only a lower bound, and "inbound" if Rate is the traffic that
+	// the link received instead of sent.
 	Basis string
 	// Day is the last date on which the link was seen sending.
 	Day string
@@ -142,8 +142,9 @@ func (c *Config) newLinkMail(s *policy.State, l *links.Letter) *customerMail {
 	return out
 }
 
-// isOutdated reports whether a queued email about links is no longer true: it states that links
-// send although none does, or the reverse.
+// isLinkMailOutdated reports whether a queued email about links is no longer true. Either it states
+// that link addresses send traffic although none does any more, or it states the opposite although
+// one does.
 func isOutdated(s *policy.State, l *customerMail) bool {
 	if l.link.Kind == policy.LetterAttack {
 		return false

@@ -99,7 +99,8 @@ type Deps struct {
 	Cluster  Cluster
 	Resolver Resolver
 	Logger   *slog.Logger
-	// Defaults to net.Dialer.
+	// Dial opens the connection to the mail server. The default is the DialContext method of
+	// net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Unreached returns the mitigations whose rules no router receives, each with the reason. If it
 	// is nil, all rules are assumed to be received.
@@ -123,7 +124,7 @@ type Sender struct {
 	// the same connection.
 	skipDNS bool
 	// unrecorded holds the outcomes that are not yet in the raft log. No further batch of emails is
-	// sent until they are.
+	// sent until they have been written.
 	unrecorded []mailOutcome
 	// token is the cached OAuth token. It is nil at first, and after a failed connection attempt.
 	token *oauth2.Token
@@ -179,8 +180,8 @@ func (s *Sender) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitForUpdate waits until updated is ready or wait has passed. It then waits for
-// minCheckInterval, so that a burst of changes is handled together.
+// waitForUpdate waits until the channel is ready or the given duration has passed. It then waits
+// for another minCheckInterval, so that a burst of changes is handled together.
 func waitForUpdate(ctx context.Context, updated <-chan struct{}, wait time.Duration) {
 	select {
 	case <-ctx.Done():

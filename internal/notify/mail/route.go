@@ -33,9 +33,9 @@ type mailServer struct {
 }
 
 // acceptedOutcome returns the outcome of an email that the configured mail server accepted for
-// relaying. Final delivery is unknown. If attacked names a mail server of the recipient (see
-// attackedMailServer), the email counts as failed, because it may not arrive before the attack
-// ends.
+// relaying. Final delivery is unknown. The second argument names the recipient's mail server if
+// that server is under attack (see attackedMailServer). The email then counts as failed, because it
+// may not arrive before the attack ends.
 func (s *Sender) acceptedOutcome(l *customerMail, attacked string) mailOutcome {
 	if attacked != "" && l.link == nil { // Emails about links are not urgent.
 		return l.failedOutcome("its mail server " + attacked + " is attacked, so that mail may arrive late")
@@ -43,9 +43,8 @@ func (s *Sender) acceptedOutcome(l *customerMail, attacked string) mailOutcome {
 	return l.sentOutcome("mail server " + s.cfg.Server + " took the mail")
 }
 
-// attackedMailServer returns the name and address of a mail server of the recipient to, if all of
-// its mail servers are covered by active mitigations. It returns "" if one is not, or if they are
-// unknown.
+// attackedMailServer returns the name and address of one of the recipient's mail servers, if all of
+// them are covered by active mitigations. It returns "" if one is not, or if they are unknown.
 func (s *Sender) attackedMailServer(ctx context.Context, st *policy.State, to string) (server string) {
 	if st.ActiveCount() == 0 {
 		return ""
@@ -60,7 +59,7 @@ func (s *Sender) attackedMailServer(ctx context.Context, st *policy.State, to st
 	return server
 }
 
-// isAttacked reports whether an active mitigation acts on address a.
+// isAddressUnderMitigation reports whether an active mitigation acts on the address.
 func isAttacked(st *policy.State, a netip.Addr) bool {
 	customer := st.Lookup(a).Customer
 	if customer == nil {

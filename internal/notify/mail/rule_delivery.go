@@ -73,10 +73,10 @@ func (s *Sender) endedUndelivered(m *policy.Mitigation) bool {
 	return s.unreached[m.ID] || m.Has(policy.EventUnreached)
 }
 
-// filterSendable returns the emails without the notices of mitigations whose rules no router
-// receives, because an email must not claim that such an attack is mitigated. These notices stay
-// pending. If the mitigation ended before a router received its rules, they get a failure outcome
-// instead.
+// filterSendable removes from the emails the notices about mitigations whose rules no router
+// receives, because an email must not claim that such an attack is mitigated. The removed notices
+// stay pending. If the mitigation ended before a router received its rules, they get a failure
+// outcome instead.
 func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters []*customerMail) []*customerMail {
 	if s.deps.Unreached == nil || len(letters) == 0 {
 		return letters

@@ -55,8 +55,8 @@ type Mail struct {
 	// CutOff is true if an active mitigation discards all traffic to some of the customer's
 	// addresses.
 	CutOff bool
-	// Active is true if some of the mitigations are active. Attacked and Own then describe only the
-	// active ones.
+	// Active is true if some of the mitigations are active. The fields Attacked and Own then
+	// describe only the active ones.
 	Active bool
 	// Attacked is true if some of the mitigations respond to an attack.
 	Attacked bool
@@ -127,10 +127,10 @@ type templates struct {
 	language string // language for customers without one
 }
 
-// ReadTexts loads the built-in templates, and adds or overrides them with the operator's. These are
-// files named LANGUAGE.tmpl in dir and in its subdirectories links and link-attack. If dir is "",
-// only the built-in templates are used. Each template is validated with sample data. language is
-// the default for customers who specify none.
+// ReadTexts loads the built-in templates and then the operator's, which add to them or override
+// them. The operator's templates are files named LANGUAGE.tmpl in dir and in its subdirectories
+// "links" and "link-attack". If dir is "", only the built-in templates are used. Each template is
+// validated with sample data. The argument language is the default for customers who specify none.
 func ReadTexts(dir, language string) (*Texts, error) {
 	var t Texts
 	var err error
@@ -155,8 +155,8 @@ func ReadTexts(dir, language string) (*Texts, error) {
 	return &t, err
 }
 
-// readTemplates loads the built-in templates from the embedded directory ours, and then the
-// operator's templates from dir, unless dir is "".
+// readTemplates loads the built-in templates from the embedded directory that the first argument
+// names. It then loads the operator's templates from dir, unless dir is "".
 func readTemplates[M any](ours, dir, language string, samples []M) (templates, error) {
 	t := templates{all: make(map[string]*template.Template), language: language}
 	own, err := fs.Sub(builtinTemplates, ours)
@@ -172,8 +172,8 @@ func readTemplates[M any](ours, dir, language string, samples []M) (templates, e
 	return t, err
 }
 
-// addTemplates parses each template file in files, validates it with samples, and stores it in all
-// under its language. dir is used in error messages.
+// addTemplates parses each template file in the given file system, validates it with the sample
+// data, and stores it in the map under its language. The argument dir is used in error messages.
 func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir string, samples []M) error {
 	names, err := fs.Glob(files, "*"+templateExtension)
 	if err != nil || len(names) == 0 {

@@ -19,8 +19,8 @@ import (
 // Curve is a time series of traffic in steps of equal length. NaN marks an unknown value, which is
 // drawn as a gap rather than as zero.
 type Curve struct {
-	// Arrives is the offered traffic and Through the traffic that passed the rules, in bits per
-	// second.
+	// Arrives holds the rates of the offered traffic, and Through the rates of the traffic that
+	// passed the rules, in bits per second.
 	Arrives, Through []float64
 	// Start is the time of the first step. If it is zero, the time axis shows seconds since the
 	// start, and there is no value axis.
@@ -236,7 +236,7 @@ func (c Curve) drawValueAxis(b *strings.Builder) {
 	}
 }
 
-// drawTimeAxis draws the labels of the time axis, which spans the duration whole.
+// drawTimeAxis draws the labels of the time axis, which spans the given duration.
 func (c Curve) drawTimeAxis(b *strings.Builder, whole time.Duration) {
 	if c.Start.IsZero() {
 		for i, anchor := range []string{"start", "middle", "middle", "middle", "end"} {
@@ -258,8 +258,8 @@ func (c Curve) drawTimeAxis(b *strings.Builder, whole time.Duration) {
 	}
 }
 
-// Recent returns c without the leading steps that have no traffic, so that a recent attack fills
-// the plot. It keeps at least the duration least.
+// Recent returns the curve without the leading steps that have no traffic, so that a recent attack
+// fills the plot. It does not shorten the curve below the given duration.
 func (c Curve) Recent(least time.Duration) Curve {
 	first := slices.IndexFunc(c.Arrives, func(v float64) bool { return v > 0 })
 	if first < 0 || c.Step <= 0 || len(c.Through) != len(c.Arrives) {
@@ -275,8 +275,8 @@ func (c Curve) Recent(least time.Duration) Curve {
 // End returns the time at which the last step ends.
 func (c Curve) End() time.Time { return c.Start.Add(time.Duration(len(c.Arrives)) * c.Step) }
 
-// Window resamples Arrives to the period from from to until with the given number of steps, and
-// drops Through. Each new step has the highest value that it overlaps. An empty curve is returned
+// Window resamples the series Arrives to the given period and number of steps, and drops the series
+// Through. Each new step has the highest value that it overlaps. An empty curve is returned
 // unchanged.
 func (c Curve) Window(from, until time.Time, steps int) Curve {
 	if len(c.Arrives) == 0 {
