@@ -105,5 +105,5 @@ func AuditReason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
 		return RoundRatesUnlessQuoted(by, reason)
 	}
-	return leaderReason(reason)
+	return leaderReasonText(reason)
 }

@@ -64,8 +64,8 @@ func cutNoticeKinds(eventKind, text string) (suffix, rest string) {
 	return " (" + kinds + ")", rest
 }
 
-// leaderReason returns the display text for the reason in one of the leader's audit records.
-func leaderReason(stored string) string {
+// leaderReasonText returns the display text for the reason in one of the leader's audit records.
+func leaderReasonText(stored string) string {
 	switch stored {
 	case AuditMailed:
 		return "customer notification status"

@@ -26,9 +26,9 @@ func Consolidate(live, stored *pb.Incident) *pb.Incident {
 		return nil
 	}
 	if live != nil && stored != nil {
-		out = mergeLive(live, stored)
+		out = mergeLiveIncident(live, stored)
 	}
-	deduplicate(out)
+	deduplicateEventsAndAttacks(out)
 	deduplicateSources(out.GetSources())
 	keepMarkedDuplicate(out)
 	out.Mark = effectiveMark(out)
@@ -39,7 +39,7 @@ func Consolidate(live, stored *pb.Incident) *pb.Incident {
 // mergeLiveIncident merges the in-memory copy of an incident (the argument live) with a stored
 // copy. Unlike mergeIncidents, it accepts a live copy that is still ongoing, and the result is then
 // ongoing too. It takes ownership of the live copy.
-func mergeLive(live, stored *pb.Incident) *pb.Incident {
+func mergeLiveIncident(live, stored *pb.Incident) *pb.Incident {
 	replaceEndTimes(live, nil, endOfTime())
 	out := mergeIncidents(live, stored)
 	replaceEndTimes(out, endOfTime(), nil)
@@ -64,7 +64,7 @@ func replaceEndTimes(in *pb.Incident, from, to *timestamppb.Timestamp) {
 // deduplicateEventsAndAttacks combines the versions of each event and attack that different nodes
 // have recorded. Versions are matched by similarity, so the result depends on the order of merging.
 // This step therefore cannot be part of MergeEntries, which must be associative.
-func deduplicate(in *pb.Incident) {
+func deduplicateEventsAndAttacks(in *pb.Incident) {
 	replaceEndTimes(in, nil, endOfTime())
 	in.Timeline = deduplicateEvents(in.GetTimeline())
 	in.Attacks = deduplicateAttacks(in.GetAttacks())

@@ -285,12 +285,12 @@ func (c *curveSet) recordStep(s *policy.State, step int64, sums []Sum, maxThroug
 		*m = longStepMean{Step: long}
 	}
 	c.day[long%longPointsPerDay].add(all.point())
-	c.evictOld(step)
+	c.evictOldCurves(step)
 }
 
 // evictOldCurves deletes the curves that have had no point during the hour (Span) before the given
 // step. If more than maxCurves remain, it also deletes the least recently updated ones.
-func (c *curveSet) evictOld(step int64) {
+func (c *curveSet) evictOldCurves(step int64) {
 	type aged struct {
 		curveKey
 		last int64

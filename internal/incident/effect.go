@@ -178,13 +178,15 @@ type Effects struct {
 
 // OfAttack returns the estimate for the report with key k, or a placeholder if there is none. It
 // never returns nil.
-func (e Effects) OfAttack(k Key) *Effect { return e.orDefault(e.Attacks[k]) }
+func (e Effects) OfAttack(k Key) *Effect { return e.effectOrPlaceholder(e.Attacks[k]) }
 
 // OfMitigation returns the estimate for a mitigation, or a placeholder if there is none. It never
 // returns nil.
-func (e Effects) OfMitigation(id policy.MitigationID) *Effect { return e.orDefault(e.Mitigations[id]) }
+func (e Effects) OfMitigation(id policy.MitigationID) *Effect {
+	return e.effectOrPlaceholder(e.Mitigations[id])
+}
 
-func (e Effects) orDefault(one *Effect) *Effect {
+func (e Effects) effectOrPlaceholder(one *Effect) *Effect {
 	one = cmp.Or(one, e.Others)
 	if one == nil {
 		return PendingEffect()

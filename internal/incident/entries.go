@@ -23,8 +23,8 @@ func NewHistoryEntry(in *pb.Incident) *pb.HistoryEntry {
 
 // toStoredIncident returns a copy of the incident for the history file. The copy's end time is the
 // incident's last activity, because after a crash nothing later would be known.
-func (r *incidentRecord) toStored() *pb.Incident {
-	out := r.withDetails()
+func (r *incidentRecord) toStoredIncident() *pb.Incident {
+	out := r.copyWithDetails()
 	out.Sources = r.sources.proto()
 	setEnded(out, r.lastActive)
 	for _, a := range out.GetAttacks() {
@@ -50,7 +50,7 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	store.incidents.retired = nil
 	for _, r := range store.incidents.open {
 		if r.needsPromptSave || all && r.dirty {
-			out = append(out, NewHistoryEntry(r.toStored()))
+			out = append(out, NewHistoryEntry(r.toStoredIncident()))
 			r.needsPromptSave = false
 			r.dirty = false
 		}
@@ -63,7 +63,7 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 // continue.
 func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
 	if h := entry.GetMitigation(); h != nil {
-		store.histories.resume(h, now)
+		store.histories.loadSavedHistory(h, now)
 	}
 	in := entry.GetIncident()
 	if in == nil {
@@ -95,10 +95,10 @@ func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
 // details if this node has missed part of the incident.
 func (r *incidentRecord) mergeFrom(in *pb.Incident) {
 	markedBefore := r.overview.GetMark()
-	brief := mergeLive(r.withDetails(), in)
+	brief := mergeLiveIncident(r.copyWithDetails(), in)
 	StripDetails(brief)
 	if in.GetFollowed().AsDuration() > r.overview.GetFollowed().AsDuration()+minLeadToAdopt {
-		*r = *newIncidentRecord(mergeIncidents(r.toStored(), in))
+		*r = *newIncidentRecord(mergeIncidents(r.toStoredIncident(), in))
 		r.needsPromptSave = true
 	}
 	r.overview = brief

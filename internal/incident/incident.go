@@ -136,17 +136,17 @@ type incidentSet struct {
 // newIncidentRecord returns the in-memory record for a saved or new incident. It takes ownership of
 // its argument.
 func newIncidentRecord(in *pb.Incident) *incidentRecord {
-	deduplicate(in)
+	deduplicateEventsAndAttacks(in)
 	r := &incidentRecord{
 		lastActive: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
-		chart: seriesFrom(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourcesFrom(in.GetSources()),
+		chart: seriesFromChart(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourceSetFromProto(in.GetSources()),
 		byReport: map[Key]*attackRecord{}, loggedChanges: map[policy.MitigationID]policy.Index{}, series: map[string]*series{},
 	}
 	for _, one := range in.GetSeries() {
-		r.series[one.GetName()] = new(seriesFrom(one.GetChart(), true))
+		r.series[one.GetName()] = new(seriesFromChart(one.GetChart(), true))
 	}
 	for _, summary := range in.GetAttacks() {
-		one := attackRecordFrom(summary)
+		one := attackRecordFromSummary(summary)
 		r.attacks = append(r.attacks, one)
 		r.byReport[Key{summary.GetAttack().GetSource(), summary.GetAttack().GetAttackId()}] = one
 	}
@@ -172,7 +172,7 @@ func StripDetails(in *pb.Incident) {
 
 // copyWithDetails returns a copy of the incident with its timeline, charts and attacks, but without
 // its sources.
-func (r *incidentRecord) withDetails() *pb.Incident {
+func (r *incidentRecord) copyWithDetails() *pb.Incident {
 	out := proto.CloneOf(r.overview)
 	out.Traffic = r.chart.proto(r.estimated)
 	for _, name := range slices.Sorted(maps.Keys(r.series)) {
@@ -237,7 +237,7 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 	if r == nil {
 		return nil
 	}
-	out := r.withDetails()
+	out := r.copyWithDetails()
 	if withSources {
 		out.Sources = r.sources.proto()
 	}
@@ -249,7 +249,7 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 func (store *Store) IncidentOf(row *MergedAttack) string {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
-	if r := store.incidents.open[store.incidents.keyFor(row)]; r != nil {
+	if r := store.incidents.open[store.incidents.incidentKeyFor(row)]; r != nil {
 		return r.overview.GetId()
 	}
 	return ""

@@ -35,7 +35,7 @@ func (a *SignalRecord) AddLegacyFacts() {
 	a.Doubtful = a.Verdict.Reason.Code == reason.Doubtful
 	_, a.Refined = CutRefinedPrefix(a.Explanation)
 	a.Measured = a.Last
-	a.Verdict.Omitted = a.omittedInText()
+	a.Verdict.Omitted = a.parseOmittedSignatures()
 }
 
 // HasID reports whether the attack is known under the given attack ID. Each collector assigns its

@@ -75,7 +75,7 @@ func CutRefinedPrefix(explanation string) (rest string, refined bool) {
 
 // parseOmittedSignatures extracts the warnings about omitted signatures from the text of an older
 // leader's verdict. It ignores the detector's explanation, which the verdict quotes.
-func (a *SignalRecord) omittedInText() string {
+func (a *SignalRecord) parseOmittedSignatures() string {
 	own := a.Verdict
 	own.Reason.Text = strings.ReplaceAll(own.Reason.Text, "["+a.Explanation+"]", "")
 	return own.OmittedSignatures()

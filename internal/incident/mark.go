@@ -244,9 +244,9 @@ func (t *tickPass) withoutMarkedPeriod(k incidentKey, row *MergedAttack) *Merged
 	return &out
 }
 
-// unusedID returns an ID for a new incident. It avoids the ID of a marked incident that began in
-// the same second.
-func (t *tickPass) unusedID(k incidentKey, began time.Time) string {
+// unusedIncidentID returns an ID for a new incident. It avoids the ID of a marked incident that
+// began in the same second.
+func (t *tickPass) unusedIncidentID(k incidentKey, began time.Time) string {
 	for t.open[k.withMarkedID(newIncidentID(k.String(), began))] != nil {
 		began = began.Add(time.Second)
 	}

@@ -23,13 +23,17 @@ type mergeRule[M proto.Message] struct {
 
 // preferGreatest returns a rule that copies all listed fields from the message in which the first
 // listed field is greater, later or true. A set field wins over an unset one.
-func preferGreatest[M proto.Message](fields string) mergeRule[M] { return preferExtreme[M](fields, 1) }
+func preferGreatest[M proto.Message](fields string) mergeRule[M] {
+	return preferByFirstField[M](fields, 1)
+}
 
 // preferLeast returns a rule that copies all listed fields from the message in which the first
 // listed field is smaller or earlier. A set field wins over an unset one.
-func preferLeast[M proto.Message](fields string) mergeRule[M] { return preferExtreme[M](fields, -1) }
+func preferLeast[M proto.Message](fields string) mergeRule[M] {
+	return preferByFirstField[M](fields, -1)
+}
 
-func preferExtreme[M proto.Message](fields string, direction int) mergeRule[M] {
+func preferByFirstField[M proto.Message](fields string, direction int) mergeRule[M] {
 	first, _, _ := strings.Cut(fields, " ")
 	return mergeRule[M]{fields, func(a, b M) M {
 		x, field := locateField(a, first)

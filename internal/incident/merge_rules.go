@@ -262,8 +262,8 @@ func mergeCharts(a, b *pb.GetTrafficResponse) *pb.GetTrafficResponse {
 	if a == nil || b == nil || proto.Equal(a, b) {
 		return cmp.Or(a, b)
 	}
-	x := seriesFrom(a, true)
-	y := seriesFrom(b, true)
+	x := seriesFromChart(a, true)
+	y := seriesFromChart(b, true)
 	if x.stepsPerPoint == 0 || y.stepsPerPoint == 0 {
 		return pickGreater(a, b, cmp.Compare(x.stepsPerPoint, y.stepsPerPoint))
 	}

@@ -180,14 +180,14 @@ func (hs *mitigationHistories) collectUnsaved() []*pb.HistoryEntry {
 // loadSavedHistory loads a saved mitigation history if it was updated within the last day. It
 // replaces a history in memory only if the saved one covers clearly more steps. In either case, the
 // higher of the two values is kept for each maximum, such as the peak rate.
-func (hs *mitigationHistories) resume(in *pb.MitigationHistory, now time.Time) {
+func (hs *mitigationHistories) loadSavedHistory(in *pb.MitigationHistory, now time.Time) {
 	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
 		return
 	}
 	id := policy.MitigationID(in.GetMitigation())
 	saved := &mitigationHistory{
 		created: in.GetCreated().AsTime(), summary: proto.CloneOf(in.GetTraffic().GetSummary()), passedWeight: in.GetArrived(), matchedWeight: in.GetSampled(),
-		series: seriesFrom(in.GetTraffic(), false), lastStep: stepAt(in.GetLast().AsTime()), steps: in.GetSteps(),
+		series: seriesFromChart(in.GetTraffic(), false), lastStep: stepAt(in.GetLast().AsTime()), steps: in.GetSteps(),
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -228,7 +228,7 @@ func (store *Store) FillFromHistory(history *pb.GetTrafficResponse, start time.T
 	store.curves.mu.Lock()
 	first := store.curves.firstStep
 	store.curves.mu.Unlock()
-	saved := seriesFrom(history, false)
+	saved := seriesFromChart(history, false)
 	for i := range points {
 		step := stepAt(start) + int64(i)
 		recordedHere := first != 0 && step >= first

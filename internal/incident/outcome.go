@@ -129,17 +129,17 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 	unknown := in.GetUnknownFor().AsDuration()
 	switch {
 	case suffers:
-		harmed += t.elapsed()
+		harmed += t.timeSinceLastTick()
 		in.Back = nil
 	case v.Reason == UnverifiedCode, passes && !row.isCustomerOnline():
-		unknown += t.elapsed()
+		unknown += t.timeSinceLastTick()
 		in.Back = nil
 	case row.isCustomerOnline() && v.Reason == UnreachedCode:
 		// The rules are missing, so they are not the reason why the customer is online.
 	case row.isCustomerOnline():
 		in.Back = cmp.Or(in.GetBack(), now)
 	case v.Status != Over && v.Reason != BusyCode:
-		unknown += t.elapsed()
+		unknown += t.timeSinceLastTick()
 	}
 	in.HarmedFor = durationpb.New(harmed)
 	in.UnknownFor = durationpb.New(unknown)

@@ -300,7 +300,7 @@ func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
 }
 
 // markEnded marks the incident and its attacks as ended, and clears its reason for paging.
-func (r *incidentRecord) end() {
+func (r *incidentRecord) markEnded() {
 	r.overview.PagedFor = noNeed // A record loaded from the history has an end time, but PagedFor is still set.
 	if r.overview.GetEnded() != nil {
 		return

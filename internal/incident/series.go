@@ -128,9 +128,9 @@ func (s *series) proto(estimated bool) *pb.GetTrafficResponse {
 	return out
 }
 
-// seriesFrom is the inverse of series.proto. It returns an empty series if the chart's start or
-// step is invalid.
-func seriesFrom(in *pb.GetTrafficResponse, peaks bool) series {
+// seriesFromChart is the inverse of series.proto. It returns an empty series if the chart's start
+// or step is invalid.
+func seriesFromChart(in *pb.GetTrafficResponse, peaks bool) series {
 	out := series{keepsPeaks: peaks}
 	if !in.GetStart().IsValid() || in.GetStart().GetSeconds() < 0 || in.GetStep().AsDuration() < Step {
 		return out

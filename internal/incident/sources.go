@@ -29,9 +29,9 @@ type sourceSet struct {
 	truncated bool
 }
 
-// sourcesFrom builds a sourceSet from a list that is sorted by descending volume. It takes
+// sourceSetFromProto builds a sourceSet from a list that is sorted by descending volume. It takes
 // ownership of the list's elements.
-func sourcesFrom(in *pb.SampledSources) sourceSet {
+func sourceSetFromProto(in *pb.SampledSources) sourceSet {
 	out := sourceSet{byKey: map[sourceKey]*pb.SampledSource{}, truncated: in.GetTruncated()}
 	for _, s := range in.GetSources() {
 		k := sourceKey{s.GetAddress(), s.GetProtocol()}
@@ -64,7 +64,7 @@ func mergeSourceVersion(s, other *pb.SampledSource) {
 
 // deduplicateSources merges the entries that have the same address and protocol, in place.
 func deduplicateSources(in *pb.SampledSources) {
-	if all := sourcesFrom(in); len(all.byKey) < len(in.GetSources()) {
+	if all := sourceSetFromProto(in); len(all.byKey) < len(in.GetSources()) {
 		in.Sources = all.largestFirst()
 		in.Truncated = all.truncated
 	}
@@ -104,7 +104,7 @@ func (all *sourceSet) addFlows(records []flow.Record) {
 		s.Bytes += scale * float64(r.Bytes)
 	}
 	if len(all.byKey) > maxSources {
-		*all = sourcesFrom(&pb.SampledSources{Sources: all.largestFirst()[:maxSources], Truncated: true})
+		*all = sourceSetFromProto(&pb.SampledSources{Sources: all.largestFirst()[:maxSources], Truncated: true})
 	}
 }
 

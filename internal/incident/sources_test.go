@@ -27,7 +27,7 @@ func TestLegitimateSenderIsWithheldWhateverItSentFirst(t *testing.T) {
 		change(&first)
 		attacker := first
 		attacker.Source = first.Source.Next()
-		all := sourcesFrom(nil)
+		all := sourceSetFromProto(nil)
 		all.addFlows([]flow.Record{first, attacker})
 		all.addFlows([]flow.Record{answer})
 		survey := &pb.Attack{Vector: "dns_amplification", Targets: []string{"203.0.113.10/32"}, FirstReported: timestamppb.New(at), Mitigations: []string{"M1"}}

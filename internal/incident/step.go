@@ -52,10 +52,10 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	attacks := store.Attacks(s, now)
 	unreached := store.currentUnreached()
 	effects := store.Effects()
-	sums := computeSums(s, ApportionRates(attacks), counts, effects, unreached, now)
+	sums := computeStepTraffic(s, ApportionRates(attacks), counts, effects, unreached, now)
 	store.histories.recordStep(s, lastCompletedStep(now), sums, effects)
 	store.curves.recordStep(s, lastCompletedStep(now), sums, store.cfg.MaxThrough, unreached)
-	ids := store.incidents.names()
+	ids := store.incidents.identitiesByKey()
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	store.asOf = now
@@ -75,9 +75,9 @@ type inboundTraffic struct {
 	effect *Effect // nil if there is no estimate
 }
 
-// computeSums returns the traffic of one step for each mitigation and for each customer's
+// computeStepTraffic returns the traffic of one step for each mitigation and for each customer's
 // unmitigated attacks. It combines flow estimates, detector reports and router counters.
-func computeSums(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, unreached unreachedSnapshot, now time.Time) []Sum {
+func computeStepTraffic(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, unreached unreachedSnapshot, now time.Time) []Sum {
 	arrives := sumReportedTraffic(s, attacks, effects, now)
 	addUnreportedTraffic(s, arrives, attacks, effects)
 	for id, c := range counts {

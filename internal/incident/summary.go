@@ -37,10 +37,10 @@ type attackRecord struct {
 	chartedUntil time.Time
 }
 
-func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
+func attackRecordFromSummary(s *pb.AttackSummary) *attackRecord {
 	a := &attackRecord{
 		summary: s, targets: space.Fewest(ParsePrefixes(s.GetAttack().GetTargets())), lastSeen: s.GetEnded().AsTime(),
-		chart: seriesFrom(s.GetTraffic(), true),
+		chart: seriesFromChart(s.GetTraffic(), true),
 	}
 	if s.GetTraffic().GetEstimated() {
 		a.chartedUntil = a.lastSeen.Truncate(Step).Add(-Step)
@@ -216,7 +216,7 @@ func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	for _, row := range v.Rows {
-		r := store.incidents.open[store.incidents.keyFor(row)]
+		r := store.incidents.open[store.incidents.incidentKeyFor(row)]
 		a := r.findAttack(row)
 		if a == nil || !slices.Equal(a.targets, v.Targets) {
 			continue

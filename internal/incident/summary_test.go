@@ -26,10 +26,10 @@ func TestNarrowedAttackDoesNotInheritWiderSamples(t *testing.T) {
 	a.summary.Attack.Targets = formatPrefixes(a.targets)
 	a.setDescription(&pb.AttackSummary{Sampled: timestamppb.New(now)})
 	r.lastActive = now
-	stored := r.toStored()
+	stored := r.toStoredIncident()
 
 	r.updateAttack(policy.NewState(), a, row, host, now.Add(Step))
-	for _, s := range Consolidate(r.withDetails(), stored).GetAttacks() {
+	for _, s := range Consolidate(r.copyWithDetails(), stored).GetAttacks() {
 		if wide := s.GetAttack().GetTargets()[0] != host[0].String(); wide != (s.GetSampled() != nil) {
 			t.Errorf("summary = %v, want Sampled set for the /24 and unset for the single host", s)
 		}

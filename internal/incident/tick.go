@@ -85,7 +85,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	}
 	for k, r := range t.open {
 		if now.Sub(r.lastActive) > ResumeWithin {
-			t.retire(k)
+			t.retireIncident(k)
 		}
 	}
 	t.lastTick = now
@@ -93,7 +93,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t.mu.Unlock()
 
 	if leads && len(opened) > 0 {
-		store.queueNames(opened)
+		store.queueIdentities(opened)
 	}
 }
 
@@ -138,8 +138,8 @@ func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Ident
 	return names, shortLived
 }
 
-// queueNames queues new and changed incident identities for sending to the followers.
-func (store *Store) queueNames(opened map[string]Identity) {
+// queueIdentities queues new and changed incident identities for sending to the followers.
+func (store *Store) queueIdentities(opened map[string]Identity) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if len(store.changedNames) < maxPendingChanges {
@@ -148,8 +148,8 @@ func (store *Store) queueNames(opened map[string]Identity) {
 	store.notifyChanged()
 }
 
-// names returns the identity of each open incident by its key.
-func (all *incidentSet) names() map[string]Identity {
+// identitiesByKey returns the identity of each open incident by its key.
+func (all *incidentSet) identitiesByKey() map[string]Identity {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	out := make(map[string]Identity, len(all.open))
@@ -161,9 +161,9 @@ func (all *incidentSet) names() map[string]Identity {
 	return out
 }
 
-// keyFor returns the key of the incident to which an attack belongs. An attack that looks harmless
-// as it fades stays in its original incident. The caller must hold all.mu.
-func (all *incidentSet) keyFor(row *MergedAttack) incidentKey {
+// incidentKeyFor returns the key of the incident to which an attack belongs. An attack that looks
+// harmless as it fades stays in its original incident. The caller must hold all.mu.
+func (all *incidentSet) incidentKeyFor(row *MergedAttack) incidentKey {
 	attacked := all.keyForAttack(row.incidentKey(kindAttack), row)
 	if !row.Harmless || all.open[attacked].findAttack(row) != nil {
 		return attacked
@@ -191,7 +191,7 @@ func (t *tickPass) assignActivities(rows []MergedAttack, harms []*pb.Harm) {
 	mostUrgent := map[inventory.CustomerID]incidentKey{}
 	for i := range rows {
 		row := &rows[i]
-		k := t.keyFor(row)
+		k := t.incidentKeyFor(row)
 		row = t.withoutMarkedPeriod(k, row)
 		began := row.First
 		if t.now.Sub(began) > ResumeWithin && t.open[row.incidentKey(kindHarmless)].findAttack(row) != nil {
@@ -281,17 +281,17 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 				}
 				continue
 			}
-			t.retire(k)
+			t.retireIncident(k)
 		}
 		if id == "" && !mayName || len(t.open) >= MaxAttacks {
 			continue
 		}
 		began := t.active[k].began
-		in := &pb.Incident{Id: cmp.Or(id, t.unusedID(k, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
+		in := &pb.Incident{Id: cmp.Or(id, t.unusedIncidentID(k, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
 		if k.customer != "" && k.prefix.IsValid() {
 			in.Link = k.prefix.String()
 		}
-		in.Group = t.groupFor(in, names[key].Group)
+		in.Group = t.groupIDFor(in, names[key].Group)
 		t.open[k] = newIncidentRecord(in)
 		t.open[k].needsPromptSave = true
 		opened[key] = identityOf(in)
@@ -301,7 +301,7 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 
 // groupIDFor returns the group ID for a new incident. The second argument is the group that the
 // leader has assigned, if any. For an attack incident, it takes precedence.
-func (t *tickPass) groupFor(in *pb.Incident, named string) string {
+func (t *tickPass) groupIDFor(in *pb.Incident, named string) string {
 	if in.GetKind() != kindAttack {
 		return in.GetId()
 	}
@@ -311,13 +311,13 @@ func (t *tickPass) groupFor(in *pb.Incident, named string) string {
 	return cmp.Or(named, t.groupLeader.GetGroup(), in.GetId())
 }
 
-func (t *tickPass) elapsed() time.Duration { return min(max(t.now.Sub(t.lastTick), 0), Step) }
+func (t *tickPass) timeSinceLastTick() time.Duration { return min(max(t.now.Sub(t.lastTick), 0), Step) }
 
 // updateIncidents updates or ends each open incident. It returns the identities of the incidents
 // whose reason for paging has changed.
 func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 	repaged = map[string]Identity{}
-	elapsed := t.elapsed()
+	elapsed := t.timeSinceLastTick()
 	for k, r := range t.open {
 		if len(t.awaitingMark) > 0 && t.awaitingMark[k.String()] {
 			continue
@@ -327,7 +327,7 @@ func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 		if a := t.active[k]; a != nil {
 			t.updateIncident(r, a)
 		} else {
-			r.end()
+			r.markEnded()
 		}
 		if r.overview.GetPagedFor() != page {
 			r.needsPromptSave = true
@@ -338,12 +338,12 @@ func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 	return repaged
 }
 
-// retire removes an incident from the open ones, and queues it for saving. The caller must hold
-// all.mu.
-func (all *incidentSet) retire(k incidentKey) {
+// retireIncident removes an incident from the open ones, and queues it for saving. The caller must
+// hold all.mu.
+func (all *incidentSet) retireIncident(k incidentKey) {
 	if len(all.retired) < MaxAttacks {
 		// The queue must stay bounded even if nothing saves its entries.
-		all.retired = append(all.retired, all.open[k].toStored())
+		all.retired = append(all.retired, all.open[k].toStoredIncident())
 	}
 	delete(all.open, k)
 }

@@ -205,7 +205,7 @@ func isAlertSuppressed(v incident.StatusWithReason, wasOnline bool) bool {
 func victimsSeenOnline(incidents []*pb.Incident) map[victimKey]bool {
 	out := map[victimKey]bool{}
 	for _, one := range incidents {
-		if isNotifiable(one) && one.GetEnded() == nil && one.GetBack() != nil {
+		if isNotifiableIncident(one) && one.GetEnded() == nil && one.GetBack() != nil {
 			// If the incident has no link, the prefix stays invalid.
 			link, _ := netip.ParsePrefix(one.GetLink())
 			out[victimKey{inventory.CustomerID(one.GetCustomer()), link}] = true

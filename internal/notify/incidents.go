@@ -29,9 +29,9 @@ const (
 	minAlertDuration = 45 * time.Second
 )
 
-// isNotifiable reports whether an incident is an attack that was not marked as a false alarm. A
-// manual rule needs no notification, because the user who started it knows about it.
-func isNotifiable(one *pb.Incident) bool {
+// isNotifiableIncident reports whether an incident is an attack that was not marked as a false
+// alarm. A manual rule needs no notification, because the user who started it knows about it.
+func isNotifiableIncident(one *pb.Incident) bool {
 	return one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !one.GetMark().GetNotAnAttack()
 }
 
@@ -45,10 +45,10 @@ func isLikelyTransfer(one *pb.Incident) bool {
 	return doubtfulTCP && !troubled && unclearFor < minAlertDuration
 }
 
-// isCurrent reports whether the alert of an incident should still fire: the incident is open, or
-// began less than minAlertDuration ago. It returns false once the attack has been over for more
-// than incident.LongestPause.
-func isCurrent(one *pb.Incident, now time.Time) bool {
+// isIncidentAlertActive reports whether the alert of an incident should still fire: the incident is
+// open, or began less than minAlertDuration ago. It returns false once the attack has been over for
+// more than incident.LongestPause.
+func isIncidentAlertActive(one *pb.Incident, now time.Time) bool {
 	if end := incident.End(one); end != nil && now.Sub(end.AsTime()) > incident.LongestPause {
 		return false
 	}
@@ -60,7 +60,7 @@ func isCurrent(one *pb.Incident, now time.Time) bool {
 func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 	var out []Alert
 	for _, one := range all {
-		if !isNotifiable(one) || !isCurrent(one, now) || isLikelyTransfer(one) {
+		if !isNotifiableIncident(one) || !isIncidentAlertActive(one, now) || isLikelyTransfer(one) {
 			continue
 		}
 		what := victimName(one) + ": " + attackDescription(one)

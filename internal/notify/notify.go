@@ -269,7 +269,7 @@ func (n *Notifier) evaluateAndSend(ctx context.Context, now time.Time) {
 	}
 	n.sent = current
 	n.sentAt = now
-	n.send(ctx, out)
+	n.postToReceivers(ctx, out)
 }
 
 // prepareAlerts adds the thread, links, incident status and times to alerts. It holds back a new
@@ -359,8 +359,8 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 	return out
 }
 
-// send posts alerts to all receivers concurrently, and records which of them failed.
-func (n *Notifier) send(ctx context.Context, alerts []Alert) {
+// postToReceivers posts alerts to all receivers concurrently, and records which of them failed.
+func (n *Notifier) postToReceivers(ctx context.Context, alerts []Alert) {
 	if len(alerts) == 0 {
 		return
 	}

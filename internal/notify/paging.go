@@ -99,7 +99,7 @@ func downgradeApprovals(alerts []Alert, incidents []*pb.Incident) {
 	}
 	names := pageAlertNames()
 	for _, one := range incidents {
-		if one.GetEnded() != nil || !isNotifiable(one) {
+		if one.GetEnded() != nil || !isNotifiableIncident(one) {
 			continue
 		}
 		paged := names[one.GetPagedFor()] != ""

@@ -22,7 +22,7 @@ func partlyEnforcedAlerts(s *policy.State) []Alert {
 	for _, id := range slices.Sorted(maps.Keys(byCustomer)) {
 		ms := byCustomer[id]
 		severity := severityInfo
-		if slices.ContainsFunc(ms, needsStaff) {
+		if slices.ContainsFunc(ms, isActiveStaffMitigation) {
 			severity = severityPage
 		}
 		out = append(out, newAlert(alertPartlyEnforced, severity, customerIncidentLabel(id),
@@ -33,10 +33,10 @@ func partlyEnforcedAlerts(s *policy.State) []Alert {
 	return out
 }
 
-// needsStaff reports whether m is an active manual mitigation that staff started, so that its
-// partial enforcement should page. A policy's mitigation needs no such page, because its incident
-// pages if the attack gets through.
-func needsStaff(m *policy.Mitigation) bool {
+// isActiveStaffMitigation reports whether m is an active manual mitigation that staff started, so
+// that its partial enforcement should page. A policy's mitigation needs no such page, because its
+// incident pages if the attack gets through.
+func isActiveStaffMitigation(m *policy.Mitigation) bool {
 	_, own := m.By.Scope()
 	return !own && m.Policy == "" && m.Phase == policy.Active
 }

@@ -115,7 +115,7 @@ func (m *staffMailer) sendDueMails(ctx context.Context, current *firingAlerts) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if m.isMailDue(all[name], time.Now()) {
-			m.send(ctx, all[name], current.incidents)
+			m.sendThreadMail(ctx, all[name], current.incidents)
 		}
 	}
 	m.recordMailed(ctx)
@@ -217,9 +217,9 @@ func (m *staffMailer) isMailDue(n *threadChanges, now time.Time) bool {
 	return complete && spaced && !now.Before(m.retryAt)
 }
 
-// send emails the changes of one thread. On success, it updates the set of emailed alerts. On
-// failure, it delays the next attempt by mailRetry.
-func (m *staffMailer) send(ctx context.Context, n *threadChanges, incidents map[string]*pb.Incident) {
+// sendThreadMail emails the changes of one thread. On success, it updates the set of emailed
+// alerts. On failure, it delays the next attempt by mailRetry.
+func (m *staffMailer) sendThreadMail(ctx context.Context, n *threadChanges, incidents map[string]*pb.Incident) {
 	n.sort()
 	id := rand.Text() + "@" + m.cfg.MailDomain
 	subject := ""

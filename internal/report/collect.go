@@ -96,7 +96,7 @@ func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, err
 				return nil, ctx.Err()
 			case <-time.After(pause):
 			}
-			if err := api.addEffect(ctx, &s); err != nil {
+			if err := api.addTrafficAndCounters(ctx, &s); err != nil {
 				return nil, err
 			}
 		}
@@ -118,12 +118,12 @@ func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, err
 	if len(q.IDs) > 0 {
 		return out, nil
 	}
-	return out, api.addPeriod(ctx, out, q, customers[q.Customer], pause)
+	return out, api.addPeriodSections(ctx, out, q, customers[q.Customer], pause)
 }
 
-// addPeriod adds the parts that only a report on a period has: incidents, attacked links and
-// unmitigated attacks. c is the customer if q selects a customer's version.
-func (api API) addPeriod(ctx context.Context, r *Report, q Query, c Customer, pause time.Duration) (err error) {
+// addPeriodSections adds the parts that only a report on a period has: incidents, attacked links
+// and unmitigated attacks. c is the customer if q selects a customer's version.
+func (api API) addPeriodSections(ctx context.Context, r *Report, q Query, c Customer, pause time.Duration) (err error) {
 	r.OverviewOnly = q.OverviewOnly
 	if !q.Until.IsZero() {
 		r.Until = new(q.Until.UTC())
@@ -212,9 +212,10 @@ func (api API) addAttack(ctx context.Context, s *Source) error {
 	return err
 }
 
-// addEffect adds the traffic history and the router counters to s. Counters exist only while the
-// routers have the rules. A node with an older version has only the last hour of the history.
-func (api API) addEffect(ctx context.Context, s *Source) error {
+// addTrafficAndCounters adds the traffic history and the router counters to s. Counters exist only
+// while the routers have the rules. A node with an older version has only the last hour of the
+// history.
+func (api API) addTrafficAndCounters(ctx context.Context, s *Source) error {
 	m := s.Mitigation
 	if p := m.GetPhase(); p == "active" || p == "ending" {
 		r, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: m.GetId(), WithEvidence: true})

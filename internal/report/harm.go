@@ -17,7 +17,7 @@ type Harm struct {
 	Unrecorded int `json:"unrecorded_incidents"`
 }
 
-func harmOf(attacks []Incident) Harm {
+func sumIncidentHarm(attacks []Incident) Harm {
 	var out Harm
 	var back []float64
 	for _, in := range attacks {

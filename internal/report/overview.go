@@ -147,7 +147,7 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 		}
 	}
 	o.Incidents = len(attacks)
-	o.Harm = harmOf(attacks)
+	o.Harm = sumIncidentHarm(attacks)
 	if len(delays) > 0 {
 		o.MedianSecondsToMitigate = median(delays)
 		o.LongestSecondsToMitigate = new(slices.Max(delays))

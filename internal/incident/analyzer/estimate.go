@@ -71,7 +71,7 @@ func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Act
 	// is kept until the rules change.
 	v.doubtful = max(v.doubtful, impact.DoubtfulDropRate(&m.Effect))
 	out.Doubtful = v.doubtful
-	leaks := v.estimateAttack(out, cfg, m, r, mayHide)
+	leaks := v.estimateAttackTraffic(out, cfg, m, r, mayHide)
 	harms := v.estimateLegitimateLoss(out, cfg, m, r, mayHide)
 	// Without a reported attack, harm counts only if the victim's own mitigations cause it.
 	attributable := len(v.Rows) > 0 || slices.Contains(v.Mitigations, out.HarmedBy)
@@ -99,9 +99,9 @@ func (v *victim) unusableReason(m *impact.Measurement, r *impact.ActiveRules) st
 	return ""
 }
 
-// estimateAttack sets the rates and shares of the attack traffic in the given Effect, and reports
-// whether too much of the attack passes the rules.
-func (v *victim) estimateAttack(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (leaks bool) {
+// estimateAttackTraffic sets the rates and shares of the attack traffic in the given Effect, and
+// reports whether too much of the attack passes the rules.
+func (v *victim) estimateAttackTraffic(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
 	if !m.Sampled() {
 		out.NoAttack = "too few samples of attack traffic"

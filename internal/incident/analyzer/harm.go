@@ -65,10 +65,10 @@ type harmEvidence struct {
 	probes      congestion.ProbeStats
 }
 
-// utilization returns the load on the fuller of the line and the shared circuit, as a multiple of
-// its capacity, from the anomalous traffic alone and from all traffic. It ignores a bottleneck on
-// which the anomalous traffic is below minCauseShare.
-func (e *harmEvidence) utilization() (unusual, all float64) {
+// bottleneckUtilization returns the load on the fuller of the line and the shared circuit, as a
+// multiple of its capacity, from the anomalous traffic alone and from all traffic. It ignores a
+// bottleneck on which the anomalous traffic is below minCauseShare.
+func (e *harmEvidence) bottleneckUtilization() (unusual, all float64) {
 	for _, line := range []signature.Bottleneck{e.line, e.circuit} {
 		understated := e.Baseline && line.Utilization(e.Usual) > busyLoad
 		if understated && e.TCP {
@@ -96,7 +96,7 @@ func (e *harmEvidence) utilization() (unusual, all float64) {
 // drop below its normal dips (e.Left.Lull), unless it is below collapsedShare.
 func (e *harmEvidence) baselineDroppedBelow(share float64) bool {
 	needed := dropStdErrors
-	if _, load := e.utilization(); load > congestion.CrowdMargin {
+	if _, load := e.bottleneckUtilization(); load > congestion.CrowdMargin {
 		needed = dropStdErrorsWhenFull
 	}
 	return e.Left.ErrorsBelow(provenDropShare) > needed && e.Left.Share < min(share, max(e.Left.Lull, collapsedShare))
@@ -117,7 +117,7 @@ func (e *harmEvidence) baselineMayHaveDropped() bool {
 // isOverloaded reports whether the estimated load exceeds the capacity by enough to harm the
 // customer. The required margin depends on the kind of anomalous traffic.
 func (e *harmEvidence) isOverloaded() bool {
-	unusual, all := e.utilization()
+	unusual, all := e.bottleneckUtilization()
 	leavesNoRoom := unusual > 1 && all > congestion.CrowdMargin
 	steadyTCP := e.TCP && !e.Requests && !e.Pulses
 	fillsByDesign := e.Limited || steadyTCP
@@ -142,19 +142,19 @@ func (e *harmEvidence) isOverloaded() bool {
 	}
 }
 
-// hasSubstantialExcess reports whether there is enough anomalous traffic to explain a collapse of
-// the baseline traffic.
-func (e *harmEvidence) hasSubstantialExcess() bool {
+// hasSubstantialAnomalousTraffic reports whether there is enough anomalous traffic to explain a
+// collapse of the baseline traffic.
+func (e *harmEvidence) hasSubstantialAnomalousTraffic() bool {
 	return e.Unusual.Wire() > (1-collapsedShare)*e.Usual.Wire()
 }
 
 // isBaselineDisplaced reports whether anomalous traffic has displaced the baseline traffic on a
 // congested line. It works without a configured capacity.
 func (e *harmEvidence) isBaselineDisplaced() bool {
-	_, load := e.utilization()
+	_, load := e.bottleneckUtilization()
 	// The line assessment considers neither packet rates nor shared circuits.
 	congested := e.assessLine().CongestionObserved() || load >= congestion.NearlyFull
-	if !e.recentBaseline || !e.hasSubstantialExcess() || !congested {
+	if !e.recentBaseline || !e.hasSubstantialAnomalousTraffic() || !congested {
 		return false
 	}
 	// A rate limit is meant to restore the baseline traffic, and an existing page ends only when
@@ -179,7 +179,7 @@ func (e *harmEvidence) rulesSeemIgnored() bool {
 	if !e.defended || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) {
 		return false
 	}
-	explainedByTransfer := e.isBulkTransfer() && e.hasSubstantialExcess() && !e.Limited
+	explainedByTransfer := e.isBulkTransfer() && e.hasSubstantialAnomalousTraffic() && !e.Limited
 	if explainedByTransfer {
 		return false
 	}
@@ -225,14 +225,14 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	if !e.Baseline {
 		unusual = format.Rate(e.Unusual.Wire()) + " of traffic"
 	}
-	besideTransfer := e.Transfer && !e.Limited && e.hasSubstantialExcess()
+	besideTransfer := e.Transfer && !e.Limited && e.hasSubstantialAnomalousTraffic()
 	dropsUsual := e.defended && e.Kept.Wire() < collapsedShare*e.Usual.Wire()
 	canBlameRules := e.defended && e.recentRules && e.recentBaseline
 	stalls := canBlameRules && e.LeftUnderRules.AtMost() < starvedShare && !besideTransfer
 	rulesCauseLoss := dropsUsual || stalls
 	assessment := e.assessLine()
 	blamed := assessment.Blames(e.trafficKind()) || assessment.HeavyLoss
-	switch _, load := e.utilization(); {
+	switch _, load := e.bottleneckUtilization(); {
 	case e.isDownUnderAttack(assessment):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttackText
 	case e.rulesSeemIgnored() && (assessment.MeasuredAs(congestion.Congested) || !rulesCauseLoss):

@@ -171,7 +171,7 @@ func (h *harmCheck) failureReason(now time.Time) string {
 	if h.deps.Scheduler.store == nil {
 		return ""
 	}
-	overdue := func(last time.Time) bool { return now.Sub(last) > maxMissedChecks*h.interval() }
+	overdue := func(last time.Time) bool { return now.Sub(last) > maxMissedChecks*h.intervalBetweenChecks() }
 	missed := 0
 	for _, c := range h.suspects {
 		if overdue(c.lastChecked) {
@@ -247,7 +247,7 @@ func (h *harmCheck) evictHealthySuspect(now time.Time) bool {
 	return oldest != nil
 }
 
-func (h *harmCheck) interval() time.Duration {
+func (h *harmCheck) intervalBetweenChecks() time.Duration {
 	if h.deps.Scheduler.isStoreInMemory() {
 		return checkInterval
 	}
@@ -272,7 +272,7 @@ func (h *harmCheck) next(now time.Time) *job {
 	if c == nil {
 		return nil
 	}
-	c.due = now.Add(h.interval())
+	c.due = now.Add(h.intervalBetweenChecks())
 	s := h.deps.State()
 	customer, ok := s.Customer(c.id)
 	if !ok {
@@ -313,7 +313,7 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 			h.failures.logAndDescribe(err, "the harm check", now)
 			return
 		}
-		c.surging = e.hasSubstantialExcess() || e.defended
+		c.surging = e.hasSubstantialAnomalousTraffic() || e.defended
 		memory := h.updateLineHistory(c.id, c.surging, now)
 		e.addLineMeasurements(memory, h.recentProbeStats(c, now), c.rules.Since)
 		c.recordCheck(s, &e, now)
@@ -366,8 +366,8 @@ func (h *harmCheck) sharedCircuit(s *policy.State, customer *inventory.Customer)
 // recordCheck updates the suspect with the evidence from one check. It creates a harm finding once
 // harm has been observed for minHarmDuration.
 func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
-	c.averages.smooth(e.Health, c.credit > 0)
-	if e.defended && c.rules != nil && e.samplesMayPredate(c.rules) {
+	c.averages.smoothCheckResult(e.Health, c.credit > 0)
+	if e.defended && c.rules != nil && e.samplesMayPredateRules(c.rules) {
 		c.averages.left = impact.Remainder{}
 	}
 	if e.Limited && e.baselineState() == congestion.Well && !e.probes.Lossy {
@@ -418,19 +418,19 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 // samplesMayPredateRules reports whether the samples are so old that they may still show a drop in
 // the baseline traffic that the rules have since ended. Under a rate limit, senders need longer to
 // recover.
-func (e *harmEvidence) samplesMayPredate(rules *impact.ActiveRules) bool {
-	if _, load := e.utilization(); e.Limited && load >= fullUseUtilization && e.fitsStatedCapacity() {
+func (e *harmEvidence) samplesMayPredateRules(rules *impact.ActiveRules) bool {
+	if _, load := e.bottleneckUtilization(); e.Limited && load >= fullUseUtilization && e.fitsStatedCapacity() {
 		// The limit is sized for the configured capacity.
 		return e.From.Before(rules.Since.Add(checkInterval))
 	}
-	return e.From.Before(rules.Since) && !e.hasSubstantialExcess()
+	return e.From.Before(rules.Since) && !e.hasSubstantialAnomalousTraffic()
 }
 
 func (c *suspect) newHarm(s *policy.State, e *harmEvidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
 	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
 	// e.Host is the address that receives most of the passing traffic. It is not the attack's
 	// target if the harm comes from a flood that the rules should drop.
-	floodFiltered := e.defended && !e.hasSubstantialExcess()
+	floodFiltered := e.defended && !e.hasSubstantialAnomalousTraffic()
 	innocent := floodFiltered && (e.rulesSeemIgnored() || e.isDownUnderAttack(e.assessLine()))
 	if cause != pb.HarmCause_HARM_CAUSE_RULES && e.Host.IsValid() && !innocent {
 		target := netip.PrefixFrom(e.Host, e.Host.BitLen())

@@ -175,7 +175,7 @@ func (e *harmEvidence) trafficKind() congestion.Traffic {
 // not respond, for example because the flood has overwhelmed the collector. The argument ongoing is
 // true if the customer has an open incident.
 func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool, now time.Time) {
-	if !ongoing || now.Sub(c.lastChecked) < 2*h.interval() {
+	if !ongoing || now.Sub(c.lastChecked) < 2*h.intervalBetweenChecks() {
 		c.lineFails = latch{}
 		c.lineClear = latch{}
 		c.withoutFlows = nil
@@ -194,7 +194,7 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	case assessment.MeasuredAs(congestion.Congested):
 		text = e.describeCongestion() + " during an attack"
 	}
-	fails := text != "" && (h.hasRulesAgainstAttack(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isHostile))
+	fails := text != "" && (h.hasRulesAgainstAttack(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isLikelyRealAttack))
 	lasts := c.lineFails.set(fails, now)
 	recovered := c.lineClear.set(assessment.MeasuredAs(congestion.Clear), now)
 	noActiveHarm := c.harm == nil || c.harm.GetRecovering()
@@ -210,7 +210,7 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	}
 }
 
-// isHostile reports whether a reported attack is unlikely to be legitimate traffic.
-func isHostile(row incident.MergedAttack) bool {
+// isLikelyRealAttack reports whether a reported attack is unlikely to be legitimate traffic.
+func isLikelyRealAttack(row incident.MergedAttack) bool {
 	return !row.Doubtful && row.Why.Code != reason.Excepted && row.Why.Code != reason.LegitimateSurge
 }

@@ -33,7 +33,7 @@ type checkAverages struct {
 // smoothCheckResult adds a check to the averages. It then replaces the check's anomalous rate
 // (h.Unusual) and its remaining baseline share (h.Left) with the averaged values. The anomalous
 // rate is averaged only while harmSeen is true.
-func (m *checkAverages) smooth(h *impact.Health, harmSeen bool) {
+func (m *checkAverages) smoothCheckResult(h *impact.Health, harmSeen bool) {
 	change := math.Abs(h.Unusual.Wire() - m.unusual.Wire())
 	changed := change > changeStdErrors*math.Sqrt(h.UnusualVariance)
 	if changed || !harmSeen {

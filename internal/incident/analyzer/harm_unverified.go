@@ -34,7 +34,7 @@ func (e *harmEvidence) isOnline() bool {
 	assessment := e.assessLine()
 	// There may be a bottleneck behind the port.
 	lossElsewhere := assessment.Source == congestion.ByCounters && e.baselineSeemsLow()
-	floodPasses := e.hasSubstantialExcess() && !e.Limited && !e.Transfer
+	floodPasses := e.hasSubstantialAnomalousTraffic() && !e.Limited && !e.Transfer
 	baselineDropped := e.Left.Samples > 0 && !e.baselineLooksNormal()
 	// With fair queueing, probes may get through although other traffic is lost.
 	probesSpared := assessment.Source == congestion.ByProbes && floodPasses && baselineDropped
@@ -45,15 +45,15 @@ func (e *harmEvidence) isOnline() bool {
 // configured capacity is right. That is the case if the anomalous traffic reaches a tenth of that
 // capacity, or if no capacity is configured. Inventories often list the port speed instead of the
 // subscribed rate.
-func (e *harmEvidence) reliesOnCapacity() bool {
-	unusual, _ := e.utilization()
+func (e *harmEvidence) dependsOnConfiguredCapacity() bool {
+	unusual, _ := e.bottleneckUtilization()
 	return max(unusual, e.line.Utilization(e.Unusual)) >= minCauseShare || e.line.Capacity.Bits == 0
 }
 
 // fitsStatedCapacity reports whether a capacity is configured, and the load is below
 // congestion.CrowdMargin times that capacity.
 func (e *harmEvidence) fitsStatedCapacity() bool {
-	_, fullest := e.utilization()
+	_, fullest := e.bottleneckUtilization()
 	return e.line.Capacity.Bits > 0 && max(fullest, e.line.Utilization(e.Unusual, e.Kept)) < congestion.CrowdMargin
 }
 
@@ -70,7 +70,7 @@ func (e *harmEvidence) exceedsAssumedCapacity() bool {
 func (e *harmEvidence) isUnverified() bool {
 	probablyFallen := e.freshBaseline && e.baselineSeemsLow() && e.Left.ErrorsBelow(provenDropShare) > dropStdErrorsWhenFull
 	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.lineHistory.peak.Bits, minDangerousLoad)
-	suspicious := displaces || (e.exceedsAssumedCapacity() && e.reliesOnCapacity())
+	suspicious := displaces || (e.exceedsAssumedCapacity() && e.dependsOnConfiguredCapacity())
 	return suspicious && !e.isOnline()
 }
 
@@ -192,10 +192,10 @@ func (c *suspect) updateVerification(s *policy.State, e *harmEvidence, elapsed t
 	case !online: // This may be a pause in a pulse wave attack, so the credit shrinks more slowly.
 		elapsed /= 2
 	}
-	if online || (!e.reliesOnCapacity() && !e.Incomplete) {
+	if online || (!e.dependsOnConfiguredCapacity() && !e.Incomplete) {
 		v.lastVerified = now
 	}
-	_, load := e.utilization()
+	_, load := e.bottleneckUtilization()
 	v.lineFull = load > 1 && !online
 	if ended := !v.listed.on && !e.Incomplete && e.Unusual.Wire() < baselineTolerance*v.dismissed.load; ended {
 		v.dismissed = dismissal{}

@@ -45,21 +45,21 @@ func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool)
 		c.lastHarmed = now
 	case e.isOnline():
 		c.health = incident.Online
-	case e.isBulkTransfer() && e.hasSubstantialExcess() && !c.verification.listed.on:
+	case e.isBulkTransfer() && e.hasSubstantialAnomalousTraffic() && !c.verification.listed.on:
 		c.health = incident.Busy
 	case e.mayBeFlashCrowd():
 		c.health = incident.Crowded
 	default:
 		c.health = incident.HealthUnknown
 	}
-	if e.hasSubstantialExcess() {
+	if e.hasSubstantialAnomalousTraffic() {
 		c.lastFlooded = now
 	}
 	// The finding may have been inherited from the previous leader.
 	lastHarmed := cmp.Or(c.lastHarmed, c.admitted)
 	newRules := c.rules != nil && c.rules.Since.After(c.harmSince) && lastHarmed.Sub(c.rules.Since) < minHarmDuration
 	if c.seemsHarmed { // The samples may still show the drop from before the rules.
-		justFiltered := e.defended && !e.hasSubstantialExcess() && now.Sub(c.lastFlooded) <= minHarmDuration+checkInterval/2
+		justFiltered := e.defended && !e.hasSubstantialAnomalousTraffic() && now.Sub(c.lastFlooded) <= minHarmDuration+checkInterval/2
 		return c.harm != nil && newRules && justFiltered
 	}
 	return newRules || now.Sub(lastHarmed) >= minHarmDuration

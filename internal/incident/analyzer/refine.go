@@ -174,7 +174,7 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 			if p.victim != a.victim {
 				a.victim = nil
 			}
-		case !wasIgnored(verdicts[p.index]) && (p.original.Seq == 0 || p.original.Seq >= a.signal.Seq || verdicts[p.index].Mitigation != 0):
+		case !wasSignalIgnored(verdicts[p.index]) && (p.original.Seq == 0 || p.original.Seq >= a.signal.Seq || verdicts[p.index].Mitigation != 0):
 			a.victim = p.victim
 			a.principal = by
 			a.signal = p.original
@@ -187,8 +187,9 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 	return verdicts, err
 }
 
-// wasIgnored reports whether the Decider did not accept a signal as the latest one of its attack.
-func wasIgnored(v policy.Verdict) bool {
+// wasSignalIgnored reports whether the Decider did not accept a signal as the latest one of its
+// attack.
+func wasSignalIgnored(v policy.Verdict) bool {
 	return v.Reason.Code == reason.Stale || v.Reason.Code == reason.SeqConflict || v.Reason.Code == reason.Malformed
 }
 

@@ -63,7 +63,7 @@ func roundRate(r signature.Rate) signature.Rate {
 	return signature.Rate{Bits: round(r.Bits), Packets: round(r.Packets)}
 }
 
-func (f flowAnalysis) matches() (out []flowspec.Match) {
+func (f flowAnalysis) signatureMatches() (out []flowspec.Match) {
 	for _, s := range f.signatures {
 		out = append(out, s.Match)
 	}
@@ -73,7 +73,7 @@ func (f flowAnalysis) matches() (out []flowspec.Match) {
 // needsOtherRulesThan reports whether f and o differ in their classification or their matches.
 func (f flowAnalysis) needsOtherRulesThan(o flowAnalysis) bool {
 	sorted := func(f flowAnalysis) []flowspec.Match {
-		matches := f.matches()
+		matches := f.signatureMatches()
 		for _, p := range f.proposals {
 			matches = append(matches, p.Matches...)
 		}

@@ -35,7 +35,7 @@ func (r *Refiner) tick(time.Time) {
 func (r *Refiner) next(now time.Time) *job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.expire()
+	r.expireAttacksAndVictims()
 	for _, a := range r.attacks {
 		upToDate := a.victim == nil || a.version == a.victim.version
 		busy := a.deciding > 0 || a.repeating != nil
@@ -127,7 +127,7 @@ func (r *Refiner) adoptRefinedAttacks() {
 			Source: a.Source, AttackID: a.ID, Seq: stored.Seq, Kind: attack.SignalUpdate, Targets: stored.Targets,
 			Vector: stored.Vector, Confidence: stored.Confidence, BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets,
 		}}
-		if signatures := cleanSignatures(s, mitigationOf(s, a.Key)); len(signatures) > 0 {
+		if signatures := recoverCleanSignatures(s, mitigationOf(s, a.Key)); len(signatures) > 0 {
 			v.finding = flowAnalysis{verdict: signature.Separable, signatures: signatures, explanation: explanation}
 		}
 	}
@@ -136,7 +136,7 @@ func (r *Refiner) adoptRefinedAttacks() {
 // recoverCleanSignatures reconstructs signatures from the matches of an active mitigation, if its
 // policy requires clean signatures (ones that spare the legitimate traffic). Otherwise it returns
 // nil.
-func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
+func recoverCleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
 	if m == nil || m.Phase != policy.Active || len(m.Variants) > attack.MaxSignatures {
 		return nil
 	}
@@ -154,7 +154,7 @@ func cleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signat
 // expireAttacksAndVictims removes the attacks whose mitigation has ended or whose last report is
 // too old, and the victims that no attack refers to. If the flow store has been failing for longer
 // than staleAfter, it also clears the findings that have no signatures. The caller must hold r.mu.
-func (r *Refiner) expire() {
+func (r *Refiner) expireAttacksAndVictims() {
 	s := r.deps.State()
 	now := r.deps.Scheduler.now()
 	used := map[*victimAnalysis]bool{}
@@ -215,7 +215,7 @@ func (r *Refiner) newAnalysisJob(v *victimAnalysis, start time.Time) *job {
 			return err
 		}
 		about.Reported = v.firstReported
-		about.Previous = before.matches()
+		about.Previous = before.signatureMatches()
 		about.Proposed = before.proposals
 		about.Without = slices.Concat(about.Without, v.distrusted)
 		result, err = v.session.Derive(ctx, about, start)

@@ -105,7 +105,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		case <-polls.C:
 		case <-s.wake:
 		}
-		s.dispatch(s.now(), start)
+		s.startDueJobs(s.now(), start)
 	}
 }
 
@@ -113,7 +113,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 func (s *Scheduler) Step(ctx context.Context) {
 	now := s.now()
 	s.tick(now)
-	s.dispatch(now, func(j *job) { j.record(j.run(ctx), now) })
+	s.startDueJobs(now, func(j *job) { j.record(j.run(ctx), now) })
 }
 
 func (j *job) run(ctx context.Context) error {
@@ -131,7 +131,7 @@ func (s *Scheduler) tick(now time.Time) {
 	maps.DeleteFunc(s.sessions, func(_ string, one *cachedSession) bool { return now.Sub(one.lastUsed) > sessionRetention })
 }
 
-func (s *Scheduler) dispatch(now time.Time, start func(*job)) {
+func (s *Scheduler) startDueJobs(now time.Time, start func(*job)) {
 	for _, t := range s.tasks {
 		for j := t.next(now); j != nil; j = t.next(now) {
 			start(j)

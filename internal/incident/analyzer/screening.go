@@ -57,7 +57,7 @@ func (h *harmCheck) nextScreeningJob(now time.Time) *job {
 	if !ok || now.Before(h.screening.due) || !h.screening.throttle.isFree(now) {
 		return nil
 	}
-	h.screening.due = now.Add(h.interval())
+	h.screening.due = now.Add(h.intervalBetweenChecks())
 	period := checkInterval
 	if !h.deps.Scheduler.isStoreInMemory() {
 		period = impact.BaselinePeriod // Some stores on disk write a file only every five minutes.

@@ -77,7 +77,7 @@ func newIndexEntry(sequence uint64, e *pb.HistoryEntry) (indexEntry, error) {
 			copy(out[highestOffset:], highest)
 		}
 	}
-	out, err := proto.MarshalOptions{}.MarshalAppend(out, overviewOf(e.GetIncident()))
+	out, err := proto.MarshalOptions{}.MarshalAppend(out, incidentOverview(e.GetIncident()))
 	return appendChecksum(out), err
 }
 
@@ -85,7 +85,7 @@ func targetsOf(in *pb.Incident) []netip.Prefix { return incident.ParsePrefixes(i
 
 // incidentOverview returns a consolidated copy of an incident without its details, or nil for a nil
 // incident.
-func overviewOf(in *pb.Incident) *pb.Incident {
+func incidentOverview(in *pb.Incident) *pb.Incident {
 	brief := incident.Consolidate(nil, proto.CloneOf(in))
 	if brief != nil {
 		incident.StripDetails(brief)

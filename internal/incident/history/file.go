@@ -125,7 +125,7 @@ func (f *dbFile) open(now time.Time) error {
 	}
 	var err error
 	if f.db.Load() == nil && !f.damaged.Load() {
-		f.findUnsalvaged()
+		f.queueUnsalvagedFiles()
 		err = f.openOrCreate(now)
 	}
 	if f.damaged.Load() {

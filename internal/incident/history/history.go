@@ -117,7 +117,7 @@ func New(cfg Config, deps Deps) *History {
 // incident store. If opening fails, Run retries it.
 func (h *History) Open() {
 	h.recordWriteResult(h.file.open(h.deps.Now()))
-	h.migrate()
+	h.migrateLegacyFiles()
 	h.resumeRecentEntries()
 }
 
@@ -136,7 +136,7 @@ func (h *History) Run(ctx context.Context) error {
 	for sleep.For(ctx, saveInterval) == nil {
 		now := time.Now() // Scheduling uses the monotonic clock instead of deps.Now.
 		if now.After(review) {
-			h.review(h.deps.State())
+			h.reviewIncidents(h.deps.State())
 			review = now.Add(reviewPauseFactor * time.Since(now))
 		}
 		if now.Before(checkpoint) {

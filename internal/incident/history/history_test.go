@@ -330,8 +330,8 @@ func FuzzOldFiles(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content []byte) {
 		h := New(Config{}, Deps{Incidents: incident.New(incident.Config{})})
 		sum := crc32.ChecksumIEEE(content)
-		mitigations, _ := h.readTraffic(fmt.Appendf(nil, "%08x %s\n", sum, content))
-		incidents, _ := readSummaries(fmt.Appendf(nil, "%08x %s\n", sum, base64.StdEncoding.EncodeToString(content)))
+		mitigations, _ := h.parseLegacyTraffic(fmt.Appendf(nil, "%08x %s\n", sum, content))
+		incidents, _ := parseLegacySummaries(fmt.Appendf(nil, "%08x %s\n", sum, base64.StdEncoding.EncodeToString(content)))
 		for _, e := range slices.Concat(mitigations, incidents) {
 			h.deps.Incidents.Resume(e, today)
 			if _, err := newIndexEntry(1, e); err != nil {

@@ -66,10 +66,10 @@ type oldHistory struct {
 	Points                            []byte // four 2-byte values per point
 }
 
-// migrate merges the files of older versions into the history. It migrates a file again if an older
-// version has modified it since.
-func (h *History) migrate() {
-	readers := map[string]func([]byte) ([]*pb.HistoryEntry, int){summariesFile: readSummaries, trafficFile: h.readTraffic}
+// migrateLegacyFiles merges the files of older versions into the history. It migrates a file again
+// if an older version has modified it since.
+func (h *History) migrateLegacyFiles() {
+	readers := map[string]func([]byte) ([]*pb.HistoryEntry, int){summariesFile: parseLegacySummaries, trafficFile: h.parseLegacyTraffic}
 	for name, read := range readers {
 		info, err := os.Stat(filepath.Join(h.cfg.Dir, name))
 		if err != nil || h.isMigrated(info) {
@@ -144,7 +144,7 @@ func checksumMatches(checksum, content []byte) bool {
 	return string(checksum) == fmt.Sprintf("%08x", crc32.ChecksumIEEE(content))
 }
 
-func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
+func parseLegacySummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 	var summaries []*pb.AttackSummary
 	for line := range bytes.Lines(data) {
 		checksum, encoded, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
@@ -163,9 +163,9 @@ func readSummaries(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 	return entries, damaged
 }
 
-// readTraffic parses the content of trafficFile, and returns the mitigation histories and the
-// number of damaged lines. It also loads the 24-hour curve into the incident store.
-func (h *History) readTraffic(data []byte) (entries []*pb.HistoryEntry, damaged int) {
+// parseLegacyTraffic parses the content of trafficFile, and returns the mitigation histories and
+// the number of damaged lines. It also loads the 24-hour curve into the incident store.
+func (h *History) parseLegacyTraffic(data []byte) (entries []*pb.HistoryEntry, damaged int) {
 	for line := range bytes.Lines(data) {
 		checksum, text, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" "))
 		var l oldLine
@@ -179,16 +179,16 @@ func (h *History) readTraffic(data []byte) (entries []*pb.HistoryEntry, damaged 
 		for _, mean := range l.Day {
 			h.deps.Incidents.ResumeDay(&pb.GetTrafficResponse{
 				Start:  &timestamppb.Timestamp{Seconds: mean.Step * int64(incident.LongStep/time.Second)},
-				Points: []*pb.TrafficPoint{{Arrives: ratio(mean.Arrives, mean.Arrived), Through: ratio(mean.Through, mean.Measured)}},
+				Points: []*pb.TrafficPoint{{Arrives: optionalRatio(mean.Arrives, mean.Arrived), Through: optionalRatio(mean.Through, mean.Measured)}},
 			})
 		}
 	}
 	return entries, damaged
 }
 
-// ratio returns a/b as an optional protobuf field. It returns nil if b is not positive or the
-// result is negative.
-func ratio(a, b float64) *float64 {
+// optionalRatio returns a/b as an optional protobuf field. It returns nil if b is not positive or
+// the result is negative.
+func optionalRatio(a, b float64) *float64 {
 	if b <= 0 {
 		return nil
 	}
@@ -208,7 +208,7 @@ func (old *oldHistory) proto() *pb.MitigationHistory {
 		Start: timeOf(old.First), Step: durationpb.New(time.Duration(old.Width) * incident.Step), Estimated: old.Estimated,
 		Summary: &pb.TrafficSummary{
 			PeakBitsPerSecond: figure(old.PeakBits), PeakPacketsPerSecond: figure(old.PeakPackets), PeakAt: incident.TimeProto(old.PeakAt),
-			PassedShare: ratio(old.Passed, old.Arrived), MatchedShare: ratio(old.Matched, old.Sampled), Estimated: old.Estimated,
+			PassedShare: optionalRatio(old.Passed, old.Arrived), MatchedShare: optionalRatio(old.Matched, old.Sampled), Estimated: old.Estimated,
 			LegitimateLostShare: figure(old.Lost), Service: old.Service, ServiceLostShare: figure(old.ServiceLost),
 			Leaked: durationpb.New(old.Leaked), Harmed: durationpb.New(old.Harmed), DoubtfulBitsPerSecond: old.Doubtful,
 		},

@@ -67,10 +67,10 @@ func TestMigrationOfLegacyHistoryFiles(t *testing.T) {
 func TestMigrationRecoversLostDetails(t *testing.T) {
 	dir := t.TempDir()
 	data := readFile(t, "../../../integration/compat/testdata/df2c70f9", summariesFile)
-	entries, _ := readSummaries(data)
+	entries, _ := parseLegacySummaries(data)
 	want := entries[0].GetIncident()
 	h := openHistory(t, dir, today)
-	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(overviewOf(want))}))
+	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(incidentOverview(want))}))
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
 	}))
@@ -78,7 +78,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	must(t, errors.Join(h.Close(), os.WriteFile(path, data, 0o600), os.Chtimes(path, today, today)))
 
 	h = openHistory(t, dir, today)
-	reopened := overviewOf(want) // A mitigation that is still active reopens the incident.
+	reopened := incidentOverview(want) // A mitigation that is still active reopens the incident.
 	reopened.Ended = timestamppb.New(today)
 	h.deps.Incidents.Resume(incident.NewHistoryEntry(reopened), today)
 	got := h.Incident(want.GetId(), false)
@@ -107,7 +107,7 @@ func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	last := migrateAttacks(t, c.nodes[2], 3, 4)
 	for range 2 {
 		c.syncAll()
-		c.nodes[1].review(policy.NewState())
+		c.nodes[1].reviewIncidents(policy.NewState())
 	}
 	c.syncAll()
 	for _, h := range c.nodes {
@@ -120,8 +120,8 @@ func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 func TestReviewMarksMigratedFalseAlarm(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
-	h.review(policy.NewState()) // The raft log has not been replayed yet.
-	h.review(stateWithFalseAlarm(t))
+	h.reviewIncidents(policy.NewState()) // The raft log has not been replayed yet.
+	h.reviewIncidents(stateWithFalseAlarm(t))
 	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
 		t.Errorf("mark = %v, want NotAnAttack by operator/ann", mark)
 	}
@@ -145,9 +145,9 @@ func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
 	id := migrateAttacks(t, h, 1)
 	migrateAttacks(t, c.nodes[1], 1, 2)
 	s := stateWithFalseAlarm(t)
-	h.review(s)
+	h.reviewIncidents(s)
 	c.syncAll()
-	h.review(s)
+	h.reviewIncidents(s)
 	if in := h.Incident(id, false); in.GetMark() != nil || len(in.GetFalseAlarms()) != 1 {
 		t.Errorf("incident = %v, want no mark and one false alarm", in)
 	}
@@ -157,9 +157,9 @@ func TestMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	first := migrateAttacks(t, h, 1, 2)
 	duplicate := migrateAttacks(t, h, 2, 3)
-	h.review(policy.NewState())
+	h.reviewIncidents(policy.NewState())
 	must(t, h.Mark(duplicate, &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}))
-	h.review(policy.NewState())
+	h.reviewIncidents(policy.NewState())
 	if all := allIncidents(h); len(all) != 2 || h.Incident(first, false).GetMark() != nil || h.Incident(duplicate, false).GetMark() == nil {
 		t.Errorf("incidents = %v, want 2: the original without a mark, and the duplicate with one", all)
 	}

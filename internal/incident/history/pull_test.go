@@ -130,7 +130,7 @@ func (c *cluster) reportRandomAttack(i int) string {
 	h.deps.Incidents.Add(state, &signal, policy.Verdict{Kind: policy.Observed}, c.now, incident.Facts{})
 	h.deps.Incidents.Tick(state, true, c.now)
 	h.Save(c.IntN(2) == 0) // Without a checkpoint, a kill loses the latest ticks.
-	h.review(state)
+	h.reviewIncidents(state)
 	running := slices.DeleteFunc(slices.Clone(h.deps.Incidents.Snapshot()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
 	if len(running) == 0 {
 		c.t.Fatalf("at %s: node %d has no ongoing incident, want at least one", c.now, i)

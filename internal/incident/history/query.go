@@ -91,7 +91,7 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 	h.mu.Lock()
 	for id, e := range h.pending {
 		if in := e.GetIncident(); in != nil && f.matchesIncident(in) {
-			recent[id] = overviewOf(in)
+			recent[id] = incidentOverview(in)
 		}
 	}
 	h.mu.Unlock()

@@ -28,7 +28,7 @@ func (h *History) scheduleReviewFrom(t time.Time) {
 // reviewIncidents makes the corrections that merging two copies of one entry cannot make. It merges
 // incidents that were recorded under two IDs. It also records the false alarms that were declared
 // by an older version, or after the incident had left memory. Only Run calls it.
-func (h *History) review(s *policy.State) {
+func (h *History) reviewIncidents(s *policy.State) {
 	for m := range s.OverSince(h.reviewedIndex) {
 		if m.FalseAlarm {
 			h.scheduleReviewFrom(m.Created.Add(-incident.Step))

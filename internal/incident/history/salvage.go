@@ -19,8 +19,8 @@ import (
 // crash or a full disk only delays the salvage.
 const unsalvagedSuffix = ".unsalvaged"
 
-// findUnsalvaged queues the damaged files that an earlier process did not finish salvaging.
-func (f *dbFile) findUnsalvaged() {
+// queueUnsalvagedFiles queues the damaged files that an earlier process did not finish salvaging.
+func (f *dbFile) queueUnsalvagedFiles() {
 	if len(f.unsalvaged) > 0 {
 		return
 	}
@@ -47,7 +47,7 @@ func (f *dbFile) salvageAll(now time.Time) error {
 			_ = old.openWith(bolt.Options{ReadOnly: true})
 		}
 		old.damaged.Store(true)
-		if err := errors.Join(f.recordTime(damagedKey, now), f.salvage(old)); err != nil {
+		if err := errors.Join(f.recordTime(damagedKey, now), f.salvageEntriesFrom(old)); err != nil {
 			return err
 		}
 		f.unsalvaged = f.unsalvaged[1:]
@@ -62,7 +62,7 @@ func (f *dbFile) salvageAll(now time.Time) error {
 
 // salvageEntriesFrom copies the readable entries of the given damaged file into f. It collects the
 // keys from two buckets, in case one of them has lost pages.
-func (f *dbFile) salvage(old *dbFile) error {
+func (f *dbFile) salvageEntriesFrom(old *dbFile) error {
 	keys := map[string]bool{}
 	for _, name := range []string{indexBucket, entriesBucket} {
 		// The scan fails when it reaches the damage, and the keys read so far are kept.

@@ -41,11 +41,11 @@ func (c *Config) dueMails(s *policy.State) []*customerMail {
 	var all []*customerMail // all holds the current customer's emails, which have no recipient yet.
 	finish := func() {
 		for _, l := range all {
-			out = append(out, c.perRecipient(l)...)
+			out = append(out, c.splitByRecipient(l)...)
 		}
 		all = nil
 	}
-	closing := closingTimes(s)
+	closing := finalMailDueTimes(s)
 	for w := range s.Notices() {
 		id := w.Mitigation.Customer
 		if customer == nil || customer.ID != id {
@@ -77,7 +77,7 @@ func (c *Config) dueMails(s *policy.State) []*customerMail {
 
 // finalMailDueTimes returns the due time of the final email for each customer that has no active
 // mitigation left. That email need not wait for further changes.
-func closingTimes(s *policy.State) map[inventory.CustomerID]time.Time {
+func finalMailDueTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 	out := map[inventory.CustomerID]time.Time{}
 	for w := range s.Notices() {
 		m := w.Mitigation
@@ -105,9 +105,9 @@ func (c *Config) sendTime(customer *inventory.Customer, w *policy.Waiting, closi
 	return due
 }
 
-// perRecipient returns a copy of l for each of the customer's addresses, with the notices that were
-// not yet sent to that address. If there is no such copy, it returns l without a recipient.
-func (c *Config) perRecipient(l *customerMail) []*customerMail {
+// splitByRecipient returns a copy of l for each of the customer's addresses, with the notices that
+// were not yet sent to that address. If there is no such copy, it returns l without a recipient.
+func (c *Config) splitByRecipient(l *customerMail) []*customerMail {
 	var out []*customerMail
 	for _, to := range l.customer.MailTo() {
 		cp := *l

@@ -145,7 +145,7 @@ func (c *Config) newLinkMail(s *policy.State, l *links.Letter) *customerMail {
 // isLinkMailOutdated reports whether a queued email about links is no longer true. Either it states
 // that link addresses send traffic although none does any more, or it states the opposite although
 // one does.
-func isOutdated(s *policy.State, l *customerMail) bool {
+func isLinkMailOutdated(s *policy.State, l *customerMail) bool {
 	if l.link.Kind == policy.LetterAttack {
 		return false
 	}

@@ -50,7 +50,7 @@ func TestLinkMailIsResentOnlyUntilRecorded(t *testing.T) {
 	}
 	s := &fakeSMTPServer{}
 	dies := w.newSender("n1", s, "127.0.0.1:25")
-	dies.send(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // The outcome is not recorded.
+	dies.sendBatch(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // The outcome is not recorded.
 	for _, row := range []struct {
 		node string
 		want []string

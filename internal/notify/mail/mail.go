@@ -217,7 +217,7 @@ func (s *Sender) processDueMails(ctx context.Context) bool {
 	var open []*customerMail
 	s.unrecorded, open = s.partitionDueMails(st)
 	if open = s.filterSendable(ctx, st, open); len(open) > 0 {
-		s.send(ctx, st, open)
+		s.sendBatch(ctx, st, open)
 	}
 	return s.recordOutcomes(ctx)
 }
@@ -235,7 +235,7 @@ func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open 
 		switch {
 		case l.to == "" && l.link != nil:
 			ended = append(ended, l.failedOutcome("the customer is not in the inventory any more"))
-		case l.link != nil && isOutdated(st, l):
+		case l.link != nil && isLinkMailOutdated(st, l):
 			ended = append(ended, l.failedOutcome("it was not true any more when it was due"))
 		case l.to == "":
 			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys()}})

@@ -452,7 +452,7 @@ func TestResentMailKeepsMessageID(t *testing.T) {
 		s := &fakeSMTPServer{}
 		sender := w.newSender(node, s, "127.0.0.1:25")
 		// The outcome is not recorded.
-		sender.send(t.Context(), w.State(), sender.cfg.dueMails(w.State()))
+		sender.sendBatch(t.Context(), w.State(), sender.cfg.dueMails(w.State()))
 		for _, m := range s.mails {
 			ids[m.Header.Get("To")] = append(ids[m.Header.Get("To")], m.Header.Get("Message-ID"))
 		}

@@ -51,7 +51,7 @@ func (s *Sender) attackedMailServer(ctx context.Context, st *policy.State, to st
 	}
 	_, domain, _ := strings.Cut(to, "@")
 	for _, m := range s.lookupMailServers(ctx, domain) {
-		if !isAttacked(st, m.address) {
+		if !isAddressUnderMitigation(st, m.address) {
 			return ""
 		}
 		server = fmt.Sprintf("%s (%s)", m.name, m.address)
@@ -60,7 +60,7 @@ func (s *Sender) attackedMailServer(ctx context.Context, st *policy.State, to st
 }
 
 // isAddressUnderMitigation reports whether an active mitigation acts on the address.
-func isAttacked(st *policy.State, a netip.Addr) bool {
+func isAddressUnderMitigation(st *policy.State, a netip.Addr) bool {
 	customer := st.Lookup(a).Customer
 	if customer == nil {
 		return false

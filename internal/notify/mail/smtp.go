@@ -22,9 +22,9 @@ const (
 	smtpTimeout = 2 * time.Minute
 )
 
-// send submits emails to the server over one connection, and records their outcomes in batches. It
-// stops early after maxSendTime, or if the connection or the recording fails.
-func (s *Sender) send(ctx context.Context, st *policy.State, letters []*customerMail) {
+// sendBatch submits emails to the server over one connection, and records their outcomes in
+// batches. It stops early after maxSendTime, or if the connection or the recording fails.
+func (s *Sender) sendBatch(ctx context.Context, st *policy.State, letters []*customerMail) {
 	began := time.Now()
 	s.skipDNS = false
 	c, hangUp, err := s.dial(ctx)

@@ -323,14 +323,14 @@ func mitigationMailSamples() []Mail {
 	out = append(out, Mail{Attacks: []Attack{a}}, Mail{Attacks: []Attack{own}})
 	for i := range out {
 		out[i].Customer = "University A"
-		out[i].summarise(out[i].Attacks)
+		out[i].setSummaryFields(out[i].Attacks)
 	}
 	return out
 }
 
-// summarise sets the fields FalseAlarm, Active, Attacked and Own, on which the subject and the
-// first sentence depend.
-func (m *Mail) summarise(all []Attack) {
+// setSummaryFields sets the fields FalseAlarm, Active, Attacked and Own, on which the subject and
+// the first sentence depend.
+func (m *Mail) setSummaryFields(all []Attack) {
 	m.FalseAlarm = len(all) > 0 && !slices.ContainsFunc(all, func(a Attack) bool { return !a.FalseAlarm })
 	active := slices.DeleteFunc(slices.Clone(all), func(a Attack) bool { return a.Ended != "" })
 	if m.Active = len(active) > 0; m.Active {
@@ -397,7 +397,7 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 		out.CutOff = out.CutOff || a.CutOff && a.Ended == ""
 		out.Attacks = append(out.Attacks, a)
 	}
-	out.summarise(out.Attacks)
+	out.setSummaryFields(out.Attacks)
 	out.addStatus(l.incident, zone)
 	if n := len(out.Attacks); n > maxListed {
 		out.Attacks, out.More = out.Attacks[:maxListed], n-maxListed
