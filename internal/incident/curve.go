@@ -136,9 +136,9 @@ func (c encodedRate) decode() float64 {
 
 type encodedPoint struct{ arrives, through encodedRate }
 
-// formatCurve holds the last hour of attack traffic for one mitigation, for one customer's
+// trafficCurve holds the last hour of attack traffic for one mitigation, for one customer's
 // unmitigated attacks, or for all attacks together.
-type formatCurve struct {
+type trafficCurve struct {
 	lastStep int64 // step number of the newest point
 	ring     [pointsPerCurve]encodedPoint
 	// leakStreak counts the consecutive steps in which too much traffic got through. A negative
@@ -150,7 +150,7 @@ type formatCurve struct {
 }
 
 // addPoint stores the point of a step. Any steps skipped since the previous point become gaps.
-func (c *formatCurve) addPoint(step int64, p Point) {
+func (c *trafficCurve) addPoint(step int64, p Point) {
 	for s := max(c.lastStep+1, step-pointsPerCurve+1); s < step; s++ {
 		c.ring[s%pointsPerCurve] = encodedPoint{}
 	}
@@ -159,7 +159,7 @@ func (c *formatCurve) addPoint(step int64, p Point) {
 }
 
 // pointAt returns the point of a step, and reports whether the curve has one.
-func (c *formatCurve) pointAt(step int64) (Point, bool) {
+func (c *trafficCurve) pointAt(step int64) (Point, bool) {
 	if step > c.lastStep || step <= c.lastStep-pointsPerCurve {
 		return Point{Unknown, Unknown}, false
 	}
@@ -169,7 +169,7 @@ func (c *formatCurve) pointAt(step int64) (Point, bool) {
 
 // updateLeakState records whether too much traffic got through in a step. It changes c.leaks after
 // leakDebounceSteps equal results in a row.
-func (c *formatCurve) updateLeakState(tooMuch bool) {
+func (c *trafficCurve) updateLeakState(tooMuch bool) {
 	if tooMuch {
 		c.leakStreak = max(c.leakStreak, 0) + 1
 	} else {
@@ -231,9 +231,9 @@ func curveKeyFor(s *policy.State, id policy.MitigationID, customer inventory.Cus
 // curveSet holds the traffic curves of all mitigations and customers, and their total.
 type curveSet struct {
 	mu    sync.Mutex // guards the fields below
-	byKey map[curveKey]*formatCurve
+	byKey map[curveKey]*trafficCurve
 	// total is the sum of all curves. It has a point for each step that this node has recorded.
-	total     formatCurve
+	total     trafficCurve
 	day       [longPointsPerDay]longStepMean
 	firstStep int64 // firstStep is the first step that this node recorded, or 0 if there is none yet.
 }
@@ -247,7 +247,7 @@ func (c *curveSet) recordStep(s *policy.State, step int64, sums []Sum, maxThroug
 	switch behind := c.total.lastStep - step; {
 	case behind >= maxClockSkewSteps: // The clock has jumped back, so the recorded steps are invalid.
 		clear(c.byKey)
-		c.total = formatCurve{}
+		c.total = trafficCurve{}
 		c.day = [longPointsPerDay]longStepMean{}
 	case behind >= 0: // A new leader's clock is slightly behind, and this step is already recorded.
 		return
@@ -259,7 +259,7 @@ func (c *curveSet) recordStep(s *policy.State, step int64, sums []Sum, maxThroug
 		k := curveKey{sum.Mitigation, sum.Customer}
 		one := c.byKey[k]
 		if one == nil {
-			one = &formatCurve{lastStep: step - 1}
+			one = &trafficCurve{lastStep: step - 1}
 			c.byKey[k] = one
 		}
 		one.addPoint(step, sum.Point)
@@ -372,7 +372,7 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 		}
 		return stepStartTime(first * stepsPerLongStep), LongStep, out
 	}
-	var selected []*formatCurve
+	var selected []*trafficCurve
 	for k, one := range c.byKey {
 		mitigationMatches := mitigation == 0 || k.mitigation == mitigation
 		customerMatches := customer == "" || k.customer == customer
@@ -414,7 +414,7 @@ func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation pol
 // sumCurvesAt adds up the points of the curves at one step. If no curve has a point there,
 // gapIsUnknown decides the result. True yields Unknown rates, for a mitigation that was not
 // measured. False yields zero, for a customer without a reported attack.
-func sumCurvesAt(curves []*formatCurve, step int64, gapIsUnknown bool) Point {
+func sumCurvesAt(curves []*trafficCurve, step int64, gapIsUnknown bool) Point {
 	var t pointSum
 	found := false
 	for _, c := range curves {

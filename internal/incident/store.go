@@ -166,7 +166,7 @@ func New(cfg Config) *Store {
 		cfg.MaxThrough = DefaultMaxThrough
 	}
 	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), changedNames: map[string]Identity{}}
-	store.curves.byKey = map[curveKey]*formatCurve{}
+	store.curves.byKey = map[curveKey]*trafficCurve{}
 	store.histories.byID = map[policy.MitigationID]*mitigationHistory{}
 	store.incidents.open = map[incidentKey]*incidentRecord{}
 	store.effects.Store(&Effects{Others: PendingEffect()})
