@@ -167,7 +167,8 @@ type applyOperation struct {
 	// changedRouters holds the names of the routers whose document or profile changes.
 	changedRouters map[string]bool
 	// changedSpace holds the prefixes whose owner or protection may change. newProtection holds the
-	// link and block prefixes of the new documents, which may be newly protected.
+	// prefixes of the links and protected blocks in the new documents, some of which may be newly
+	// protected.
 	changedSpace, newProtection *bart.Lite
 	removedCustomers            map[inventory.CustomerID]bool
 	// optedOut is true for each changed customer whose new document forbids all mitigation.
@@ -297,8 +298,8 @@ func (a *applyOperation) indexChanges() {
 	}
 }
 
-// affects reports whether the document changes may reduce m or change the status of its targets, so
-// that m must be recomputed.
+// affectsMitigation reports whether m must be recomputed, because the document changes may narrow
+// it or change the owner or protection of its targets.
 func (a *applyOperation) affects(m *policy.Mitigation) bool {
 	if a.removedCustomers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.changedSpace.OverlapsPrefix) {
 		return true

@@ -17,8 +17,8 @@ type routerBudget struct {
 	s       *policy.State
 	routers []*inventory.Router
 	rooms   []policy.Room // parallel to routers
-	// maxDepth is the number of bits by which the prefix length of a mitigation's smallest
-	// destination may exceed that of its largest.
+	// maxDepth limits how small a destination may be: its prefix may be at most this many bits
+	// longer than that of the mitigation's largest destination.
 	maxDepth int
 	// overflowed is set if some router lacked the capacity for all destinations within maxDepth.
 	overflowed bool
@@ -32,9 +32,9 @@ func newRouterBudget(s *policy.State, depth int) *routerBudget {
 	return b
 }
 
-// piecesToKeep returns how many of the destinations in pieces m may keep with the given matches,
-// within both the depth limit and the routers' capacity. It sets b.overflowed if capacity is the
-// tighter limit.
+// destinationCountToKeep returns how many of the destination prefixes in the argument pieces the
+// mitigation m may keep with the given matches. The result respects both b.maxDepth and the
+// routers' capacity. It sets b.overflowed if capacity is the tighter limit.
 func (b *routerBudget) piecesToKeep(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
 	n, most := b.piecesWithinDepth(m, pieces), b.maxPieces(m, variants)
 	if most < n {
@@ -43,8 +43,9 @@ func (b *routerBudget) piecesToKeep(m *policy.Mitigation, variants []flowspec.Ma
 	return min(n, most)
 }
 
-// piecesWithinDepth returns how many of the destinations in pieces are large enough for b.maxDepth.
-// The depth limit never reduces the result below the number of destinations that m has now.
+// destinationCountWithinDepth returns how many of the given destinations have a prefix at most
+// b.maxDepth bits longer than that of the largest one. This limit never reduces the result below
+// the number of destinations that m has now.
 func (b *routerBudget) piecesWithinDepth(m *policy.Mitigation, pieces []netip.Prefix) int {
 	if b == nil || len(pieces) <= len(m.Cut.Pieces) {
 		return len(pieces)
@@ -81,8 +82,8 @@ func (b *routerBudget) maxPieces(m *policy.Mitigation, variants []flowspec.Match
 	return most
 }
 
-// replaceUsage replaces the router usage of m with that of now, its updated version. To release the
-// usage of m, pass a mitigation without rules.
+// replaceUsage replaces the router capacity that m uses with the capacity that its updated version,
+// the argument now, uses. To release the capacity of m, pass an updated version without rules.
 func (b *routerBudget) replaceUsage(m *policy.Mitigation, now *policy.Mitigation) {
 	if b == nil { // m is pending, so no router holds its rules.
 		return
@@ -93,8 +94,8 @@ func (b *routerBudget) replaceUsage(m *policy.Mitigation, now *policy.Mitigation
 	}
 }
 
-// addUsage adds the usage of m at router r, which has index i, if sign is 1, and subtracts it if
-// sign is -1.
+// addUsage adds the routes and table entries of m to the usage of router r, which is b.routers[i].
+// If sign is -1 instead of 1, it subtracts them.
 func (b *routerBudget) addUsage(i int, r *inventory.Router, m *policy.Mitigation, sign int) {
 	if len(m.Rules) == 0 || !m.Reaches(r) {
 		return

@@ -11,10 +11,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// approvalBypasses describes the ways in which the document changes would let a policy act without
-// approval on signals for which another policy now requires it. This can happen if a new policy is
-// evaluated first, if a policy selects more than before, if a policy that requires approval selects
-// less or is removed, or if a customer's new tags make another policy apply.
+// approvalBypasses describes how the document changes would let a policy mitigate, without
+// approval, signals that currently need approval under another policy. This can happen if a new
+// policy is evaluated first, if a policy selects more than before, if a policy that requires
+// approval selects less or is removed, or if a customer's new tags make another policy apply.
 func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 	before := map[string]*inventory.Policy{}
 	for p := range s.Policies() {
@@ -42,7 +42,8 @@ func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 		}
 		guardedNow, guardedBefore := gated.Guards(now), gated.Guards(was)
 		for i, p := range now {
-			// Changes to the gated policy itself are reported by Policy.LoosenedBy.
+			// Changes to the policy that requires approval are reported by Policy.LoosenedBy
+			// instead.
 			mayDiffer := changed || gained[p.Name]
 			if p.Name == gated.Name || !mayDiffer || !gated.OpenTo(p) {
 				continue
@@ -97,8 +98,8 @@ func sortedByPriority(all map[string]*inventory.Policy) []*inventory.Policy {
 	})
 }
 
-// lostCustomers returns the changed customers that policy d selects before the change and that
-// next, the new version of d, does not select. It returns nil if the policy is removed;
+// lostCustomers returns the changed customers that the policy d selects now, but whose new tags its
+// new version (the argument next) does not select. It returns nil if the policy is removed;
 // approvalBypasses then examines the policies that apply instead.
 func lostCustomers(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
 	var lost []inventory.CustomerID

@@ -15,12 +15,13 @@ import (
 type validatedApply struct {
 	// documentsVersion identifies the documents against which the request was validated.
 	documentsVersion policy.DocumentsVersion
-	applyOperation   // without effects on mitigations
+	applyOperation   // holds no effects on mitigations yet
 	// earlyDecision is the final decision if the request is invalid or changes nothing. Otherwise
 	// it is nil.
 	earlyDecision *Decision
 	linkLosses    []linkLoss
-	// weakenedApprovals returns the cached result of the function of the same name.
+	// weakenedApprovals calls the package-level function weakenedApprovals once, and caches its
+	// result.
 	weakenedApprovals func() []string
 	precomputed       *policy.Precomputed
 }
@@ -67,7 +68,8 @@ func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
 		j.plan.Cautions = s.Cautions(about)
 		return refuse(Decision{Plan: &j.plan, Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("%s", unchangedText(len(j.plan.Unchanged)))}})
 	}
-	// Each decision appends its own changes, so it must not share the array.
+	// Every decision that reuses this validation appends its own changes, so the slice must have no
+	// spare capacity.
 	j.changes = slices.Clip(j.changes)
 	var err error
 	if j.precomputed, err = s.Precompute(j.changes); err != nil {

@@ -48,8 +48,8 @@ func (a *applyOperation) forecastReplacements(after *policy.State, e policy.Entr
 	return out
 }
 
-// forecastNextReport describes how the next report of the attack in cause will affect m after the
-// apply. It returns "" if the apply makes no difference.
+// forecastNextReport describes how the next report of the attack that the argument cause identifies
+// will affect m after the apply. It returns "" if the apply makes no difference.
 func forecastNextReport(m *policy.Mitigation, before, after *policy.State, cause policy.Cause, e policy.Entry) string {
 	att, known := before.Attack(cause.Source, cause.AttackID)
 	if !known || len(att.Targets) == 0 {
@@ -124,8 +124,8 @@ func sameFirstResponse(a, b *inventory.Policy) bool {
 	return sameAction && sameMode && sameScope
 }
 
-// strengthClause returns a clause that states whether the action now is weaker or stronger than
-// was, the action that it replaces. It returns "" if it is neither.
+// weakerOrStrongerText returns a clause that states whether the new action (now) is weaker or
+// stronger than the action that it replaces (was). It returns "" if it is neither.
 func strengthClause(now, was attack.Action) string {
 	switch {
 	case weakens(now, was):

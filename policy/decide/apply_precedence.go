@@ -13,8 +13,8 @@ import (
 // A router applies the first FlowSpec rule that matches a packet, and more specific destinations
 // sort first. When an apply excludes a prefix from a mitigation, the remaining destinations are
 // more specific than before, so their rules may move ahead of those of a stronger mitigation. The
-// code in this file restores the previous order. It runs only below policy.LevelDefence; from that
-// cluster level on, composeOverlaps resolves overlaps.
+// code in this file restores the previous order. It runs only while the cluster level is below
+// policy.LevelDefence; from that level on, composeOverlaps resolves overlaps.
 
 // maxSplits limits how often one apply splits the destinations of one mitigation.
 const maxSplits = 8
@@ -45,9 +45,9 @@ func (r *recomputation) preserveRuleOrder() {
 	}
 }
 
-// fixRuleOrder finds the destinations at which weak would newly sort before strong, and splits the
-// destinations of strong there. If that is impossible, weak yields those destinations. It reports
-// whether it changed any destinations.
+// fixRuleOrder finds the destinations at which the rules of the weaker mitigation would newly sort
+// before those of the stronger one. It splits the stronger mitigation's destinations there or, if
+// that is impossible, calls yieldDestinations. It reports whether it changed any destinations.
 func (r *recomputation) fixRuleOrder(weak, strong *policy.Mitigation, splits map[policy.MitigationID]int) bool {
 	weakNow, strongNow := scopedActionOf(r.current(weak)), scopedActionOf(r.current(strong))
 	weakBefore, strongBefore := scopedActionOf(weak), scopedActionOf(strong)
@@ -66,9 +66,9 @@ func (r *recomputation) fixRuleOrder(weak, strong *policy.Mitigation, splits map
 	return r.yieldDestinations(weak, strong, at)
 }
 
-// splitDestinations splits the destinations of m into halves at the prefixes in at, so that its
-// rules sort before those of the weaker mitigation there. It returns false if a prefix is a single
-// address or the routers lack capacity.
+// splitDestinations halves the destinations of m at the given prefixes, so that its rules there are
+// more specific and sort before those of the weaker mitigation. It returns false if one of the
+// prefixes is a single address or the routers lack capacity.
 func (r *recomputation) splitDestinations(m *policy.Mitigation, weaker policy.MitigationID, at []netip.Prefix) bool {
 	if slices.ContainsFunc(at, netip.Prefix.IsSingleIP) {
 		return false
@@ -94,10 +94,12 @@ func (r *recomputation) splitDestinations(m *policy.Mitigation, weaker policy.Mi
 	return true
 }
 
-// yieldDestinations removes the destinations in at, where weak would sort before strong, from weak.
-// The removal is permanent, because restoring them would need a new evaluation. A rate limit stays
-// wherever strong does not cover all of its packets, since the rest would otherwise pass unlimited;
-// a note then states the rate that passes. It reports whether it removed any destination.
+// yieldDestinations removes the given destinations from the weaker mitigation, whose rules there
+// would sort before those of the stronger one. It reports whether it removed any. The removal is
+// permanent, because restoring a destination would need a new evaluation.
+//
+// A rate limit keeps a destination at which the stronger mitigation does not match all of its
+// packets, since the other packets would pass unlimited. A note then states the rate that passes.
 func (r *recomputation) yieldDestinations(weak, strong *policy.Mitigation, at []netip.Prefix) bool {
 	weakScope, strongScope := scopedActionOf(r.current(weak)), scopedActionOf(r.current(strong))
 	var yielded, covered, stays []netip.Prefix
@@ -149,8 +151,9 @@ func (o *recomputedMitigation) setPrecedenceNote(stronger policy.MitigationID, n
 	o.weakenings = append(o.weakenings, note)
 }
 
-// setDestinations replaces the destinations and rules of m with those of parts. It returns false
-// and changes nothing if parts is empty, the rules cannot be built, or the routers lack capacity.
+// setDestinations replaces the destinations and rules of m with those built from the given parts.
+// It returns false and changes nothing if there are no parts, the rules cannot be built, or the
+// routers lack capacity.
 func (r *recomputation) setDestinations(m *policy.Mitigation, parts []attack.Part) bool {
 	now := r.current(m)
 	rules, refusal := makeRules(parts, now.Action, limitSharesOf(now))

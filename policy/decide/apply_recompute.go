@@ -59,10 +59,12 @@ type recomputedMitigation struct {
 	// yielded holds the destinations left to a stronger mitigation that covers the same packets.
 	yielded []netip.Prefix
 
-	// precedenceNotes holds the entry in weakenings for each stronger mitigation that this one
-	// sorts before.
+	// precedenceNotes maps each stronger mitigation whose rules sort after this one's to the entry
+	// in weakenings that says so.
 	precedenceNotes map[policy.MitigationID]string
 
+	// keptChanged is true if the rules of an earlier escalation step that stays in force have
+	// changed.
 	keptChanged bool
 }
 
@@ -86,8 +88,8 @@ func (r *recomputation) current(m *policy.Mitigation) *policy.Mitigation {
 const unlimitedDepth = 128
 
 // recomputeMitigations recomputes every mitigation that the document changes affect. If the routers
-// lack capacity for the result, all of these mitigations drop their smallest destinations beyond a
-// common depth, so that none loses much.
+// lack capacity for the result, all of these mitigations drop their smallest destinations under the
+// same size limit (routerBudget.maxDepth), so that no single mitigation loses much.
 func (a *applyOperation) recomputeMitigations(after *policy.State, e policy.Entry) *recomputation {
 	r := a.recomputeToDepth(after, unlimitedDepth, e)
 	if r.budget.overflowed {
@@ -100,7 +102,8 @@ func (a *applyOperation) recomputeMitigations(after *policy.State, e policy.Entr
 	return r
 }
 
-// recomputeToDepth recomputes the affected mitigations with depth as the routerBudget.maxDepth.
+// recomputeWithDepthLimit recomputes the affected mitigations. A destination may be dropped if its
+// prefix is more than depth bits longer than that of the mitigation's largest destination.
 func (a *applyOperation) recomputeToDepth(after *policy.State, depth int, e policy.Entry) *recomputation {
 	r := &recomputation{applyOperation: a, after: after, budget: newRouterBudget(after, depth), e: e, byID: map[policy.MitigationID]*recomputedMitigation{}}
 	for m := range a.base.Active() {
@@ -233,7 +236,8 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *routerBudge
 			next.Awaits = policy.PendingApproval{}
 		}
 		if m.Action.Upstreams != "" && next.Action.Upstreams == "" {
-			// Otherwise a probe that is in progress continues.
+			// If an upstream step was already lifted for a probe, this is skipped and the probe
+			// continues.
 			clearHold(next, r.e)
 		}
 		o := r.resultFor(m)
@@ -259,9 +263,9 @@ func (r *recomputation) endMitigation(m *policy.Mitigation, b *routerBudget, cau
 	o.endCause, o.endNote = cause, note
 }
 
-// lostProtectionText describes the addresses that the mitigation no longer covers although they may
-// still be acted on, and the rate at which their traffic passes. It returns "" if there are none,
-// or if the mitigation was not announced or is withdrawn.
+// lostProtectionText describes the addresses that the mitigation no longer covers even though the
+// new documents permit mitigating them, and the rate at which their traffic now passes. It returns
+// "" if there are none, or if the mitigation was not announced or is withdrawn.
 func (r *recomputation) lostProtectionText(o *recomputedMitigation) string {
 	if !o.original.Announced() || o.endCause == policy.EndWithdrawn {
 		return ""
@@ -285,8 +289,9 @@ func (r *recomputation) lostProtectionText(o *recomputedMitigation) string {
 	return fmt.Sprintf("%s (%.3g %%) without protection, %s: %s", addressCountText(gone), 100*space.SizeOf(gone)/space.SizeOf(had), space.List(gone), did)
 }
 
-// passingRateText describes the rate at which the traffic matched by m passes to the destinations
-// in gone, which m no longer covers: at the limit of another mitigation, or unlimited.
+// passingRateText describes the rate at which the traffic that m matches now reaches the
+// destinations that m has lost (the argument gone): either the limit of another mitigation, or
+// unlimited.
 func (r *recomputation) passingRateText(m *policy.Mitigation, gone []netip.Prefix) string {
 	lostScope := scopedActionOf(m)
 	lostScope.pieces, lostScope.matchesAt = gone, func(netip.Prefix) []flowspec.Match { return m.AttackMatches() }
@@ -301,8 +306,9 @@ func (r *recomputation) passingRateText(m *policy.Mitigation, gone []netip.Prefi
 	return "at any rate"
 }
 
-// unchanged reports whether the recomputed mitigation equals the original. That can happen after a
-// recomputation too, because destinations that were merged for it may have been split again.
+// equalsOriginal reports whether the recomputed mitigation has the same action, destinations and
+// rules as the original. This can be true even after a recomputation, which may merge destinations
+// and then split them again in the same way.
 func (o *recomputedMitigation) unchanged() bool {
 	sameAction := o.updated.Action == o.original.Action && slices.Equal(o.updated.Edges, o.original.Edges)
 	sameScope := equalCuts(&o.updated.Cut, &o.original.Cut) && slices.EqualFunc(o.updated.Services, o.original.Services, attack.Service.Equal)

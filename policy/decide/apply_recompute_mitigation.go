@@ -20,14 +20,15 @@ type recomputedCut struct {
 	parts    []attack.Part // empty if nothing remains
 	services []attack.Service
 	notes    []string // notes about the exempt services
-	// widelyExempt is true if services are also exempted at addresses that do not run them.
+	// widelyExempt is true if the service exemptions apply to whole destinations, including
+	// addresses that run no such service.
 	widelyExempt bool
 	// missingRules describes the packets that pass because a router cannot express their rule.
 	missingRules []string
 }
 
-// recomputeParts recomputes the destinations of m under s, using the matches in variants. If the
-// action exempts services, the customer's current services are exempted in addition to those
+// recomputeParts recomputes the destinations of m against the state s, using the given matches. If
+// the action exempts services, the customer's current services are exempted in addition to those
 // exempted before. If the routers lack capacity, the smallest destinations are dropped first.
 func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.Match, b *routerBudget) recomputedCut {
 	limit := max(s.Safeguards().MaxPieces, len(m.Cut.Pieces))
@@ -113,7 +114,8 @@ func enforceableParts(m *policy.Mitigation, s *policy.State, parts []attack.Part
 	return out, missing
 }
 
-// lostRuleNotes describes the missing rules that the notes of m do not mention yet.
+// lostRuleNotes returns a note for each rule that a router cannot express, unless m already has
+// that note.
 func (next *recomputedCut) lostRuleNotes(m *policy.Mitigation) (texts []string) {
 	for _, note := range next.missingRules {
 		text := "loses a rule, so " + note

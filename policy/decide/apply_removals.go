@@ -109,8 +109,9 @@ func (a *applyOperation) majorLinkLosses(gone map[netip.Prefix]bool) []linkLoss 
 	return out
 }
 
-// uncoveredSpace returns the number of prefixes in before that now does not fully cover, and the
-// uncovered addresses as a minimal list of CIDRs.
+// uncoveredSpace compares the protected prefixes before and after a change. It returns the number
+// of old prefixes that the new ones do not fully cover, and the uncovered addresses as a minimal
+// list of CIDRs.
 func uncoveredSpace(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
 	now = space.Outermost(now)
 	for _, p := range space.SortedSet(before, space.Compare) {

@@ -23,16 +23,19 @@ import (
 type composer struct {
 	before, after *policy.State
 	room          *overlapBudget
-	// endsMitigation is true if the decision ends a mitigation. A new mitigation may then be the
-	// only defence against the attack.
+	// endsMitigation is true if the decision ends a mitigation. A mitigation that the same decision
+	// starts may then be the only defence left against the attack.
 	endsMitigation bool
-	// rules holds the rules by destination. Resolving a destination removes its suppressed rules.
+	// rules holds the rules of all mitigations, by destination. When the overlaps at a destination
+	// are resolved, its suppressed rules are removed.
 	rules    map[netip.Prefix][]policy.Claim
 	overlaps map[policy.MitigationID][]policy.Overlap // the result, by mitigation
 
-	// unorderedRouters holds the routers whose profile excludes overlapping rules.
+	// unorderedRouters holds the routers that do not apply overlapping rules in the standard order,
+	// according to their profile.
 	unorderedRouters []*inventory.Router
-	// excluded holds the rules that are suppressed because of unorderedRouters.
+	// excluded holds the rules that are suppressed because they overlap another rule at one of the
+	// unorderedRouters.
 	excluded map[*flowspec.Rule]policy.Overlap
 }
 
@@ -158,8 +161,8 @@ func sameRules(a, b *policy.Mitigation) bool {
 	return a.Canary.Router == b.Canary.Router && slices.Equal(a.Groups, b.Groups) && slices.EqualFunc(a.Rules, b.Rules, flowspec.Rule.Equal)
 }
 
-// resolve recomputes the overlaps at every destination inside region, visiting enclosing
-// destinations before those inside them.
+// resolveOverlaps recomputes the overlaps at every destination inside the prefixes of region. It
+// visits an enclosing destination before the destinations inside it.
 func (c *composer) resolve(region []netip.Prefix) {
 	c.unorderedRouters = unorderedRouters(c.after)
 	if len(c.unorderedRouters) > 0 {
@@ -218,8 +221,8 @@ func (c *composer) recordOverlaps(d *Decision) (changed bool) {
 	return changed
 }
 
-// lastPuts returns the final record of each mitigation that the changes write and do not end. The
-// records are not yet shared, so the caller may modify them.
+// lastWrittenMitigations returns the final record of each mitigation that the changes write and do
+// not end. The records are not part of a State yet, so the caller may modify them.
 func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigation {
 	puts := map[policy.MitigationID]*policy.Mitigation{}
 	for _, change := range changes {
@@ -233,9 +236,10 @@ func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigatio
 	return puts
 }
 
-// reportShortfalls describes mitigations that have become only partly enforced in the verdict, the
-// plan and their history. It also warns if added rules let traffic exceed a rate limit. It refuses
-// the start of a mitigation if none of its rules can be advertised.
+// reportPartialEnforcement reports the mitigations that overlaps have newly left only partly
+// enforced. It does so in the verdict, in the plan and in each mitigation's history. It also warns
+// if the rules added for an overlap let traffic exceed a rate limit. If none of the rules of a
+// starting mitigation can be advertised, it returns a refusal instead.
 func (d Decision) reportShortfalls(s *policy.State, e policy.Entry) Decision {
 	puts := lastPuts(d.Changes)
 	var cautions []string

@@ -8,8 +8,9 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// overlapBudget reserves router capacity for the routes that composition adds. Routes that
-// composition removes are not credited, so a new overlap cannot displace an existing one.
+// overlapBudget reserves router capacity for the routes that are added to resolve overlaps.
+// Suppressing a route frees no capacity in this budget, so a new overlap cannot displace an
+// existing one.
 type overlapBudget struct {
 	*routerBudget
 	useOperatorShare bool // useOperatorShare permits using the capacity that is reserved for operators.
@@ -43,9 +44,10 @@ func (b *overlapBudget) rollback(checkpoint int) {
 	b.journal = b.journal[:checkpoint]
 }
 
-// reserve reserves capacity for all matches, with the action of o, on every router that receives o.
-// On failure it reserves nothing and returns a description of the problem. If admitted is true, the
-// rules have already passed the check of the operators' share, which is then skipped.
+// reserveCapacity reserves capacity for one rule per match, each with the action of the claim o, on
+// every router that receives o. On failure it reserves nothing and returns a description of the
+// problem. If admitted is true, the rules have already passed admission, so they may use the
+// capacity that is reserved for operators.
 func (b *overlapBudget) reserve(o policy.Claim, matches []flowspec.Match, admitted bool) (problem string) {
 	mark := b.checkpoint()
 	for _, m := range matches {

@@ -25,12 +25,15 @@ type destinationResolver struct {
 	outer []policy.Claim
 
 	withheld map[*flowspec.Rule]policy.Overlap
-	// failed maps each pair for which no rule can be added to the reason.
+	// failed maps each pair of rules whose overlap cannot be resolved by an added rule to an
+	// explanation.
 	failed map[rulePair]string
 
-	// The following fields hold the state of the current attempt.
+	// The fields own, placed and found hold the state of the current call of tryPlaceRules. own
+	// holds the destination's rules that are not suppressed.
 	own []policy.Claim
-	// placed holds the rules in own and the added rules.
+	// placed holds the rules from the field own, plus the rules that were added to resolve
+	// overlaps.
 	placed []placedRule
 	found  []foundOverlap
 }
@@ -38,7 +41,7 @@ type destinationResolver struct {
 // rulePair holds a weaker rule and a stronger rule that it would shadow.
 type rulePair struct{ weak, strong *flowspec.Rule }
 
-// placedRule is a rule that the current attempt advertises at the destination.
+// placedRule is a rule that tryPlaceRules has chosen to advertise at the destination.
 type placedRule struct {
 	policy.Claim
 	// cause is the overlap that an added rule resolves. It is zero for other rules.
@@ -70,9 +73,9 @@ func (z *destinationResolver) recordOverlap(claim policy.Claim, o policy.Overlap
 	z.found = append(z.found, foundOverlap{claim.Mitigation.ID, o})
 }
 
-// tryPlaceRules places every rule ahead of the weaker rules that it overlaps, and returns false if
-// the attempt must be repeated. It proceeds from weak to strong, because an added rule can itself
-// shadow a still stronger one.
+// tryPlaceRules ensures that no rule is shadowed by a weaker one that it overlaps, by adding or
+// withholding rules where possible. It returns false if the attempt must be repeated. It proceeds
+// from weak to strong rules, because an added rule can itself shadow a still stronger one.
 func (z *destinationResolver) tryPlaceRules() bool {
 	z.own = nil
 	z.placed = nil
@@ -126,16 +129,17 @@ func (z *destinationResolver) placeOwnRule(o policy.Claim) {
 	z.own, z.placed = append(z.own, o), append(z.placed, placedRule{Claim: o})
 }
 
-// shadows reports whether o is weaker than strong, sorts before it, and would stop some packets
-// from reaching it. Rules with the same match do not shadow each other: they are one route, whose
-// owner package policy selects.
+// shadows reports whether the rule of the claim o is weaker than the other rule, sorts before it,
+// and would stop some packets from reaching it. Rules with the same match do not shadow each other:
+// they form one route, and package policy selects which action that route carries.
 func shadows(o policy.Claim, strong policy.Claim) bool {
 	weakerAndTerminal := o.Weakness() > strong.Weakness() && !o.Mitigation.Action.Continue
 	return weakerAndTerminal && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsOverlap(o, strong)
 }
 
 // claimsOverlap reports whether the rules of two different mitigations match a common packet in a
-// common router group. It returns false for mitigations that keep their original order.
+// common router group. It returns false if both mitigations are marked Uncomposed, because they
+// keep their original rule order.
 func claimsOverlap(o policy.Claim, other policy.Claim) bool {
 	if bothUncomposed(o, other) {
 		return false
@@ -143,9 +147,10 @@ func claimsOverlap(o policy.Claim, other policy.Claim) bool {
 	return o.Mitigation.ID != other.Mitigation.ID && groupsOverlap(o.Mitigation.Groups, other.Mitigation.Groups) && !o.Rule.Match.Disjoint(other.Rule.Match)
 }
 
-// claimCovers reports whether o is a stricter rate limit on all packets of weak, at all routers
-// that receive weak. In that case weak is suppressed, because a copy of o in its place would be a
-// second policer and would let more through than o alone.
+// claimCovers reports whether the rule of the claim o is a stricter rate limit on all packets of
+// the weaker rule, at all routers that receive the weaker rule. The weaker rule is then suppressed.
+// Adding a copy of the stricter rule in its place would create a second policer, and let more
+// traffic through than the stricter rule alone.
 func claimCovers(o policy.Claim, weak policy.Claim) bool {
 	onTrial := o.OnTrial() || weak.OnTrial()
 	if o.Mitigation.Action.Holds() != attack.HoldSome || onTrial {
@@ -157,8 +162,8 @@ func claimCovers(o policy.Claim, weak policy.Claim) bool {
 	return groupsSubset(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
 }
 
-// resolveShadowing applies the action of strong to the packets that match both rules, or records
-// why that is impossible. It returns false if the attempt must be restarted.
+// resolveShadowing applies the stronger rule's action to the packets that match both rules, or
+// records why that is impossible. It returns false if tryPlaceRules must start again.
 func (z *destinationResolver) resolveShadowing(weak placedRule, strong policy.Claim) bool {
 	pair, with := rulePair{weak.Rule, strong.Rule}, weak.Mitigation.ID
 	if weak.Extra {
@@ -182,9 +187,9 @@ func (z *destinationResolver) resolveShadowing(weak placedRule, strong policy.Cl
 	return false
 }
 
-// shouldWithhold reports whether weak is withheld when it shadows strong and no rule can be added
-// for the overlap. A rate limit that is already in force stays, unless it belongs to a customer and
-// shadows a rule that does not.
+// shouldWithhold reports whether the weaker rule is withheld from the routers when it shadows the
+// stronger one and no rule can be added for the overlap. A rate limit that is already in force
+// stays, unless a customer started it and it shadows a rule that no customer started.
 func (z *destinationResolver) shouldWithhold(weak, strong policy.Claim) bool {
 	old, _ := z.before.Mitigation(weak.Mitigation.ID)
 	switch running := announcedFlowSpecStep(old) != nil; {
@@ -202,8 +207,8 @@ func (z *destinationResolver) shouldWithhold(weak, strong policy.Claim) bool {
 	return !z.endsMitigation
 }
 
-// addOverlapRules places rules with the action of strong ahead of weak. It returns "" on success,
-// and otherwise a description of the problem.
+// addOverlapRules adds rules that apply the stronger rule's action to the overlap and sort before
+// the weaker rule. It returns "" on success, and otherwise a description of the problem.
 func (z *destinationResolver) addOverlapRules(weak, strong policy.Claim, cause rulePair, with policy.MitigationID) (problem string) {
 	served := func(m flowspec.Match) bool {
 		return slices.ContainsFunc(z.placed, func(p placedRule) bool {
@@ -233,8 +238,9 @@ func (z *destinationResolver) addOverlapRules(weak, strong policy.Claim, cause r
 	return problem
 }
 
-// recordMixedUnits records an overlap wherever a rate limit loses to one that is not stricter at
-// every packet size, which can happen if one limits bytes and the other packets.
+// recordMixedUnitOverlaps records an overlap wherever one rate limit takes priority over another
+// without being stricter at every packet size. That can happen if one limits bytes and the other
+// packets.
 func (z *destinationResolver) recordMixedUnits() {
 	for i, a := range z.own {
 		if a.Mitigation.Action.Holds() != attack.HoldSome {
@@ -258,8 +264,9 @@ func sameOverlap(o, p policy.Overlap) bool {
 	return o.Kind == p.Kind && o.At == p.At && o.With == p.With && o.Why == p.Why && o.Rule.Equal(p.Rule) && o.Via.Equal(p.Via)
 }
 
-// addedRulesRate returns the total rate that the rules added for the rate limit of m let through.
-// It comes on top of the limit, because FlowSpec cannot share a policer between rules.
+// addedRulesRate returns the total rate that passes through the rules added to resolve the overlaps
+// of m. This rate comes on top of the rate limit of m, because FlowSpec cannot share a policer
+// between rules.
 func addedRulesRate(m *policy.Mitigation) (sum float64) {
 	for i := range m.Overlaps {
 		if o := &m.Overlaps[i]; o.Kind == policy.OverlapAdded && !math.IsInf(policy.RateOf(&o.Rule), 1) {

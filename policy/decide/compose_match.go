@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// overlapMatches returns alternative sets of matches that apply the action of strong to the packets
-// that it shares with weak, cheapest first. The matches of each alternative lie inside strong,
-// together cover all shared packets, and do not sort after weak.
+// overlapMatches returns alternative sets of matches, cheapest first, for applying the stronger
+// rule's action to the packets that both rules match. In each set, the matches lie within the
+// stronger rule, together cover all of the shared packets, and do not sort after the weaker rule.
 func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	w, s := weak.Rule.Match, strong.Rule.Match
 	dst, _ := w.Destination()
@@ -59,8 +59,8 @@ func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	})
 }
 
-// narrowedTo returns m with each of the given components that m lacks or that is narrower than its
-// own. The result never matches more than m.
+// narrowedTo returns m restricted by the given components. A component is used if m has none of its
+// type, or if it lies within the one that m has. The result never matches more than m.
 func narrowedTo(m flowspec.Match, components ...flowspec.Component) flowspec.Match {
 	out := slices.Clone(m.Components)
 	for _, c := range components {

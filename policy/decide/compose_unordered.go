@@ -15,9 +15,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A router whose profile excludes overlaps evaluates rules in its own order, so adding rules cannot
-// put the stronger action first. Such a router receives only one of two overlapping rules with
-// different actions.
+// Some routers evaluate overlapping rules in their own order instead of that of RFC 8955, so adding
+// rules cannot put the stronger action first. Their profiles exclude overlaps, and this file calls
+// them unordered routers. Of two overlapping rules with different actions, such a router receives
+// only one.
 
 // unorderedRouters returns the routers whose profile excludes overlapping rules for at least one
 // address family.
@@ -54,8 +55,8 @@ func (c *composer) withOuterDestinations(region []netip.Prefix) []netip.Prefix {
 	return space.Outermost(wider)
 }
 
-// excludeOverlaps selects the rules in region that unordered routers must not receive, and stores
-// them in c.excluded.
+// excludeOverlaps selects the rules in region that must be suppressed because some router cannot
+// order overlapping rules, and stores them in c.excluded.
 func (c *composer) excludeOverlaps(region []netip.Prefix) {
 	c.excluded = map[*flowspec.Rule]policy.Overlap{}
 	var claims []policy.Claim
@@ -74,9 +75,9 @@ func (c *composer) excludeOverlaps(region []netip.Prefix) {
 	c.excludeConflicts(claims)
 }
 
-// excludeConflicts excludes one rule of each conflicting pair in claims. It prefers the rule with
-// the lower yieldRank, then one that is already announced, then the older one, unless the other
-// rule displaces it.
+// excludeConflicts suppresses one rule of each pair in claims that some router cannot order. It
+// prefers to keep the rule with the lower exclusionRank, then the one that is already announced,
+// and then the older one. The function displaces can override that preference.
 func (c *composer) excludeConflicts(claims []policy.Claim) {
 	// newcomer is 1 for rules that were not announced before, so that they sort last.
 	newcomer := map[*flowspec.Rule]int{}
@@ -126,10 +127,10 @@ func (c *composer) wasAnnounced(o policy.Claim) bool {
 	return i >= 0 && !old.Suppresses(&step.Rules[i])
 }
 
-// displaces reports whether next replaces the kept rule. A wider destination wins, so that a rule
-// for one address does not leave a whole prefix unprotected, but only if its action is at least as
-// strong: a rate limit never displaces a discard. A rule also displaces one that it makes
-// redundant.
+// displaces reports whether the rule next replaces a conflicting rule that was kept so far. A wider
+// destination wins, so that a rule for one address does not leave a whole prefix unprotected. It
+// wins only if its action is at least as strong and its exclusionRank is no higher, so a rate limit
+// never displaces a discard. A rule also displaces one that it makes redundant.
 func displaces(next, kept policy.Claim) bool {
 	outer, _ := next.Rule.Match.Destination()
 	inner, _ := kept.Rule.Match.Destination()
@@ -137,8 +138,8 @@ func displaces(next, kept policy.Claim) bool {
 	return wider && next.Weakness() <= kept.Weakness() || makesRedundant(next, kept)
 }
 
-// yieldRank ranks a rule for conflicts on unordered routers. The rule with the higher rank is
-// excluded first, regardless of its age.
+// exclusionRank ranks a rule for conflicts on routers that cannot order overlapping rules. The rule
+// with the higher rank is suppressed first, regardless of its age.
 func yieldRank(o policy.Claim) int {
 	switch {
 	case o.OnTrial():
@@ -167,14 +168,14 @@ func (c *composer) conflictingRouter(a, b policy.Claim) *inventory.Router {
 	return nil
 }
 
-// makesRedundant reports whether strong applies a stronger action to all packets of weak, at all
-// routers that receive weak.
+// makesRedundant reports whether the first rule applies a stronger action to all packets of the
+// second, at all routers that receive the second.
 func makesRedundant(strong, weak policy.Claim) bool {
 	everywhere := !strong.OnTrial() && groupsSubset(weak.Mitigation.Groups, strong.Mitigation.Groups)
 	return everywhere && strong.Weakness() < weak.Weakness() && weak.Rule.Match.Inside(strong.Rule.Match)
 }
 
-// exclude records that the rule of loser is suppressed in favour of winner.
+// suppressRule records that the losing rule is suppressed in favour of the winning one.
 func (c *composer) exclude(loser, winner policy.Claim) {
 	if makesRedundant(winner, loser) {
 		c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapCovered, With: winner.Mitigation.ID, Via: winner.Rule.Match}

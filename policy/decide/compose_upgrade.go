@@ -12,8 +12,9 @@ import (
 // overlap when the cluster level is raised therefore keep their relative order for as long as they
 // run.
 
-// markUncomposed returns the changes that set Uncomposed on the mitigations that currently overlap,
-// and their IDs. It returns nil unless raising the cluster to level enables composition.
+// markUncomposed returns the changes that set the field Uncomposed on the mitigations that
+// currently overlap, and the IDs of those mitigations. It returns nil if the cluster already
+// composes overlapping mitigations, or if the new level is below policy.LevelOutcome.
 func markUncomposed(s *policy.State, level policy.Level) (changes []policy.Change, ids []policy.MitigationID) {
 	if s.Composes() || level < policy.LevelOutcome { // The Uncomposed field requires LevelOutcome.
 		return nil, nil
@@ -35,8 +36,8 @@ func markUncomposed(s *policy.State, level policy.Level) (changes []policy.Chang
 	return changes, ids
 }
 
-// bothUncomposed reports whether the mitigations of both claims predate composition and therefore
-// keep their original rule order.
+// bothUncomposed reports whether the mitigations of both claims started before the cluster began to
+// compose overlapping rules, and therefore keep their original rule order.
 func bothUncomposed(o policy.Claim, other policy.Claim) bool {
 	return o.Mitigation.Uncomposed && other.Mitigation.Uncomposed
 }

@@ -53,20 +53,20 @@ type StartRequest struct {
 	Lifetime time.Duration
 	Groups   []string
 	// BreakGlass bypasses a required approval. It does not bypass protected space, budgets or the
-	// speaker's guard.
+	// safety check that each node's BGP speaker applies before it announces a route.
 	BreakGlass bool
-	// AtOnce is the reason for skipping the canary trial of an unusual match. If it is empty, one
-	// router receives the rules first.
+	// AtOnce is the user's reason for sending the rules to all routers at once. If it is empty, a
+	// mitigation with an unusual match (see Unusual) first goes to a single canary router.
 	AtOnce string
 	// Vector, if set, selects the policy for that attack vector, which supplies the defaults for
 	// the match, action, groups and lifetime. Components of Match override those of the vector.
 	Vector attack.Vector `level:"3"`
-	// Others holds matches in addition to Match. It cannot be combined with Vector.
+	// The field Others holds matches in addition to Match. It cannot be combined with Vector.
 	Others []flowspec.Match `level:"5"`
 }
 
-// ExtendRequest changes the remaining lifetime of an active mitigation. Exactly one of Lifetime and
-// By must be set.
+// ExtendRequest changes the remaining lifetime of an active mitigation. Exactly one of the fields
+// Lifetime and By must be set.
 type ExtendRequest struct {
 	ID       policy.MitigationID
 	Lifetime time.Duration // new lifetime, counted from now

@@ -53,16 +53,17 @@ type draft struct {
 	// renumbered holds the addresses that are excluded because the customer moved its traffic there
 	// from its link addresses.
 	renumbered []netip.Prefix
-	// excepted holds the prefixes, possibly outside the targets, at which the matches would hit
-	// traffic that was declared legitimate.
+	// excepted holds the prefixes at which the draft's matches would hit traffic that an exception
+	// declares legitimate. They may lie outside the targets.
 	excepted []netip.Prefix
 	// parts holds the destinations and their matches after services are exempted. If it is nil,
-	// every destination in cut.Pieces has all variants.
+	// every match in variants applies to every destination in cut.Pieces.
 	parts []attack.Part
 	// reported holds the reported targets if aggregation has widened them, and is nil otherwise.
 	reported []netip.Prefix
-	// fittedVariants holds the matches after adaptation to the routers. It is set on an unfitted
-	// draft, for comparison with active mitigations.
+	// fittedVariants holds the matches after makeEnforceable has adapted them to the routers. It is
+	// set on a copy of the draft from before that adaptation, so that the copy can be compared with
+	// active mitigations.
 	fittedVariants []flowspec.Match
 	// replaced holds the mitigations that end because the draft replaces them.
 	replaced []*policy.Mitigation
@@ -72,19 +73,19 @@ type draft struct {
 	// traffic, so their targets are never aggregated.
 	proposed bool
 	// soleDetector is true if the draft's detector is the only one and has measured the effect of
-	// the rules. The draft may then fill the routers' tables.
+	// the rules. The draft may then exceed that detector's usual share of the routers' tables.
 	soleDetector bool
 	holdDown     time.Duration
 	relax        inventory.Relax
 	// confidence is the joint confidence of all detectors. minConfidence is the minimum that the
 	// first escalation step requires.
 	confidence, minConfidence float64
-	// atOnce is the reason for skipping the canary trial. If it is empty, an unusual match gets a
-	// trial.
+	// atOnce is the user's reason for skipping the canary trial. If it is empty, an unusual match
+	// first goes to a single canary router.
 	atOnce string
-	// originalMatches holds the matches of the attack when the action has other ones. They are
-	// needed to check a provider's traffic classes, and for a scrubber's fallback. It is nil if
-	// they are unneeded or unknown.
+	// originalMatches holds the matches that describe the attack, for an action whose own rules
+	// match other packets, such as a blackhole. They are needed to check a provider's traffic
+	// classes, and for a scrubber's fallback. It is nil if they are unneeded or unknown.
 	originalMatches []flowspec.Match
 	// edges holds the edge routers that forward blackhole routes to the providers.
 	edges []string
@@ -106,11 +107,12 @@ type policySelection struct {
 	// proposed is true if variants come from the signal's proposal.
 	proposed        bool
 	variants        []flowspec.Match
-	originalMatches []flowspec.Match // as in draft
+	originalMatches []flowspec.Match // see draft.originalMatches
 	notes           []string
 	// signatures holds the signatures from which variants were built.
 	signatures []attack.Signature
-	// trusted is true if variants use signatures or hints beyond the policy's match_on.
+	// trusted is true if the matches use the detector's signatures or hints beyond the fields that
+	// the policy's match_on lists.
 	trusted bool
 }
 
@@ -217,14 +219,15 @@ func matchesForSignal(sig *attack.Signal, a attack.Action, f flowspec.Family) ([
 	return variants, sh.Notes, r
 }
 
-// isSatisfiedBy reports whether the mitigation m already does what p requires on all of p's
-// targets, or did so at its first escalation step.
+// isSatisfiedBy reports whether the mitigation m belongs to the draft's policy and already does
+// what the draft requires on all of its targets, or did so at its first escalation step.
 func (p *draft) isSatisfiedBy(m *policy.Mitigation) bool {
 	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policyName
 	if !samePolicy || !hasSameFirstStep(m, p.action, p.groups, p.attackMatches()) || !targetsWithin(p.targets, m.Targets) {
 		return false
 	}
-	// m has escalated from a rate limit to a step that must exempt services.
+	// later is true if the draft is a rate limit and m has since escalated to a blocking action,
+	// which must exempt services.
 	later := p.action.Holds() == attack.HoldSome && m.Action.Holds() == attack.HoldAll
 	if !later && !attack.SparesNoMore(m.Services, p.services, p.targets) {
 		return false

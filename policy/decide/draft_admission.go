@@ -20,9 +20,10 @@ import (
 // resolves overlaps afterwards. Below policy.LevelDefence, a rule that would shadow a stronger one
 // is refused here instead, and preserveRuleOrder corrects the order after a change of documents.
 
-// reevaluate evaluates m with the given action as if it were started now, without widening its
-// destinations. old is the mitigation that the result replaces: either m itself, or the current
-// mitigation of its attacks. oldEnds specifies whether old ends as a result.
+// reevaluateMitigation evaluates m with the given action as if it were started now, without
+// widening its destinations. The argument old is the mitigation that the result replaces: either m
+// itself, or the mitigation that currently handles the attacks of m. oldEnds specifies whether that
+// mitigation ends as a result.
 func reevaluate(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, oldEnds bool, action attack.Action) (*draft, relatedMitigations, reason.Reason) {
 	p, refusal := draftFromMitigation(m, s, action)
 	if refusal.Code == "" {
@@ -46,7 +47,8 @@ func reevaluate(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, o
 	}
 	found := findRelated(s, p, old, oldEnds)
 	if itself {
-		// Mitigations that a running one supersedes do not count as freed capacity.
+		// When a running mitigation is evaluated again, the weaker ones that it supersedes do not
+		// count as freed capacity.
 		found.weaker = nil
 	}
 	return p, found, found.checkAdmission(s, p)
@@ -58,7 +60,7 @@ type relatedMitigations struct {
 	remainingActive int
 	// leaving is the number of the customer's mitigations that the decision ends.
 	leaving int
-	// ending is the current mitigation if the decision ends it, and nil otherwise.
+	// ending is the attack's current mitigation if the decision ends it, and nil otherwise.
 	ending *policy.Mitigation
 	// replacedCount is the number of mitigations that the draft replaces.
 	replacedCount int
@@ -67,18 +69,19 @@ type relatedMitigations struct {
 	// shadowed is a stronger mitigation whose rules the draft would shadow, or nil.
 	shadowed    *policy.Mitigation
 	shadowedAt  netip.Prefix
-	shadowOrder ruleOrder // draft's rules relative to shadowed
+	shadowOrder ruleOrder // order of the draft's rules relative to those of the shadowed mitigation
 	notes       []string
 	// weaker holds the mitigations that the draft supersedes.
 	weaker []*policy.Mitigation
 }
 
-// findRelated counts the customer's active mitigations, and examines those that overlap the draft.
-// currentEnds specifies whether the decision ends current.
+// findRelatedMitigations counts the customer's active mitigations, and examines those that overlap
+// the draft. currentEnds specifies whether the decision ends the mitigation in the argument
+// current.
 //
-// A mitigation that covers the draft, or that the draft would shadow, has a destination that
-// contains one of the draft's. Mitigations with destinations inside the draft's matter only if the
-// draft filters traffic by FlowSpec, because they could shadow it.
+// A mitigation can cover the draft, or be shadowed by it, only if one of its destinations contains
+// one of the draft's. Mitigations with more specific destinations could shadow the draft, so they
+// are examined only if the draft filters traffic by FlowSpec.
 func findRelated(s *policy.State, p *draft, current *policy.Mitigation, currentEnds bool) relatedMitigations {
 	f := relatedMitigations{remainingActive: s.ActiveCountOf(p.customer.ID)}
 	if currentEnds {
@@ -113,8 +116,8 @@ func findRelated(s *policy.State, p *draft, current *policy.Mitigation, currentE
 	}
 	f.notes = append(f.notes, p.combinedRateNotes(s, f.ending)...)
 	if s.Composes() && len(f.weaker) > 0 {
-		// Weaker mitigations stay, to apply again when the draft ends, unless the draft needs their
-		// quota.
+		// Weaker mitigations keep running, so that they apply again when the draft ends. They are
+		// ended only if the draft needs their quota.
 		beside := f
 		if beside.weaker = nil; beside.checkBudgets(s, p).Code == "" && checkPolicyLimit(s, p.policyName, beside.endingCountOf(p.policyName)).Code == "" {
 			return beside
@@ -151,8 +154,9 @@ func (p *draft) ignores(m *policy.Mitigation) bool {
 }
 
 // recordShadowing records whether the draft would shadow the stronger rules of m, supersedes m, or
-// is shadowed by m. A rule whose action continues with later rules shadows nothing. It is used when
-// the cluster does not compose mitigations.
+// is shadowed by m. A rule shadows nothing if its action lets the router continue with later rules.
+// recordShadowing is used only below policy.LevelDefence, where overlaps are not resolved by
+// composeOverlaps.
 func (f *relatedMitigations) recordShadowing(p *draft, m *policy.Mitigation) {
 	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
 	if f.shadowed == nil {
@@ -224,7 +228,8 @@ func (f *relatedMitigations) shadowExplanation(p *draft) string {
 }
 
 // checkAdmission returns a refusal if the draft would shadow a stronger mitigation, exceed a budget
-// or a router's capacity, or use a forbidden redirect target or source prefix.
+// or a router's capacity, or redirect to a forbidden address. It also refuses a policy's draft
+// whose source prefix overlaps protected space.
 func (f *relatedMitigations) checkAdmission(s *policy.State, p *draft) reason.Reason {
 	if f.shadowed != nil {
 		return reason.Reason{Code: reason.ShieldsStronger, Text: f.shadowRefusalText(p)}
@@ -250,9 +255,12 @@ func (f *relatedMitigations) checkAdmission(s *policy.State, p *draft) reason.Re
 	return p.withCreditFor(s, f.ending).checkRouterCapacity(s)
 }
 
-// withCreditFor returns the draft with credit for the rules of old, the mitigation that its
-// detector replaces with it. It returns p itself if old is nil or does not qualify. Without the
-// credit, a rule on a full router could not be corrected or exchanged for a cheaper one.
+// withCapacityCreditFor returns a copy of the draft for which the rules of the replaced mitigation
+// (old) count as free router capacity. Without this credit, a detector could not correct a rule on
+// a full router or exchange it for a cheaper one.
+//
+// It returns p itself unless the detector has measured the effect of its rules, the old mitigation
+// has the same detector and router groups, and the draft replaces nothing else.
 func (p *draft) withCreditFor(s *policy.State, old *policy.Mitigation) *draft {
 	measuresOutcome := p.signal != nil && p.signal.MeasuresOutcome()
 	if old == nil || !measuresOutcome || len(p.replaced) > 0 {
@@ -324,10 +332,10 @@ const (
 	sortsBefore
 )
 
-// findShadowing returns a destination at which the rules of weak precede or coincide with those of
-// strong although they may block less, and the order there. A byte rate and a packet rate each
-// count as possibly blocking less, since that depends on the packet size. sortsBefore takes
-// priority over sameKey.
+// findShadowing looks for a destination at which the rules of the first action may block less than
+// those of the second, yet sort before them or have the same NLRI. It returns that destination and
+// the rule order there, preferring sortsBefore to sameKey. Between a byte rate and a packet rate,
+// either one may block less, depending on the packet size.
 func findShadowing(weak, strong scopedAction) (at netip.Prefix, order ruleOrder) {
 	a, b := weak.action, strong.action
 	switch {
@@ -367,8 +375,8 @@ func compareRuleOrder(a, b scopedAction, relevant func(p, over netip.Prefix) boo
 	return at, order
 }
 
-// compareRuleOrderAt is like compareRuleOrder for the destination p of a, which lies within the
-// destination over of b.
+// compareRuleOrderAt is like compareRuleOrder for one pair of destinations: p belongs to the first
+// action, and lies within the second action's destination (the argument over).
 func compareRuleOrderAt(a, b scopedAction, p, over netip.Prefix) ruleOrder {
 	order := noShadowing
 	variants, others := a.matchesAt(p), b.matchesAt(over)
@@ -392,8 +400,9 @@ func groupsOverlap(a, b []string) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(g string) bool { return slices.Contains(b, g) })
 }
 
-// sourceNewlyProtected reports whether the source prefix of v overlaps protected space in after
-// that it did not overlap in before. An overlap that existed before has been approved.
+// sourceNewlyProtected reports whether the source prefix of the match v overlaps protected space
+// that is new in the later of the two states. An overlap that existed in the earlier state has
+// already been approved.
 func sourceNewlyProtected(before, after *policy.State, v flowspec.Match) bool {
 	src, ok := v.Component(flowspec.SourcePrefix)
 	if !ok {
@@ -403,8 +412,8 @@ func sourceNewlyProtected(before, after *policy.State, v flowspec.Match) bool {
 	return slices.ContainsFunc(after.ProtectedOverlapping(src.Prefix), func(e space.Exemption) bool { return !slices.Contains(known, e) })
 }
 
-// precedesAt reports whether a is, or may be, weaker than o and routers apply its rules first to
-// packets for p.
+// precedesAt reports whether the receiver's action may be weaker than that of o, and routers
+// nevertheless apply its rules first to packets sent to the prefix p.
 func (a scopedAction) precedesAt(o scopedAction, p netip.Prefix) bool {
 	stronger := a.action.Holds() > o.action.Holds()
 	equallyStrong := a.action.Holds() == o.action.Holds() && a.action.Holds() != attack.HoldSome

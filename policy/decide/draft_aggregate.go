@@ -124,7 +124,7 @@ func shareOfPrefix(targets []netip.Prefix, p netip.Prefix) float64 {
 func (p *draft) aggregateAndCut(s *policy.State) reason.Reason {
 	sg, j := s.Safeguards(), p.newAggregator(s)
 	reported := p.targets
-	// An address must not be blackholed for its neighbours' sake.
+	// A blackhole is never aggregated, because that would cut off addresses that are not attacked.
 	joins := p.action.Kind != attack.RTBH && !p.proposed
 	if _, always := p.selectedPolicy.Aggregates(p.vector); always && joins {
 		p.targets = space.Outermost(j.aggregateDense(reported))
@@ -141,9 +141,9 @@ func (p *draft) aggregateAndCut(s *policy.State) reason.Reason {
 	return r
 }
 
-// aggregateToFit aggregates the draft's targets into maxTargets prefixes or fewer, until CutTarget
-// accepts them without rounding. If that is impossible, it leaves the draft unchanged and returns
-// failure.
+// aggregateToFit aggregates the draft's targets into at most maxTargets prefixes, and further until
+// CutTarget accepts them without dropping any destination. If that is impossible, it leaves the
+// draft unchanged and returns the argument failure.
 func (p *draft) aggregateToFit(s *policy.State, maxTargets int, failure reason.Reason) reason.Reason {
 	j := p.newAggregator(s)
 	for n := min(maxTargets, len(p.targets)-1); n >= 1; n /= 2 {
@@ -196,9 +196,9 @@ func collateralText(m *policy.Mitigation) string {
 		reason.Choose(int(addresses), "was", "were"), reason.Choose(int(addresses), "is", "are"), share*100)
 }
 
-// reportCollateral appends collateralText to the verdict and to the start reason of m, if
-// aggregation affects unreported addresses. The text is not stored as a note, because m may narrow
-// later.
+// reportCollateral appends a description of the unreported addresses that aggregation affects, if
+// there are any, to the verdict and to the start reason of m. The text is not stored as a note,
+// because m may narrow later.
 func (p *draft) reportCollateral(d *Decision, m *policy.Mitigation) {
 	if n, _ := m.Collateral(); n == 0 {
 		return

@@ -73,8 +73,9 @@ func appendSubnets(out []netip.Prefix, p netip.Prefix, length int) []netip.Prefi
 	return appendSubnets(appendSubnets(out, low, length), high, length)
 }
 
-// findTooWideBlackhole returns an active blackhole route, and its mitigation, that is shorter than
-// the safeguards of s permit. The guard on every node would silently stop announcing such a route.
+// findTooWideBlackhole returns an active blackhole route whose prefix is shorter than the
+// safeguards of s permit, together with its mitigation. The safety check in each node's BGP speaker
+// would silently stop announcing such a route.
 func findTooWideBlackhole(s *policy.State) (*policy.Mitigation, netip.Prefix, bool) {
 	sg := s.Safeguards()
 	for m := range stepsInForce(s) {

@@ -23,7 +23,8 @@ type budgetDemand struct {
 	frees   int // usage that the decision releases
 	limit   int
 	setting string // config field that raises the limit
-	// reserve is the minimum that is kept for other detectors when one detector may fill the rest.
+	// reserve is the part of the budget that stays available to other detectors when one detector
+	// may exceed its usual share.
 	reserve int
 }
 
@@ -48,12 +49,12 @@ func (b *budgetDemand) checkLimit(sg *inventory.Safeguards, limitedToShare bool)
 
 func (b *budgetDemand) addedText() string { return fmt.Sprintf("and this is %d more", b.adds) }
 
-// sourceShareOf returns how much of a budget the mitigations from the draft's source may use.
-// bounded is false if there is no such limit.
+// sourceShareOf returns how much of a budget the mitigations from the draft's source (a detector or
+// a customer) may use. The result bounded is false if there is no such limit.
 //
-// quota is true for a budget that other customers' detectors cannot use, such as a customer's own
-// quota. A detector may fill all of that, except for a reserve for an attack that another detector
-// reports.
+// The argument quota is true for a budget that is not shared with other customers' detectors, such
+// as a customer's own quota. A detector may fill all of such a budget, except for a reserve for an
+// attack that another detector reports.
 func (p *draft) sourceShareOf(sg *inventory.Safeguards, limit, reserve int, quota bool) (most int, bounded bool) {
 	most, bounded = sg.ForSource(limit)
 	if p.mayFillBudget(quota) {
@@ -93,8 +94,9 @@ func (b *budgetDemand) checkSourceShare(sg *inventory.Safeguards, p *draft, used
 
 func formatNumber(f float64) string { return strconv.FormatFloat(f, 'g', -1, 64) }
 
-// freedUsage counts the mitigations that a decision ends and their rules: in total, of the draft's
-// customer, of its source, and of both.
+// freedUsage counts the mitigations that a decision ends, and their rules. It has four pairs of
+// counts: in total, for the draft's customer, for the draft's source, and for that customer and
+// source together.
 type freedUsage struct{ n, rules, ofCustomer, customerRules, ofSource, sourceRules, customerOfSource, customerRulesOfSource int }
 
 // freedBy returns the usage of the mitigations that end when the draft starts.
@@ -183,8 +185,8 @@ func (f *relatedMitigations) checkBudgets(s *policy.State, p *draft) reason.Reas
 }
 
 // checkRouteShares returns a refusal if n more routes on router r would use the share that is
-// reserved for operators, or exceed the share of the draft's source. It does not apply to an
-// operator's draft.
+// reserved for operators, or exceed the share of the draft's source. A draft that an operator
+// requested always passes.
 func (p *draft) checkRouteShares(s *policy.State, r *inventory.Router, room *policy.Room, n int) reason.Reason {
 	if !p.limitedToShare() {
 		return reason.Reason{}
@@ -212,8 +214,8 @@ func (p *draft) replacedRulesOfSource(s *policy.State) []flowspec.Rule {
 	return p.exclusiveRules(s, slices.DeleteFunc(slices.Clone(p.replaced), func(m *policy.Mitigation) bool { return m.Source != p.source }))
 }
 
-// checkEntryShares is like checkRouteShares for the router's table entries, of which the draft adds
-// cost.
+// checkEntryShares is like checkRouteShares for the router's table entries. The argument cost is
+// the number of entries that the draft adds.
 func (p *draft) checkEntryShares(s *policy.State, r *inventory.Router, room *policy.Room, cost int) reason.Reason {
 	if !p.limitedToShare() {
 		return reason.Reason{}

@@ -98,9 +98,9 @@ func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Pr
 	return policy.Cut{Pieces: w.Pieces, Exempt: w.Exempt}
 }
 
-// keepLargest splits the sorted pieces into the n largest and the rest, both sorted. Pieces that
-// overlap a prefix in preferred rank above all others. Among pieces of equal size, the lower
-// address is kept.
+// keepLargest splits the sorted prefixes into the n largest and the rest, both sorted. Prefixes
+// that overlap one in the argument preferred rank above all others. Among prefixes of equal size,
+// the one with the lower address is kept.
 func keepLargest(pieces []netip.Prefix, n int, preferred []netip.Prefix) (kept, dropped []netip.Prefix) {
 	if n < 0 {
 		n = 0
@@ -122,12 +122,14 @@ func keepLargest(pieces []netip.Prefix, n int, preferred []netip.Prefix) (kept, 
 	return kept, dropped
 }
 
-// recomputeCut recomputes the destinations of the mitigation m under s. The result lies within the
-// old destinations, so removing protection never widens a mitigation. Permitted addresses that are
-// not covered, whether dropped by rounding or never included, are listed in Unprotected.
+// recomputeCut recomputes the destinations of the mitigation m against the state s. The result lies
+// within the old destinations, so removing protection never widens a mitigation. Addresses that
+// could be mitigated but are not, because they were dropped or never included, are listed in the
+// field Unprotected.
 //
-// The largest destinations are kept, up to limit. If that would drop more than a quarter of the
-// addresses, for which a start would be refused, the limit is raised as far as necessary.
+// At most limit destinations are kept, the largest first. If that would drop more than a quarter of
+// the addresses, the limit is raised as far as necessary. A new mitigation would be refused in that
+// case.
 func recomputeCut(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
 	cut := cutOutProtected(s, m.Customer, m.Targets)
 	all := space.Intersect(cut.Pieces, m.Cut.Pieces)

@@ -12,9 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// aggregateWithNeighbours returns a copy of the unfitted draft for an enclosing prefix that also
-// contains similar active mitigations, which the copy replaces. It returns nil unless the targets
-// reported within that prefix are dense enough for j.
+// aggregateWithNeighbours returns a copy of the draft that targets an enclosing prefix and replaces
+// the similar active mitigations inside that prefix. It returns nil unless the reported targets
+// there are dense enough for the aggregator j. The draft must not have been adapted by
+// makeEnforceable yet.
 func (p *draft) aggregateWithNeighbours(s *policy.State, j *aggregator, current *policy.Mitigation) *draft {
 	around, err := p.targets[0].Addr().Prefix(min(j.minPrefixLen, p.targets[0].Bits()))
 	if err != nil {
@@ -50,9 +51,9 @@ func (p *draft) aggregateWithNeighbours(s *policy.State, j *aggregator, current 
 	return &next
 }
 
-// similarMitigations returns the active mitigations inside the prefix around that are similar to
-// the draft, other than current. It also returns their reported targets together with those of the
-// draft.
+// similarMitigations returns the active mitigations that are similar to the draft and lie inside
+// the given prefix, except for the attack's current mitigation. It also returns their reported
+// targets together with those of the draft.
 func (p *draft) similarMitigations(s *policy.State, current *policy.Mitigation, around netip.Prefix) (similar []*policy.Mitigation, reported []netip.Prefix) {
 	reported = slices.Clone(p.reportedTargets())
 	for m := range s.ActiveNear(p.customer.ID, []netip.Prefix{around}, true) {
@@ -64,9 +65,10 @@ func (p *draft) similarMitigations(s *policy.State, current *policy.Mitigation, 
 	return similar, reported
 }
 
-// isSimilarTo reports whether m is active at its first escalation step, and treats its targets as
-// the draft would treat its own. A mitigation that has had an upstream hold is excluded, because an
-// aggregate that replaced it would not restore the upstream step.
+// isSimilarTo reports whether m is active at its first escalation step, with the same policy,
+// vector, action, groups and matches as the draft. A mitigation that has been at an upstream
+// blackhole step is never similar, because an aggregate that replaced it would not restore that
+// step.
 func (p *draft) isSimilarTo(m *policy.Mitigation) bool {
 	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policyName && m.Vector == p.vector
 	atFirstStep := m.Phase == policy.Active && m.Step == 0 && m.Hold.For == 0
@@ -102,8 +104,8 @@ func (p *draft) absorbReplaced(s *policy.State, d *Decision, m *policy.Mitigatio
 	d.Verdict.Reason.Text += "; it " + text
 }
 
-// inheritCauses makes the ongoing attacks of the mitigations in from causes of m, which replaces
-// them. It modifies m, which must be an unshared copy.
+// inheritCauses moves the ongoing attacks of the replaced mitigations (the argument from) to their
+// replacement m, as its causes. It modifies m, which must be an unshared copy.
 func (d *Decision) inheritCauses(s *policy.State, m *policy.Mitigation, from []*policy.Mitigation, e policy.Entry) {
 	moved := map[policy.Cause]bool{}
 	give := func(a *policy.Attack) {

@@ -20,16 +20,17 @@ import (
 // rateSplit describes how a mitigation's rate limit is divided among its rules, by giving each
 // destination a weight.
 type rateSplit struct {
-	// minWeight is the lower bound on a destination's weight by size. totalWeight is the sum of all
-	// weights.
+	// minWeight is the smallest weight that a destination gets for its size. totalWeight is the sum
+	// of the weights of all destinations.
 	minWeight, totalWeight float64
 	shares                 []attack.LimitShare
 	// scale converts a reported share into a weight. It is 0 if the split is by size.
 	scale float64
 }
 
-// idleShare is the fraction of its weight by size that a destination keeps when no traffic is
-// reported for it, because sampling misses small flows.
+// idleShare sets the minimum weight of a destination when a limit is divided by reported traffic,
+// as a fraction of the weight that its size would give it. Even a destination without reported
+// traffic needs some rate, because sampling misses small flows.
 const idleShare = 0.1
 
 // smallestShare is the minimum weight of a destination relative to the largest one, because a
@@ -161,8 +162,8 @@ func rateComparisonText(p *draft, m *policy.Mitigation, at netip.Prefix) string 
 }
 
 // combinedRateNotes returns notes on the total rate that can pass where the draft's rate limit
-// overlaps other rate limits, since routers police each one separately. The mitigation ending and
-// those that the draft replaces are not counted.
+// overlaps other rate limits, since routers police each one separately. It ignores the mitigation
+// in the argument ending, and those that the draft replaces.
 func (p *draft) combinedRateNotes(s *policy.State, ending *policy.Mitigation) []string {
 	if p.action.Holds() != attack.HoldSome || p.action.Continue {
 		return nil
@@ -207,11 +208,12 @@ func (p *draft) combinedRateNotes(s *policy.State, ending *policy.Mitigation) []
 	return notes[:min(len(notes), reason.MaxListed)]
 }
 
-// combinedRate returns the total rate that can pass to the destinations of a, given that the rate
-// limits in others match some of its packets first.
+// combinedRate returns the total rate that can pass to the receiver's destinations, given that the
+// other rate limits match some of its packets first.
 func (a scopedAction) combinedRate(others []scopedAction) float64 {
 	total := 0.0
-	// gone holds the destinations at which the others match all packets of a.
+	// gone holds the destinations at which another rate limit matches all of the receiver's
+	// packets.
 	var gone []netip.Prefix
 	for _, o := range others {
 		total += o.action.Limit()

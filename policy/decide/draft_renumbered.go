@@ -10,12 +10,13 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A customer that has renumbered away from its link addresses sends from other ones, such as a NAT
-// pool, which its link plan lists. All of the customer's users are behind these addresses.
+// A customer that has stopped sending from its link addresses uses other addresses instead, such as
+// a NAT pool, and its renumbering plan (links.Plan) lists them. All of the customer's users are
+// behind these addresses.
 
-// excludeRenumbered removes the addresses in the customer's link plan from a policy's draft that
-// would discard all traffic to them. It returns a refusal if no destination or too many would
-// remain.
+// excludeRenumberedAddresses removes the addresses to which the customer has renumbered from a
+// policy's draft that would discard all traffic to them. It returns a refusal if that leaves no
+// destination, or too many.
 func (p *draft) excludeRenumbered(s *policy.State) reason.Reason {
 	all := p.action.GivesUp() ||
 		p.action.Kind == attack.Discard && slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(m.Components) == 0 })

@@ -27,12 +27,13 @@ func isCapacityRefusal(c reason.Code) bool {
 // is either p or an aggregate of p with neighbouring mitigations. If capacity is lacking, it also
 // tries fewer destinations and merging with similar mitigations.
 //
-// unfitted is p before makeEnforceable, and found holds the mitigations related to p. An aggregate
-// that would need approval is not used, because the neighbouring addresses would have to wait with
-// it.
+// The argument unfitted is p as it was before makeEnforceable, and found holds the mitigations
+// related to p. An aggregate that would need approval is not used, because the neighbouring
+// addresses would then have to wait for that approval too.
 func (p *draft) admitOrAggregate(s *policy.State, unfitted *draft, found relatedMitigations, current *policy.Mitigation, onlyCause bool) (*draft, relatedMitigations, reason.Reason) {
 	if p.selectedPolicy == nil || p.action.Kind == attack.RTBH || p.proposed {
-		// An address must not be blackholed for its neighbours' sake.
+		// A blackhole is never aggregated, because that would cut off addresses that are not
+		// attacked.
 		return p, found, found.checkAdmission(s, p)
 	}
 	j, full := unfitted.newAggregator(s), p.budgetUtilization(s)
@@ -95,8 +96,8 @@ func (p *draft) isLowRisk() bool {
 	})
 }
 
-// tryAggregateWithNeighbours returns the result of aggregateWithNeighbours for the unfitted draft,
-// and its related mitigations, if it can start immediately. Otherwise it returns nil.
+// tryAggregateWithNeighbours returns the draft that aggregateWithNeighbours builds, and its related
+// mitigations, if that draft can start without approval. Otherwise it returns nil.
 func (p *draft) tryAggregateWithNeighbours(s *policy.State, j *aggregator, current *policy.Mitigation, onlyCause bool) (*draft, relatedMitigations) {
 	wider := p.aggregateWithNeighbours(s, j, current)
 	if wider == nil {
@@ -117,8 +118,9 @@ func (p *draft) withOneRule() *draft {
 	return &cp
 }
 
-// tryAggregateTargets aggregates the targets of the unfitted draft until it can start, and returns
-// the resulting draft and its related mitigations. It returns nil if aggregation does not help.
+// tryAggregateTargets aggregates the draft's targets into ever fewer prefixes until it can start,
+// and returns the resulting draft and its related mitigations. It returns nil if aggregation does
+// not help. The draft must not have been adapted by makeEnforceable yet.
 func (p *draft) tryAggregateTargets(s *policy.State, current *policy.Mitigation, onlyCause bool) (*draft, relatedMitigations) {
 	for n := len(p.targets) / 2; n >= 1; n /= 2 {
 		trial := *p
@@ -145,9 +147,9 @@ func (p *draft) fitAndAdmit(s *policy.State, current *policy.Mitigation, onlyCau
 	return found, found.checkAdmission(s, p).Code == ""
 }
 
-// tryMergeWithSimilar merges the unfitted draft with similar active mitigations within the
-// enclosing prefix of length bits. The result replaces them, which saves mitigations and, if
-// necessary, rules. It first tries the nearest one, and then all of them, up to the number of
+// tryMergeWithSimilar merges the draft with similar active mitigations inside the enclosing prefix
+// whose length is bits. The merged draft replaces them, which saves mitigations and, if necessary,
+// rules. It tries the nearest mitigation first, and then all of them, up to the number of
 // destinations that a mitigation may have. It returns nil if merging does not help.
 func (p *draft) tryMergeWithSimilar(s *policy.State, j *aggregator, current *policy.Mitigation, onlyCause bool, bits int, refusal reason.Reason) (*draft, relatedMitigations) {
 	around, err := p.targets[0].Addr().Prefix(min(bits, p.targets[0].Bits()))
@@ -218,9 +220,9 @@ func (p *draft) tryMergeWith(s *policy.State, j *aggregator, similar []*policy.M
 	return nil, relatedMitigations{}
 }
 
-// exclusiveRules returns the rules of ms that no other mitigation shares, and that are therefore
-// withdrawn when ms end. It omits rules of another address family or for other BGP sessions than
-// the draft's, because they free no capacity for the draft.
+// exclusiveRules returns the rules of the given mitigations that no other mitigation shares, and
+// that are therefore withdrawn when they end. It omits rules whose address family or BGP sessions
+// differ from the draft's, because they free no capacity for the draft.
 func (p *draft) exclusiveRules(s *policy.State, ms []*policy.Mitigation) []flowspec.Rule {
 	var out []flowspec.Rule
 	for _, m := range ms {

@@ -92,7 +92,8 @@ func (p *draft) noteMissingRule(note string) {
 	}
 }
 
-// fitMatchesOnce calls fitMatchesToRouter for one router of each kind that receives the draft.
+// fitMatchesOnce calls fitMatchesToRouter for the routers that enforce the draft, once for each set
+// of routers with the same matching capabilities.
 func (p *draft) fitMatchesOnce(s *policy.State) reason.Reason {
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
@@ -115,8 +116,8 @@ func (p *draft) fitMatchesToRouter(r *inventory.Router, prof *profile.Profile) r
 	actions, _ := p.action.Wire(1) // makeRules validates the rate when it divides it.
 	var out []flowspec.Match
 	changed := false
-	// A request for a vector does not choose individual rules, so the supported ones are still
-	// useful.
+	// A policy, or a request that names an attack vector, does not ask for specific rules. If some
+	// of the vector's rules are unsupported, the others are still useful.
 	ofVector := p.origin == policy.FromPolicy || p.vector != ""
 	var refusal reason.Reason // returned if no useful rule remains
 	for _, v := range p.variants {
@@ -154,8 +155,8 @@ func (p *draft) fitMatchesToRouter(r *inventory.Router, prof *profile.Profile) r
 	if !changed {
 		return reason.Reason{}
 	}
-	// The rule for non-initial fragments only complements the others. Alone it would look like a
-	// mitigation but stop nothing.
+	// The rule for non-initial fragments only complements the other rules. If it alone remained,
+	// the attack would appear mitigated although nothing stops it.
 	if refusal.Code != "" && !slices.ContainsFunc(out, func(m flowspec.Match) bool { return !onlyNonInitialFragments(&m) }) {
 		return refusal
 	}
@@ -208,8 +209,8 @@ func unsupportedRuleText(r *inventory.Router, rule *flowspec.Rule, err error) st
 	return fmt.Sprintf("router %s (group %s, profile %s) cannot carry out %q: %v", r.Name, r.Group, r.Profile, rule.String(), err)
 }
 
-// withoutFix removes the remedy from a profile finding. The advice to omit the condition would turn
-// a vector's rule for fragments into one for all UDP.
+// withoutRemedy removes the suggested remedy from a profile finding. That remedy is to omit the
+// unsupported condition, which would turn a vector's rule for fragments into a rule for all UDP.
 func withoutFix(err error) error {
 	var finding profile.Finding
 	if !errors.As(err, &finding) {

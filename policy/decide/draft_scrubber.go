@@ -56,9 +56,9 @@ func (p *draft) checkScrubberAdmission(s *policy.State, old *policy.Mitigation, 
 	return s.ScrubberAdmission(name, s.ScrubberLoad(name), p.diversion().Rate, e.At)
 }
 
-// prepareManualScrubbing validates a manual redirect to a scrubber and chooses its fallback. The
-// fallback is the action of old, the mitigation being replaced, provided that old covers all of the
-// draft's targets.
+// prepareManualScrubbing validates a manual redirect to a scrubber and chooses its fallback action.
+// If the draft replaces a mitigation (old) that covers all of the draft's targets, the fallback is
+// that mitigation's FlowSpec action or its own fallback.
 func (p *draft) prepareManualScrubbing(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
 	if p.action.Scrubber == "" {
 		return reason.Reason{}
@@ -89,9 +89,10 @@ func (c *signalEvaluation) checkScrubber() (Decision, bool) {
 	return refuse(r), r.Code != ""
 }
 
-// retryForScrubber evaluates the signal again so that another policy can respond: as inseparable if
-// the flood turned out to imitate a service, or without the selected policy if its redirect to a
-// scrubber was refused in d. It returns false if neither applies.
+// retryForScrubber evaluates the signal again, so that another policy can respond, in two cases. If
+// the flood turned out to imitate a legitimate service, it is now treated as inseparable from
+// legitimate traffic. If the decision d refused a redirect to a scrubber, the policy that asked for
+// it is skipped. The result is false if neither case applies.
 func (c *signalEvaluation) retryForScrubber(d *Decision) (Decision, bool) {
 	if c.draft == nil {
 		return Decision{}, false
@@ -121,7 +122,8 @@ func (c *signalEvaluation) retryForScrubber(d *Decision) (Decision, bool) {
 }
 
 // markImitationIfDiverted reports whether another policy would divert the flood if it counted as
-// inseparable. If so, it marks the flood as imitating a service, for retryForScrubber.
+// inseparable from legitimate traffic. If so, it marks the flood as imitating a legitimate service,
+// which makes retryForScrubber evaluate the signal again.
 func (c *signalEvaluation) markImitationIfDiverted() bool {
 	if c.reports.isInseparable() {
 		return false

@@ -75,9 +75,9 @@ func (p *draft) exemptServicesFromMatches(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// checkLimitNotLifted refuses a draft that replaces m but exempts traffic that m filters or limits,
-// because that traffic would then pass at any rate. The exemptions concern the customer's services
-// and the addresses in its link plan.
+// checkNoNewlyExemptTraffic refuses a draft that replaces m but exempts traffic that m filters or
+// limits, because that traffic would then pass at any rate. The exemptions concern the customer's
+// declared services and the addresses to which it has renumbered.
 func (p *draft) checkLimitNotLifted(m *policy.Mitigation) reason.Reason {
 	if len(p.renumbered) > 0 && m.Action.Holds() != attack.HoldNothing {
 		// The previous step filters traffic to these addresses.

@@ -19,7 +19,8 @@ import (
 // because CutTarget excludes them, but are refused if there are no others.
 func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
 	var customer *inventory.Customer
-	// These hold the refusals for the first unowned target and the first fully protected target.
+	// unowned is the refusal for the first target without an owner, and protected is the refusal
+	// for the first fully protected target.
 	var unowned, protected reason.Reason
 	unprotected := false
 	for _, t := range targets {

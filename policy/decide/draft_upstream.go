@@ -99,9 +99,9 @@ func revalidateUpstream(m *policy.Mitigation, s *policy.State, upstream string, 
 	return edges, refusal
 }
 
-// withUsableUpstreams returns the action a of a step of m without the upstreams that can no longer
-// be used or that drop RPKI-invalid routes. If none would remain, it returns a unchanged, so that
-// the later refusal gives the reason.
+// withUsableUpstreams returns the given escalation action of m without the upstreams that can no
+// longer be used or that drop RPKI-invalid routes. If no upstream would remain, it returns the
+// action unchanged, so that a later check refuses it with the specific reason.
 func withUsableUpstreams(m *policy.Mitigation, s *policy.State, a attack.Action) attack.Action {
 	asked := a.Upstream()
 	left := slices.DeleteFunc(slices.Clone(asked), func(service string) bool {
@@ -147,8 +147,8 @@ func discardedByUpstreams(s *policy.State, upstreams []string, f flowspec.Family
 }
 
 // checkClassesCoverAttack refuses the upstreams if the traffic classes requested from any one
-// provider do not cover the attack. Non-initial fragments carry no ports, so few classes match
-// them; if only they pass, it returns a note instead.
+// provider do not cover the attack. If only non-initial fragments would pass, it returns a note
+// instead of a refusal, because such fragments carry no ports and few classes match them.
 func checkClassesCoverAttack(s *policy.State, upstreams []string, attacked []flowspec.Match, f flowspec.Family) (leakNote string, r *upstreamRefusal) {
 	for _, name := range upstreams {
 		provider := policy.ProviderOf(name)
@@ -242,9 +242,9 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 
 func nameList(names []string) string { return reason.List(names, strings.Clone) }
 
-// sharedBlackholeNote returns a note stating that m blackholes some of the draft's addresses too,
-// so that they stay unreachable until both end. It returns "" unless both discard all traffic and
-// at least one is an upstream blackhole.
+// sharedBlackholeNote returns a note stating that m also blackholes some of the draft's addresses,
+// which therefore stay unreachable until both mitigations end. It returns "" unless both discard
+// all traffic and at least one is an upstream blackhole.
 func (p *draft) sharedBlackholeNote(m *policy.Mitigation) string {
 	eitherUpstream := p.action.RouteKind() == wanted.Upstream || m.Action.RouteKind() == wanted.Upstream
 	if !eitherUpstream || !p.action.GivesUp() || !m.Action.GivesUp() {
@@ -255,8 +255,9 @@ func (p *draft) sharedBlackholeNote(m *policy.Mitigation) string {
 }
 
 // lastAddressText returns a warning if the draft is an upstream blackhole that would cut off the
-// customer's last reachable address of its family outside protected space. Otherwise it returns "".
-// The mitigation ending and those that the draft replaces are not counted.
+// customer's last reachable official address of its family. Otherwise it returns "". Protected
+// addresses do not count. It ignores the mitigation in the argument ending, and those that the
+// draft replaces.
 func (p *draft) lastAddressText(s *policy.State, ending *policy.Mitigation) string {
 	if p.action.RouteKind() != wanted.Upstream || !p.action.GivesUp() {
 		return ""

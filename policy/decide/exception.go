@@ -21,8 +21,9 @@ const (
 	MaxExceptions = 1000
 )
 
-// RemoveExceptionRequest removes an exception. ID identifies one that was created by withdrawing a
-// mitigation, and Number one that was created by an AddExceptionRequest.
+// RemoveExceptionRequest removes an exception. An exception that was created by withdrawing a
+// mitigation is identified by the field ID, and one from an AddExceptionRequest by the field
+// Number.
 type RemoveExceptionRequest struct {
 	ID     policy.MitigationID `level:"5"`
 	Number uint64              `level:"6"`
@@ -34,8 +35,9 @@ func exceptionRemoval(id policy.MitigationID, number uint64) *policy.PutExceptio
 	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}, Number: number}}
 }
 
-// withException returns d, the withdrawal of m, extended by an exception that declares the traffic
-// of m legitimate. It returns a refusal if the duration is invalid or m matches every packet.
+// withException adds to d, the decision that withdraws m, an exception that declares the traffic of
+// m legitimate, and returns the result. It returns a refusal if the duration is invalid or m
+// matches every packet.
 func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *WithdrawRequest, e policy.Entry) Decision {
 	lifetime := r.LegitimateFor
 	if lifetime < 0 || lifetime > maxExceptionLifetime {
@@ -56,8 +58,8 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 	return d.withStoredException(s, x, e)
 }
 
-// withStoredException returns d extended by changes that store x and delete the expired exceptions.
-// It returns a refusal if MaxExceptions is reached.
+// withStoredException adds to d the changes that store the exception x and delete the expired ones,
+// and returns the result. It returns a refusal if MaxExceptions is reached.
 func (d Decision) withStoredException(s *policy.State, x policy.Exception, e policy.Entry) Decision {
 	held := 0
 	for old := range s.Exceptions(time.Time{}) {
@@ -163,8 +165,8 @@ func (c *signalEvaluation) removeExceptedMatches() (Decision, bool) {
 		}
 		w := x.Withdrawal
 		w.Matches = exceptedMatches(x, c.sig)
-		// Days later, an overlapping match of the same vector may be a new attack, so it must not
-		// be dropped whole.
+		// Without a vector, only the excepted traffic is removed from an overlapping match, not the
+		// whole match. Days after the withdrawal, such a match may describe a new attack.
 		w.Vector = ""
 		if !c.excludeWithdrawnMatches(&w) {
 			return c.observeAndDetach(exceptionReason(x)), true
@@ -173,10 +175,10 @@ func (c *signalEvaluation) removeExceptedMatches() (Decision, bool) {
 	return Decision{}, false
 }
 
-// removeExceptedTargets removes from the draft the destinations at which it would still match
-// excepted traffic. It returns a decision and true if no destination remains. A coarse rule against
-// another vector is left as it is, because its signal cannot be narrowed and the target is under
-// attack.
+// removeExceptedTargets removes the destinations at which the draft would still match traffic that
+// an exception declares legitimate. It returns a decision and true if no destination remains. A
+// coarse rule against a different attack vector keeps its destinations, because its match cannot be
+// narrowed and the target is under attack.
 func (c *signalEvaluation) removeExceptedTargets() (Decision, bool) {
 	p := c.draft
 	for x := range c.s.Exceptions(c.e.At) {
@@ -206,9 +208,9 @@ func (c *signalEvaluation) removeExceptedTargets() (Decision, bool) {
 	return Decision{}, false
 }
 
-// excludeExceptedTargets removes the excepted addresses from a draft whose targets were aggregated.
-// If it removes any, it reports whether destinations remain and none had to be dropped to stay
-// within the limit. Otherwise it returns true.
+// excludeExceptedTargets removes the addresses covered by an exception from a draft whose targets
+// were aggregated. It returns false if the removal leaves no destination, or leaves the draft with
+// destinations dropped to stay within the limit on their number.
 func (p *draft) excludeExceptedTargets(s *policy.State) bool {
 	out := space.Intersect(p.cut.Pieces, space.Fewest(p.excepted))
 	if len(out) == 0 {

@@ -32,10 +32,10 @@ type AddExceptionRequest struct {
 	// Vector is the vector that a detector mistook the traffic for. It is empty for planned
 	// traffic.
 	Vector attack.Vector `level:"6"`
-	// From is the start time. The zero value means now.
+	// The field From is the start time. The zero value means now.
 	From  time.Time `level:"6"`
 	Until time.Time `level:"6"`
-	// Lifetime is the duration counted from the start. It is an alternative to Until.
+	// Lifetime is the duration counted from the start. It is an alternative to the field Until.
 	Lifetime time.Duration          `level:"6"`
 	Bounds   policy.ExceptionBounds `level:"6"`
 }

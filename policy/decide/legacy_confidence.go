@@ -22,9 +22,9 @@ const (
 // preceding ">" operator, and the second the number.
 var decimalInCondition = regexp.MustCompile(`(>\s*)?(\d*\.\d+)`)
 
-// AboveFloodConfidence returns the policies and safeguards with a confidence threshold that the
-// detector's harmful floods reached below cluster level 5 and no longer reach. An empty detector
-// name means any fully trusted detector.
+// AboveFloodConfidence returns the policies and safeguards whose confidence threshold is too high
+// for a harmful flood from the built-in detector since cluster level 5, which lowered the
+// confidence of such a flood. An empty detector name means any fully trusted detector.
 func AboveFloodConfidence(s *policy.State, detector string) (refs []inventory.DocumentRef) {
 	trust := detectorTrust(s, detector)
 	between := func(threshold float64) bool {
@@ -64,9 +64,9 @@ func confidenceThresholds(p *inventory.Policy) []float64 {
 	return thresholds
 }
 
-// markLegacyConfidence returns the changes that preserve the effect of existing confidence
-// thresholds when the cluster is raised from level 4, the first with a built-in detector, to
-// policy.LevelIncident or higher.
+// markLegacyConfidence returns the changes that keep existing confidence thresholds effective when
+// the cluster level is raised from 4 to policy.LevelIncident or higher. Level 4 was the first with
+// a built-in detector, which then reported higher confidences.
 func markLegacyConfidence(s *policy.State, level policy.Level) (marks []policy.Change) {
 	if s.Level() != policy.LevelDefence || level < policy.LevelIncident {
 		return nil

@@ -20,11 +20,11 @@ type QueueLettersRequest struct {
 	Customers []inventory.CustomerID `level:"3"`
 	// Block, if set, selects only customers with links in this protected block.
 	Block string `level:"3"`
-	// Again also selects customers that were emailed within policy.LetterPause or have agreed on a
-	// deadline.
+	// Again, if true, also selects customers that were emailed within the last policy.LetterPause
+	// days or have agreed on a renumbering deadline.
 	Again bool `level:"3"`
-	// Most limits the number of customers, preferring those whose links send the most. Zero means
-	// no limit.
+	// Most is the maximum number of customers to email. Those whose links send the most traffic are
+	// chosen first. Zero means no limit.
 	Most uint32 `level:"3"`
 }
 
@@ -35,12 +35,13 @@ type LetterDue struct {
 	Customer *inventory.Customer
 	Kind     string
 	To       []string
-	// bytes is the traffic that the customer's links sent, each on its last day with traffic.
+	// bytes is the sum, over the customer's sending links, of each link's traffic on the last day
+	// that it had any.
 	bytes uint64
 }
 
-// LettersDue returns the emails that r would queue on the given day, and an explanation for each
-// customer that was named or needs an email but is skipped.
+// LettersDue returns the emails that r would queue on the given day. It also explains why each
+// skipped customer is skipped, if r names that customer or it needs an email.
 func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due []LetterDue, skipped []string) {
 	consider := func(customer *inventory.Customer) {
 		l, skipReason := letterFor(s, customer, r, today)
@@ -139,8 +140,8 @@ func decideQueueLetters(s *policy.State, r *QueueLettersRequest, e policy.Entry)
 	return d
 }
 
-// letterDeliveryChanges returns the changes that record the delivery results in done, for the
-// emails that are still queued.
+// letterDeliveryChanges returns the changes that record the delivery results of the given emails.
+// It ignores emails that are no longer queued.
 func letterDeliveryChanges(s *policy.State, done []links.Letter) []policy.Change {
 	var out []policy.Change
 	for _, l := range done {

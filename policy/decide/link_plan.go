@@ -200,8 +200,9 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 	return d
 }
 
-// decideLinkBlock updates the record of the named block of link addresses by calling change on a
-// copy. change returns a description of its modification, or "" if it made none.
+// decideLinkBlockUpdate updates the record of the named block of link addresses by passing a copy
+// to the function change. That function returns a description of its modification, or "" if it made
+// none.
 func decideLinkBlock(s *policy.State, name string, e policy.Entry, change func(*links.Block) string) Decision {
 	doc, ok := s.Block(name)
 	switch {

@@ -27,7 +27,7 @@ type RemoveRequest struct {
 
 // MoveLeaderRequest transfers raft leadership to another member.
 type MoveLeaderRequest struct {
-	// To names the new leader. If it is empty, any eligible member may take over.
+	// The field To names the new leader. If it is empty, any eligible member may take over.
 	To string
 	// Voters lists all current raft voters. The leader fills it in.
 	Voters []policy.Voter `json:"-"`

@@ -18,10 +18,10 @@ import (
 // the rules must first reach the router.
 const canarySlack = 30 * time.Second
 
-// unusualComponents names the components of a manual match that no rule for a known vector uses, so
-// that routers are not known to accept them. It returns "" if there are none. The default policies
-// use destinations, sources, protocols, ports, ICMP types, TCP flags and fragments. Rules from
-// policies are not checked, because an authorised user applied the policy.
+// unusualComponents names the components of a manually written match that no rule for a known
+// attack vector uses, and that routers may therefore not accept. It returns "" if there are none.
+// The default policies use destinations, sources, protocols, ports, ICMP types, TCP flags and
+// fragments. Rules from policies are not checked, because an authorised user applied the policy.
 func unusualComponents(m *flowspec.Match) string {
 	var out []string
 	for _, c := range m.Components {
@@ -47,9 +47,10 @@ func Unusual(match *flowspec.Match, a attack.Action) bool {
 	return unusualComponents(match) != "" && a.RouteKind() == wanted.FlowSpec
 }
 
-// startCanary starts a canary trial for m at one router if match has unusual components. It skips
-// the trial if at most one router would receive m. If atOnce gives a reason to skip it, or only
-// route reflectors receive m, it adds a note to m instead.
+// startCanary starts a canary trial, in which one router receives the rules of m first, if the
+// match has unusual components. It skips the trial if at most one router would receive m. If the
+// argument atOnce gives a reason to skip the trial, or only route reflectors receive m, it adds a
+// note to m instead.
 func startCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, atOnce string, e policy.Entry) {
 	components := unusualComponents(match)
 	if components == "" || m.Action.RouteKind() != wanted.FlowSpec {
@@ -76,9 +77,10 @@ func startCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, a
 	startTrialAt(m, s, first, len(recipients)-1, e)
 }
 
-// routersHaveMatches reports whether every recipient of m already has each of its matches, from
-// mitigations that are not on canary trial. A different action needs no trial, because all routers
-// receive the stronger action when two mitigations share a rule.
+// routersHaveMatches reports whether every router that would receive m already has each of its
+// matches from a mitigation that is not on canary trial. Actions are not compared: when two
+// mitigations share a match, all routers receive the stronger action, so it cannot be tried at one
+// router.
 func routersHaveMatches(s *policy.State, m *policy.Mitigation) bool {
 	routers := recipientRouters(s, m)
 	for i := range m.Rules {
@@ -177,7 +179,8 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	}
 	_, related, refused := reevaluate(m, s, m, true, m.Action)
 	if refused.Code != "" {
-		// Mitigations that started during the trial were evaluated without regard to m.
+		// Check m again, because mitigations that started during its canary trial did not take it
+		// into account.
 		var d Decision
 		d.endTrial(m, refused.Code, fmt.Sprintf("withdrawn: the canary %s has accepted it, but it would not be started now: %s", r.Router, refused.Text), e)
 		return d
@@ -197,7 +200,8 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 // request was repeated with AtOnce. atOnce is the reason given.
 func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e policy.Entry) Decision {
 	if _, _, r := reevaluate(m, s, m, true, m.Action); r.Code != "" {
-		// Mitigations that started during the trial were evaluated without regard to m.
+		// Check m again, because mitigations that started during its canary trial did not take it
+		// into account.
 		return refuse(r)
 	}
 	cp := *m
@@ -210,9 +214,9 @@ func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 	return d.withSuperseded(s, &cp, supersededBy(&cp, s), e)
 }
 
-// keepReplacedDuringTrial keeps the mitigations that m replaces active while m is on canary trial,
-// because the other routers have no other defence against the attack. It returns a refusal if the
-// budgets or the routers lack capacity for both.
+// keepReplacedDuringTrial lets the mitigations that m replaces stay active while m is on canary
+// trial, because the other routers have no other defence against the attack. It returns a refusal
+// if the budgets or the routers lack capacity for both.
 func (f *relatedMitigations) keepReplacedDuringTrial(s *policy.State, p *draft, m *policy.Mitigation) reason.Reason {
 	weaker := slices.Concat(p.replaced, f.weaker)
 	if m.Canary.Router == "" || len(weaker) == 0 {
@@ -245,9 +249,9 @@ func (d *Decision) endTrial(m *policy.Mitigation, code reason.Code, note string,
 	d.endMitigation(m, policy.EndWithdrawn, note, e)
 }
 
-// moveToNextCanary moves the trial of m to the next router, or ends m if every router has had its
-// turn. A canary that was down or full proves nothing about the rules, so they are not sent
-// untested to the other routers.
+// moveToNextCanary moves the canary trial of m to the next router, or ends m if every router has
+// had its turn. A canary router that was down or full proves nothing about the rules, so they are
+// not sent untested to the other routers.
 func (d *Decision) moveToNextCanary(s *policy.State, m *policy.Mitigation, e policy.Entry) {
 	was := m.Canary.Router
 	next, rest := nextCanary(m, s)

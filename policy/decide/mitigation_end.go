@@ -43,7 +43,7 @@ func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, e
 		if mayHoldDown && d.tryHoldDown(m, end, note, e) {
 			return
 		}
-		// End m rather than cp, so that the final record still lists its last cause.
+		// End m rather than its modified copy, so that the final record still lists its last cause.
 		d.endMitigation(m, end, note, e)
 		return
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// decideExpire processes everything that is due at e.At. It ends expired mitigations and lapsed
-// approval requests, moves on canary trials without a result, advances holds, hold-down times and
-// scheduled narrowing, and ends expired freezes and quarantines.
+// decideExpire processes every timer that is due at e.At. It ends expired mitigations, approval
+// requests, freezes and quarantines. It moves canary trials without a result to the next router,
+// performs scheduled narrowing, and handles the end of upstream holds, probes and hold-down times.
 func decideExpire(s *policy.State, e policy.Entry) Decision {
 	var d Decision
 	trial := s
@@ -79,8 +79,8 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 }
 
 // advanceDueMitigation handles the timer that is due for the announced mitigation m: a scheduled
-// narrowing, a lapsed approval request, or the end of a hold, a probe or the hold-down time. It
-// adds the resulting change to d and returns it.
+// narrowing, a lapsed approval request, or the end of an upstream hold, a probe or the hold-down
+// time. It adds the resulting change to d and returns that change.
 func (d *Decision) advanceDueMitigation(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
 	if m.NarrowingDue(e.At) && !holdOrProbeExpired(m, e.At) {
 		change := &policy.PutMitigation{Mitigation: narrowOnSchedule(m, s, e)}

@@ -15,22 +15,25 @@ import (
 // again.
 const firstHold = 30 * time.Minute
 
-// inHold reports whether m is at an upstream step whose hold has not expired. During the hold,
-// neither reports nor the end of the attack change the mitigation's routes.
+// inUpstreamHold reports whether m is at an upstream blackhole step that is not yet due to be
+// lifted for a probe. Until then, neither reports nor the end of the attack change the mitigation's
+// routes.
 func inHold(m *policy.Mitigation, at time.Time) bool { return m.Held() && at.Before(m.Hold.Until) }
 
-// inProbe reports whether the upstream step of m is lifted for a probe that has not ended at the
-// given time.
+// inUpstreamProbe reports whether, at the given time, the upstream blackhole of m is lifted to test
+// whether the circuit fills again.
 func inProbe(m *policy.Mitigation, at time.Time) bool { return m.Lifted() && at.Before(m.Hold.Until) }
 
-// holdOrProbeExpired reports whether the hold of m has expired, so that its step must be lifted, or
-// a probe during which m had no rules has expired, so that m must end.
+// holdOrProbeExpired reports whether an upstream timer of m has expired. Either its hold is over,
+// so that the upstream blackhole must be lifted for a probe, or a probe during which m had no rules
+// is over, so that m must end.
 func holdOrProbeExpired(m *policy.Mitigation, at time.Time) bool {
 	return (m.Held() || m.Idle()) && !m.Hold.Until.After(at)
 }
 
-// startHold starts a hold if m belongs to a policy and its current step is an upstream blackhole.
-// was is the mitigation before that step. It modifies m, which must be an unshared copy.
+// startUpstreamHold starts the period for which an upstream blackhole stays in place before a
+// probe. It does nothing unless m belongs to a policy and is at such a step. The argument was is
+// the mitigation before that step. It modifies m, which must be an unshared copy.
 func startHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeguards, e policy.Entry) {
 	if m.Origin != policy.FromPolicy || m.Action.Upstreams == "" {
 		return
@@ -44,16 +47,17 @@ func startHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeg
 	extendPastHold(m, sg)
 }
 
-// holdLength returns the length of the next hold: twice probed, which is the length of the hold
-// whose probe has just failed, or firstHold if probed is 0. The maximum lifetime limits the result.
+// nextHoldLength returns how long an upstream blackhole or offload stays in place before its next
+// probe. If a probe has just failed, the argument probed is the previous length, which is doubled.
+// If it is 0, firstHold is used. The maximum lifetime limits the result.
 func holdLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
 	length := cmp.Or(2*probed, firstHold)
 	// The lifetime must also cover the probe.
 	return max(min(length, sg.MaxLifetime-policy.ProbeTime), policy.ProbeTime)
 }
 
-// extendPastHold postpones the expiry of m beyond the end of its hold, as far as the safeguards and
-// a break-glass limit permit. It modifies m, which must be an unshared copy.
+// extendExpiryPastHold postpones the expiry of m beyond the end of its upstream hold, as far as the
+// safeguards and a break-glass limit permit. It modifies m, which must be an unshared copy.
 func extendPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	end := m.Hold.Until.Add(m.LifetimeAfterHold())
 	if most := m.StepSince.Add(sg.MaxLifetime); end.After(most) {
@@ -64,9 +68,9 @@ func extendPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	}
 }
 
-// clearHold removes the hold of m after a document change has ended its upstream step. This is not
-// a probe: further escalation steps become due as usual, and m expires within one lifetime unless
-// reports renew it. It modifies m, which must be an unshared copy.
+// clearUpstreamHold removes the upstream hold of m after a document change has ended its upstream
+// blackhole step. No probe follows: further escalation steps become due as usual, and m expires
+// within one lifetime unless reports renew it. It modifies m, which must be an unshared copy.
 func clearHold(m *policy.Mitigation, e policy.Entry) {
 	if m.Hold.For == 0 {
 		return
@@ -84,7 +88,8 @@ func clearHold(m *policy.Mitigation, e policy.Entry) {
 	}
 }
 
-// holdText describes when the hold of m ends, and the probe that follows.
+// upstreamHoldText describes when the upstream blackhole of m will be lifted, and the probe that
+// follows.
 func holdText(m *policy.Mitigation) string {
 	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the circuit fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(policy.ProbeTime))
 }
@@ -110,8 +115,8 @@ func (d *Decision) endHoldOrProbe(s *policy.State, m *policy.Mitigation, e polic
 	return change
 }
 
-// resumeRefusedText explains why the step that was lifted for a probe was refused when it became
-// due again. It returns "" if no step was refused.
+// resumeRefusedText explains why an upstream blackhole that was lifted for a probe could not be
+// restored. It returns "" if no escalation step of m was refused.
 func resumeRefusedText(m *policy.Mitigation) string {
 	if m.Blocked.Code == "" {
 		return ""
@@ -119,10 +124,11 @@ func resumeRefusedText(m *policy.Mitigation) string {
 	return fmt.Sprintf("%s was lifted for a probe and not taken again: %s", m.Ladder[m.Hold.Step].Action, m.Blocked.Text)
 }
 
-// liftForProbe returns a copy of m at the latest earlier escalation step that involves no upstream.
+// liftUpstreamForProbe returns a copy of m without its upstream blackhole, to test whether the
+// circuit fills again. The copy is at the latest earlier escalation step that involves no upstream.
 // If there is none, or that step is refused, the copy has no rules during the probe. While the
-// cluster is frozen, the current hold or probe is extended instead, because the step could not be
-// restored.
+// cluster is frozen, the current hold or probe is extended instead, because the blackhole could not
+// be restored.
 func liftForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	next, did := *m, "nothing"
 	if refusal := checkFreeze(s, e); refusal.Code != "" {

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// stepsKeptUnder returns the escalation steps of m that stay in force when m moves to action.
+// stepsKeptInForce returns the escalation steps of m whose rules stay announced when m moves to the
+// given action, such as FlowSpec rules that remain beside a blackhole.
 func stepsKeptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []policy.KeptStep {
 	var kept []policy.KeptStep
 	for step := range m.InForce {
@@ -22,9 +23,9 @@ func stepsKeptUnder(m *policy.Mitigation, s *policy.State, action attack.Action)
 	return kept
 }
 
-// recomputeKeptSteps recomputes the kept escalation steps of m for its targets and the protected
-// space in after. It reports whether any rule changed, and describes the coverage that the steps
-// lose. It modifies m, which must be an unshared copy.
+// recomputeKeptSteps recomputes the earlier escalation steps that m keeps in force, for its current
+// targets and the protected space of the later state. It reports whether any rule changed, and
+// describes the coverage that the steps lose. It modifies m, which must be an unshared copy.
 func recomputeKeptSteps(m *policy.Mitigation, before, after *policy.State, b *routerBudget) (changed bool, lost []string) {
 	var kept []policy.KeptStep
 	var sources []flowspec.Match
@@ -57,7 +58,8 @@ func recomputeKeptSteps(m *policy.Mitigation, before, after *policy.State, b *ro
 	return changed, lost
 }
 
-// stepsInForce yields the current step and the kept steps of every active mitigation.
+// stepsInForce yields, for every active mitigation, its current escalation step and the earlier
+// steps that it keeps in force.
 func stepsInForce(s *policy.State) iter.Seq[*policy.Mitigation] {
 	return func(yield func(*policy.Mitigation) bool) {
 		for m := range s.Active() {

@@ -140,9 +140,9 @@ func sortForEscalation(s *policy.State, reports []policy.AttackReport) []policy.
 	return append(out, asking...)
 }
 
-// outlastsStep reports whether the next escalation step of m is due and the attack continues, which
-// requires a recent report from after the start of the current step. The report that started the
-// step does not count, unless it revived m during a probe.
+// attackOutlastsStep reports whether the next escalation step of m is due and the attack continues.
+// The attack counts as continuing if the report r is recent and newer than the current step. The
+// report that started the step counts only if it revived m during an upstream probe.
 func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) bool {
 	due, ok := m.StepDue()
 	isDue := ok && !e.At.Before(due) && m.Expires.After(e.At)
@@ -152,8 +152,8 @@ func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) b
 }
 
 // escalate returns a copy of m at its next escalation step, or nil and the refusal. If the step
-// needs approval, the copy stays at its step and holds the approval request. full lists the full
-// circuits that justify an upstream step.
+// needs approval, the copy stays at its current step and carries the approval request. The argument
+// full lists the saturated circuits that justify an upstream blackhole.
 func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full []*fullCircuit, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	to := m.NextStepIndex()
 	confidence := jointConfidenceOf(m, s, r)
@@ -198,8 +198,8 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 	return next, reason.Reason{}
 }
 
-// stepRelationText returns "in addition to" if m keeps the step of was in force, and "instead of"
-// otherwise.
+// stepRelationText returns "in addition to" if m keeps the step of its previous version (the
+// argument was) in force, and "instead of" otherwise.
 func stepRelationText(m *policy.Mitigation, was *policy.Mitigation) string {
 	if len(m.Kept) > len(was.Kept) {
 		return "in addition to"
@@ -207,8 +207,8 @@ func stepRelationText(m *policy.Mitigation, was *policy.Mitigation) string {
 	return "instead of"
 }
 
-// stepApprovalReason returns the reason why escalating m to next by the given step needs approval,
-// or the zero Reason if it does not.
+// stepApprovalReason returns the reason why the given escalation step of m needs approval, or the
+// zero Reason if it does not. The argument next is the mitigation after that step.
 func stepApprovalReason(step inventory.Step, s *policy.State, m, next *policy.Mitigation) reason.Reason {
 	var approvalReasons []string
 	if step.Mode == inventory.ModeApprove {
@@ -216,8 +216,8 @@ func stepApprovalReason(step inventory.Step, s *policy.State, m, next *policy.Mi
 	}
 	action := next.Action
 	if step.Action.Scrubber != "" {
-		// Check the redirect even in standby, because the traffic is diverted later without another
-		// approval.
+		// Check the redirect even if a fallback action stands in for it now, because the traffic is
+		// diverted later without another approval.
 		action = step.Action
 	}
 	if text := excessBlastRadiusText(s.Safeguards(), next.Cut.Pieces, action); text != "" {
@@ -252,8 +252,8 @@ func withStepRefused(m *policy.Mitigation, reason reason.Reason, e policy.Entry)
 	return &cp
 }
 
-// withStep returns a copy of m at the escalation step with index to. The step is evaluated like a
-// new mitigation against s, and never widens the destinations of m.
+// withStep returns a copy of m at the escalation step with the given index. The step is evaluated
+// like a new mitigation against s, and never widens the destinations of m.
 func withStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	return withStepForRate(m, s, to, m.Diversion.Rate, e)
 }
@@ -274,9 +274,9 @@ func withStepForRate(m *policy.Mitigation, s *policy.State, to int, rate flowspe
 	return next, refusal
 }
 
-// withAction returns a copy of m with another action, evaluated against s like a new mitigation
-// that replaces old. m is either old or a modified copy of it. The result never has wider
-// destinations than m.
+// withAction returns a copy of m with another action, evaluated against s like a new mitigation.
+// The argument old is the stored mitigation that the result replaces, and m is either that
+// mitigation or a modified copy of it. The result never has wider destinations than m.
 func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, action attack.Action) (*policy.Mitigation, reason.Reason) {
 	p, found, refusal := reevaluate(m, s, old, true, action)
 	if refusal.Code != "" {
@@ -317,7 +317,8 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 // does not suit their family, or no destination remains.
 func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Action) (*draft, reason.Reason) {
 	if step := m.StepOfKind(action.RouteKind()); step != nil {
-		// Start from the kept step, which may cover addresses that the blackhole exempts.
+		// Start from the step in force with the same kind of route. An earlier FlowSpec step may
+		// cover addresses that the current blackhole exempts.
 		m = step
 	}
 	sg := s.Safeguards()

@@ -24,9 +24,10 @@ const minNarrowInterval = time.Minute
 // in a signal.
 const maxAttacksToNarrow = inventory.MaxTargets
 
-// mustNotNarrow reports whether m stays unchanged although it covers the draft p. That is so if the
-// targets are the same, if m is in an upstream hold or probe, or if m is aggregated and either
-// changed too recently or would keep at least half of its addresses.
+// mustNotNarrow reports whether the mitigation m, which covers the draft p, must stay as it is
+// instead of narrowing to the draft's targets. That is so if the targets are the same, or if m is
+// in an upstream hold or probe. An aggregated mitigation also stays if it changed too recently or
+// would keep at least half of its addresses.
 func mustNotNarrow(m *policy.Mitigation, p *draft, e policy.Entry) bool {
 	if slices.Equal(m.Targets, p.targets) || m.Hold.Until.After(e.At) {
 		return true
@@ -62,7 +63,7 @@ func (p *draft) notNarrowedText(m *policy.Mitigation, onlyCause bool, e policy.E
 	return text + ": it stays as it is"
 }
 
-// isAtLeastHalfOf reports whether pieces contain at least half as many addresses as the
+// isAtLeastHalfOf reports whether the given prefixes contain at least half as many addresses as the
 // destinations of m.
 func isAtLeastHalfOf(pieces []netip.Prefix, m *policy.Mitigation) bool {
 	return space.SizeOf(pieces)*2 >= space.SizeOf(m.Cut.Pieces)
@@ -93,8 +94,8 @@ func (p *draft) decideNarrowing(s *policy.State, m *policy.Mitigation, attack *p
 }
 
 // narrowToReported returns a copy of m narrowed to the targets that its attacks report, and a
-// description of the change. It uses latest instead of the stored record of that attack. It returns
-// nil if m stays unchanged.
+// description of the change. The argument latest overrides the stored record of one attack. It
+// returns nil if m stays unchanged.
 func (p *draft) narrowToReported(s *policy.State, m *policy.Mitigation, latest *policy.Attack, e policy.Entry) (*policy.Mitigation, string) {
 	left, known := remainingTargets(m, s, latest)
 	if left = space.Outermost(space.Intersect(space.Outermost(left), m.Targets)); !known || len(left) == 0 {
@@ -142,8 +143,9 @@ func setNarrowTime(m *policy.Mitigation, e policy.Entry) {
 	m.NarrowAt = slices.MaxFunc([]time.Time{e.At.Add(max(m.QuietTime(), time.Second)), lastNarrowedAt(m).Add(minNarrowInterval)}, time.Time.Compare)
 }
 
-// attackHasShrunk reports whether the attack has dropped some of its targets and now covers less
-// than half of m. The attack may never be reported again, so the caller schedules the narrowing.
+// attackHasShrunk reports whether the attack no longer includes some of its targets, and now covers
+// less than half of the addresses of m. The attack may never be reported again, so the caller
+// schedules the narrowing.
 func (p *draft) attackHasShrunk(s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
 	was, known := s.Attack(now.Source, now.AttackID)
 	if !s.Composes() || !known {
@@ -162,8 +164,8 @@ func mustLogTargets(m *policy.Mitigation, s *policy.State, was, now *policy.Atta
 	return !m.NarrowAt.IsZero() || shared && !space.Covered(now.Targets, was.Targets)
 }
 
-// narrowOnSchedule returns a copy of m as it is once NarrowAt is reached: narrowed if possible, and
-// otherwise unchanged. It postpones NarrowAt while an upstream hold, an offload or
+// narrowOnSchedule returns a copy of m for the moment when its scheduled narrowing is due. The copy
+// is narrowed if possible. The narrowing is postponed while an upstream hold, an offload or
 // minNarrowInterval lasts.
 func narrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	cp := *m
@@ -187,8 +189,9 @@ func narrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *po
 }
 
 // narrowedMitigation returns a copy of m restricted to the remaining targets, aggregated as its
-// policy specifies. It returns nil if these cover at least half of the addresses of m, or if the
-// narrower mitigation is refused, newly rounded or has too many destinations.
+// policy specifies. It returns nil if those targets cover at least half of the addresses of m. It
+// also returns nil if the narrower mitigation is refused, has too many destinations, or would newly
+// have to drop some.
 func (p *draft) narrowedMitigation(s *policy.State, m *policy.Mitigation, remaining []netip.Prefix) *policy.Mitigation {
 	cp := *m
 	cp.Targets = remaining
@@ -241,8 +244,8 @@ func hasNotNarrowedEvent(m *policy.Mitigation) bool {
 	return false
 }
 
-// remainingTargets returns the targets that the attacks of m currently report, using latest in
-// place of the stored record of that attack. It returns false if the targets of some attack are
+// remainingTargets returns the targets that the attacks of m currently report. The argument latest
+// overrides the stored record of one attack. It returns false if the targets of some attack are
 // unknown.
 func remainingTargets(m *policy.Mitigation, s *policy.State, latest *policy.Attack) ([]netip.Prefix, bool) {
 	out := slices.Clone(latest.Targets)

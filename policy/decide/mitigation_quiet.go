@@ -45,9 +45,9 @@ func requestRelaxApproval(m *policy.Mitigation, e policy.Entry) {
 }
 
 // adjustHoldDown adapts the hold-down time of m after its expiry has changed from oldExpiry. An
-// earlier expiry shortens the hold-down time, and a hold-down time that oldExpiry had truncated
-// starts again. It returns a suffix for the verdict, or "" if m is in neither a hold nor a
-// hold-down time. m must be an unshared copy.
+// earlier expiry shortens the hold-down time. If the old expiry had cut the hold-down time short,
+// that time starts again. It returns a suffix for the verdict, or "" if m is in neither an upstream
+// hold nor a hold-down time. m must be an unshared copy.
 func adjustHoldDown(m *policy.Mitigation, oldExpiry time.Time, e policy.Entry) string {
 	if m.Held() && m.Hold.Until.Before(m.Expires) {
 		if m.Phase == policy.Ending {
@@ -67,9 +67,9 @@ func adjustHoldDown(m *policy.Mitigation, oldExpiry time.Time, e policy.Entry) s
 		m.EndsAt.UTC().Format(time.RFC3339))
 }
 
-// tryHoldDown starts the hold-down time of m instead of ending it, and reports whether it did so.
-// It returns false if m has expired, or if m has neither a hold-down time nor a running hold or
-// offload.
+// tryHoldDown starts the hold-down time of m instead of ending m, and reports whether it did so. It
+// returns false if m has expired, or if m has no hold-down time configured and no upstream hold or
+// offload is running.
 func (d *Decision) tryHoldDown(m *policy.Mitigation, end policy.EndCause, note string, e policy.Entry) bool {
 	hidden := m.Hold.Until.After(e.At) || m.OffloadsEnd().After(e.At)
 	if m.Quiet <= 0 && !hidden || !m.Expires.After(e.At) {
@@ -108,8 +108,9 @@ func pulseDampingText(pulses int) string {
 	return fmt.Sprintf(", longer after %s", format.Plural(pulses, "pulse"))
 }
 
-// revive makes m active again at its current escalation step, with cause as its only attack. It
-// modifies m, which must be an unshared copy.
+// reviveMitigation makes m active again at its current escalation step, because an attack has
+// returned during its hold-down time. That attack becomes its only cause. It modifies m, which must
+// be an unshared copy.
 func revive(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
 	m.Phase = policy.Active
 	m.Causes = []policy.Cause{cause}
@@ -162,8 +163,8 @@ func (d *Decision) endHoldDown(s *policy.State, m *policy.Mitigation, e policy.E
 	return d.Changes[len(d.Changes)-1]
 }
 
-// relaxStep returns a copy of m at the earlier escalation step with index to, in a new hold-down
-// time, or nil and the refusal.
+// deescalateToStep returns a copy of m at the earlier escalation step with the given index, and
+// starts a new hold-down time for it. If the step is refused, it returns nil and the refusal.
 func relaxStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	next, refusal := withStep(m, s, to, e)
 	if refusal.Code != "" {

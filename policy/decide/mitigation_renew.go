@@ -14,9 +14,9 @@ import (
 // received in its current term.
 type RenewRequest struct {
 	IDs []policy.MitigationID
-	// Attacks holds the Source, AttackID, Seq and Digest of the last signal of each attack. Those
-	// newer than the State's records are stored, so that sequence numbers survive a change of
-	// leader.
+	// Attacks holds the Source, AttackID, Seq and Digest of the last signal of each attack. An
+	// entry that is newer than the State's record is stored if its mitigation is renewed, so that
+	// sequence numbers survive a change of leader.
 	Attacks []policy.Attack
 	// Reported holds the time of the last report for each entry of IDs. A missing time means now.
 	Reported []time.Time `level:"3"`

@@ -37,8 +37,8 @@ func fallbacksOf(m *policy.Mitigation) []attack.Action {
 // scrubberAction returns the redirect to the scrubber that m uses or is waiting for.
 func scrubberAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
 
-// piecesIncludingServices returns the destinations of m, plus the addresses that m omits because
-// all of the traffic that it matches there belongs to a declared service.
+// destinationsIncludingServices returns the destinations of m, plus the addresses that m leaves out
+// only because all matching traffic to them belongs to a declared service.
 func piecesIncludingServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
 	if !m.Action.SparesServices() || len(m.Cut.Unprotected) == 0 {
 		return space.Fewest(m.Cut.Pieces)
@@ -68,8 +68,8 @@ func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Actio
 	return next, refusal
 }
 
-// withFlowSpecAction returns a copy of m with another FlowSpec action. If the current step of m is
-// a blackhole, the action replaces that of its kept FlowSpec step.
+// withFlowSpecAction returns a copy of m with another FlowSpec action. If m is currently at a
+// blackhole step, the action replaces that of the earlier FlowSpec step that m keeps in force.
 func withFlowSpecAction(m *policy.Mitigation, s *policy.State, action attack.Action) (*policy.Mitigation, reason.Reason) {
 	next, refusal := withAction(m, s, m, action)
 	if refusal.Code != "" || m.Action.RouteKind() == wanted.FlowSpec {
@@ -109,9 +109,11 @@ func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*p
 }
 
 // fallBackFromScrubber returns a copy of m that uses a fallback action instead of its scrubber. It
-// also returns cause, extended by the refusal of the fallback if none can be used. Without a usable
-// fallback, a manual mitigation is suspended. The result is nil, which means that m must end, if m
-// is on canary trial or belongs to a policy; other policies can then respond to its attacks.
+// also returns the given cause, with the fallback's refusal appended if no fallback can be used.
+//
+// Without a usable fallback, the result is nil if m is on canary trial, or belongs to a policy and
+// is at its scrubber step. The caller must then end m, so that other policies can respond to its
+// attacks. Any other mitigation continues without FlowSpec rules.
 func fallBackFromScrubber(m *policy.Mitigation, s *policy.State, cause reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	var next *policy.Mitigation
 	refusal := ""

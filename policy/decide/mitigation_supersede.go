@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// isWeakerThan reports whether a certainly blocks less traffic than o, assuming that a acts within
-// the destinations of o. A byte rate and a packet rate are not comparable, so neither is weaker.
+// isWeakerThan reports whether the receiver certainly blocks less traffic than o, assuming that its
+// destinations lie within those of o. A byte rate and a packet rate are not comparable, so neither
+// is weaker.
 func (a scopedAction) isWeakerThan(o scopedAction) bool {
 	if a.action.Holds() != attack.HoldSome || o.action.Holds() != attack.HoldSome {
 		return a.action.Holds() < o.action.Holds()
@@ -25,8 +26,9 @@ func (a scopedAction) isWeakerThan(o scopedAction) bool {
 	})
 }
 
-// isSupersededBy reports whether m belongs to a policy, certainly blocks less than other, and
-// matches only packets that other matches too. Such a mitigation can end when other starts.
+// isSupersededBy reports whether m belongs to a policy, certainly blocks less than the other
+// action, and matches only packets that the other action matches too. Such a mitigation can end
+// when the other one starts.
 func isSupersededBy(m *policy.Mitigation, other scopedAction) bool {
 	scope := scopedActionOf(m)
 	if m.Origin != policy.FromPolicy || m.Action.Continue || other.action.Continue {
@@ -35,8 +37,8 @@ func isSupersededBy(m *policy.Mitigation, other scopedAction) bool {
 	return scope.isWeakerThan(other) && scope.isCoveredBy(other)
 }
 
-// isCoveredBy reports whether every router group that receives a also receives o, and o matches
-// every packet that a matches.
+// isCoveredBy reports whether o applies to all of the receiver's router groups, and matches every
+// packet that the receiver matches.
 func (a scopedAction) isCoveredBy(o scopedAction) bool {
 	if !groupsSubset(a.groups, o.groups) {
 		return false
@@ -57,9 +59,9 @@ func groupsSubset(a, b []string) bool {
 	return len(b) == 0 || len(a) > 0 && !slices.ContainsFunc(a, func(g string) bool { return !slices.Contains(b, g) })
 }
 
-// withSuperseded returns d extended by ending the weaker mitigations, which m supersedes. If m
-// belongs to a policy, it inherits their attacks as causes, so that it ends when the last of them
-// ends. A manual mitigation has no causes.
+// withSupersededEnded adds to d the end of the weaker mitigations that m supersedes, and returns
+// the result. If m belongs to a policy, it inherits their attacks as causes, so that it ends when
+// the last of them ends. A manual mitigation has no causes.
 func (d Decision) withSuperseded(s *policy.State, m *policy.Mitigation, weaker []*policy.Mitigation, e policy.Entry) Decision {
 	if len(weaker) == 0 {
 		return d
@@ -124,10 +126,10 @@ func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 	return out
 }
 
-// keepStrongerMitigation keeps the attack on its current mitigation if that belongs to another
-// policy and is stronger than the draft. This happens after the attack's own mitigation was
-// superseded. It returns false if that is not the case, or if the attack has changed since.
-// shadowed is the mitigation that the draft would shadow, or nil.
+// keepStrongerMitigation keeps the attack on its current mitigation if that mitigation belongs to
+// another policy and is stronger than the draft. This situation arises after the attack's own
+// mitigation was superseded. It returns false in any other situation, or if the attack has changed
+// since. The argument shadowed is the mitigation that the draft would shadow, or nil.
 func (p *draft) keepStrongerMitigation(s *policy.State, current *policy.Mitigation, shadowed *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
 	ofOtherPolicy := current != nil && current.Origin == policy.FromPolicy && current.Policy != p.policyName
 	if !ofOtherPolicy || p.isSatisfiedBy(current) {
@@ -149,8 +151,8 @@ func (p *draft) keepStrongerMitigation(s *policy.State, current *policy.Mitigati
 	return d, true
 }
 
-// weakens reports whether the action now certainly lets more traffic through than was, the action
-// that it replaces.
+// isWeakerAction reports whether the new action (now) certainly lets more traffic through than the
+// action that it replaces (was).
 func weakens(now, was attack.Action) bool {
 	higherLimit := now.Kind == was.Kind && now.Limit() > was.Limit()
 	return now.Holds() < was.Holds() || higherLimit || now.RouteKind() < was.RouteKind()

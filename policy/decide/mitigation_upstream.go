@@ -19,7 +19,8 @@ import (
 
 const (
 	// minAttackShare is the fraction of a circuit's traffic that all attacks together must reach to
-	// justify asking the provider for help, if the circuit would stay full without them.
+	// justify asking the provider for help. For blackholes it applies only if the circuit would
+	// stay full without the attacks. For offloads it is a fraction of the circuit's capacity.
 	minAttackShare = 0.05
 	// loadSettleTime is how long a blackhole route needs to reach the provider and show in the
 	// measured load. An earlier measurement cannot show whether another address must be blackholed.
@@ -33,11 +34,11 @@ type fullCircuit struct {
 	// remainingRate is Rate minus the attacks that a recent escalation or offload is expected to
 	// remove.
 	remainingRate flowspec.BytesPerSecond
-	// ordinaryTraffic is set if no address may be blackholed because the load is mostly not attack
-	// traffic.
+	// ordinaryTraffic is the refusal of any blackhole if the load is mostly not attack traffic, and
+	// zero otherwise.
 	ordinaryTraffic reason.Reason
-	// unrelieved is set if no further address may be blackholed because earlier blackholes did not
-	// help.
+	// unrelieved is the refusal to blackhole a further address if earlier blackholes did not reduce
+	// the load, and zero otherwise.
 	unrelieved reason.Reason
 }
 
@@ -87,8 +88,8 @@ func circuitsNotYetAsked(s *policy.State, circuits []*fullCircuit, m *policy.Mit
 	})
 }
 
-// FullUpstreams returns the sorted names of the upstreams whose circuits are full according to
-// loads, so that escalation steps may request blackholing from them automatically.
+// FullUpstreams returns the sorted names of the upstreams whose circuits are saturated in the given
+// measurements. Escalation steps may automatically request blackholing from these upstreams.
 func FullUpstreams(s *policy.State, loads []policy.LinkLoad, now time.Time) []string {
 	return slices.Sorted(maps.Keys(fullCircuits(s, loads, 0, now)))
 }
@@ -107,9 +108,10 @@ func LargestFirst(a, b policy.AttackReport) int {
 	return cmp.Or(cmp.Compare(b.Rate, a.Rate), cmp.Compare(a.ID, b.ID))
 }
 
-// circuitsStillFull returns the circuits to the given upstreams that remain full after the relief
-// expected from recent steps, and the reason if a full circuit does not qualify. addsAddress
-// specifies whether the step would blackhole an additional address.
+// circuitsStillFull returns the circuits to the given upstreams that remain saturated after the
+// relief expected from recent steps. It also returns a refusal if a saturated circuit does not
+// justify a blackhole. addsAddress specifies whether the step would blackhole an additional
+// address.
 func circuitsStillFull(circuits map[string]*fullCircuit, upstreams []string, addsAddress bool) (out []*fullCircuit, refusal reason.Reason) {
 	for _, name := range upstreams {
 		switch l := circuits[name]; {

@@ -19,11 +19,12 @@ const (
 	// rule in the provider's quota. It is low enough for carpet bombing of a /22 that a detector
 	// reports address by address.
 	minReliefShare = 0.0005
-	// rerankFactor is the factor by which an attack must grow to be ranked again, so that
-	// measurement noise does not move rules.
+	// rerankFactor is the factor by which the traffic that an offloaded rule drops must grow before
+	// its rank in the provider's rule quota is updated. It keeps measurement noise from moving
+	// rules.
 	rerankFactor = 2
-	// maxOffloads limits the mitigations that one decision offloads to an upstream. The rest follow
-	// a second later.
+	// maxOffloads limits the mitigations that one decision offloads to an upstream. The remaining
+	// ones are offloaded by the next decision, a second later.
 	maxOffloads = 64
 	// maxOffloadTrials limits the candidates that one decision evaluates per upstream, which bounds
 	// its run time when a large carpet-bombing attack meets a small quota.
@@ -124,9 +125,9 @@ func latestVersion(changed []*policy.Mitigation, m *policy.Mitigation) *policy.M
 	return m
 }
 
-// offloadStricterMitigations copies the offloads of a rate limit to the stricter mitigations whose
-// floods would otherwise use up that limit. Those floods pass through the provider's limit, so they
-// never fill the circuit and would not be offloaded by themselves.
+// offloadStricterMitigations offloads stricter mitigations to the same providers as the given rate
+// limit, if their floods would otherwise use up that limit. The provider's rate limit caps those
+// floods, so they never fill the circuit and would not be offloaded by themselves.
 func (d *Decision) offloadStricterMitigations(s *policy.State, limit *policy.Mitigation, rates attackRates, e policy.Entry) {
 	step := limit.OffloadableStep()
 	if step == nil || step.Action.Holds() != attack.HoldSome {
@@ -168,9 +169,9 @@ func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates at
 // 0 if unknown.
 type attackRates map[policy.MitigationID]flowspec.BytesPerSecond
 
-// attackRatesOf estimates the total attack rate of each reported mitigation. A report carries the
-// rate of the largest attack, which is multiplied by the number of attacks from the detector with
-// the most. Other detectors see the same traffic, so they are not added.
+// attackRatesOf estimates the total attack rate of each reported mitigation. A report carries only
+// the rate of the largest attack. That rate is multiplied by the highest number of attacks that any
+// one detector reports. Other detectors see the same traffic, so their attacks are not added.
 func attackRatesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 	rates := attackRates{}
 	for _, r := range reports {

@@ -22,9 +22,10 @@ func withOffload(s *policy.State, m *policy.Mitigation, upstream string, relief 
 	return &next
 }
 
-// putOffload stores o in m, which must be an unshared copy. A policy's mitigation then lives until
-// the probe ends, because the provider's filter may prevent reports from renewing it. If the relief
-// is unknown, the mitigation may be unrelated to the circuit's load and keeps its lifetime.
+// putOffload stores the offload o in m, which must be an unshared copy. It extends a policy's
+// mitigation until the offload's probe ends, because the provider's filter may prevent the reports
+// that would renew it. If the expected reduction of the load (o.Relief) is unknown, the mitigation
+// may be unrelated to that load, and keeps its lifetime.
 func putOffload(s *policy.State, m *policy.Mitigation, o policy.Offload, e policy.Entry) {
 	removeOffload(m, o.Upstream)
 	m.Offloads = append(m.Offloads, o)
@@ -51,9 +52,10 @@ func removeOffload(m *policy.Mitigation, upstream string) {
 	m.Offloads = others
 }
 
-// advanceOffloads returns a copy of m with its expired offload holds and probes advanced, and with
-// the relief updated if the attack has grown. It returns nil if nothing changes. A freeze extends a
-// hold, because the offload could not be restored after a probe.
+// advanceOffloads returns a copy of m with the expired timers of its offloads handled: the end of a
+// hold starts a probe, and the end of a probe removes the offload. It also updates the expected
+// reduction of the load if the attack has grown. It returns nil if nothing changes. A freeze
+// extends a hold, because the offload could not be restored after a probe.
 func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesPerSecond, e policy.Entry) *policy.Mitigation {
 	next := *m
 	note := func(text string) {
@@ -67,7 +69,8 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			note(o.Upstream + " no longer gets its rules: the Upstream document or the action has changed")
 		case e.At.Before(o.Hold.Until):
 			relief := reliefOf(m, rate)
-			// An offload that began without a known rate has not been checked for its size yet.
+			// An offload that began without a known rate must first prove large enough to matter to
+			// the circuit.
 			burdens := o.Relief > 0 || relief >= minAttackShare*u.Capacity
 			if burdens && relief > rerankFactor*o.Relief {
 				o.Relief = relief
@@ -93,7 +96,8 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 }
 
 // offloadMayHideAttack reports whether a report may lack the vector or some targets of m merely
-// because a provider filters that traffic. It returns false for a revision, which is deliberate.
+// because a provider filters that traffic. It returns false if the detector has deliberately
+// revised its rules.
 func offloadMayHideAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
 	if len(m.OffloadedTo()) == 0 || revised {
 		return false
@@ -142,10 +146,10 @@ func (d *Decision) handOverOffloads(s *policy.State, e policy.Entry) {
 	}
 }
 
-// successorsOf returns modifiable records of the mitigations that replace old. These are the
-// mitigations on its addresses that the decision writes. If there are none, they are the running
-// mitigations of the same detector there, since a detector announces new rules before it ends the
-// old ones; a change for each of them is then added to d.
+// successorsOf returns modifiable records of the mitigations that replace the ended mitigation old.
+// These are the mitigations on its addresses that the decision writes. If there are none, it
+// returns the same detector's running mitigations on those addresses, since a detector announces
+// new rules before it ends the old ones. In that case it adds a change for each of them to d.
 func (d *Decision) successorsOf(s *policy.State, old *policy.Mitigation) []*policy.Mitigation {
 	succeeds := func(m *policy.Mitigation) bool {
 		usable := m.Phase == policy.Active && m.OffloadableStep() != nil && !policy.IsCustomerSource(m.Source)
@@ -170,8 +174,8 @@ func (d *Decision) successorsOf(s *policy.State, old *policy.Mitigation) []*poli
 	return heirs
 }
 
-// inheritOffloads copies to successor the offloads of old that it lacks. successor must be an
-// unshared copy.
+// inheritOffloads copies the offloads of the old mitigation to its successor, except for upstreams
+// at which the successor already has one. The successor must be an unshared copy.
 func inheritOffloads(s *policy.State, successor, old *policy.Mitigation, e policy.Entry) {
 	for _, o := range old.Offloads {
 		if _, has := successor.OffloadTo(o.Upstream); has {

@@ -155,8 +155,8 @@ func (p *draft) makeSignalPending(s *policy.State, f *relatedMitigations, need r
 	return d
 }
 
-// linkPendingAttack sets the mitigation to which the attack belongs while m awaits approval:
-// current if there is one, and m otherwise.
+// linkPendingAttack records which mitigation the attack belongs to while m awaits approval. That is
+// the attack's current mitigation if it has one, and m otherwise.
 func (d *Decision) linkPendingAttack(current *policy.Mitigation, attack *policy.PutAttack, m *policy.Mitigation) {
 	attack.Attack.Mitigation = m.ID
 	if current != nil {
@@ -174,8 +174,8 @@ func (p *draft) joinPending(s *policy.State, m *policy.Mitigation, cause policy.
 		return pendingDecision(m, text)
 	}
 	cp := *m
-	// An unlisted cause can be found only through the attack's record, which here points to
-	// current.
+	// A cause beyond policy.MaxCauses is not listed, and can be found only through the attack's
+	// record. That record points to the attack's current mitigation, so the attack cannot join m.
 	if len(m.Causes) >= policy.MaxCauses && current != nil {
 		return repetitionDecision(m)
 	}
@@ -195,8 +195,9 @@ func causedBy(m *policy.Mitigation, source, attackID string) bool {
 	return slices.ContainsFunc(m.Causes, func(c policy.Cause) bool { return c.Source == source && c.AttackID == attackID })
 }
 
-// detachFromPending removes the attack from the causes of all pending mitigations other than
-// except. Those that lose their last cause end, and their IDs are returned.
+// detachFromPending removes the attack from the causes of all pending mitigations, apart from the
+// one whose ID is the argument except. Mitigations that lose their last cause end, and their IDs
+// are returned.
 func (d *Decision) detachFromPending(s *policy.State, attack *policy.PutAttack, except policy.MitigationID, end policy.EndCause, note string, e policy.Entry) (ended []policy.MitigationID) {
 	for m := range s.Pending() {
 		if m.ID == except || !causedBy(m, attack.Attack.Source, attack.Attack.AttackID) {
@@ -210,8 +211,8 @@ func (d *Decision) detachFromPending(s *policy.State, attack *policy.PutAttack, 
 	return ended
 }
 
-// detachMovedAttack removes an attack that has moved to the mitigation to from all other pending
-// mitigations.
+// detachMovedAttack removes an attack from all pending mitigations other than the one that it has
+// moved to.
 func (d *Decision) detachMovedAttack(s *policy.State, attack *policy.PutAttack, to policy.MitigationID, e policy.Entry) {
 	if s.PendingCount() > 0 {
 		d.detachFromPending(s, attack, to, policy.EndSuperseded, fmt.Sprintf("the attack moved to M%d", to), e)

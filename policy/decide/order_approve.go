@@ -22,9 +22,9 @@ type ApproveRequest struct {
 	// BreakGlass proceeds without a second person. A mitigation that is started this way has a
 	// limited lifetime.
 	BreakGlass bool
-	// Report is the last report that the leader has received, in its current term, of the attack
-	// for which an escalation step is approved. The leader fills it in, with an empty report if
-	// there was none. If Report is nil, the check that the attack continues is skipped.
+	// Report is the latest report of the attack whose escalation step is being approved. The leader
+	// fills it in from the reports of its current term, and uses an empty report if there was none.
+	// If Report is nil, the check that the attack continues is skipped.
 	Report *policy.AttackReport
 	// Loads holds the latest loads of the circuits to upstreams, and is filled in together with
 	// Report. An upstream step is refused if its circuits are no longer full.
@@ -185,7 +185,8 @@ func staffName(p policy.Principal) (name string, ok bool) {
 }
 
 // markApproved clears the approval request of m, and records the approval or its break-glass
-// bypass. changed describes the result of the re-evaluation. m must be an unshared copy.
+// bypass. The argument changed describes how m has changed since the request. m must be an unshared
+// copy.
 func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguards, changed string, e policy.Entry) {
 	request, subject := m.Awaits, m.Asked()
 	m.Awaits = policy.PendingApproval{}
@@ -294,9 +295,9 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	return d.withSuperseded(s, &cp, found.weaker, e)
 }
 
-// currentMitigationOfCauses returns the first active mitigation to which a cause of the pending
-// mitigation m currently belongs, or nil. onlyCause reports whether that mitigation has no other
-// causes and ends when those of m leave it.
+// currentMitigationOfCauses returns the first active mitigation that currently handles an attack of
+// the pending mitigation m, or nil. The result onlyCause is true if that mitigation has no other
+// attacks and will end when they move to m.
 func currentMitigationOfCauses(s *policy.State, m *policy.Mitigation, e policy.Entry) (current *policy.Mitigation, onlyCause bool) {
 	leaving := 0
 	for _, c := range m.Causes {
@@ -316,8 +317,8 @@ func currentMitigationOfCauses(s *policy.State, m *policy.Mitigation, e policy.E
 	return current, allLeave && !current.Hold.Until.After(e.At)
 }
 
-// withCausesMoved returns d extended by changes that move each cause of m, which is becoming
-// active, from its previous mitigation to m.
+// withCausesMoved adds to d the changes that move each attack of m from its previous mitigation to
+// m, which is becoming active. It returns the result.
 func (d Decision) withCausesMoved(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	trial := s
 	for _, c := range m.Causes {
@@ -513,8 +514,8 @@ func applyRequestOf(o *policy.PendingRequest) *ApplyRequest {
 	return &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes, AllowRemovals: o.Effect.Removals}
 }
 
-// applyApproved executes an approved apply, unless its effect would now exceed the requested one.
-// It reuses the validation cached in approval if that is still current.
+// applyApproved executes an approved change of documents, unless its effect would now exceed what
+// was requested. It reuses the validation cached in the ApproveRequest if that is still current.
 func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) Decision {
 	r, j := applyRequestOf(o), approval.validated
 	if j == nil || j.documentsVersion != s.DocumentsVersion() {
@@ -608,9 +609,9 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 	return d
 }
 
-// withCappedMitigations returns d extended by setting Capped on the running mitigations of the
-// attacks of m, which was rejected. Approval for a stronger response to those attacks is then not
-// requested again.
+// withRunningMitigationsCapped adds changes to d that set the field Capped on the running
+// mitigations for the attacks of the rejected mitigation m, and returns the result. Approval for a
+// stronger response to those attacks is then not requested again.
 func (d Decision) withCappedMitigations(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	seen := map[policy.MitigationID]bool{m.ID: true}
 	for _, c := range m.Causes {

@@ -173,7 +173,7 @@ func (d *Decision) endReplaced(s *policy.State, m *policy.Mitigation, e policy.E
 	}
 	cause := policy.EndSuperseded
 	if old.Origin == policy.FromPolicy {
-		// Otherwise the next report of its attacks would start it again.
+		// Ending it as withdrawn keeps the next report of its attacks from starting it again.
 		cause = policy.EndWithdrawn
 	}
 	d.endMitigation(old, cause, fmt.Sprintf("%sM%d takes its place", changedNotePrefix, m.ID), e)
@@ -199,8 +199,8 @@ func mitigationReplacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigat
 	return nil
 }
 
-// lostRouterNotes returns a warning that names the routers which receive the rules of old but not
-// those of its replacement m. It returns nil if there are none.
+// lostRouterNotes returns a warning that names the routers which receive the rules of the old
+// mitigation but not those of its replacement m. It returns nil if there are none.
 func lostRouterNotes(s *policy.State, old, m *policy.Mitigation) []string {
 	recipients := recipientRouters(s, m)
 	var had []string

@@ -11,9 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// decideExtend sets the remaining lifetime of a mitigation. That duration also becomes its
-// Lifetime, which renewals restore; with r.By, Lifetime never decreases. A later expiry is
-// evaluated like a new start, and may need approval.
+// decideExtend sets the remaining lifetime of a mitigation. That duration also becomes the field
+// Lifetime, which later renewals use. If the request adds time (r.By), that field never decreases.
+// A later expiry is evaluated like a new start, and may need approval.
 func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	var vs violations
 	switch {
@@ -55,7 +55,8 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	}
 	cp := *m
 	cp.Lifetime, cp.Expires = lifetime, e.At.Add(lifetime)
-	if r.By > 0 { // Reports renew the mitigation to Lifetime, which adding time must not shorten.
+	if r.By > 0 {
+		// Reports renew the mitigation for its Lifetime, so adding time must not reduce that field.
 		cp.Lifetime = max(m.Lifetime, lifetime)
 	}
 	cp.Notes = withExtensionNote(m.Notes, lifetime, e)

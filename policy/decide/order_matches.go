@@ -46,7 +46,8 @@ func validateMatches(r *StartRequest) ([]flowspec.Match, []reason.Violation) {
 	return slices.CompactFunc(matches, flowspec.Match.Equal), nil
 }
 
-// Matches returns Match followed by Others.
+// Matches returns all matches of the request: the field Match, followed by those in the field
+// Others.
 func (r *StartRequest) Matches() []flowspec.Match {
 	return append([]flowspec.Match{r.Match}, r.Others...)
 }

@@ -127,9 +127,9 @@ func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 	return p, reason.Reason{}
 }
 
-// startManual starts the manual mitigation that the draft describes. If need gives a reason for
-// approval and breakGlass is false, the mitigation becomes pending instead. pending is an identical
-// mitigation that already awaits approval, or nil.
+// startManual starts the manual mitigation that the draft describes. If the argument need gives a
+// reason for approval and breakGlass is false, the mitigation awaits approval instead. The argument
+// pending is an identical mitigation that already awaits approval, or nil.
 func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) Decision {
 	if bad := checkSources(s, p.variants); breakGlass && bad.Code != "" {
 		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, even with --break-glass"})
@@ -151,7 +151,8 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 	}
 	proven := routersHaveMatches(s, m)
 	if awaits := need.Code != "" && !breakGlass; awaits || !proven {
-		// By the time of an approval, the routers may no longer have these matches.
+		// A mitigation that awaits approval is always considered for a canary trial, because the
+		// routers may no longer have these matches by the time it is approved.
 		startCanary(m, s, canaryMatch(p.variants), p.atOnce, e)
 	}
 	if !proven {
@@ -197,8 +198,8 @@ func (p *draft) startedDecision(m *policy.Mitigation) Decision {
 	}
 }
 
-// validateStart validates a StartRequest, ignoring Others, and returns its Match in canonical form
-// with the address family set.
+// validateStart validates a StartRequest, ignoring the field Others, and returns the field Match in
+// canonical form with the address family set.
 func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	var vs violations
 	vs.checkTargets(r.Targets)
@@ -248,7 +249,8 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 		vs.add("match", "write proto icmpv6", "proto icmp is ICMP for IPv4, but %s is IPv6", r.Targets[0])
 		return m, vs
 	}
-	// Equivalent matches must yield equal rules. Canonical copies, so the request is not modified.
+	// Equivalent matches must yield equal rules. The method Canonical returns a copy, so the
+	// request is not modified.
 	m = m.Canonical()
 	if err := flowspec.CheckSafe(m); err != nil {
 		vs.add("match", "", "%v", err) // The error already includes the remedy.

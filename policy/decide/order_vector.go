@@ -112,8 +112,8 @@ func protocolsOf(m *flowspec.Match) (out []uint8, all bool) {
 	return out, true
 }
 
-// vectorMatchesWith returns the matches for the vector of sig, with the components of own
-// overriding those of the vector, and notes about the result.
+// vectorMatchesWith returns the matches for the signal's vector, and notes about them. The
+// components of the user's match (the argument own) override those of the vector.
 func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	if a.Kind == attack.RTBH && len(own.Components) > 0 {
 		return nil, nil, reason.Contradiction.Textf("a blackhole route discards every packet to its destination, "+
@@ -154,9 +154,9 @@ func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action,
 	return slices.CompactFunc(out, flowspec.Match.Equal), notes, reason.Reason{}
 }
 
-// overrideComponents returns m with its components replaced or extended by those of own, except for
-// the protocol. If fragments is true, it also skips components that need a transport header, which
-// non-initial fragments lack.
+// overrideComponents returns m with the components of the user's match (the argument own) added or
+// substituted, except for the protocol. If the argument fragments is true, it also skips components
+// that need a transport header, which non-initial fragments lack.
 func overrideComponents(m, own *flowspec.Match, fragments bool) (flowspec.Match, error) {
 	comps := slices.Clone(m.Components)
 	for _, c := range own.Components {

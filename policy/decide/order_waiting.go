@@ -92,8 +92,9 @@ func obsoleteReason(o *policy.PendingRequest, s *policy.State) string {
 	return ""
 }
 
-// withObsoleteAppliesClosed returns d extended by closing the pending applies, other than except,
-// that would change nothing after the document changes in d.
+// withObsoleteAppliesClosed adds changes to d that close the pending applies which would have no
+// effect after the document changes in d, and returns the result. It skips the request whose ID is
+// the argument except.
 func (d Decision) withObsoleteAppliesClosed(s *policy.State, precomputed *policy.Precomputed, except policy.ApprovalID, e policy.Entry) Decision {
 	if s.OpenOrderCount() == 0 || d.Verdict.Kind != policy.Mitigated || len(d.Changes) == 0 {
 		return d

@@ -138,7 +138,8 @@ func (d *Decision) withFreeze(limit time.Duration, e policy.Entry) Decision {
 	return *d
 }
 
-// expiryText returns the end note of an expired mitigation, including why it was not renewed.
+// expiryText returns the end note of an expired mitigation. For a policy's active mitigation
+// without a break-glass limit, the note includes why it was not renewed.
 func expiryText(m *policy.Mitigation, s *policy.State) string {
 	text := fmt.Sprintf("the lifetime of %s is over", reason.Span(m.Lifetime))
 	if m.Origin != policy.FromPolicy || m.Phase != policy.Active || !m.BreakGlassUntil.IsZero() {

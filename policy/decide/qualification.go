@@ -19,8 +19,9 @@ const (
 	// MaxTestRules limits the rules that a router qualification announces at once. A qualification
 	// does not try to fill the router's table.
 	MaxTestRules = 128
-	// MaxCheckedRules limits the total number of rules in the checks of a run, and separately the
-	// number kept from earlier runs, because every snapshot contains them.
+	// MaxCheckedRules limits the total number of rules in the check results of a router
+	// qualification run, because every snapshot contains them. The same limit applies separately to
+	// the results kept from earlier runs.
 	MaxCheckedRules = 1024
 )
 
@@ -29,8 +30,8 @@ const (
 type TestRulesRequest struct {
 	Router string `level:"6"`
 	Run    string `level:"6"`
-	// Start permits starting a new run. Otherwise the run must be in progress, so that a client
-	// notices an interruption.
+	// Start, if true, permits starting a new run. Otherwise the run must be in progress, so that a
+	// client notices an interruption.
 	Start bool            `level:"6"`
 	Rules []flowspec.Rule `level:"6"`
 }
@@ -82,7 +83,8 @@ func decideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) Decis
 		Changed: s.Index(),
 	}
 	if running, ok := s.QualificationRun(e.At); ok && !changesAnAction(running.Rules, run.Rules) {
-		run.Changed = running.Changed // A new MED would make the router install every rule again.
+		// A new value would change the routes' MED, and make the router install every rule again.
+		run.Changed = running.Changed
 	}
 	why := reason.Started.Textf("router %s has %s until %s", router.Name, format.Plural(len(run.Rules), "test rule"), run.Expires.UTC().Format(time.RFC3339))
 	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: []policy.Change{&policy.PutQualificationRun{Run: run}}}
@@ -152,7 +154,7 @@ func checkTestPrefixes(s *policy.State, router *inventory.Router) reason.Reason 
 }
 
 // checkTestRule applies the safeguards for manual mitigations to a test rule. It refuses a rule
-// that those would narrow or make subject to approval.
+// that would have to be narrowed or approved if it were a manual mitigation.
 func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule) reason.Reason {
 	err := rule.Validate()
 	if err == nil {
@@ -316,8 +318,9 @@ func endRunChange(router string) policy.Change {
 	return &policy.PutQualificationRun{Run: policy.QualificationRun{Router: router}}
 }
 
-// withQualificationCancelled returns d extended by ending the running router qualification, if r
-// withdraws the mitigations of all customers. Withdrawing test rules needs no approval.
+// withQualificationCancelled adds to d the end of the running router qualification if r withdraws
+// the mitigations of all customers, and returns the result. Withdrawing test rules needs no
+// approval.
 func (d Decision) withQualificationCancelled(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
 	run, running := s.QualificationRun(e.At)
 	if running && r.Customer == "" && d.Verdict.Kind != policy.Refused {

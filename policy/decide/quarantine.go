@@ -107,7 +107,8 @@ func observeIfQuarantined(s *policy.State, sig *attack.Signal, att policy.Attack
 }
 
 // hasUnquarantinedSource reports whether an attack of m comes from a detector that is not
-// quarantined at time t. It also returns true if m has no causes or has unlisted ones.
+// quarantined at time t. It also returns true if m has no causes, or has more than it lists
+// (MoreCauses).
 func hasUnquarantinedSource(m *policy.Mitigation, s *policy.State, t time.Time) bool {
 	if s.QuarantineCount() == 0 || m.MoreCauses > 0 || len(m.Causes) == 0 {
 		return true

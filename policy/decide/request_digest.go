@@ -78,7 +78,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 }
 
 // appendJSONObject appends the given fields of the struct v as a JSON object. It omits empty fields
-// that have a cluster level, so that adding a field does not change existing digests.
+// that a later cluster level introduced, so that adding a field does not change existing digests.
 func appendJSONObject(b []byte, fields []policy.FieldPlace, v reflect.Value) ([]byte, error) {
 	begin := byte('{')
 	for _, f := range fields {

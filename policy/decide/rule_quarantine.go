@@ -16,15 +16,17 @@ import (
 
 const (
 	// MaxQuarantinedRules limits the number of rules that the cluster quarantines at the same time.
-	// Beyond it, each node withholds a rejected rule from the router on its own.
+	// Once the limit is reached, each node withholds a further rejected rule from the router
+	// locally.
 	MaxQuarantinedRules = 256
 	// ruleQuarantineTime is how long a route is withheld from a router that rejected it, unless it
 	// is released or no mitigation needs it before then.
 	ruleQuarantineTime = 24 * time.Hour
 )
 
-// QuarantineRuleRequest reports that a router ends its BGP session when it receives the route with
-// Key. Said is the reason why the session ended. Only cluster nodes submit it.
+// QuarantineRuleRequest reports that a router ends its BGP session when it receives the route
+// identified by Key. The field Said holds the reason why the session ended. Only cluster nodes
+// submit this request.
 type QuarantineRuleRequest struct {
 	Router string
 	Key    flowspec.Key
@@ -97,7 +99,8 @@ func (d *Decision) addEventToOwners(s *policy.State, claims []policy.Claim, ev p
 		if slices.ContainsFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == o.Mitigation.ID }) {
 			continue
 		}
-		// The claim may refer to a kept step rather than the full record.
+		// The claim may refer to an earlier escalation step that is still in force, so look up the
+		// full record.
 		whole, _ := s.Mitigation(o.Mitigation.ID)
 		cp := *whole
 		cp.AddEvent(ev)
@@ -135,8 +138,9 @@ func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		d.Changes = append(d.Changes, &policy.EndQuarantinedRule{Router: u.Router, Key: u.Key})
 		for _, o := range s.Claims(u.Key) {
 			if updated[o.Mitigation.ID] == nil {
-				// Add one event per mitigation, however many of its rules are released.
-				// The claim may refer to a kept step rather than the full record.
+				// Add one event per mitigation, however many of its rules are released. The claim
+				// may refer to an earlier escalation step that is still in force, so look up the
+				// full record.
 				whole, _ := s.Mitigation(o.Mitigation.ID)
 				cp := *whole
 				cp.AddEvent(policy.Event{At: e.At, What: policy.EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})

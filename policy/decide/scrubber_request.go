@@ -20,14 +20,15 @@ type ScrubberRequest struct {
 	Checks []policy.ScrubberCheck `level:"4"`
 	// Rates holds the current attack rates. A mitigation without an entry keeps its logged rate.
 	Rates []policy.DiversionRate `level:"4"`
-	// Leading is how long the leader has been able to run health checks.
+	// Leading is how long this node has been the leader and able to run health checks.
 	Leading time.Duration `level:"4"`
 }
 
 func (*ScrubberRequest) isRequest() {}
 
-// A diversion's new rate is logged when it differs from the logged rate by more than rateDrift of
-// that rate and more than capacityDrift of the scrubber's capacity.
+// The new traffic rate of a diverted mitigation is logged if it differs from the logged rate by
+// more than two fractions: rateDrift of the logged rate, and capacityDrift of the scrubber's
+// capacity. The second condition is waived if the logged rate is 0.
 const (
 	rateDrift     = 0.1
 	capacityDrift = 0.001
@@ -188,7 +189,8 @@ func (x *scrubberPass) fallBack(m *policy.Mitigation, cause reason.Reason) {
 }
 
 // shedOverload moves mitigations off an overloaded scrubber until the load fits its capacity. Each
-// time it picks the smallest mitigation that suffices, or else the largest.
+// time it picks the smallest mitigation whose removal ends the overload, or the largest if there is
+// none.
 func (x *scrubberPass) shedOverload(d *inventory.Scrubber) {
 	if x.loads[d.Name] <= d.Capacity {
 		return
@@ -209,8 +211,8 @@ func (x *scrubberPass) shedOverload(d *inventory.Scrubber) {
 	}
 }
 
-// resumeDiversion diverts a mitigation in standby to its scrubber again. If that is impossible for
-// a new reason, it records the reason.
+// resumeDiversion diverts a mitigation that has fallen back from its scrubber to that scrubber
+// again. If this is impossible for a new reason, it records the reason.
 func (x *scrubberPass) resumeDiversion(m *policy.Mitigation) {
 	name := m.Diversion.Scrubber
 	refusal := x.s.ScrubberAdmission(name, x.loads[name], x.rates[m.ID], x.e.At)

@@ -28,11 +28,12 @@ type signalEvaluation struct {
 	update *policy.PutAttack
 	// current is the mitigation that the attack currently keeps active, or nil.
 	current *policy.Mitigation
-	// peers holds other detectors' attacks with discards on the same targets.
+	// peers holds the attacks for which other detectors want traffic to the same targets discarded.
 	peers []*policy.Attack
 	// withdrawn is the attack's mitigation that an operator withdrew or rejected, or nil.
 	withdrawn *policy.Mitigation
-	// onlyCause is true if current has no other attack and would end without this one.
+	// onlyCause is true if this attack is the only cause of its current mitigation, which would end
+	// without it.
 	onlyCause bool
 
 	reports   *reportedAttack    // signal plus other detectors' reports
@@ -41,6 +42,7 @@ type signalEvaluation struct {
 	unfitted  draft              // draft before makeEnforceable
 	related   relatedMitigations // active mitigations that affect draft
 
+	// fallback is the amount of precision that this attempt has given up.
 	fallback fallbackLevel
 	// fallbackNote explains why the more precise attempt failed.
 	fallbackNote string
@@ -62,8 +64,8 @@ func decideSignal(s *policy.State, sig *attack.Signal, e policy.Entry) Decision 
 	return c.decide().reportExemptServices(s, sig)
 }
 
-// decide runs the steps that concern the signal and its recorded attack, and then calls
-// decideResponse.
+// decide runs the steps that concern the signal and its recorded attack. Unless one of them yields
+// a decision, it then calls decideResponse.
 func (c *signalEvaluation) decide() Decision {
 	if d, done := firstDecision(
 		c.validate,              // Is the signal well-formed?
@@ -80,8 +82,9 @@ func (c *signalEvaluation) decide() Decision {
 	return c.decideResponse()
 }
 
-// decideResponse selects a policy for the signal, builds a draft and places it. If that fails, it
-// retries with another policy, a wider match or a milder action, and reports this in the verdict.
+// decideResponse selects a policy for the signal, builds a draft, and joins or starts a mitigation
+// for it. If that fails, it retries with another policy, a wider match or a milder action, and
+// reports the retry in the verdict.
 func (c *signalEvaluation) decideResponse() Decision {
 	c.reports = collectReports(c.s, c.sig, c.e.At)
 	c.reports.imitatesService = c.imitatesService
@@ -176,10 +179,10 @@ func (c *signalEvaluation) checkSequence() (Decision, bool) {
 	return Outdates(&c.stored, c.s, c.sig, c.update.Attack.Digest, c.e.At)
 }
 
-// Outdates compares the sequence number and digest of sig with a, the stored record of its attack.
-// It returns a decision and true if the signal is older than the record, or reuses its sequence
-// number for another vector or other targets. Rates and similar fields change constantly, and may
-// do so under the same number.
+// Outdates checks whether the stored record of an attack makes the signal sig obsolete, by
+// comparing sequence numbers and digests. It returns a decision and true if the signal is older
+// than the record, or reuses its sequence number for another vector or other targets. Rates and
+// similar fields change constantly, and may do so under the same number.
 func Outdates(a *policy.Attack, s *policy.State, sig *attack.Signal, digest [32]byte, now time.Time) (Decision, bool) {
 	endText := ""
 	if sig.Kind == attack.SignalEnd {
@@ -247,9 +250,9 @@ func (c *signalEvaluation) selectPolicy() (Decision, bool) {
 	return Decision{}, false
 }
 
-// buildDraft builds the draft for the official, unprotected part of the targets, without the
-// addresses that are withdrawn, excepted or would widen the current mitigation. It returns a
-// decision and true if nothing remains.
+// buildDraft builds the draft for the official, unprotected part of the targets. It leaves out
+// addresses that an operator withdrew, that an exception covers, or that would widen the current
+// mitigation. It returns a decision and true if nothing remains.
 func (c *signalEvaluation) buildDraft() (Decision, bool) {
 	var d Decision
 	if c.draft, d = c.selection.newDraft(c.s, c.reports); c.draft == nil {
@@ -318,9 +321,9 @@ func (c *signalEvaluation) joinActiveMitigation() (Decision, bool) {
 	return c.draft.mergeInto(c.s, c.related.covering, c.update, c.current, c.e), true
 }
 
-// checkStartOrRevive only observes the signal if the cluster is frozen or the confidence is below
-// the safeguards' minimum. Otherwise it revives a mitigation in its hold-down time that satisfies
-// the draft, if there is one.
+// checkStartOrRevive returns an Observed decision if the cluster is frozen or the confidence is
+// below the safeguards' minimum. Otherwise it looks for a mitigation that is in its hold-down time
+// and satisfies the draft, and revives it.
 func (c *signalEvaluation) checkStartOrRevive() (Decision, bool) {
 	if r := c.draft.checkStartAllowed(c.s, c.e); r.Code != "" {
 		return observeDecision(r), true
@@ -367,8 +370,9 @@ func (c *signalEvaluation) checkApproval() (Decision, bool) {
 	return c.draft.makeSignalPending(c.s, &c.related, need, c.update, c.current, c.e), true
 }
 
-// withAttackRecorded completes a decision that started nothing. If the signal lacked quorum or
-// confidence, or was a repetition, it records the attack where that is worth a log entry.
+// withAttackRecorded completes the decision of joinOrStartMitigation. If the signal lacked quorum
+// or confidence, or was a repetition, it adds a record of the attack where that is worth a log
+// entry.
 func (c *signalEvaluation) withAttackRecorded(d Decision) Decision {
 	if d.Verdict.Reason.Code == reason.NoSafeRule {
 		return d

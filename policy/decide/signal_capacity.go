@@ -17,9 +17,9 @@ import (
 // includes a service is therefore set as high as the customer's circuit allows, and only has to
 // leave capacity for the other services.
 const (
-	// headroomShare is the fraction of the capacity that a rate limit always leaves free. A limit
-	// also leaves free this fraction of the attack's rate, which costs the matched service at most
-	// that much more than congestion would.
+	// headroomShare is the fraction of the circuit's capacity that a rate limit always leaves free.
+	// Under overload, the limit also leaves free this fraction of the attack's rate. Compared with
+	// congestion, the matched service then loses at most this additional fraction of its traffic.
 	headroomShare = 0.05
 	// baselineFactor is the minimum ratio of a rate limit to the legitimate traffic that it
 	// matches.
@@ -27,8 +27,9 @@ const (
 	// imitationShare is the fraction of a service's traffic that a flood's match must cover for the
 	// flood to count as an imitation of that service.
 	imitationShare = 0.9
-	// retuneBelow is the ratio between a running rate limit and the computed one below which the
-	// running limit is replaced.
+	// retuneBelow is the threshold for replacing a running rate limit. The limit is replaced if the
+	// computed limit is below this fraction of it, or if it is below this fraction of the computed
+	// lower bound.
 	retuneBelow = 0.75
 )
 
@@ -36,7 +37,8 @@ const (
 // means unknown.
 type circuitLoad struct {
 	capacity, attack, baseline float64
-	// collateral is the matched fraction of the most affected legitimate service.
+	// collateral is the fraction of the most affected legitimate service's traffic that the rules
+	// match.
 	collateral float64
 	// routers is the number of enforcing routers, each of which polices separately.
 	routers float64
@@ -90,7 +92,7 @@ func (c *policySelection) collateralShare() (share float64) {
 }
 
 // hasDetailedMatch reports whether the detector has analysed more than the protocol and ports. Only
-// then does a resemblance to a service indicate imitation.
+// then does a match that resembles a legitimate service show that the flood imitates that service.
 func (c *signalEvaluation) hasDetailedMatch() bool {
 	return c.selection.trusted && len(c.sig.PacketLengths) > 0 || slices.ContainsFunc(c.selection.signatures, func(g attack.Signature) bool {
 		_, lengths := g.Match.Component(flowspec.PacketLength)
@@ -138,8 +140,9 @@ func (c *signalEvaluation) scaleRateLimit() (Decision, bool) {
 	return Decision{}, false
 }
 
-// countOtherLimits counts the customer's policy rate limits, for other targets or vectors, that are
-// well above floor. They share the circuit with the draft's limit.
+// countOtherRateLimits counts the rate limits that policies apply to the customer's other targets
+// or vectors, and that are well above the rate floor. These limits share the customer's circuit
+// with the draft's limit.
 func (c *signalEvaluation) countOtherLimits(floor flowspec.BytesPerSecond) (n int) {
 	const maxChecked = 64 // This bounds the cost of a signal during carpet bombing.
 	p, checked := c.draft, 0
@@ -173,9 +176,9 @@ func (p *draft) setRate(rate flowspec.BytesPerSecond) {
 	}
 }
 
-// reuseRate adopts the rate limit of a matching running mitigation, unless that is far above the
-// draft's limit or far below floor. A lower reported attack rate never raises the limit, because
-// the limit itself may be the cause.
+// reuseRunningRateLimit adopts the rate limit of a matching running mitigation, unless that limit
+// is far above the draft's or far below the rate floor. A lower reported attack rate never raises
+// the limit, because the limit itself may have lowered that rate.
 func (c *signalEvaluation) reuseRate(floor flowspec.BytesPerSecond) {
 	p := c.draft
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {

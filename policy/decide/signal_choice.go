@@ -108,8 +108,9 @@ func (c *compiledPolicy) selects(s *policy.State, sig *reportedAttack, customer 
 	return yes && err == nil
 }
 
-// nearMisses returns, in evaluation order, the policies other than selected that miss the signal
-// for a single reason. Policies for other vectors are never included.
+// nearMisses returns, in evaluation order, up to maxNearMisses policies that almost applied to the
+// signal: they fail a single check, or match but come after the selected policy. Policies for other
+// vectors are never included.
 func nearMisses(s *policy.State, sig *reportedAttack, c *inventory.Customer, selected *inventory.Policy) []policy.NearMiss {
 	r := compiledPoliciesOf(s).byVector[sig.Vector]
 	if r == nil {
@@ -180,7 +181,8 @@ func (c *compiledPolicy) nearMissReason(s *policy.State, sig *reportedAttack, cu
 	return "it also matches, but comes later in the order of policies", true
 }
 
-// unmetConditionText describes the failed check with the index unmet in the list in nearMissReason.
+// unmetConditionText describes a check of the policy that the signal failed. The argument unmet is
+// the index of that check in the array met of nearMissReason.
 func (c *compiledPolicy) unmetConditionText(unmet int, sig *reportedAttack, customer *inventory.Customer) string {
 	same := func(s string) string { return s }
 	switch unmet {

@@ -48,8 +48,8 @@ func (p *draft) collateralApprovalText() string {
 	return ""
 }
 
-// matchesEstimate reports whether the estimate was made for the draft's rules. An estimate that
-// lists no matches is accepted.
+// matchesEstimate reports whether the estimate of affected legitimate traffic was made for the
+// draft's rules. An estimate that lists no matches is accepted.
 func (p *draft) matchesEstimate(e *attack.Estimate) bool {
 	if len(e.Matches) == 0 {
 		return true

@@ -41,7 +41,8 @@ type reportedAttack struct {
 	// contradicting holds other detectors' attacks with another vector on some of the targets.
 	contradicting []*policy.Attack
 	fallback      fallbackLevel
-	// imitatesService is true if the attack's match is that of a legitimate service.
+	// imitatesService is true if the attack's match also covers nearly all traffic of a legitimate
+	// service.
 	imitatesService bool
 	skippedPolicies []string // policies whose scrubber is unusable
 	// warnings describes where the response differs from the one that the signal calls for.
@@ -279,8 +280,8 @@ func (seen *reportedAttack) mayMatchWithMoreReports(s *policy.State) bool {
 	return pol != nil && pol.Mode != inventory.ModeObserve
 }
 
-// raiseConfidence raises the recorded confidence of m to that of seen, if that is higher. It
-// modifies m, which must be an unshared copy.
+// raiseConfidence raises the recorded confidence of m to the joint confidence of the reported
+// attack, if that is higher. It modifies m, which must be an unshared copy.
 func raiseConfidence(m *policy.Mitigation, seen *reportedAttack) {
 	if seen == nil || seen.confidence <= m.Confidence {
 		return
@@ -291,10 +292,10 @@ func raiseConfidence(m *policy.Mitigation, seen *reportedAttack) {
 	}
 }
 
-// recordAttackIfChanged returns d extended by a record of the attack, for a signal that starts
-// nothing new. It records only the first signal of an attack, significant changes and an occasional
-// refresh, so that a flood of signals does not flood the log. It refuses the signal if its detector
-// already has MaxUnanswered unmitigated attacks.
+// recordAttackIfChanged adds a record of the attack to d, the decision on a signal that starts
+// nothing new, and returns the result. It records only the first signal of an attack, significant
+// changes and an occasional refresh, so that a flood of signals does not flood the log. It refuses
+// a further unmitigated attack from a detector that already has MaxUnanswered of them.
 func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy.Entry) Decision {
 	next := attack.Attack
 	att, known := s.Attack(next.Source, next.AttackID)
@@ -322,15 +323,17 @@ func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack
 	return d
 }
 
-// worthLogging reports whether next differs enough from the stored attack a, or a is old enough, to
-// justify a log entry. sharesMitigation specifies whether the attack's mitigation has other causes.
+// attackChangeWorthLogging reports whether the new record of an attack (next) justifies a log
+// entry, because it differs enough from the stored record or that record is old enough.
+// sharesMitigation specifies whether the attack's mitigation has other causes.
 func worthLogging(a *policy.Attack, next *policy.Attack, sharesMitigation bool, now time.Time) bool {
 	since := now.Sub(a.At)
 	switch {
 	case next.Seq < a.Seq: // The detector has restarted its sequence numbers.
 		return true
 	case discardsDiffer(&a.Signatures, &next.Signatures), len(next.Signatures.Discards) > 0 && since >= policy.AttackWindow/2:
-		// Recorded discards narrow other collectors' rules, but only for an AttackWindow.
+		// Recorded discard matches narrow the rules of other collectors, but only for
+		// policy.AttackWindow, so they must be refreshed in time.
 		return true
 	case a.Unanswered != next.Unanswered, next.Unanswered && since >= policy.AttackWindow/2:
 		return true
@@ -344,8 +347,8 @@ func worthLogging(a *policy.Attack, next *policy.Attack, sharesMitigation bool, 
 	return a.Vector != next.Vector || !slices.Equal(a.Targets, next.Targets) || math.Abs(a.Confidence-next.Confidence) >= minConfidenceChange
 }
 
-// jointConfidenceOf returns the joint confidence of the detectors whose attacks keep m active,
-// using the latest report r for its detector.
+// jointConfidenceOf returns the joint confidence of the detectors whose attacks keep m active. For
+// the detector that sent the report r, it uses that report instead of the stored confidence.
 func jointConfidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackReport) float64 {
 	if r.Source == "" {
 		return r.Confidence
@@ -359,9 +362,9 @@ func jointConfidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackRep
 	return best.jointConfidence()
 }
 
-// tooManyDuplicateAttacks reports whether m already has maxDuplicateAttacks attacks from the
-// detector of a on the same target, and returns an explanation if so. Without this limit, a
-// detector that gives each report a new ID would make every report be compared with all earlier
+// tooManyDuplicateAttacks reports whether m already has maxDuplicateAttacks attacks with the same
+// detector and target as the given attack, and returns an explanation if so. Without this limit, a
+// detector that gives each report a new ID would cause every report to be compared with all earlier
 // ones.
 func tooManyDuplicateAttacks(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text string, tooMany bool) {
 	if len(m.Causes)+m.MoreCauses < maxDuplicateAttacks || len(a.Targets) == 0 || causedBy(m, a.Source, a.AttackID) {

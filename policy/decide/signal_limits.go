@@ -13,8 +13,9 @@ import (
 // NoLimit is the value of a RouterLimits field for which no limit is known.
 const NoLimit = math.MaxInt
 
-// RouterLimits holds the number of rules and table entries that one detector may use, including its
-// current usage, on each router of a set with the same matching capabilities.
+// RouterLimits holds the number of rules and table entries that one detector may use, including
+// those that it already uses. The limits apply to each router in a set of routers with the same
+// matching capabilities.
 type RouterLimits struct {
 	Router         *inventory.Router // first router of the set
 	Rules, Entries int
@@ -24,8 +25,8 @@ type RouterLimits struct {
 // entry for each kind of FlowSpec router.
 func RouterLimitsOf(s *policy.State, source string) []RouterLimits {
 	var out []RouterLimits
-	// A route reflector enforces nothing, but its limit also applies to its clients, which
-	// RuleTables yields next.
+	// A route reflector enforces no rules itself, but its route limit also applies to its clients.
+	// RuleTables yields the clients right after the reflector.
 	reflected := NoLimit
 	for r := range s.RuleTables() {
 		if r.Kind() != wanted.FlowSpec {
@@ -55,8 +56,9 @@ func sameKindOfRouter(a, b *inventory.Router) bool {
 	return a.MatchesLike(b) && a.Speaks(flowspec.IPv4) == b.Speaks(flowspec.IPv4) && a.Speaks(flowspec.IPv6) == b.Speaks(flowspec.IPv6)
 }
 
-// tableShare returns how many routes or table entries a detector may use on a router, given the
-// router's limit stop and the usage of all other sources. It returns NoLimit if stop is 0.
+// detectorTableShare returns how many routes or table entries a detector may use on a router. The
+// argument stop is the router's limit, and others is the usage of all other sources. It returns
+// NoLimit if the limit is 0.
 func tableShare(s *policy.State, source string, stop, others int) int {
 	if stop == 0 {
 		return NoLimit

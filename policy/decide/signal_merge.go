@@ -23,8 +23,8 @@ func (p *draft) mergeInto(s *policy.State, m *policy.Mitigation, attack *policy.
 		next.Reported = mergeReported(next.Reported, p.reportedTargets())
 	}
 	if until := next.CapByBreakGlass(e.At.Add(p.lifetime)); until.After(next.Expires) {
-		// Each node also limits announcements to Lifetime by its own clock, so both fields must
-		// grow.
+		// Each node also stops announcing after Lifetime by its own clock, so Lifetime must grow
+		// along with Expires.
 		next.Expires, next.Lifetime = until, max(next.Lifetime, p.lifetime)
 	}
 	attack.Attack.Mitigation = m.ID
@@ -39,8 +39,9 @@ func (p *draft) mergeInto(s *policy.State, m *policy.Mitigation, attack *policy.
 	return d.withCauseMoved(s, current, attack, &next, e)
 }
 
-// withCauseMoved returns d extended by removing the attack from its current mitigation and from
-// pending ones. The attack's change must be the last one in d, and stays last.
+// withCauseMoved adds changes to d that remove the attack from its current mitigation and from
+// pending ones, and returns the result. The change that records the attack must be the last one in
+// d, and stays last.
 func (d Decision) withCauseMoved(s *policy.State, current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) Decision {
 	d.Changes = slices.Clone(d.Changes[:len(d.Changes)-1])
 	d.moveCause(current, attack, to, e)

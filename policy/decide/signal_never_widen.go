@@ -12,9 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// preventWidening removes from a signal's draft the addresses that an operator withdrew for the
-// attack, or else those within the current mitigation's targets that it does not act on. If no
-// destination remains, it returns the resulting decision and true.
+// preventWidening keeps a signal from widening the response to its attack. If an operator withdrew
+// the attack's mitigation, it removes that mitigation's targets from the draft. Otherwise it
+// removes the addresses that the current mitigation targets but does not act on. If no destination
+// remains, it returns the resulting decision and true.
 //
 // The draft keeps the signal's targets, and lists the removed addresses as unprotected. Later
 // signals of the attack therefore find the exclusion in the current mitigation, however their
@@ -43,10 +44,10 @@ func (p *draft) preventWidening(s *policy.State, sig *attack.Signal, current, wi
 	return Decision{}, false
 }
 
-// addedWithinTargets returns the draft's destinations that lie within the targets of current but
-// outside its destinations, because protection was removed since or an operator withdrew them.
-// Addresses dropped by rounding do not count if the targets have changed, so an attack that narrows
-// to them is mitigated.
+// newDestinationsWithinTargets returns the draft's destinations that the current mitigation targets
+// but does not act on, because they used to be protected or an operator withdrew them. It returns
+// nil if that mitigation dropped destinations to stay within their limit and the targets have
+// changed since. An attack that narrows to the dropped addresses is therefore mitigated.
 func (p *draft) addedWithinTargets(current *policy.Mitigation) []netip.Prefix {
 	if space.Covered(p.cut.Pieces, current.Cut.Pieces) || current.Cut.Rounded && !slices.Equal(p.targets, current.Targets) {
 		return nil

@@ -15,14 +15,14 @@ import (
 
 const (
 	allPorts = 1 << 16
-	// maxExemptPorts is the largest number of excluded ports that is treated as an exemption of
-	// services. It is more than the services of a host, and less than the system ports, from which
-	// reflected floods come.
+	// maxExemptPorts is the largest number of ports that a match may leave out for them to count as
+	// exempted services. It exceeds the number of services on a host, but is below the number of
+	// system ports (0-1023), from which reflected floods come.
 	maxExemptPorts = 256
 )
 
-// exemptPeerServices removes from the signal's matches the ports that other detectors' discards
-// exempt.
+// exemptPeerServices removes from the signal's matches the ports that other detectors exempt from
+// their own discard rules.
 func (c *signalEvaluation) exemptPeerServices(peers []*policy.Attack) {
 	c.peers = peers
 	var theirs []flowspec.Match
@@ -37,9 +37,9 @@ func (c *signalEvaluation) exemptPeerServices(peers []*policy.Attack) {
 	}
 }
 
-// withoutServicesOf returns m without the few ports that each of the other matches exempts,
-// provided that the other match covers the rest of m. A match on specific ports is returned
-// unchanged, because its flood may be on exactly the port that the other exempts.
+// withoutServicesOf returns m without the few service ports that the other matches exempt. Another
+// match counts only if it covers m apart from those ports. A match on specific ports is returned
+// unchanged, because its flood may be on exactly the port that another match exempts.
 func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match {
 	if portCount(m, flowspec.SourcePort) < allPorts/2 || portCount(m, flowspec.DestinationPort) < allPorts/2 {
 		return m
@@ -70,8 +70,8 @@ func withoutComponent(m flowspec.Match, t flowspec.ComponentType) flowspec.Match
 	return m
 }
 
-// fillPortGaps returns m with the small gaps in its port ranges filled, and a match that consists
-// of the original port components that have such gaps.
+// fillPortGaps returns m with the small gaps in its port ranges filled. The second result is a
+// match that holds only the port components of m that had such gaps, unchanged.
 func fillPortGaps(m flowspec.Match) (whole, withGaps flowspec.Match) {
 	whole.Family = m.Family
 	withGaps.Family = m.Family
@@ -111,9 +111,9 @@ func valueCount(ranges []flowspec.Range) (n uint64) {
 	return n
 }
 
-// replaceWiderPeerMitigations makes the draft replace other detectors' mitigations that differ from
-// it only by matching services that it exempts. Otherwise those would keep blocking the services
-// until their own detectors report again.
+// replaceWiderPeerMitigations makes the draft replace other detectors' mitigations that are like
+// the draft, except that they also match services that the draft exempts. Otherwise those
+// mitigations would keep blocking the services until their own detectors report again.
 func (c *signalEvaluation) replaceWiderPeerMitigations() {
 	p := c.draft
 	for _, a := range c.peers {

@@ -45,9 +45,9 @@ func (p *draft) checkStartRate(s *policy.State, n int, e policy.Entry) (reason.R
 	return reason.Reason{}, 0
 }
 
-// checkStepAllowed returns a refusal if m may not escalate to the step with index to: the cluster
-// is frozen, its detectors are quarantined, the customer has opted out, or the confidence is below
-// the safeguards' minimum.
+// checkStepAllowed returns a refusal if m may not escalate to the step with the given index: the
+// cluster is frozen, the detectors of m are quarantined, the customer has opted out, or the
+// confidence is below the safeguards' minimum.
 func checkStepAllowed(m *policy.Mitigation, s *policy.State, to int, confidence float64, e policy.Entry) reason.Reason {
 	if r := checkFreeze(s, e); r.Code != "" {
 		return r

@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// proposedDiscardHoldDown is the longest hold-down time for a proposed discard, which drops
-	// legitimate traffic for as long as it stays.
+	// proposedDiscardHoldDown is the longest hold-down time for a discard rule from a detector's
+	// proposal. It is short because such a rule also drops legitimate traffic for as long as it
+	// stays.
 	proposedDiscardHoldDown = 15 * time.Second
 	// limitTolerance is the fraction by which a running rate limit may differ from the proposed
 	// one, so that sampling noise does not replace rules.
@@ -25,9 +26,9 @@ const (
 	maxOmissions = 3
 )
 
-// usesProposal reports whether pol, which selects the signal, announces the matches of the signal's
-// proposal. A separable limit uses them regardless of match_on, because its rate would starve the
-// normal traffic of a wider match.
+// usesProposal reports whether the policy pol, which selects the signal, announces the matches that
+// the detector proposes. A proposed rate limit for separable traffic uses those matches regardless
+// of the policy's match_on, because its rate would starve the legitimate traffic of a wider match.
 func (seen *reportedAttack) usesProposal(pol *inventory.Policy) bool {
 	if seen.Proposal == nil {
 		return false
@@ -42,8 +43,9 @@ func (seen *reportedAttack) usesProposedAction(pol *inventory.Policy) bool {
 }
 
 // escalationSteps returns the policy's escalation steps for the signal, or nil if there is only
-// one. For a separable limit, first replaces the first action and automatic discards are removed,
-// because senders that may be legitimate are discarded only with approval.
+// one. If the signal proposes a rate limit for separable traffic, the argument first becomes the
+// first action and automatic discard steps are removed. Senders that may be legitimate are thus
+// discarded only with approval.
 func (seen *reportedAttack) escalationSteps(pol *inventory.Policy, first attack.Action) []inventory.Step {
 	steps := pol.Ladder
 	if len(steps) > 1 && seen.HasSeparableLimit() {
@@ -95,8 +97,9 @@ func (c *policySelection) useProposalMatches(s *policy.State, sig *reportedAttac
 	return reason.Reason{}
 }
 
-// withoutICMPParts removes the ICMP parts of a match that also covers other protocols. The rules of
-// a limit share its rate equally, so these parts would take most of the rate away from TCP and UDP.
+// withoutICMPParts takes the per-protocol parts of one match and removes those for ICMP, unless no
+// other part would remain. The rules of a rate limit share its rate equally, so the ICMP parts
+// would take most of the rate away from TCP and UDP.
 func withoutICMPParts(parts []flowspec.Match) []flowspec.Match {
 	const icmp, icmpv6 = 1, 58
 	others := slices.DeleteFunc(slices.Clone(parts), func(m flowspec.Match) bool {

@@ -12,8 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// maxWithdrawals limits the withdrawals that are tracked for one attack. Beyond it, the attack gets
-// no further rules on the withdrawn targets.
+// maxWithdrawals limits the withdrawn mitigations whose matches are excluded individually for one
+// attack. Beyond this limit, the attack gets no further rules on the withdrawn targets.
 const maxWithdrawals = 16
 
 func withdrawalOf(m *policy.Mitigation) policy.Withdrawal {
@@ -122,9 +122,9 @@ func withdrawalOverlaps(w *policy.Withdrawal, targets []netip.Prefix) bool {
 	return len(space.Intersect(space.Outermost(targets), w.Targets)) > 0
 }
 
-// excludeWithdrawnMatches narrows the signal's matches so that they exclude the traffic of w, and
-// reports whether any remain. A match that overlaps w and has the same vector describes the same
-// traffic, so it is removed entirely.
+// excludeWithdrawnMatches narrows the signal's matches so that they exclude the traffic of the
+// withdrawal w, and reports whether any match remains. A match that overlaps the withdrawn traffic
+// and has the same vector describes the same attack, so it is removed entirely.
 func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
 	if !withdrawalOverlaps(w, c.sig.Targets) {
 		return true
@@ -163,9 +163,9 @@ func (c *signalEvaluation) withdrawalHitBy(matches []flowspec.Match) *policy.Wit
 	return nil
 }
 
-// observeWithdrawn returns the decision for a signal that reports only the withdrawn traffic of w.
-// It also detaches the attack from its current mitigation, because the signal no longer supports a
-// rule for a later vector.
+// observeWithdrawn returns the decision for a signal that reports only traffic whose mitigation was
+// withdrawn (w). It also detaches the attack from its current mitigation, which was started later
+// for another vector that the signal no longer reports.
 func (c *signalEvaluation) observeWithdrawn(w *policy.Withdrawal) Decision {
 	why := reason.StaysWithdrawn.Textf("M%d for attack %q was withdrawn: start one manually, or send the attack under another id",
 		w.Mitigation, c.sig.AttackID)
@@ -177,9 +177,9 @@ func (c *signalEvaluation) observeWithdrawn(w *policy.Withdrawal) Decision {
 	return d
 }
 
-// linkToWithdrawnMitigation links an attack that loses its rules to its most recently withdrawn
-// mitigation, and reports whether there is one. An unmitigated attack would be forgotten within
-// minutes, together with its withdrawals.
+// linkToWithdrawnMitigation links an attack that no longer has a running mitigation to its most
+// recently withdrawn one, and reports whether there is one. Without this link, the attack would be
+// forgotten within minutes, together with its withdrawals.
 func (c *signalEvaluation) linkToWithdrawnMitigation() bool {
 	for _, w := range slices.Backward(c.update.Attack.Signatures.Withdrawn) {
 		if _, ok := c.s.Mitigation(w.Mitigation); ok {
@@ -207,9 +207,9 @@ func overlappingMatches(m flowspec.Match, matches []flowspec.Match) []flowspec.M
 	return out
 }
 
-// rewriteMatches applies rewrite to each signature and each proposed match of the signal, and
-// reports whether any changed and whether any remain. If some remain, it replaces c.sig with the
-// rewritten copy.
+// rewriteMatches applies the function rewrite to each signature and each proposed match of the
+// signal. It reports whether any match changed and whether any remain. If some remain, it replaces
+// c.sig with the rewritten copy.
 func (c *signalEvaluation) rewriteMatches(rewrite func(flowspec.Match) []flowspec.Match) (changed, left bool) {
 	noting := func(m flowspec.Match) []flowspec.Match {
 		out := rewrite(m)

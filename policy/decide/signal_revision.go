@@ -13,12 +13,12 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// The shares of a running rate limit change only if a destination needs clearly more than it has,
-// so that sampling noise does not change rules.
+// The division of a running rate limit among its destinations changes only if a destination needs
+// clearly more than it has, so that sampling noise does not change rules.
 const (
 	// rebalanceFactor is the factor by which a destination's need must exceed its current rate.
 	rebalanceFactor = 1.5
-	// rebalanceShare is the fraction of the whole limit that the destination must also lack.
+	// rebalanceShare is the minimum shortfall of a destination, as a fraction of the whole limit.
 	rebalanceShare = 0.05
 	// minRebalanceInterval prevents a flood that moves between destinations from causing a stream
 	// of BGP updates.
@@ -37,9 +37,9 @@ func recordRevision(s *policy.State, m *policy.Mitigation, revision string, e po
 	}
 }
 
-// rebalance redistributes the rate limit of the attack's current mitigation if the traffic has
-// moved between its destinations. Only the mitigation's first cause triggers this. It returns false
-// if nothing changes.
+// rebalanceRateLimit redistributes the rate limit of the attack's current mitigation if the traffic
+// has moved between its destinations. Only signals of the attack that is the mitigation's first
+// cause trigger this. It returns false if nothing changes.
 func (c *signalEvaluation) rebalance() (Decision, bool) {
 	m := c.current
 	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit || c.s.Level() < policy.LevelIncident {

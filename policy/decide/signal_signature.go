@@ -19,9 +19,10 @@ type fallbackLevel uint8
 
 const (
 	noFallback fallbackLevel = iota
-	// withoutRequirement skips the policies that have a requirement.
+	// withoutRequirement skips the policies that require specific evidence from the detector (the
+	// field Require).
 	withoutRequirement
-	// withoutTrust additionally ignores trust_hints.
+	// withoutTrust skips the same policies as withoutRequirement, and also ignores trust_hints.
 	withoutTrust
 )
 
@@ -33,7 +34,8 @@ func (seen *reportedAttack) meetsRequirement(r inventory.Requirement) bool {
 	case seen.fallback != noFallback:
 		return false
 	case r == inventory.RequireProposal:
-		// Doubtful traffic causes no harm, so no rule against it could improve delivery.
+		// Traffic that the detector marks as doubtful causes no harm, so its proposal is accepted
+		// without improving the delivery of legitimate traffic.
 		return seen.Proposal != nil && (seen.Proposal.Helps() || seen.Doubtful)
 	case seen.Inseparable:
 		return seen.HasSeparableLimit()
@@ -101,8 +103,8 @@ func (c *policySelection) useSignatureMatches(s *policy.State, sig *reportedAtta
 	return reason.Reason{}
 }
 
-// usableMatches is like permittedMatches, but also refuses a signature that matches too much
-// legitimate traffic if the policy has a requirement.
+// usableMatches is like permittedMatches, but if the policy requires specific evidence (the field
+// Require), it also refuses a signature that matches too much legitimate traffic.
 func (c *policySelection) usableMatches(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
 	if c.policy.Require != "" && g.Collateral() > attack.CleanShare {
 		return nil, reason.NoSafeRule.Textf("it matches too much legitimate traffic")
@@ -117,8 +119,8 @@ func (c *policySelection) permittedMatches(s *policy.State, sig *attack.Signal, 
 	if r.Code != "" {
 		return nil, r
 	}
-	// A signature must not filter a vector that the customer has opted out of under the name of
-	// another vector.
+	// If the customer has opted out of a vector, a signal for another vector must not filter that
+	// traffic through its signatures.
 	for _, v := range c.customer.ManualVectors {
 		for _, m := range matches {
 			overlapsOptOut := v.Overlaps(m) && !sig.Vector.Contains(m)
@@ -171,8 +173,8 @@ func (c *signalEvaluation) widensMeasuredMatch() bool {
 }
 
 // reuseSignatures gives the draft the matches of a running mitigation if they differ only by
-// sampling noise, so that rules do not churn. If two collectors share the mitigation, the matches
-// follow the one whose attack is its first cause.
+// sampling noise, so that rules do not churn. If two collectors share the mitigation, the collector
+// whose attack is its first cause determines the matches.
 func (c *signalEvaluation) reuseSignatures() {
 	p := c.draft
 	proposedDiscard := p.proposed && p.action.Kind == attack.Discard
@@ -186,8 +188,8 @@ func (c *signalEvaluation) reuseSignatures() {
 		if m.Policy != p.policyName || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
 			continue
 		}
-		// The detector may have abandoned m because it does harm. Lower cluster levels do not
-		// record revisions.
+		// The detector may have abandoned the older mitigation m because it does harm. Below
+		// policy.LevelIncident such revisions are not recorded, so one is assumed.
 		older := c.current != nil && m.ID < c.current.ID
 		if older && (wasRevised(c.current) || c.s.Level() < policy.LevelIncident) {
 			continue

@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// keepOrNarrow keeps the attack on current, which already covers it, and narrows current if fewer
-// targets are reported. If it cannot narrow yet, it records why and may schedule the narrowing.
+// keepOrNarrowMitigation keeps the attack on its current mitigation, which already covers it, and
+// narrows that mitigation if fewer targets are reported. If it cannot narrow yet, it records why
+// and may schedule the narrowing.
 func (p *draft) keepOrNarrow(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, onlyCause bool, e policy.Entry) Decision {
 	if d, narrowed := p.decideNarrowing(s, current, attack, e); narrowed {
 		return d
@@ -56,7 +57,8 @@ func (p *draft) startForSignal(s *policy.State, found *relatedMitigations, attac
 	p.absorbReplaced(s, &d, m, e)
 	p.reportCollateral(&d, m)
 	if !slices.Contains(found.weaker, current) {
-		// Otherwise withSuperseded ends current and moves all of its attacks.
+		// If the current mitigation is among the weaker ones, withSupersededEnded ends it and moves
+		// all of its attacks instead.
 		d.moveCause(current, attack, m, e)
 	}
 	d.detachMovedAttack(s, attack, m.ID, e)
@@ -64,8 +66,9 @@ func (p *draft) startForSignal(s *policy.State, found *relatedMitigations, attac
 	return d.withSuperseded(s, m, found.weaker, e)
 }
 
-// moveCause removes the attack from current, its previous mitigation, and describes the effect on
-// current in the verdict. to is the attack's new mitigation, and must be an unshared copy.
+// moveCause removes the attack from its current mitigation, and describes the effect on that
+// mitigation in the verdict. The argument to is the attack's new mitigation, and must be an
+// unshared copy.
 func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) {
 	if current == nil {
 		return
@@ -73,7 +76,8 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 	end := policy.EndSuperseded
 	revisedNow := wasRevised(to) && lastRevisedAt(to).Equal(e.At)
 	if offloadMayHideAttack(current, to.Targets, to.Vector, revisedNow) {
-		end = policy.EndAttackOver // This keeps current in place until its offload hold ends.
+		// This keeps the old mitigation in place until its offload to the provider ends.
+		end = policy.EndAttackOver
 	}
 	d.removeCause(current, attack, end, fmt.Sprintf("the attack moved to M%d", to.ID), e)
 	text := fmt.Sprintf("M%d is superseded and ends", current.ID)

@@ -13,9 +13,9 @@ import (
 
 // splitWideTargets returns a copy of the signal in which targets that are too wide, such as carpet
 // bombing of a customer's whole prefix, are split into prefixes of the widest permitted length. The
-// width limit guards against mistaken targets, so only signals with measured rules or marked as
-// inseparable are split. If the operator has tightened the limit, the signal is returned unchanged
-// and is later refused.
+// width limit guards against mistaken targets, so a signal is split only if its detector has
+// measured the effect of the rules or marked the attack as inseparable. If the operator has
+// tightened the limit, the signal is returned unchanged and is later refused.
 func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 	if !sig.MeasuresOutcome() && !sig.Inseparable {
 		return sig
@@ -48,9 +48,9 @@ func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 	return &out
 }
 
-// refineInfrastructureRefusal returns the refusal r with the code reason.Infrastructure if it
-// concerns an analysed attack on the network's own infrastructure. Other signals keep the code
-// target_protected, which their senders may rely on.
+// refineInfrastructureRefusal changes the code of the refusal r to reason.Infrastructure if the
+// signal targets the network's own infrastructure, and has signatures or is marked inseparable.
+// Other signals keep the code target_protected, which their senders may rely on.
 func (seen *reportedAttack) refineInfrastructureRefusal(s *policy.State, r reason.Reason) reason.Reason {
 	analysed := len(seen.Signatures) > 0 || seen.Inseparable
 	if r.Code != reason.TargetProtected || !analysed {
