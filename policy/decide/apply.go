@@ -49,7 +49,7 @@ func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 	if need.Code == "" {
 		return d.withObsoleteAppliesClosed(s, validated.precomputed, 0, e)
 	}
-	o := policy.PendingRequest{Kind: policy.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: d.Plan.scope()}
+	o := policy.PendingRequest{Kind: policy.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: d.Plan.approvalScope()}
 	if !r.BreakGlass {
 		hint := breakGlassHint(&o)
 		if len(weakenings) > 0 {
@@ -111,8 +111,8 @@ func unchangedText(n int) string {
 	return fmt.Sprintf("all %d documents are up to date: nothing to change", n)
 }
 
-// summary returns the verdict text that describes the effects of the apply.
-func (a *applyOperation) summary() string {
+// verdictSummary returns the verdict text that describes the effects of the apply.
+func (a *applyOperation) verdictSummary() string {
 	p := &a.plan
 	text := fmt.Sprintf("%s added, %d changed, %d removed, %d unchanged; %s before, %d after; %s recomputed, %d ended",
 		format.Plural(len(p.Added), "document"), len(p.Changed), len(p.Removed), len(p.Unchanged), format.Plural(p.LinksBefore, "link"), p.LinksAfter,
@@ -209,7 +209,7 @@ func newApplyOperation(s *policy.State, r *ApplyRequest) *applyOperation {
 		slices.SortFunc(*refs, inventory.CompareRefs)
 	}
 	a.indexChanges()
-	a.plan.Differences = differences(s, a.changes)
+	a.plan.Differences = documentDifferences(s, a.changes)
 	return a
 }
 
@@ -300,17 +300,17 @@ func (a *applyOperation) indexChanges() {
 
 // affectsMitigation reports whether m must be recomputed, because the document changes may narrow
 // it or change the owner or protection of its targets.
-func (a *applyOperation) affects(m *policy.Mitigation) bool {
+func (a *applyOperation) affectsMitigation(m *policy.Mitigation) bool {
 	if a.removedCustomers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.changedSpace.OverlapsPrefix) {
 		return true
 	}
 	if to := m.Action; to.Kind == attack.RedirectIP && a.newProtection.OverlapsPrefix(netip.PrefixFrom(to.Address, to.Address.BitLen())) {
 		return true
 	}
-	return slices.ContainsFunc(m.Variants, a.affectsSource) || a.affectsUpstream(m)
+	return slices.ContainsFunc(m.Variants, a.affectsSourcePrefix) || a.affectsUpstream(m)
 }
 
-func (a *applyOperation) affectsSource(v flowspec.Match) bool {
+func (a *applyOperation) affectsSourcePrefix(v flowspec.Match) bool {
 	src, ok := v.Component(flowspec.SourcePrefix)
 	return ok && a.newProtection.OverlapsPrefix(src.Prefix)
 }

@@ -35,8 +35,8 @@ func newRouterBudget(s *policy.State, depth int) *routerBudget {
 // destinationCountToKeep returns how many of the destination prefixes in the argument pieces the
 // mitigation m may keep with the given matches. The result respects both b.maxDepth and the
 // routers' capacity. It sets b.overflowed if capacity is the tighter limit.
-func (b *routerBudget) piecesToKeep(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
-	n, most := b.piecesWithinDepth(m, pieces), b.maxPieces(m, variants)
+func (b *routerBudget) destinationCountToKeep(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
+	n, most := b.destinationCountWithinDepth(m, pieces), b.maxDestinations(m, variants)
 	if most < n {
 		b.overflowed = true
 	}
@@ -46,7 +46,7 @@ func (b *routerBudget) piecesToKeep(m *policy.Mitigation, variants []flowspec.Ma
 // destinationCountWithinDepth returns how many of the given destinations have a prefix at most
 // b.maxDepth bits longer than that of the largest one. This limit never reduces the result below
 // the number of destinations that m has now.
-func (b *routerBudget) piecesWithinDepth(m *policy.Mitigation, pieces []netip.Prefix) int {
+func (b *routerBudget) destinationCountWithinDepth(m *policy.Mitigation, pieces []netip.Prefix) int {
 	if b == nil || len(pieces) <= len(m.Cut.Pieces) {
 		return len(pieces)
 	}
@@ -60,9 +60,10 @@ func (b *routerBudget) piecesWithinDepth(m *policy.Mitigation, pieces []netip.Pr
 	return max(n, len(m.Cut.Pieces))
 }
 
-// maxPieces returns how many destinations m may have with the given matches, counting the capacity
-// that m already uses plus the free capacity of the fullest router. A nil budget imposes no limit.
-func (b *routerBudget) maxPieces(m *policy.Mitigation, variants []flowspec.Match) int {
+// maxDestinations returns how many destinations m may have with the given matches, counting the
+// capacity that m already uses plus the free capacity of the fullest router. A nil budget imposes
+// no limit.
+func (b *routerBudget) maxDestinations(m *policy.Mitigation, variants []flowspec.Match) int {
 	most := int(^uint(0) >> 1)
 	if b == nil {
 		return most
@@ -76,7 +77,7 @@ func (b *routerBudget) maxPieces(m *policy.Mitigation, variants []flowspec.Match
 		if room.EntriesStop > 0 {
 			prof := b.s.Profile(r)
 			has := policy.EntriesOfRules(prof, advertisedRules(m))
-			most = min(most, max(len(m.Cut.Pieces), (max(0, room.EntriesStop-room.Entries)+has)/entriesPerPiece(prof, variants)))
+			most = min(most, max(len(m.Cut.Pieces), (max(0, room.EntriesStop-room.Entries)+has)/tableEntriesPerDestination(prof, variants)))
 		}
 	}
 	return most

@@ -45,9 +45,9 @@ const (
 	maxDifferenceText = 300
 )
 
-// differences returns the field-level differences that the changes make to the documents in s, up
-// to maxDifferences.
-func differences(s *policy.State, changes []policy.Change) []Difference {
+// documentDifferences returns the field-level differences that the changes make to the documents in
+// s, up to maxDifferences.
+func documentDifferences(s *policy.State, changes []policy.Change) []Difference {
 	var out []Difference
 	changes = slices.Clone(changes)
 	// Customers are numerous, so they sort last. Otherwise truncation could hide changes to

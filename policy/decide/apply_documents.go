@@ -131,7 +131,7 @@ func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry
 	if s.Level() >= policy.LevelRelease {
 		d.Changes = append(d.Changes, auditDifferences(&a.plan))
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.summary())}
+	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.verdictSummary())}
 	if replaced := a.forecastReplacements(after, e); len(replaced) > 0 {
 		a.plan.Cautions = slices.Concat(a.plan.Cautions, replaced)
 		d.Verdict.Reason.Text += "; " + reason.List(replaced, func(s string) string { return s })

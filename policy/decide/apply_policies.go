@@ -27,7 +27,7 @@ func (a *applyOperation) forecastReplacements(after *policy.State, e policy.Entr
 	})
 	var out []string
 	for m := range a.base.Active() {
-		if onlyCustomers && !a.affects(m) {
+		if onlyCustomers && !a.affectsMitigation(m) {
 			// Checking every mitigation against every policy takes seconds in the largest
 			// deployments.
 			continue
@@ -84,7 +84,7 @@ func forecastNextReport(m *policy.Mitigation, before, after *policy.State, cause
 			continue
 		}
 		first := p.First().Action
-		return fmt.Sprintf("%s be replaced at the next report of its attack: policy %s starts with %s%s", verb, p.Name, first, strengthClause(first, m.Action))
+		return fmt.Sprintf("%s be replaced at the next report of its attack: policy %s starts with %s%s", verb, p.Name, first, weakerOrStrongerText(first, m.Action))
 	}
 	return verb + " no longer be renewed or escalated: no policy selects its attack"
 }
@@ -126,11 +126,11 @@ func sameFirstResponse(a, b *inventory.Policy) bool {
 
 // weakerOrStrongerText returns a clause that states whether the new action (now) is weaker or
 // stronger than the action that it replaces (was). It returns "" if it is neither.
-func strengthClause(now, was attack.Action) string {
+func weakerOrStrongerText(now, was attack.Action) string {
 	switch {
-	case weakens(now, was):
+	case isWeakerAction(now, was):
 		return ", which is weaker"
-	case weakens(was, now):
+	case isWeakerAction(was, now):
 		return ", which is stronger"
 	}
 	return ""

@@ -49,7 +49,7 @@ func (r *recomputation) preserveRuleOrder() {
 // before those of the stronger one. It splits the stronger mitigation's destinations there or, if
 // that is impossible, calls yieldDestinations. It reports whether it changed any destinations.
 func (r *recomputation) fixRuleOrder(weak, strong *policy.Mitigation, splits map[policy.MitigationID]int) bool {
-	weakNow, strongNow := scopedActionOf(r.current(weak)), scopedActionOf(r.current(strong))
+	weakNow, strongNow := scopedActionOf(r.currentVersion(weak)), scopedActionOf(r.currentVersion(strong))
 	weakBefore, strongBefore := scopedActionOf(weak), scopedActionOf(strong)
 	var at []netip.Prefix
 	for _, p := range weakNow.pieces {
@@ -73,7 +73,7 @@ func (r *recomputation) splitDestinations(m *policy.Mitigation, weaker policy.Mi
 	if slices.ContainsFunc(at, netip.Prefix.IsSingleIP) {
 		return false
 	}
-	parts := partsOf(r.current(m))
+	parts := partsOf(r.currentVersion(m))
 	for i, q := range parts {
 		inner := space.Intersect(q.Pieces, at)
 		if len(inner) == 0 {
@@ -101,7 +101,7 @@ func (r *recomputation) splitDestinations(m *policy.Mitigation, weaker policy.Mi
 // A rate limit keeps a destination at which the stronger mitigation does not match all of its
 // packets, since the other packets would pass unlimited. A note then states the rate that passes.
 func (r *recomputation) yieldDestinations(weak, strong *policy.Mitigation, at []netip.Prefix) bool {
-	weakScope, strongScope := scopedActionOf(r.current(weak)), scopedActionOf(r.current(strong))
+	weakScope, strongScope := scopedActionOf(r.currentVersion(weak)), scopedActionOf(r.currentVersion(strong))
 	var yielded, covered, stays []netip.Prefix
 	rate := 0.0
 	for _, p := range at {
@@ -155,7 +155,7 @@ func (o *recomputedMitigation) setPrecedenceNote(stronger policy.MitigationID, n
 // It returns false and changes nothing if there are no parts, the rules cannot be built, or the
 // routers lack capacity.
 func (r *recomputation) setDestinations(m *policy.Mitigation, parts []attack.Part) bool {
-	now := r.current(m)
+	now := r.currentVersion(m)
 	rules, refusal := makeRules(parts, now.Action, limitSharesOf(now))
 	if len(parts) == 0 || refusal.Code != "" || !r.budget.hasRoomFor(now, parts) {
 		return false

@@ -73,11 +73,11 @@ type recomputedMitigation struct {
 func (r *recomputation) keepsFlowSpecRules(m *policy.Mitigation) bool {
 	o := r.byID[m.ID]
 	ended := o != nil && o.endCause != ""
-	return !ended && m.Announced() && r.current(m).Action.RouteKind() == wanted.FlowSpec
+	return !ended && m.Announced() && r.currentVersion(m).Action.RouteKind() == wanted.FlowSpec
 }
 
-// current returns m with the changes that the recomputation has made so far.
-func (r *recomputation) current(m *policy.Mitigation) *policy.Mitigation {
+// currentVersion returns m with the changes that the recomputation has made so far.
+func (r *recomputation) currentVersion(m *policy.Mitigation) *policy.Mitigation {
 	if o := r.byID[m.ID]; o != nil {
 		return o.updated
 	}
@@ -91,10 +91,10 @@ const unlimitedDepth = 128
 // lack capacity for the result, all of these mitigations drop their smallest destinations under the
 // same size limit (routerBudget.maxDepth), so that no single mitigation loses much.
 func (a *applyOperation) recomputeMitigations(after *policy.State, e policy.Entry) *recomputation {
-	r := a.recomputeToDepth(after, unlimitedDepth, e)
+	r := a.recomputeWithDepthLimit(after, unlimitedDepth, e)
 	if r.budget.overflowed {
-		tooDeep := sort.Search(unlimitedDepth, func(depth int) bool { return a.recomputeToDepth(after, depth, e).budget.overflowed })
-		r = a.recomputeToDepth(after, max(tooDeep-1, 0), e)
+		tooDeep := sort.Search(unlimitedDepth, func(depth int) bool { return a.recomputeWithDepthLimit(after, depth, e).budget.overflowed })
+		r = a.recomputeWithDepthLimit(after, max(tooDeep-1, 0), e)
 	}
 	if !after.Composes() {
 		r.preserveRuleOrder()
@@ -104,16 +104,16 @@ func (a *applyOperation) recomputeMitigations(after *policy.State, e policy.Entr
 
 // recomputeWithDepthLimit recomputes the affected mitigations. A destination may be dropped if its
 // prefix is more than depth bits longer than that of the mitigation's largest destination.
-func (a *applyOperation) recomputeToDepth(after *policy.State, depth int, e policy.Entry) *recomputation {
+func (a *applyOperation) recomputeWithDepthLimit(after *policy.State, depth int, e policy.Entry) *recomputation {
 	r := &recomputation{applyOperation: a, after: after, budget: newRouterBudget(after, depth), e: e, byID: map[policy.MitigationID]*recomputedMitigation{}}
 	for m := range a.base.Active() {
-		if a.affects(m) {
+		if a.affectsMitigation(m) {
 			r.recomputeMitigation(m, r.budget)
 			r.recomputeKeptSteps(m)
 		}
 	}
 	for m := range a.base.Pending() {
-		if a.affects(m) {
+		if a.affectsMitigation(m) {
 			r.recomputeMitigation(m, nil) // A pending mitigation uses no router capacity.
 		}
 	}
@@ -152,7 +152,7 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *routerBudge
 	if r.affectsUpstream(m) && !r.revalidateUpstreams(m, b) {
 		return
 	}
-	was := *r.current(m)
+	was := *r.currentVersion(m)
 	variants := slices.DeleteFunc(slices.Clone(m.Variants), func(v flowspec.Match) bool { return sourceNewlyProtected(r.base, r.after, v) })
 	if len(variants) == 0 {
 		r.endMitigation(m, b, policy.EndNothingLeft, "every source prefix now overlaps protected space")
@@ -205,7 +205,7 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *routerBudge
 // recomputeKeptSteps recomputes the earlier escalation steps that m keeps in force, unless the
 // apply ends m.
 func (r *recomputation) recomputeKeptSteps(m *policy.Mitigation) {
-	if o := r.byID[m.ID]; len(r.current(m).Kept) == 0 || o != nil && o.endCause != "" {
+	if o := r.byID[m.ID]; len(r.currentVersion(m).Kept) == 0 || o != nil && o.endCause != "" {
 		return
 	}
 	o := r.resultFor(m)
@@ -238,7 +238,7 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *routerBudge
 		if m.Action.Upstreams != "" && next.Action.Upstreams == "" {
 			// If an upstream step was already lifted for a probe, this is skipped and the probe
 			// continues.
-			clearHold(next, r.e)
+			clearUpstreamHold(next, r.e)
 		}
 		o := r.resultFor(m)
 		o.updated = next
@@ -299,7 +299,7 @@ func (r *recomputation) passingRateText(m *policy.Mitigation, gone []netip.Prefi
 		if other.ID == m.ID || !r.keepsFlowSpecRules(other) {
 			continue
 		}
-		if now := r.current(other); now.Action.Holds() == attack.HoldSome && lostScope.isCoveredBy(scopedActionOf(now)) {
+		if now := r.currentVersion(other); now.Action.Holds() == attack.HoldSome && lostScope.isCoveredBy(scopedActionOf(now)) {
 			return fmt.Sprintf("at up to %s, which M%d permits", now.Action.RateText(now.Action.Limit()), now.ID)
 		}
 	}
@@ -309,7 +309,7 @@ func (r *recomputation) passingRateText(m *policy.Mitigation, gone []netip.Prefi
 // equalsOriginal reports whether the recomputed mitigation has the same action, destinations and
 // rules as the original. This can be true even after a recomputation, which may merge destinations
 // and then split them again in the same way.
-func (o *recomputedMitigation) unchanged() bool {
+func (o *recomputedMitigation) equalsOriginal() bool {
 	sameAction := o.updated.Action == o.original.Action && slices.Equal(o.updated.Edges, o.original.Edges)
 	sameScope := equalCuts(&o.updated.Cut, &o.original.Cut) && slices.EqualFunc(o.updated.Services, o.original.Services, attack.Service.Equal)
 	sameRules := !o.keptChanged && slices.EqualFunc(o.updated.Rules, o.original.Rules, flowspec.Rule.Equal)
@@ -331,7 +331,7 @@ func (r *recomputation) addToDecision(d *Decision) {
 		if lost != "" {
 			o.weakenings = append(o.weakenings, "leaves "+lost)
 		}
-		if len(o.weakenings) == 0 && o.unchanged() {
+		if len(o.weakenings) == 0 && o.equalsOriginal() {
 			continue
 		}
 		for _, text := range o.widenings {

@@ -43,7 +43,7 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 	case len(services) == 0:
 		cut := recomputeCut(s, m, limit)
 		var given []netip.Prefix
-		if cut.Pieces, given = keepLargest(cut.Pieces, b.piecesToKeep(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
+		if cut.Pieces, given = keepLargest(cut.Pieces, b.destinationCountToKeep(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
 			cut.Unprotected, cut.Rounded = space.Fewest(slices.Concat(cut.Unprotected, given)), true
 		}
 		if len(cut.Pieces) == 0 {
@@ -68,7 +68,7 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 	x.Parts, next.missingRules = enforceableParts(m, s, x.Parts)
 	if len(x.Parts) > 0 {
 		pieces := x.Pieces()
-		if _, smallest := keepLargest(pieces, b.piecesWithinDepth(m, pieces), m.Reported); len(smallest) > 0 {
+		if _, smallest := keepLargest(pieces, b.destinationCountWithinDepth(m, pieces), m.Reported); len(smallest) > 0 {
 			x, next.cut.Rounded = x.Without(smallest), true
 		}
 	}
@@ -164,7 +164,7 @@ func (b *routerBudget) hasRoomFor(m *policy.Mitigation, parts []attack.Part) boo
 		}
 		prof, n := b.s.Profile(r), 0
 		for _, p := range parts {
-			n += len(p.Pieces) * entriesPerPiece(prof, p.Matches)
+			n += len(p.Pieces) * tableEntriesPerDestination(prof, p.Matches)
 		}
 		if n -= policy.EntriesOfRules(prof, advertisedRules(m)); n > 0 && room.Entries+n > room.EntriesStop {
 			return false

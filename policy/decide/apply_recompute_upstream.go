@@ -78,7 +78,7 @@ func (r *recomputation) checkUpstreamLimits() reason.Reason {
 		}
 		routes := map[netip.Prefix]bool{}
 		for m := range r.base.Active() {
-			if now := r.current(m); now.AsksUpstream(name) && (r.byID[m.ID] == nil || r.byID[m.ID].endCause == "") {
+			if now := r.currentVersion(m); now.AsksUpstream(name) && (r.byID[m.ID] == nil || r.byID[m.ID].endCause == "") {
 				for i := range now.Rules {
 					at, _ := now.Rules[i].Match.Destination()
 					routes[at] = true

@@ -66,12 +66,12 @@ func composeOverlaps(s *policy.State, r Request, d Decision, e policy.Entry) Dec
 			return refusef(reason.Internal, "cannot resolve overlapping mitigations: %v", err)
 		}
 		c.room = newOverlapBudget(c.after, mayUseOperatorShare(r, e))
-		c.resolve(region)
+		c.resolveOverlaps(region)
 		if !c.recordOverlaps(&d) || !c.room.exhausted {
 			break
 		}
 	}
-	return d.reportShortfalls(s, e)
+	return d.reportPartialEnforcement(s, e)
 }
 
 // mayUseOperatorShare reports whether the request may use the part of a router's budget that is
@@ -163,7 +163,7 @@ func sameRules(a, b *policy.Mitigation) bool {
 
 // resolveOverlaps recomputes the overlaps at every destination inside the prefixes of region. It
 // visits an enclosing destination before the destinations inside it.
-func (c *composer) resolve(region []netip.Prefix) {
+func (c *composer) resolveOverlaps(region []netip.Prefix) {
 	c.unorderedRouters = unorderedRouters(c.after)
 	if len(c.unorderedRouters) > 0 {
 		region = c.withOuterDestinations(region)
@@ -195,7 +195,7 @@ func (c *composer) resolve(region []netip.Prefix) {
 			for _, p := range around {
 				z.outer = append(z.outer, c.rules[p]...)
 			}
-			z.resolve()
+			z.resolveOverlaps()
 		}
 		around = append(around, at)
 	}
@@ -203,7 +203,7 @@ func (c *composer) resolve(region []netip.Prefix) {
 
 // recordOverlaps writes the computed overlaps into d, and reports whether any of them changed.
 func (c *composer) recordOverlaps(d *Decision) (changed bool) {
-	puts := lastPuts(d.Changes)
+	puts := lastWrittenMitigations(d.Changes)
 	for _, id := range slices.Sorted(maps.Keys(c.overlaps)) {
 		list := c.overlaps[id]
 		slices.SortStableFunc(list, func(a, b policy.Overlap) int { return space.Compare(a.At, b.At) })
@@ -223,7 +223,7 @@ func (c *composer) recordOverlaps(d *Decision) (changed bool) {
 
 // lastWrittenMitigations returns the final record of each mitigation that the changes write and do
 // not end. The records are not part of a State yet, so the caller may modify them.
-func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigation {
+func lastWrittenMitigations(changes []policy.Change) map[policy.MitigationID]*policy.Mitigation {
 	puts := map[policy.MitigationID]*policy.Mitigation{}
 	for _, change := range changes {
 		switch c := change.(type) {
@@ -240,8 +240,8 @@ func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigatio
 // enforced. It does so in the verdict, in the plan and in each mitigation's history. It also warns
 // if the rules added for an overlap let traffic exceed a rate limit. If none of the rules of a
 // starting mitigation can be advertised, it returns a refusal instead.
-func (d Decision) reportShortfalls(s *policy.State, e policy.Entry) Decision {
-	puts := lastPuts(d.Changes)
+func (d Decision) reportPartialEnforcement(s *policy.State, e policy.Entry) Decision {
+	puts := lastWrittenMitigations(d.Changes)
 	var cautions []string
 	for _, id := range slices.Sorted(maps.Keys(puts)) {
 		m := puts[id]

@@ -48,7 +48,7 @@ func (b *overlapBudget) rollback(checkpoint int) {
 // every router that receives o. On failure it reserves nothing and returns a description of the
 // problem. If admitted is true, the rules have already passed admission, so they may use the
 // capacity that is reserved for operators.
-func (b *overlapBudget) reserve(o policy.Claim, matches []flowspec.Match, admitted bool) (problem string) {
+func (b *overlapBudget) reserveCapacity(o policy.Claim, matches []flowspec.Match, admitted bool) (problem string) {
 	mark := b.checkpoint()
 	for _, m := range matches {
 		if problem = b.reserveRule(o.Mitigation, flowspec.Rule{Match: m, Actions: o.Rule.Actions}, admitted); problem != "" {

@@ -54,9 +54,9 @@ type foundOverlap struct {
 	policy.Overlap
 }
 
-// resolve calls tryPlaceRules until it succeeds, and stores the resulting overlaps. The loop
-// terminates because each failed attempt withholds a rule or marks a pair as failed.
-func (z *destinationResolver) resolve() {
+// resolveOverlaps calls tryPlaceRules until it succeeds, and stores the resulting overlaps. The
+// loop terminates because each failed attempt withholds a rule or marks a pair as failed.
+func (z *destinationResolver) resolveOverlaps() {
 	z.withheld, z.failed = map[*flowspec.Rule]policy.Overlap{}, map[rulePair]string{}
 	slices.SortStableFunc(z.rules[z.destination], func(a, b policy.Claim) int { return cmp.Compare(a.Weakness(), b.Weakness()) })
 	for mark := z.room.checkpoint(); !z.tryPlaceRules(); {
@@ -99,7 +99,7 @@ func (z *destinationResolver) tryPlaceRules() bool {
 			}
 		}
 	}
-	z.recordMixedUnits()
+	z.recordMixedUnitOverlaps()
 	return true
 }
 
@@ -121,7 +121,7 @@ func (z *destinationResolver) placeOwnRule(o policy.Claim) {
 		}
 	}
 	if o.Mitigation.Suppresses(o.Rule) {
-		if problem := z.room.reserve(o, []flowspec.Match{o.Rule.Match}, true); problem != "" {
+		if problem := z.room.reserveCapacity(o, []flowspec.Match{o.Rule.Match}, true); problem != "" {
 			z.recordOverlap(o, policy.Overlap{Kind: policy.OverlapWithheld, Why: problem})
 			return
 		}
@@ -225,7 +225,7 @@ func (z *destinationResolver) addOverlapRules(weak, strong policy.Claim, cause r
 			problem = "too many rules overlap at this destination"
 			continue
 		}
-		if problem = z.room.reserve(strong, matches, false); problem != "" {
+		if problem = z.room.reserveCapacity(strong, matches, false); problem != "" {
 			continue
 		}
 		for _, m := range matches {
@@ -241,7 +241,7 @@ func (z *destinationResolver) addOverlapRules(weak, strong policy.Claim, cause r
 // recordMixedUnitOverlaps records an overlap wherever one rate limit takes priority over another
 // without being stricter at every packet size. That can happen if one limits bytes and the other
 // packets.
-func (z *destinationResolver) recordMixedUnits() {
+func (z *destinationResolver) recordMixedUnitOverlaps() {
 	for i, a := range z.own {
 		if a.Mitigation.Action.Holds() != attack.HoldSome {
 			continue

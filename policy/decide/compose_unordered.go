@@ -87,7 +87,7 @@ func (c *composer) excludeConflicts(claims []policy.Claim) {
 		}
 	}
 	slices.SortStableFunc(claims, func(a, b policy.Claim) int {
-		return cmp.Or(cmp.Compare(yieldRank(a), yieldRank(b)), cmp.Compare(newcomer[a.Rule], newcomer[b.Rule]), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
+		return cmp.Or(cmp.Compare(exclusionRank(a), exclusionRank(b)), cmp.Compare(newcomer[a.Rule], newcomer[b.Rule]), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 	})
 	var kept []policy.Claim
 	// A displaced rule may have excluded others, so those get another pass. The loop terminates
@@ -104,7 +104,7 @@ func (c *composer) excludeConflicts(claims []policy.Claim) {
 				i = slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && !displaces(next, o) })
 			}
 			if i >= 0 {
-				c.exclude(next, kept[i])
+				c.suppressRule(next, kept[i])
 				continue
 			}
 			others := slices.DeleteFunc(kept, conflicts)
@@ -134,13 +134,13 @@ func (c *composer) wasAnnounced(o policy.Claim) bool {
 func displaces(next, kept policy.Claim) bool {
 	outer, _ := next.Rule.Match.Destination()
 	inner, _ := kept.Rule.Match.Destination()
-	wider := outer.Bits() < inner.Bits() && yieldRank(next) <= yieldRank(kept)
+	wider := outer.Bits() < inner.Bits() && exclusionRank(next) <= exclusionRank(kept)
 	return wider && next.Weakness() <= kept.Weakness() || makesRedundant(next, kept)
 }
 
 // exclusionRank ranks a rule for conflicts on routers that cannot order overlapping rules. The rule
 // with the higher rank is suppressed first, regardless of its age.
-func yieldRank(o policy.Claim) int {
+func exclusionRank(o policy.Claim) int {
 	switch {
 	case o.OnTrial():
 		return 3
@@ -176,7 +176,7 @@ func makesRedundant(strong, weak policy.Claim) bool {
 }
 
 // suppressRule records that the losing rule is suppressed in favour of the winning one.
-func (c *composer) exclude(loser, winner policy.Claim) {
+func (c *composer) suppressRule(loser, winner policy.Claim) {
 	if makesRedundant(winner, loser) {
 		c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapCovered, With: winner.Mitigation.ID, Via: winner.Rule.Match}
 		return

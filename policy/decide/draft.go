@@ -184,7 +184,7 @@ func (c *policySelection) newDraft(s *policy.State, sig *reportedAttack) (*draft
 	if beyond := unownedSpaceNotes(s, c.targets); len(beyond) > 0 {
 		p.notes = slices.Concat(p.notes, beyond)
 	}
-	if r := p.aggregateAndCut(s); r.Code != "" {
+	if r := p.aggregateAndComputeDestinations(s); r.Code != "" {
 		return nil, refuse(r)
 	}
 	return p, Decision{}

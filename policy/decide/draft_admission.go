@@ -24,7 +24,7 @@ import (
 // widening its destinations. The argument old is the mitigation that the result replaces: either m
 // itself, or the mitigation that currently handles the attacks of m. oldEnds specifies whether that
 // mitigation ends as a result.
-func reevaluate(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, oldEnds bool, action attack.Action) (*draft, relatedMitigations, reason.Reason) {
+func reevaluateMitigation(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, oldEnds bool, action attack.Action) (*draft, relatedMitigations, reason.Reason) {
 	p, refusal := draftFromMitigation(m, s, action)
 	if refusal.Code == "" {
 		refusal = p.customer.RefusesAll()
@@ -45,7 +45,7 @@ func reevaluate(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, o
 	if refusal = p.makeEnforceable(s); refusal.Code != "" {
 		return nil, relatedMitigations{}, refusal
 	}
-	found := findRelated(s, p, old, oldEnds)
+	found := findRelatedMitigations(s, p, old, oldEnds)
 	if itself {
 		// When a running mitigation is evaluated again, the weaker ones that it supersedes do not
 		// count as freed capacity.
@@ -82,7 +82,7 @@ type relatedMitigations struct {
 // A mitigation can cover the draft, or be shadowed by it, only if one of its destinations contains
 // one of the draft's. Mitigations with more specific destinations could shadow the draft, so they
 // are examined only if the draft filters traffic by FlowSpec.
-func findRelated(s *policy.State, p *draft, current *policy.Mitigation, currentEnds bool) relatedMitigations {
+func findRelatedMitigations(s *policy.State, p *draft, current *policy.Mitigation, currentEnds bool) relatedMitigations {
 	f := relatedMitigations{remainingActive: s.ActiveCountOf(p.customer.ID)}
 	if currentEnds {
 		if f.ending = current; current.Customer == p.customer.ID {
@@ -95,7 +95,7 @@ func findRelated(s *policy.State, p *draft, current *policy.Mitigation, currentE
 	f.replacedCount = len(p.replaced)
 	inner := p.action.Holds() > attack.HoldNothing && p.action.RouteKind() == wanted.FlowSpec
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces, inner) {
-		if m == f.ending || slices.Contains(p.replaced, m) || p.ignores(m) {
+		if m == f.ending || slices.Contains(p.replaced, m) || p.ignoresMitigation(m) {
 			continue
 		}
 		preferred := f.covering == nil || f.covering.Phase == policy.Ending && m.Phase == policy.Active
@@ -146,10 +146,10 @@ func (f *relatedMitigations) recordComposedOverlap(p *draft, m *policy.Mitigatio
 	}
 }
 
-// ignores reports whether the draft is evaluated as if m did not exist. A suspended mitigation has
-// no rules. For a policy's draft, a mitigation on canary trial does not count either, because most
-// routers have not received it.
-func (p *draft) ignores(m *policy.Mitigation) bool {
+// ignoresMitigation reports whether the draft is evaluated as if m did not exist. A suspended
+// mitigation has no rules. For a policy's draft, a mitigation on canary trial does not count
+// either, because most routers have not received it.
+func (p *draft) ignoresMitigation(m *policy.Mitigation) bool {
 	return p.origin == policy.FromPolicy && m.Canary.Router != "" || m.Suspended()
 }
 
@@ -252,7 +252,7 @@ func (f *relatedMitigations) checkAdmission(s *policy.State, p *draft) reason.Re
 		// A manual mitigation needs approval for this instead of being refused.
 		return r
 	}
-	return p.withCreditFor(s, f.ending).checkRouterCapacity(s)
+	return p.withCapacityCreditFor(s, f.ending).checkRouterCapacity(s)
 }
 
 // withCapacityCreditFor returns a copy of the draft for which the rules of the replaced mitigation
@@ -261,7 +261,7 @@ func (f *relatedMitigations) checkAdmission(s *policy.State, p *draft) reason.Re
 //
 // It returns p itself unless the detector has measured the effect of its rules, the old mitigation
 // has the same detector and router groups, and the draft replaces nothing else.
-func (p *draft) withCreditFor(s *policy.State, old *policy.Mitigation) *draft {
+func (p *draft) withCapacityCreditFor(s *policy.State, old *policy.Mitigation) *draft {
 	measuresOutcome := p.signal != nil && p.signal.MeasuresOutcome()
 	if old == nil || !measuresOutcome || len(p.replaced) > 0 {
 		return p

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// findRelatedByScan is the reference implementation of findRelated. It scans every active
+// findRelatedByScan is the reference implementation of findRelatedMitigations. It scans every active
 // mitigation of the customer instead of using the index.
 func findRelatedByScan(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) relatedMitigations {
 	var f relatedMitigations
@@ -56,7 +56,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 				current = nil
 			}
 			leaving := current != nil && r.IntN(2) == 0
-			got, want := findRelated(s, p, current, leaving), findRelatedByScan(s, p, current, leaving)
+			got, want := findRelatedMitigations(s, p, current, leaving), findRelatedByScan(s, p, current, leaving)
 			expectEqual(t, fmt.Sprint("remainingActive, leaving, shadowedAt and notes for ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
 				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
 			expectEqual(t, "cover", got.covering, want.covering)

@@ -40,9 +40,9 @@ func (p *draft) newAggregatorWith(s *policy.State, settings inventory.Aggregate)
 	return j
 }
 
-// permits reports whether p may be used as an aggregate: it is not too short, and the customer owns
-// it.
-func (j *aggregator) permits(p netip.Prefix) bool {
+// permitsAggregate reports whether p may be used as an aggregate: it is not too short, and the
+// customer owns it.
+func (j *aggregator) permitsAggregate(p netip.Prefix) bool {
 	if p.Bits() < j.minPrefixLen {
 		return false
 	}
@@ -57,7 +57,7 @@ func (j *aggregator) aggregateDense(targets []netip.Prefix) []netip.Prefix {
 		return targets
 	}
 	p := commonPrefix(targets)
-	if j.permits(p) && shareOfPrefix(targets, p)*100 >= j.settings.MinShare {
+	if j.permitsAggregate(p) && shareOfPrefix(targets, p)*100 >= j.settings.MinShare {
 		return []netip.Prefix{p}
 	}
 	_, high := space.Halves(p)
@@ -73,7 +73,7 @@ func (j *aggregator) aggregateToAtMost(targets []netip.Prefix, n int) []netip.Pr
 		best, at := netip.Prefix{}, -1
 		for i := 1; i < len(targets); i++ {
 			p := commonPrefix(targets[i-1 : i+1])
-			if (at < 0 || p.Bits() > best.Bits()) && j.permits(p) {
+			if (at < 0 || p.Bits() > best.Bits()) && j.permitsAggregate(p) {
 				best, at = p, i
 			}
 		}
@@ -117,11 +117,11 @@ func shareOfPrefix(targets []netip.Prefix, p netip.Prefix) float64 {
 	return space.SizeOf(space.Outermost(subnets)) / math.Ldexp(1, -p.Bits())
 }
 
-// aggregateAndCut aggregates the draft's targets, and computes its destinations with CutTarget. It
-// aggregates dense targets if the policy specifies that for the vector, and further ones if there
-// would otherwise be too many destinations. The targets of a blackhole or a proposal are never
-// aggregated.
-func (p *draft) aggregateAndCut(s *policy.State) reason.Reason {
+// aggregateAndComputeDestinations aggregates the draft's targets, and computes its destinations
+// with CutTarget. It aggregates dense targets if the policy specifies that for the vector, and
+// further ones if there would otherwise be too many destinations. The targets of a blackhole or a
+// proposal are never aggregated.
+func (p *draft) aggregateAndComputeDestinations(s *policy.State) reason.Reason {
 	sg, j := s.Safeguards(), p.newAggregator(s)
 	reported := p.targets
 	// A blackhole is never aggregated, because that would cut off addresses that are not attacked.

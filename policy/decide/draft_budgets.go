@@ -28,8 +28,8 @@ type budgetDemand struct {
 	reserve int
 }
 
-// grows reports whether the draft adds more than the decision releases.
-func (b *budgetDemand) grows() bool { return b.adds > b.frees }
+// increasesUsage reports whether the draft adds more than the decision releases.
+func (b *budgetDemand) increasesUsage() bool { return b.adds > b.frees }
 
 // checkLimit returns a refusal if the demand exceeds the limit. If limitedToShare is true, it also
 // refuses growth into the part that is reserved for operators.
@@ -39,7 +39,7 @@ func (b *budgetDemand) checkLimit(sg *inventory.Safeguards, limitedToShare bool)
 			b.owner, format.Plural(b.used, b.unit), b.limit, b.addedText(), b.setting)
 	}
 	kept := sg.Kept(b.limit)
-	if !limitedToShare || !b.grows() || b.used+b.adds <= b.limit-kept {
+	if !limitedToShare || !b.increasesUsage() || b.used+b.adds <= b.limit-kept {
 		return reason.Reason{}
 	}
 	return reason.OperatorShare.Textf("%s has %s of at most %d, %s, and the last %d (%s %%) are kept for operators: "+
@@ -81,7 +81,7 @@ func (b *budgetDemand) checkSourceShare(sg *inventory.Safeguards, p *draft, used
 	}
 	source := p.source
 	limited := bounded && source != ""
-	if !limited || !b.grows() || used+b.adds <= most {
+	if !limited || !b.increasesUsage() || used+b.adds <= most {
 		return reason.Reason{}
 	}
 	if policy.IsCustomerSource(source) {
@@ -99,8 +99,8 @@ func formatNumber(f float64) string { return strconv.FormatFloat(f, 'g', -1, 64)
 // source together.
 type freedUsage struct{ n, rules, ofCustomer, customerRules, ofSource, sourceRules, customerOfSource, customerRulesOfSource int }
 
-// freedBy returns the usage of the mitigations that end when the draft starts.
-func (f *relatedMitigations) freedBy(p *draft) (out freedUsage) {
+// usageFreedBy returns the usage of the mitigations that end when the draft starts.
+func (f *relatedMitigations) usageFreedBy(p *draft) (out freedUsage) {
 	add := func(m *policy.Mitigation) {
 		n := len(m.Rules)
 		out.n, out.rules = out.n+1, out.rules+n
@@ -128,7 +128,7 @@ func (f *relatedMitigations) freedBy(p *draft) (out freedUsage) {
 // cluster, its customer or its source.
 func (f *relatedMitigations) checkBudgets(s *policy.State, p *draft) reason.Reason {
 	sg := s.Safeguards()
-	rules, ends := p.ruleCount(), f.freedBy(p)
+	rules, ends := p.ruleCount(), f.usageFreedBy(p)
 	id := p.customer.ID
 	customer := "customer " + string(id)
 	const mitigations, rule = "active mitigation", "rule"
@@ -152,15 +152,15 @@ func (f *relatedMitigations) checkBudgets(s *policy.State, p *draft) reason.Reas
 		if b.limit == 0 {
 			continue
 		}
-		if r := b.checkLimit(sg, p.limitedToShare()); r.Code != "" {
+		if r := b.checkLimit(sg, p.limitedToBudgetShare()); r.Code != "" {
 			return r
 		}
 	}
-	if r := all.checkLimit(sg, p.limitedToShare()); r.Code != "" {
+	if r := all.checkLimit(sg, p.limitedToBudgetShare()); r.Code != "" {
 		// Unlike the limits above, a max_mitigations of 0 does not mean unlimited.
 		return r
 	}
-	if !p.limitedToShare() || p.source == "" {
+	if !p.limitedToBudgetShare() || p.source == "" {
 		return reason.Reason{}
 	}
 	started, startedRules := s.StartedBy(p.source)
@@ -188,7 +188,7 @@ func (f *relatedMitigations) checkBudgets(s *policy.State, p *draft) reason.Reas
 // reserved for operators, or exceed the share of the draft's source. A draft that an operator
 // requested always passes.
 func (p *draft) checkRouteShares(s *policy.State, r *inventory.Router, room *policy.Room, n int) reason.Reason {
-	if !p.limitedToShare() {
+	if !p.limitedToBudgetShare() {
 		return reason.Reason{}
 	}
 	sg, k := s.Safeguards(), r.Kind()
@@ -197,7 +197,7 @@ func (p *draft) checkRouteShares(s *policy.State, r *inventory.Router, room *pol
 		used: room.Routes, adds: n, limit: room.RoutesStop, setting: "the router's max_prefix",
 	}
 	if n > 0 {
-		if reason := b.checkLimit(sg, p.limitedToShare()); reason.Code != "" {
+		if reason := b.checkLimit(sg, p.limitedToBudgetShare()); reason.Code != "" {
 			return reason
 		}
 	}
@@ -217,7 +217,7 @@ func (p *draft) replacedRulesOfSource(s *policy.State) []flowspec.Rule {
 // checkEntryShares is like checkRouteShares for the router's table entries. The argument cost is
 // the number of entries that the draft adds.
 func (p *draft) checkEntryShares(s *policy.State, r *inventory.Router, room *policy.Room, cost int) reason.Reason {
-	if !p.limitedToShare() {
+	if !p.limitedToBudgetShare() {
 		return reason.Reason{}
 	}
 	b := budgetDemand{
@@ -225,7 +225,7 @@ func (p *draft) checkEntryShares(s *policy.State, r *inventory.Router, room *pol
 		used: room.Entries, adds: cost, limit: room.EntriesStop, setting: "the router's max_entries",
 	}
 	if cost > 0 {
-		if reason := b.checkLimit(s.Safeguards(), p.limitedToShare()); reason.Code != "" {
+		if reason := b.checkLimit(s.Safeguards(), p.limitedToBudgetShare()); reason.Code != "" {
 			return reason
 		}
 	}

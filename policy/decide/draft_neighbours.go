@@ -79,9 +79,9 @@ func (p *draft) isSimilarTo(m *policy.Mitigation) bool {
 		slices.EqualFunc(m.AttackMatches(), p.fittedVariants, flowspec.Match.Equal)
 }
 
-// absorbReplaced ends the mitigations that the draft replaces, in the same decision, and moves
-// their attacks to m.
-func (p *draft) absorbReplaced(s *policy.State, d *Decision, m *policy.Mitigation, e policy.Entry) {
+// absorbReplacedMitigations ends the mitigations that the draft replaces, in the same decision, and
+// moves their attacks to m.
+func (p *draft) absorbReplacedMitigations(s *policy.State, d *Decision, m *policy.Mitigation, e policy.Entry) {
 	if len(p.replaced) == 0 {
 		return
 	}

@@ -44,7 +44,7 @@ func newRateSplit(parts []attack.Part, a attack.Action, shares []attack.LimitSha
 	stated := 0.0
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
-			stated += statedShare(shares, p)
+			stated += reportedTrafficShare(shares, p)
 		}
 	}
 	if stated < smallestShare { // No shares were reported, or they concern other addresses.
@@ -57,9 +57,9 @@ func newRateSplit(parts []attack.Part, a attack.Action, shares []attack.LimitSha
 	return byTraffic
 }
 
-// statedShare returns the reported share of the traffic for destination p. The share of a wider
-// prefix is assumed to be spread evenly over its addresses.
-func statedShare(shares []attack.LimitShare, p netip.Prefix) (sum float64) {
+// reportedTrafficShare returns the reported share of the traffic for destination p. The share of a
+// wider prefix is assumed to be spread evenly over its addresses.
+func reportedTrafficShare(shares []attack.LimitShare, p netip.Prefix) (sum float64) {
 	for _, s := range shares {
 		if s.Prefix.Overlaps(p) {
 			sum += math.Ldexp(s.Share, min(s.Prefix.Bits()-p.Bits(), 0))
@@ -140,7 +140,7 @@ func (s rateSplit) weight(p netip.Prefix) float64 {
 	if s.scale == 0 {
 		return size
 	}
-	return max(s.scale*statedShare(s.shares, p), idleShare*size)
+	return max(s.scale*reportedTrafficShare(s.shares, p), idleShare*size)
 }
 
 // divisor returns the number by which the rate limit is divided for each rule of destination p,

@@ -17,7 +17,7 @@ import (
 // excludeRenumberedAddresses removes the addresses to which the customer has renumbered from a
 // policy's draft that would discard all traffic to them. It returns a refusal if that leaves no
 // destination, or too many.
-func (p *draft) excludeRenumbered(s *policy.State) reason.Reason {
+func (p *draft) excludeRenumberedAddresses(s *policy.State) reason.Reason {
 	all := p.action.GivesUp() ||
 		p.action.Kind == attack.Discard && slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(m.Components) == 0 })
 	if p.origin != policy.FromPolicy || !all {

@@ -103,7 +103,7 @@ func (p *draft) tryAggregateWithNeighbours(s *policy.State, j *aggregator, curre
 	if wider == nil {
 		return nil, relatedMitigations{}
 	}
-	found, ok := wider.fitAndAdmit(s, current, onlyCause)
+	found, ok := wider.makeEnforceableAndAdmit(s, current, onlyCause)
 	if !ok {
 		return nil, relatedMitigations{}
 	}
@@ -130,20 +130,20 @@ func (p *draft) tryAggregateTargets(s *policy.State, current *policy.Mitigation,
 		if r := trial.aggregateToFit(s, n, reason.Reason{Code: reason.TooManyPieces}); r.Code != "" {
 			continue
 		}
-		if found, ok := trial.fitAndAdmit(s, current, onlyCause); ok {
+		if found, ok := trial.makeEnforceableAndAdmit(s, current, onlyCause); ok {
 			return &trial, found
 		}
 	}
 	return nil, relatedMitigations{}
 }
 
-// fitAndAdmit makes the draft enforceable, and returns its related mitigations and whether it can
-// start immediately, without approval.
-func (p *draft) fitAndAdmit(s *policy.State, current *policy.Mitigation, onlyCause bool) (relatedMitigations, bool) {
+// makeEnforceableAndAdmit makes the draft enforceable, and returns its related mitigations and
+// whether it can start immediately, without approval.
+func (p *draft) makeEnforceableAndAdmit(s *policy.State, current *policy.Mitigation, onlyCause bool) (relatedMitigations, bool) {
 	if !p.excludeExceptedTargets(s) || p.makeEnforceable(s).Code != "" || p.approvalReason(s).Code != "" {
 		return relatedMitigations{}, false
 	}
-	found := findRelated(s, p, current, onlyCause)
+	found := findRelatedMitigations(s, p, current, onlyCause)
 	return found, found.checkAdmission(s, p).Code == ""
 }
 
@@ -213,7 +213,7 @@ func (p *draft) tryMergeWith(s *policy.State, j *aggregator, similar []*policy.M
 		if trial.cut, r = CutTarget(s, p.customer.ID, trial.targets, s.Safeguards()); r.Code != "" || trial.cut.Rounded {
 			continue
 		}
-		if found, ok := trial.fitAndAdmit(s, current, onlyCause); ok {
+		if found, ok := trial.makeEnforceableAndAdmit(s, current, onlyCause); ok {
 			return &trial, found
 		}
 	}

@@ -32,7 +32,7 @@ func (p *draft) makeEnforceable(s *policy.State) reason.Reason {
 	if r := p.checkWidthForAction(s.Safeguards()); r.Code != "" {
 		return r
 	}
-	if r := p.excludeRenumbered(s); r.Code != "" {
+	if r := p.excludeRenumberedAddresses(s); r.Code != "" {
 		return r
 	}
 	if p.action.RouteKind() != wanted.FlowSpec {
@@ -140,14 +140,14 @@ func (p *draft) fitMatchesToRouter(r *inventory.Router, prof *profile.Profile) r
 			}
 		case ofVector && canLimitToNonInitialFragments(&v, actions, prof):
 			out = append(out, withNonInitialFragments(v))
-			p.noteMissingRule("initial fragments pass unfiltered: " + unsupportedRuleText(r, &rule, withoutFix(err)))
+			p.noteMissingRule("initial fragments pass unfiltered: " + unsupportedRuleText(r, &rule, withoutRemedy(err)))
 		case ofVector && onlyNonInitialFragments(&v):
 			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unsupportedRuleText(r, &rule, err)})
 			p.notes = slices.DeleteFunc(slices.Clone(p.notes), isFragmentsTakenNote)
-			p.noteMissingRule("non-initial fragments pass unfiltered: " + unsupportedRuleText(r, &rule, withoutFix(err)))
+			p.noteMissingRule("non-initial fragments pass unfiltered: " + unsupportedRuleText(r, &rule, withoutRemedy(err)))
 		case ofVector:
 			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unsupportedRuleText(r, &rule, err)})
-			p.noteMissingRule("a part of the attack passes unfiltered: " + unsupportedRuleText(r, &rule, withoutFix(err)))
+			p.noteMissingRule("a part of the attack passes unfiltered: " + unsupportedRuleText(r, &rule, withoutRemedy(err)))
 		default:
 			return reason.Reason{Code: reason.RouterProfile, Text: unsupportedRuleText(r, &rule, err)}
 		}
@@ -211,7 +211,7 @@ func unsupportedRuleText(r *inventory.Router, rule *flowspec.Rule, err error) st
 
 // withoutRemedy removes the suggested remedy from a profile finding. That remedy is to omit the
 // unsupported condition, which would turn a vector's rule for fragments into a rule for all UDP.
-func withoutFix(err error) error {
+func withoutRemedy(err error) error {
 	var finding profile.Finding
 	if !errors.As(err, &finding) {
 		return err
@@ -262,8 +262,9 @@ func (p *draft) cheaperMatchNotes(s *policy.State) []string {
 	return out
 }
 
-// entriesPerPiece returns the number of table entries that the matches need for one destination.
-func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
+// tableEntriesPerDestination returns the number of table entries that the matches need for one
+// destination.
+func tableEntriesPerDestination(prof *profile.Profile, variants []flowspec.Match) int {
 	n := 0
 	for _, m := range variants {
 		host := netip.PrefixFrom(netip.IPv4Unspecified(), 32)

@@ -116,7 +116,7 @@ func (p *draft) checkCapacityOf(s *policy.State, r *inventory.Router, n int, cos
 	cost, ok := costs[r.Profile]
 	if !ok {
 		for _, part := range p.ruleParts() {
-			cost += len(part.Pieces) * entriesPerPiece(s.Profile(r), part.Matches)
+			cost += len(part.Pieces) * tableEntriesPerDestination(s.Profile(r), part.Matches)
 		}
 		for i := range p.replacedRules {
 			cost -= s.Profile(r).Price(p.replacedRules[i]).Entries

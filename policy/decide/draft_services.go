@@ -78,7 +78,7 @@ func (p *draft) exemptServicesFromMatches(s *policy.State) reason.Reason {
 // checkNoNewlyExemptTraffic refuses a draft that replaces m but exempts traffic that m filters or
 // limits, because that traffic would then pass at any rate. The exemptions concern the customer's
 // declared services and the addresses to which it has renumbered.
-func (p *draft) checkLimitNotLifted(m *policy.Mitigation) reason.Reason {
+func (p *draft) checkNoNewlyExemptTraffic(m *policy.Mitigation) reason.Reason {
 	if len(p.renumbered) > 0 && m.Action.Holds() != attack.HoldNothing {
 		// The previous step filters traffic to these addresses.
 		return p.renumberedReason()

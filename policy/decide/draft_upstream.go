@@ -315,10 +315,10 @@ func (f *relatedMitigations) checkUpstreams(s *policy.State, p *draft) reason.Re
 		if b.adds == 0 {
 			continue
 		}
-		if r := b.checkLimit(s.Safeguards(), p.limitedToShare()); r.Code != "" {
+		if r := b.checkLimit(s.Safeguards(), p.limitedToBudgetShare()); r.Code != "" {
 			return r
 		}
-		if p.limitedToShare() {
+		if p.limitedToBudgetShare() {
 			if r := b.checkSourceShare(s.Safeguards(), p, started); r.Code != "" {
 				return r
 			}

@@ -145,7 +145,7 @@ func exceptionApplies(x *policy.Exception, c *signalEvaluation) bool {
 // amplification.
 func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
 	if isPlannedException(x) {
-		return plannedMatches(x, sig.Vector)
+		return plannedExceptionMatches(x, sig.Vector)
 	}
 	if len(sig.Signatures) == 0 || sig.Vector == x.Withdrawal.Vector {
 		return x.Withdrawal.Matches
@@ -188,7 +188,7 @@ func (c *signalEvaluation) removeExceptedTargets() (Decision, bool) {
 		}
 		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(overlappingMatches(m, exceptedMatches(x, c.sig))) > 0 })
 		precise := len(c.selection.signatures) > 0 || c.selection.proposed
-		mayBePlanned := isPlannedException(x) && resemblesTransfer(p.vector)
+		mayBePlanned := isPlannedException(x) && resemblesBulkTransfer(p.vector)
 		sameVector := mayBePlanned || p.vector == w.Vector
 		sameTraffic := precise || sameVector || attack.NearlyCovers(w.Matches, p.variants)
 		if !overlaps || !sameTraffic {

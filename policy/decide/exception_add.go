@@ -151,20 +151,21 @@ func isPlannedException(x *policy.Exception) bool {
 	return x.Number != 0 && x.Withdrawal.Vector == ""
 }
 
-// resemblesTransfer reports whether v is a vector that detectors may report for legitimate bulk
+// resemblesBulkTransfer reports whether v is a vector that detectors may report for legitimate bulk
 // traffic.
-func resemblesTransfer(v attack.Vector) bool {
+func resemblesBulkTransfer(v attack.Vector) bool {
 	return slices.Contains([]attack.Vector{
 		attack.VectorUDPFlood, attack.VectorTCPFlood, attack.VectorACKFlood, attack.VectorFragmentFlood,
 		attack.VectorGREFlood, attack.VectorESPFlood, attack.VectorUnknown,
 	}, v)
 }
 
-// plannedMatches returns the matches of a planned exception that apply to vector v. An exception
-// for a transfer must not admit amplification or a SYN flood. For such vectors, a match therefore
-// applies only if it specifies a source port, TCP flags, or a protocol other than TCP and UDP.
-func plannedMatches(x *policy.Exception, v attack.Vector) []flowspec.Match {
-	if resemblesTransfer(v) {
+// plannedExceptionMatches returns the matches of a planned exception that apply to vector v. An
+// exception for a transfer must not admit amplification or a SYN flood. For such vectors, a match
+// therefore applies only if it specifies a source port, TCP flags, or a protocol other than TCP and
+// UDP.
+func plannedExceptionMatches(x *policy.Exception, v attack.Vector) []flowspec.Match {
+	if resemblesBulkTransfer(v) {
 		return x.Withdrawal.Matches
 	}
 	return slices.DeleteFunc(slices.Clone(x.Withdrawal.Matches), func(m flowspec.Match) bool {

@@ -37,9 +37,9 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 	return d
 }
 
-// checkLevel returns d, or a refusal if one of its changes requires a higher cluster level than the
-// current one, since some members might not understand that change.
-func checkLevel(s *policy.State, d Decision) Decision {
+// checkClusterLevel returns d, or a refusal if one of its changes requires a higher cluster level
+// than the current one, since some members might not understand that change.
+func checkClusterLevel(s *policy.State, d Decision) Decision {
 	level := s.Level()
 	for _, c := range d.Changes {
 		if raised, ok := c.(*policy.PutLevel); ok {

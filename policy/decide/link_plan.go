@@ -53,7 +53,7 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 		return refuseMalformed(vs)
 	}
 	if r.Block != "" {
-		return decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
+		return decideLinkBlockUpdate(s, r.Block, e, func(b *links.Block) string {
 			if b.Due == r.Due {
 				return ""
 			}
@@ -155,7 +155,7 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 		vs.add("filter", "write none, counting or denying", "%q is not a valid filter", inventory.Clip(string(r.Filter)))
 		return refuseMalformed(vs)
 	}
-	d := decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
+	d := decideLinkBlockUpdate(s, r.Block, e, func(b *links.Block) string {
 		prefixes := b.Prefixes // A filter may outlive the document of its block.
 		if doc, ok := s.Block(r.Block); ok {
 			prefixes = space.Outermost(doc.Prefixes)
@@ -203,7 +203,7 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 // decideLinkBlockUpdate updates the record of the named block of link addresses by passing a copy
 // to the function change. That function returns a description of its modification, or "" if it made
 // none.
-func decideLinkBlock(s *policy.State, name string, e policy.Entry, change func(*links.Block) string) Decision {
+func decideLinkBlockUpdate(s *policy.State, name string, e policy.Entry, change func(*links.Block) string) Decision {
 	doc, ok := s.Block(name)
 	switch {
 	case !ok && s.LinkBlock(name).Filter == links.NoFilter:

@@ -74,7 +74,7 @@ func startCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, a
 	if named := s.Safeguards().CanaryRouter; slices.Contains(eligible, named) {
 		first = named
 	}
-	startTrialAt(m, s, first, len(recipients)-1, e)
+	startCanaryTrialAt(m, s, first, len(recipients)-1, e)
 }
 
 // routersHaveMatches reports whether every router that would receive m already has each of its
@@ -107,9 +107,9 @@ func possibleCanaries(s *policy.State, routers []string) []string {
 	})
 }
 
-// startTrialAt makes router the canary of m, and adds a note about the trial. It modifies m, which
-// must be an unshared copy.
-func startTrialAt(m *policy.Mitigation, s *policy.State, router string, otherRouters int, e policy.Entry) {
+// startCanaryTrialAt makes router the canary of m, and adds a note about the trial. It modifies m,
+// which must be an unshared copy.
+func startCanaryTrialAt(m *policy.Mitigation, s *policy.State, router string, otherRouters int, e policy.Entry) {
 	c := policy.Canary{Router: router, For: s.Safeguards().CanaryFor()}
 	c.Until = e.At.Add(c.Trial() + canarySlack)
 	m.Canary = c
@@ -174,15 +174,15 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	}
 	if replacedHasEnded(m, s) {
 		var d Decision
-		d.endTrial(m, reason.Withdrawn, fmt.Sprintf("withdrawn: M%d, whose place it was to take, is over", m.Replaces), e)
+		d.withdrawDuringCanaryTrial(m, reason.Withdrawn, fmt.Sprintf("withdrawn: M%d, whose place it was to take, is over", m.Replaces), e)
 		return d
 	}
-	_, related, refused := reevaluate(m, s, m, true, m.Action)
+	_, related, refused := reevaluateMitigation(m, s, m, true, m.Action)
 	if refused.Code != "" {
 		// Check m again, because mitigations that started during its canary trial did not take it
 		// into account.
 		var d Decision
-		d.endTrial(m, refused.Code, fmt.Sprintf("withdrawn: the canary %s has accepted it, but it would not be started now: %s", r.Router, refused.Text), e)
+		d.withdrawDuringCanaryTrial(m, refused.Code, fmt.Sprintf("withdrawn: the canary %s has accepted it, but it would not be started now: %s", r.Router, refused.Text), e)
 		return d
 	}
 	cp := *m
@@ -192,14 +192,14 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	addNotes(&cp, related.notes...)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventAccepted, By: e.By, Code: reason.CanaryAccepted, Text: text})
 	d := updateDecision(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
-	d.endReplaced(s, &cp, e)
-	return d.withSuperseded(s, &cp, supersededBy(&cp, s), e)
+	d.endReplacedMitigation(s, &cp, e)
+	return d.withSupersededEnded(s, &cp, mitigationsSupersededBy(&cp, s), e)
 }
 
 // promoteToAllRouters ends the canary trial of m and sends its rules to all routers, because the
 // request was repeated with AtOnce. atOnce is the reason given.
 func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e policy.Entry) Decision {
-	if _, _, r := reevaluate(m, s, m, true, m.Action); r.Code != "" {
+	if _, _, r := reevaluateMitigation(m, s, m, true, m.Action); r.Code != "" {
 		// Check m again, because mitigations that started during its canary trial did not take it
 		// into account.
 		return refuse(r)
@@ -210,8 +210,8 @@ func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 	startCanary(&cp, s, &cp.Variants[0], atOnce, e)
 	d := updateDecision(reason.Started, &cp,
 		fmt.Sprintf("M%d, which was on trial at the canary %s, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
-	d.endReplaced(s, &cp, e)
-	return d.withSuperseded(s, &cp, supersededBy(&cp, s), e)
+	d.endReplacedMitigation(s, &cp, e)
+	return d.withSupersededEnded(s, &cp, mitigationsSupersededBy(&cp, s), e)
 }
 
 // keepReplacedDuringTrial lets the mitigations that m replaces stay active while m is on canary
@@ -241,10 +241,10 @@ func (f *relatedMitigations) keepReplacedDuringTrial(s *policy.State, p *draft, 
 
 // endFailedCanary ends m because the BGP session with its canary router ended during the trial.
 func (d *Decision) endFailedCanary(m *policy.Mitigation, sessionError string, e policy.Entry) {
-	d.endTrial(m, reason.CanaryFailed, fmt.Sprintf("withdrawn: the session with the canary %s ended during the trial (%s)", m.Canary.Router, inventory.Clip(sessionError)), e)
+	d.withdrawDuringCanaryTrial(m, reason.CanaryFailed, fmt.Sprintf("withdrawn: the session with the canary %s ended during the trial (%s)", m.Canary.Router, inventory.Clip(sessionError)), e)
 }
 
-func (d *Decision) endTrial(m *policy.Mitigation, code reason.Code, note string, e policy.Entry) {
+func (d *Decision) withdrawDuringCanaryTrial(m *policy.Mitigation, code reason.Code, note string, e policy.Entry) {
 	d.Verdict = policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: code.Textf("M%d is %s", m.ID, note)}
 	d.endMitigation(m, policy.EndWithdrawn, note, e)
 }
@@ -261,7 +261,7 @@ func (d *Decision) moveToNextCanary(s *policy.State, m *policy.Mitigation, e pol
 		return
 	}
 	cp := *m
-	startTrialAt(&cp, s, next, rest, e)
+	startCanaryTrialAt(&cp, s, next, rest, e)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventNextTries, By: e.By, Code: reason.CanaryMoved, Text: fmt.Sprintf("no result after %s from the canary %s: "+
 		"it was down, had no room for the rule, or is gone; now %s tries it", reason.Span(m.Canary.Trial()+canarySlack), was, next)})
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})

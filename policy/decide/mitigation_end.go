@@ -98,7 +98,7 @@ func decideAttackEnd(s *policy.State, sig *attack.Signal, att policy.Attack, kno
 			format.Plural(len(now.Causes)+now.MoreCauses, "other cause"))
 	}
 	if now.Phase == policy.Ending && now.Held() {
-		text = fmt.Sprintf("the end of attack %q of %s is recorded, and proves nothing while the provider discards it: M%d stays; %s", sig.AttackID, sig.Source, m.ID, holdText(now))
+		text = fmt.Sprintf("the end of attack %q of %s is recorded, and proves nothing while the provider discards it: M%d stays; %s", sig.AttackID, sig.Source, m.ID, upstreamHoldText(now))
 	} else if now.Phase == policy.Ending {
 		text = fmt.Sprintf("attack %q of %s is over: M%d stays announced for a hold-down time of %s%s", sig.AttackID, sig.Source, m.ID, reason.Span(now.EndsAt.Sub(e.At)), pulseDampingText(now.Pulses))
 	}

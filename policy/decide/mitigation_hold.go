@@ -18,11 +18,15 @@ const firstHold = 30 * time.Minute
 // inUpstreamHold reports whether m is at an upstream blackhole step that is not yet due to be
 // lifted for a probe. Until then, neither reports nor the end of the attack change the mitigation's
 // routes.
-func inHold(m *policy.Mitigation, at time.Time) bool { return m.Held() && at.Before(m.Hold.Until) }
+func inUpstreamHold(m *policy.Mitigation, at time.Time) bool {
+	return m.Held() && at.Before(m.Hold.Until)
+}
 
 // inUpstreamProbe reports whether, at the given time, the upstream blackhole of m is lifted to test
 // whether the circuit fills again.
-func inProbe(m *policy.Mitigation, at time.Time) bool { return m.Lifted() && at.Before(m.Hold.Until) }
+func inUpstreamProbe(m *policy.Mitigation, at time.Time) bool {
+	return m.Lifted() && at.Before(m.Hold.Until)
+}
 
 // holdOrProbeExpired reports whether an upstream timer of m has expired. Either its hold is over,
 // so that the upstream blackhole must be lifted for a probe, or a probe during which m had no rules
@@ -34,23 +38,23 @@ func holdOrProbeExpired(m *policy.Mitigation, at time.Time) bool {
 // startUpstreamHold starts the period for which an upstream blackhole stays in place before a
 // probe. It does nothing unless m belongs to a policy and is at such a step. The argument was is
 // the mitigation before that step. It modifies m, which must be an unshared copy.
-func startHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeguards, e policy.Entry) {
+func startUpstreamHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeguards, e policy.Entry) {
 	if m.Origin != policy.FromPolicy || m.Action.Upstreams == "" {
 		return
 	}
 	var probed time.Duration
-	if inProbe(was, e.At) {
+	if inUpstreamProbe(was, e.At) {
 		probed = was.Hold.For
 	}
-	long := holdLength(probed, sg)
+	long := nextHoldLength(probed, sg)
 	m.Hold, m.StepSince = policy.Hold{Step: m.Step, For: long, Until: e.At.Add(long)}, e.At
-	extendPastHold(m, sg)
+	extendExpiryPastHold(m, sg)
 }
 
 // nextHoldLength returns how long an upstream blackhole or offload stays in place before its next
 // probe. If a probe has just failed, the argument probed is the previous length, which is doubled.
 // If it is 0, firstHold is used. The maximum lifetime limits the result.
-func holdLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
+func nextHoldLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
 	length := cmp.Or(2*probed, firstHold)
 	// The lifetime must also cover the probe.
 	return max(min(length, sg.MaxLifetime-policy.ProbeTime), policy.ProbeTime)
@@ -58,7 +62,7 @@ func holdLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
 
 // extendExpiryPastHold postpones the expiry of m beyond the end of its upstream hold, as far as the
 // safeguards and a break-glass limit permit. It modifies m, which must be an unshared copy.
-func extendPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
+func extendExpiryPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	end := m.Hold.Until.Add(m.LifetimeAfterHold())
 	if most := m.StepSince.Add(sg.MaxLifetime); end.After(most) {
 		end = most
@@ -71,7 +75,7 @@ func extendPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 // clearUpstreamHold removes the upstream hold of m after a document change has ended its upstream
 // blackhole step. No probe follows: further escalation steps become due as usual, and m expires
 // within one lifetime unless reports renew it. It modifies m, which must be an unshared copy.
-func clearHold(m *policy.Mitigation, e policy.Entry) {
+func clearUpstreamHold(m *policy.Mitigation, e policy.Entry) {
 	if m.Hold.For == 0 {
 		return
 	}
@@ -90,7 +94,7 @@ func clearHold(m *policy.Mitigation, e policy.Entry) {
 
 // upstreamHoldText describes when the upstream blackhole of m will be lifted, and the probe that
 // follows.
-func holdText(m *policy.Mitigation) string {
+func upstreamHoldText(m *policy.Mitigation) string {
 	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the circuit fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(policy.ProbeTime))
 }
 
@@ -109,7 +113,7 @@ func (d *Decision) endHoldOrProbe(s *policy.State, m *policy.Mitigation, e polic
 		d.endMitigation(m, cause, note, e)
 		return d.Changes[len(d.Changes)-1]
 	}
-	next := liftForProbe(m, s, e)
+	next := liftUpstreamForProbe(m, s, e)
 	change := &policy.PutMitigation{Mitigation: next}
 	d.Mitigations, d.Changes = append(d.Mitigations, next), append(d.Changes, change)
 	return change
@@ -129,11 +133,11 @@ func resumeRefusedText(m *policy.Mitigation) string {
 // If there is none, or that step is refused, the copy has no rules during the probe. While the
 // cluster is frozen, the current hold or probe is extended instead, because the blackhole could not
 // be restored.
-func liftForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
+func liftUpstreamForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	next, did := *m, "nothing"
 	if refusal := checkFreeze(s, e); refusal.Code != "" {
 		next.Hold.Until = e.At.Add(policy.ProbeTime)
-		extendPastHold(&next, s.Safeguards())
+		extendExpiryPastHold(&next, s.Safeguards())
 		if next.Phase == policy.Ending {
 			startHoldDown(&next, e)
 		}
@@ -173,7 +177,7 @@ func liftForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy
 	})
 	if next.Phase == policy.Ending {
 		startHoldDown(&next, e)
-		requestRelaxApproval(&next, e)
+		requestDeescalationApproval(&next, e)
 	} else if next.Awaits.Kind == policy.AskStep {
 		// The approval request concerned the previous step.
 		next.Awaits = policy.PendingApproval{}

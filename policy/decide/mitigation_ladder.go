@@ -67,7 +67,7 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 	links := fullCircuits(s, r.Loads, r.Attacks, e.At)
 	for _, report := range sortForEscalation(s, r.Reports) {
 		m, ok := trial.Mitigation(report.ID)
-		if !ok || !outlastsStep(m, report, e) {
+		if !ok || !attackOutlastsStep(m, report, e) {
 			continue
 		}
 		upstreams := nextStepUpstreams(m, trial)
@@ -97,7 +97,7 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 		}
 		part := Decision{Mitigations: []*policy.Mitigation{next}, Changes: []policy.Change{&policy.PutMitigation{Mitigation: next}}}
 		if next.Step > m.Step {
-			if part = part.withSuperseded(trial, next, supersededBy(next, trial), e); part.Verdict.Kind == policy.Refused {
+			if part = part.withSupersededEnded(trial, next, mitigationsSupersededBy(next, trial), e); part.Verdict.Kind == policy.Refused {
 				return part
 			}
 		}
@@ -143,7 +143,7 @@ func sortForEscalation(s *policy.State, reports []policy.AttackReport) []policy.
 // attackOutlastsStep reports whether the next escalation step of m is due and the attack continues.
 // The attack counts as continuing if the report r is recent and newer than the current step. The
 // report that started the step counts only if it revived m during an upstream probe.
-func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) bool {
+func attackOutlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) bool {
 	due, ok := m.StepDue()
 	isDue := ok && !e.At.Before(due) && m.Expires.After(e.At)
 	fresh := e.At.Sub(r.At) <= policy.EscalationFreshness
@@ -170,7 +170,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		why.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, why.Text)
 		return nil, why
 	}
-	if need := stepApprovalReason(m.Ladder[to], s, m, next); need.Code != "" && !inProbe(m, e.At) {
+	if need := stepApprovalReason(m.Ladder[to], s, m, next); need.Code != "" && !inUpstreamProbe(m, e.At) {
 		// A step that is restored during a probe was already approved.
 		if m.Awaits.Kind != "" { // A mitigation can have only one approval request at a time.
 			return nil, reason.AwaitsApproval.Textf("step %d (%s): %s awaits approval first", to+1, m.Ladder[to].Action, m.Asked())
@@ -192,7 +192,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		text = fmt.Sprintf("step %d of %d, %s, %s", to+1, len(m.Ladder), m.Ladder[to].Action, why)
 	}
 	if len(full) > 0 {
-		text += fmt.Sprintf("; %s; %s", upstreamRequestText(next, s, full), holdText(next))
+		text += fmt.Sprintf("; %s; %s", upstreamRequestText(next, s, full), upstreamHoldText(next))
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
 	return next, reason.Reason{}
@@ -269,7 +269,7 @@ func withStepForRate(m *policy.Mitigation, s *policy.State, to int, rate flowspe
 	if refusal.Code == "" {
 		next.Step, next.StepSince = to, e.At
 		next.Blocked = reason.Reason{}
-		startHold(next, m, s.Safeguards(), e)
+		startUpstreamHold(next, m, s.Safeguards(), e)
 	}
 	return next, refusal
 }
@@ -278,11 +278,11 @@ func withStepForRate(m *policy.Mitigation, s *policy.State, to int, rate flowspe
 // The argument old is the stored mitigation that the result replaces, and m is either that
 // mitigation or a modified copy of it. The result never has wider destinations than m.
 func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, action attack.Action) (*policy.Mitigation, reason.Reason) {
-	p, found, refusal := reevaluate(m, s, old, true, action)
+	p, found, refusal := reevaluateMitigation(m, s, old, true, action)
 	if refusal.Code != "" {
 		return nil, refusal
 	}
-	if refusal = p.checkLimitNotLifted(m); refusal.Code != "" {
+	if refusal = p.checkNoNewlyExemptTraffic(m); refusal.Code != "" {
 		return nil, refusal
 	}
 	rules, refusal := makeRules(p.ruleParts(), p.action, p.limitShares)
@@ -304,7 +304,7 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	cp.Matches = before
 	cp.Services = p.services
 	cp.Edges = p.edges
-	if cp.Kept = stepsKeptUnder(m, s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
+	if cp.Kept = stepsKeptInForce(m, s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
 		_, lost := recomputeKeptSteps(&cp, s, s, newRouterBudget(s, unlimitedDepth))
 		addNotes(&cp, lost...)
 	}
@@ -352,7 +352,7 @@ func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Ac
 		whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
 	}
 	if action.Scrubber != "" {
-		p.variants, whole.Cut.Pieces = m.ScrubMatches(), piecesIncludingServices(m, customer)
+		p.variants, whole.Cut.Pieces = m.ScrubMatches(), destinationsIncludingServices(m, customer)
 	}
 	if p.cut = recomputeCut(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
 		return nil, reason.NothingLeft.Textf("nothing of %s remains for customer %s: exempt are %s",

@@ -46,8 +46,8 @@ func (p *draft) notNarrowedText(m *policy.Mitigation, onlyCause bool, e policy.E
 	}
 	text := fmt.Sprintf("what is reported by now, %s, is less than the %s that it acts on", space.List(p.reportedTargets()), space.List(m.Targets))
 	switch until := lastNarrowedAt(m).Add(minNarrowInterval); {
-	case inHold(m, e.At):
-		return text + ", which proves nothing while the provider discards it: " + holdText(m)
+	case inUpstreamHold(m, e.At):
+		return text + ", which proves nothing while the provider discards it: " + upstreamHoldText(m)
 	case len(m.OffloadedTo()) > 0:
 		return text + ", which proves nothing while the provider filters it"
 	case m.Hold.Until.After(e.At):

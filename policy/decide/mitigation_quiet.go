@@ -30,10 +30,10 @@ func startHoldDown(m *policy.Mitigation, e policy.Entry) {
 	}
 }
 
-// requestRelaxApproval requests approval to move m down one escalation step, if its policy relaxes
-// only with approval and no other request is pending. It modifies m, which must be an unshared
-// copy.
-func requestRelaxApproval(m *policy.Mitigation, e policy.Entry) {
+// requestDeescalationApproval requests approval to move m down one escalation step, if its policy
+// relaxes only with approval and no other request is pending. It modifies m, which must be an
+// unshared copy.
+func requestDeescalationApproval(m *policy.Mitigation, e policy.Entry) {
 	canRelax := m.Relax == inventory.RelaxApprove && m.Step > 0
 	if !canRelax || m.Held() || m.Awaits.Kind != "" {
 		return
@@ -53,7 +53,7 @@ func adjustHoldDown(m *policy.Mitigation, oldExpiry time.Time, e policy.Entry) s
 		if m.Phase == policy.Ending {
 			m.EndsAt = m.Hold.Until
 		}
-		return fmt.Sprintf(" at the latest; its action is %s: %s", m.Action, holdText(m))
+		return fmt.Sprintf(" at the latest; its action is %s: %s", m.Action, upstreamHoldText(m))
 	}
 	if m.Phase != policy.Ending {
 		return ""
@@ -87,13 +87,13 @@ func (d *Decision) tryHoldDown(m *policy.Mitigation, end policy.EndCause, note s
 		text = "that proves nothing while the provider filters it; " + text
 	}
 	if cp.Held() {
-		text = holdText(&cp)
+		text = upstreamHoldText(&cp)
 		if end == policy.EndAttackOver {
 			text = "that proves nothing while the provider discards it; " + text
 		}
 	}
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventQuiet, By: e.By, Code: reason.AttackOver, Text: note + ": " + text})
-	requestRelaxApproval(&cp, e)
+	requestDeescalationApproval(&cp, e)
 	d.Mitigations = append(d.Mitigations, &cp)
 	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 	return true
@@ -111,7 +111,7 @@ func pulseDampingText(pulses int) string {
 // reviveMitigation makes m active again at its current escalation step, because an attack has
 // returned during its hold-down time. That attack becomes its only cause. It modifies m, which must
 // be an unshared copy.
-func revive(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
+func reviveMitigation(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
 	m.Phase = policy.Active
 	m.Causes = []policy.Cause{cause}
 	m.MoreCauses = 0
@@ -148,7 +148,7 @@ func (d *Decision) endHoldDown(s *policy.State, m *policy.Mitigation, e policy.E
 		}
 	}
 	if m.Relax == inventory.RelaxAuto && m.Step > 0 {
-		next, reason := relaxStep(m, s, m.Step-1, e)
+		next, reason := deescalateToStep(m, s, m.Step-1, e)
 		if reason.Code == "" {
 			change = &policy.PutMitigation{Mitigation: next}
 			d.Mitigations, d.Changes = append(d.Mitigations, next), append(d.Changes, change)
@@ -165,7 +165,7 @@ func (d *Decision) endHoldDown(s *policy.State, m *policy.Mitigation, e policy.E
 
 // deescalateToStep returns a copy of m at the earlier escalation step with the given index, and
 // starts a new hold-down time for it. If the step is refused, it returns nil and the refusal.
-func relaxStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func deescalateToStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	next, refusal := withStep(m, s, to, e)
 	if refusal.Code != "" {
 		return nil, refusal
@@ -175,6 +175,6 @@ func relaxStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*
 		At: e.At, What: policy.EventRelaxed, By: e.By, Code: reason.AttackOver,
 		Text: fmt.Sprintf("step %d of %d, %s instead of %s, for another hold-down time of %s", next.Step+1, len(m.Ladder), next.Action, m.Action, reason.Span(next.EndsAt.Sub(e.At))),
 	})
-	requestRelaxApproval(next, e)
+	requestDeescalationApproval(next, e)
 	return next, reason.Reason{}
 }

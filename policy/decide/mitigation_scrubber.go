@@ -39,7 +39,7 @@ func scrubberAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.
 
 // destinationsIncludingServices returns the destinations of m, plus the addresses that m leaves out
 // only because all matching traffic to them belongs to a declared service.
-func piecesIncludingServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
+func destinationsIncludingServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
 	if !m.Action.SparesServices() || len(m.Cut.Unprotected) == 0 {
 		return space.Fewest(m.Cut.Pieces)
 	}

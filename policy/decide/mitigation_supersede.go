@@ -62,7 +62,7 @@ func groupsSubset(a, b []string) bool {
 // withSupersededEnded adds to d the end of the weaker mitigations that m supersedes, and returns
 // the result. If m belongs to a policy, it inherits their attacks as causes, so that it ends when
 // the last of them ends. A manual mitigation has no causes.
-func (d Decision) withSuperseded(s *policy.State, m *policy.Mitigation, weaker []*policy.Mitigation, e policy.Entry) Decision {
+func (d Decision) withSupersededEnded(s *policy.State, m *policy.Mitigation, weaker []*policy.Mitigation, e policy.Entry) Decision {
 	if len(weaker) == 0 {
 		return d
 	}
@@ -108,9 +108,9 @@ func idsOf(ms []*policy.Mitigation) []policy.MitigationID {
 	return ids
 }
 
-// supersededBy returns the weaker mitigations that m supersedes when its rules take effect. It
-// returns nil if the cluster composes overlapping mitigations.
-func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
+// mitigationsSupersededBy returns the weaker mitigations that m supersedes when its rules take
+// effect. It returns nil if the cluster composes overlapping mitigations.
+func mitigationsSupersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 	if s.Composes() || m.Action.RouteKind() != wanted.FlowSpec || m.Action.Holds() == attack.HoldNothing {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (p *draft) keepStrongerMitigation(s *policy.State, current *policy.Mitigati
 
 // isWeakerAction reports whether the new action (now) certainly lets more traffic through than the
 // action that it replaces (was).
-func weakens(now, was attack.Action) bool {
+func isWeakerAction(now, was attack.Action) bool {
 	higherLimit := now.Kind == was.Kind && now.Limit() > was.Limit()
 	return now.Holds() < was.Holds() || higherLimit || now.RouteKind() < was.RouteKind()
 }
@@ -166,7 +166,7 @@ func (d *Decision) reportWeakening() {
 	}
 	now := d.Mitigations[i]
 	for _, was := range d.Mitigations {
-		if was.Phase == policy.Over && was.Awaits.Kind != policy.AskStart && weakens(now.Action, was.Action) {
+		if was.Phase == policy.Over && was.Awaits.Kind != policy.AskStart && isWeakerAction(now.Action, was.Action) {
 			d.Verdict.Reason.Text += fmt.Sprintf("; M%d (%s) is weaker than M%d (%s) was", now.ID, now.Action, was.ID, was.Action)
 		}
 	}

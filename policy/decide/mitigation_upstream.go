@@ -131,7 +131,7 @@ func circuitsStillFull(circuits map[string]*fullCircuit, upstreams []string, add
 // refusal. It omits circuits whose provider has only just received the FlowSpec rules of m. Traffic
 // that may be legitimate is blackholed only by a step that requires approval.
 func circuitsToRelieve(circuits map[string]*fullCircuit, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*fullCircuit, reason.Reason) {
-	full, refusal := circuitsStillFull(circuits, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inProbe(m, now))
+	full, refusal := circuitsStillFull(circuits, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inUpstreamProbe(m, now))
 	full = slices.DeleteFunc(full, func(l *fullCircuit) bool { return offloadStillSettling(m, l.LinkLoad) })
 	automatic := m.Ladder[m.NextStepIndex()].Mode != inventory.ModeApprove
 	if len(full) > 0 && r.MayBeLegitimate && automatic {

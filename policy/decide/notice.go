@@ -28,7 +28,7 @@ func (*MailedRequest) isRequest() {}
 func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 	var d Decision
 	for _, m := range r.Mails {
-		if slices.ContainsFunc(m.Notices, func(k policy.NoticeKey) bool { return noticeWaits(s, k, m.Address) }) {
+		if slices.ContainsFunc(m.Notices, func(k policy.NoticeKey) bool { return noticeIsUnsent(s, k, m.Address) }) {
 			d.Changes = append(d.Changes, &policy.NoteMailed{Mailed: m})
 		}
 	}
@@ -47,8 +47,8 @@ func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 	return d
 }
 
-// noticeWaits reports whether the notice with key k exists and has not yet been sent to address.
-func noticeWaits(s *policy.State, k policy.NoticeKey, address string) bool {
+// noticeIsUnsent reports whether the notice with key k exists and has not yet been sent to address.
+func noticeIsUnsent(s *policy.State, k policy.NoticeKey, address string) bool {
 	m, ok := s.Mitigation(k.Mitigation)
 	return ok && slices.ContainsFunc(m.Notices, func(n policy.Notice) bool { return n.HasKey(k) && !slices.Contains(n.Told, address) })
 }

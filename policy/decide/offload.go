@@ -190,8 +190,9 @@ func attackRatesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 	return rates
 }
 
-// reliefOf returns the rate that the offloadable rules of m drop from an attack of the given rate.
-func reliefOf(m *policy.Mitigation, rate flowspec.BytesPerSecond) flowspec.BytesPerSecond {
+// offloadRelief returns the rate that the offloadable rules of m drop from an attack of the given
+// rate.
+func offloadRelief(m *policy.Mitigation, rate flowspec.BytesPerSecond) flowspec.BytesPerSecond {
 	return max(rate-m.OffloadableStep().Action.Rate, 0)
 }
 
@@ -209,7 +210,7 @@ func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates
 		if !mayOffload(s, m, u.Name, rates, e) {
 			continue
 		}
-		relief := reliefOf(m, rates[m.ID])
+		relief := offloadRelief(m, rates[m.ID])
 		if helps := rates[m.ID] == 0 || relief >= minReliefShare*u.Capacity; helps {
 			out = append(out, offloadCandidate{m, relief})
 			total += relief

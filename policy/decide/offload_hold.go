@@ -16,7 +16,7 @@ import (
 // probe has just failed, the new hold is twice as long.
 func withOffload(s *policy.State, m *policy.Mitigation, upstream string, relief flowspec.BytesPerSecond, e policy.Entry) *policy.Mitigation {
 	probed, _ := m.OffloadTo(upstream)
-	length := holdLength(probed.Hold.For, s.Safeguards())
+	length := nextHoldLength(probed.Hold.For, s.Safeguards())
 	next := *m
 	putOffload(s, &next, policy.Offload{Upstream: upstream, Relief: relief, Since: e.At, Hold: policy.Hold{For: length, Until: e.At.Add(length)}}, e)
 	return &next
@@ -68,7 +68,7 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			cancelOffload(&next, o.Upstream, e)
 			note(o.Upstream + " no longer gets its rules: the Upstream document or the action has changed")
 		case e.At.Before(o.Hold.Until):
-			relief := reliefOf(m, rate)
+			relief := offloadRelief(m, rate)
 			// An offload that began without a known rate must first prove large enough to matter to
 			// the circuit.
 			burdens := o.Relief > 0 || relief >= minAttackShare*u.Capacity
@@ -156,7 +156,7 @@ func (d *Decision) successorsOf(s *policy.State, old *policy.Mitigation) []*poli
 		return usable && len(space.Intersect(space.Fewest(m.Cut.Pieces), space.Fewest(old.Cut.Pieces))) > 0
 	}
 	var heirs []*policy.Mitigation
-	for _, m := range lastPuts(d.Changes) {
+	for _, m := range lastWrittenMitigations(d.Changes) {
 		if succeeds(m) {
 			heirs = append(heirs, m)
 		}

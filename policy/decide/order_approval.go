@@ -78,7 +78,7 @@ func (p *draft) approvalReason(s *policy.State) reason.Reason {
 // limit is reserved for operators.
 func (p *draft) checkPendingLimit(s *policy.State) reason.Reason {
 	most, whose := MaxPending, ""
-	if p.limitedToShare() {
+	if p.limitedToBudgetShare() {
 		most, whose = maxPendingNonOperator, " of policies"
 	}
 	if n := s.PendingCount(); n >= most {

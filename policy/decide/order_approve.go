@@ -76,7 +76,7 @@ func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision 
 	case policy.AskStep:
 		return approveStep(s, m, r, e)
 	case policy.AskRelax:
-		return approveRelax(s, m, r.BreakGlass, e)
+		return approveDeescalation(s, m, r.BreakGlass, e)
 	case policy.AskExtend:
 		return approveExtend(s, m, r.BreakGlass, e)
 	}
@@ -242,7 +242,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 			"reject M%d and start a new mitigation if one is still needed", m.ID, m.Replaces, m.ID)
 	}
 	before, alone := currentMitigationOfCauses(s, m, e)
-	p, found, refusal := reevaluate(m, s, before, alone, m.Action)
+	p, found, refusal := reevaluateMitigation(m, s, before, alone, m.Action)
 	if refusal.Code != "" {
 		return refuse(refusal)
 	}
@@ -272,7 +272,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	if len(cp.Ladder) > 0 {
 		cp.StepSince = e.At
 	}
-	startHold(&cp, m, sg, e)
+	startUpstreamHold(&cp, m, sg, e)
 	addNotes(&cp, found.notes...)
 	if m.Canary.Router != "" { // The canary trial starts now, with the current set of routers.
 		cp.Canary = policy.Canary{}
@@ -291,8 +291,8 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		text += fmt.Sprintf("; without approval it ends at %s at the latest", cp.Expires.UTC().Format(time.RFC3339))
 	}
 	d := updateDecision(approvedCode(breakGlass), &cp, text).withCausesMoved(s, &cp, e)
-	d.endReplaced(s, &cp, e)
-	return d.withSuperseded(s, &cp, found.weaker, e)
+	d.endReplacedMitigation(s, &cp, e)
+	return d.withSupersededEnded(s, &cp, found.weaker, e)
 }
 
 // currentMitigationOfCauses returns the first active mitigation that currently handles an attack of
@@ -384,13 +384,13 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 		reportText += "; " + why
 	}
 	if next.Held() {
-		text += "; " + holdText(next)
+		text += "; " + upstreamHoldText(next)
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
 	d := updateDecision(approvedCode(r.BreakGlass), next,
 		fmt.Sprintf("M%d escalates to step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
 			next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), reportText))
-	return d.withSuperseded(s, next, supersededBy(next, s), e)
+	return d.withSupersededEnded(s, next, mitigationsSupersededBy(next, s), e)
 }
 
 // checkCircuitStillFull refuses the approved upstream step of m if the circuits to its providers
@@ -407,13 +407,13 @@ func checkCircuitStillFull(m *policy.Mitigation, s *policy.State, r *ApproveRequ
 	return reason.LinkNotFull.Textf("the circuit to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(providers))
 }
 
-// approveRelax moves m down to the previous escalation step, for another hold-down time.
-func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
+// approveDeescalation moves m down to the previous escalation step, for another hold-down time.
+func approveDeescalation(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	if breakGlass {
 		return refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, even with --break-glass; without approval it ends at %s",
 			m.ID, m.Due().UTC().Format(time.RFC3339))
 	}
-	next, refusal := relaxStep(m, s, m.Awaits.Step, e)
+	next, refusal := deescalateToStep(m, s, m.Awaits.Step, e)
 	if refusal.Code != "" {
 		return refuse(refusal)
 	}
@@ -529,7 +529,7 @@ func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveR
 		r.AllowRemovals = need
 		d = j.decide(s, r, e)
 	}
-	if more := excessScopeText(d.Plan.scope(), o.Effect); more != "" {
+	if more := excessScopeText(d.Plan.approvalScope(), o.Effect); more != "" {
 		return Decision{Plan: d.Plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.ApprovalChanged.Textf(
 			"A%d would now do more than %s requested: %s; reject it, and apply again", o.ID, o.By, more)}}
 	}
@@ -541,8 +541,8 @@ func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveR
 	return d.withObsoleteAppliesClosed(s, j.precomputed, o.ID, e)
 }
 
-// scope summarises the plan as the counts that an approval covers.
-func (p *ApplyPlan) scope() policy.RequestScope {
+// approvalScope summarises the plan as the counts that an approval covers.
+func (p *ApplyPlan) approvalScope() policy.RequestScope {
 	return policy.RequestScope{
 		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.removalsBeyondLinks(),
 	}
@@ -598,7 +598,7 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 		d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf(
 			"M%d is rejected and was never announced", m.ID)}}
 		d.endMitigation(m, policy.EndRejected, e.Reason, e)
-		return d.withCappedMitigations(s, m, e)
+		return d.withRunningMitigationsCapped(s, m, e)
 	}
 	cp := *m
 	text := fmt.Sprintf("%s: %s", m.Asked(), e.Reason)
@@ -612,7 +612,7 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 // withRunningMitigationsCapped adds changes to d that set the field Capped on the running
 // mitigations for the attacks of the rejected mitigation m, and returns the result. Approval for a
 // stronger response to those attacks is then not requested again.
-func (d Decision) withCappedMitigations(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
+func (d Decision) withRunningMitigationsCapped(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	seen := map[policy.MitigationID]bool{m.ID: true}
 	for _, c := range m.Causes {
 		att, ok := s.Attack(c.Source, c.AttackID)

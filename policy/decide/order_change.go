@@ -161,9 +161,9 @@ func (r *ChangeRequest) startRequest(m *policy.Mitigation) (out StartRequest, ow
 	return out, r.Match != nil || r.Vector != "" || out.Action.Kind == attack.RTBH
 }
 
-// endReplaced ends the mitigation that m replaces, unless m is still on canary trial. It modifies
-// m, which must be an unshared copy.
-func (d *Decision) endReplaced(s *policy.State, m *policy.Mitigation, e policy.Entry) {
+// endReplacedMitigation ends the mitigation that m replaces, unless m is still on canary trial. It
+// modifies m, which must be an unshared copy.
+func (d *Decision) endReplacedMitigation(s *policy.State, m *policy.Mitigation, e policy.Entry) {
 	old := mitigationReplacedBy(m, s)
 	if m.Canary.Router != "" {
 		return

@@ -133,8 +133,8 @@ func (p *draft) precedence() policy.Origin {
 	return p.origin
 }
 
-// limitedToShare reports whether the draft may use only part of each budget. That applies to
+// limitedToBudgetShare reports whether the draft may use only part of each budget. That applies to
 // policies and customers, but not to operators.
-func (p *draft) limitedToShare() bool {
+func (p *draft) limitedToBudgetShare() bool {
 	return p.origin == policy.FromPolicy || policy.IsCustomerSource(p.source)
 }

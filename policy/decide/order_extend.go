@@ -78,7 +78,7 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 // notes for the mitigation, a refusal if m would not be permitted, and the reason why approval is
 // needed, if it is.
 func evaluateExtension(m *policy.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
-	p, found, refused := reevaluate(m, s, m, true, m.Action)
+	p, found, refused := reevaluateMitigation(m, s, m, true, m.Action)
 	if refused.Code != "" {
 		return nil, refused, reason.Reason{}
 	}

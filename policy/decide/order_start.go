@@ -134,7 +134,7 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 	if bad := checkSources(s, p.variants); breakGlass && bad.Code != "" {
 		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, even with --break-glass"})
 	}
-	found := findRelated(s, p, nil, false)
+	found := findRelatedMitigations(s, p, nil, false)
 	if reason := found.checkAdmission(s, p); reason.Code != "" {
 		return refuse(reason)
 	}
@@ -184,8 +184,8 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 		d.endMitigation(pending, policy.EndSuperseded, fmt.Sprintf("M%d does this", m.ID), e)
 		recordReplacement(m, []*policy.Mitigation{pending}, ", which awaited approval", e)
 	}
-	d.endReplaced(s, m, e)
-	return d.withSuperseded(s, m, found.weaker, e)
+	d.endReplacedMitigation(s, m, e)
+	return d.withSupersededEnded(s, m, found.weaker, e)
 }
 
 // startedDecision returns the decision that starts the manual mitigation m.

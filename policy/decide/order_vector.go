@@ -88,7 +88,7 @@ func policyForManualStart(s *policy.State, sig *attack.Signal, c *inventory.Cust
 			if len(cand.Sources) > 0 {
 				like.Source = cand.Sources[0]
 			}
-			if inventory.Selects(cand.Customers, c.ID) && cand.selects(s, &reportedAttack{Signal: &like, confidence: like.Confidence}, c) {
+			if inventory.Selects(cand.Customers, c.ID) && cand.selectsSignal(s, &reportedAttack{Signal: &like, confidence: like.Confidence}, c) {
 				return cand.Policy
 			}
 		}

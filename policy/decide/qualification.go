@@ -82,7 +82,7 @@ func decideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) Decis
 		Expires: e.At.Add(min(policy.TestRuleLifetime, s.Safeguards().MaxLifetime)),
 		Changed: s.Index(),
 	}
-	if running, ok := s.QualificationRun(e.At); ok && !changesAnAction(running.Rules, run.Rules) {
+	if running, ok := s.QualificationRun(e.At); ok && !changesRuleAction(running.Rules, run.Rules) {
 		// A new value would change the routes' MED, and make the router install every rule again.
 		run.Changed = running.Changed
 	}
@@ -90,8 +90,8 @@ func decideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) Decis
 	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: []policy.Change{&policy.PutQualificationRun{Run: run}}}
 }
 
-// changesAnAction reports whether a match occurs in both lists with different actions.
-func changesAnAction(before, after []flowspec.Rule) bool {
+// changesRuleAction reports whether a match occurs in both lists with different actions.
+func changesRuleAction(before, after []flowspec.Rule) bool {
 	return slices.ContainsFunc(after, func(a flowspec.Rule) bool {
 		return slices.ContainsFunc(before, func(b flowspec.Rule) bool { return a.Match.Equal(b.Match) && !a.Equal(b) })
 	})
@@ -169,7 +169,7 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 	if !inTestPrefix || !router.Speaks(rule.Match.Family) {
 		return reason.CannotQualify.Textf("%q is not within the first 16 addresses of a test prefix of router %s", rule, router.Name)
 	}
-	action, ok := testAction(rule.Actions)
+	action, ok := testRuleAction(rule.Actions)
 	if !ok {
 		return reason.CannotQualify.Textf("%q: a test rule must have exactly one action: discard, rate limit or mark", rule)
 	}
@@ -215,9 +215,9 @@ func testAddressOwner(s *policy.State, addresses netip.Prefix) (*inventory.Custo
 	return customer, reason.Reason{}
 }
 
-// testAction converts the single action of a test rule, and returns false unless it is a discard,
-// rate limit or marking. A redirect would send the probes outside the test prefix.
-func testAction(actions []flowspec.Action) (attack.Action, bool) {
+// testRuleAction converts the single action of a test rule, and returns false unless it is a
+// discard, rate limit or marking. A redirect would send the probes outside the test prefix.
+func testRuleAction(actions []flowspec.Action) (attack.Action, bool) {
 	if len(actions) != 1 {
 		return attack.Action{}, false
 	}
@@ -253,15 +253,15 @@ func decideFinishQualification(s *policy.State, r *FinishQualificationRequest, e
 			At:          e.At,
 			By:          e.By,
 			InstallTime: r.InstallTime,
-			Checks:      withKnownDifferences(r.Checks, s.QualificationStatus(router).Last),
+			Checks:      withEarlierDeviations(r.Checks, s.QualificationStatus(router).Last),
 		}})
 	}
 	return d
 }
 
-// withKnownDifferences returns the new check results, plus the deviations that the last run found
+// withEarlierDeviations returns the new check results, plus the deviations that the last run found
 // and this run did not measure again.
-func withKnownDifferences(checks []policy.CheckResult, last *policy.Qualification) []policy.CheckResult {
+func withEarlierDeviations(checks []policy.CheckResult, last *policy.Qualification) []policy.CheckResult {
 	out := slices.Clone(checks)
 	if last == nil {
 		return out

@@ -61,7 +61,7 @@ func decideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) Decisi
 			x.messages = append(x.messages, fmt.Sprintf("scrubber %s is %s", d.Name, now.Health))
 		}
 	}
-	x.reconcile(r.Rates)
+	x.reconcileDiversions(r.Rates)
 	switch {
 	case x.err != nil:
 		return refusef(reason.Internal, "cannot move mitigations between scrubbers and their fallbacks: %v", x.err)
@@ -83,7 +83,7 @@ func (a *applyOperation) reconcileScrubbers(d *Decision, precomputed *policy.Pre
 		return err
 	}
 	x := scrubberPass{s: after, e: e}
-	x.reconcile(nil)
+	x.reconcileDiversions(nil)
 	for _, m := range x.d.Mitigations {
 		if m.Phase == policy.Over {
 			a.plan.Ended = append(a.plan.Ended, m.ID)
@@ -109,9 +109,9 @@ func (x *scrubberPass) putMitigation(m *policy.Mitigation) {
 	x.applyChange(&policy.PutMitigation{Mitigation: m})
 }
 
-// reconcile first moves mitigations off scrubbers that are unavailable or overloaded, and then back
-// to scrubbers with free capacity. Finally it logs the rates that have drifted.
-func (x *scrubberPass) reconcile(rates []policy.DiversionRate) {
+// reconcileDiversions first moves mitigations off scrubbers that are unavailable or overloaded, and
+// then back to scrubbers with free capacity. Finally it logs the rates that have drifted.
+func (x *scrubberPass) reconcileDiversions(rates []policy.DiversionRate) {
 	x.rates, x.loads = map[policy.MitigationID]flowspec.BytesPerSecond{}, map[string]flowspec.BytesPerSecond{}
 	all := slices.Collect(x.s.Diversions())
 	for _, m := range all {
@@ -155,14 +155,14 @@ func (x *scrubberPass) verifyDiversion(m *policy.Mitigation) {
 	action, missing := resolveScrubber(x.s, scrubberAction(m), m.Family())
 	fault = cmp.Or(fault, missing, checkRedirectTarget(x.s, action, m.Targets))
 	if step := m.FlowSpecStep(); fault.Code == "" && (step == nil || step.Action != action) {
-		fault = x.divert(m)
+		fault = x.divertMitigation(m)
 	}
 	if fault.Code != "" {
-		x.fallBack(m, fault)
+		x.moveToFallback(m, fault)
 	}
 }
 
-func (x *scrubberPass) divert(m *policy.Mitigation) reason.Reason {
+func (x *scrubberPass) divertMitigation(m *policy.Mitigation) reason.Reason {
 	next, refusal := divertToScrubber(m, x.s, x.e)
 	if refusal.Code == "" {
 		x.putMitigation(next)
@@ -171,8 +171,8 @@ func (x *scrubberPass) divert(m *policy.Mitigation) reason.Reason {
 	return refusal
 }
 
-// fallBack moves m from its scrubber to its fallback action, or ends m if it cannot continue.
-func (x *scrubberPass) fallBack(m *policy.Mitigation, cause reason.Reason) {
+// moveToFallback moves m from its scrubber to its fallback action, or ends m if it cannot continue.
+func (x *scrubberPass) moveToFallback(m *policy.Mitigation, cause reason.Reason) {
 	x.loads[m.Diversion.Scrubber] -= x.rates[m.ID]
 	next, cause := fallBackFromScrubber(m, x.s, cause, x.e)
 	text := fmt.Sprintf("M%d ends: %s", m.ID, cause.Text)
@@ -196,7 +196,7 @@ func (x *scrubberPass) shedOverload(d *inventory.Scrubber) {
 		return
 	}
 	why := reason.ScrubberFull.Textf("scrubber %s is overloaded: %s for a capacity of %s", d.Name, policy.RoundMeasured(x.loads[d.Name]), d.Capacity)
-	st := withOutage(x.s.ScrubberStatus(d.Name), x.e.At)
+	st := withOutageRecorded(x.s.ScrubberStatus(d.Name), x.e.At)
 	st.FullUntil = x.e.At.Add(st.HoldDown(d))
 	x.applyChange(&policy.PutScrubberStatus{Status: st})
 	on := slices.DeleteFunc(slices.Collect(x.s.Diversions()), func(m *policy.Mitigation) bool { return !m.DivertedTo(d.Name) })
@@ -206,7 +206,7 @@ func (x *scrubberPass) shedOverload(d *inventory.Scrubber) {
 		if i < 0 {
 			i = len(on) - 1
 		}
-		x.fallBack(on[i], why)
+		x.moveToFallback(on[i], why)
 		on = slices.Delete(on, i, i+1)
 	}
 }
@@ -220,7 +220,7 @@ func (x *scrubberPass) resumeDiversion(m *policy.Mitigation) {
 		refusal = cmp.Or(checkFreeze(x.s, x.e), checkOptOut(m, x.s))
 	}
 	if refusal.Code == "" {
-		refusal = x.divert(m)
+		refusal = x.divertMitigation(m)
 	}
 	switch refusal.Code {
 	case "":
@@ -237,7 +237,7 @@ func (x *scrubberPass) resumeDiversion(m *policy.Mitigation) {
 // hold-down time.
 const outageWindow = time.Hour
 
-func withOutage(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
+func withOutageRecorded(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
 	if now.Sub(st.OutageAt) > outageWindow {
 		st.Outages = 0
 	}
@@ -263,7 +263,7 @@ func statusAfterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.
 		return st
 	}
 	if st.Health == policy.ScrubberUp && !d.Disabled {
-		st = withOutage(st, now)
+		st = withOutageRecorded(st, now)
 	}
 	st.Health = health
 	st.Since = now

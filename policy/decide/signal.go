@@ -57,8 +57,8 @@ type signalEvaluation struct {
 
 // decideSignal evaluates a detector's signal in three stages: signalEvaluation.decide checks the
 // signal against its recorded attack, decideResponse selects a policy and builds a draft, and
-// placeDraft finds or starts a mitigation. The first step that yields a decision ends the
-// evaluation. docs/reference/policies.md summarises the steps.
+// joinOrStartMitigation finds or starts a mitigation. The first step that yields a decision ends
+// the evaluation. docs/reference/policies.md summarises the steps.
 func decideSignal(s *policy.State, sig *attack.Signal, e policy.Entry) Decision {
 	c := &signalEvaluation{s: s, sig: sig, e: e}
 	return c.decide().reportExemptServices(s, sig)
@@ -102,7 +102,7 @@ func (c *signalEvaluation) decideResponse() Decision {
 		c.handleObserveMode, // Does the policy only observe?
 	)
 	if !done {
-		d = c.withAttackRecorded(c.placeDraft())
+		d = c.withAttackRecorded(c.joinOrStartMitigation())
 	}
 	if other, ok := c.retryForScrubber(&d); ok {
 		return other
@@ -124,12 +124,12 @@ func (c *signalEvaluation) decideResponse() Decision {
 	return d
 }
 
-// placeDraft assigns the attack to an active mitigation that already satisfies the draft, or else
-// starts a new one if that is permitted.
-func (c *signalEvaluation) placeDraft() Decision {
+// joinOrStartMitigation assigns the attack to an active mitigation that already satisfies the
+// draft, or else starts a new one if that is permitted.
+func (c *signalEvaluation) joinOrStartMitigation() Decision {
 	if d, done := firstDecision(
 		c.scaleRateLimit,        // Which rate limit suits the customer?
-		c.fitDraft,              // Can every router enforce the rules?
+		c.adaptDraftToRouters,   // Can every router enforce the rules?
 		c.keepCurrentMitigation, // Does the current mitigation suffice?
 		c.joinActiveMitigation,  // Does another active one suffice?
 		c.checkStartOrRevive,    // Are starts blocked, or is this a revival?
@@ -275,12 +275,12 @@ func (c *signalEvaluation) handleObserveMode() (Decision, bool) {
 		return Decision{}, false
 	}
 	c.current, c.onlyCause = nil, false
-	return asPreview(reason.PolicyObserves, fmt.Sprintf("policy %s only observes: ", c.draft.policyName), c.placeDraft()), true
+	return asPreview(reason.PolicyObserves, fmt.Sprintf("policy %s only observes: ", c.draft.policyName), c.joinOrStartMitigation()), true
 }
 
-// fitDraft aligns the draft with running mitigations to avoid rule churn, and makes it enforceable
-// by the routers. It returns a refusal and true if that is impossible.
-func (c *signalEvaluation) fitDraft() (Decision, bool) {
+// adaptDraftToRouters aligns the draft with running mitigations to avoid rule churn, and makes it
+// enforceable by the routers. It returns a refusal and true if that is impossible.
+func (c *signalEvaluation) adaptDraftToRouters() (Decision, bool) {
 	c.reuseSignatures()
 	c.reuseProposedLimit()
 	c.replaceWiderPeerMitigations()
@@ -302,17 +302,17 @@ func (c *signalEvaluation) keepCurrentMitigation() (Decision, bool) {
 	if !satisfied || c.onlyCause && !mustNotNarrow(c.current, c.draft, c.e) {
 		return Decision{}, false
 	}
-	if d, changed := c.rebalance(); changed {
+	if d, changed := c.rebalanceRateLimit(); changed {
 		return d, true
 	}
-	return c.draft.keepOrNarrow(c.s, c.update, c.current, c.onlyCause, c.e), true
+	return c.draft.keepOrNarrowMitigation(c.s, c.update, c.current, c.onlyCause, c.e), true
 }
 
 // joinActiveMitigation finds the mitigations related to the draft. It returns a decision and true
 // if the attack stays with a stronger mitigation, or joins an active one that satisfies the draft.
 func (c *signalEvaluation) joinActiveMitigation() (Decision, bool) {
-	c.related = findRelated(c.s, c.draft, c.current, c.onlyCause)
-	if d, kept := c.draft.keepStrongerMitigation(c.s, c.current, c.related.shadowed, &c.update.Attack); kept && !c.lostEvidence() && c.sig.Revision == "" {
+	c.related = findRelatedMitigations(c.s, c.draft, c.current, c.onlyCause)
+	if d, kept := c.draft.keepStrongerMitigation(c.s, c.current, c.related.shadowed, &c.update.Attack); kept && !c.failsCurrentPolicyRequirement() && c.sig.Revision == "" {
 		return d, true
 	}
 	if c.related.covering == nil || c.related.covering.Phase != policy.Active {

@@ -132,18 +132,18 @@ func (c *signalEvaluation) scaleRateLimit() (Decision, bool) {
 	rate := floor
 	if l.capacity > 0 {
 		rate, floor = l.rateLimit(p.selectedPolicy.CapacityShare)
-		rate = max(rate/float64(1+c.countOtherLimits(policy.RoundLimit(floor))), floor)
+		rate = max(rate/float64(1+c.countOtherRateLimits(policy.RoundLimit(floor))), floor)
 		p.notes = append(p.notes, fmt.Sprintf("the rate limit follows the capacity of %s: attack traffic below the limit still reaches the customer", p.customer.Bottleneck()))
 	}
 	p.setRate(policy.RoundLimit(rate))
-	c.reuseRate(policy.RoundLimit(floor))
+	c.reuseRunningRateLimit(policy.RoundLimit(floor))
 	return Decision{}, false
 }
 
 // countOtherRateLimits counts the rate limits that policies apply to the customer's other targets
 // or vectors, and that are well above the rate floor. These limits share the customer's circuit
 // with the draft's limit.
-func (c *signalEvaluation) countOtherLimits(floor flowspec.BytesPerSecond) (n int) {
+func (c *signalEvaluation) countOtherRateLimits(floor flowspec.BytesPerSecond) (n int) {
 	const maxChecked = 64 // This bounds the cost of a signal during carpet bombing.
 	p, checked := c.draft, 0
 	for m := range c.s.ActiveOf(p.customer.ID) {
@@ -179,7 +179,7 @@ func (p *draft) setRate(rate flowspec.BytesPerSecond) {
 // reuseRunningRateLimit adopts the rate limit of a matching running mitigation, unless that limit
 // is far above the draft's or far below the rate floor. A lower reported attack rate never raises
 // the limit, because the limit itself may have lowered that rate.
-func (c *signalEvaluation) reuseRate(floor flowspec.BytesPerSecond) {
+func (c *signalEvaluation) reuseRunningRateLimit(floor flowspec.BytesPerSecond) {
 	p := c.draft
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
 		rate := firstAction(m).Rate

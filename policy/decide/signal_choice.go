@@ -80,16 +80,16 @@ func policyFor(s *policy.State, sig *reportedAttack, c *inventory.Customer) *inv
 		return nil
 	}
 	for cand := range r.candidatesFor(sig, c) {
-		if cand.selects(s, sig, c) {
+		if cand.selectsSignal(s, sig, c) {
 			return cand.Policy
 		}
 	}
 	return nil
 }
 
-// selects reports whether the policy applies to the signal. The caller must have checked the
+// selectsSignal reports whether the policy applies to the signal. The caller must have checked the
 // policy's vectors and customers.
-func (c *compiledPolicy) selects(s *policy.State, sig *reportedAttack, customer *inventory.Customer) bool {
+func (c *compiledPolicy) selectsSignal(s *policy.State, sig *reportedAttack, customer *inventory.Customer) bool {
 	if sig.Doubtful && !c.TakesDoubtful() {
 		return false
 	}

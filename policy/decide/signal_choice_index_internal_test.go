@@ -88,7 +88,7 @@ func TestPropertyPolicyIndexMatchesFullScan(t *testing.T) {
 				if !inventory.Selects(cand.Vectors, sig.Vector) {
 					continue
 				}
-				if want == nil && inventory.Selects(cand.Customers, c.ID) && cand.selects(s, sig, c) {
+				if want == nil && inventory.Selects(cand.Customers, c.ID) && cand.selectsSignal(s, sig, c) {
 					want = cand.Policy
 				} else if why, one := cand.nearMissReason(s, sig, c); one && len(near) < maxNearMisses {
 					near = append(near, policy.NearMiss{Policy: cand.Name, Why: why})
@@ -127,7 +127,7 @@ func BenchmarkPolicyFor(b *testing.B) {
 				signals++
 				for cand := range compiledPoliciesOf(s).byVector[sig.Vector].candidatesFor(sig, c) {
 					asked++
-					if cand.selects(s, sig, c) {
+					if cand.selectsSignal(s, sig, c) {
 						break
 					}
 				}

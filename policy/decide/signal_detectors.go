@@ -311,7 +311,7 @@ func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack
 		next.Mitigation, next.Unanswered = 0, true
 	}
 	needed := ok && mustLogTargets(m, s, &att, &next)
-	if running && !needed && !worthLogging(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
+	if running && !needed && !attackChangeWorthLogging(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
 		return d
 	}
 	newlyUnanswered := next.Unanswered && !(known && att.Unanswered)
@@ -326,7 +326,7 @@ func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack
 // attackChangeWorthLogging reports whether the new record of an attack (next) justifies a log
 // entry, because it differs enough from the stored record or that record is old enough.
 // sharesMitigation specifies whether the attack's mitigation has other causes.
-func worthLogging(a *policy.Attack, next *policy.Attack, sharesMitigation bool, now time.Time) bool {
+func attackChangeWorthLogging(a *policy.Attack, next *policy.Attack, sharesMitigation bool, now time.Time) bool {
 	since := now.Sub(a.At)
 	switch {
 	case next.Seq < a.Seq: // The detector has restarted its sequence numbers.

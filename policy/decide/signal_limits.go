@@ -33,8 +33,8 @@ func RouterLimitsOf(s *policy.State, source string) []RouterLimits {
 			continue
 		}
 		room := s.Room(r)
-		rules := tableShare(s, source, room.RoutesStop, room.Routes-s.RoutesOfSource(source, r))
-		entries := tableShare(s, source, room.EntriesStop, room.Entries-s.EntriesOfSource(source, r))
+		rules := detectorTableShare(s, source, room.RoutesStop, room.Routes-s.RoutesOfSource(source, r))
+		entries := detectorTableShare(s, source, room.EntriesStop, room.Entries-s.EntriesOfSource(source, r))
 		if r.Clients > 0 {
 			reflected = rules
 			continue
@@ -59,7 +59,7 @@ func sameKindOfRouter(a, b *inventory.Router) bool {
 // detectorTableShare returns how many routes or table entries a detector may use on a router. The
 // argument stop is the router's limit, and others is the usage of all other sources. It returns
 // NoLimit if the limit is 0.
-func tableShare(s *policy.State, source string, stop, others int) int {
+func detectorTableShare(s *policy.State, source string, stop, others int) int {
 	if stop == 0 {
 		return NoLimit
 	}

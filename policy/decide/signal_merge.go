@@ -54,7 +54,7 @@ func (d Decision) withCauseMoved(s *policy.State, current *policy.Mitigation, at
 // its hold-down time, it is revived with that attack as its only cause. m must be an unshared copy.
 func addCause(m *policy.Mitigation, cause policy.Cause, p *draft, e policy.Entry) reason.Reason {
 	if m.Phase == policy.Ending {
-		revive(m, cause, e)
+		reviveMitigation(m, cause, e)
 		return reason.Revived.Textf("M%d of policy %s was about to end and is active again for attack %q of %s, pulse %d",
 			m.ID, m.Policy, cause.AttackID, cause.Source, m.Pulses)
 	}

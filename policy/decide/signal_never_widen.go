@@ -32,7 +32,7 @@ func (p *draft) preventWidening(s *policy.State, sig *attack.Signal, current, wi
 			endedByPersonVerb(withdrawn), withdrawn.ID))
 		return stillWithdrawnDecision(sig, withdrawn), len(p.cut.Pieces) == 0
 	case current != nil && current.Customer == p.customer.ID:
-		out := p.addedWithinTargets(current)
+		out := p.newDestinationsWithinTargets(current)
 		if len(out) == 0 {
 			return Decision{}, false
 		}
@@ -48,7 +48,7 @@ func (p *draft) preventWidening(s *policy.State, sig *attack.Signal, current, wi
 // but does not act on, because they used to be protected or an operator withdrew them. It returns
 // nil if that mitigation dropped destinations to stay within their limit and the targets have
 // changed since. An attack that narrows to the dropped addresses is therefore mitigated.
-func (p *draft) addedWithinTargets(current *policy.Mitigation) []netip.Prefix {
+func (p *draft) newDestinationsWithinTargets(current *policy.Mitigation) []netip.Prefix {
 	if space.Covered(p.cut.Pieces, current.Cut.Pieces) || current.Cut.Rounded && !slices.Equal(p.targets, current.Targets) {
 		return nil
 	}

@@ -47,7 +47,7 @@ func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match
 	out := m
 	for _, other := range others {
 		whole, ports := fillPortGaps(other)
-		if sharesMostLengths(m, other) {
+		if sharesMostPacketLengths(m, other) {
 			whole = withoutComponent(whole, flowspec.PacketLength)
 		}
 		if len(ports.Components) > 0 && attack.NearlyCovers([]flowspec.Match{whole}, []flowspec.Match{m}) {
@@ -57,9 +57,9 @@ func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match
 	return out
 }
 
-// sharesMostLengths reports whether other matches more than half of the packet lengths of m, so
-// that both probably describe the same flood.
-func sharesMostLengths(m, other flowspec.Match) bool {
+// sharesMostPacketLengths reports whether other matches more than half of the packet lengths of m,
+// so that both probably describe the same flood.
+func sharesMostPacketLengths(m, other flowspec.Match) bool {
 	const ethernetMTU = 1500 // Longer packets rarely cross the Internet.
 	own := flowspec.CommonRanges(m.Takes(flowspec.PacketLength), []flowspec.Range{{Hi: ethernetMTU}})
 	return 2*valueCount(flowspec.CommonRanges(own, other.Takes(flowspec.PacketLength))) > valueCount(own)

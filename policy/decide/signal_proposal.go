@@ -155,7 +155,7 @@ func (c *signalEvaluation) unusedProposalText(selected *inventory.Policy, custom
 		if cand.Require != inventory.RequireProposal || !inventory.Selects(cand.Vectors, c.sig.Vector) {
 			continue
 		}
-		if selected != nil && inventory.Selects(cand.Customers, customer.ID) && cand.selects(c.s, c.reports, customer) {
+		if selected != nil && inventory.Selects(cand.Customers, customer.ID) && cand.selectsSignal(c.s, c.reports, customer) {
 			return fmt.Sprintf("%spolicy %s is asked before policy %s", notUsed, selected.Name, cand.Name)
 		}
 		if text, isNearMiss := cand.nearMissReason(c.s, c.reports, customer); isNearMiss {

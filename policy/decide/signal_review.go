@@ -25,8 +25,9 @@ func discardsDiffer(a *policy.AttackSignatures, b *policy.AttackSignatures) bool
 	return !attack.NearlyCovers(a.Discards, b.Discards) || !attack.NearlyCovers(b.Discards, a.Discards)
 }
 
-// sameReporter reports whether both records are parts of the same attack from the same detector.
-func sameReporter(a *policy.Attack, other *policy.Attack) bool {
+// partsOfSameAttack reports whether both records are parts of the same attack from the same
+// detector.
+func partsOfSameAttack(a *policy.Attack, other *policy.Attack) bool {
 	return a.Source == other.Source && cmp.Or(a.Signatures.PartOf, a.AttackID) == cmp.Or(other.Signatures.PartOf, other.AttackID)
 }
 
@@ -92,7 +93,7 @@ func (c *signalEvaluation) relatedAttacks() (siblings, peers []*policy.Attack) {
 			recent := c.e.At.Sub(a.At) < policy.AttackWindow && stillReported(a, c.s, c.e.At) && detectorTrust(c.s, a.Source) > 0
 			switch {
 			case itself || slices.Contains(siblings, a) || slices.Contains(peers, a):
-			case sameReporter(a, own):
+			case partsOfSameAttack(a, own):
 				siblings = append(siblings, a)
 			case recent && len(a.Signatures.Discards) > 0 && len(peers) < policy.MaxCauses:
 				peers = append(peers, a)

@@ -40,7 +40,7 @@ func recordRevision(s *policy.State, m *policy.Mitigation, revision string, e po
 // rebalanceRateLimit redistributes the rate limit of the attack's current mitigation if the traffic
 // has moved between its destinations. Only signals of the attack that is the mitigation's first
 // cause trigger this. It returns false if nothing changes.
-func (c *signalEvaluation) rebalance() (Decision, bool) {
+func (c *signalEvaluation) rebalanceRateLimit() (Decision, bool) {
 	m := c.current
 	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit || c.s.Level() < policy.LevelIncident {
 		return Decision{}, false

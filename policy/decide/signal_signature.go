@@ -210,9 +210,9 @@ func (c *signalEvaluation) reuseSignatures() {
 	}
 }
 
-// lostEvidence reports whether the policy of the attack's current mitigation has a requirement that
-// the latest signal no longer meets.
-func (c *signalEvaluation) lostEvidence() bool {
+// failsCurrentPolicyRequirement reports whether the policy of the attack's current mitigation has a
+// requirement that the latest signal no longer meets.
+func (c *signalEvaluation) failsCurrentPolicyRequirement() bool {
 	if c.current == nil {
 		return false
 	}

@@ -13,7 +13,7 @@ import (
 // keepOrNarrowMitigation keeps the attack on its current mitigation, which already covers it, and
 // narrows that mitigation if fewer targets are reported. If it cannot narrow yet, it records why
 // and may schedule the narrowing.
-func (p *draft) keepOrNarrow(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, onlyCause bool, e policy.Entry) Decision {
+func (p *draft) keepOrNarrowMitigation(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, onlyCause bool, e policy.Entry) Decision {
 	if d, narrowed := p.decideNarrowing(s, current, attack, e); narrowed {
 		return d
 	}
@@ -54,7 +54,7 @@ func (p *draft) startForSignal(s *policy.State, found *relatedMitigations, attac
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: m.Reason, Mitigation: m.ID}, Mitigations: []*policy.Mitigation{m}}
 	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
 	p.addConfirmingCauses(&d, m, e)
-	p.absorbReplaced(s, &d, m, e)
+	p.absorbReplacedMitigations(s, &d, m, e)
 	p.reportCollateral(&d, m)
 	if !slices.Contains(found.weaker, current) {
 		// If the current mitigation is among the weaker ones, withSupersededEnded ends it and moves
@@ -63,7 +63,7 @@ func (p *draft) startForSignal(s *policy.State, found *relatedMitigations, attac
 	}
 	d.detachMovedAttack(s, attack, m.ID, e)
 	d.Changes = append(d.Changes, attack)
-	return d.withSuperseded(s, m, found.weaker, e)
+	return d.withSupersededEnded(s, m, found.weaker, e)
 }
 
 // moveCause removes the attack from its current mitigation, and describes the effect on that
@@ -85,7 +85,7 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 	case policy.Active:
 		text = fmt.Sprintf("M%d stays for %s", current.ID, format.Plural(len(now.Causes)+now.MoreCauses, "other cause"))
 	case policy.Ending:
-		if text = fmt.Sprintf("M%d stays; %s", current.ID, holdText(now)); !now.Held() {
+		if text = fmt.Sprintf("M%d stays; %s", current.ID, upstreamHoldText(now)); !now.Held() {
 			text = fmt.Sprintf("M%d stays for the rest of its probe, until %s", current.ID, now.EndsAt.UTC().Format(time.RFC3339))
 		}
 	default:
