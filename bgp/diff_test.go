@@ -267,13 +267,13 @@ func compareCounts(t *testing.T, w *workerFixture) {
 			return
 		}
 		if !r.countRoutesIncrementally() {
-			t.Error("countIncrementally() = false, want true")
+			t.Error("countRoutesIncrementally() = false, want true")
 		}
 		moving := out
 		out, w.n.countCache = start, nil
 		r.countAllRoutes()
 		if d := cmp.Diff(out, moving, cmpopts.EquateComparable(netip.Addr{})); d != "" {
-			t.Errorf("route counts (-countAll +countIncrementally):\n%s", d)
+			t.Errorf("route counts (-countAllRoutes +countRoutesIncrementally):\n%s", d)
 		}
 	})
 }

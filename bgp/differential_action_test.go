@@ -188,7 +188,7 @@ func compareCommunity(b [8]byte) (action bool, err error) {
 	theirs, err := gobgp.ParseExtended(b[:])
 	if err != nil { // GoBGP also validates other community types, such as MUP
 		if ok {
-			return false, fmt.Errorf("we say %s, GoBGP %w", ours, err)
+			return false, fmt.Errorf("our codec decodes the action %s, but GoBGP fails: %w", ours, err)
 		}
 		return false, nil
 	}
@@ -203,13 +203,13 @@ func compareCommunity(b [8]byte) (action bool, err error) {
 	case b[0] != 0x80 && b[1] != 0x08 && known:
 		// GoBGP treats unassigned types such as 0x8106 like those that begin with 0x80.
 		if ok {
-			return false, fmt.Errorf("we say %s", ours)
+			return false, fmt.Errorf("our codec decodes an unassigned type as the action %s, want no action", ours)
 		}
 		return false, nil
 	case refused != nil && known: // a rate that is not finite, which GoBGP does not check
 		return false, nil
 	case ok != known:
-		return false, fmt.Errorf("we say %s, %t, GoBGP a %T", ours, ok, theirs)
+		return false, fmt.Errorf("our codec decodes %s (is an action: %t), but GoBGP decodes a %T", ours, ok, theirs)
 	case !ok:
 		return false, nil
 	}
@@ -218,7 +218,7 @@ func compareCommunity(b [8]byte) (action bool, err error) {
 		return false, err
 	}
 	if !sameAction(want, theirs) {
-		return false, fmt.Errorf("we read %s, GoBGP %s", ours, theirs)
+		return false, fmt.Errorf("our codec decodes %s, but GoBGP decodes %s", ours, theirs)
 	}
 	return true, nil
 }

@@ -145,6 +145,6 @@ func TestStatusShowsSupersededRuleUntilWithdrawn(t *testing.T) {
 	waitRoutes(t, r, "the pieces", has(keysOf(w.Routes...)...))
 	waitSettled(t, b, 2)
 	if got := b.session("r1"); got.Settled != 2 || got.Announced != 7 || got.Withdrawn != 1 {
-		t.Errorf("settled %d, announced %d, withdrawn %d; want 2, 7, 1", got.Settled, got.Announced, got.Withdrawn)
+		t.Errorf("session has Settled = %d, Announced = %d, Withdrawn = %d; want revision 2, 7 announcements, 1 withdrawal", got.Settled, got.Announced, got.Withdrawn)
 	}
 }

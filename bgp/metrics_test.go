@@ -29,7 +29,7 @@ func TestRouteCountersMatchFullRecount(t *testing.T) {
 		waitStatus(t, b, name, func() bool {
 			moving, all, ok := b.ReportCounts(name)
 			if diff := cmp.Diff(all, moving, cmpopts.EquateComparable(netip.Addr{})); ok && diff != "" {
-				t.Errorf("router %s: route counts (-countAll +countIncrementally):\n%s", name, diff)
+				t.Errorf("router %s: route counts (-countAllRoutes +countRoutesIncrementally):\n%s", name, diff)
 			}
 			return ok
 		})

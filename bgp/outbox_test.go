@@ -37,7 +37,7 @@ func TestOutboxInitialTableOmitsOnlyWithdrawnRoutes(t *testing.T) {
 	close(stop)
 	o.run(stop, []queuedUpdate{replaced, withdrawn})
 	if want := []session.Update{{Path: replaced.checked.path}, {}}; !slices.Equal(want, c.sent) {
-		t.Errorf("sent %v, want %v", c.sent, want)
+		t.Errorf("outbox sent the updates %v, want %v", c.sent, want)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestOutboxSkipsSupersededAnnouncements(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := []session.Update{{Path: stays.checked.path}, {Path: withdrawn.checked.path, Withdraw: true}, {Path: back.checked.path, Withdraw: true}}; !slices.Equal(want, c.sent) {
-		t.Errorf("sent %v, want %v", c.sent, want)
+		t.Errorf("outbox sent the updates %v, want %v", c.sent, want)
 	}
 	if owed := o.progress.queued.Load(); owed != 0 || stays.state.Load() != announceSent || withdrawn.state.Load() != withdrawSent {
 		t.Errorf("after write: %d updates queued, announcement in state %d, withdrawal in state %d; want 0, announceSent, withdrawSent", owed, stays.state.Load(), withdrawn.state.Load())

@@ -58,10 +58,10 @@ func TestPacerReleasesRulesInBatches(t *testing.T) {
 	p.consumeTokens(p.sendableCount(5000, now))
 	now = now.Add(pacedBatchInterval / 4)
 	if many, few, wait := p.sendableCount(4000, now), p.sendableCount(2, now), p.delayUntilAvailable(1, now); many != 0 || few != 2 || wait != pacedBatchInterval*3/4 {
-		t.Errorf("available(4000) = %d, available(2) = %d, delayUntilAvailable(1) = %v; want 0, 2, %v", many, few, wait, pacedBatchInterval*3/4)
+		t.Errorf("sendableCount(4000) = %d, sendableCount(2) = %d, delayUntilAvailable(1) = %v; want 0, 2, %v", many, few, wait, pacedBatchInterval*3/4)
 	}
 	if got := p.sendableCount(4000, now.Add(pacedBatchInterval*3/4)); got != 20 {
-		t.Errorf("available(4000) after a full interval = %d, want 20", got)
+		t.Errorf("sendableCount(4000) after a full batch interval = %d, want 20", got)
 	}
 }
 
@@ -77,6 +77,6 @@ func TestRenewalKeepsTheBacklog(t *testing.T) {
 	n.rib.toAnnounce, n.rib.backlog = urgencyQueueOf(a, b, c), 3
 	n.rib.updateAnnounceQueue([]*checkedRoute{a, b, c}, []*checkedRoute{route("a", 0), route("c", 1), route("d", 0)})
 	if n.rib.toAnnounce.size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.first().route.Key != "c" {
-		t.Errorf("after requeue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))
+		t.Errorf("after updateAnnounceQueue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))
 	}
 }

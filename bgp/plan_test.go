@@ -67,7 +67,7 @@ func TestReusedRouteChecksEqualFreshChecks(t *testing.T) {
 			if (got.refusal == nil) != (want.refusal == nil) || got.route.MED != r.MED || got.route.NotAfter != r.NotAfter ||
 				got.route.Urgency != r.Urgency || got.route.Groups[0] != r.Groups[0] ||
 				got.refusal == nil && (got.actions != want.actions || string(got.nlri) != string(want.nlri)) {
-				t.Errorf("route %d: %+v, want %+v", i, got, want)
+				t.Errorf("route %d: reused check result = %+v, want %+v as from a fresh check", i, got, want)
 			}
 		}
 	}

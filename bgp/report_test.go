@@ -143,7 +143,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(heard, slices.Sorted(slices.Values(s.Announced()))); diff != "" {
-		t.Errorf("announced (-want +got):\n%s", diff)
+		t.Errorf("keys from Announced() (-want +got):\n%s", diff)
 	}
 
 	// The pages of a paginated report add up to the same list, including the routes that are no
@@ -160,7 +160,7 @@ func TestStatusShowsEveryState(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(want.Sessions[0].Routes, parts, same); diff != "" {
-		t.Errorf("routes in parts (-want +got):\n%s", diff)
+		t.Errorf("routes of all report pages together (-want +got):\n%s", diff)
 	}
 	few := wanted.AllRoutes()
 	few.Keys = []flowspec.Key{hostRoute(2).Key, hostRoute(20).Key, hostRoute(99).Key}

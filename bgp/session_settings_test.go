@@ -43,7 +43,7 @@ func TestSessionHoldTimeAndSourceAddress(t *testing.T) {
 			t.Fatalf("%s: %v", row.name, err)
 		}
 		if d := cmp.Diff(row.want, seen{s.Remote.Addr(), s.HoldTime}, cmpopts.EquateComparable(netip.Addr{})); d != "" {
-			t.Errorf("%s (-want +got):\n%s", row.name, d)
+			t.Errorf("%s: source address and hold time of the session (-want +got):\n%s", row.name, d)
 		}
 	}
 }

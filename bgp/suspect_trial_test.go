@@ -29,7 +29,7 @@ func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 					<-s.n.woken
 				}
 				if s.n.advanceSuspectTrial(s.now()); len(s.n.woken) == 0 {
-					t.Error("advanceTrial did not wake the worker, want a wake-up when a trial starts")
+					t.Error("advanceSuspectTrial did not wake the worker, want a wake-up when a trial starts")
 				}
 				s.applyRules(1, 2, 10+i)
 				s.write()

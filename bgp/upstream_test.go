@@ -94,7 +94,7 @@ func TestUpstreamAttributes(t *testing.T) {
 		want.Session, want.From, want.Since = got.Session, netip.MustParseAddr("192.0.2.101"), got.Since
 		if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
 			cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
-			t.Errorf("route (-want +got):\n%s", diff)
+			t.Errorf("upstream route as received by the router (-want +got):\n%s", diff)
 		}
 	}
 }
@@ -215,7 +215,7 @@ func TestUnsafeUpstreamRoutesAreRefused(t *testing.T) {
 		got[s.Key] = s.Refusal
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("refused (-want +got):\n%s", diff)
+		t.Errorf("refusal code by route key (-want +got):\n%s", diff)
 	}
 	if announced, _ := r.Counts(); announced != 1 {
 		t.Errorf("router received %d routes, want only the 1 permitted route", announced)

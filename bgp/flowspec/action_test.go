@@ -67,7 +67,7 @@ redirect-ip 192.0.2.1 copy  x.x.....x.xx
 		got.WriteByte('\n')
 	}
 	if diff := cmp.Diff(want, got.String()); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("matrix of interfering actions (-want +got):\n%s", diff)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestNewRule(t *testing.T) {
 	}
 	want := []Action{RateLimit(125_000), Mark(8)}
 	if diff := cmp.Diff(want, r.Actions, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("actions of the new rule (-want +got):\n%s", diff)
 	}
 	if given[0] != Mark(8) {
 		t.Errorf("NewRule changed the caller's slice: first action = %v, want %v", given[0], Mark(8))
@@ -165,7 +165,7 @@ func TestDiscards(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff([]string{"discard", "rate 0pps"}, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("actions for which Discards is true (-want +got):\n%s", diff)
 	}
 }
 

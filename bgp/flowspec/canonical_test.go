@@ -44,7 +44,7 @@ func TestCanonical(t *testing.T) {
 			}
 			before := in.String()
 			if diff := cmp.Diff(want.String(), in.Canonical().String()); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("canonical form (-want +got):\n%s", diff)
 			}
 			if !in.Canonical().Equal(want) || in.String() != before {
 				t.Errorf("Canonical(%s) = %v and left the receiver as %v; want the operators of %v and an unchanged receiver", before, in.Canonical(), in, want)

@@ -145,7 +145,7 @@ func TestEvaluate(t *testing.T) {
 				tt.want.Actions[i].Rule++
 			}
 			if diff := cmp.Diff(tt.want, s.Evaluate(&p)); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("outcome of Evaluate (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -195,7 +195,7 @@ func TestSafeSplit(t *testing.T) {
 				got = append(got, m.String())
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("matches from SafeSplit (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -206,7 +206,7 @@ func TestAdding(t *testing.T) {
 				for i, r := range s.All() {
 					t.Log(i, r.Match)
 				}
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("Change from Adding (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -125,7 +125,7 @@ func TestDecodeUpdate(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			u, err := DecodeUpdate(slices.Concat(tt.attributes...))
 			if diff := cmp.Diff(tt.want, updateText(u)); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("decoded Update as text (-want +got):\n%s", diff)
 			}
 			if tt.handling == 0 {
 				if err != nil {
@@ -219,7 +219,7 @@ func TestUpdateRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
-			t.Fatalf("(-want +got):\n%s", diff)
+			t.Fatalf("Update after encoding and decoding (-want +got):\n%s", diff)
 		}
 	}
 }

@@ -216,7 +216,7 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(set, to.newest(), cmpOptions()...); diff != "" {
-			t.Fatalf("set (-want +got):\n%s", diff)
+			t.Fatalf("set received by the speaker (-want +got):\n%s", diff)
 		}
 	}
 	tell(one)

@@ -116,7 +116,7 @@ func TestSetRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got.set, cmpOptions()...); diff != "" {
-			t.Fatalf("set (-want +got):\n%s", diff)
+			t.Fatalf("set after encoding and decoding (-want +got):\n%s", diff)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestStatusRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got, cmpOptions()...); diff != "" {
-			t.Fatalf("status (-want +got):\n%s", diff)
+			t.Fatalf("status after encoding and decoding (-want +got):\n%s", diff)
 		}
 	}
 	if _, err := unpackStatus([]byte("nonsense")); err == nil {
@@ -206,7 +206,7 @@ func TestPropertyAppliedChangesEqualFullSet(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(next, got.set, cmpOptions()...); diff != "" {
-			t.Fatalf("step %d (-want +got):\n%s", step, diff)
+			t.Fatalf("step %d: receiver's set after the change (-want +got):\n%s", step, diff)
 		}
 		if whole := newHashedSet(&next); !bytes.Equal(whole.digest, after.digest) || !bytes.Equal(whole.digest, got.digest) {
 			t.Fatalf("step %d: sender's digest = %x, receiver's digest = %x, want both to be %x", step, after.digest, got.digest, whole.digest)
@@ -270,7 +270,7 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if _, err := base.applyChange(c.req); !errors.Is(err, c.want) {
-				t.Errorf("apply = %v, want %v", err, c.want)
+				t.Errorf("applyChange = %v, want %v", err, c.want)
 			}
 		})
 	}

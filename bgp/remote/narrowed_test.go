@@ -107,7 +107,7 @@ func TestNarrowed(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("announced (-want +got):\n%s", diff)
+				t.Errorf("NotAfter of the announced rules (-want +got):\n%s", diff)
 			}
 			if got, want := n.Standing(), (Standing{10, 12, len(a.newest().Routes)}); got != want {
 				t.Errorf("Standing() = %+v, want %+v", got, want)
@@ -194,7 +194,7 @@ func TestNarrowedKeepsRulesWithheld(t *testing.T) {
 				t.Errorf("announced %v, want only %s", got.Routes, tt.expects.Rule)
 			}
 			if diff := cmp.Diff(tt.withheld, got.Withheld); diff != "" {
-				t.Errorf("withheld (-want +got):\n%s", diff)
+				t.Errorf("Withheld entries of the announced set (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -234,7 +234,7 @@ func TestNarrowedAddsNoUpstream(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.want, a.newest().Routes, cmpOptions()...); diff != "" {
-				t.Errorf("announced (-want +got):\n%s", diff)
+				t.Errorf("announced routes (-want +got):\n%s", diff)
 			}
 		})
 	}

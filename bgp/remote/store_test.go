@@ -106,7 +106,7 @@ func TestEncodeFileCacheIsUpdatedWithSet(t *testing.T) {
 			t.Fatalf("set %d: %v", set.Revision, err)
 		}
 		if diff := cmp.Diff(set, got.set, cmpOptions()...); diff != "" {
-			t.Errorf("set %d (-want +got):\n%s", set.Revision, diff)
+			t.Errorf("revision %d: decoded set (-want +got):\n%s", set.Revision, diff)
 		}
 	}
 }
