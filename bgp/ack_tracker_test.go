@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestAckTrackerRecordSendQueue checks that a router counts as blocked only while data stays
-// unacknowledged and this process runs on time, and that ackedUntil advances to the time by which
-// all acknowledged octets had been written.
+// TestAckTrackerRecordSendQueue feeds readings of the kernel's TCP send queue to an ackTracker. The
+// router must count as blocked only while data stays unacknowledged and this process runs on time.
+// The field ackedUntil must advance to the latest reading whose data has all been acknowledged.
 func TestAckTrackerRecordSendQueue(t *testing.T) {
 	type sample struct {
 		after        time.Duration
@@ -24,6 +24,8 @@ func TestAckTrackerRecordSendQueue(t *testing.T) {
 	rows := []struct {
 		name  string
 		looks []sample
+		// Each sample holds the time, the bytes acknowledged and pending, whether the process ran
+		// late, and the expected blockedFor and ackedUntil.
 	}{
 		{"reads all", []sample{{1 * s, 100, 0, false, 0, 1 * s}, {9 * s, 100, 0, false, 0, 9 * s}}},
 		{"reads nothing", []sample{{1 * s, 100, 0, false, 0, 1 * s}, {2 * s, 100, 50, false, 0, 1 * s}, {9 * s, 100, 90, false, 7 * s, 1 * s}}},

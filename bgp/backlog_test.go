@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestPacedBacklogIsSentOnlyDuringTurns checks that the backlog of a paced router is sent only
-// while its worker holds a turn (see turnQueue), and that an urgent rule and a withdrawal are sent
-// without a turn.
+// TestPacedBacklogIsSentOnlyDuringTurns uses a rate-limited router with thousands of queued rules.
+// They must be sent only while its worker holds a turn for bulk work (see turnQueue), but an urgent
+// rule and a withdrawal must be sent without a turn.
 func TestPacedBacklogIsSentOnlyDuringTurns(t *testing.T) {
 	const pace, all = 1500, 6000
 	r := startRouter(t)
@@ -44,8 +44,8 @@ func TestPacedBacklogIsSentOnlyDuringTurns(t *testing.T) {
 }
 
 // TestNoRedialBeforeSuspectsAreFound checks that a router that rejected a rule is not dialled again
-// until its worker has had a turn to determine the suspect rules. Otherwise the router would
-// receive the bad rule again.
+// until its worker has determined which rules may be the cause. That analysis waits for a turn (see
+// turnQueue). An earlier redial would send the bad rule again.
 func TestNoRedialBeforeSuspectsAreFound(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	var heard atomic.Int32

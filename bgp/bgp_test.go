@@ -272,6 +272,8 @@ func keysOf(routes ...*wanted.Route) []flowspec.Key {
 	return out
 }
 
+// TestAnnounceAndWithdraw checks that a router receives the IPv4 and IPv6 rules of a Set, and that
+// each rule is withdrawn when a later Set omits it.
 func TestAnnounceAndWithdraw(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)

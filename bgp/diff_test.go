@@ -128,7 +128,7 @@ func newWorkerFixture(t *testing.T) *workerFixture {
 	return &workerFixture{b: b, n: newPeerWorker("r", b.speaker.cfg, b.speaker.deps, slog.New(slog.DiscardHandler))}
 }
 
-// markWritten records that the queued update of a has been written, as the outbox would.
+// markWritten records that the announcement's queued update has been written, as the outbox would.
 func (n *peerWorker) markWritten(a *announcement) {
 	n.rib.progress.markSent(queuedUpdate{a, a.state.Load()}, n.elapsed())
 }
@@ -223,8 +223,8 @@ func (m *setMutator) changeRouter(a *assignment, established bool) {
 }
 
 // flap occasionally establishes or ends the session of both workers, and otherwise advances their
-// trials and max-prefix probes. When a session starts or ends, whole is forced to select all routes
-// again.
+// trials and max-prefix probes. When a session starts or ends, the second worker is forced to
+// select all routes again.
 func (m *setMutator) flap(quick, whole *peerWorker, now time.Time) {
 	event, families := m.rnd.IntN(40), []flowspec.Family{flowspec.IPv4, flowspec.IPv6}[:1+min(1, m.rnd.IntN(4))]
 	ends := []session.Ended{connectionLost, updateRejected, updateRejected, maxPrefixExceeded, {Received: &session.Notification{Code: 6, Subcode: 4}}}
@@ -387,8 +387,9 @@ func describeEntry(n *peerWorker, e *ribEntry) string {
 	return s
 }
 
-// TestPlansKeepTheirDeltas checks that each plan keeps its own deltas although plans share the
-// backing array, and that the deltas are limited in number and size.
+// TestPlansKeepTheirDeltas builds a long sequence of route plans whose lists of changes (deltas)
+// share a backing array. Each plan must still report its own change, and the number and size of the
+// stored deltas must stay limited.
 func TestPlansKeepTheirDeltas(t *testing.T) {
 	routes := make([]*checkedRoute, 10)
 	plans, added := []*routePlan{{}}, []*checkedRoute{nil}

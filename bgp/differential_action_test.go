@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// gobgpAction converts a to the corresponding GoBGP type. GoBGP has no specific type for two
-// actions. It does not know traffic-rate-packets, and both its constructors and its decoder treat
-// the redirect to a route target in attribute 25 as a generic address-specific community.
+// gobgpAction converts an action to the corresponding GoBGP type. GoBGP has no specific type for
+// two actions. It does not know traffic-rate-packets, and both its constructors and its decoder
+// treat the redirect to a route target in attribute 25 as a generic address-specific community.
 func gobgpAction(a flowspec.Action) (gobgp.ExtendedCommunityInterface, error) {
 	local := uint16(a.Target.Local)
 	switch a.Type {

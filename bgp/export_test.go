@@ -113,9 +113,9 @@ func (s *Speaker) MetricCounts(router string) (kept, counted RouteCounts) {
 	return routeCountsOf(&st), routeCountsOf(&all)
 }
 
-// ReportCounts returns the route counts of a router as computed by countRoutesIncrementally (moving) and
-// by countAllRoutes (all). ok is false if countRoutesIncrementally cannot be used until the router's worker has
-// caught up.
+// ReportCounts returns the route counts of a router twice: as computed by countRoutesIncrementally,
+// and as computed by countAllRoutes. The last result is false if countRoutesIncrementally cannot be
+// used until the router's worker has caught up.
 func (s *Speaker) ReportCounts(router string) (moving, all wanted.SessionStatus, ok bool) {
 	s.mu.Lock()
 	set, v := s.latestSet, reportView{checkedRoutes: s.checkedRoutes, plan: s.currentPlan, wallTime: func(wanted.Instant) time.Time { return time.Time{} }}

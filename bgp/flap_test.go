@@ -56,9 +56,9 @@ func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	}
 }
 
-// TestRulesWithdrawnWhileAwaitingTurnAreNotSent checks that a router whose worker waits for a turn
-// does not receive rules that were withdrawn in the meantime, and that the worker needs no turn
-// once no rules are left.
+// TestRulesWithdrawnWhileAwaitingTurnAreNotSent withdraws rules while a new session waits for its
+// turn to send the initial table (see turnQueue). The router must not receive those rules, and the
+// worker must need no turn once no rules are left.
 func TestRulesWithdrawnWhileAwaitingTurnAreNotSent(t *testing.T) {
 	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all rules are withdrawn": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 }
 
 // TestBrokenSessionIsReportedWithoutTurn checks that the status shows a broken session even while
-// no turn is available.
+// the router's worker cannot get a turn for bulk work (see turnQueue).
 func TestBrokenSessionIsReportedWithoutTurn(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
@@ -143,7 +143,7 @@ func TestBrokenSessionIsReportedWithoutTurn(t *testing.T) {
 }
 
 // TestStuckRouterDoesNotBlockOtherRouters checks that routers that never read their initial table
-// do not prevent another router from getting a turn and its rules.
+// do not keep all turns for bulk work (see turnQueue), so that another router still gets its rules.
 func TestStuckRouterDoesNotBlockOtherRouters(t *testing.T) {
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ResetAfter = time.Hour })
 	w := baseSet(1)

@@ -97,6 +97,8 @@ func guardMissingRefusal(kind wanted.Kind, code wanted.RefusalCode) guardCheckFu
 	}
 }
 
+// TestRunFailsIfGuardRefusesNothing checks that the speaker does not start, and returns
+// ErrGuardToothless, if its safety check accepts every route.
 func TestRunFailsIfGuardRefusesNothing(t *testing.T) {
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}, Deps{Elapsed: func() wanted.Instant { return 1 }})
 	if err != nil {
@@ -126,6 +128,8 @@ func naiveGuardAllows(official, protected []netip.Prefix, dst netip.Prefix) bool
 	return false
 }
 
+// TestGuardAgreesWithNaiveImplementation checks that the guard allows the same destinations as a
+// linear scan of random official and protected prefixes, for each kind of route.
 func TestGuardAgreesWithNaiveImplementation(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	random := func() netip.Prefix {
@@ -268,6 +272,8 @@ func TestCheckRouteFlowSpec(t *testing.T) {
 	}
 }
 
+// TestNewRejectsInvalidConfig checks that New returns ErrConfig for a missing or invalid ASN,
+// router ID, timer or clock.
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}
 	elapsed := func() wanted.Instant { return 1 }

@@ -35,6 +35,7 @@ func TestRouteCountersMatchFullRecount(t *testing.T) {
 		})
 	}
 	b.set(w)
+	// The counts are the routes that are sent, queued, being withdrawn and over budget.
 	check("whole", bgp.RouteCounts{20, 0, 0, 0})
 	check("small", bgp.RouteCounts{5, 0, 0, 15})
 	check("gone", bgp.RouteCounts{0, 20, 0, 0})

@@ -65,9 +65,9 @@ func TestPacerReleasesRulesInBatches(t *testing.T) {
 	}
 }
 
-// TestRenewalKeepsTheBacklog checks that requeue keeps a renewed route in the backlog. A new route,
-// or one that has become more urgent, does not count as backlog, so one more route can be sent
-// without a turn.
+// TestRenewedRouteStaysInPacedBacklog checks that a queued route that is merely renewed stays in
+// the backlog, which is sent only during turns (see turnQueue). A new route, or one that has become
+// more urgent, must not count as backlog.
 func TestRenewalKeepsTheBacklog(t *testing.T) {
 	route := func(key flowspec.Key, urgency uint32) *checkedRoute {
 		return &checkedRoute{route: wanted.Route{Key: key, Urgency: urgency}}

@@ -30,11 +30,13 @@ func withSupersededWait(d time.Duration) func(*bgp.Config, *bgp.Deps) {
 	return func(c *bgp.Config, _ *bgp.Deps) { c.SupersededWait(d) }
 }
 
-// testPacedRuleEnds announces a wide discard to a router that is paced at one rule per second. The
-// rule expires after life, unless life is 0, and withdrawals wait at most waits for replacements.
-// It then sets the routes that then returns, plus 200 urgent rules that overlap the wide one, and
-// advances the clock by life. The condition from done must be met within waitTimeout, long before
-// all 200 rules have been sent.
+// testPacedRuleEnds announces a wide discard rule to a router that is limited to one rule per
+// second. The argument life is the rule's lifetime, or 0 for no expiry, and the argument waits is
+// the longest time that a withdrawal waits for replacements.
+//
+// The next Set has the routes returned by the callback then, plus 200 urgent rules that overlap the
+// wide one, and the clock advances by the lifetime. The condition returned by the callback done
+// must be met within waitTimeout, long before all 200 rules have been sent.
 func testPacedRuleEnds(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgprouter.Table) bool) {
 	t.Helper()
 	r := startRouter(t)

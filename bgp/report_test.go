@@ -46,6 +46,9 @@ func hostRoute(last byte, groups ...string) *wanted.Route {
 	}
 }
 
+// TestStatusReportsStateOfEachRoute puts the routes of one router into many different states by
+// hand, and checks the route states and counts that Status and Report return. It covers paginated
+// and filtered reports, a rate-limited router, and a session that is down.
 func TestStatusShowsEveryState(t *testing.T) {
 	const second = wanted.Instant(time.Second)
 	w := &wanted.Set{
@@ -206,8 +209,9 @@ func TestStatusShowsEveryState(t *testing.T) {
 	}
 }
 
-// TestRouteCountsAreCachedOnlyWhenSettled checks that route counts are cached once no update is
-// queued, and that the cached counts are not used after the session goes down.
+// TestRouteCountsAreCachedOnlyWhenSettled checks that the route counts of a status report are
+// cached only once no update is queued, and that the cached counts are not used after the session
+// goes down.
 func TestRouteCountsAreCachedOnlyWhenSettled(t *testing.T) {
 	w := &wanted.Set{
 		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"), Routes: []*wanted.Route{hostRoute(1, "edge"), hostRoute(2, "edge")},

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestUnconfirmedWhileRouterMayHoldOldRule checks that a revision stays unconfirmed for as long as
-// the router may hold a rule that was withdrawn or replaced.
+// TestUnconfirmedWhileRouterMayHoldOldRule checks that the status reports a revision as unconfirmed
+// for as long as the router may hold a rule that the revision withdrew or replaced.
 func TestUnconfirmedWhileRouterMayHoldOldRule(t *testing.T) {
 	for name, row := range map[string]struct {
 		then  func(s *sessionDriver)

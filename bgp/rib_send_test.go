@@ -107,8 +107,12 @@ func setWithHole(i uint64, hole netip.Addr, to ...wanted.Router) (wanted.Set, []
 	return w, pieces
 }
 
+// TestReplacingPrefixesLeavesNoGap repeatedly replaces the rules that cover a /24 except for one
+// address. No other address may be left uncovered at the router while the rules are exchanged.
 func TestReplacingPrefixesLeavesNoGap(t *testing.T) { testMovingHole(t, 100) }
 
+// TestPropertyReplacingPrefixesLeavesNoGap is TestReplacingPrefixesLeavesNoGap with 1,000
+// replacements instead of 100.
 func TestPropertyReplacingPrefixesLeavesNoGap(t *testing.T) { testMovingHole(t, 1000) }
 
 // testMovingHole moves the excluded address of a discarded /24 n times. Each new prefix must arrive

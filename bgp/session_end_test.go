@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestProvenRulesStayProvenAfterBrokenSession checks which rules become suspects when a router
-// rejects an UPDATE after its previous session broke. A rule that it had held for a minute stays
-// proven, but one that it had held for a second does not.
+// TestProvenRulesStayProvenAfterBrokenSession checks which rules are suspected when a router
+// rejects an UPDATE after its previous session broke. A rule that the router had held for a minute
+// stays exempt from suspicion (proven), but one that it had held for a second does not.
 func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile func(s *sessionDriver)
@@ -58,9 +58,9 @@ func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
 	}
 }
 
-// TestSessionEndBeforeTurnBlamesNoRuleOrLimit checks that a session that ends before its turn
-// counts as having sent nothing, whatever the previous session sent. It therefore yields neither a
-// max-prefix limit nor suspects.
+// TestSessionEndBeforeTurnBlamesNoRuleOrLimit ends a session before its initial table was sent. It
+// must count as having sent nothing, whatever the previous session sent, so the worker must neither
+// learn a max-prefix limit nor suspect any rule.
 func TestSessionEndBeforeTurnBlamesNoRuleOrLimit(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1, 2, 3)
@@ -135,8 +135,9 @@ func TestSessionLossAndNewPlanDoNotScanTable(t *testing.T) {
 	}
 }
 
-// TestPendingSessionEndDoesNotUndoRelease checks that an operator's release also discards the
-// max-prefix limit from a session end that the worker has not analyzed yet.
+// TestPendingSessionEndDoesNotUndoRelease covers a router that ends its session at its max-prefix
+// limit just before an operator calls ReleaseRules. The worker handles both in one step, and must
+// be left without a learned limit.
 func TestPendingSessionEndDoesNotUndoRelease(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1, 2, 3)
@@ -150,8 +151,9 @@ func TestPendingSessionEndDoesNotUndoRelease(t *testing.T) {
 	}
 }
 
-// TestPendingSessionEndIsAnalyzedWithLatestSet checks that a Set that arrives while the analysis of
-// a session end waits for a turn affects the result of that analysis.
+// TestPendingSessionEndIsAnalyzedWithLatestSet changes the router's settings or withheld rules
+// after its session has ended, but before the worker has analyzed why. The suspect rules and
+// learned limits that result must take the change into account.
 func TestPendingSessionEndIsAnalyzedWithLatestSet(t *testing.T) {
 	paced := func(a *assignment) { a.router.RulesPerSecond = 9 }
 	old := hostMatch(1).Key()

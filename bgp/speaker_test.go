@@ -20,9 +20,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestFlowSpecPathAttributes checks the path attributes of FlowSpec routes over eBGP and iBGP. They
-// include NO_EXPORT, the tidegate community, and the MED that makes the routes of a stale node
-// lose.
+// TestFlowSpecPathAttributes checks the path attributes with which FlowSpec routes arrive over eBGP
+// and iBGP. They include NO_EXPORT, the tidegate community, and the MED by which routers prefer the
+// newest version of a rule.
 func TestFlowSpecPathAttributes(t *testing.T) {
 	rows := []struct {
 		name string

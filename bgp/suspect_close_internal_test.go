@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestPeriodicClosesReleaseSuspects checks that a session that is closed at a fixed interval never
-// outlasts the control period, so that its suspect rule is released without a trial.
+// TestPeriodicClosesReleaseSuspects covers a router that closes its sessions at a fixed interval,
+// regardless of the rules. The sessions keep breaking while the suspected rule is withheld, so the
+// rule must be cleared of suspicion without a trial.
 func TestPeriodicClosesReleaseSuspects(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 7 * time.Second, time.Minute} {
 		var s suspectRules
@@ -27,9 +28,9 @@ func TestPeriodicClosesReleaseSuspects(t *testing.T) {
 	}
 }
 
-// TestControlPeriodOutlastsRecentSessions checks that the control period before a trial is twice
-// the longest recent flapping session and at least provenAfter, and that a failed trial does not
-// extend it.
+// TestControlPeriodOutlastsRecentSessions checks how long a session must stay up before suspect
+// rules are resent on trial. That control period must be twice the longest recent flapping session
+// and at least provenAfter, and a failed trial must not extend it.
 func TestControlPeriodOutlastsRecentSessions(t *testing.T) {
 	for name, tt := range map[string]struct {
 		seconds []int

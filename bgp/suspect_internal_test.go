@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestSoleSuspectGetsTrialBeforeQuarantine checks that a rule that was the only suspect is
-// quarantined only after it has also failed a trial, and that several suspects are split into two
-// halves.
+// TestSoleSuspectGetsTrialBeforeQuarantine checks that the only rule suspected of ending a session
+// is quarantined only after it was resent and rejected again. Several suspects must be split into
+// two halves instead.
 func TestSoleSuspectGetsTrialBeforeQuarantine(t *testing.T) {
 	var s suspectRules
 	for i, want := range []bool{false, true} {
@@ -28,8 +28,8 @@ func TestSoleSuspectGetsTrialBeforeQuarantine(t *testing.T) {
 	}
 }
 
-// TestSavedProofRequiresSameActions checks that the proof that a router accepted a rule applies
-// only while the rule has the same actions.
+// TestSavedProofRequiresSameActions checks that a rule that the router accepted earlier stays
+// exempt from suspicion only while it has the same actions.
 func TestSavedProofRequiresSameActions(t *testing.T) {
 	n := newIdleWorker(&routerEnv{})
 	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
@@ -62,8 +62,8 @@ func TestProvenRuleIsNotSuspectedWhenResent(t *testing.T) {
 	}
 }
 
-// TestProofSurvivesWithdrawalAndReplacement checks that a rule stays proven when it leaves the
-// table and returns, until forgetProofs is called.
+// TestProofSurvivesWithdrawalAndReplacement checks that a rule that the router has accepted stays
+// exempt from suspicion when it leaves the table and returns, until forgetProofs is called.
 func TestProofSurvivesWithdrawalAndReplacement(t *testing.T) {
 	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
@@ -88,8 +88,9 @@ func TestProofSurvivesWithdrawalAndReplacement(t *testing.T) {
 	}
 }
 
-// TestSavedProofsArePrunedOnlyForUnwantedRules checks that a rule keeps its proof while it is in
-// the Set, even if it is not in the table, and that the proofs of other rules do not accumulate.
+// TestSavedProofsArePrunedOnlyForUnwantedRules checks that the record of a router having accepted a
+// rule (a proof) is kept while the rule is in the Set, even if it is not in the table. The records
+// of other rules must not accumulate.
 func TestSavedProofsArePrunedOnlyForUnwantedRules(t *testing.T) {
 	const wants = 4 * proofPruneThreshold
 	p := &routePlan{}
@@ -134,8 +135,9 @@ func TestSearchFindsBadRuleWhileNewRulesArrive(t *testing.T) {
 	}
 }
 
-// TestGoodRuleIsNotQuarantinedForBadNewRules checks that a good rule is not quarantined when bad
-// rules arrive during its trials, because those rules then fail their own trials.
+// TestGoodRuleIsNotQuarantinedForBadNewRules covers a suspected good rule that is resent on trial
+// just as a new bad rule arrives, again and again. The bad rules must be quarantined, and the good
+// one must not.
 func TestGoodRuleIsNotQuarantinedForBadNewRules(t *testing.T) {
 	var s suspectRules
 	s.recordRejection([]flowspec.Key{"good"}, suspectReason{text: "code 3"}, time.Time{})

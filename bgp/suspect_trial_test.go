@@ -8,9 +8,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestQuarantineAfterConsecutiveFailedTrials checks that a rule is quarantined after
-// maxTrialFailures failed trials, although new rules were sent during each of them. If another node
-// quarantines those new rules, they explain the failures, and the rule is not quarantined.
+// TestQuarantineAfterConsecutiveFailedTrials resends a suspect rule maxTrialFailures times, each
+// time together with a new rule, and the router rejects an UPDATE each time. The suspect must be
+// quarantined, unless another node has quarantined the new rules, which then explain the
+// rejections.
 func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 	for name, found := range map[string]bool{"new rules are good": false, "another node finds them bad": true} {
 		t.Run(name, func(t *testing.T) {
@@ -51,8 +52,8 @@ func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 }
 
 // TestReleaseMakesProvenRulesSuspectAgain covers a router that starts to reject a rule that it
-// accepted before, while each session also carries a new rule. The old rule becomes a suspect only
-// after an operator's release has discarded its proof.
+// accepted before, while each session also carries a new rule. The old rule must become a suspect
+// only after an operator's release has made the worker forget that it was accepted.
 func TestReleaseMakesProvenRulesSuspectAgain(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1)

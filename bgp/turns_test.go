@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestPauseAfterTurnDependsOnCPUWait checks that the pause before the next turn depends on how long
-// the process waited for a CPU during the turn, and not on the length of the turn.
+// TestPauseAfterTurnDependsOnCPUWait checks the pause between two turns for bulk work in a
+// turnQueue. It must depend on how long the process waited for a CPU during the first turn, and not
+// on the length of that turn.
 func TestPauseAfterTurnDependsOnCPUWait(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnPauseFactor * time.Millisecond, time.Second: maxTurnPause} {
@@ -30,8 +31,9 @@ func TestPauseAfterTurnDependsOnCPUWait(t *testing.T) {
 	})
 }
 
-// TestTurnsAreGrantedInRequestOrder checks that a repeated request does not change a worker's place
-// in the queue, and that a worker that leaves passes its turn on.
+// TestTurnsAreGrantedInRequestOrder checks that a turnQueue serves workers in the order of their
+// requests. A repeated request must not change a worker's place, and a worker that leaves must pass
+// its turn on.
 func TestTurnsAreGrantedInRequestOrder(t *testing.T) {
 	one := &turnQueue{free: 1}
 	var ns []*peerWorker

@@ -44,6 +44,8 @@ func TestUnicastNLRI(t *testing.T) {
 	}
 }
 
+// FuzzUnicastNLRI checks that any input that decodeUnicast accepts yields a prefix of the requested
+// family, which encodes to the same octets again.
 func FuzzUnicastNLRI(f *testing.F) {
 	f.Fuzz(func(t *testing.T, six bool, b []byte) {
 		family := flowspec.IPv4

@@ -6,6 +6,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/community"
 )
 
+// TestParseAcceptsOnlyValidCommunities checks that Parse accepts each form of community and its
+// aliases, that String returns the canonical spelling, and that malformed or oversized values are
+// rejected.
 func TestParse(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -41,6 +44,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
+// FuzzParse checks that any community that Parse accepts is unchanged by formatting and parsing it
+// again.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{"64500:666", "1:2:3", "rt:1:2", "large:1:2:3", "::", "rt:", "99999999999:1"} {
 		f.Add(s)

@@ -71,6 +71,8 @@ redirect-ip 192.0.2.1 copy  x.x.....x.xx
 	}
 }
 
+// TestNewRuleSortsAndValidatesActions checks that NewRule sorts a copy of the actions by type and
+// rejects an empty match, and that Validate rejects unsorted actions.
 func TestNewRule(t *testing.T) {
 	m := must(t, IPv4, Proto(17))
 	given := []Action{Mark(8), RateLimit(125_000)}
@@ -157,6 +159,8 @@ func TestActionValidateErrorMessages(t *testing.T) {
 	}
 }
 
+// TestDiscardsIsTrueOnlyForZeroRates checks that, of all action types, only a byte or packet rate
+// of 0 counts as a discard.
 func TestDiscards(t *testing.T) {
 	var got []string
 	for _, a := range allIPv4Actions() {

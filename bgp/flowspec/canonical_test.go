@@ -8,6 +8,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestCanonicalNormalizesEachComponent checks that Canonical sorts and merges the values and flags
+// of each component, keeps components that match everything or nothing, and does not modify its
+// receiver.
 func TestCanonical(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{"order of a list", "ipv4 sport 123|53", "ipv4 sport 53|123"},

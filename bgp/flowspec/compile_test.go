@@ -241,6 +241,8 @@ func TestBenchmarkWorkloads(t *testing.T) {
 	}
 }
 
+// BenchmarkEvaluate measures the packet rate of Compiled.Evaluate and of RuleSet.Evaluate on sets
+// of 1,000 rules.
 func BenchmarkEvaluate(b *testing.B) {
 	for _, m := range benchmarkWorkloads(b) {
 		b.Run(m.name+"/compiled", func(b *testing.B) {
@@ -265,6 +267,7 @@ func BenchmarkEvaluate(b *testing.B) {
 	}
 }
 
+// BenchmarkCompile measures how long it takes to compile sets of 1,000 rules.
 func BenchmarkCompile(b *testing.B) {
 	for _, m := range benchmarkWorkloads(b) {
 		b.Run(m.name, func(b *testing.B) {
@@ -313,7 +316,8 @@ func decodeFuzzPacket(b []byte) (p Packet, ok bool) {
 	return p, true
 }
 
-// FuzzCompiled compares Compiled.Evaluate with RuleSet.Evaluate.
+// FuzzCompiled checks that a compiled rule set gives the same outcome as RuleSet.Evaluate, for any
+// rules and packet.
 func FuzzCompiled(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rules, packet []byte) {
 		s, ok := decodeFuzzRuleSet(rules)

@@ -333,6 +333,8 @@ func TestPropertyInsideDisjointEmpty(t *testing.T) {
 // select packets above 65,535 octets, which Conflict does not consider.
 func hasIPv6Length(m Match) bool { return m.Family == IPv6 && m.findComponent(PacketLength) != nil }
 
+// TestInsideAndDisjoint checks, for pairs of matches, whether Inside reports the first as a subset
+// of the second, and whether Disjoint reports that they share no packet.
 func TestInsideAndDisjoint(t *testing.T) {
 	for _, tt := range []struct {
 		name, a, b       string
@@ -382,6 +384,8 @@ func TestInsideAndDisjoint(t *testing.T) {
 	}
 }
 
+// BenchmarkDisjoint measures Match.Disjoint for matches that overlap, that differ in their ports,
+// and that differ in their protocol.
 func BenchmarkDisjoint(b *testing.B) {
 	x := ruleOf(b, "dst 203.0.113.0/24 proto udp sport 53|123 len 1000-1500").Match
 	for _, bb := range []struct{ name, other string }{

@@ -61,8 +61,8 @@ func TestPropertyShadows(t *testing.T) {
 			continue
 		}
 		cases++
-		// If b sorts first and its match is empty, no packet reaches it either, but a does not
-		// shadow it.
+		// If rule b sorts first and its match is empty, no packet reaches it either, but that does
+		// not count as shadowing.
 		want := !reached && place == 1 && !a.continuesEvaluation()
 		if got := a.Shadows(b); got != want {
 			t.Fatalf("%v shadows %v: %t, want %t", a, b, got, want)
@@ -174,6 +174,9 @@ func TestPropertyAdding(t *testing.T) {
 	}
 }
 
+// TestAddingPredictsEffectOnOtherRules checks the Change that RuleSet.Adding reports for a new
+// rule: its position, and which existing rules it replaces, shadows, takes packets from or shares
+// packets with.
 func TestAdding(t *testing.T) {
 	s := setOf(
 		t,
@@ -212,6 +215,9 @@ func TestAdding(t *testing.T) {
 	}
 }
 
+// TestReachesReportsDestinationOverlap checks that Reaches is true if the destination of a match
+// overlaps a prefix. It covers matches without a destination, IPv6 offsets, and IPv4-mapped and
+// invalid prefixes.
 func TestReaches(t *testing.T) {
 	for _, tt := range []struct {
 		name, match, space string
@@ -327,6 +333,7 @@ func hasCommonAddress(m Match, p netip.Prefix) bool {
 	return c.contains(a) && p.Contains(a)
 }
 
+// BenchmarkAdding measures RuleSet.Adding for one rule on sets of 1,000 rules.
 func BenchmarkAdding(b *testing.B) {
 	for _, m := range benchmarkWorkloads(b) {
 		b.Run(m.name, func(b *testing.B) {

@@ -37,6 +37,8 @@ func updateText(u Update) string {
 	return strings.Join(parts, "; ")
 }
 
+// TestDecodeUpdate checks the rules and actions that DecodeUpdate returns for valid and malformed
+// path attributes, and the RFC 7606 error handling that it selects for the malformed ones.
 func TestDecodeUpdate(t *testing.T) {
 	reach4 := []byte{
 		0x90, 0x0e, 0x00, 0x12, // optional, extended length; MP_REACH_NLRI; 18 octets
@@ -147,6 +149,8 @@ func TestDecodeUpdate(t *testing.T) {
 	}
 }
 
+// TestCommunitiesRejectInvalidInput checks that DecodeCommunities rejects an attribute type that
+// carries no actions, and that AppendCommunities appends nothing if an action is invalid.
 func TestCommunitiesRejectInvalidInput(t *testing.T) {
 	_, err := DecodeCommunities(8, make([]byte, 8))
 	if !errors.Is(err, ErrAction) {
@@ -290,6 +294,8 @@ func checkUpdate(t *testing.T, b []byte) Handling {
 	return wrong.Handling
 }
 
+// FuzzDecodeUpdate checks that DecodeUpdate returns only valid matches for any input, and that a
+// well-formed UPDATE is unchanged by encoding and decoding it again.
 func FuzzDecodeUpdate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if checkUpdate(t, b) != 0 || len(b) > 16_000 {

@@ -317,6 +317,8 @@ func BenchmarkProxySet(b *testing.B) {
 	}
 }
 
+// BenchmarkPollSpeaker measures the round trip of one status poll from a Proxy to a speaker in the
+// same process.
 func BenchmarkPollSpeaker(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "s")
 	feed := NewFeed(FeedDeps{Announcer: &fakeAnnouncer{}, Log: slog.New(slog.DiscardHandler)})

@@ -234,9 +234,9 @@ func countSharedRoutes(a, b []*wanted.Route) int {
 	return n
 }
 
-// TestInvalidChangeOrIncompleteSetIsRejected checks that apply rejects a change that has the wrong
-// base or was altered, that diffTo does not produce oversized changes, and that a full set with a
-// missing part is rejected.
+// TestInvalidChangeOrIncompleteSetIsRejected checks that applyChange rejects a change that has the
+// wrong base or was altered, that diffTo does not produce oversized changes, and that a full set
+// with a missing part is rejected.
 func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 	set := wanted.Set{Revision: 1, Routes: []*wanted.Route{hostRoute(1, 1), hostRoute(2, 1), hostRoute(3, 1)}}
 	base := newHashedSet(&set)
@@ -296,6 +296,8 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 	}
 }
 
+// BenchmarkHashedSetDiffTo measures how long it takes to build the change request for one route
+// added to 10,000.
 func BenchmarkHashedSetDiffTo(b *testing.B) {
 	var set wanted.Set
 	for i := range 10_000 {

@@ -20,8 +20,8 @@ func ruleFor(t *testing.T, text string, until wanted.Instant, groups ...string) 
 	return &wanted.Route{Kind: wanted.FlowSpec, Rule: rule, Key: rule.Match.Key(), NotAfter: until, Groups: groups}
 }
 
-// TestNarrowed checks the routes that Narrowed announces for a set from the controller (told) and a
-// newer view from the cluster. It must follow the view, but never affect packets that the
+// TestNarrowed checks the routes that Narrowed announces for a set from the controller and a newer
+// view of the cluster's desired state. It must follow the view, but never affect packets that the
 // controller's set does not match.
 func TestNarrowed(t *testing.T) {
 	const (
@@ -50,6 +50,8 @@ func TestNarrowed(t *testing.T) {
 		view []*wanted.Route
 		want heard
 	}{
+		// Each row holds the controller's rules with their NotAfter, the view's routes, and the
+		// expected rules with their NotAfter.
 		{"no rule has ended", heard{host: 50, other: 60}, []*wanted.Route{rule(other), rule(host)}, heard{host: 50, other: 60}},
 		{"one rule has ended and another is new", heard{host: 50}, []*wanted.Route{rule(other)}, heard{}},
 		{"a rule has ended for one group", heard{host: 50}, []*wanted.Route{rule(host, "edge")}, heard{host + " edge": 50}},

@@ -127,7 +127,8 @@ func newAnnouncingSpeaker(t *testing.T) *fakeSpeaker {
 				Routes: []wanted.RouteStatus{
 					{Key: key(t, "203.0.113.0/25"), State: wanted.RouteSent, Since: since},
 					{Key: key(t, "203.0.113.128/25"), State: wanted.RoutePaced},
-					{Key: key(t, "198.51.100.0/25"), State: wanted.RouteQueued, Since: since}, // heard with an earlier action
+					// Sent before with an earlier action.
+					{Key: key(t, "198.51.100.0/25"), State: wanted.RouteQueued, Since: since},
 					{Key: key(t, "198.51.100.128/25"), State: wanted.RouteRefused},
 					{Key: key(t, "198.51.100.128/26"), State: wanted.RouteSuperseded, Since: since},
 				},
@@ -185,6 +186,9 @@ func serve(t *testing.T, s remote.Speaker) (*remote.Client, string) {
 	return c, path
 }
 
+// TestWithdrawAllAndResume drains and resumes a speaker through its socket, and checks the
+// responses. A second drain must keep the first reason, a failed Resume must return the speaker's
+// error, and Resume must succeed on a speaker that is not drained.
 func TestWithdrawAllAndResume(t *testing.T) {
 	f := newAnnouncingSpeaker(t)
 	f.withdrawnAfter = 3

@@ -115,6 +115,8 @@ func storeAt(path string, next Announcer) *Store {
 	return NewStore(next, StoreDeps{Path: path, Log: slog.New(slog.DiscardHandler), BootID: "a", Elapsed: func() wanted.Instant { return 1 }, Now: time.Now})
 }
 
+// FuzzRestore checks that decoding a saved-routes file with any content does not panic, and never
+// restores a nil route.
 func FuzzRestore(f *testing.F) {
 	h := newHashedSet(&wanted.Set{Revision: 7, LeaseUntil: 1000, Routes: []*wanted.Route{hostRoute(1, 1)}})
 	_, change := h.diffTo(&wanted.Set{Revision: 8, Routes: []*wanted.Route{hostRoute(2, 1)}})

@@ -8,6 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
+// TestDiffReturnsChangedRouteRanges checks that Diff returns the index ranges of added, removed and
+// replaced routes, and returns false if more routes differ than the limit allows.
 func TestDiff(t *testing.T) {
 	t.Parallel()
 	a, b, c, d := &wanted.Route{Key: "a"}, &wanted.Route{Key: "b"}, &wanted.Route{Key: "c"}, &wanted.Route{Key: "d"}

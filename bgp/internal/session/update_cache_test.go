@@ -42,6 +42,8 @@ func TestCachedUpdatesEqualUncachedEncoding(t *testing.T) {
 	}
 }
 
+// TestUpdateCacheSkipsLargeBatches checks that an UpdateCache stores a write of maxCachedChanges
+// updates, but not a longer one.
 func TestUpdateCacheSkipsLargeBatches(t *testing.T) {
 	rule, cache := routeTo(wanted.FlowSpec, "10.0.0.1/32", 7), &UpdateCache{}
 	for size, want := range map[int]bool{maxCachedChanges: true, maxCachedChanges + 1: false} {

@@ -196,6 +196,8 @@ func TestUpdatesArePacked(t *testing.T) {
 	}
 }
 
+// TestRouteWithMaxTagsFitsInUpdate checks that an IPv6 Upstream route with MaxTags large
+// communities can be encoded, even on a session that needs AS4_PATH as well.
 func TestRouteWithMaxTagsFitsInUpdate(t *testing.T) {
 	c := routeTo(wanted.Upstream, "2001:db8::1/128", 1, slices.Repeat([]community.Community{community.Tidegate(2)}, MaxTags)...)
 	e := newEncoder(&Config{ASN: 65536, Router: wanted.Router{ASN: 65010}}, peerCapabilities{})
