@@ -31,9 +31,9 @@ func LongestSafe() flowspec.Match {
 	return m
 }
 
-// TestLongestSafeRule checks that the longest rule that checkRoute accepts is shorter than 240
-// octets, the length from which the NLRI length field needs a second octet.
-func TestLongestSafeRule(t *testing.T) {
+// TestLongestSafeRuleHasOneOctetLength checks that the longest rule that checkRoute accepts is
+// shorter than 240 octets, the length from which the NLRI length field needs a second octet.
+func TestLongestSafeRuleHasOneOctetLength(t *testing.T) {
 	g, err := newGuard(prefixes("2001:db8::/32"), nil, wanted.Lengths{})
 	if err != nil {
 		t.Fatal(err)

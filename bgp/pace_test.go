@@ -68,7 +68,7 @@ func TestPacerReleasesRulesInBatches(t *testing.T) {
 // TestRenewedRouteStaysInPacedBacklog checks that a queued route that is merely renewed stays in
 // the backlog, which is sent only during turns (see turnQueue). A new route, or one that has become
 // more urgent, must not count as backlog.
-func TestRenewalKeepsTheBacklog(t *testing.T) {
+func TestRenewedRouteStaysInPacedBacklog(t *testing.T) {
 	route := func(key flowspec.Key, urgency uint32) *checkedRoute {
 		return &checkedRoute{route: wanted.Route{Key: key, Urgency: urgency}}
 	}

@@ -96,9 +96,9 @@ func TestPacedWithdrawalIsBounded(t *testing.T) {
 	testPacedRuleEnds(t, 0, 5*time.Second, noReplacement, gone)
 }
 
-// TestPacedRefusalIsWithdrawnAtOnce checks that an announced rule that is now refused is withdrawn
-// without waiting for paced replacements.
-func TestPacedRefusalIsWithdrawnAtOnce(t *testing.T) {
+// TestRefusedRuleIsWithdrawnDespitePacing checks that an announced rule that is now refused is
+// withdrawn without waiting for paced replacements.
+func TestRefusedRuleIsWithdrawnDespitePacing(t *testing.T) {
 	testPacedRuleEnds(t, 0, time.Hour, func(first *wanted.Route) []*wanted.Route {
 		first.Rule.Actions = nil
 		return []*wanted.Route{first}

@@ -49,7 +49,7 @@ func hostRoute(last byte, groups ...string) *wanted.Route {
 // TestStatusReportsStateOfEachRoute puts the routes of one router into many different states by
 // hand, and checks the route states and counts that Status and Report return. It covers paginated
 // and filtered reports, a rate-limited router, and a session that is down.
-func TestStatusShowsEveryState(t *testing.T) {
+func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	const second = wanted.Instant(time.Second)
 	w := &wanted.Set{
 		Revision: 5, LeaseUntil: 100 * second, Official: prefixes("10.0.0.0/8"), Protected: prefixes("10.0.0.7/32"),
@@ -249,9 +249,9 @@ func TestRouteCountsAreCachedOnlyWhenSettled(t *testing.T) {
 	}
 }
 
-// TestStatusBeforeRun checks that routers are reported as idle until Run has loaded the Set, and
-// that the status is empty before the first Set.
-func TestStatusBeforeRun(t *testing.T) {
+// TestStatusShowsIdleRoutersBeforeRun checks that routers are reported as idle until Run has loaded
+// the Set, and that the status is empty before the first Set.
+func TestStatusShowsIdleRoutersBeforeRun(t *testing.T) {
 	w := &wanted.Set{Revision: 5, Routers: []wanted.Router{{Name: "b", Password: "x"}, {Name: "a"}}}
 	s, _ := newSpeakerWithWorker(t, w, 1)
 	clear(s.workers)

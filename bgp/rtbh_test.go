@@ -248,9 +248,10 @@ func TestRTBHWithdrawnOnExpiryRefusalOrStop(t *testing.T) {
 	waitRoutes(t, r, "nothing after the stop", has())
 }
 
-// TestRTBHBudgetAndPace checks that an RTBH session with MaxRoutes and RulesPerSecond gets only the
-// most urgent routes, and gets a replacement before the replaced route is withdrawn.
-func TestRTBHBudgetAndPace(t *testing.T) {
+// TestRTBHSessionObeysRouteAndRateLimits checks that an RTBH session with MaxRoutes and
+// RulesPerSecond gets only the most urgent routes, and gets a replacement before the replaced route
+// is withdrawn.
+func TestRTBHSessionObeysRouteAndRateLimits(t *testing.T) {
 	r := startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r, carriesRTBH, func(w *wanted.Router) { w.MaxRoutes, w.RulesPerSecond = 2, 1 }))

@@ -9,7 +9,7 @@ import (
 // TestParseAcceptsOnlyValidCommunities checks that Parse accepts each form of community and its
 // aliases, that String returns the canonical spelling, and that malformed or oversized values are
 // rejected.
-func TestParse(t *testing.T) {
+func TestParseAcceptsOnlyValidCommunities(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, text string

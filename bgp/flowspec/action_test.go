@@ -73,7 +73,7 @@ redirect-ip 192.0.2.1 copy  x.x.....x.xx
 
 // TestNewRuleSortsAndValidatesActions checks that NewRule sorts a copy of the actions by type and
 // rejects an empty match, and that Validate rejects unsorted actions.
-func TestNewRule(t *testing.T) {
+func TestNewRuleSortsAndValidatesActions(t *testing.T) {
 	m := must(t, IPv4, Proto(17))
 	given := []Action{Mark(8), RateLimit(125_000)}
 	r, err := NewRule(m, given...)
@@ -161,7 +161,7 @@ func TestActionValidateErrorMessages(t *testing.T) {
 
 // TestDiscardsIsTrueOnlyForZeroRates checks that, of all action types, only a byte or packet rate
 // of 0 counts as a discard.
-func TestDiscards(t *testing.T) {
+func TestDiscardsIsTrueOnlyForZeroRates(t *testing.T) {
 	var got []string
 	for _, a := range allIPv4Actions() {
 		if a.Discards() {

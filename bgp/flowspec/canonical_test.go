@@ -11,7 +11,7 @@ import (
 // TestCanonicalNormalizesEachComponent checks that Canonical sorts and merges the values and flags
 // of each component, keeps components that match everything or nothing, and does not modify its
 // receiver.
-func TestCanonical(t *testing.T) {
+func TestCanonicalNormalizesEachComponent(t *testing.T) {
 	for _, tt := range []struct{ name, in, want string }{
 		{"order of a list", "ipv4 sport 123|53", "ipv4 sport 53|123"},
 		{"already sorted", "ipv4 sport 53|123", "ipv4 sport 53|123"},

@@ -7,7 +7,7 @@ import (
 
 // TestConflictExplainsUnsatisfiableMatch checks that Conflict names the contradicting conditions of
 // a match that no packet can satisfy, and returns "" for other matches.
-func TestConflict(t *testing.T) {
+func TestConflictExplainsUnsatisfiableMatch(t *testing.T) {
 	for _, tt := range []struct{ name, match, want string }{
 		{"nothing but a protocol", "ipv4 proto icmp", ""},
 		{"ports without a protocol", "ipv4 sport 53", ""},

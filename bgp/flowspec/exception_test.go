@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestExcept checks the matches that remain after Except removes protocols or destination ports
-// from a match.
-func TestExcept(t *testing.T) {
+// TestExceptRemovesProtocolsAndPorts checks the matches that remain after Except removes protocols
+// or destination ports from a match.
+func TestExceptRemovesProtocolsAndPorts(t *testing.T) {
 	dns := Exception{Protocol: 17, Ports: []Range{One(53)}}
 	web := Exception{Protocol: 6, Ports: []Range{One(80), One(443)}}
 	for _, c := range []struct {

@@ -49,7 +49,7 @@ func setOf(t testing.TB, rules ...Rule) RuleSet {
 
 // TestNewRuleSetSortsAndValidatesRules checks that NewRuleSet sorts a copy of the rules into
 // evaluation order, and rejects duplicate matches and invalid rules.
-func TestNewRuleSet(t *testing.T) {
+func TestNewRuleSetSortsAndValidatesRules(t *testing.T) {
 	a, b := ruleOf(t, "dst 203.0.113.0/24", actDiscard), ruleOf(t, "dst 203.0.113.0/28 proto udp", actRate1000)
 	c := ruleOf(t, "dst 2001:db8::/32", actDiscard)
 	in := []Rule{c, a, b}

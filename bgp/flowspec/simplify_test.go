@@ -11,7 +11,7 @@ import (
 
 // TestSimplifyDropsRedundantConditions checks that Simplify merges values and removes conditions
 // that others imply, and that it fails for an unsatisfiable or invalid match.
-func TestSimplify(t *testing.T) {
+func TestSimplifyDropsRedundantConditions(t *testing.T) {
 	for _, tt := range []struct{ name, match, want string }{
 		{"simple already", "dst 203.0.113.0/24 proto udp sport 53|123 len 1000-1500", "dst 203.0.113.0/24 proto udp sport 53|123 len 1000-1500"},
 		{"sorted and joined", "ipv4 dport 90|80-85|86|100-200|150-300", "ipv4 dport 80-86|90|100-300"},
@@ -164,7 +164,7 @@ func TestPropertySimplify(t *testing.T) {
 // TestSafeSplitRewritesUnsafeMatches checks that SafeSplit rewrites or splits a match into
 // equivalent ones within the safe subset (see CheckSafe). It must fail for an offset, for an
 // unsatisfiable match, and if too many matches would be needed.
-func TestSafeSplit(t *testing.T) {
+func TestSafeSplitRewritesUnsafeMatches(t *testing.T) {
 	for _, tt := range []struct {
 		name, match string
 		want        []string

@@ -177,7 +177,7 @@ func TestPropertyAdding(t *testing.T) {
 // TestAddingPredictsEffectOnOtherRules checks the Change that RuleSet.Adding reports for a new
 // rule: its position, and which existing rules it replaces, shadows, takes packets from or shares
 // packets with.
-func TestAdding(t *testing.T) {
+func TestAddingPredictsEffectOnOtherRules(t *testing.T) {
 	s := setOf(
 		t,
 		ruleOf(t, "dst 203.0.113.7/32 proto udp", actDiscard),                  // 0
@@ -218,7 +218,7 @@ func TestAdding(t *testing.T) {
 // TestReachesReportsDestinationOverlap checks that Reaches is true if the destination of a match
 // overlaps a prefix. It covers matches without a destination, IPv6 offsets, and IPv4-mapped and
 // invalid prefixes.
-func TestReaches(t *testing.T) {
+func TestReachesReportsDestinationOverlap(t *testing.T) {
 	for _, tt := range []struct {
 		name, match, space string
 		want               bool

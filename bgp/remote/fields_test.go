@@ -85,9 +85,9 @@ func TestOlderSpeakerGetsNoUpstreamRouters(t *testing.T) {
 	}
 }
 
-// TestUnsupportedFields checks that a speaker of this version supports all extension fields, and
-// that a speaker that lists no fields supports none of them.
-func TestUnsupportedFields(t *testing.T) {
+// TestUnsupportedFieldsDependOnSpeakerVersion checks that a speaker of this version supports all
+// extension fields, and that a speaker that lists no fields supports none of them.
+func TestUnsupportedFieldsDependOnSpeakerVersion(t *testing.T) {
 	if unknown := unsupportedFields(supportedExtensionFields()); len(unknown) > 0 {
 		t.Errorf("unsupportedFields(supportedExtensionFields()) = %v, want none", unknown)
 	}

@@ -10,7 +10,7 @@ import (
 
 // TestDiffReturnsChangedRouteRanges checks that Diff returns the index ranges of added, removed and
 // replaced routes, and returns false if more routes differ than the limit allows.
-func TestDiff(t *testing.T) {
+func TestDiffReturnsChangedRouteRanges(t *testing.T) {
 	t.Parallel()
 	a, b, c, d := &wanted.Route{Key: "a"}, &wanted.Route{Key: "b"}, &wanted.Route{Key: "c"}, &wanted.Route{Key: "d"}
 	otherB := &wanted.Route{Key: "b"}

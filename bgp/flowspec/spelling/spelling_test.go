@@ -116,9 +116,9 @@ func TestDocumentedFormatsParse(t *testing.T) {
 	}
 }
 
-// TestNearest checks that Nearest suggests a known word for a near miss, and returns "" if no word
-// is close.
-func TestNearest(t *testing.T) {
+// TestNearestSuggestsOnlyCloseWords checks that Nearest suggests a known word for a near miss, and
+// returns "" if no word is close.
+func TestNearestSuggestsOnlyCloseWords(t *testing.T) {
 	known := []string{"source_ports", "destination_ports", "name", "node", "links"}
 	for word, want := range map[string]string{
 		"naem": "name", "sourcePorts": "source_ports", "Source-Ports": "source_ports", "destination_prots": "destination_ports", "link": "links",

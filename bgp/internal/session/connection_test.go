@@ -150,7 +150,7 @@ func TestCloseAtAnyMomentOfSessionStart(t *testing.T) {
 
 // TestSendEndOfRIBWritesEmptyMPUnreach checks that End-of-RIB for IPv4 FlowSpec is written as an
 // UPDATE whose only attribute is an MP_UNREACH_NLRI without routes.
-func TestSendEndOfRIB(t *testing.T) {
+func TestSendEndOfRIBWritesEmptyMPUnreach(t *testing.T) {
 	c, written := dialLoopback(t)
 	s := &Session{conn: c, encoder: encoder{endOfRIBFamilies: []gobgp.Family{gobgp.RF_FS_IPv4_UC}}}
 	err := s.SendEndOfRIB()
