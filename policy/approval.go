@@ -19,7 +19,7 @@ type AskKind string
 const (
 	AskStart  AskKind = "start"  // the mitigation is Pending
 	AskStep   AskKind = "step"   // the next escalation step
-	AskRelax  AskKind = "relax"  // the previous step, while Ending
+	AskRelax  AskKind = "relax"  // de-escalation by one step, in phase Ending
 	AskExtend AskKind = "extend" // a longer lifetime
 )
 
@@ -39,7 +39,8 @@ type PendingApproval struct {
 	Until    time.Time // expiry time of the request
 }
 
-// DescribeApproval returns a short description of the operation that a requests for m.
+// DescribeApproval returns a short description of the operation on m that the approval request a
+// asks for.
 func (m *Mitigation) DescribeApproval(a PendingApproval) string {
 	switch a.Kind {
 	case AskStart:
@@ -86,7 +87,7 @@ func (s *State) PendingOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
 func (s *State) PendingCount() int { return s.pending.N }
 
 // AwaitingCount returns the number of operations that await approval: starts, escalations,
-// relaxations and extensions of mitigations, and open PendingRequests.
+// de-escalations and extensions of mitigations, and open PendingRequests.
 func (s *State) AwaitingCount() int { return s.awaiting.N + s.openRequests.N }
 
 // Awaiting yields the mitigations that have an operation awaiting approval, in ID order.
@@ -101,8 +102,8 @@ func (s *State) Unapproved() iter.Seq[*Mitigation] { return unwrapMitigations(s.
 func (s *State) UnapprovedCount() int { return s.unapproved.N }
 
 // updateSecondaryIndexes adds a mitigation that has not ended to the indexes that apply to it, or
-// removes it from them. The indexes cover pending and bypassed approvals, partial enforcement,
-// diversions, offloads and canaries.
+// removes it from them if the argument add is false. The indexes cover pending and bypassed
+// approvals, partial enforcement, diversions to scrubbers, offloads to providers and canary trials.
 func (s *State) updateSecondaryIndexes(h *keyedMitigation, add bool) {
 	id := table.NumberKey(uint64(h.ID))
 	mark := func(t *table.Table[*keyedMitigation], yes bool) {
@@ -121,8 +122,9 @@ func (s *State) updateSecondaryIndexes(h *keyedMitigation, add bool) {
 	mark(&s.canaries, h.Canary.Router != "" && h.Announced())
 }
 
-// PassedSince returns the mitigations and requests that have bypassed an approval since the earlier
-// State before. It skips the search if the relevant tables have not changed.
+// PassedSince returns the mitigations and requests that have bypassed a required approval
+// (break-glass) in s but had not in the earlier State given as the argument. It skips the search if
+// the relevant tables have not changed.
 func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingRequest) {
 	if s.unapproved.Root != before.unapproved.Root {
 		for m := range s.Unapproved() {

@@ -37,9 +37,10 @@ const (
 	OrderBreakGlass OrderStatus = "break-glass" // executed without approval
 )
 
-// PendingRequest is a bulk withdrawal or an apply that requires approval. It is evaluated when it
-// is submitted and again when it is approved, and it never does more than was originally requested.
-// Decided requests are kept for a while.
+// PendingRequest is a request that requires approval: either a bulk withdrawal of mitigations or an
+// apply of configuration documents. It is evaluated when it is submitted and again when it is
+// approved, and it never does more than was originally requested. The last MaxClosedOrders decided
+// requests are kept.
 type PendingRequest struct {
 	ID   ApprovalID
 	Kind OrderKind
@@ -47,7 +48,7 @@ type PendingRequest struct {
 	// customers. UpTo is the highest mitigation ID at the time of the request.
 	Customer inventory.CustomerID
 	UpTo     MitigationID
-	// Documents and Prune are the arguments of an apply. They are kept until the request is
+	// Documents and Prune are the arguments of an apply request. They are kept until the request is
 	// decided.
 	Documents []inventory.Document
 	Prune     bool
@@ -62,8 +63,8 @@ type PendingRequest struct {
 	Note      string
 	// Changed is the index of the last entry that changed the request. State.Apply sets it.
 	Changed Index
-	// Deletes lists the documents that an apply deletes. Like Documents, it is kept until the
-	// request is decided.
+	// Deletes lists the documents that an apply request deletes. Like the field Documents, it is
+	// kept until the request is decided.
 	Deletes []inventory.DocumentRef `level:"3"`
 }
 
@@ -77,8 +78,8 @@ type RequestScope struct {
 	Removals int
 }
 
-// These constants limit the number of stored requests. Decided requests are removed in the order in
-// which they were decided.
+// These constants limit the numbers of stored approval requests that are open and that are decided.
+// Decided requests are removed in the order in which they were decided.
 const (
 	MaxOpenOrders   = 16
 	MaxClosedOrders = 256

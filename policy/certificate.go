@@ -27,7 +27,8 @@ func (c *RevokeCertificate) auditObject() string {
 	return "Certificate/" + string(c.Identity) + "/" + c.Serial
 }
 
-// ParseSerial returns a hexadecimal serial number in lowercase, without colons and leading zeros.
+// ParseSerial normalises a hexadecimal certificate serial number to lowercase, without colons and
+// leading zeros. It reports whether text is a valid serial number.
 func ParseSerial(text string) (string, bool) {
 	digits := strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "0x")
 	digits = strings.ReplaceAll(digits, ":", "")

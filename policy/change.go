@@ -32,8 +32,8 @@ type DeleteDocument struct{ Ref inventory.DocumentRef }
 type PutMitigation struct{ Mitigation *Mitigation }
 
 // EndMitigation ends a mitigation that has not ended yet. It omits all data that the State already
-// has, so that ten thousand of these changes fit into one entry. State.Apply derives the final
-// record from the stored one, and sets EndedAt to the entry's time.
+// has, so that ten thousand of these changes fit into one raft log entry. State.Apply derives the
+// final record from the stored one, and sets EndedAt to the entry's time.
 type EndMitigation struct {
 	ID    MitigationID
 	Cause EndCause
@@ -47,20 +47,20 @@ type EndMitigation struct {
 type Attack struct {
 	Source   string
 	AttackID string
-	At       time.Time // entry time of the last change
+	At       time.Time // time of the log entry that last changed it
 	Ended    bool
 	// Unanswered is true if no action was taken because too few detectors reported the attack or
 	// the confidence was too low. Such a record is removed after AttackWindow.
 	Unanswered bool
-	// Targets, Vector and Confidence come from the last recorded signal. They are empty in old
-	// logs, whose attacks therefore cannot confirm another detector's signal.
+	// Targets, Vector and Confidence come from the last recorded signal. Old raft logs lack these
+	// fields, so an attack from such a log cannot confirm another detector's signal.
 	Targets    []netip.Prefix // minimal list of CIDRs
 	Vector     attack.Vector
 	Confidence float64
 	// Mitigation is the mitigation that the attack caused. It is zero after the attack has ended.
 	Mitigation MitigationID
-	// Seq is the sequence number of the last signal that changed the State, or of the latest signal
-	// known at the last renewal.
+	// Seq is the sequence number of the last signal that changed the State. When the attack's
+	// mitigation is renewed, Seq is set to that of the latest known signal.
 	Seq    uint64
 	Digest [32]byte // SHA-256 of the signal numbered Seq
 
@@ -70,8 +70,9 @@ type Attack struct {
 // PutAttack adds or replaces the record of an attack.
 type PutAttack struct{ Attack Attack }
 
-// Result is the stored response to a write, which is returned again if the request is repeated.
-// Results are kept for 24 hours of entry time, up to MaxResults.
+// Result is the stored response to a write request, which is returned again if the request is
+// repeated. At most MaxResults results are kept, each for 24 hours as measured by the times of the
+// log entries.
 type Result struct {
 	RequestID RequestID
 	By        Principal
@@ -98,12 +99,12 @@ func (*PutAttack) isChange()      {}
 func (*PutResult) isChange()      {}
 func (*PutLease) isChange()       {}
 
-// AttackSignatures holds the data with which later signals are compared: the traffic that the
-// attack's detector would discard, and the filters that operators withdrew.
+// AttackSignatures holds the data of an attack with which later signals are compared: the traffic
+// that the attack's detector would discard, and the traffic of mitigations that operators withdrew.
 type AttackSignatures struct {
 	PartOf string `level:"5"` // see attack.Signal
-	// Discards holds the attack's clean signatures or its proposed discard, as the detector
-	// reported them.
+	// Discards holds the matches that the detector reported for discarding: either its clean
+	// signatures, which spare legitimate traffic, or the matches of its proposal.
 	Discards  []flowspec.Match `level:"5"`
 	Withdrawn []Withdrawal     `level:"5"`
 }

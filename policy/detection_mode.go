@@ -8,12 +8,13 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// PutDetectionMode stores a mode that an operator has set by command. It is kept outside the
-// documents, because an import or an apply replaces whole documents and would undo it. For the same
-// reason it survives the deletion of its document.
+// PutDetectionMode stores a detection mode (observe or mitigate) that an operator has set by
+// command. The mode is kept outside the documents, because importing or applying a document
+// replaces all of it and would undo the command. For the same reason, the stored mode survives the
+// deletion of the document.
 type PutDetectionMode struct {
-	// For names the Customer or Detector document whose mode is overridden. The zero value sets the
-	// default for all of them.
+	// The field For names the Customer or Detector document whose mode is overridden. Its zero
+	// value sets the default for all customers and detectors.
 	For  inventory.DocumentRef   `level:"6"`
 	Mode inventory.DetectionMode `level:"6"` // empty removes the stored mode
 }
@@ -60,8 +61,9 @@ func (s *State) CustomerMode(c *inventory.Customer) inventory.DetectionMode {
 	return cmp.Or(s.StoredMode(c.Ref()), c.Detection.Mode)
 }
 
-// DetectorMode returns a detector's mode for customers that have no mode of their own. The result
-// is empty if the mode is left to the detector's collectors.
+// DetectorMode returns a detector's detection mode for customers that have no mode of their own.
+// The result is empty if neither a command nor the document sets one, so that the configuration of
+// the detector's collectors decides.
 func (s *State) DetectorMode(name string) inventory.DetectionMode {
 	ref := inventory.DocumentRef{Kind: inventory.KindDetector, Name: name}
 	document, _ := s.Document(ref)
@@ -78,8 +80,8 @@ func (s *State) InObserveMode(m *Mitigation) bool {
 	return cmp.Or(mode, s.DetectorMode(m.Source)) == inventory.DetectionObserve
 }
 
-// StatesNewMode reports whether applying a document would give its detection.mode a new value. That
-// value then replaces a stored mode.
+// StatesNewMode reports whether applying the document d would give its field detection.mode a new,
+// non-empty value. That value then replaces a mode that was set by command.
 func (s *State) StatesNewMode(d inventory.Document) bool {
 	mode := inventory.DetectionOf(d).Mode
 	if mode == "" {
@@ -89,8 +91,9 @@ func (s *State) StatesNewMode(d inventory.Document) bool {
 	return mode != inventory.DetectionOf(old).Mode
 }
 
-// pruneDetectionRecords removes the stored modes and legacy confidence marks that the document
-// change c supersedes. It reads only the inventory of before.
+// pruneDetectionRecords removes the stored detection modes and PutLegacyConfidence marks that the
+// document change c supersedes. The argument before is the State before the change, of which only
+// the inventory is read.
 func (s *State) pruneDetectionRecords(before *State, c Change) {
 	switch c := c.(type) {
 	case *PutDocument:
@@ -103,8 +106,9 @@ func (s *State) pruneDetectionRecords(before *State, c Change) {
 	}
 }
 
-// pruneCustomerModeOverrides removes the stored customer modes that the new mode of the Detector
-// document d ends (see EndsOverride). It ignores other kinds of document.
+// pruneCustomerModeOverrides is called when the Detector document d gets a new detection mode. It
+// removes the stored mode of each customer for which EndsOverride is true. It ignores other kinds
+// of document.
 func (s *State) pruneCustomerModeOverrides(before *State, d inventory.Document) {
 	if d.Ref().Kind != inventory.KindDetector {
 		return
@@ -116,11 +120,11 @@ func (s *State) pruneCustomerModeOverrides(before *State, d inventory.Document) 
 	}
 }
 
-// EndsOverride reports whether setting a Detector document to the mode network removes the stored
-// mode of customer c. This is the case if a command for all customers overrode the mode in the
-// customer's document, and both documents now specify observe mode. Otherwise that customer alone
-// would keep a mode that neither document specifies. Ending an override never switches a customer
-// to live mode.
+// EndsOverride reports whether the stored detection mode of customer c is removed when a Detector
+// document gets the mode given in the argument network. This is the case if a command for all
+// customers overrode the mode in the customer's document, and both documents now specify observe
+// mode. Otherwise that customer alone would keep a mode that neither document specifies. Ending an
+// override never switches a customer to mitigate mode.
 func (s *State) EndsOverride(c *inventory.Customer, network inventory.DetectionMode) bool {
 	forAll := s.StoredMode(inventory.DocumentRef{})
 	overridden := forAll != "" && s.StoredMode(c.Ref()) == forAll

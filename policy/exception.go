@@ -69,8 +69,8 @@ func (c *PutException) auditObject() string {
 	return "Exception/" + c.Exception.ID()
 }
 
-// Exceptions yields the exceptions that have not expired at a time, including those that start
-// later.
+// Exceptions yields the exceptions that have not expired at the given time, including those that
+// start later.
 func (s *State) Exceptions(at time.Time) iter.Seq[*Exception] {
 	return func(yield func(*Exception) bool) {
 		for c := range s.exceptions.Values() {

@@ -3,8 +3,9 @@ package policy
 import "time"
 
 // Freeze suspends automatic mitigation so that operators make the decisions. During a freeze,
-// policies do not start, escalate or revive mitigations. Active mitigations are renewed, ended,
-// expired, withdrawn and narrowed as usual, and operators can still start new ones.
+// policies do not start or escalate mitigations, and do not reactivate those in phase Ending.
+// Active mitigations are renewed, ended, expired, withdrawn and narrowed as usual, and operators
+// can still start new ones.
 type Freeze struct {
 	By     Principal
 	Reason string

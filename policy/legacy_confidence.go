@@ -6,9 +6,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// PutLegacyConfidence marks a document that depends on the confidence values used before
-// LevelOutcome, when the built-in detector reported a higher confidence for harmful floods. The
-// mark is removed with the document.
+// PutLegacyConfidence marks a document that was written for the confidence values used below
+// cluster level LevelOutcome. At those levels, the built-in detector reported a higher confidence
+// for harmful floods. The mark is removed when the document is deleted.
 type PutLegacyConfidence struct {
 	Document inventory.DocumentRef `level:"6"`
 }
@@ -26,8 +26,8 @@ func (s *State) putLegacyConfidence(c *PutLegacyConfidence) error {
 	return nil
 }
 
-// HasLegacyConfidence reports whether a document was written for the confidences from before
-// LevelOutcome.
+// HasLegacyConfidence reports whether a document was written for the confidence values used below
+// cluster level LevelOutcome. While the cluster is below that level, it is true for every document.
 func (s *State) HasLegacyConfidence(ref inventory.DocumentRef) bool {
 	_, marked := s.legacyConfidence.Get(documentKey(ref))
 	return marked || s.Level() < LevelOutcome

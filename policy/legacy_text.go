@@ -29,10 +29,11 @@ const (
 	updateErrorPrefix  = notificationPrefix + "3("
 )
 
-// BlamesRule reports whether a router's reason for closing its session may be a message that it
-// received, as opposed to the hold timer, a limit or an operator's action (RFC 4271 section 4.5).
-// Speakers before release 0.1.0 also quarantined rules for those other reasons. Such records stay
-// in the State until they expire, but have no effect.
+// BlamesRule reports whether a router may have closed its BGP session because of a message that it
+// received. It returns false for every NOTIFICATION other than a header or UPDATE error, such as
+// hold timer expiry, a prefix limit or an operator's action (RFC 4271 section 4.5). Speakers before
+// release 0.1.0 also quarantined rules for those other reasons. Such quarantine records stay in the
+// State until they expire, but have no effect.
 func BlamesRule(closeReason string) bool {
 	if !strings.HasPrefix(closeReason, notificationPrefix) {
 		return true

@@ -92,7 +92,8 @@ func levelOfFieldValues(d inventory.Document) Level {
 		}
 	case *inventory.Router:
 		if d.Profile == profile.FreeRtr || d.ClientProfile == profile.FreeRtr {
-			// An older leader would send such a router every rule.
+			// A leader of an older version does not know this profile, and would send such a router
+			// every rule.
 			return LevelIncident
 		}
 		if d.Carries == wanted.Upstream {
@@ -144,8 +145,9 @@ func (c *PutLevel) auditObject() string { return fmt.Sprintf("Level/%d", c.Level
 // Level returns the level of the cluster.
 func (s *State) Level() Level { return max(s.level, LevelFirst) }
 
-// Composes reports whether the cluster level supports composing overlapping mitigations. Below that
-// level, a rule that would weaken another rule is refused.
+// Composes reports whether the cluster level supports composition, which adds or withholds rules so
+// that the strongest action applies where mitigations overlap. Below that level, a rule that would
+// weaken another rule is refused.
 func (s *State) Composes() bool { return s.Level() >= LevelDefence }
 
 func (s *State) putLevel(c *PutLevel) error {

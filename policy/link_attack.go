@@ -7,9 +7,10 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// LetterAttack is the kind of customer email that reports an attack on a link. A letter of this
-// kind without an address is not sent. It records the attacks on one link on one day, for which no
-// mitigation exists to store them.
+// LetterAttack is the kind of customer email (links.Letter) that reports an attack on a link. A
+// Letter of this kind without a recipient address is not sent. It serves as the record of the
+// attacks on one link on one day, because attacks on links have no mitigation in which to store
+// them.
 const LetterAttack = "attack"
 
 const (
@@ -50,7 +51,8 @@ func (s *State) LinkAttackChanges(a links.Attack, day links.Day) []Change {
 	}
 	to := link.Customer.MailTo()
 	if today+1+len(to) > maxAttackLetters/2 {
-		// More would evict records of the same day, which would then be mailed again.
+		// Further entries would evict attack records of the same day, and those attacks would then
+		// be mailed again.
 		return nil
 	}
 	out := []Change{&PutLetter{record}}

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// NoteLinkDay applies the result of one day's link usage report to the link ledger.
+// NoteLinkDay applies the result of one day's link usage report to the link ledger, which records
+// when customers sent traffic from their link addresses.
 type NoteLinkDay struct {
 	Change links.Change `level:"3"`
 }
@@ -17,7 +18,7 @@ type NoteLinkDay struct {
 func (*NoteLinkDay) isChange()             {}
 func (c *NoteLinkDay) auditObject() string { return "LinkDay/" + c.Change.Day.String() }
 
-// PutLinks restores a part of the link ledger.
+// PutLinks restores a part of the link ledger (links.Ledger) from a snapshot.
 type PutLinks struct {
 	Judged  []links.Span   `level:"3"`
 	Records []links.Record `level:"3"`
@@ -120,7 +121,8 @@ type PutLinkPlan struct {
 	Plan links.Plan `level:"3"`
 }
 
-// PutLinkBlock stores the date and the filter status of a block of link addresses.
+// PutLinkBlock stores the renumbering deadline and the edge filter status of a block of link
+// addresses.
 type PutLinkBlock struct {
 	Block links.Block `level:"3"`
 }

@@ -70,8 +70,8 @@ func letterKey(l *links.Letter) []byte {
 	return append(k, l.Address...)
 }
 
-// putLetter stores a customer email, and evicts the customer's oldest email of the same category if
-// the limit is exceeded.
+// putLetter stores a customer email. If the customer's limit is exceeded, it evicts the oldest
+// email. Emails of kind LetterAttack are counted and evicted separately from the other kinds.
 func (s *State) putLetter(l *links.Letter) {
 	k := letterKey(l)
 	s.letters.Set(k, l)

@@ -20,12 +20,14 @@ type Link struct {
 	// none.
 	Block  string
 	Record *links.Record // nil if not in the ledger yet
-	// Finding is derived from Record alone. Its stage is unknown, sending or clean.
+	// Finding is the link's status according to the field Record alone. Its stage is unknown,
+	// sending or clean.
 	Finding links.Finding
 	Plan    *links.Plan // the customer's plan; never nil
-	// Stage is the stage of Finding, unless the link is filtered at the edge, or is still sending
-	// under an agreed deadline that has not passed. Since is the first day of the finding, or of
-	// the filter.
+	// Stage is normally Finding.Stage. It is StageFiltered if an edge filter discards the traffic
+	// to the link, and StageAgreed if the link still sends but the agreed deadline has not passed.
+	// Since is the day on which the filter was recorded for StageFiltered, and otherwise
+	// Finding.Since.
 	Stage links.Stage
 	Since links.Day
 }

@@ -11,7 +11,7 @@ import (
 type MailedAlert struct {
 	To          string `level:"6"` // mail address
 	Fingerprint string `level:"6"` // fingerprint of the alert's labels
-	Thread      string `level:"6"` // shared by alerts that are mailed together
+	Thread      string `level:"6"` // shared by alerts in the same email thread
 	Subject     string `level:"6"` // subject line of the thread
 	// References is the mail header that places a message in the thread.
 	References string `level:"6"`

@@ -35,8 +35,8 @@ type PutMember struct{ Member Member }
 // RemoveMember marks a member as removed. It has no effect if the member is unknown.
 type RemoveMember struct{ Name string }
 
-// MoveLeader records that a leadership transfer was requested. It affects only the audit chain.
-// To is empty if any member may take over.
+// MoveLeader records that a leadership transfer was requested. It affects only the audit chain. The
+// field To names the next leader, and is empty if any member may take over.
 type MoveLeader struct{ To string }
 
 func (*PutMember) isChange()    {}
@@ -155,8 +155,8 @@ func (s *State) pruneRemovedMembers() {
 	}
 }
 
-// Moved reports whether m is the only member and its addresses differ from the stored ones. In that
-// case no other node needs to learn the new addresses.
+// Moved reports whether m is the only member of the cluster and its addresses differ from the
+// stored ones. With a single member, no other node needs to learn the new addresses.
 func (s *State) Moved(m Member) bool {
 	old, ok := s.Member(m.Name)
 	if !ok || !old.Removed.IsZero() {

@@ -39,8 +39,8 @@ const (
 	// Pending means that the start awaits approval. The mitigation is not announced and does not
 	// count as active.
 	Pending Phase = 3
-	// Ending means that the attack has ended, but the mitigation stays announced for the quiet
-	// time.
+	// Ending means that the attack has ended, but the mitigation stays announced for its hold-down
+	// time (see Mitigation.QuietTime).
 	Ending Phase = 4
 )
 
@@ -111,8 +111,8 @@ type Mitigation struct {
 	// Reason explains why the mitigation was started. For a manual mitigation, its text is the
 	// reason that the operator gave.
 	Reason reason.Reason
-	// NearMisses lists the policies that failed to match the first signal by one condition, or that
-	// matched but came later in the policy order.
+	// NearMisses lists the policies that failed to match the first signal because of a single
+	// condition, and those that matched but came later in the policy order.
 	NearMisses []NearMiss
 	Causes     []Cause
 	// MoreCauses is the number of causes beyond MaxCauses. They are stored as Attack records but
@@ -121,8 +121,8 @@ type Mitigation struct {
 	Step       int       // index of the current step in Ladder
 	StepSince  time.Time // start time of the current step
 	History    []Event   // events since the start, oldest first
-	// Confidence is the combined confidence of all detectors at the start. It is updated when
-	// another detector joins and raises it.
+	// Confidence is the combined confidence of all detectors that reported the attack when the
+	// mitigation started. It is updated if the report of a further detector raises it.
 	Confidence float64
 
 	// The following fields describe the response. They are copied from the policy when the
@@ -135,28 +135,30 @@ type Mitigation struct {
 	// Ladder holds the policy's escalation steps as they were when the mitigation started. Later
 	// edits of the policy do not affect them. It is empty if there is only one step.
 	Ladder []inventory.Step
-	// Quiet and Relax are copied from the policy when the mitigation starts.
+	// Quiet is the hold-down time after the attack has ended, and Relax specifies whether the
+	// mitigation then de-escalates. Both are copied from the policy when the mitigation starts.
 	Quiet time.Duration
 	Relax inventory.Relax
 
 	// Most of the following fields are usually empty.
 
-	// Matches preserves the Variants of the earlier steps while the current step is a blackhole or
-	// a scrubber, which has its own Variants. It is empty at other steps.
+	// Matches preserves the matches of the attack traffic while the current step is a blackhole or
+	// a scrubber, because such a step replaces the field Variants. It is empty at other steps.
 	Matches []flowspec.Match
 	// Blocked is the reason why the next step was refused when it was due. It is zero if the step
 	// was not refused.
 	Blocked reason.Reason
-	// Pulses counts how often an attack resumed during the quiet time. EndsAt is the end of the
-	// quiet time in phase Ending, and is never after Expires.
+	// Pulses counts how often an attack resumed during the hold-down time. EndsAt is the end of the
+	// hold-down time in phase Ending, and is never after Expires.
 	Pulses int
 	EndsAt time.Time
-	// Services are the allowed services that the rules exempt: the customer's services at the
-	// start, and those added since. A service stays in this list when it is removed from the
-	// customer.
+	// Services are the customer's allowed services, which the rules exempt. The list holds the
+	// services at the start of the mitigation and those added since. A service stays in this list
+	// when it is removed from the customer.
 	Services []attack.Service
-	// Reported holds the reported targets if Targets covers more addresses than were reported, and
-	// is empty otherwise. It is a minimal list of at most MaxTargets CIDRs.
+	// Reported holds the targets that detectors reported, if the field Targets was aggregated to
+	// cover more addresses than those. Otherwise it is empty. It is a minimal list of at most
+	// inventory.MaxTargets CIDRs.
 	Reported []netip.Prefix
 	// Awaits is the operation that awaits approval: either the start of a Pending mitigation, in
 	// which case Expires is the approval deadline, or a change to an announced mitigation.
@@ -168,7 +170,7 @@ type Mitigation struct {
 	// bypassed. It is zero if no approval was bypassed, or if an approver has lifted the limit.
 	BreakGlassUntil time.Time
 	// Capped is set if an approver rejected a stronger response to the attacks of this mitigation.
-	// It holds the reason, and prevents that approval from being requested again.
+	// It holds the reason, and prevents approval for such a response from being requested again.
 	Capped reason.Reason
 	Canary Canary // set during a canary trial
 	// End, EndedAt, EndedBy and EndNote are set only in phase Over.
@@ -180,36 +182,38 @@ type Mitigation struct {
 	// Changed is the index of the last entry that changed the mitigation; State.Apply sets it.
 	Changed Index
 
-	// Replaces is the mitigation that this one replaces as soon as it is approved and its rules may
-	// go to all its routers. It is 0 if there is none.
+	// Replaces is the ID of an older mitigation that this one will replace, or 0 if there is none.
+	// The replacement happens once this mitigation is approved and its rules may go to all its
+	// routers.
 	Replaces MitigationID `level:"3"`
 	// Notices are the notifications that have yet to be mailed to the customer.
 	Notices []Notice `level:"3"`
 	// Edges names the edge routers of the upstreams that are asked to discard traffic. It is empty
 	// if the mitigation uses no upstream.
 	Edges []string `level:"3"`
-	// Hold controls how long an upstream blackhole step stays in force before it is lifted for a
-	// probe.
+	// Hold controls how long an upstream blackhole step stays in force before it is suspended to
+	// test whether the attack continues.
 	Hold Hold `level:"3"`
 
 	// Overlaps records how the rules are composed with those of other mitigations. It is sorted by
 	// destination.
 	Overlaps []Overlap `level:"4"`
-	// Kept are the earlier escalation steps that stay in force beside a blackhole.
+	// Kept lists the earlier escalation steps that stay in force alongside a blackhole step.
 	Kept []KeptStep `level:"4"`
-	// NarrowAt is the time at which the mitigation is narrowed to its remaining attacks. It is zero
-	// unless one of its attacks has left it.
+	// NarrowAt is the time at which the mitigation is narrowed to the targets and traffic of its
+	// remaining attacks. It is zero unless one of its attacks has ended or moved to another
+	// mitigation.
 	NarrowAt time.Time `level:"4"`
 	// Diversion is zero unless the mitigation redirects traffic to a scrubber or is waiting for
 	// one.
 	Diversion Diversion `level:"4"`
 
-	// Uncomposed is true if the mitigation overlapped another one when the cluster enabled
-	// composition. Two such mitigations keep their previous order, so that finalizing an upgrade
-	// changes no rule.
+	// Uncomposed is true if the mitigation overlapped another one when the cluster was raised to
+	// the level that composes overlapping mitigations (see State.Composes). Two such mitigations
+	// keep their previous order of precedence, so that finalizing an upgrade changes no rule.
 	Uncomposed bool `level:"5"`
 	// FalseAlarm is true if the mitigation was withdrawn because its traffic was legitimate. It
-	// remains set after the exception expires.
+	// remains set after the Exception that the withdrawal created has expired.
 	FalseAlarm bool `level:"5"`
 
 	// Offloads lists the providers that are asked to enforce the rules as well.
@@ -234,8 +238,8 @@ func (m *Mitigation) Reaches(r *inventory.Router) bool {
 // Announced reports whether the routes of m are announced, that is, whether m is Active or Ending.
 func (m *Mitigation) Announced() bool { return m.Phase == Active || m.Phase == Ending }
 
-// Finish moves m to phase Over and records the cause. It modifies m, which must be an unshared
-// copy.
+// Finish moves m to phase Over and records the cause. It modifies m, so m must be a copy that no
+// State holds.
 func (m *Mitigation) Finish(end EndCause, note string, e Entry) {
 	m.Phase = Over
 	m.End = end

@@ -12,17 +12,18 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Canary describes a trial in which only one router receives the rules of a mitigation, to check
-// that it survives them. In 2013, a rule for an impossible packet length took down every edge
-// router of a network at once.
+// Canary describes a canary trial, in which only one router receives the rules of a mitigation, to
+// check that the rules do not crash it or reset its session. In 2013, a rule for an impossible
+// packet length took down every edge router of a network at once.
 type Canary struct {
 	// Router is the name of the canary router. It is empty if the rules go to all routers for which
 	// they are meant.
 	Router string
-	// For is the time for which the router must survive with the rules. See Trial.
+	// The field For is the time for which the router must keep its session up with the rules. See
+	// Canary.Trial.
 	For time.Duration
-	// Until is the time at which the next router becomes the canary if the trial still has no
-	// result.
+	// The field Until is the time at which the next router becomes the canary if the trial still
+	// has no result.
 	Until time.Time
 }
 
@@ -31,8 +32,8 @@ type Canary struct {
 const proposedHoldTime = 30 * time.Second
 
 // Trial returns how long the canary router must keep the rules in an uninterrupted session for them
-// to count as accepted. It adds the hold time to For, because a router that crashes at the end of
-// For still appears alive for that long.
+// to count as accepted. It adds the BGP hold time to c.For, because a router that crashes just
+// before c.For has passed still appears alive for one hold time.
 func (c Canary) Trial() time.Duration { return c.For + proposedHoldTime }
 
 // Canaries yields the mitigations that are in a canary trial, in ID order, each with the keys of
@@ -50,8 +51,9 @@ func (s *State) Canaries() iter.Seq2[*Mitigation, []flowspec.Key] {
 // CanaryCount returns the number of mitigations that are in a canary trial.
 func (s *State) CanaryCount() int { return s.canaries.N }
 
-// appendCanaryWithheld appends the rules that must be withheld from routers other than the canary.
-// If several mitigations share a rule, the first one in a trial provides the explanation.
+// appendCanaryWithheld appends an entry for each router that must not yet receive a rule, because
+// the rule is in a canary trial at another router. If several mitigations in a trial share a rule,
+// the message in the entry names the one with the highest precedence.
 func (s *State) appendCanaryWithheld(out []wanted.Withheld) []wanted.Withheld {
 	for h := range s.canaries.Values() {
 		why := fmt.Sprintf("not yet: M%d is on trial at the canary %s, and is sent to this router once the canary has accepted it for %s",
@@ -71,8 +73,8 @@ func (s *State) appendCanaryWithheld(out []wanted.Withheld) []wanted.Withheld {
 	return out
 }
 
-// canaryMitigationID returns the ID of the first owner of r that is in a canary trial, or 0 if
-// there is none.
+// canaryMitigationID returns the ID of the first mitigation that claims route r and is in a canary
+// trial, or 0 if there is none.
 func (r *route) canaryMitigationID() MitigationID {
 	for _, o := range r.owners {
 		if o.OnTrial() {

@@ -50,15 +50,16 @@ func matchesNewConnections(m *flowspec.Match) (ports string, yes bool) {
 	return text, m.Matches(&syn)
 }
 
-// CutsOffMovedText warns that discarding at these prefixes cuts off a customer that moved there
-// from its link addresses.
+// CutsOffMovedText returns a warning that discarding all traffic to the given prefixes disconnects
+// a customer, because the customer is renumbering from its link addresses to those prefixes.
 func CutsOffMovedText(at []netip.Prefix, customer string) string {
 	return fmt.Sprintf("customer %s moves from the addresses of its links to %s, and discarding everything there cuts off all who are behind it", customer, space.List(at))
 }
 
 // CutsOff returns a warning if m blocks legitimate traffic in a way that its targets do not reveal,
-// or "" if it does not. It covers the case of Mitigation.CutsOff, and discarding everything at
-// prefixes to which the customer moves from its link addresses.
+// or "" if it does not. There are two such cases: m discards all new TCP connections (see
+// Mitigation.CutsOff), or m discards all traffic to prefixes to which the customer is renumbering
+// from its link addresses.
 func (s *State) CutsOff(m *Mitigation) string {
 	if text := m.CutsOff(); text != "" || !m.TakesAll() {
 		return text

@@ -2,16 +2,18 @@ package policy
 
 import "time"
 
-// maxDoublings limits how often a mitigation's quiet time or a scrubber's hold-down time is
+// maxDoublings limits how often the hold-down time of a mitigation (QuietTime) or of a scrubber is
 // doubled. Each grows to at most eight times its base value.
 const maxDoublings = 3
 
-// QuietTime returns how long m stays announced after its attack has ended. The policy's quiet time
-// doubles each time the attack resumes, up to eight times the original value.
+// QuietTime returns the hold-down time of m: how long it stays announced after its attack has
+// ended. The policy's value doubles each time the attack resumes, to at most eight times the
+// original value.
 func (m *Mitigation) QuietTime() time.Duration { return m.Quiet << min(m.Pulses, maxDoublings) }
 
-// Due returns the earliest time at which a timer of m fires: its expiry, the end of its quiet time,
-// hold or probe, an approval or canary deadline, or a scheduled narrowing.
+// Due returns the earliest time at which a timer of m fires. The timers are its expiry, the end of
+// its hold-down time, the start or end of an upstream probe (see Hold), an approval or canary
+// deadline, and a scheduled narrowing.
 func (m *Mitigation) Due() time.Time {
 	due := m.Expires
 	if m.Phase == Ending && m.EndsAt.Before(due) {

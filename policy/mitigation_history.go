@@ -13,24 +13,26 @@ type EventKind string
 // The kinds of event. The start and the end of a mitigation are stored in its fields, not as
 // events.
 const (
-	EventMerged EventKind = "merged" // another attack became a cause
-	// EventCauseOver means that one attack ended or moved while others remain.
+	EventMerged EventKind = "merged" // a further attack joined the mitigation
+	// EventCauseOver means that one attack ended or moved to another mitigation while other attacks
+	// remain.
 	EventCauseOver EventKind = "cause-over"
 	EventEscalated EventKind = "escalated" // moved to the next escalation step
 	// EventStepRefused means that the next step was due but was refused. It is recorded once.
 	EventStepRefused EventKind = "step-refused"
-	// EventNarrowed means that the mitigation shrank because protection was added, official
-	// prefixes were removed, or less was reported.
+	// EventNarrowed means that the mitigation shrank because protected prefixes were added,
+	// official prefixes were removed, or detectors reported a smaller attack.
 	EventNarrowed EventKind = "narrowed"
-	// EventHeld means that the mitigation stays unchanged although less is reported, or although
-	// the reports lead to no action. It is recorded once.
+	// EventHeld means that the mitigation stays unchanged although detectors report a smaller
+	// attack, or although their reports lead to no action. It is recorded once.
 	EventHeld EventKind = "held"
 	// EventTookOver means that the mitigation replaced others and inherited their attacks.
 	EventTookOver EventKind = "took-over"
-	// EventQuiet means that the last attack ended and the quiet time began.
+	// EventQuiet means that the last attack ended and the hold-down time began.
 	EventQuiet   EventKind = "quiet"
-	EventRevived EventKind = "revived" // attack resumed during the quiet time
-	// EventRelaxed means that the mitigation returned to the previous step after a quiet time.
+	EventRevived EventKind = "revived" // attack resumed during the hold-down time
+	// EventRelaxed means that the mitigation de-escalated to the previous step after a hold-down
+	// time.
 	EventRelaxed    EventKind = "relaxed"
 	EventExtended   EventKind = "extended"    // the remaining lifetime was set
 	EventAsked      EventKind = "asked"       // an approval was requested
@@ -92,12 +94,13 @@ func (m *Mitigation) AddEvent(ev Event) {
 	if len(list) >= MaxEvents {
 		i := slices.IndexFunc(list, func(o Event) bool { return o.What == EventMerged || o.What == EventCauseOver || o.What == EventTold })
 		if i < 0 {
-			// The mail about the end needs EventReached.
+			// EventReached is kept, because the mail that reports the end of the mitigation depends
+			// on it.
 			i = max(slices.IndexFunc(list, func(o Event) bool { return o.What != EventReached }), 0)
 		}
 		list = slices.Delete(slices.Clone(list), i, i+1)
 	}
-	// The slice is stored, so it gets no spare capacity.
+	// The slice is stored in the State, so it is allocated without spare capacity.
 	m.History = append(append(make([]Event, 0, len(list)+1), list...), ev)
 }
 

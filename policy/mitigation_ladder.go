@@ -39,7 +39,7 @@ func (m *Mitigation) Next() int { return m.NextStepIndex() + 1 }
 
 // StepDue returns the earliest time of the next automatic escalation step, or false if there is
 // none. Manual mitigations never escalate automatically. An upstream blackhole step additionally
-// requires the upstream's links to be full; see NextAsks.
+// requires the circuits to the upstream to be full; see NextAsks.
 func (m *Mitigation) StepDue() (time.Time, bool) {
 	to := m.NextStepIndex()
 	canEscalate := m.Phase == Active && m.Origin == FromPolicy && to < len(m.Ladder)
@@ -57,7 +57,7 @@ func (m *Mitigation) StepDue() (time.Time, bool) {
 // mitigation.
 type AttackReport struct {
 	ID         MitigationID
-	At         time.Time // entry time
+	At         time.Time // time according to the log's clock
 	Confidence float64   // 0 if not reported
 	// Source is the name of the detector. If it is empty, the detector is unknown and Confidence is
 	// not combined with that of other detectors.
@@ -67,52 +67,55 @@ type AttackReport struct {
 	MayBeLegitimate bool `level:"6"`
 }
 
-// ProbeTime is how long an upstream blackhole step is lifted after its hold time. It is long enough
-// for a continuing flood to be detected and reported.
+// ProbeTime is the duration of a probe, during which an upstream blackhole is suspended to test
+// whether the attack continues. It is long enough for a continuing flood to be detected and
+// reported.
 const ProbeTime = 5 * time.Minute
 
-// Hold is the timer of a step that asks upstreams to discard traffic. No attack traffic arrives
-// during such a step, so neither silence nor a reported end proves that the attack has ended. The
-// step therefore stays in force for a fixed time and is then lifted as a probe. If the links fill
-// again, the step is applied again.
+// Hold is the timer of an escalation step that asks upstreams to discard traffic. No attack traffic
+// arrives during such a step, so neither the absence of signals nor an end signal proves that the
+// attack has ended. The step therefore stays in force for a fixed time, and is then lifted
+// (suspended) for a probe. If the circuits to the upstream fill again, the step is applied again.
 type Hold struct {
-	Step int `level:"3"` // index of the held step in Ladder
-	// For is the hold time. It doubles each time the links fill again during the probe, and is 0 if
-	// no step has been held yet.
+	Step int `level:"3"` // index of the upstream step in Ladder
+	// The field For is the time for which the step stays in force. It doubles each time the
+	// circuits fill again during a probe, and is 0 if no upstream step has been applied yet.
 	For time.Duration `level:"3"`
-	// Until is the time at which the step is lifted. Once the step is lifted, it is the end of the
-	// probe.
+	// The field Until is the time at which the step is suspended for a probe. During the probe, it
+	// is the time at which the probe ends.
 	Until time.Time `level:"3"`
 }
 
-// Held reports whether m is at an upstream blackhole step that will be lifted for a probe. Manual
-// mitigations are not probed; they stay in force until they end.
+// Held reports whether m is at an upstream blackhole step that will later be suspended for a probe
+// (see Hold). Manual mitigations are not probed; they stay in force until they end.
 func (m *Mitigation) Held() bool { return m.Hold.For > 0 && m.Action.Upstreams != "" && !m.Idle() }
 
-// HeldUntil returns the time at which the upstream blackhole step of m is lifted or, if m is idle,
-// at which the probe ends. The second result is false if neither is scheduled.
+// HeldUntil returns the time at which the upstream blackhole step of m is suspended for a probe. If
+// m.Idle is true, it returns the time at which the probe ends. The second result is false if
+// neither is scheduled.
 func (m *Mitigation) HeldUntil() (time.Time, bool) {
 	liftedBeforeExpiry := m.Held() && m.Hold.Until.Before(m.Expires)
 	return m.Hold.Until, m.Announced() && (m.Idle() || liftedBeforeExpiry)
 }
 
-// Idle reports whether m takes no action during a probe, because the lifted step has no preceding
-// step.
+// Idle reports whether m currently takes no action, because its upstream blackhole step is
+// suspended for a probe and there is no earlier step to return to.
 func (m *Mitigation) Idle() bool { return m.Step < 0 }
 
-// Lifted reports whether m is still at the step to which a probe moved it. In that case the lifted
-// step is the next one, and it is due immediately.
+// Lifted reports whether the upstream blackhole step of m was suspended for a probe and m has not
+// changed its step since. In that case the suspended step is the next one, and it is due
+// immediately.
 func (m *Mitigation) Lifted() bool {
 	return m.Idle() || m.Step < m.Hold.Step && m.StepSince.Before(m.Hold.Until)
 }
 
-// LifetimeAfterHold returns how long m stays active after its held step is lifted, unless reports
-// renew it.
+// LifetimeAfterHold returns how long m stays active after its upstream blackhole step is suspended
+// for a probe, unless further signals renew it.
 func (m *Mitigation) LifetimeAfterHold() time.Duration { return max(m.Lifetime, ProbeTime) }
 
-// Left returns how much longer m may be announced at now. The result is the time until Expires,
-// capped at the longest lifetime that m can have, so that a wrong clock cannot prolong the
-// mitigation.
+// Left returns the remaining time for which m may be announced, as of the given time. The result is
+// the time until Expires, capped at the longest lifetime that m can have, so that a wrong clock
+// cannot prolong the mitigation.
 func (m *Mitigation) Left(now time.Time) time.Duration {
 	longest := m.Lifetime
 	if m.Hold.For > 0 {
@@ -124,9 +127,10 @@ func (m *Mitigation) Left(now time.Time) time.Duration {
 	return min(m.Expires.Sub(now), longest)
 }
 
-// KeptStep is an earlier escalation step that stays in force. A blackhole is sent over different
-// sessions than FlowSpec rules, and an upstream blackhole covers only one provider's edge, so
-// withdrawing the earlier step would let the attack in everywhere else.
+// KeptStep is an earlier escalation step that stays in force alongside a blackhole step. A
+// blackhole is sent over different sessions than FlowSpec rules, and an upstream blackhole covers
+// only one provider's edge. Withdrawing the earlier step would therefore let the attack in
+// everywhere else.
 type KeptStep struct {
 	Action   attack.Action    `level:"4"`
 	Pieces   []netip.Prefix   `level:"4"`
@@ -134,8 +138,8 @@ type KeptStep struct {
 	Services []attack.Service `level:"4"`
 }
 
-// InForce yields m, followed by a read-only view of m at each kept step. Each yielded step has a
-// different kind of route.
+// InForce yields m, followed by a read-only copy of m for each earlier step that stays in force
+// (see KeptStep). Each yielded step has a different kind of route.
 func (m *Mitigation) InForce(yield func(*Mitigation) bool) {
 	if !yield(m) {
 		return
@@ -147,7 +151,7 @@ func (m *Mitigation) InForce(yield func(*Mitigation) bool) {
 	}
 }
 
-// AtKeptStep returns a read-only view of m at one of its kept steps.
+// AtKeptStep returns a read-only copy of m that has the action and the rules of the earlier step k.
 func (m *Mitigation) AtKeptStep(k KeptStep) *Mitigation {
 	view := *m
 	view.Action = k.Action

@@ -15,9 +15,11 @@ import (
 // stored in the raft log.
 type OverlapKind uint8
 
-// The kinds of overlap. The last two are shortfalls: some packets do not get the strongest action.
+// The kinds of overlap. OverlapWithheld and OverlapShadowed are shortfalls, which means that some
+// packets do not get the strongest action.
 const (
-	// OverlapAdded means that Rule is an extra rule that sorts before a weaker rule.
+	// OverlapAdded means that Overlap.Rule is an extra rule, which is advertised so that routers
+	// match it before a weaker rule of the other mitigation.
 	OverlapAdded OverlapKind = 1
 	// OverlapCovered means that Rule is not advertised because a stricter rate limit matches all
 	// its packets.
@@ -25,7 +27,8 @@ const (
 	// OverlapWithheld means that Rule is not advertised because it would weaken the other
 	// mitigation.
 	OverlapWithheld OverlapKind = 3
-	// OverlapShadowed means that a weaker rule sorts before Rule and matches some of its packets.
+	// OverlapShadowed means that routers match a weaker rule before Overlap.Rule, and apply it to
+	// some of the same packets.
 	OverlapShadowed OverlapKind = 4
 )
 
@@ -34,7 +37,8 @@ const (
 type Overlap struct {
 	Kind OverlapKind  `level:"4"`
 	At   netip.Prefix `level:"4"` // destination of the weaker rule
-	// With is the other mitigation. It is 0 if the rule is only waiting for free capacity.
+	// The field With is the ID of the other mitigation. It is 0 if the rule is only waiting for
+	// free capacity.
 	With MitigationID  `level:"4"`
 	Rule flowspec.Rule `level:"4"`
 	// Via is the match of the other mitigation's rule. It is set for OverlapCovered and
@@ -67,8 +71,8 @@ func (o Overlap) Describe() string {
 // "" if there are none.
 func (m *Mitigation) Shortfall() string { return m.overlapText(true) }
 
-// overlapText describes either the overlaps of m that are shortfalls, or the other ones. It returns
-// "" if there are none or m is not announced.
+// overlapText describes the overlaps of m for which IsShortfall equals the argument shortfalls. It
+// returns "" if there are none or m is not announced.
 func (m *Mitigation) overlapText(shortfalls bool) string {
 	covering := map[MitigationID]bool{} // Each covering mitigation is named only once.
 	list := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o Overlap) bool {
@@ -138,8 +142,8 @@ func (m *Mitigation) claims(yield func(Claim) bool) {
 	}
 }
 
-// Keys returns the keys of the routes that enforce the current step of m: its own, and those of
-// stricter limits that cover its rules.
+// Keys returns the keys of the routes that enforce the current step of m. These are its own routes,
+// and the stricter rate limits of other mitigations that match in place of its rules.
 func (m *Mitigation) Keys() []flowspec.Key {
 	step := *m
 	step.Kept = nil

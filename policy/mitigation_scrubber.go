@@ -15,12 +15,12 @@ type Diversion struct {
 	Scrubber string `level:"4"`
 	// Rate is the rate of the attacks, as last recorded in the raft log. It is 0 if unknown.
 	Rate flowspec.BytesPerSecond `level:"4"`
-	// Standby is the reason why the mitigation has fallen back. It is zero while traffic is
-	// diverted.
+	// Standby is the reason why the mitigation uses its fallback action instead of the scrubber. It
+	// is zero while traffic is diverted.
 	Standby reason.Reason `level:"4"`
 	// Fallback and Matches are used only by manual mitigations. Fallback is the action that the
-	// diversion replaced, and applies to Mitigation.Matches. Matches holds the matches to divert
-	// while the mitigation is in standby.
+	// mitigation had before it was diverted, and it applies to Mitigation.Matches. The field
+	// Matches below preserves the matches to divert while the scrubber is not in use.
 	Fallback attack.Action    `level:"4"`
 	Matches  []flowspec.Match `level:"4"`
 }

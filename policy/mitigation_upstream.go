@@ -11,15 +11,16 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// An upstream blackhole sacrifices some addresses to protect all others behind the same link.
-// Policies therefore escalate to it only while the links to one of the upstreams are full. The
-// rates that detectors report are not sufficient, because detectors sample traffic before the edge
-// routers discard it.
+// An upstream blackhole sacrifices some addresses to protect all others behind the same transit
+// circuit. Policies therefore escalate to it only while the circuits to one of the upstreams are
+// full. The rates that detectors report are not sufficient, because detectors sample traffic before
+// the edge routers discard it.
 
 const (
 	// LoadFreshness is the maximum age of a LinkLoad that may trigger an escalation step.
 	LoadFreshness = 30 * time.Second
-	// FullShare is the fraction of the capacity at which links count as full.
+	// FullShare is the fraction of their capacity at which the circuits to an upstream count as
+	// full.
 	FullShare = 0.9
 	// maxIneffectiveBlackholes is the number of blackholes after which policies stop adding more if
 	// the circuit stays full. One ineffective blackhole proves nothing, because a second flood may
@@ -27,15 +28,15 @@ const (
 	maxIneffectiveBlackholes = 2
 )
 
-// LinkLoad is one source's measurement of the total inbound traffic on the links to an upstream.
+// LinkLoad is one measurement of the total inbound traffic on the circuits to an upstream.
 type LinkLoad struct {
 	Upstream string                  `level:"3"`
 	Rate     flowspec.BytesPerSecond `level:"3"`
-	At       time.Time               `level:"3"` // entry time
+	At       time.Time               `level:"3"` // time according to the log's clock
 	// Source is the detector or router that measured the load, or "flows" for the flow store.
 	Source string `level:"3"`
-	// Over is the length of the interval, ending at At, over which Rate is averaged. It is 0 for an
-	// instantaneous value.
+	// The field Over is the length of the interval over which Rate is averaged, ending at the time
+	// At. It is 0 for an instantaneous value.
 	Over time.Duration `level:"3"`
 	// Relieved is the entry time at which Source last reported the circuit as not full. It is zero
 	// if this leader has received no such report.
@@ -48,8 +49,9 @@ func (s *State) Fills(l LinkLoad) bool {
 	return ok && u.Capacity > 0 && l.Rate >= FullShare*u.Capacity
 }
 
-// Unrelieved returns the reason why policies must not blackhole more addresses at the upstream of a
-// full circuit: earlier blackholes have not relieved it. It returns the zero Reason if they may.
+// Unrelieved returns a refusal if earlier blackholes have failed to relieve the full circuit that l
+// measures. Policies must then not blackhole more addresses at that upstream. Otherwise it returns
+// the zero Reason.
 func (s *State) Unrelieved(l LinkLoad) reason.Reason {
 	var ids []MitigationID
 	for claims := range s.UpstreamClaims(l.Upstream) {
@@ -67,8 +69,9 @@ func (s *State) Unrelieved(l LinkLoad) reason.Reason {
 		"check the BGP session with the provider and call them, or blackhole manually", MitigationList(ids), l.Upstream)
 }
 
-// LastAsked returns the time of the latest active blackhole request to an upstream, ignoring
-// requests that an earlier one already covers. It returns the zero time if there is none.
+// LastAsked returns the time of the latest active blackhole request to an upstream. It ignores a
+// request if an earlier request already discards the same traffic. It returns the zero time if
+// there is none.
 func (s *State) LastAsked(upstream string) time.Time {
 	var last time.Time
 	for claims := range s.UpstreamClaims(upstream) {
@@ -84,17 +87,17 @@ func (s *State) LastAsked(upstream string) time.Time {
 	return last
 }
 
-// AsksAllOf reports whether m asks the upstream to discard everything that other asks it to
-// discard.
+// AsksAllOf reports whether the blackhole request of m to the named upstream covers all the traffic
+// that the mitigation other asks that upstream to discard.
 func (m *Mitigation) AsksAllOf(other *Mitigation, upstream string) bool {
 	requested := m.Action.Upstream()
 	return slices.Contains(requested, upstream) || !slices.ContainsFunc(OfProvider(other.Action.Upstream(), upstream), func(name string) bool { return !slices.Contains(requested, name) })
 }
 
 // upstreamRequestedAt returns the time at which m began to ask its upstreams to discard traffic. An
-// attack that resumes during the hold is not a new request, and neither is the extension of a
-// manual mitigation. A manual mitigation has no hold, and its first approval is the approval of its
-// start.
+// attack that resumes while the blackhole is in force does not count as a new request, and neither
+// does the extension of a manual mitigation. A manual mitigation has no Hold timer, so the result
+// is the time of its first approval, which approved its start, or else its creation time.
 func (m *Mitigation) upstreamRequestedAt() time.Time {
 	if m.Hold.For > 0 {
 		return m.Hold.Until.Add(-m.Hold.For)
@@ -108,8 +111,8 @@ func (m *Mitigation) upstreamRequestedAt() time.Time {
 }
 
 // NextAsks returns the upstreams that the next escalation step of m would ask to discard traffic.
-// That step is due only while the links to one of them are full. The result is empty if there is no
-// next step or the step uses no upstream.
+// That step is due only while the circuits to one of them are full. The result is empty for a
+// manual mitigation, and if there is no next step or the step uses no upstream.
 func (m *Mitigation) NextAsks() []string {
 	to := m.NextStepIndex()
 	if m.Origin != FromPolicy || to >= len(m.Ladder) {

@@ -38,8 +38,9 @@ type Notice struct {
 	Told []string `level:"3"`
 }
 
-// Notices are delayed so that many attacks result in one mail. A customer's first notice, and any
-// NoticeCutOff, waits for at most NoticeFirst. Subsequent notices wait for at most NoticeNext.
+// Notices are delayed so that many attacks result in one mail. A notice waits for at most
+// NoticeFirst if it is a NoticeCutOff, or if the customer has no active mitigation and no queued
+// notice. Other notices wait for at most NoticeNext.
 const (
 	NoticeFirst = 2 * time.Minute
 	NoticeNext  = 15 * time.Minute
@@ -70,8 +71,9 @@ type Mailed struct {
 	Notices []NoticeKey `level:"3"` // the notices that the mail covers
 	// Address is the recipient. If it is empty, the outcome applies to all remaining recipients.
 	Address string `level:"3"`
-	// What is EventTold or EventNotTold, or empty if no event is to be recorded. With EventReached,
-	// EventUnreached or EventMailDelayed, the notices stay queued.
+	// The field What is the event to record in the history of the mitigations, or empty for none.
+	// It is usually EventTold or EventNotTold. With EventReached, EventUnreached or
+	// EventMailDelayed, the notices stay queued.
 	What EventKind `level:"3"`
 	Text string    `level:"3"`
 }
@@ -172,8 +174,8 @@ func (s *State) noticeDue(id inventory.CustomerID, kind NoticeKind) time.Time {
 	return due
 }
 
-// indexNotices adds the notices of h to the queue if put is true, and removes them otherwise. It
-// also updates the index of mitigations with failed mail.
+// indexNotices adds the notices of mitigation h to the queue, or removes them if the argument put
+// is false. It also updates the index of mitigations with failed mail.
 func (s *State) indexNotices(h *keyedMitigation, put bool) {
 	for _, n := range h.Notices {
 		k := table.AppendTime(table.AppendText(nil, string(h.Customer)), n.Due)
@@ -228,8 +230,8 @@ func (s *State) applyMailResult(c *NoteMailed, e Entry) error {
 	return nil
 }
 
-// remainingNotices returns the notices of m that stay queued after those in keys have been handled
-// for address. An empty address stands for all recipients.
+// remainingNotices returns the notices of m that stay queued after the notices with the given keys
+// have been handled for one recipient address. An empty address stands for all recipients.
 func (s *State) remainingNotices(m *Mitigation, keys []NoticeKey, address string) []Notice {
 	var to []string
 	if c, ok := s.Customer(m.Customer); ok && address != "" {

@@ -9,8 +9,9 @@ import (
 )
 
 // Offload records that a provider is asked to enforce the FlowSpec rules of a mitigation because
-// its transit circuit was full. This hides the flood, so an offload is held for a time and then
-// lifted for a probe, like an upstream blackhole.
+// its transit circuit was full. The provider's filtering hides the flood from detectors. Like an
+// upstream blackhole, an offload therefore stays in force for a fixed time and is then suspended
+// for a probe (see Hold).
 //
 // The offloaded rules are not stored. They are derived from the mitigation's rules (see
 // ProviderRules), so a prefix that is excluded from those rules is also excluded at the provider.
@@ -21,14 +22,14 @@ type Offload struct {
 	Relief flowspec.BytesPerSecond `level:"6"`
 	Since  time.Time               `level:"6"`
 	Hold   Hold                    `level:"6"` // Hold.Step is unused
-	Lifted bool                    `level:"6"` // true during the probe
+	Lifted bool                    `level:"6"` // true while suspended for a probe
 }
 
 // OffloadSettles is the time that a provider is given to distribute and install rules before a full
 // circuit counts as evidence that they are ineffective.
 const OffloadSettles = 30 * time.Second
 
-// OffloadTo returns the offload of m to an upstream, including one that is lifted for a probe.
+// OffloadTo returns the offload of m to an upstream, even if it is currently suspended for a probe.
 func (m *Mitigation) OffloadTo(upstream string) (Offload, bool) {
 	i := slices.IndexFunc(m.Offloads, func(o Offload) bool { return o.Upstream == upstream })
 	if i < 0 {
@@ -38,7 +39,7 @@ func (m *Mitigation) OffloadTo(upstream string) (Offload, bool) {
 }
 
 // OffloadedTo returns the upstreams that are currently asked to enforce the rules of m. It omits
-// offloads that are lifted for a probe.
+// offloads that are suspended for a probe.
 func (m *Mitigation) OffloadedTo() []string {
 	var names []string
 	for _, o := range m.Offloads {

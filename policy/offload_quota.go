@@ -24,8 +24,9 @@ type providerQuota struct {
 	entries int
 }
 
-// applyQuota sets Omitted on the rules that do not fit into the quota of router r. The result keeps
-// the order of rules, except that a rate limit follows the stricter rules that it needs.
+// applyProviderQuota sets the field Omitted on the rules that do not fit into the quota of the
+// provider's router r. The result keeps the order of the rules, except that a rate limit follows
+// the stricter rules on which it depends (see LimitNeeds).
 func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []ProviderRule) []ProviderRule {
 	room := s.Room(r)
 	q := providerQuota{
@@ -38,8 +39,9 @@ func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []P
 	return q.ordered
 }
 
-// place admits or omits the rule at index and appends it to q.ordered. It first places any stricter
-// rules that the rule needs.
+// admitOrOmitRule decides whether the rule at the given index is sent or omitted, and appends it to
+// q.ordered. If the rule is a rate limit, it first does the same for the stricter rules on which
+// the limit depends.
 func (q *providerQuota) place(index int) {
 	if q.visited[index] {
 		return
@@ -55,9 +57,9 @@ func (q *providerQuota) place(index int) {
 	q.ordered = append(q.ordered, *rule)
 }
 
-// LimitNeeds reports whether the rate limit depends on other: a stricter rule that sorts before it
-// and matches some of the same packets. Without that rule, the flood would use up the limit and
-// displace the legitimate traffic.
+// LimitNeeds reports whether a rate limit depends on the rule other. This is the case if that rule
+// is stricter, has a higher FlowSpec precedence and matches some of the same packets. Without it,
+// the flood would use up the limit and displace the legitimate traffic.
 func LimitNeeds(limit, other *flowspec.Rule) bool {
 	destination, _ := limit.Match.Destination()
 	to, _ := other.Match.Destination()
@@ -65,9 +67,10 @@ func LimitNeeds(limit, other *flowspec.Rule) bool {
 	return stricter && flowspec.Compare(other.Match, limit.Match) < 0 && !other.Match.Disjoint(limit.Match)
 }
 
-// placeStricterRules places the rules that a rate limit needs. It returns the reason why the limit
-// must be omitted, or "" if it can be sent. It ignores rules that the provider can never enforce,
-// because a full circuit harms more customers than an exhausted limit.
+// admitStricterRules allocates quota for the stricter rules on which a rate limit depends. It
+// returns the reason why the limit must be omitted, or "" if it can be sent. It ignores rules that
+// the provider can never enforce, because a full circuit harms more customers than an exhausted
+// limit.
 func (q *providerQuota) placeStricterRules(limit *flowspec.Rule) string {
 	for i := range q.rules {
 		other := &q.rules[i]

@@ -18,8 +18,9 @@ import (
 type ProviderRule struct {
 	Mitigation *Mitigation
 	Rule       flowspec.Rule
-	// Relief is the rule's share of Offload.Relief, assuming that the flood is spread evenly over
-	// addresses and matches.
+	// Relief is the rate that the rule is expected to remove from the transit circuit. It is the
+	// rule's share of Offload.Relief, assuming that the flood is spread evenly over addresses and
+	// matches.
 	Relief flowspec.BytesPerSecond
 	// Omitted is the reason why the rule is not sent to the router. It is empty if the rule is
 	// sent.
@@ -65,9 +66,10 @@ func (s *State) ProviderRouters(u *inventory.Upstream) []*inventory.Router {
 	return routers
 }
 
-// ProviderRules returns the rules for a provider's router, largest relief first. The result
-// includes the rules that are omitted because of the router's profile or quota. The trials are
-// mitigations with tentative offloads, and they replace the stored mitigations with the same IDs.
+// ProviderRules returns the rules for a provider's router, beginning with those that remove the
+// most traffic from the circuit. The result includes the rules that are omitted because of the
+// router's profile or quota. The argument trials lists mitigations with tentative offloads, which
+// are used in place of the stored mitigations with the same IDs.
 func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []ProviderRule {
 	prof := s.Profile(r)
 	if prof == nil {
@@ -93,8 +95,9 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 	return s.applyQuota(r, prof, rules)
 }
 
-// suppressedByOthers returns the rules of m that are withheld from our own routers because of a
-// mitigation that the provider does not enforce.
+// rulesSuppressedByLocalMitigations returns the rules of m that are withheld from our own routers
+// only because of mitigations that the provider does not enforce. The argument atProvider holds the
+// mitigations that the provider enforces.
 func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation) []flowspec.Rule {
 	step := m.OffloadableStep()
 	if step == nil {
@@ -112,8 +115,8 @@ func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation)
 	return rules
 }
 
-// offloadReliefAt reports whether m is currently offloaded to router r, and returns the expected
-// relief.
+// offloadReliefAt reports whether m is currently offloaded to the provider's router r, and returns
+// the rate that the offload is expected to remove from the transit circuit.
 func (s *State) offloadReliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.BytesPerSecond, asked bool) {
 	forGroup := len(m.Groups) == 0 || slices.Contains(m.Groups, r.Group)
 	if !forGroup || !r.Speaks(m.Family()) {

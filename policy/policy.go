@@ -39,12 +39,13 @@ type Entry struct {
 	Reason    string
 	RequestID RequestID // empty for the leader's own actions
 	// Digest is the SHA-256 hash of the item's bytes in the log, and is included in the audit
-	// chain. It is zero when changes are applied only as a trial.
+	// chain. It is zero when changes are applied only tentatively, outside the log.
 	Digest [32]byte
-	// Precomputed optionally holds the result of the leading changes. It speeds up State.Apply
-	// without affecting the result.
+	// Precomputed optionally holds the result of applying the first changes of the item (see
+	// State.Precompute). It speeds up State.Apply without affecting the result.
 	Precomputed *Precomputed
-	// Tried is ignored. This does not affect the result of State.Apply.
+	// Tried is the former name of the field Precomputed. It is ignored, which does not affect the
+	// result of State.Apply.
 	//
 	// Deprecated: Set Precomputed.
 	Tried *Precomputed

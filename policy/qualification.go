@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// CheckOutcome describes how a router handled one form of rule during qualification.
+// CheckOutcome describes how a router handled one form of rule during qualification, which tests
+// the router's FlowSpec support with probe packets.
 type CheckOutcome string
 
 // The outcomes of a check.
@@ -39,8 +40,8 @@ type CheckResult struct {
 	Rules   []flowspec.Rule `level:"6"` // announced together
 	Outcome CheckOutcome    `level:"6"`
 	Detail  string          `level:"6"`
-	// Caveat marks a deviation that does less harm than not using the match at all. It is
-	// displayed, but does not fail the router.
+	// Caveat marks a deviation from the RFCs that does less harm than not using the match at all.
+	// It is displayed, but the router still passes the qualification.
 	Caveat bool `level:"6"`
 	// TooLong is true if the length of the rule caused the failure, so that any rule of that length
 	// would fail.
@@ -55,7 +56,8 @@ func (c *CheckResult) Octets() (longest int) {
 	return longest
 }
 
-// PermittedBy reports whether a profile permits rules that the result applies to.
+// PermittedBy reports whether the profile p permits rules like those that this check tested. If the
+// check failed because of the rule's length, only the profile's length limit is considered.
 func (c *CheckResult) PermittedBy(p *profile.Profile) bool {
 	if c.TooLong {
 		return p.Limits.MaxRuleOctets == 0 || c.Octets() <= p.Limits.MaxRuleOctets

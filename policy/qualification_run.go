@@ -10,13 +10,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestRuleLifetime is how long test rules stay announced after the last request. It bounds how long
-// they outlive a qualification that was killed.
+// TestRuleLifetime is how long the test rules of a router qualification stay announced after the
+// client's last request. It bounds how long they remain if the client is killed.
 const TestRuleLifetime = time.Minute
 
-// QualificationRun is the qualification in progress. There is at most one, since probes may cross
-// several routers. Its rules are not mitigations: they bypass the router's profile and composition,
-// and cause no incident or mail.
+// QualificationRun is the router qualification in progress. There is at most one, since probe
+// packets may cross several routers. Its test rules are not mitigations: they are not checked
+// against the router's profile or composed with other rules, and they cause no incident or mail.
 type QualificationRun struct {
 	// ID is chosen by the client. An empty ID ends the run.
 	ID      string          `level:"6"`
@@ -50,7 +50,8 @@ func (s *State) putQualificationRun(c *PutQualificationRun) error {
 	return nil
 }
 
-// QualificationRun returns the run that is in progress at a time.
+// QualificationRun returns the router qualification that is in progress at the given time, if there
+// is one.
 func (s *State) QualificationRun(now time.Time) (*QualificationRun, bool) {
 	if s.qualificationRun == nil || !now.Before(s.qualificationRun.Expires) {
 		return nil, false
@@ -58,8 +59,9 @@ func (s *State) QualificationRun(now time.Time) (*QualificationRun, bool) {
 	return s.qualificationRun, true
 }
 
-// pruneQualificationRun ends the run if it has expired, its router is gone or receives mitigation
-// routes, or one of its destinations has become protected.
+// pruneQualificationRun ends the router qualification in progress if it has expired, if its router
+// was removed or now receives routes of mitigations, or if the destination of a test rule has
+// become protected.
 func (s *State) pruneQualificationRun() {
 	run, running := s.QualificationRun(s.at)
 	if !running {

@@ -8,7 +8,7 @@ import (
 
 // Quarantine marks a detector as untrusted, so that its signals neither start nor escalate
 // mitigations. Its existing mitigations stay active while their attacks are reported, and for their
-// lifetime after that. The attack ends that it reports are still honoured.
+// lifetime after that. Its signals that report the end of an attack are still honoured.
 type Quarantine struct {
 	Source    string // the detector's name
 	By        Principal

@@ -24,7 +24,8 @@ const (
 	// scrubberAdmissionShare is the fraction of a scrubber's capacity up to which new attacks are
 	// diverted to it. Diverted attacks fall back only when the load exceeds the full capacity.
 	scrubberAdmissionShare = 0.9
-	// ScrubberTurnedAwayFor is how long a scrubber counts as full after an attack did not fit.
+	// ScrubberTurnedAwayFor is how long a scrubber is reported as full after it had no capacity for
+	// a new attack.
 	ScrubberTurnedAwayFor = 2 * time.Minute
 )
 
@@ -51,9 +52,11 @@ type ScrubberStatus struct {
 	// an hour. OutageAt is the time of the last one.
 	Outages  int       `level:"4"`
 	OutageAt time.Time `level:"4"`
-	// FullUntil is the time until which no further attacks are diverted after an overload.
+	// FullUntil is set after an overload. No further attacks are diverted to the scrubber before
+	// this time.
 	FullUntil time.Time `level:"4"`
-	// TurnedAway is the approximate time at which a new attack last did not fit.
+	// TurnedAway is the approximate time at which the scrubber last had no capacity for a new
+	// attack.
 	TurnedAway time.Time `level:"4"`
 }
 
@@ -68,7 +71,7 @@ func (*PutScrubberStatus) isRecord() {}
 func (c *PutScrubberStatus) auditObject() string { return "Scrubber/" + c.Status.Name }
 
 // ScrubberCheck describes the latest streak of identical health check results for a scrubber. Its
-// times are entry times.
+// times use the same clock as the log entries.
 type ScrubberCheck struct {
 	Name    string    `level:"4"`
 	URL     string    `level:"4"` // the probed URL
@@ -113,9 +116,9 @@ func (s *State) ScrubberStatus(name string) ScrubberStatus {
 	return ScrubberStatus{Name: name, Health: ScrubberUnknown, Problem: "no health check result yet"}
 }
 
-// HoldDown returns how long the scrubber d is held down after an outage before it is used again.
-// The time doubles with each further recent outage, up to eight times the configured value, and is
-// 0 if there was no outage.
+// HoldDown returns the hold-down time of the scrubber d: how long it stays unused after an outage.
+// The time doubles with each further recent outage, to at most eight times the configured value,
+// and is 0 if there was no outage.
 func (st ScrubberStatus) HoldDown(d *inventory.Scrubber) time.Duration {
 	if st.Outages == 0 {
 		return 0
@@ -152,8 +155,8 @@ func (s *State) ScrubberLoad(name string) (sum flowspec.BytesPerSecond) {
 }
 
 // ScrubberAdmission returns the reason why a further attack of the given rate cannot be diverted to
-// a scrubber that already carries load. It returns the zero Reason if the attack can be diverted. A
-// rate of 0 means unknown.
+// the named scrubber, whose current load is given. It returns the zero Reason if the attack can be
+// diverted. A rate of 0 means unknown.
 func (s *State) ScrubberAdmission(name string, load, rate flowspec.BytesPerSecond, now time.Time) reason.Reason {
 	if why := s.ScrubberFault(name); why.Code != "" {
 		return why
@@ -213,8 +216,8 @@ func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberRep
 	return r
 }
 
-// LoadKnown reports whether Load is meaningful. If only unmeasured attacks are diverted, the load
-// is unknown rather than 0.
+// LoadKnown reports whether the field Load is meaningful. If no diverted attack has a reported
+// rate, the load is unknown rather than 0.
 func (r *ScrubberReport) LoadKnown() bool { return r.Load > 0 || r.Unmeasured == 0 }
 
 // DiversionRate is the rate of attack traffic that a mitigation sends to its scrubber, or would

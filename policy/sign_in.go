@@ -40,7 +40,8 @@ func (s *State) SignInsRevoked(p Principal) Index {
 	_, withoutCustomer, _ := strings.Cut(name, "/")
 	var last Index
 	for _, revoked := range []string{name, withoutCustomer} {
-		// A bare name also matches the users of customers.
+		// A revoked name without a customer part also matches the users of that name at all
+		// customers.
 		if r, ok := s.signInRevocations.Get([]byte(strings.ToLower(revoked))); ok {
 			last = max(last, r.Index)
 		}
@@ -48,7 +49,8 @@ func (s *State) SignInsRevoked(p Principal) Index {
 	return last
 }
 
-// RecentSignInRevocations returns how many names were revoked within SignInMemory before now.
+// RecentSignInRevocations returns the number of users whose sign-ins were revoked within
+// SignInMemory before the given time.
 func (s *State) RecentSignInRevocations(now time.Time) int {
 	recent := 0
 	for old := range s.signInRevocations.Values() {

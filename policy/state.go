@@ -19,23 +19,26 @@ import (
 // the same records.
 const (
 	// MaxOver is the number of ended mitigations that are kept. The earliest ended are evicted
-	// first. Up to the same number again is kept while they have queued notices.
+	// first. Ended mitigations with queued customer notices do not count toward this limit, but the
+	// total never exceeds twice MaxOver.
 	MaxOver = 10_000
 	// MaxAttacks is the number of attack records that are kept, ended or not. The least recently
 	// changed are evicted first, except for those that a mitigation still needs.
 	MaxAttacks = 100_000
-	// maxPruneSkips is the maximum number of still needed records that an eviction skips.
+	// maxPruneSkips is the maximum number of records that an eviction skips because they are still
+	// needed.
 	maxPruneSkips = 1_000
 	// MaxResults is the number of write results that are kept. The oldest are evicted first.
 	MaxResults = 10_000
-	// Memory is how long ended attacks and write results are kept, in entry time.
+	// Memory is how long ended attacks and the results of write requests are kept, as measured by
+	// the times of the log entries.
 	Memory = 24 * time.Hour
 )
 
 // State holds all replicated data as of one log index. It is immutable: Apply returns a new State
 // that shares almost all of its structure with the old one. Its methods are safe for concurrent
 // use, and their results must not be modified. As an exception, a State returned by Batch.Apply is
-// valid only until the next item is applied.
+// valid only until the next call of Batch.Apply.
 type State struct {
 	index   Index
 	at      time.Time
@@ -55,8 +58,8 @@ type State struct {
 	mitigations table.Table[*keyedMitigation] // all mitigations, by ID
 	active      table.Table[*keyedMitigation] // Active and Ending ones, by ID
 	ended       table.Table[*keyedMitigation] // by index of the end, then ID
-	// endedWithoutNotices holds the ended mitigations that have no queued notice, with the same
-	// keys as ended.
+	// endedWithoutNotices holds the ended mitigations that have no queued notice. It uses the same
+	// keys as the table in the field ended.
 	endedWithoutNotices table.Table[*keyedMitigation]
 	byCustomer          table.Table[*keyedMitigation] // active ones, by customer, then ID
 	// byExpiry holds the active and pending mitigations, keyed by Mitigation.Due and then by ID.
@@ -70,7 +73,7 @@ type State struct {
 	// unapproved holds the mitigations that bypassed an approval and have not ended, by ID.
 	unapproved     table.Table[*keyedMitigation]
 	notices        table.Table[*Waiting]         // by customer, due time, ID and kind
-	partlyEnforced table.Table[*keyedMitigation] // active ones with a shortfall, by ID
+	partlyEnforced table.Table[*keyedMitigation] // active ones weakened by an overlap, by ID
 	diversions     table.Table[*keyedMitigation] // active ones with a scrubber, by ID
 	// mailFailed holds the mitigations that have not ended and for which a mail to the customer
 	// failed, by ID.
@@ -227,8 +230,9 @@ func NewState() *State {
 // case Apply returns s itself, and the caller must stop applying entries. Apply never panics.
 func (s *State) Apply(e Entry, cs []Change) (*State, error) { return s.apply(e, cs, nil) }
 
-// apply is like Apply, but modifies the table nodes that belong to owner in place (see Batch).
-// After the first change it may therefore read only the inventory of s.
+// apply is like Apply, but modifies the table nodes that belong to the argument owner in place (see
+// Batch). The tables of s may then change as well, so after the first change apply may read only
+// the inventory of s.
 func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, err error) {
 	// A panic would crash every node that applies this entry, so it is converted to an error.
 	defer func() {

@@ -10,8 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// AttackWindow is how long a report of an attack remains valid if no further report renews it, in
-// entry time.
+// AttackWindow is how long a report of an attack remains valid if no further report renews it, as
+// measured by the times of the log entries.
 const AttackWindow = 10 * time.Minute
 
 // attackTargetIndex maps each target prefix to the sorted list of ongoing attacks on it. The lists
@@ -23,8 +23,8 @@ func (a *Attack) compare(o *Attack) int {
 	return cmp.Or(cmp.Compare(len(a.Source), len(o.Source)), cmp.Compare(a.Source, o.Source), cmp.Compare(a.AttackID, o.AttackID))
 }
 
-// update adds a to the index under each of its targets, or removes it if add is false. It ignores
-// ended attacks.
+// update adds the attack to the index under each of its targets, or removes it if the argument add
+// is false. It ignores ended attacks.
 func (x *attackTargetIndex) update(a *Attack, add bool) {
 	if a.Ended {
 		return
@@ -53,8 +53,9 @@ func (x *attackTargetIndex) update(a *Attack, add bool) {
 	}
 }
 
-// AttacksNear returns the ongoing attacks that have a target overlapping p, ordered by source and
-// attack ID. The caller must not modify the result.
+// AttacksNear returns the ongoing attacks that have a target overlapping p. They are ordered by the
+// length of the source name, then by source, then by attack ID. The caller must not modify the
+// result.
 func (s *State) AttacksNear(p netip.Prefix) []*Attack {
 	var near sortedUnion[*Attack]
 	for as := range s.attacksByTarget.Supernets(p) { // Supernets includes p itself.
@@ -68,8 +69,8 @@ func (s *State) AttacksNear(p netip.Prefix) []*Attack {
 	return near.sorted((*Attack).compare)
 }
 
-// AttacksOn returns the ongoing attacks that have exactly p among their targets, ordered by source
-// and attack ID.
+// AttacksOn returns the ongoing attacks that have exactly p among their targets, in the same order
+// as AttacksNear.
 func (s *State) AttacksOn(p netip.Prefix) []*Attack {
 	attacks, _ := s.attacksByTarget.Get(p)
 	return attacks

@@ -50,7 +50,7 @@ type AuditRecord struct {
 	Kinds []AuditKind
 	// Objects names up to 8 distinct changed objects, in the form Kind/name.
 	Objects []string
-	More    int      // number of objects beyond Objects
+	More    int      // changes to objects after Objects was full
 	Digest  [32]byte // SHA-256 of the item's bytes in the log
 	// Prev is the Hash of the previous record. It is zero for the first record.
 	Prev [32]byte
@@ -89,7 +89,8 @@ func (r *AuditRecord) Sum() [32]byte {
 	b = binary.AppendUvarint(b, uint64(r.More))
 	b = append(b, r.Digest[:]...)
 	for _, d := range r.Differences {
-		// Differences was added later. A record without any keeps its old hash.
+		// The field Differences is newer than the hashing scheme. Its length is not hashed, so that
+		// a record without differences keeps its old hash.
 		b = table.AppendText(b, d)
 	}
 	return sha256.Sum256(b)
@@ -112,8 +113,8 @@ type BeginAudit struct{}
 
 func (*BeginAudit) isChange() {}
 
-// NoteDifferences adds a description of document changes to the audit record of its item. The
-// leader writes the text, so that it is the same on every node.
+// NoteDifferences adds a description of document changes to the audit record of the log item that
+// contains it. The leader writes the text, so that it is the same on every node.
 type NoteDifferences struct{ Lines []string }
 
 func (*NoteDifferences) isChange() {}
@@ -147,8 +148,8 @@ func (t *auditTrail) last() *AuditRecord {
 	return nil
 }
 
-// add appends r, which must follow the last record. When r completes a chunk, add evicts the oldest
-// chunk if at least AuditKept records remain.
+// add appends r, which must follow the last record. When r completes a chunk, the oldest chunk is
+// evicted, provided that at least AuditKept records remain.
 func (t *auditTrail) add(r *AuditRecord) {
 	link := &auditNode{AuditRecord: r, prev: t.openChunk, n: 1}
 	if t.openChunk != nil {
@@ -250,10 +251,11 @@ func mitigationObject(id MitigationID) string {
 	return "Mitigation/M" + strconv.FormatUint(uint64(id), 10)
 }
 
-// AuditOutcome describes the outcome of the item that r records, as far as the State still has the
-// data. For a write, it returns the reason code of the result, which is kept for a day. Otherwise
-// it reports what happened to the mitigations and requests that r names, or "" if that is unknown.
-// The text is for display and is not part of the audit chain.
+// AuditOutcome describes the outcome of the log item that the audit record r stands for, as far as
+// the State still has the data. For a write request, it returns the reason code of the stored
+// result, which is kept for a day. Otherwise it reports what happened to the mitigations and
+// approval requests that r names, or "" if that is unknown. The text is for display and is not part
+// of the audit chain.
 func (s *State) AuditOutcome(r *AuditRecord) string {
 	if r.RequestID != "" {
 		if res, ok := s.Result(r.RequestID); ok && res.Index == r.Index {

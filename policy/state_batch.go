@@ -52,9 +52,9 @@ func (b *Batch) rebuild() (err error) {
 	return nil
 }
 
-// reuseTableNodes lets the tables that signals change modify the nodes of owner in place. The other
-// tables still copy their nodes. The inventory tables must never be added here, because apply and
-// Precomputed read them from earlier States.
+// enableInPlaceUpdates lets the tables that attack signals change most often modify the nodes of
+// the given owner in place. The other tables still copy their nodes. The inventory tables must
+// never be added to this list, because apply and Precomputed read them from earlier States.
 func (s *State) reuseTableNodes(owner *table.Stamp) {
 	for _, t := range []interface{ Resume(*table.Stamp) }{
 		&s.mitigations, &s.active, &s.ended, &s.endedWithoutNotices, &s.byCustomer, &s.byExpiry, &s.activeCountByCustomer, &s.byDestination, &s.notices, &s.routes,

@@ -28,7 +28,8 @@ func (o Claim) ForGroup(group string) bool {
 
 // urgency returns the announcement priority of the claim. Operators' mitigations rank above those
 // of policies, and within each origin the more severe action ranks higher. An extra rule for an
-// overlap ranks highest, so that a paced router receives it before the weaker rule.
+// overlap ranks highest, so that a router with an announcement rate limit receives it before the
+// weaker rule.
 func (o Claim) urgency() uint32 {
 	rank := uint32(o.Mitigation.Precedence())
 	if o.Extra {
@@ -47,7 +48,8 @@ func (s *State) Claims(k flowspec.Key) []Claim {
 }
 
 // sortClaims sorts the claims to one route key by precedence, so that the claim whose rule is
-// announced comes first. Uncomposed mitigations keep their old order relative to each other.
+// announced comes first. Mitigations that have the field Uncomposed set keep their old order
+// (compareClaimsByOrigin) relative to each other.
 func (s *State) sortClaims(owners []Claim) {
 	slices.SortFunc(owners, s.compareClaims)
 	var uncomposed []Claim
@@ -91,8 +93,8 @@ const (
 )
 
 // scrubberPassRate is the nominal rate, in bytes per second, by which a diversion to a scrubber is
-// ranked. It is weaker than a discard, which saves the scrubber load, and stronger than the lowest
-// rate limit of 1 byte/s.
+// ranked against overlapping rules. A discard (rate 0) wins over a diversion, which spares the
+// scrubber that load. A diversion wins over the lowest possible rate limit of 1 byte/s.
 const scrubberPassRate = 0.5
 
 // PassRange returns the minimum and maximum rate, in bytes per second, that the claim's rule lets
@@ -112,8 +114,9 @@ func (o Claim) PassRange() (least, most float64) {
 }
 
 // Weakness returns the rate, in bytes per second, by which overlapping rules are ranked. The lowest
-// value wins. A customer's packet rate is converted with the largest packet size and all others
-// with the smallest, so that a customer's limit wins only if it is stricter at every packet size.
+// value wins. A packet rate limit is converted with the largest packet size if a customer started
+// the mitigation, and with the smallest otherwise. A customer's limit thus wins only if it is
+// stricter at every packet size.
 func (o Claim) Weakness() float64 {
 	least, most := o.PassRange()
 	if IsCustomerSource(o.Mitigation.Source) {

@@ -14,7 +14,8 @@ import (
 // The lists are replaced, never modified in place.
 type destinationIndex struct{ table.Prefixes[[]MitigationID] }
 
-// replace changes the indexed destinations of mitigation id from before to now.
+// replace updates the index when the destinations of mitigation id change. It removes the prefixes
+// in the first list and adds those in the second.
 func (x *destinationIndex) replace(id MitigationID, before, now []netip.Prefix) {
 	if slices.Equal(before, now) {
 		return
@@ -27,8 +28,8 @@ func (x *destinationIndex) replace(id MitigationID, before, now []netip.Prefix) 
 	}
 }
 
-// update adds one destination of a mitigation to the index, or removes it if add is false. It
-// tolerates invalid and duplicate prefixes, which old logs may contain.
+// update adds one destination of a mitigation to the index, or removes it if the argument add is
+// false. It tolerates invalid and duplicate prefixes, which old logs may contain.
 func (x *destinationIndex) update(id MitigationID, p netip.Prefix, add bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
@@ -51,8 +52,9 @@ func (x *destinationIndex) update(id MitigationID, p netip.Prefix, add bool) {
 	}
 }
 
-// find returns the IDs, in ascending order, of the mitigations with a destination that contains or
-// equals one of ps. If inner is true, it also includes those with a destination inside one of ps.
+// mitigationIDsFor returns the IDs, in ascending order, of the mitigations with a destination that
+// contains or equals one of the prefixes ps. If the argument inner is true, it also includes those
+// with a destination inside one of the prefixes.
 func (x *destinationIndex) find(ps []netip.Prefix, inner bool) []MitigationID {
 	var near sortedUnion[MitigationID]
 	for _, p := range ps {

@@ -25,7 +25,8 @@ const digestVersion = "tidegate state 1\n"
 // make old and new nodes disagree.
 func (s *State) Digest() [32]byte { return s.DigestPaced(func() {}) }
 
-// DigestPaced is like Digest, but calls pause after each hashed record.
+// DigestPaced is like Digest, but calls the function pause after each hashed record, so that the
+// caller can limit its CPU use.
 func (s *State) DigestPaced(pause func()) [32]byte {
 	h := sha256.New()
 	buf := []byte(digestVersion)

@@ -264,10 +264,10 @@ func containsLevelTag(all map[reflect.Type][]FieldPlace, t reflect.Type) bool {
 	}
 }
 
-// PlacesOf returns the hashed fields of the struct of. The original fields come first, as listed in
-// fields in the format of hashedFields. The fields with a level tag follow in declaration order.
-// PlacesOf panics on an invalid list or tag, so that the mistake stops every test and program at
-// initialisation.
+// PlacesOf returns the hashed fields of the struct that is passed as the first argument. The
+// original fields come first, as named in the second argument in the format of hashedFields. The
+// fields with a level tag follow in declaration order. PlacesOf panics on an invalid list or tag,
+// so that the mistake stops every test and program at initialisation.
 func PlacesOf(of any, fields string) []FieldPlace {
 	t := reflect.TypeOf(of)
 	places := []FieldPlace{}

@@ -46,11 +46,11 @@ func (s *State) endMitigation(c *EndMitigation, e Entry) error {
 	return nil
 }
 
-// replaceMitigation stores next in place of old, and updates the indexes, counters and routes. For
-// a new mitigation, old is nil.
+// replaceMitigation stores the mitigation record next in place of the record old, and updates the
+// indexes, counters and routes. For a new mitigation, old is nil.
 func (s *State) replaceMitigation(old, next *keyedMitigation) {
 	id := table.NumberKey(uint64(next.ID))
-	var before, now *keyedMitigation // old and next, or nil if not announced
+	var before, now *keyedMitigation // old and next, each nil unless announced
 	if old != nil {
 		s.unindexMitigation(old)
 		s.indexNotices(old, false)

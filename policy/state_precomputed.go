@@ -20,8 +20,8 @@ func (s *State) Precompute(changes []Change) (*Precomputed, error) {
 // State returns the State after the changes.
 func (t *Precomputed) State() *State { return t.after }
 
-// coveredChangeCount returns the number of leading changes in cs whose result t has precomputed for
-// s. This is either all of t.changes or 0. The receiver may be nil.
+// coveredChangeCount returns how many changes at the start of cs need not be applied to s, because
+// t already holds their result. This is either len(t.changes) or 0. The receiver may be nil.
 func (t *Precomputed) coveredChangeCount(s *State, cs []Change) int {
 	if t == nil || t.documents != s.speakerInventory {
 		return 0

@@ -58,8 +58,8 @@ func (s *State) removeMitigation(m *keyedMitigation) {
 }
 
 // endedMitigationsToEvict returns n ended mitigations to evict, earliest ended first. It skips up
-// to maxPruneSkips withdrawn or rejected mitigations whose attack continues, because the next
-// report would otherwise start them again.
+// to maxPruneSkips withdrawn or rejected mitigations whose attack continues. Without such a record,
+// the next signal for the attack would start the mitigation again.
 func (s *State) endedMitigationsToEvict(n int) []*keyedMitigation {
 	if n <= 0 {
 		return nil
@@ -93,8 +93,9 @@ func (s *State) isWithdrawnDuringAttack(m *Mitigation) bool {
 	return m.MoreCauses > 0 && len(m.UnlistedAttacks(s)) > 0
 }
 
-// attackToEvict returns the attack to evict when there are too many. It avoids attacks whose
-// mitigation is still running, because their end has yet to be processed.
+// attackToEvict returns the attack record to evict when there are more than MaxAttacks. It avoids
+// attacks whose mitigation is still running, because the end signals of those attacks have yet to
+// be processed.
 func (s *State) attackToEvict() *Attack {
 	_, oldest, _ := s.attacksByTime.Min()
 	if s.Level() < LevelRelease {
@@ -109,9 +110,10 @@ func (s *State) attackToEvict() *Attack {
 	return oldest
 }
 
-// findUnneededAttack returns the first of the maxPruneSkips oldest attacks that no mitigation
-// needs, or nil. Any change that can affect its result must invalidate s.neededAttacks, or nodes
-// would diverge.
+// oldestUnneededAttack searches the maxPruneSkips oldest attacks for one that no mitigation needs,
+// and returns the first, or nil. An attack is needed while its mitigation has not ended, or is
+// stored as withdrawn or rejected. Any change that can affect the result must invalidate
+// s.neededAttacks, or nodes would diverge.
 func (s *State) findUnneededAttack() *Attack {
 	if s.neededAttacks.valid {
 		return nil
@@ -139,8 +141,8 @@ type neededAttacksCache struct {
 	newest MitigationID // highest mitigation ID among them
 }
 
-// attackChanged invalidates the cache if a may be among the cached attacks. It must be called for
-// each attack that is added or removed.
+// invalidateForAttack invalidates the cache if the given attack may be among the cached ones. It
+// must be called for each attack that is added or removed.
 func (n *neededAttacksCache) attackChanged(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
 
 // mitigationChanged invalidates the cache if a cached attack may belong to mitigation id. It must

@@ -34,7 +34,8 @@ func (s *State) Documents(k inventory.DocumentKind) iter.Seq[inventory.Document]
 	return s.inv.Documents(k)
 }
 
-// CheckDocuments returns the conflicts between the touched documents and the rest of the inventory.
+// CheckDocuments returns the conflicts between the changed documents, which are listed in the
+// argument touched, and the rest of the inventory.
 func (s *State) CheckDocuments(touched []inventory.DocumentRef) []reason.Violation {
 	return s.inv.Check(touched)
 }
@@ -68,13 +69,14 @@ func (s *State) Upstreams() iter.Seq[*inventory.Upstream] { return s.inv.Upstrea
 // Upstream returns an upstream by name.
 func (s *State) Upstream(name string) (*inventory.Upstream, bool) { return s.inv.Upstream(name) }
 
-// CheckAsked checks whether the named upstream service can be requested. If not, it returns the
-// problem and a suggested fix. Otherwise both results are empty.
+// CheckAsked checks that name, which is "UPSTREAM" or "UPSTREAM/CLASS", refers to an upstream that
+// accepts blackhole routes. If not, it returns the problem and a suggested fix. Otherwise both
+// results are empty.
 func (s *State) CheckAsked(name string) (problem, fix string) { return s.inv.CheckAsked(name) }
 
-// RuleTables yields the routers whose rule tables limit our rules, in name order. After each route
-// reflector, it yields a synthetic router that represents the reflector's clients. It omits the
-// routers of providers.
+// RuleTables yields the routers whose capacity limits the rules that can be announced, in name
+// order. After each route reflector, it yields a synthetic router that represents the reflector's
+// clients. It omits the routers of providers.
 func (s *State) RuleTables() iter.Seq[*inventory.Router] {
 	return func(yield func(*inventory.Router) bool) {
 		for r := range s.Routers() {
@@ -175,10 +177,10 @@ func (s *State) OverSince(i Index) iter.Seq[*Mitigation] {
 	}
 }
 
-// Newest returns the newest mitigations whose ID is below before, newest first and limited to the
-// count most. If before is 0, it starts with the newest mitigation. Ended mitigations are included
-// only if over is true. The second result is the total number of mitigations in the selected
-// phases.
+// Newest returns one page of mitigations, newest first. The page holds the newest mitigations whose
+// ID is less than the argument before, or the newest of all if that is 0. The argument most limits
+// its length. Ended mitigations are included only if the argument over is true. The second result
+// is the total number of mitigations in the selected phases.
 func (s *State) Newest(before MitigationID, most int, over bool) (list []*Mitigation, all int) {
 	var end []byte
 	if before != 0 {
@@ -229,8 +231,8 @@ func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq
 }
 
 // ActiveNear yields the active mitigations of a customer that have a destination containing or
-// equal to one of ps, in ID order. If inner is true, it also yields those that have a destination
-// inside one of ps.
+// equal to one of the prefixes ps, in ID order. If the argument inner is true, it also yields those
+// that have a destination inside one of the prefixes.
 func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
 	return s.customerMitigationsByID(c, s.byDestination.find(ps, inner))
 }

@@ -44,9 +44,9 @@ func (s *State) Receivers(m *Mitigation) []string {
 	return out
 }
 
-// Enforcing returns how many of the named routers enforce rules themselves, and how many route
-// reflector clients enforce them behind the others. The reflectors of one group have the same
-// clients, so those are counted once.
+// Enforcing counts the devices that enforce the rules sent to the named routers. It returns the
+// number of those routers that are not route reflectors, and the number of clients behind the route
+// reflectors. The reflectors of one group have the same clients, so those are counted once.
 func (s *State) Enforcing(names []string) (routers, clients int) {
 	behind := map[string]int{}
 	for r := range s.Routers() {

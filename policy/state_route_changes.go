@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// routeChangeLog records the keys of the routes that recent entries may have changed, so that
-// Wanted can update its previous result instead of visiting all routes. It is not replicated, so it
-// is empty in a restored State. It is not modified after the State has been published.
+// routeChangeLog records the keys of the routes that recent log entries may have changed, so that
+// State.Wanted can update its previous result instead of visiting all routes. It is not replicated,
+// so it is empty in a restored State. It is not modified after the State has been published.
 type routeChangeLog struct {
 	// state identifies the State that holds this log. It is nil if that State was not created by
 	// Apply.
@@ -36,12 +36,12 @@ type earlierState struct {
 
 const (
 	// maxRouteChanges is the number of changed route keys that a State can report. After more
-	// changes than that, Wanted recomputes all routes.
+	// changes than that, State.Wanted recomputes all routes.
 	maxRouteChanges = 512
-	// maxEarlierStates is the number of earlier entries from which changes can be reported. It
-	// covers about one second in which attacks start and end constantly. A speaker that needed
-	// longer than that for a Set would be given all routes anew, take even longer, and never catch
-	// up.
+	// maxEarlierStates is the number of earlier log entries since which a State can report its
+	// changed routes. It covers about one second during which attacks start and end constantly. If
+	// a speaker needed longer than that to process one wanted.Set, all routes would be recomputed
+	// for it, so it would take even longer and never catch up.
 	maxEarlierStates = 128
 )
 
@@ -82,8 +82,8 @@ func (r *routeChangeLog) newestKeys(n int) []flowspec.Key {
 	return keys
 }
 
-// changedSince returns the keys of the routes that have changed since the State with the stamp m.
-// The result known is false if that State is unknown or too old.
+// changedSince returns the keys of the routes that have changed since the State that the stamp m
+// identifies. The second result is false if that State is unknown or too old.
 func (r *routeChangeLog) changedSince(m *table.Stamp) (keys []flowspec.Key, known bool) {
 	if m == nil || m == r.state {
 		return nil, m != nil

@@ -12,9 +12,9 @@ import (
 )
 
 // Router.Validate requires a profile for a router that receives rules, but an old log may contain a
-// router without one. Such a router is sent every rule within the safe subset, and its table
-// entries are not counted. The same applies to a router whose profile was written by a later
-// version and is unknown to this one.
+// router without one. Such a router is sent every rule within the safe subset of FlowSpec (see
+// flowspec.CheckSafe), and its table entries are not counted. The same applies to a router whose
+// profile was written by a later version and is unknown to this one.
 
 // ProfileNamed returns the built-in profile with the given name, or the profile that a Profile
 // document of that name defines.
@@ -81,7 +81,7 @@ func (s *State) routeLimit(r *inventory.Router) int {
 }
 
 // entryKey returns the key of the table-entry counter for a profile, family and router group. If
-// all is true, it returns the key for the rules that go to all groups.
+// the argument all is true, it returns the key for the rules that go to all groups.
 func entryKey(profile string, f flowspec.Family, group string, all bool) string {
 	key := profile + "\x00" + string(rune(f))
 	if all {
@@ -96,8 +96,8 @@ func (s *State) tableEntryCount(profile string, f flowspec.Family, group string)
 	return own + all
 }
 
-// countEntries adds d times the table entries that route r needs to the counters of each priced
-// profile.
+// updateEntryCounts adds the router table entries that route r needs to the counter of each profile
+// in s.pricedProfiles. The factor d is 1 to add the route and -1 to remove it.
 func (s *State) countEntries(r *route, d int) {
 	if r.kind() != wanted.FlowSpec {
 		return
@@ -154,8 +154,8 @@ func EntriesOfRules(prof *profile.Profile, rules []flowspec.Rule) int {
 	return n
 }
 
-// UnsupportedComponents returns the components of a family that some router cannot match.
-// Signatures should avoid them.
+// UnsupportedComponents returns the FlowSpec component types of family f that at least one
+// enforcing router cannot match. Detectors should avoid them in their signatures.
 func (s *State) UnsupportedComponents(f flowspec.Family) []flowspec.ComponentType {
 	var out []flowspec.ComponentType
 	for t := flowspec.SourcePrefix; t <= flowspec.FlowLabel; t++ {

@@ -59,12 +59,12 @@ func routerMoved(before, now *inventory.Router) bool {
 }
 
 // refreshRouteMEDs marks routes as changed at the current index, which gives them a lower MED. It
-// does so for all upstream routes and, if moved is true, for the routes whose action differs
-// between groups.
+// does so for all upstream routes. If a router was added, removed or moved (the argument moved), it
+// also does so for the routes whose action differs between router groups.
 //
 // A router that moves to another group receives that group's action for a key. A stale node still
 // announces the old group's action, which could win if both had the same MED. The same applies to
-// the requests that an edge router passes to its upstreams.
+// the blackhole requests that an edge router passes to its upstreams.
 func (s *State) refreshRouteMEDs(moved bool) {
 	var keys []flowspec.Key
 	for r := range s.routes.Values() {
@@ -84,8 +84,8 @@ func (s *State) refreshRouteMEDs(moved bool) {
 	}
 }
 
-// actionsDifferByGroup reports whether different router groups receive different actions for the
-// route with the given owners.
+// actionsDifferByGroup reports whether the given claims to one route result in different actions
+// for different router groups.
 func actionsDifferByGroup(owners []Claim) bool {
 	if len(owners) < 2 {
 		return false

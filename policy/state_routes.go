@@ -21,9 +21,9 @@ type RouteState struct {
 	Kind wanted.Kind
 	// Rule is the announced rule. For a blackhole route, it has a destination and no actions.
 	Rule flowspec.Rule
-	// Owners lists the claiming mitigations in order of precedence, and Rule belongs to the first.
-	// Each router group receives the rule of the first owner that is meant for it, so that a more
-	// severe action does not reach other groups.
+	// Owners lists the mitigations that claim the route, in order of precedence. The field Rule
+	// belongs to the first. Each router group receives the rule of the first mitigation that is
+	// addressed to it, so that a more severe action does not reach other groups.
 	Owners []MitigationID
 	// Changed is the index of the last entry that changed the route in a way that routers can see:
 	// its creation, a change of actions or groups, or the move of a router while the actions differ
@@ -32,21 +32,22 @@ type RouteState struct {
 	// Groups is the sorted union of the owners' router groups. It is empty if the route goes to all
 	// groups. For an upstream route, it lists the edge routers.
 	Groups []string
-	// Urgency is the priority for paced announcements. Higher values are announced first.
+	// Urgency is the priority of the route for routers with an announcement rate limit. Higher
+	// values are announced first.
 	Urgency uint32
 	Expires time.Time // latest expiry time among the owners
 }
 
 // route is an immutable entry of the route table. There may be very many routes, so it stores only
-// the data that cannot be derived from its owners.
+// the data that cannot be derived from the mitigations that claim it.
 type route struct {
 	key     flowspec.Key
 	owners  []Claim // in order of precedence
 	changed Index
 }
 
-// updateRoutes replaces the route claims of before with those of now, which are two versions of the
-// same mitigation. Either may be nil.
+// updateRoutes updates the route table when a mitigation changes. It replaces the claims of the old
+// version (before) with those of the new version (now). Either may be nil.
 func (s *State) updateRoutes(before, now *keyedMitigation) {
 	var claimed map[flowspec.Key]bool
 	if now != nil {
@@ -105,7 +106,7 @@ func (s *State) setClaim(k flowspec.Key, id MitigationID, claim *Claim) {
 	}
 }
 
-// resortAllClaims sorts the owners of every route again after the order of precedence has changed.
+// resortAllClaims sorts the claims to every route again after the order of precedence has changed.
 func (s *State) resortAllClaims() {
 	for _, r := range slices.Collect(s.routes.Values()) {
 		if first := r.owners[0]; len(r.owners) > 1 {
@@ -114,8 +115,8 @@ func (s *State) resortAllClaims() {
 	}
 }
 
-// claimsWithout returns a copy of the owners of r without mitigation id, with capacity for one
-// more. It returns nil if no owner remains and willAppend is false.
+// claimsWithout returns a copy of the claims to r without that of mitigation id, with capacity for
+// one more. It returns nil if no claim remains and willAppend is false.
 func (r *route) claimsWithout(id MitigationID, willAppend bool) []Claim {
 	if len(r.owners) == 1 && r.owners[0].Mitigation.ID == id && !willAppend {
 		return nil
@@ -155,9 +156,10 @@ func (r *route) speakerRoute(o Claim) *wanted.Route {
 	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: medForIndex(r.changed), Urgency: o.urgency()}
 }
 
-// sameAdvertisement reports whether the claim lists a and b result in the same actions for every
-// router group. The result does not depend on which groups exist besides those that the claims
-// name. For upstream routes, it compares the services that all owners together request.
+// sameAdvertisement reports whether two lists of claims to one route result in the same actions for
+// every router group. The result does not depend on which groups exist besides those that the
+// claims name. For upstream routes, it compares the blackhole services that each list requests as a
+// whole.
 func sameAdvertisement(a, b []Claim) bool {
 	if a[0].Mitigation.Action.RouteKind() == wanted.Upstream {
 		return slices.Equal(requestedServices(a), requestedServices(b))
@@ -178,8 +180,8 @@ func sameAdvertisement(a, b []Claim) bool {
 	return true
 }
 
-// firstClaimForGroup returns the first of the owners that is meant for group, or nil if there is
-// none.
+// firstClaimForGroup returns the first of the claims whose mitigation is addressed to the given
+// router group, or nil if there is none.
 func firstClaimForGroup(owners []Claim, group string) *Claim {
 	for i := range owners {
 		if owners[i].ForGroup(group) {
@@ -189,8 +191,8 @@ func firstClaimForGroup(owners []Claim, group string) *Claim {
 	return nil
 }
 
-// groupsOfClaims returns the sorted union of the owners' router groups. A nil result means all
-// groups.
+// groupsOfClaims returns the sorted union of the router groups to which the claims are addressed. A
+// nil result means all groups.
 func groupsOfClaims(owners []Claim) []string {
 	if g := owners[0].Mitigation.Reach(); len(owners) == 1 && isStrictlyAscending(g) {
 		if len(g) == 0 {
@@ -282,8 +284,8 @@ func (s *State) Route(k flowspec.Key) (*RouteState, bool) {
 	return r.state(), true
 }
 
-// Heard returns the rule that a router group receives for key k, which is the rule of the first
-// owner that is meant for the group.
+// Heard returns the rule that a router group receives for key k. This is the rule of the mitigation
+// with the highest precedence among those that claim the key and are addressed to the group.
 func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 	r, ok := s.routes.Get([]byte(k))
 	if !ok {
@@ -299,10 +301,10 @@ func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 // WantedInput holds the node-local data that State.Wanted needs to compute the desired state of the
 // node's speaker.
 type WantedInput struct {
-	// Deadline returns the time at which a mitigation ends, on this node's elapsed clock. If it is
-	// nil, the routes have a zero NotAfter.
+	// Deadline returns the time at which a mitigation ends, on this node's boot-time monotonic
+	// clock. If it is nil, the routes have a zero NotAfter.
 	Deadline   func(*Mitigation) wanted.Instant
-	Now        wanted.Instant // current time on the elapsed clock
+	Now        wanted.Instant // current time on the clock of Deadline
 	LeaseUntil wanted.Instant
 	// Secret looks up a TCP-MD5 secret by name in this node's configuration. A router whose secret
 	// is missing or empty is marked Unusable, because it must not be dialled without it. A nil
@@ -314,12 +316,12 @@ type WantedInput struct {
 	Last *Wanted
 }
 
-// Wanted is the result of State.Wanted: the desired state of a speaker. It holds no reference to
-// the State.
+// Wanted is the result of State.Wanted: the routes and sessions that the BGP speaker must have. It
+// holds no reference to the State.
 type Wanted struct {
 	Set wanted.Set
-	// Next is the time at which the same State may produce a different Set, or 0 if it never will.
-	// See State.Wanted.
+	// Next is the time at which State.Wanted may return a different Set for the same State, because
+	// a mitigation's deadline passes. It is 0 if there is no such time.
 	Next wanted.Instant
 
 	state            *table.Stamp
@@ -328,15 +330,15 @@ type Wanted struct {
 }
 
 // Wanted returns the routes that a speaker must announce, in key order, together with its routers
-// and prefix lists. A key appears more than once if different groups receive the rules of different
-// owners; those groups are then disjoint. The slices Protected and Official are reused until a
-// document changes, and so is Routers unless a router has a secret.
+// and prefix lists. A key appears more than once if different router groups receive the rules of
+// different mitigations; those groups are then disjoint. The slices Protected and Official are
+// reused until a document changes, and so is Routers unless a router has a secret.
 //
-// If a route has several owners or is for upstreams, owners whose deadline is not after in.Now are
-// ignored: the key passes to the next owner, or is omitted. The result's Next is the earliest
-// future deadline of such an owner, or 0 if there is none. Calling Wanted again at that time gives
-// a different Set for the same State. This lets a partitioned node end one owner's action and
-// continue with that of the next.
+// If several mitigations claim a route, or the route is for upstreams, mitigations whose deadline
+// is not after in.Now are ignored: the key passes to the next mitigation, or is omitted. The field
+// Next of the result is the earliest future deadline of such a mitigation, or 0 if there is none.
+// Calling Wanted again at that time gives a different Set for the same State. This lets a node in a
+// network partition end one mitigation's action and continue with that of the next.
 func (s *State) Wanted(in WantedInput) *Wanted {
 	w := s.wantedByOwnRouters(in)
 	w.ownRoutes = w.Set.Routes
@@ -344,7 +346,8 @@ func (s *State) Wanted(in WantedInput) *Wanted {
 	return w
 }
 
-// wantedByOwnRouters is Wanted without the routes for providers.
+// wantedForOwnRouters is like State.Wanted, but omits the FlowSpec rules that are offloaded to
+// providers.
 func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 	b := s.speakerInventory
 	b.once.Do(func() { b.build(s) })
@@ -376,8 +379,8 @@ func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 	return w
 }
 
-// isReusable reports whether w was computed for the same documents as b, and no owner's deadline
-// has changed its routes by now.
+// isReusable reports whether the earlier result w can be updated incrementally. It must have been
+// computed from the same documents as b, and the time w.Next must not have been reached.
 func (w *Wanted) isReusable(b *speakerInventory, now wanted.Instant) bool {
 	return w.speakerInventory == b && (w.Next == 0 || now < w.Next)
 }
@@ -386,7 +389,8 @@ func (w *Wanted) isReusable(b *speakerInventory, now wanted.Instant) bool {
 // keys.
 func (s *State) updateWantedRoutes(w *Wanted, in *WantedInput, keys []flowspec.Key) {
 	last := in.Last
-	// If the route with that deadline is gone, the Set is merely recomputed without change.
+	// The route whose deadline set Next may have been removed since. That is harmless: the Set is
+	// then recomputed once without change.
 	w.Next = last.Next
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	if len(keys) == 0 {
@@ -408,8 +412,8 @@ func (s *State) updateWantedRoutes(w *Wanted, in *WantedInput, keys []flowspec.K
 	w.Set.Routes = append(routes, rest...)
 }
 
-// appendWanted appends the routes to announce for the key of r. It lowers *next to the earliest
-// future deadline that changes them.
+// appendRoutesToAnnounce appends the routes to announce for the key of r. It lowers *next to the
+// earliest future deadline that changes them.
 func (r *route) appendWanted(routes []*wanted.Route, b *speakerInventory, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	switch {
 	case r.kind() == wanted.Upstream:
@@ -427,8 +431,9 @@ func (r *route) appendWanted(routes []*wanted.Route, b *speakerInventory, in *Wa
 	return append(routes, w)
 }
 
-// appendPerGroupRoutes appends the routes for a key with several owners. Each router group receives
-// the rule of the first owner that is meant for it and whose deadline has not passed.
+// appendPerGroupRoutes appends the routes for a key that several mitigations claim. Each router
+// group receives the rule of the first mitigation that is addressed to it and whose deadline has
+// not passed.
 func (r *route) appendPerGroupRoutes(routes []*wanted.Route, groups []string, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
 	claimed := make(map[string]bool, len(groups))
@@ -447,7 +452,8 @@ func (r *route) appendPerGroupRoutes(routes []*wanted.Route, groups []string, in
 		if len(w.Groups) == 0 {
 			continue
 		}
-		// Another owner with the same action that covers all of these groups extends the deadline.
+		// The route lasts longer if another mitigation has the same action for all of these groups
+		// and a later deadline.
 		for j, other := range r.owners {
 			if slices.Equal(other.Rule.Actions, o.Rule.Actions) && !slices.ContainsFunc(w.Groups, func(g string) bool { return !other.ForGroup(g) }) {
 				w.NotAfter = max(w.NotAfter, deadlines[j])
@@ -458,8 +464,8 @@ func (r *route) appendPerGroupRoutes(routes []*wanted.Route, groups []string, in
 	return routes
 }
 
-// deadlines returns the deadline of each owner, or zeros if in.Deadline is nil. It lowers *next to
-// the earliest deadline that is still in the future.
+// ownerDeadlines returns the deadline of each mitigation that claims r, or zeros if in.Deadline is
+// nil. It lowers *next to the earliest deadline that is still in the future.
 func (r *route) deadlines(in *WantedInput, next *wanted.Instant) []wanted.Instant {
 	out := make([]wanted.Instant, len(r.owners))
 	if in.Deadline == nil {
@@ -483,8 +489,8 @@ type speakerInventory struct {
 	official     []netip.Prefix
 	routers      []wanted.Router
 	shortestRTBH wanted.Lengths // minimum prefix lengths of blackholes
-	// secrets holds the secret name of each element of routers. It is nil if no router has a
-	// secret.
+	// secrets holds the name of the TCP MD5 secret for each element of the field routers. It is nil
+	// if no router has a secret.
 	secrets   []string
 	groups    []string // all groups, sorted
 	upstreams []wanted.Service

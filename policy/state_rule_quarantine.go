@@ -17,7 +17,7 @@ import (
 type QuarantinedRule struct {
 	Router string // name of the router
 	Key    flowspec.Key
-	// Said is the reason that the router gave for closing the session.
+	// The field Said is the reason that the router gave for closing the session.
 	Said  string
 	By    Principal // the node that detected the problem
 	Since time.Time

@@ -54,16 +54,17 @@ func (p *startRates) prune(now time.Time) {
 	p.hour.prune(now)
 }
 
-// Pace returns the count of a scope for the minute before the State's time.
+// Pace returns the counter of recent starts and escalations that scope names, for the minute before
+// the State's time.
 func (s *State) Pace(scope PaceScope) int {
 	n, _ := s.startRates.minute.counts.Get([]byte(scope))
 	return n
 }
 
-// BeyondPace reports whether increasing the count of a scope by adds would exceed limit within
-// span, which is time.Minute or time.Hour. A limit of 0 means unlimited. If the limit would be
-// exceeded, used is the count at now without adds, and until is the time until the oldest counted
-// item leaves the window.
+// BeyondPace reports whether further starts or escalations would exceed a rate limit. The argument
+// scope names the counter, span is the window (time.Minute or time.Hour), and adds is the amount to
+// be added. A limit of 0 means unlimited. If the limit would be exceeded, it also returns the
+// current count and the time until the oldest counted item leaves the window.
 func (s *State) BeyondPace(span time.Duration, scope PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
 	if span == longRateWindow {
 		return s.startRates.hour.exceedsLimit(scope, adds, limit, now)
@@ -71,8 +72,8 @@ func (s *State) BeyondPace(span time.Duration, scope PaceScope, adds, limit int,
 	return s.startRates.minute.exceedsLimit(scope, adds, limit, now)
 }
 
-// sameStartCounts reports whether replacing old with next leaves the start and escalation counts
-// unchanged.
+// sameStartCounts reports whether two versions of a mitigation contribute equally to the counts of
+// starts and escalations. It returns false if there is no old version.
 func sameStartCounts(old, next *keyedMitigation) bool {
 	if old == nil {
 		return false
@@ -122,7 +123,8 @@ func PaceOfSource(name string) PaceScope { return PaceScope("s" + name) }
 // PaceOfPolicy returns the scope that counts the starts and escalations of one policy.
 func PaceOfPolicy(name string) PaceScope { return PaceScope("p" + name) }
 
-// weight returns the amount that x adds to the count of scope s.
+// weight returns the amount that the start or escalation x adds to the counter s: its number of
+// rules for PaceRules, 1 for any other counter that covers it, and otherwise 0.
 func (x *policyStart) weight(s PaceScope) int {
 	if s[0] != 's' && IsCustomerSource(x.source) {
 		return 0 // Mitigations that customers start do not use the budget of policies.
@@ -144,8 +146,8 @@ func (x *policyStart) weight(s PaceScope) int {
 	return 0
 }
 
-// startCounts is a sliding window over the starts and escalations within span before the State's
-// time, with a total for each scope.
+// startCounts is a sliding window over recent starts and escalations, with a total for each
+// PaceScope. The window has the length in the field span and ends at the State's time.
 type startCounts struct {
 	span   time.Duration
 	byTime table.Table[*policyStart] // keyed by time, then mitigation ID
@@ -199,10 +201,10 @@ func (w *startCounts) prune(now time.Time) {
 	}
 }
 
-// exceedsLimit reports whether increasing the count of scope s by adds would exceed limit at now,
-// which may be later than the State's time. A limit of 0 means unlimited. If the limit would be
-// exceeded, used is the count at now without adds, and until is the time until the oldest counted
-// item leaves the window.
+// exceedsLimit reports whether the counter s, increased by the argument adds, would exceed the
+// limit at the given time, which may be later than the State's time. A limit of 0 means unlimited.
+// If the limit would be exceeded, it also returns the count without the increase, and the time
+// until the oldest counted item leaves the window.
 func (w *startCounts) exceedsLimit(s PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
 	used, _ = w.counts.Get([]byte(s))
 	if limit == 0 || used+adds <= limit {

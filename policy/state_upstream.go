@@ -37,7 +37,8 @@ func (s *State) UpstreamClaims(upstream string) iter.Seq[[]Claim] {
 	return func(yield func([]Claim) bool) {
 		for _, all := range [...]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {
 			for r := range s.routes.ValuesUnder([]byte(wanted.UpstreamKey(all))[:2]) {
-				// The first two bytes omit the prefix length.
+				// The scan uses only the first two bytes of the key, which exclude the prefix
+				// length, so it finds all upstream routes of the address family.
 				if slices.ContainsFunc(r.owners, func(o Claim) bool { return o.Mitigation.AsksUpstream(upstream) }) && !yield(r.owners) {
 					return
 				}
@@ -83,9 +84,9 @@ func EdgeRouters(d *inventory.Upstream) []string {
 	return space.SortedSet(out, strings.Compare)
 }
 
-// requestedServices returns the sorted union of the upstream services that the owners request. If
-// one owner asks a provider to discard everything, the packet classes of that provider are omitted
-// as redundant.
+// requestedServices returns the sorted union of the upstream blackhole services that the claims
+// request. If one claim asks a provider to discard everything, the packet classes of that provider
+// are omitted as redundant.
 func requestedServices(owners []Claim) []string {
 	var all []string
 	for _, o := range owners {
@@ -96,9 +97,9 @@ func requestedServices(owners []Claim) []string {
 }
 
 // appendUpstreamRoutes appends the blackhole routes that edge routers pass on to upstreams for the
-// prefix of r. Each edge router receives one route, which lists the services that the router
-// reaches and that an unexpired owner requests. The route's NotAfter is the earliest time at which
-// one of these services is no longer requested.
+// prefix of r. Each edge router receives one route. The route lists those blackhole services of the
+// router's upstreams that an unexpired mitigation requests. Its NotAfter is the earliest time at
+// which one of these services is no longer requested.
 func (r *route) appendUpstreamRoutes(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
 	var live []Claim

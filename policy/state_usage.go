@@ -26,7 +26,7 @@ func customerRulesKey(id inventory.CustomerID) string { return "c" + string(id) 
 func sourceMitigationsKey(name string) string         { return "s" + name }
 
 // customerSourceKey returns the key of the counter for the mitigations that a source started for a
-// customer. If rules is true, it returns the key of the counter for their rules.
+// customer. If the argument rules is true, it returns the key of the counter for their rules.
 func customerSourceKey(id inventory.CustomerID, source string, rules bool) string {
 	kind := "C"
 	if rules {
@@ -35,16 +35,16 @@ func customerSourceKey(id inventory.CustomerID, source string, rules bool) strin
 	return kind + string(table.AppendText(nil, string(id))) + source
 }
 
-// sourceEntriesKey returns the key of the counter for the table entries that a source's rules use
-// under a profile, for one family and router group. If all is true, it returns the key for the
-// rules that go to all groups.
+// sourceEntriesKey returns the key of the counter for the router table entries that a source's
+// rules use, for one profile, family and router group. If the argument all is true, it returns the
+// key for the rules that go to all groups.
 func sourceEntriesKey(source, profile string, f flowspec.Family, group string, all bool) string {
 	return "E" + string(table.AppendText(nil, entryKey(profile, f, group, all))) + source
 }
 
 // sourceGroupRulesKey returns the key of the counter for a source's rules of one kind and family
-// that go to a router group. If all is true, it returns the key for the rules that go to all
-// groups.
+// that go to a router group. If the argument all is true, it returns the key for the rules that go
+// to all groups.
 func sourceGroupRulesKey(source string, k wanted.Kind, f flowspec.Family, group string, all bool) string {
 	if all {
 		return "A" + string(rune(k)) + string(rune(f)) + source
@@ -64,7 +64,8 @@ func sameUsage(a, b *keyedMitigation) bool {
 	return space.FamilyOfFirst(a.Targets) == space.FamilyOfFirst(b.Targets) && slices.Equal(a.Reach(), b.Reach())
 }
 
-// replace subtracts the usage of before and adds that of now. Either may be nil.
+// replace updates the counters when a mitigation changes. It subtracts the usage of the old version
+// (before) and adds that of the new version (now). Either may be nil.
 func (u *budgetUsage) replace(before, now *keyedMitigation) {
 	if sameUsage(before, now) {
 		return
@@ -132,8 +133,8 @@ func (s *State) StartedFor(c inventory.CustomerID, source string) (mitigations, 
 	return s.usage.get(customerSourceKey(c, source, false)), s.usage.get(customerSourceKey(c, source, true))
 }
 
-// countSourceEntries updates the per-source table-entry counters when now replaces before. Either
-// may be nil.
+// updateSourceEntryCounts updates the per-source counters of router table entries when a mitigation
+// changes from the old version (before) to the new version (now). Either may be nil.
 func (s *State) countSourceEntries(before, now *keyedMitigation) {
 	if len(s.pricedProfiles) == 0 {
 		return
@@ -178,8 +179,9 @@ func (s *State) RoutesOfSource(source string, r *inventory.Router) int {
 	})
 }
 
-// IsSoleDetector reports whether no detector other than source has a document or an active
-// mitigation. In that case, half of each router table need not be reserved for other detectors.
+// IsSoleDetector reports whether no detector other than the named one has a document or an active
+// mitigation. In that case there is no need to reserve half of each router's table for other
+// detectors.
 func (s *State) IsSoleDetector(source string) bool {
 	for d := range s.Detectors() {
 		if d.Name != source {

@@ -12,8 +12,8 @@ type VerdictKind uint8
 // The verdicts.
 const (
 	Mitigated VerdictKind = 1 // a mitigation was started or changed
-	// Merged means that an existing mitigation covers the request. The signal is a further cause or
-	// a repetition.
+	// Merged means that an existing mitigation covers the request. The signal reports a further
+	// attack for that mitigation, or repeats an earlier signal.
 	Merged VerdictKind = 2
 	// Observed means that no action is needed, for example because no policy matches, the signal is
 	// a drill, or it ends an unknown attack.
@@ -24,7 +24,8 @@ const (
 	// after RetryAfter.
 	Retry VerdictKind = 6
 	// AwaitsApproval means that the request was evaluated, but has no effect until it is approved.
-	// Only the freeze that accompanies a request to withdraw all mitigations applies at once.
+	// As an exception, if a request to withdraw all mitigations also freezes the cluster, the
+	// freeze applies at once.
 	AwaitsApproval VerdictKind = 7
 )
 

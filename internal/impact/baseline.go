@@ -23,7 +23,7 @@ type Baseline struct {
 const LearnedNote = "the flow store has no flows from before the attack, so the detector's learned baseline is used"
 
 // newBaseline builds a baseline from the samples, without earlier floods, exporter outages and
-// dropped packets. The silent function, which may be nil, reports whether exporters were silent
+// dropped packets. The argument silent, which may be nil, reports whether exporters sent no flows
 // during a part of the period.
 func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baseline {
 	period := s.To.Sub(s.From)
@@ -102,8 +102,8 @@ type stepRange struct{ from, to int }
 // the difference would later count as attack traffic that leaks through the rules.
 func longestGaps(counts []int) []stepRange {
 	const (
-		// minMissing is the number of records that must be expected in a run. Such a run is empty
-		// by chance once in 20,000 times.
+		// minMissing is the number of records that must be expected in a run of empty steps for it
+		// to count as a gap. Such a run is empty by chance once in 20,000 times.
 		minMissing = 10
 		maxGaps    = 3 // each gap costs a store query
 	)
@@ -121,8 +121,8 @@ func longestGaps(counts []int) []stepRange {
 			all = append(all, stepRange{i, i + 1})
 		}
 	}
-	// A non-empty step has one record by definition, so only the additional records indicate the
-	// rate.
+	// Estimate the expected records per step from the non-empty steps. Each of them has one record
+	// by definition, so only their additional records count.
 	all = slices.DeleteFunc(all, func(g stepRange) bool { return busy == 0 || (g.to-g.from)*(records-busy) < minMissing*busy })
 	slices.SortStableFunc(all, func(a, b stepRange) int { return (b.to - b.from) - (a.to - a.from) })
 	return all[:min(len(all), maxGaps)]

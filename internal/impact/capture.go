@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// captureSamples is the number of packets that are kept from a capture for the targets, and again
-// for the customer's other addresses. The baseline may have to be taken from these packets too.
+// captureSamples is the number of packets that are sampled from a capture file for the targets. The
+// same number is sampled for the customer's other addresses. It is twice baselineSamples, because
+// the baseline may have to be taken from these packets too.
 const captureSamples = 2 * baselineSamples
 
 // ErrNoPackets indicates that a capture contains no packet to the victim or to the customer's other
@@ -79,8 +80,8 @@ type captureSample struct {
 	notes               []string
 }
 
-// readCapture samples the packets in a capture file. If until is not zero, it reads only the
-// packets before that time.
+// readCapture samples the packets in a capture file. If the argument until is not zero, it reads
+// only the packets before that time.
 func readCapture(v *Victim, path string, until time.Time) (*captureSample, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -7,19 +7,20 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// minStepCoverage is the part of a chart step for which the flow store must have data. In a shorter
-// time, one late datagram would change the rate too much.
+// minStepCoverage is the shortest time within a chart step for which the flow store must have data.
+// Over a shorter time, one late flow datagram would change the rate too much.
 const minStepCoverage = 2 * time.Second
 
 // Chart describes a victim's traffic over time.
 type Chart struct {
 	// Steps is in chronological order, and omits steps without samples.
 	Steps []ChartStep
-	// Final is the time up to which the steps will no longer change. The next chart should begin
-	// there.
+	// Final is the time up to which the steps will no longer change. The next chart should begin at
+	// this time.
 	Final time.Time
-	// Unusual holds the records before Final whose traffic class is mostly new, except those from a
-	// source in the baseline. It is empty if there is no baseline.
+	// Unusual holds the flow records before the time Final that probably belong to the attack:
+	// their traffic class is mostly new compared with the baseline, and their source is not in the
+	// baseline. It is empty if there is no baseline.
 	Unusual []flow.Record
 }
 
@@ -32,7 +33,7 @@ type ChartStep struct {
 	Passed float64
 }
 
-// Chart returns the victim's traffic from the time from until now, in steps of the given length.
+// Chart returns the victim's traffic between the two given times, in steps of the given length.
 // With long flow records, the chart ends one active timeout early, because later traffic has not
 // been exported yet.
 func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now time.Time, step time.Duration) (*Chart, error) {
@@ -100,8 +101,9 @@ func prorateSamples(s *flow.Samples, from, to time.Time) *flow.Samples {
 	return out
 }
 
-// unusualRecords returns the records of the traffic classes that are mostly new, except those from
-// sources in the baseline. It returns nil if the session has no baseline.
+// unusualRecords returns the records that probably belong to the attack: their traffic class is
+// mostly new compared with the baseline, and their source is not in the baseline. It returns nil if
+// the session has no baseline.
 func (m *Session) unusualRecords(v *Victim, s *flow.Samples) []flow.Record {
 	const mostlyNew = 0.8 // At most a fifth of such a class comes from legitimate clients.
 	before := m.shared.Load()

@@ -26,8 +26,8 @@ const (
 	growthStandardErrors = 3
 )
 
-// trafficClass is a coarse category of traffic. The harm check uses these classes instead of the
-// detector's model of services, so that the two do not make the same mistakes.
+// trafficClass is a coarse category of traffic. Session.Health uses these classes instead of the
+// detector's model of services, so that it does not repeat the detector's mistakes.
 type trafficClass struct {
 	host      netip.Addr // zero unless the host is a major one
 	protocol  uint8
@@ -106,8 +106,8 @@ func (c *classifier) newTrafficShares(v *Victim, s *flow.Samples) map[trafficCla
 	}
 	out := map[trafficClass]float64{}
 	for k, load := range loads {
-		// The square root of a count has a constant variance, so this test also holds for the few
-		// records that a busy store keeps.
+		// Compare square roots, because the square root of a count has a constant variance. The
+		// test is then also valid for the few records that a busy flow store keeps.
 		standardError := math.Sqrt(variances[k]/load) / 2
 		if math.Sqrt(load)-growthStandardErrors*standardError > math.Sqrt(maxUsualGrowth*c.usual[k]) {
 			out[k] = 1 - c.usual[k]/load

@@ -31,8 +31,8 @@ const (
 	// values must reach minorShare, because ranking random ports or spoofed sources is meaningless.
 	minParts   = 3
 	minorShare = 0.01
-	// maxChanceGrowth is the multiple of its baseline rate that a source may show by chance, given
-	// its few samples.
+	// maxChanceGrowth is the multiple of its baseline rate that a source may appear to reach
+	// through sampling error alone, because each source has few samples.
 	maxChanceGrowth = 3
 	// notMeasured is the label for a property that the exporter does not report.
 	notMeasured = "not measured"
@@ -180,8 +180,8 @@ func (v *Victim) rateOf(r *flow.Record, period time.Duration) signature.Rate {
 	return signature.Rate{Bits: 8 * float64(r.Bytes) * scale, Packets: float64(r.Packets) * scale}
 }
 
-// breakdowns returns the largest values of each dimension, compared with the baseline composition
-// usual, which may be nil.
+// breakdowns returns the largest values of each dimension, with their baseline rates for
+// comparison. The argument usual is the composition of the baseline, and may be nil.
 func (c *composition) breakdowns(usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
 	for _, d := range dimensions() {
@@ -224,8 +224,8 @@ func (c *composition) packetShare(dimension, value string) float64 {
 }
 
 // largestValues returns up to n values of a dimension, ranked by their share of the packets or of
-// the bytes, whichever is higher. If usual is not nil, only the traffic above maxChanceGrowth times
-// the baseline counts.
+// the bytes, whichever is higher. If the baseline composition in the argument usual is not nil,
+// only the traffic above maxChanceGrowth times the baseline counts.
 func (c *composition) largestValues(dimension string, n int, usual *composition) []string {
 	weights := make(map[string]float64, len(c.parts[dimension]))
 	for value, rate := range c.parts[dimension] {
@@ -237,7 +237,8 @@ func (c *composition) largestValues(dimension string, n int, usual *composition)
 		rate.Bits -= maxChanceGrowth * before.Bits
 		weights[value] = max(rate.Packets/c.total.Packets, rate.Bits/max(c.total.Bits, 1))
 		if before.Packets > 0 && weights[value] < minorShare {
-			// Otherwise two samples of a small client would outrank one sample of an attacker.
+			// Ignore a small excess of a value from the baseline. Otherwise two samples of a small
+			// client would outrank one sample of an attacker.
 			weights[value] = 0
 		}
 	}

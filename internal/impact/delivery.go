@@ -12,9 +12,9 @@ import (
 // maxDeliveries is the maximum number of services that a preview or a description lists.
 const maxDeliveries = 10
 
-// addDeliveries adds to out how much of each service gets through the customer's line, both with
-// the active rules and with the new rules. It adds nothing if the capacity is unknown, a rule
-// redirects, or the baseline is too sparse.
+// addDeliveries records in the impact message how much of each service gets through the customer's
+// line, both with the active rules and with the new rules. It adds nothing if the capacity is
+// unknown, a rule redirects, or the baseline is too sparse.
 func (e *estimator) addDeliveries(out *pb.Impact) error {
 	redirects := slices.ContainsFunc(e.rules, func(r signature.Rule) bool { return r.Redirect })
 	if e.Capacity == 0 || redirects || e.expected.Thin {

@@ -20,13 +20,14 @@ type Description struct {
 	// Deliveries lists the services that the rules harm most, followed by the largest ones. It is
 	// empty without a sufficient baseline.
 	Deliveries []*pb.Delivery
-	// Elsewhere is the traffic to the customer's other addresses that passes the rules.
+	// The field Elsewhere is the rate of the traffic to the customer's other addresses that passes
+	// the rules.
 	Elsewhere signature.Rate
 }
 
-// Describe measures the latest traffic to the victim, and describes its composition and the
-// delivery of its services. The beside argument holds the rules for the customer's other addresses,
-// which share the victim's line.
+// Describe measures the latest traffic to the victim, and describes its composition and how much of
+// each service is delivered. The argument beside holds the rules for the customer's other
+// addresses, which share the victim's line.
 func (m *Session) Describe(ctx context.Context, v *Victim, rules Rules, beside []signature.Rule, now time.Time) (*Description, error) {
 	measured, err := m.Measure(ctx, v, rules, now)
 	if err != nil {

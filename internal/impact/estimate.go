@@ -18,8 +18,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// attackGrowthPeriod is the time after its first report during which an attack may still grow, and
-// fill a rate limit that it does not reach yet.
+// attackGrowthPeriod is the time after its first report during which an attack may still grow.
+// During this time, the worst-case estimate assumes that the attack will exhaust a rate limit that
+// it does not reach yet.
 const attackGrowthPeriod = 2 * time.Minute
 
 // estimator estimates the effect of a set of rules that are not announced yet. It holds three
@@ -182,9 +183,10 @@ func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
 	t := e.traffic
 	lost := confidenceInterval{e.mildest.Lost.Bits, e.harshest.Lost.Bits}
 	matching := e.harshestRules
-	// A record's mean length may hide packets that a rule matches. The bounds from Measure allow
-	// for that, but they refer to packets or bytes, whichever is worse. The loss under the same
-	// rules without length conditions therefore caps the upper bound.
+	// A flow record has only a mean packet length, which may hide packets that a length condition
+	// matches. The bounds from signature.Measure allow for that, but they refer to packets or
+	// bytes, whichever is worse. The upper bound is therefore capped at the loss that the same
+	// rules would cause without their length conditions.
 	if usesComponent(e.rules, flowspec.PacketLength) {
 		anyLength := withoutComponents(e.harshestRules, []flowspec.ComponentType{flowspec.PacketLength})
 		bound := min(e.measure(anyLength).Lost.Bits, e.harshest.Loss.High*e.harshest.Usual.Bits)
@@ -204,8 +206,9 @@ func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
 			hit.singleSampleRate = others.singleSampleRate
 		}
 	}
-	// Measure spreads client ports beyond the sampled ones, but a discard may well hit exactly the
-	// sampled ports again.
+	// signature.Measure assumes that clients also use other ports than the sampled ones, which
+	// lowers the estimated loss. A discard may well hit exactly the sampled ports again, so the
+	// upper bound covers all matched baseline samples.
 	if !slices.ContainsFunc(e.harshestRules, IsRateLimit) {
 		seen, _ := tallyRecords(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
 		lost.high = max(lost.high, seen.bits)
@@ -229,7 +232,7 @@ func (e *estimator) largestAffectedServices() []*pb.TakenService {
 }
 
 // Largest returns up to five services with the highest bit rates in the baseline, counting only the
-// samples for which selected returns true.
+// samples for which the function selected returns true.
 func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*pb.TakenService {
 	const mostShown = 5
 	type key struct {

@@ -20,19 +20,22 @@ const (
 	// out the bursts of ordinary transfers.
 	healthPeriod = 20 * time.Second
 	// fewNetworks is the number of source networks (IPv4 /16, IPv6 /32) from which a CDN or a set
-	// of partners sends most of its traffic.
+	// of partners sends most of its traffic. Traffic from more networks does not count as a
+	// transfer.
 	fewNetworks = 30
 	// partnerNetworks is the number of source networks from which a single job, such as a backup or
 	// a download, sends most of its traffic. Dozens of unrelated networks seldom start one
 	// together.
 	partnerNetworks = 8
-	// samplesPerNetwork lowers fewNetworks and partnerNetworks when samples are scarce, because any
-	// 30 samples come from at most 30 networks.
+	// samplesPerNetwork is the number of samples that are required for each counted source network.
+	// It lowers fewNetworks and partnerNetworks when samples are scarce, because any 30 samples
+	// come from at most 30 networks.
 	samplesPerNetwork = 4
 	// webPort is the port of HTTPS and QUIC.
 	webPort = 443
-	// minRecurrenceRecords is the number of records needed to see that the connections of a
-	// download recur. With fewer records, traffic from webPort is assumed to be a download.
+	// minRecurrenceRecords is the number of flow records that are needed to sample the connections
+	// of a download repeatedly. With fewer records, traffic from webPort is assumed to be a
+	// download.
 	minRecurrenceRecords = 200
 	// maxTransferFlows is an upper bound of the number of flows in transfers from dozens of
 	// networks. A single host with random source ports produces more.
@@ -55,12 +58,15 @@ type Health struct {
 	// Incomplete is true if an exporter is silent or datagrams were lost, so that the samples may
 	// miss a flood.
 	Incomplete bool
-	// Usual is the rate of the baseline traffic, and Kept is the part of it that the rules pass.
+	// The field Usual is the rate of the baseline traffic, and Kept is the part of it that the
+	// rules pass.
 	Usual, Kept signature.Rate
-	// UsualTCP is true if most of Usual is TCP, whose rate drops when it is harmed.
+	// UsualTCP is true if most of the baseline traffic is TCP, whose rate drops when it loses
+	// packets.
 	UsualTCP bool
-	// Unusual is the traffic in excess of the baseline that the rules pass. If that traffic pulses,
-	// Unusual is the rate during a pulse, whereas MeanUnusual is always the mean.
+	// The field Unusual is the traffic in excess of the baseline that the rules pass. If that
+	// traffic arrives in pulses, Unusual is the rate during a pulse, whereas MeanUnusual is always
+	// the mean.
 	Unusual, MeanUnusual signature.Rate
 	// Filtered is the traffic in excess of the baseline that the rules should drop, but that no
 	// router reports as dropped.
@@ -91,8 +97,8 @@ type Health struct {
 	// Spread is true if Host receives at most half of the unusual traffic.
 	Spread bool
 
-	// Left is the remaining baseline TCP traffic of the whole customer. LeftUnderRules covers only
-	// the destinations of the rules.
+	// The field Left is the share of the customer's baseline TCP traffic that still arrives.
+	// LeftUnderRules is the same share for the destinations of the rules only.
 	Left, LeftUnderRules Remainder
 }
 
@@ -261,11 +267,13 @@ func (c *baselineComparison) describeUnusual(h *Health, rules Rules) {
 	h.FullSize = most(fullSize)
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
-	// Two samples from n flows belong to the same flow with probability 1/n, regardless of the
-	// sampling rate. One such pair may be a coincidence.
+	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
+	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair
+	// may be a coincidence, so it is subtracted.
 	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
-	// A small number of flows is weak evidence. It does not count for partners, which get wide
-	// margins, nor if there is no baseline TCP traffic whose drop could reveal a flood.
+	// A small number of flows is only weak evidence of a transfer. It is ignored for traffic from
+	// partners, which already gets wide margins. It is also ignored if the baseline has too little
+	// TCP traffic for a drop in its rate to reveal a flood.
 	trustFewFlows := fewFlows && !h.Partners && h.UsualTCP
 	hasFlows := connections || trustFewFlows
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
@@ -275,8 +283,9 @@ func (c *baselineComparison) describeUnusual(h *Health, rules Rules) {
 	c.addPulses(h, loads, total)
 }
 
-// addPulses raises h.Unusual from the mean rate to the rate during a pulse, and keeps the mean in
-// h.MeanUnusual. The loads are the unusual parts of the current records, and total is their sum.
+// scaleToPulseRate raises h.Unusual from the mean rate to the rate during a pulse, and keeps the
+// mean in h.MeanUnusual. The argument loads holds the rate in excess of the baseline for each
+// current record, and total is their sum.
 func (c *baselineComparison) addPulses(h *Health, loads []float64, total float64) {
 	h.MeanUnusual = h.Unusual
 	if !h.Limited && total > 0 { // A policer flattens pulses, so rate-limited traffic is skipped.
@@ -287,9 +296,9 @@ func (c *baselineComparison) addPulses(h *Health, loads []float64, total float64
 	}
 }
 
-// familiarLoad returns the sum of the loads that go to services in the baseline. Ports that are not
-// well known share one class, which counts only if connections is true (the flows recur). This
-// excludes a flood to random ports.
+// loadToKnownServices returns the sum of the loads that go to services in the baseline. Ports that
+// are not well known share one traffic class. That class counts only if the argument connections is
+// true, which means that the flows recur. This excludes a flood to random ports.
 func (c *baselineComparison) familiarLoad(loads []float64, connections bool) (sum float64) {
 	for i, load := range loads {
 		k := c.classOf(&c.current.Records[i])

@@ -66,14 +66,14 @@ func poissonInterval(n float64) confidenceInterval {
 // rateTally sums the rates of samples and their sampling variance. Rates are in bits per second.
 type rateTally struct {
 	bits, variance float64
-	// singleSampleRate is the unsampled traffic that one sample of full-sized packets would
-	// represent. It is 0 if every packet was recorded.
+	// singleSampleRate is the rate of unsampled traffic that a single sample of a full-sized packet
+	// would represent. It is 0 if every packet was recorded.
 	singleSampleRate float64
 	steps            [driftSteps]float64
 }
 
-// tallyRecords returns separate tallies of the records for which selected returns true (in) and of
-// the other records (out).
+// tallyRecords returns two tallies of the records in b: the first for those for which the function
+// selected returns true, and the second for all others.
 func tallyRecords(v *Victim, b *Baseline, selected func(*signature.Sample) bool) (in, out rateTally) {
 	for i := range b.Records {
 		r := &b.Records[i]
@@ -116,8 +116,8 @@ func (t rateTally) plus(o rateTally) rateTally {
 	return t
 }
 
-// intervalFor returns the confidence interval of the rate bits, assuming that it has the same
-// relative sampling error as the tally.
+// intervalFor returns the confidence interval of the given rate in bits per second, assuming that
+// it has the same relative sampling error as the tally.
 func (t rateTally) intervalFor(bits float64) confidenceInterval {
 	out := confidenceInterval{bits, bits}
 	if t.variance > 0 {
@@ -129,9 +129,9 @@ func (t rateTally) intervalFor(bits float64) confidenceInterval {
 	return out
 }
 
-// drift returns the relative amount by which the traffic may have changed after the given time. It
-// combines the variation between the baseline's time steps, less the sampling error, with the
-// minimum drift of any traffic.
+// relativeDriftAfter returns the relative amount by which the traffic may have changed when the
+// given time has passed since the baseline. It combines the variation between the baseline's time
+// steps, less the sampling error, with minDrift.
 func (t rateTally) drift(after time.Duration) float64 {
 	if t.bits == 0 {
 		return 0

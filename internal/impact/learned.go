@@ -29,8 +29,8 @@ func (o *Observer) learnedBaseline(ctx context.Context, v *Victim) (*Baseline, e
 }
 
 // SamplesOf converts a detector's baseline to the flow samples that a flow.Learner returns. It
-// spreads the samples evenly over a period that ends at now, because their real times are not
-// available.
+// spreads the samples evenly over a period that ends at the given time, because their real times
+// are not available.
 func SamplesOf(w signature.Window, now time.Time) (*flow.Samples, error) {
 	if w.Seconds <= 0 {
 		return nil, flow.ErrNoFlows

@@ -42,8 +42,8 @@ func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	return space.Fewest(own)
 }
 
-// otherCustomersPrefixes returns the official prefixes and links within p that do not belong to the
-// customer except.
+// otherCustomersPrefixes returns the official prefixes and links within p that belong to customers
+// other than the given one.
 func otherCustomersPrefixes(s *policy.State, p netip.Prefix, except inventory.CustomerID) []netip.Prefix {
 	var others []netip.Prefix
 	for inner := range s.OfficialInside(p) {

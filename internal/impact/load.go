@@ -54,14 +54,15 @@ func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.T
 		return nil, err
 	}
 	if allSilent && s.Interval() <= period {
-		// No active timeout explains the silence, which would be mistaken for a drop in the load.
+		// The short period had no flows, and no long active timeout explains that. The exporters
+		// are silent, which must not be reported as a drop in the load.
 		return nil, flow.ErrNoFlows
 	}
 	return s, checkSamplingRates(s.Records)
 }
 
 // DescribeLoad returns the current traffic to the targets, compared with their baseline, and a
-// chart that covers the duration last.
+// chart of the recent past. The argument last is the length of the period that the chart covers.
 func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefix, last time.Duration, now time.Time) (*pb.GetLoadResponse, error) {
 	v := &Victim{Targets: targets}
 	current, err := sampleLatest(ctx, store, v, now)
@@ -95,10 +96,10 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	return out, nil
 }
 
-// usualBaseline returns the baseline with which to compare the current load, or nil if there is
-// none. After a recent steep rise, it uses the traffic before the rise, because a detector soon
-// learns a legitimate increase. Otherwise it prefers the detector's learned baseline, which covers
-// more than the last few minutes.
+// baselineForLoadComparison returns the baseline with which to compare the current load, or nil if
+// there is none. It normally prefers the detector's learned baseline, which covers more than the
+// last few minutes. After a recent steep rise it uses the traffic before the rise instead, because
+// a detector soon learns a legitimate increase as normal.
 func (o *Observer) usualBaseline(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	recent, err := o.Baseline(ctx, v, now)
 	if err != nil || !o.onset.IsZero() {
@@ -191,7 +192,7 @@ func serviceLabel(r *flow.Record, portUse map[uint16]int) string {
 }
 
 // topTalkers returns the largest values of each dimension, sorted by bit rate, because bits are
-// what fill a line. The baseline composition usual may be nil.
+// what fill a line. The argument usual is the composition of the baseline, and may be nil.
 func (c *composition) topTalkers(by []dimension, usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
 	for _, d := range by {

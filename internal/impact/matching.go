@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// mainSendersShare is the share of the packets whose senders are counted. The remaining packets
-	// may be scans and other noise.
+	// mainSendersShare is the share of the packets whose senders are counted in Matching.Sources.
+	// The remaining packets may be scans and other noise.
 	mainSendersShare = 0.9
 	// minSamplesPerSource is the mean number of samples per main sender that is needed to count the
 	// senders. With fewer samples, most senders were probably not sampled at all.

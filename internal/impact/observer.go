@@ -53,8 +53,8 @@ func (o *Observer) Latest(ctx context.Context, v *Victim, now time.Time) (end ti
 	return s.To, time.Minute, nil
 }
 
-// Current returns at most limit samples from the period that ends at end. It shortens the period to
-// exclude the time before the attack began.
+// Current returns samples, up to the given limit, from the period that ends at the given time. It
+// shortens the period to exclude the time before the attack began.
 func (o *Observer) Current(ctx context.Context, v *Victim, end time.Time, period time.Duration, limit int) (*flow.Samples, error) {
 	period = max(min(period, end.Sub(o.onset)), time.Second)
 	return o.sample(ctx, v, end.Add(-period), end, limit)
@@ -96,7 +96,7 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 // significantOnset returns s.Onset, or the zero time if so few records are expected before the
 // onset that the lull may be due to chance.
 func significantOnset(s *flow.Samples) time.Time {
-	// Of this many expected records, half or fewer are seen by chance once in 2,500 times.
+	// If 40 records are expected, the chance of seeing only half as many or fewer is one in 2,500.
 	const minExpected = 40
 	onset := s.Onset()
 	after := 0
@@ -111,14 +111,15 @@ func significantOnset(s *flow.Samples) time.Time {
 	return onset
 }
 
-// beforeRamp returns a time up to rampUpPeriod before began, so that a baseline excludes an
-// attack's ramp-up. It gives up at most a quarter of the available history.
+// timeBeforeRampUp returns the time at which a baseline should end so that it excludes the ramp-up
+// of an attack. The result is rampUpPeriod before the start of the attack (the argument began), but
+// at most a quarter of the available history is given up.
 func beforeRamp(historyFrom, began time.Time) time.Time {
 	return began.Add(-min(began.Sub(historyFrom)/4, rampUpPeriod))
 }
 
-// baselineUntil samples a baseline that ends at end. If end is zero, it returns the baseline that
-// the store's detector has learned. It returns nil if there are no flows.
+// baselineUntil samples a baseline that ends at the given time. If that time is zero, it returns
+// the baseline that the store's detector has learned. It returns nil if there are no flows.
 func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, limit int) (*Baseline, error) {
 	if end.IsZero() {
 		return o.learnedBaseline(ctx, v)

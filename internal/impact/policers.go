@@ -110,9 +110,9 @@ func (p *policerLoads) actualPassShare(r *flow.Record, rules Rules) float64 {
 	return p.expectedPassShare(r)
 }
 
-// evenLoadRules returns a copy of the rules in which each exceeded rate limit is replaced by the
-// total rate that really passes it. This is needed because signature.Measure assumes that the load
-// is spread evenly over the routers.
+// rulesWithEffectiveLimits returns a copy of the rules in which each exceeded rate limit is
+// replaced by the total rate that really passes it. This is needed because signature.Measure
+// assumes that the load is spread evenly over the routers.
 func (p *policerLoads) evenLoadRules() []signature.Rule {
 	out := slices.Clone(p.rules)
 	for n := range out {

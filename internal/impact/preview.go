@@ -28,8 +28,8 @@ type Query struct {
 	// Routers is the number of routers that receive the rules. Each of them passes the full rate of
 	// a limit.
 	Routers int
-	// Before are the active rules for the customer's address space. Beside are those of them that
-	// would remain active alongside the new rules.
+	// The field Before holds the rules that are currently active for the customer's address space.
+	// Beside holds those of them that would remain active alongside the new rules.
 	Before, Beside []signature.Rule
 }
 
@@ -94,8 +94,9 @@ func (m *Session) previewBaselines(ctx context.Context, v *Victim, end time.Time
 	return m.observer.sampleBaselines(ctx, v, until, nil)
 }
 
-// sampleBaselines concurrently samples the baselines, up to end, of the victim and of the
-// customer's other addresses. If known is not nil, it is used as the victim's baseline.
+// sampleBaselines concurrently samples the baselines of the victim and of the customer's other
+// addresses, both ending at the given time. If the argument known is not nil, it is used as the
+// victim's baseline.
 func (o *Observer) sampleBaselines(ctx context.Context, v *Victim, end time.Time, known *Baseline) (*Traffic, error) {
 	t := &Traffic{Onset: o.onset, Baseline: known}
 	queries, ctx := errgroup.WithContext(ctx)
@@ -145,13 +146,14 @@ func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 }
 
 // Collateral returns the upper bound of the percentage of the customer's legitimate traffic that
-// the rules would drop, assuming that they pass nothing. This is the upper end of a preview's
+// the rules would drop, assuming that they pass nothing. This is the upper end of a preview's field
 // wanted_percent, but it needs no current traffic and therefore fewer queries. If there is no
-// baseline, it returns 100, and the reason in unknown.
+// baseline, it returns 100, and the second result explains why.
 func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (percent float64, unknown string, err error) {
 	m := NewSession(store)
-	// A signal waits for this result, which leaves a store on disk time for only one round of
-	// queries. For such a store, the time of the report serves as the start of the attack.
+	// A signal waits for this result, so a flow store on disk has time for only one round of
+	// queries. For such a store, the search for the start of the attack is skipped, and the time of
+	// the report is used instead.
 	until := q.Reported.Add(-rampUpPeriod)
 	if _, live := store.(flow.Live); live || q.Reported.IsZero() {
 		until, err = m.observer.baselineEnd(ctx, &q.Victim, now)

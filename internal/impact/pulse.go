@@ -13,17 +13,18 @@ const (
 	// pulseStandardErrors is the number of standard errors by which a pulse must exceed an even
 	// rate. It is high because about 300 overlapping windows are tested.
 	pulseStandardErrors = 4
-	// minUsualRecords is the number of records of baseline traffic that are needed to see whether
-	// an exporter sends evenly or in batches.
+	// minUsualRecords is the number of current records of normal (baseline) traffic that are needed
+	// to see whether an exporter sends evenly or in batches.
 	minUsualRecords = 20
 )
 
 // pulseBin holds the totals of the records in one or more seconds.
 type pulseBin struct {
-	// load and variance cover the traffic classes that have grown.
+	// The fields load and variance cover only the traffic classes that have grown beyond the
+	// baseline.
 	load, variance float64
-	// records and usualRecords count the main exporter's records: all of them, and those of classes
-	// that have not grown.
+	// The field records counts all records of the exporter with the most unusual traffic. The field
+	// usualRecords counts those of them whose class has not grown.
 	records, usualRecords float64
 }
 
@@ -35,13 +36,14 @@ func (s *pulseBin) add(other pulseBin) {
 }
 
 // pulseExcess returns the rate, in bits per second, by which the unusual traffic exceeds its mean
-// during a pulse of a few seconds. It returns 0 if sampling error explains the variation. A pulse
-// wave can take a customer offline although its mean rate fits the line. The loads are the unusual
-// parts of the current records.
+// during a pulse of a few seconds. It returns 0 if sampling error explains the variation. Pulses
+// matter because they can take a customer offline although their mean rate fits the line. The
+// argument loads holds the rate in excess of the baseline for each current record.
 func (c *baselineComparison) pulseExcess(loads []float64) (excess float64) {
 	n := int(c.current.To.Sub(c.current.From) / time.Second)
-	// A long record does not show when its packets arrived. In a long period, a single burst would
-	// affect many successive checks.
+	// Skip the search if the flow records are long, because they do not show when their packets
+	// arrived. Also skip it for a long period, in which a single burst would affect many successive
+	// health checks.
 	if n <= pulseSeconds || n > int(healthPeriod/time.Second) || c.current.Interval() > time.Second {
 		return 0
 	}
@@ -58,7 +60,8 @@ func (c *baselineComparison) pulseExcess(loads []float64) (excess float64) {
 	if whole.load == 0 || mayBeBatches {
 		return 0
 	}
-	// The arcsine of the square root of a share has this standard error, whatever the share is.
+	// Shares are compared by the arcsine of their square root, whose standard error does not depend
+	// on the share.
 	standardError := math.Sqrt(whole.variance) / whole.load / 2
 	angle := func(share float64) float64 { return math.Asin(math.Sqrt(min(share, 1))) }
 	highest := math.Inf(-1)

@@ -31,8 +31,8 @@ type Remainder struct {
 	// BaselineSamples is the effective number of baseline samples on which that expectation is
 	// based.
 	BaselineSamples float64
-	// Lull is the share to which the traffic drops in normal operation, estimated from its
-	// variation in the baseline.
+	// Lull is the lowest value of the field Share that is to be expected in normal operation,
+	// estimated from the traffic's variation in the baseline.
 	Lull float64
 	// DNS is true if the traffic is mostly DNS queries. They finish before they can back off, so a
 	// steady rate does not rule out harm.
@@ -47,7 +47,7 @@ func (r Remainder) AtMost() float64 {
 	return min(poissonInterval(r.Share*r.Samples).high/r.Samples, 1)
 }
 
-// ErrorsBelow returns the number of standard errors by which the estimate is below share. It
+// ErrorsBelow returns the number of standard errors by which r.Share is below the given share. It
 // includes the baseline's sampling error.
 func (r Remainder) ErrorsBelow(share float64) float64 {
 	// The square root of a count has a variance of 1/4. Anscombe's correction of 3/8 keeps that
@@ -60,10 +60,10 @@ func (r Remainder) ErrorsBelow(share float64) float64 {
 	return (math.Sqrt(share) - math.Sqrt(r.Share+anscombe/r.Samples)) / standardError
 }
 
-// measureRemainder returns the Remainder of the traffic to the prefixes in to, excluding those in
-// except. It uses only TCP classes that have not grown, and ignores handshakes, because failing
-// clients repeat them. The mayBeSilenced argument is true if a flood or a rule may have stopped
-// senders completely.
+// measureRemainder returns the Remainder of the traffic to the prefixes in the first list,
+// excluding those in the second. It uses only TCP classes that have not grown, and ignores
+// handshakes, because failing clients repeat them. The argument mayBeSilenced is true if a flood or
+// a rule may have stopped senders completely.
 func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSilenced bool) Remainder {
 	isIndicator := func(r *flow.Record) bool {
 		if r.Protocol != protocolTCP || !anyPrefixContains(to, r.Destination) || anyPrefixContains(except, r.Destination) {
@@ -125,10 +125,10 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 	}
 }
 
-// ongoingLoad returns the baseline load without the large senders whose transfers may simply have
-// finished. These are the senders whose known connections no longer appear, or all large senders if
-// the unusual traffic looks like a new transfer. A transfer that is only slowed down by congestion
-// keeps sending.
+// loadOfOngoingSenders returns the baseline load without the large senders whose transfers may
+// simply have finished. A large sender is left out if its known connections no longer appear,
+// because a transfer that is only slowed down by congestion keeps sending. All large senders are
+// left out if the unusual traffic looks like a new transfer.
 func (c *baselineComparison) ongoingLoad(senders map[netip.Addr]float64, usual float64, isIndicator func(*flow.Record) bool) (sum float64) {
 	sending := map[netip.Addr]bool{}
 	for i := range c.current.Records {

@@ -23,8 +23,8 @@ type Rules struct {
 	// Hidden lists the destinations whose traffic an upstream provider is requested to discard.
 	// That traffic is dropped before it can be sampled.
 	Hidden []netip.Prefix
-	// Lacking records which routers lack the rules of which mitigations. Traffic that enters at
-	// such a router bypasses those rules.
+	// The field Lacking is the set of pairs of mitigation and router for which the router has not
+	// received the mitigation's rules. Traffic that enters at such a router bypasses those rules.
 	Lacking map[RuleAt]bool
 	// Routers holds the addresses of all routers, if any router lacks a rule. An exporter with
 	// another address may be any of these routers.
@@ -38,14 +38,15 @@ type RuleAt struct {
 	Exporter netip.Addr
 }
 
-// isBypassedBy reports whether rules match the record, but the router at which it entered lacks all
-// of those rules.
+// isBypassedBy reports whether the record's traffic bypasses the rules: at least one rule matches
+// it, but the router at which it entered lacks all matching rules.
 func (rules Rules) isBypassedBy(r *flow.Record) bool {
 	return r.Exporter.IsValid() && rules.areMissingAt(r.Exporter, r)
 }
 
 // mayBeBypassedBy is like isBypassedBy for a record whose exporter is not a known router, and that
-// has no forwarding status. It checks the rules that are missing at unidentified routers.
+// is not marked as forwarded or dropped. It checks the rules that are missing at unidentified
+// routers.
 func (rules Rules) mayBeBypassedBy(r *flow.Record) bool {
 	return !rules.Routers[r.Exporter] && r.Status != flow.Forwarded && rules.areMissingAt(netip.Addr{}, r)
 }
@@ -118,7 +119,7 @@ func sortByPrecedence(rules []signature.Rule) []signature.Rule {
 	return rules
 }
 
-// mapRules returns a copy of rules with change applied to each element.
+// mapRules returns a copy of rules in which the function change has been applied to each element.
 func mapRules(rules []signature.Rule, change func(*signature.Rule)) []signature.Rule {
 	out := slices.Clone(rules)
 	for i := range out {

@@ -33,8 +33,8 @@ type Session struct {
 type sharedBaseline struct {
 	// onset is the start of the attack. It is zero if the flows show no steep rise.
 	onset time.Time
-	// until is the end of the baseline. It is zero if the store has too little data from before the
-	// attack.
+	// The field until is the end of the baseline. It is zero if the store has too little data from
+	// before the attack.
 	until    time.Time
 	baseline *Baseline // nil if there is no baseline
 }
@@ -86,8 +86,8 @@ type Measurement struct {
 	// Missing is true if most of the legitimate traffic that the rules should pass is absent from
 	// the samples.
 	Missing bool
-	// Paused is true if the last few seconds show no attack, and the longer period does not suggest
-	// a merely sparse one.
+	// Paused is true if the last few seconds show no attack, unless the samples of a longer period
+	// suggest that the attack is merely too sparse to be sampled in so short a time.
 	Paused bool
 	// Latest is the start of the shortest period that was sampled.
 	Latest time.Time
@@ -137,8 +137,9 @@ func (m *Session) modelBaseline(v *Victim, b *Baseline) error {
 	return nil
 }
 
-// measureLatest measures the effect of the rules over the period that ends at end. It uses a longer
-// period if that one has no flows, has long flow records, or gives an inconclusive result.
+// measureLatest measures the effect of the rules over the given period, which ends at the given
+// time. It uses a longer period if the given one has no flows, has long flow records, or gives an
+// inconclusive result.
 func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end time.Time, period time.Duration) (*Measurement, error) {
 	longer := max(time.Minute, 5*period)
 	var latest *Measurement
@@ -188,10 +189,11 @@ func hasLongFlows(s *flow.Samples, period time.Duration) bool {
 }
 
 // hasFewLargeRecords reports whether most of the traffic is in a few records that each last more
-// than a quarter of period. The number of records per flow in the period is then a matter of
-// chance, which can halve or double the rate.
+// than a quarter of the given period. The number of records per flow in the period is then a matter
+// of chance, which can halve or double the estimated rate.
 func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
-	// With more records, the errors cancel out. A record with fewer packets is not a long flow.
+	// With at least fewRecords records, the errors cancel out. A record with fewer than manyPackets
+	// packets is not a long flow.
 	const fewRecords, manyPackets = 50, 50
 	var large, all float64
 	records := 0

@@ -12,8 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// currentSamples is the sample limit for a derivation. It is enough to derive a match for a vector
-// that is 1.5 % of the attack.
+// currentSamples is the limit on the current samples from which signatures are derived. It is
+// enough to derive a match for a vector that is 1.5 % of the attack.
 const currentSamples = 3000
 
 // Suggestion holds the rules that were derived for a victim, and information about the samples on
@@ -27,8 +27,8 @@ type Suggestion struct {
 	Doubtful bool
 
 	baseline *Baseline
-	// limited holds the matches that a policy would only rate-limit, as signatures. An operator may
-	// discard them, because they spare the baseline traffic.
+	// The field limited holds the matches that a policy would only rate-limit, as signatures. An
+	// operator may discard their traffic instead, because they spare the baseline traffic.
 	limited []signature.Signature
 }
 
@@ -94,9 +94,9 @@ func deriveSuggestion(req *Request, baseline *Baseline, current *flow.Samples) (
 		}
 	}
 	r.Result = signature.Derive(in)
-	// The caller has identified this traffic as an attack, which supplies the reason that a
-	// doubtful discard lacks. When they are passed as previous matches, the doubtful discards
-	// become signatures if they spare every service.
+	// signature.Derive only proposes a discard if the traffic may be legitimate. Here the caller
+	// has already identified the traffic as an attack, so derive again with the proposed discards
+	// as previous matches. They then become signatures if they spare every service.
 	if prepared := doubtfulDiscards(&r.Result); len(prepared) > 0 {
 		in.Previous = slices.Concat(r.Matches(), prepared)
 		if confirmed := signature.Derive(in); confirmed.Coverage > r.Coverage {

@@ -34,8 +34,9 @@ func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefi
 	return r, link
 }
 
-// LinkProto is like Proto for an attack on a link. The suggestion lists the link's legitimate
-// traffic and has no commands. The second result is the input for generating an access list.
+// LinkProto is like Suggestion.Proto for an attack on a customer's link addresses. The suggestion
+// lists the link's legitimate traffic and has no commands. The second result is the input for
+// generating an access list.
 func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	out := r.Proto(req.Targets)
 	out.Commands = nil

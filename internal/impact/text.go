@@ -150,7 +150,7 @@ func formatPercentInterval(i *pb.Interval) string {
 }
 
 // formatRounded formats v with one decimal if it is below 10, and otherwise as an integer. It
-// rounds with the function to.
+// rounds with the given function, such as math.Floor.
 func formatRounded(v float64, to func(float64) float64) string {
 	// Remove floating-point noise first, such as a result slightly above 100.
 	v = math.Round(v*1e6) / 1e6

@@ -33,10 +33,11 @@ type Victim struct {
 	Targets []netip.Prefix // all of the same address family
 	// Exempt lists addresses to which no rule applies. Their traffic is ignored.
 	Exempt []netip.Prefix
-	// Space lists all official prefixes of the customer, which share its line.
+	// Space lists all official prefixes of the customer. Traffic to any of them shares the
+	// customer's line.
 	Space []netip.Prefix
-	// Foreign lists the prefixes and links of other customers inside Space. Their traffic is
-	// ignored.
+	// Foreign lists the prefixes and links of other customers that lie inside this customer's
+	// official prefixes. Their traffic is ignored.
 	Foreign        []netip.Prefix
 	Capacity       float64 // bits per second; 0 if unknown
 	PacketCapacity float64 // packets per second; 0 if unknown
@@ -104,7 +105,8 @@ func foreignSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	return space.Fewest(out)
 }
 
-// Line returns the customer's line as a bottleneck that has only its capacity set.
+// Line returns the customer's access line as a signature.Bottleneck in which only the capacity is
+// set.
 func (v *Victim) Line() signature.Bottleneck {
 	return signature.Bottleneck{Capacity: signature.Rate{Bits: v.Capacity, Packets: v.PacketCapacity}}
 }
@@ -154,7 +156,8 @@ func sampleFromRecord(r *flow.Record, period time.Duration) signature.Sample {
 }
 
 // checkSamplingRates returns ErrUnknownRate if more than a tenth of the records lack a sampling
-// rate. A few such records are normal, for example before an exporter's first options data.
+// rate. A few such records are normal, for example before an exporter has sent its first NetFlow or
+// IPFIX options record.
 func checkSamplingRates(records []flow.Record) error {
 	unknown := 0
 	for i := range records {

@@ -60,8 +60,8 @@ type Action struct {
 	// later rules. These are the S and T bits of the traffic-action (RFC 8955 section 7.3). A
 	// blackhole allows neither, and an action that removes all packets does not allow Continue.
 	Sample, Continue bool
-	// Upstreams applies only to RTBH. It names the providers, or their services in the Upstream
-	// documents, that are asked to discard the traffic. The names are sorted and separated by
+	// Upstreams applies only to RTBH. It names the providers that are asked to discard the traffic,
+	// or packet classes from their Upstream documents. The names are sorted and separated by
 	// commas, as in "transit-a,transit-b" or "transit-a/ntp". If it is empty, the blackhole is
 	// installed on the operator's own routers.
 	Upstreams string `level:"3"`
@@ -179,9 +179,12 @@ func (a Action) Holds() Hold {
 	return HoldAll
 }
 
-// Words holds the grammatical forms of an action's name for messages. For a rate limit, Noun is
-// "rate limit", To is "limit the rate", It is "limits the rate", and ItTo, which takes an object,
-// is "limits the rate of".
+// Words holds the grammatical forms of an action's name for messages. For a rate limit, the fields
+// are:
+//   - Noun: "rate limit"
+//   - To, the infinitive: "limit the rate"
+//   - It, the third person: "limits the rate"
+//   - ItTo, the third person before an object: "limits the rate of"
 type Words struct{ Noun, To, It, ItTo string }
 
 // Words returns the grammatical forms of the action's name.
@@ -207,12 +210,12 @@ func (a Action) Words() Words {
 	return Words{"redirect", "redirect", "redirects", "redirects"}
 }
 
-// Wire returns the FlowSpec actions of a rule that implements a, in ascending order of type. It
-// returns none for a blackhole, which is not a FlowSpec rule.
+// Wire returns the FlowSpec actions of a rule that implements the action, in ascending order of
+// type. It returns none for a blackhole, which is not a FlowSpec rule.
 //
-// A rate limit is divided by parts, because each rule is a separate policer on every router. The
-// share is rounded down, so that the shares together never exceed the rate. If a share is below 1
-// byte or packet per second, Wire returns a reason instead.
+// A rate limit is divided by the argument parts, because each rule is a separate policer on every
+// router. The share is rounded down, so that the shares together never exceed the rate. If a share
+// is below 1 byte or packet per second, Wire returns a reason instead.
 func (a Action) Wire(parts float64) ([]flowspec.Action, reason.Reason) {
 	var main flowspec.Action
 	switch a.Kind {

@@ -6,9 +6,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// commonService models the inbound packets of a widely used service. The model replaces a baseline
-// if a detector has not measured one. Ports and header sizes come from the protocols, and the
-// shares are assumptions.
+// commonService models the inbound packets of a widely used service, such as HTTPS or DNS. The
+// model stands in for the legitimate traffic if a detector has not measured a baseline. Ports and
+// header sizes come from the protocol specifications, whereas the shares of the packet lengths are
+// assumptions.
 type commonService struct {
 	protocols []flowspec.Range
 	// flags lists the TCP flag combinations. It is nil for other protocols.
@@ -56,10 +57,12 @@ func commonServices() []commonService {
 		tcp, udp    = singleValueRanges(ProtoTCP), singleValueRanges(ProtoUDP)
 		established = []uint16{flowspec.ACK, flowspec.ACK | flowspec.PSH, flowspec.ACK | flowspec.FIN}
 		tcpServers  = append(singleValueRanges(3389, 8080, 8443), flowspec.Range{Lo: 1, Hi: 1023})
-		// IKE, OpenVPN, L2TP, RDP, STUN and TURN, IPsec NAT traversal, VXLAN, SIP, WireGuard.
+		// These are the ports of IKE, OpenVPN, L2TP, RDP, STUN and TURN, IPsec NAT traversal,
+		// VXLAN, SIP and WireGuard.
 		sessions = singleValueRanges(500, 1194, 1701, 3389, 3478, 3479, 3480, 3481, 4500, 4789, 5060, 51820)
 		otherUDP = []flowspec.Range{{Lo: 1, Hi: 52}, {Lo: 54, Hi: 442}, {Lo: 444, Hi: 65535}}
-		// The shares add up to more than 1, because any one operating system may dominate.
+		// The length of a SYN depends on the client's operating system. The shares add up to more
+		// than 1, because any one system may dominate.
 		handshake = []lengthBand{{44, 48, 0.02}, {52, 52, 0.7}, {60, 60, 0.9}, {64, 64, 0.7}}
 		segments  = []lengthBand{{40, 40, 0.3}, {52, 52, 0.7}, {53, 1399, 0.3}, {1400, 9000, 0.7}}
 		mixed     = []lengthBand{{56, 300, 0.4}, {301, 1399, 0.3}, {1400, 1500, 0.3}}
@@ -85,8 +88,9 @@ func commonServices() []commonService {
 	}
 }
 
-// CommonShare estimates the fraction, from 0 to 1, that the matches cover of the most affected
-// common service. Matches for fragments or narrow source prefixes count as covering nothing.
+// CommonShare estimates how much legitimate traffic the matches would hit. It returns the matched
+// fraction, from 0 to 1, of the most affected common service, multiplied by that service's weight.
+// Matches that are restricted to fragments or to narrow source prefixes count as hitting nothing.
 func CommonShare(matches []flowspec.Match) float64 {
 	worst := 0.0
 	for _, service := range commonServices() {
@@ -119,8 +123,8 @@ func (c *commonService) matchedShare(m flowspec.Match) float64 {
 	if c.ports != nil && countCommonValues(server, c.ports...) == 0 {
 		return 0
 	}
-	// Clients use the ephemeral port range of NAT devices, Linux or RFC 6335. Assume the worst
-	// case.
+	// Clients use the ephemeral port range of NAT devices, of Linux or of RFC 6335. Use the range
+	// of which m matches the largest part.
 	clients := max(coveredFraction(client, 1024, 65535), coveredFraction(client, 32768, 60999), coveredFraction(client, 49152, 65535))
 	if c.symmetric && countCommonValues(flowspec.CommonRanges(client, server), c.ports...) > 0 {
 		clients = 1
@@ -129,8 +133,9 @@ func (c *commonService) matchedShare(m flowspec.Match) float64 {
 	return clients * c.lengthShare(m, c.mayUseSingleLength && targeted)
 }
 
-// lengthShare returns the fraction of the service's packets whose length m matches. If whole is
-// true, or the band is full-size, a band counts completely if m matches any length in it.
+// lengthShare returns the fraction of the service's packets whose length m matches. A length band
+// normally counts in proportion to its matched lengths. If the argument whole is true, or the band
+// holds full-size packets, it counts completely as soon as m matches any length in it.
 func (c *commonService) lengthShare(m flowspec.Match, whole bool) float64 {
 	lengths, sum := m.Takes(flowspec.PacketLength), 0.0
 	for _, b := range c.lengths {
@@ -159,7 +164,7 @@ func countCommonValues(a []flowspec.Range, b ...flowspec.Range) (n uint64) {
 	return n
 }
 
-// coveredFraction returns the fraction of the values from lo to hi that the ranges in a contain.
+// coveredFraction returns the fraction of the values from lo to hi that lie in the given ranges.
 func coveredFraction(a []flowspec.Range, lo, hi uint64) float64 {
 	return float64(countCommonValues(a, flowspec.Range{Lo: lo, Hi: hi})) / float64(hi-lo+1)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// IgnoredPorts is the beginning of the note that explains that port hints are ignored for a
-// protocol without ports.
+// IgnoredPorts begins the operator note that says that a signal's ports are ignored, because its
+// protocol has no ports.
 const IgnoredPorts = "the ports of the signal are ignored"
 
-// IgnoredProtocols is the end of the note that explains that some protocols get no rule because the
-// signal has port hints.
+// IgnoredProtocols ends the operator note that says that some protocols get no rule, because the
+// signal lists ports and those protocols have none.
 const IgnoredProtocols = "the others have no ports"
 
 // HasPortZero reports whether ports lists port 0 as a single value, which is how flow records
@@ -48,7 +48,7 @@ func (sh *Shape) applyPortZeroHint(info *VectorInfo, sig *Signal) *Signal {
 func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	cp := *sig
 	if len(cp.SourcePrefixes) > MaxSignatures {
-		// Such a long list holds the top talkers rather than all attackers.
+		// Such a long list names only the top talkers rather than all attackers, so it is ignored.
 		cp.SourcePrefixes = nil
 	}
 	info, _ := InfoOf(sig.Vector)
@@ -79,8 +79,9 @@ func TrustedHints(sig *Signal) ([]flowspec.Match, []string, reason.Reason) {
 	return matches, first.Notes, r
 }
 
-// HasDistinctHints reports whether the signal's hints yield matches that cover at most CleanShare
-// of any common service.
+// HasDistinctHints reports whether the signal's source ports, packet lengths or source prefixes
+// distinguish the attack from legitimate traffic. The resulting matches must cover at most
+// CleanShare of any common service.
 func (s *Signal) HasDistinctHints() bool {
 	if len(s.SourcePorts)+len(s.PacketLengths)+len(s.SourcePrefixes) == 0 {
 		return false

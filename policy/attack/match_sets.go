@@ -6,9 +6,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Common returns the intersection of m and other as a single match. If one component cannot express
-// both conditions, as with two TCP flag lists of which neither contains the other, the result keeps
-// the component of m.
+// Common returns the intersection of two matches as a single match. If one component cannot express
+// both conditions, the result keeps the component of m. This happens, for example, with two TCP
+// flag lists of which neither contains the other.
 func Common(m, other flowspec.Match) flowspec.Match {
 	out := m
 	for _, c := range other.Components {
@@ -26,9 +26,9 @@ func Common(m, other flowspec.Match) flowspec.Match {
 	return out
 }
 
-// Avoiding narrows m in one component, so that it matches no packet that other matches. It returns
-// false if no such match exists. Ports are tried first, because they distinguish vectors and
-// preserve most of m.
+// Avoiding narrows m in one component, so that it has no packet in common with the second match. It
+// returns false if it finds no such match. Ports are tried first, because they distinguish vectors
+// and preserve most of m.
 func Avoiding(m, other flowspec.Match) (flowspec.Match, bool) {
 	if m.Disjoint(other) {
 		return m, true

@@ -27,8 +27,8 @@ type Proposal struct {
 	// LegitimateShare is the fraction, from 0 to 1, of the most affected legitimate service that
 	// the rules drop.
 	LegitimateShare float64 `level:"5"`
-	// Separable is true if the matches cover no baseline traffic, and are rate-limited instead of
-	// discarded only because their senders may be legitimate.
+	// Separable is true if the matches cover none of the customer's normal (baseline) traffic. They
+	// are then rate-limited instead of discarded only because their senders may be legitimate.
 	Separable bool `level:"6"`
 	// Shares divides the limit among the destinations. If it is empty, the limit is divided by
 	// their number of addresses.
@@ -51,9 +51,10 @@ type LimitShare struct {
 // Helps reports whether more legitimate traffic arrives with the rules than without them.
 func (p *Proposal) Helps() bool { return p.DeliveredWith > p.DeliveredWithout }
 
-// MatchLimit returns the maximum number of matches that the given ones may become when they are
-// split for routers or for a customer's services. The limit is normally MaxVariants. It is twice
-// MaxProposed if there are so many matches or sources that they must come from a proposal.
+// MatchLimit returns the maximum number of matches that may result from splitting the given
+// matches, either to fit routers or to exclude a customer's services. The limit is normally
+// MaxVariants. It is twice MaxProposed if there are so many matches or source prefixes that they
+// must come from a Proposal.
 func MatchLimit(matches []flowspec.Match) int {
 	sources := 0
 	for _, m := range matches {
@@ -71,8 +72,8 @@ func MatchLimit(matches []flowspec.Match) int {
 // drop, which is the case for a proposal and for clean signatures.
 func (s *Signal) MeasuresOutcome() bool { return s.Proposal != nil || s.HasCleanSignatures() }
 
-// HasSeparableLimit reports whether the signal proposes a rate limit for separable traffic.
-// Policies select such a signal like one with clean signatures.
+// HasSeparableLimit reports whether the signal is not doubtful and proposes a rate limit whose
+// matches cover no baseline traffic. Policies select such a signal like one with clean signatures.
 func (s *Signal) HasSeparableLimit() bool {
 	return s.Proposal != nil && s.Proposal.Separable && !s.Doubtful
 }

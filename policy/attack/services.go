@@ -106,8 +106,9 @@ func compareServices(a, b Service) int {
 	return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), slices.CompareFunc(a.Ports, b.Ports, compareRange), slices.CompareFunc(a.Prefixes, b.Prefixes, space.Compare))
 }
 
-// SparesNoMore reports whether each of the services, restricted to the targets, is covered by one
-// of the services in allowed.
+// SparesNoMore reports whether the first list of services exempts no more traffic to the targets
+// than the second list does. Each service of the first list, restricted to the targets, must be
+// covered by a single service of the second.
 func SparesNoMore(services, allowed []Service, targets []netip.Prefix) bool {
 	for _, v := range services {
 		if len(v.Prefixes) > 0 {
@@ -156,15 +157,16 @@ type Shaped struct {
 	// Spared holds the destinations that get no rule, because allowed services cover all the
 	// matched traffic there.
 	Spared []netip.Prefix
-	// Wide is true if services are exempted at more addresses than they were declared for, to stay
-	// within the limit on destinations.
+	// Wide is true if services are exempted at whole destination prefixes, and so at more addresses
+	// than they were declared for. This keeps the number of destinations within its limit.
 	Wide bool
 }
 
-// LeaveServices excludes the services from the matches in variants at the destination prefixes in
-// pieces. It splits a destination if a service applies to only a part of it. If that would yield
-// more than most destinations, it instead exempts each service at every destination that it
-// overlaps, so that less traffic is filtered.
+// LeaveServices excludes a customer's services from a mitigation, whose destination prefixes are
+// given in the argument pieces and whose matches in variants. It splits a destination if a service
+// applies to only a part of it. If the number of destinations would then exceed the limit in the
+// argument most, it instead exempts each service at every destination that it overlaps, so that
+// less traffic is filtered.
 func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []Service, most int) (Shaped, reason.Reason) {
 	if len(services) == 0 {
 		return Shaped{Parts: []Part{{pieces, variants}}}, reason.Reason{}
@@ -203,8 +205,9 @@ func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []
 	return out, reason.Reason{}
 }
 
-// splitAtPrefixes splits pieces at the boundaries of the prefixes that lie inside them. It returns
-// false if splitting yields more than most prefixes.
+// splitAtPrefixes splits the destination prefixes in the first list at the boundaries of those
+// prefixes of the second list that lie inside them. It returns false if the number of resulting
+// prefixes exceeds the limit in the argument most.
 func splitAtPrefixes(pieces, prefixes []netip.Prefix, most int) ([]netip.Prefix, bool) {
 	out := slices.Clone(pieces)
 	for _, at := range prefixes {
@@ -235,7 +238,8 @@ func ServicesOf(services []Service, p netip.Prefix) (exceptions []flowspec.Excep
 	return exceptions, b.String()
 }
 
-// exceptServices returns the matches in variants without the packets of the services.
+// excludeServicesFromMatches returns the given matches, narrowed so that they match no packet of
+// the services.
 func exceptServices(variants []flowspec.Match, services []flowspec.Exception) ([]flowspec.Match, reason.Reason) {
 	if len(services) == 0 {
 		return variants, reason.Reason{}
@@ -279,7 +283,7 @@ func (x *Shaped) Rules() int {
 	return n
 }
 
-// Without returns a copy of x without the destination prefixes in gone.
+// Without returns a copy of x from which the given destination prefixes are removed.
 func (x *Shaped) Without(gone []netip.Prefix) Shaped {
 	out := Shaped{Spared: x.Spared, Wide: x.Wide}
 	for _, p := range x.Parts {

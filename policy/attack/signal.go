@@ -59,17 +59,18 @@ type Signal struct {
 	BaselinePacketsPerSecond float64 `level:"4"`
 	// Inseparable means that no match separates the attack from legitimate traffic.
 	Inseparable bool `level:"4"`
-	// Surge means that flow data shows a legitimate surge. The node sets it as a result of its own
-	// analysis, or for list_only.
+	// Surge means that flow data shows a legitimate surge rather than an attack. The controller
+	// node sets it as a result of its own analysis, or if the signal's API message has list_only
+	// set.
 	Surge       bool   `level:"4"`
 	Explanation string `level:"4"` // one line for the operator
-	// Doubtful means that the traffic is new and may be legitimate.
+	// Doubtful means that the traffic was not in the baseline, but may nevertheless be legitimate.
 	Doubtful bool `level:"5"`
-	// Proposal is the detector's best option for inseparable traffic. It is nil if no rule would
-	// help.
+	// Proposal is the detector's best option for attack traffic that no match separates from
+	// legitimate traffic. It is nil if no rule would help.
 	Proposal *Proposal `level:"5"`
-	// PartOf is the AttackID of the first signal about the same attack, if the attack needs several
-	// actions.
+	// PartOf links the signals about one attack that needs several actions. It holds the AttackID
+	// of the first of these signals.
 	PartOf string `level:"5"`
 	// RenewOnly means that the detector has no fresh samples. The signal renews a mitigation, and
 	// never starts or changes one.
@@ -77,8 +78,8 @@ type Signal struct {
 	// Revision explains why the detector changes its rules. An end signal with a Revision withdraws
 	// the rules without a hold-down time.
 	Revision string `level:"6"`
-	// ExceededExceptions holds the IDs of the exceptions whose limits or sources the traffic
-	// exceeds. Those exceptions do not apply to this signal.
+	// ExceededExceptions holds the IDs of the exceptions (policy.Exception) whose limits on rate or
+	// number of sources the traffic exceeds. Those exceptions do not apply to this signal.
 	ExceededExceptions []string `level:"6"`
 }
 

@@ -12,8 +12,9 @@ import (
 // After that, the detector is assumed to have restarted its numbering.
 const maxSignalDelay = time.Minute
 
-// Numbered returns s if it has a Seq, and otherwise a copy with Seq last+1, where last is the
-// highest known Seq of the attack. Unnumbered signals thus apply in the order of their arrival.
+// Numbered returns s if it has a sequence number. Otherwise it returns a copy whose Seq is one more
+// than the argument, which is the highest known Seq of the attack. Unnumbered signals thus apply in
+// the order of their arrival.
 func (s *Signal) Numbered(last uint64) *Signal {
 	if s.Seq != 0 {
 		return s
@@ -23,9 +24,10 @@ func (s *Signal) Numbered(last uint64) *Signal {
 	return &cp
 }
 
-// CountsAnew reports whether a signal whose Seq is not newer comes from a detector that has
+// CountsAnew reports whether a signal with an old sequence number comes from a detector that has
 // restarted its numbering, rather than being delayed. The argument last is the time of the attack's
-// latest signal. An end signal is always treated as delayed, because it would remove protection.
+// latest signal. An end signal is always treated as delayed, because accepting it would end a
+// mitigation.
 func (s *Signal) CountsAnew(last, now time.Time) bool {
 	return s.Kind != SignalEnd && now.Sub(last) >= maxSignalDelay
 }

@@ -66,8 +66,9 @@ func (g Signature) Collateral() float64 {
 	return share
 }
 
-// HasCleanSignatures reports whether the signal has signatures that were measured as clean, and
-// they cover at least as much of the attack as its other signatures.
+// HasCleanSignatures reports whether the signal has clean signatures, which were measured to match
+// at most CleanShare of any legitimate service. Together they must also cover at least as much of
+// the attack as the signal's other signatures.
 func (s *Signal) HasCleanSignatures() bool {
 	found, balance := false, 0.0
 	for _, g := range s.Signatures {
@@ -162,8 +163,9 @@ func withComponent(m flowspec.Match, c flowspec.Component) flowspec.Match {
 	return m
 }
 
-// NearlyCovers reports whether each match in inner is contained in a match in outer, after the
-// outer port and length ranges have been extended by up to 2 % at both ends.
+// NearlyCovers reports whether each match of the second list is contained in a match of the first
+// list, allowing for sampling noise. For this, each port and length range of the first list is
+// extended at both ends by up to 2 % of its width.
 func NearlyCovers(outer, inner []flowspec.Match) bool {
 	padded := slices.Clone(outer)
 	for i, m := range outer {
@@ -177,12 +179,13 @@ func NearlyCovers(outer, inner []flowspec.Match) bool {
 	return !slices.ContainsFunc(inner, func(m flowspec.Match) bool { return !slices.ContainsFunc(padded, m.Inside) })
 }
 
-// padRanges extends sorted ranges to allow for sampling noise. It never closes a gap between them,
-// because a gap exempts a service.
+// padRanges extends sorted ranges at both ends to allow for sampling noise. It never closes a gap
+// between two ranges, because such a gap may exempt a service.
 func padRanges(ranges []flowspec.Range) []flowspec.Range {
 	out := make([]flowspec.Range, len(ranges))
 	for i, r := range ranges {
-		// The second bound keeps a very wide range from absorbing the small values.
+		// The padding is 2 % of the width, but at most 5 % of the lower end, so that a very wide
+		// range does not grow to include the small values.
 		slack := min((r.Hi-r.Lo)/50, r.Lo/20)
 		out[i] = flowspec.Range{Lo: r.Lo - slack, Hi: min(r.Hi+slack, math.MaxUint16)}
 		if i > 0 && out[i].Lo <= out[i-1].Hi+1 {

@@ -24,8 +24,8 @@ const (
 	protoICMPv6 = 58
 )
 
-// Shape describes the packets that a mitigation matches, apart from their destination. A nil list
-// matches any value. Lists are never empty without being nil.
+// Shape describes the packets that a mitigation matches, apart from their destination. In its list
+// fields, nil matches any value, and an empty non-nil list never occurs.
 type Shape struct {
 	family           flowspec.Family
 	protocols        []uint8 // sorted
@@ -40,7 +40,7 @@ type Shape struct {
 	alsoFragments bool
 	// onlyFragments is true if only fragments match, including first fragments.
 	onlyFragments bool
-	// anyFragmentLength is true if lengths does not apply to non-initial fragments.
+	// anyFragmentLength is true if non-initial fragments match regardless of the field lengths.
 	anyFragmentLength bool
 	Notes             []string
 }
@@ -185,8 +185,9 @@ func (sh *Shape) Variants() ([]flowspec.Match, reason.Reason) {
 // FragmentsTaken is the note for a mitigation that has a rule for non-initial fragments.
 const FragmentsTaken = "fragments after the first carry no ports: they are taken whatever their ports were"
 
-// withPorts returns the component lists that combine proto with the shape's ports and TCP flags. If
-// the shape requires it, it adds a list for non-initial fragments, which have neither.
+// componentsWithPortsAndFlags returns the component lists that combine the protocol component proto
+// with the shape's ports and TCP flags. If the shape requires it, it adds a list for non-initial
+// fragments, which carry neither ports nor flags.
 func (sh *Shape) withPorts(proto flowspec.Component) [][]flowspec.Component {
 	out := [][]flowspec.Component{{proto}}
 	out = crossProduct(out, rangeComponents(flowspec.SourcePort, sh.sourcePorts))

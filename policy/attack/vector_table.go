@@ -69,8 +69,8 @@ type VectorInfo struct {
 	OnlyFragments bool
 	// NeedsProtocol is true if a signal without a protocol is rejected as too vague.
 	NeedsProtocol bool
-	// Hits describes the legitimate packets that look the same and are matched too. It is empty if
-	// there are hardly any.
+	// Hits describes, for operators, the legitimate packets that look like the attack and are
+	// matched too. It is empty if there are hardly any.
 	Hits string
 	// Leaks describes the attack packets that are not matched. It is empty if none are known.
 	Leaks string
@@ -106,9 +106,9 @@ type amplifier struct {
 	port, secondPort uint64
 }
 
-// amplifiers lists the services whose abuse is well documented. The first seven are followed by the
-// others in order of port. Services that respond from arbitrary ports, such as BitTorrent and Kad,
-// are omitted, because no rule could identify them.
+// amplifiers lists the services whose abuse is well documented. From the eighth entry on, they are
+// sorted by port. Services that respond from arbitrary ports, such as BitTorrent and Kad, are
+// omitted, because no rule could identify them.
 //
 //nolint:gochecknoglobals // The table is read-only.
 var amplifiers = [...]amplifier{
@@ -219,8 +219,8 @@ func (v VectorInfo) withTCPDetails() VectorInfo {
 	return v
 }
 
-// withAmplifierDetails returns v with the protocol and source ports of a's reflected responses, and
-// with non-initial fragments included.
+// withAmplifierDetails returns v with the protocol and source ports of the amplifier's reflected
+// responses, and with non-initial fragments included.
 func (v VectorInfo) withAmplifierDetails(a amplifier) VectorInfo {
 	v.Protocols = []uint8{ProtoUDP}
 	v.SourcePorts = []flowspec.Range{flowspec.One(a.port)}
@@ -238,8 +238,9 @@ func (v VectorInfo) withAmplifierDetails(a amplifier) VectorInfo {
 // vector.
 const maxTypoLength = 64
 
-// VectorFix returns advice for an unknown vector name, as a clause that begins with verb. It
-// suggests the most similar known vector, or lists all vectors if none is similar.
+// VectorFix returns advice for an unknown vector name, as a clause that begins with the given verb,
+// such as "write". It suggests the most similar known vector, or lists all vectors if none is
+// similar.
 func VectorFix(verb string, wrong Vector) string {
 	best, bestDistance := Vector(""), len(wrong)/3+1
 	if len(wrong) > maxTypoLength {

@@ -65,7 +65,7 @@ func (p Principal) Scope() (id CustomerID, scoped bool) {
 // certificate. The replicated state stores the token's hash, and never the token itself.
 type Token struct {
 	Name     string
-	Role     string     // one of policy.TokenRoles
+	Role     string     // one of decide.TokenRoles
 	Customer CustomerID // set if Role is customer
 	// Source is the detector name under which a token with the role detector reports. If it is
 	// empty, Name is used.
@@ -80,8 +80,8 @@ type Token struct {
 	Expires   time.Time
 	Revoked   time.Time // zero unless revoked
 	RevokedBy Principal
-	// Person is the name of the token's user, if that is not its creator. Neither of the two may
-	// approve a request that was made with the token.
+	// Person is the name of the token's user, if that is not its creator. Neither the user nor the
+	// creator may approve a request that was made with the token.
 	Person string `level:"3"`
 }
 

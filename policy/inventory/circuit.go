@@ -44,7 +44,7 @@ func (c *documentValidator) validateCapacities(d *Customer) {
 	}
 }
 
-// validateSharedCircuits checks that each touched customer states the same capacity for its shared
+// validateSharedCircuits checks that each changed customer states the same capacity for its shared
 // circuit as the circuit's other customers.
 func (c *crossValidator) validateSharedCircuits() {
 	var changed []*Customer
@@ -57,7 +57,8 @@ func (c *crossValidator) validateSharedCircuits() {
 	if len(changed) == 0 {
 		return
 	}
-	// The reference customer of a circuit is an untouched one, if there is any.
+	// Choose one customer of each circuit to compare the others with. An unchanged customer is
+	// preferred.
 	reference := map[string]*Customer{}
 	for d := range c.inv.Customers() {
 		if known := reference[d.Circuit.Name]; known == nil || (c.touched[known.Ref()] && !c.touched[d.Ref()]) {

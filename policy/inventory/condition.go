@@ -169,9 +169,9 @@ func simplifyCompilerMessage(text string, line, column int, message string) stri
 	return message
 }
 
-// Holds evaluates the condition, and calls value to resolve each variable. It returns false and an
-// error if the evaluation fails, for example because an index is out of range or the cost limit is
-// exceeded. Callers must not treat an error as a match.
+// Holds evaluates the condition, and calls the function value to resolve each variable. It returns
+// false and an error if the evaluation fails, for example because an index is out of range or the
+// cost limit is exceeded. Callers must not treat an error as a match.
 func (c *Condition) Holds(value func(name string) any) (bool, error) {
 	out, _, err := c.program.Eval(variableResolver(value))
 	if err != nil {

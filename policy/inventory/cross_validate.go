@@ -81,7 +81,8 @@ func CompareRefs(a, b DocumentRef) int {
 	return 0
 }
 
-// crossValidator collects the conflicts between the touched documents and the rest of an inventory.
+// crossValidator collects the conflicts between the touched documents, which are those that a
+// change adds, replaces or removes, and the rest of an inventory.
 type crossValidator struct {
 	inv        *Inventory
 	touched    map[DocumentRef]bool
@@ -175,7 +176,7 @@ func (c *crossValidator) validateOfficialOverlap(d *Customer, i int, p netip.Pre
 	}
 	for q, o := range opaque.Read(c.inv.official).Table.Subnets(p) {
 		for _, other := range o.owners {
-			// If the inner customer is touched too, its own validation reports the conflict.
+			// If the inner customer was changed too, its own validation reports the conflict.
 			sameOwnerOrPrefix := other.ID == d.ID || p == q
 			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.isNestedIn(other, d.ID) {
 				continue
@@ -192,7 +193,8 @@ func (c *crossValidator) validateLinkOverlap(d *Customer, i int, p netip.Prefix)
 	report := func(q netip.Prefix, ps *protectedEntry) {
 		for _, e := range ps.exemptions {
 			other := DocumentRef{KindCustomer, e.Name}
-			// A conflict between two touched customers is reported for the one with the lower ID.
+			// A conflict between two changed customers is reported only for the one with the lower
+			// ID.
 			reportedForOther := c.touched[other] && e.Name < string(d.ID)
 			if e.Kind != space.ExemptLink || e.Name == string(d.ID) || reportedForOther {
 				continue
@@ -234,8 +236,8 @@ func (c *crossValidator) validateLinkBlock(d *Customer, i int, p netip.Prefix) {
 	}
 }
 
-// validateDependentCustomers validates the untouched customers that a touched customer or protected
-// block may affect.
+// validateDependentCustomers validates the unchanged customers that a change to another customer or
+// to a protected block may affect.
 func (c *crossValidator) validateDependentCustomers() {
 	if !c.isKindTouched(KindCustomer) && !c.isKindTouched(KindProtectedBlock) {
 		return
@@ -261,8 +263,9 @@ func (c *crossValidator) validateDependentCustomers() {
 	}
 }
 
-// validateAfterAncestorChange revalidates the official prefixes of d if a customer in its chain of
-// parents was touched, because that change may have broken the declared nesting.
+// revalidateIfAncestorChanged revalidates the official prefixes of the nested customer d if a
+// customer in its chain of parents was changed, because that change may have broken the declared
+// nesting.
 func (c *crossValidator) validateAfterAncestorChange(d *Customer) {
 	seen := map[CustomerID]bool{}
 	for at := d; at.Within != "" && !seen[at.ID]; {
@@ -283,8 +286,9 @@ func (c *crossValidator) validateAfterAncestorChange(d *Customer) {
 	}
 }
 
-// validateEnclosingCustomers reports each untouched customer that has an official prefix around p,
-// the i-th official prefix of d, although d is no longer declared to be nested in that customer.
+// validateEnclosingCustomers checks p, the i-th official prefix of d. It reports a violation if p
+// lies inside an official prefix of an unchanged customer in which d is no longer declared to be
+// nested.
 func (c *crossValidator) validateEnclosingCustomers(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
@@ -349,8 +353,9 @@ func (c *crossValidator) validateCanaryRouter() {
 	}
 }
 
-// validatePolicies validates the touched policies against the inventory. It validates all policies
-// if a document of a kind that policies depend on was touched.
+// validatePolicies validates the changed policies against the inventory. It validates all policies
+// if a customer, router, upstream, scrubber or the safeguards changed, because policies depend on
+// those.
 func (c *crossValidator) validatePolicies() {
 	all := c.isKindTouched(KindCustomer) || c.isKindTouched(KindRouter) || c.isKindTouched(KindSafeguards) || c.isKindTouched(KindUpstream) ||
 		c.isKindTouched(KindScrubber)

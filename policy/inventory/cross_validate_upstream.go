@@ -8,7 +8,7 @@ import (
 )
 
 // validateUpstreams checks the upstreams against the routers and against each other. It does
-// nothing unless an upstream or a router was touched.
+// nothing unless an Upstream or a Router document changed.
 func (c *crossValidator) validateUpstreams() {
 	if !c.isKindTouched(KindUpstream) && !c.isKindTouched(KindRouter) {
 		return
@@ -59,9 +59,9 @@ type upstreamField struct {
 	field    string
 }
 
-// reportSharedValue reports that two different upstreams use the same value in the fields a and b.
-// The violation is attributed to the touched upstream. It does nothing if b is zero or if neither
-// upstream was touched.
+// reportSharedValue adds a violation if the fields a and b, which hold the same value, belong to
+// two different upstreams. The violation is attributed to the changed upstream. It does nothing if
+// b is zero or if neither upstream changed.
 func (c *crossValidator) reportSharedValue(value string, a, b upstreamField, fix string) {
 	if b.upstream == nil || a.upstream == b.upstream {
 		return

@@ -30,7 +30,7 @@ const (
 )
 
 // May returns the zero Reason if the customer has the self-service permission w. Otherwise it
-// returns a refusal whose text names operation.
+// returns a refusal whose text names the given operation.
 func (d *Customer) May(w SelfService, operation string) reason.Reason {
 	if slices.Contains(d.SelfService, w) {
 		return reason.Reason{}

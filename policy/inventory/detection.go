@@ -62,6 +62,7 @@ func (c *documentValidator) validateDetection(d *Detection) {
 	if d.MinPackets != 0 && !plausible {
 		c.addViolation("detection.min_packets", fmt.Sprintf("%s is not a plausible threshold", d.MinPackets), "write a rate such as 50kpps")
 	}
-	// A wider trusted prefix would silently disable detection.
+	// The minimum lengths of official prefixes apply, because a wider trusted prefix would silently
+	// disable detection.
 	c.validatePrefixes("detection.trusted", d.Trusted, minOfficialLengths())
 }

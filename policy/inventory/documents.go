@@ -64,9 +64,9 @@ type Customer struct {
 	ID       CustomerID
 	Name     string
 	Official []netip.Prefix // prefixes that mitigations may act in
-	// Within is the ID of the customer that this one is nested in, if any. This customer's official
-	// prefixes then lie inside the parent's, and an address belongs to the customer with the most
-	// specific prefix.
+	// The field Within is the ID of the parent customer in which this one is nested, if any. This
+	// customer's official prefixes then lie inside the parent's, and an address belongs to the
+	// customer with the most specific prefix.
 	Within CustomerID
 	Links  []Link
 	Tags   []string // labels that policies can select by
@@ -99,8 +99,8 @@ type Customer struct {
 	Detection      Detection                 `level:"5"`
 	// Ports are the router interfaces whose counters measure the load of the customer's line.
 	Ports []Port `level:"6"`
-	// Probe is ProbeOff, or an address to probe instead of the customer's links. If it is empty,
-	// the links are probed.
+	// Probe selects the addresses to which the customer's line is probed. It is ProbeOff for none,
+	// or a single address. If it is empty, the addresses of the customer's links are probed.
 	Probe string `level:"7"`
 }
 
@@ -160,7 +160,7 @@ type Validation string
 
 // The values of Validation.
 const (
-	// Relaxed iBGP validation (RFC 9117).
+	// ValidationIBGP9117 means that the router uses the relaxed validation for iBGP of RFC 9117.
 	ValidationIBGP9117 Validation = "ibgp-9117"
 	ValidationDisabled Validation = "disabled-by-import-policy" // import policy skips validation
 )
@@ -236,12 +236,12 @@ type Policy struct {
 	MinRate       flowspec.BytesPerSecond
 	MinPackets    flowspec.PacketsPerSecond
 	MinConfidence float64
-	// When is an optional CEL condition over the variables of ConditionVariables. It is evaluated
-	// after the selectors, and an evaluation error counts as false.
+	// The field When is an optional CEL condition over the variables of ConditionVariables. It is
+	// evaluated after the selectors, and an evaluation error counts as false.
 	When string
 	Mode Mode
-	// MatchOn lists the hints of a signal that are used to narrow the rules. If it is empty, all
-	// hints are used.
+	// MatchOn lists the hints (fields of a signal, such as ports) that are used to narrow the
+	// rules. If it is empty, all hints are used.
 	MatchOn []Hint
 	// MaxMatches limits the matches per destination. If it is 0, attack.MaxVariants applies, or
 	// attack.MaxProposed with RequireProposal.
@@ -270,14 +270,15 @@ type Policy struct {
 	// MaxCollateral is the percentage of the customer's legitimate traffic that the rules may match
 	// without approval. Zero means no limit.
 	MaxCollateral float64 `level:"3"`
-	// Require restricts the policy to signals with evidence that their match leaves legitimate
-	// traffic alone. If it is empty, no evidence is needed.
+	// The field Require restricts the policy to signals with evidence that their match spares
+	// legitimate traffic. If it is empty, no evidence is needed.
 	Require Requirement `level:"4"`
 	// TrustHints is the confidence at or above which all hints are used, regardless of MatchOn.
 	// Zero disables this.
 	TrustHints float64 `level:"4"`
-	// CapacityShare, if positive, derives the first step's rate limit from the customer's capacity
-	// and baseline traffic. It is the lower bound of that limit, in percent of the capacity.
+	// CapacityShare, if positive, makes the first step's rate limit depend on the customer's
+	// capacity and baseline traffic. The value is the lowest permitted rate limit, in percent of
+	// the capacity.
 	CapacityShare float64 `level:"4"`
 }
 
@@ -293,9 +294,9 @@ type Safeguards struct {
 	MaxMitigations  int // limit on all active mitigations
 	DefaultLifetime time.Duration
 	MaxLifetime     time.Duration
-	// MaxRemovedLinksPercent guards against accidental mass removal. An apply must confirm the
-	// number of removals if it removes more than this percentage of all links, at least half of one
-	// customer's links, or any address space of a protected block.
+	// MaxRemovedLinksPercent guards against accidental mass removal. A request to apply documents
+	// must confirm the number of removals if it removes more than this percentage of all links, at
+	// least half of one customer's links, or any address space of a protected block.
 	MaxRemovedLinksPercent float64
 	// ShortestRTBHIPv4 and ShortestRTBHIPv6 are the minimum prefix lengths of a blackhole route,
 	// and zero means 32 and 128. MaxRTBHRoutes limits the blackhole routes of one mitigation, and
@@ -310,8 +311,8 @@ type Safeguards struct {
 	// ApprovalWithdrawals is the number of active mitigations above which a bulk withdrawal needs
 	// approval. Zero disables the check.
 	ApprovalWithdrawals int
-	// ApprovalRemovals is the number of confirmed removals above which an apply needs approval.
-	// Zero means 100.
+	// ApprovalRemovals is the number of confirmed removals above which a request to apply documents
+	// needs approval. Zero means 100.
 	ApprovalRemovals int
 	// BreakGlassLifetime is the maximum lifetime of a mitigation for which a required approval was
 	// bypassed. Zero means 15 minutes.
@@ -374,8 +375,8 @@ func equalValues(x, y reflect.Value) bool {
 }
 
 // equalSliceValues reports whether the slices x and y have equal elements. It avoids reflection for
-// the slice types that may be long, because reflection is 200 times slower than == and signals wait
-// while an apply compares all documents.
+// the slice types that may be long. Reflection is 200 times slower than ==, and attack signals have
+// to wait while an apply request compares all documents.
 func equalSliceValues(x, y reflect.Value) bool {
 	if x.Len() != y.Len() || x.Len() == 0 {
 		return x.Len() == y.Len()
@@ -414,8 +415,8 @@ func (d *Safeguards) UnapprovedLifetime() time.Duration {
 	return cmp.Or(d.BreakGlassLifetime, defaultBreakGlassLifetime)
 }
 
-// UnapprovedRemovals returns how many links, protected prefixes and router groups an apply may
-// remove without approval, once it has confirmed their number.
+// UnapprovedRemovals returns how many links, protected prefixes and router groups an apply request
+// may remove without approval, provided that it confirms their number.
 func (d *Safeguards) UnapprovedRemovals() int {
 	return cmp.Or(d.ApprovalRemovals, defaultApprovalRemovals)
 }
@@ -439,10 +440,11 @@ func (d *Safeguards) QuarantineFor() time.Duration {
 	return d.Quarantine.Duration
 }
 
-// Kept returns the part of the budget limit that is reserved for operators, rounded down.
+// Kept returns how much of a budget with the given limit is reserved for operators. That is
+// OperatorShare percent, rounded down.
 func (d *Safeguards) Kept(limit int) int { return int(float64(limit) * d.OperatorShare / 100) }
 
-// ForSource returns the part of the budget limit that the mitigations started by one detector may
+// ForSource returns how much of a budget with the given limit the mitigations of one detector may
 // use. That is SourceShare percent of the part available to policies, and at least 1. It returns
 // false if there is no per-detector limit.
 func (d *Safeguards) ForSource(limit int) (int, bool) {
@@ -465,8 +467,8 @@ func (d *Safeguards) CanaryFor() time.Duration {
 	return d.CanaryTime
 }
 
-// LoosenedBy returns a description of each approval limit that next raises or disables compared
-// with d. It returns nil if d sets none of the approval thresholds.
+// LoosenedBy compares d with the new safeguards next, and returns a description of each approval
+// limit that they raise or disable. It returns nil if d sets none of the approval thresholds.
 func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 	var loosened []string
 	for _, b := range [...]struct {
@@ -506,8 +508,8 @@ func (d *Safeguards) Bulk(n int) reason.Reason {
 		format.Plural(n, "active mitigation"), d.ApprovalWithdrawals)})
 }
 
-// Sweeping returns the reason why an apply with the given number of removals needs approval, or the
-// zero Reason if it does not.
+// Sweeping returns the reason why an apply request with the given number of removals needs
+// approval, or the zero Reason if it does not.
 func (d *Safeguards) Sweeping(removals int) reason.Reason {
 	if removals <= d.UnapprovedRemovals() {
 		return reason.Reason{}

@@ -96,7 +96,7 @@ type Inventory struct {
 // exactly one owner.
 type officialEntry struct {
 	prefix netip.Prefix
-	owner  *Customer   // first element of owners
+	owner  *Customer   // the first customer in the list below
 	owners []*Customer // sorted by ID; never empty
 }
 
@@ -476,11 +476,11 @@ func canonicalOfficial(p netip.Prefix) (netip.Prefix, bool) {
 	return space.Canonical(p)
 }
 
-// reindexCustomer updates the official and protected prefix maps when the customer old is replaced
-// by next. Either may be nil. It skips unchanged links, because copying the trie paths of thousands
-// of unchanged prefixes would dominate the cost of an apply.
+// reindexCustomer updates the official and protected prefix maps when the Customer document old is
+// replaced by the document next. Either may be nil. It skips unchanged links, because copying the
+// trie paths of thousands of unchanged prefixes would dominate the cost of applying documents.
 func (inv *Inventory) reindexCustomer(old, next *Customer) {
-	linkDelta := map[space.Exemption]int{} // count in next minus count in old
+	linkDelta := map[space.Exemption]int{} // change in the count of each link
 	retained := map[netip.Prefix]bool{}
 	if next != nil {
 		for _, p := range next.Official {
@@ -517,8 +517,8 @@ func (inv *Inventory) reindexCustomer(old, next *Customer) {
 	}
 }
 
-// replaceOfficialOwner removes old from the owners of the official prefix p and adds replacement.
-// Either may be nil. The operation is idempotent.
+// replaceOfficialOwner removes the customer old from the owners of the official prefix p, and adds
+// the customer replacement. Either may be nil. The operation is idempotent.
 func (inv *Inventory) replaceOfficialOwner(p netip.Prefix, old, replacement *Customer) {
 	p, ok := canonicalOfficial(p)
 	if !ok {

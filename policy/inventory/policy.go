@@ -40,9 +40,9 @@ func (d *Policy) Aggregates(v attack.Vector) (Aggregate, bool) {
 // AsksAtStart reports whether every mitigation that the policy starts needs approval.
 func (d *Policy) AsksAtStart() bool { return d.Mode == ModeApprove || d.steps()[0].Mode == ModeApprove }
 
-// LimitsCollateral reports whether MaxCollateral can make a start wait for approval. That requires
-// a limit, a start that does not need approval anyway, and a step that drops or diverts traffic
-// without approval.
+// LimitsCollateral reports whether MaxCollateral can cause the start of a mitigation to wait for
+// approval. This is the case if MaxCollateral is set, the start does not need approval anyway, and
+// some step drops or diverts traffic without approval.
 func (d *Policy) LimitsCollateral() bool {
 	return d.MaxCollateral > 0 && !d.AsksAtStart() && slices.ContainsFunc(d.steps(), func(s Step) bool {
 		return s.Mode != ModeApprove && s.Action.Holds() > attack.HoldNothing
@@ -66,15 +66,17 @@ func (d *Policy) SelectedVectors() []attack.Vector {
 	return attack.AllVectors()
 }
 
-// OpenTo reports whether the policy p could bypass an approval that d requires. That is the case if
-// their source and customer selectors overlap, and p acts automatically where d needs approval.
+// OpenTo reports whether the policy p could bypass an approval that the policy d requires. That is
+// the case if their source and customer selectors overlap, and p acts automatically where d needs
+// approval.
 func (d *Policy) OpenTo(p *Policy) bool {
 	return selectorsOverlap(p.Sources, d.Sources) && selectorsOverlap(p.Customers, d.Customers) && len(d.LoosenedBy(p)) > 0
 }
 
-// Guards returns a function that maps a vector to the index of the first policy in all that matches
-// every signal of that vector that d matches. Such signals never reach a later policy. The function
-// returns len(all) if there is no such policy.
+// Guards returns a function that finds, for one vector, the policy after which no policy can
+// receive the signals that d matches. The argument lists the policies in evaluation order. The
+// function returns the index of the first policy that matches every signal of that vector that d
+// matches, or the length of the list if there is none.
 func (d *Policy) Guards(all []*Policy) func(attack.Vector) int {
 	var indexes []int
 	for i, p := range all {
@@ -104,8 +106,8 @@ func isSelectorSubset[T comparable](inner, outer []T) bool {
 	return len(outer) == 0 || len(inner) > 0 && !slices.ContainsFunc(inner, func(v T) bool { return !slices.Contains(outer, v) })
 }
 
-// SelectsAll reports whether d is certain to match every signal that other matches, ignoring their
-// vectors.
+// SelectsAll reports whether d is certain to match every signal that the other policy matches,
+// ignoring the vectors of both.
 func (d *Policy) SelectsAll(other *Policy) bool {
 	selectorsCover := isSelectorSubset(other.Customers, d.Customers) && isSelectorSubset(other.Sources, d.Sources) && isSelectorSubset(other.Tags, d.Tags)
 	thresholdsCover := d.MinRate <= other.MinRate && d.MinPackets <= other.MinPackets && d.MinConfidence <= other.MinConfidence
@@ -280,8 +282,9 @@ func (d *Policy) Scales() bool {
 	return d.CapacityShare > 0 && d.First().Action.Kind == attack.RateLimit
 }
 
-// Diverts reports whether the policy reaches a scrubber or a blackhole without discarding first. A
-// discard step does not count if the policy starts with a scaled rate limit (see Scales).
+// Diverts reports whether the policy's escalation steps reach a redirect, a scrubber or a blackhole
+// without an earlier discard step. A discard step is ignored if the policy starts with a rate limit
+// derived from the customer's capacity (see Scales).
 func (d *Policy) Diverts() bool {
 	for _, step := range d.steps() {
 		if step.Action.Diverts() || step.Action.Kind == attack.Discard && !d.Scales() {
@@ -316,11 +319,11 @@ const (
 	MaxQuorum = 16
 )
 
-// HalfFull is the fraction of a budget in use above which targets are aggregated at a lower density
-// than configured.
+// HalfFull is the used fraction of a budget above which targets are aggregated more readily, by
+// lowering Aggregate.MinShare. See Aggregate.Under.
 const HalfFull = 0.5
 
-// Under returns the aggregation settings to use when the fraction fullness of a budget is in use.
+// Under returns the aggregation settings to use when the given fraction of a budget is in use.
 // Above HalfFull, MinShare falls quadratically and reaches zero when the budget is full. The
 // quadratic curve aggregates early enough to leave capacity for an isolated target.
 func (a Aggregate) Under(fullness float64) Aggregate {
@@ -353,7 +356,7 @@ func (d *Policy) LifetimeUnder(sg *Safeguards) time.Duration {
 // enough.
 type Step struct {
 	Action attack.Action
-	// After is the delay between the first step and this one. It is 0 for the first step.
+	// The field After is the delay between the first step and this one. It is 0 for the first step.
 	After time.Duration
 	// MinConfidence is the confidence that the latest signal must report for this step to apply.
 	// Zero accepts any signal.
@@ -386,8 +389,8 @@ func (d *Policy) First() Step {
 	return Step{Action: d.Action}
 }
 
-// LoosenedBy returns a description of each action that needs approval under d but would be
-// automatic under next, the policy that replaces it.
+// LoosenedBy compares d with the policy next that replaces it. It returns a description of each
+// action that needs approval under d but would become automatic.
 func (d *Policy) LoosenedBy(next *Policy) []string {
 	if next.Mode == ModeObserve { // An observing policy never acts.
 		return nil
@@ -415,8 +418,8 @@ func (d *Policy) LoosenedBy(next *Policy) []string {
 	return loosened
 }
 
-// requiresApprovalFor reports whether a step after the first one needs approval for an action that
-// is no more severe than a.
+// requiresApprovalFor reports whether the policy requires approval to escalate to the given action.
+// This is the case if a step after the first needs approval and is no more severe than that action.
 func (d *Policy) requiresApprovalFor(a attack.Action) bool {
 	for i, step := range d.steps() {
 		if i > 0 && step.Mode == ModeApprove && !step.Action.MoreSevere(a) {

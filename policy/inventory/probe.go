@@ -74,9 +74,9 @@ func (c *documentValidator) validateProbeAddress(d *Customer) {
 	}
 }
 
-// otherProbeOwner returns the ID of another customer that owns d's probe address, either because it
-// is nested in d or because its link lies inside d's official prefixes. It returns an empty ID if
-// there is none.
+// otherProbeOwner returns the ID of another customer that owns the probe address of d, or an empty
+// ID if there is none. An address within the official prefixes of d belongs to another customer if
+// it is part of that customer's link, or if that customer is nested in d.
 func (d *Customer) otherProbeOwner(lookup func(netip.Addr) Lookup) CustomerID {
 	a, named := d.ProbeAddress()
 	if _, onLink := d.LinkOf(a); !named || onLink {

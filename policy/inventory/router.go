@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// NewSession returns a phrase such as "port, asn change" that lists the differences between d and
-// next that force a BGP session reset. It returns an empty string if the session can stay up. The
-// fields must match those for which the speaker restarts a session.
+// NewSession compares d with its replacement next, and returns a phrase such as "port, asn change"
+// that lists the differences that force a BGP session reset. It returns an empty string if the
+// session can stay up. The compared fields must be those for which the speaker restarts a session.
 func (d *Router) NewSession(next *Router) string {
 	port := func(r *Router) uint16 {
 		if r.Port == 0 {

@@ -14,14 +14,14 @@ const (
 	// TestAddressBits is the number of host bits that a router qualification uses. It selects the
 	// first 16 addresses of a test prefix.
 	TestAddressBits = 4
-	// A test prefix must be at least as long as the longest prefix that is routed on the Internet.
-	// A wider one is probably a customer's whole network.
+	// A test prefix must be no wider than a /24 or /48, the longest prefixes that are routed on the
+	// Internet. A wider one is probably a customer's whole network.
 	widestTestIPv4 = 24
 	widestTestIPv6 = 48
 )
 
-// TestAddresses returns the part of the router's test prefix that test rules may act on, and
-// whether the family has one.
+// TestAddresses returns the addresses on which a router qualification may test rules: the first 16
+// of the router's test prefix for family f. It returns false if there is no such test prefix.
 func (d *Router) TestAddresses(f flowspec.Family) (netip.Prefix, bool) {
 	for _, p := range d.TestPrefixes {
 		if space.FamilyOf(p) == f {

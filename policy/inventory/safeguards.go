@@ -36,7 +36,7 @@ func Needed(reasons []string) reason.Reason {
 // other detectors still leave capacity for 1,000 attacks of two rules each.
 const (
 	defaultOperatorShare            = 10 // percent
-	defaultSourceShare              = 50 // percent of the policies' part
+	defaultSourceShare              = 50 // percent of the part available to policies
 	defaultStartsPerMinute          = 3000
 	defaultStartsPerMinutePerSource = 1500
 	defaultRulesPerMinute           = 15_000
@@ -71,8 +71,8 @@ type ConfidenceByAction struct{ Discard, Rate, Redirect, RTBH, Mark float64 }
 // A zero threshold disables that trigger.
 type QuarantineThresholds struct {
 	// WrongTargets is the threshold for reported attacks on addresses that are neither official nor
-	// protected. It applies only if they are more than half of the detector's attacks. An attack on
-	// a link or a protected block counts as a correct report.
+	// protected. It applies only if such attacks are more than half of those that the detector
+	// reported. An attack on a link or a protected block counts as a correct report.
 	WrongTargets int
 	// SeqConflicts is the threshold for signals that reuse the sequence number of a different
 	// signal.
@@ -161,11 +161,13 @@ const (
 // 1/reserveDivisor of the policies' budget unused.
 const reserveDivisor = 20
 
-// AllButReserve returns the part of the budget limit that is available to policies, minus a reserve
-// for other detectors. One detector may use this much of a budget for mitigations that do little
-// harm if it is wrong, and this much of a customer's own quota for any mitigation. The reserve is
-// the larger of a twentieth and the argument reserve, but it shrinks if a single attack would
-// otherwise not fit into an empty budget.
+// AllButReserve returns how much of a budget with the given limit is available to policies, minus a
+// reserve for other detectors. One detector may use this much of a global budget for mitigations
+// that do little harm if the detector is wrong. It may use this much of a customer's own quota for
+// any mitigation.
+//
+// The reserve is a twentieth of the part available to policies, or the second argument if that is
+// larger. It shrinks if a single attack would otherwise not fit into an empty budget.
 func (d *Safeguards) AllButReserve(limit, reserve int) int {
 	left := limit - d.Kept(limit)
 	reserve = max(1, reserve)

@@ -47,7 +47,8 @@ const MaxCheckInterval = 10 * time.Second
 // Every returns the interval between two health checks, or its default.
 func (h HealthCheck) Every() time.Duration { return cmp.Or(h.Interval, 2*time.Second) }
 
-// Hold returns the hold-down time after a scrubber's first failure, or its default.
+// Hold returns the hold-down time, for which a scrubber stays unused after its first failure. The
+// default is one minute.
 func (h HealthCheck) Hold() time.Duration { return cmp.Or(h.HoldDown, time.Minute) }
 
 // Endpoint parses the health check URL, which is tcp://ADDRESS:PORT or

@@ -69,7 +69,7 @@ func ParseAgent(text string) (netip.AddrPort, error) {
 }
 
 // Agent returns the address of the router's SNMP agent. If u.SNMP is empty or invalid, it returns
-// address, which the caller takes from the Router document, with the default port.
+// the given address with the default port. The caller takes that address from the Router document.
 func (u UpstreamRouter) Agent(address netip.Addr) netip.AddrPort {
 	if at, err := ParseAgent(u.SNMP); err == nil {
 		return at
@@ -153,9 +153,9 @@ func (d *Upstream) blackholeServices() []blackholeService {
 	return out
 }
 
-// CheckAsked returns a problem description and a suggested fix unless name, which is "UPSTREAM" or
-// "UPSTREAM/CLASS", refers to an existing upstream or class that accepts blackhole routes. Both
-// results are empty if name is valid.
+// CheckAsked checks that name, which is "UPSTREAM" or "UPSTREAM/CLASS", refers to an existing
+// upstream or class that accepts blackhole routes. If not, it returns a problem description and a
+// suggested fix. Otherwise both results are empty.
 func (inv *Inventory) CheckAsked(name string) (problem, fix string) {
 	upstream, class, hasClass := strings.Cut(name, "/")
 	d, ok := inv.Upstream(upstream)

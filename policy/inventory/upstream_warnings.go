@@ -11,7 +11,7 @@ import (
 )
 
 // Cautions returns warnings about upstream configuration that is valid but will not work as
-// expected, for the upstreams and routers that the documents refs affect. The list refs may include
+// expected. It covers the upstreams and routers that the given documents affect, which may include
 // removed documents. Each warning is a sentence without a final period.
 func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 	affected, upstreamChanged := map[DocumentRef]bool{}, false

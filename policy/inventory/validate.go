@@ -102,9 +102,9 @@ func (d *Router) discardNextHop(f flowspec.Family) netip.Addr {
 	return d.DiscardIPv6
 }
 
-// Hears reports whether the router receives routes of kind k and family f that are addressed to
-// groups. An empty list addresses all groups, except for upstream routes, which must name the
-// router's own group. Hears always returns false for a provider's router.
+// Hears reports whether the router receives routes of kind k and family f that are addressed to the
+// given router groups. An empty list addresses all groups, except for upstream routes, which must
+// name the router's own group. Hears always returns false for a provider's router.
 func (d *Router) Hears(k wanted.Kind, groups []string, f flowspec.Family) bool {
 	if d.Provider || d.Kind() != k || !d.Speaks(f) {
 		return false
@@ -304,7 +304,7 @@ func (c *documentValidator) validateProfileName(field, subject, name string, d *
 	switch {
 	case builtIn:
 		c.validateProfileSuitability(field, p, d)
-	case !IsName(name): // Inventory.Check resolves valid names to Profile documents.
+	case !IsName(name): // Inventory.Check looks up a valid name among the Profile documents.
 		c.addViolation(field, fmt.Sprintf("there is no profile %q", Clip(name)), unknownProfileFix())
 	}
 }
@@ -380,8 +380,8 @@ func discardFieldName(f flowspec.Family) string {
 	return "discard_ipv6"
 }
 
-// validateDiscardAddress checks that a, if set, is a usable next hop for blackhole routes of family
-// f.
+// validateDiscardAddress checks that the address, if set, is a usable next hop for blackhole routes
+// of family f.
 func (c *documentValidator) validateDiscardAddress(field string, a netip.Addr, f flowspec.Family) {
 	example := "write an address that the router has a discard route for, for example 192.0.2.66"
 	if f == flowspec.IPv6 {

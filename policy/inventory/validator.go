@@ -134,7 +134,7 @@ func (c *documentValidator) validateLifetime(field string, d time.Duration) {
 }
 
 // validatePrefixes checks that list is not too long and holds canonical prefixes without
-// duplicates, none of them shorter than widest permits.
+// duplicates. No prefix may be shorter than the minimum length for its address family.
 func (c *documentValidator) validatePrefixes(field string, list []netip.Prefix, widest minPrefixLengths) {
 	c.validateListLength(field, len(list), maxPrefixes)
 	seen := make(map[netip.Prefix]int, len(list))

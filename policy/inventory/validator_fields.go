@@ -92,8 +92,9 @@ func (c *documentValidator) validateSafeguardLimits(d *Safeguards) {
 	}
 }
 
-// validateActionPrefixLength checks that bits, the minimum target prefix length for one action, is
-// between generalLimit and longest. Zero means unset and is valid.
+// validateActionPrefixLength checks the minimum target prefix length that the safeguards set for
+// one action. It must be at least the general limit for all actions, and at most the address length
+// in the argument longest. Zero means unset and is valid.
 func (c *documentValidator) validateActionPrefixLength(field string, bits, generalLimit, longest int) {
 	switch {
 	case bits == 0:

@@ -24,15 +24,15 @@ const (
 type Ledger struct {
 	evaluated []Span  // days with a final report
 	note      string  // Report.Note of the last evaluated day
-	strays    []Stray // seen in the last CleanWindow days
+	strays    []Stray // unassigned senders of the last CleanWindow days
 	records   opaque.Map[*Record]
 }
 
 // New returns an empty ledger.
 func New() Ledger { return Ledger{records: opaque.NewMap[*Record]()} }
 
-// Restore loads the data that Judged, Note, Strays and Records returned for another ledger. It
-// appends to the existing data, so a snapshot may be restored in several calls.
+// Restore loads the data that the methods Judged, Note, Strays and Records returned for another
+// ledger. It appends to the existing data, so a snapshot may be restored in several calls.
 func (l *Ledger) Restore(evaluated []Span, note string, strays []Stray, records []Record) {
 	l.evaluated = append(l.evaluated, evaluated...)
 	l.note += note
@@ -69,8 +69,8 @@ func (l *Ledger) Last() Day {
 	return l.evaluated[len(l.evaluated)-1].To
 }
 
-// Note returns the note of the last evaluated day, which describes traffic that may have been
-// missed for the links that appeared idle.
+// Note returns the caveat from the report of the last evaluated day. It describes traffic that the
+// flow data may have missed on links that appeared idle.
 func (l *Ledger) Note() string {
 	return l.note
 }
@@ -101,8 +101,8 @@ type Change struct {
 	Over    bool    `level:"3"`
 	Sending []Use   `level:"3"`
 	Unknown []Group `level:"3"`
-	// Clean lists idle links that are new in the inventory, or that were previously recorded as
-	// sending or unknown on Day.
+	// The field Clean lists the idle links whose records need an update: those that are new in the
+	// inventory, and those that were previously recorded as sending or unknown on the same day.
 	Clean     []netip.Prefix `level:"3"`
 	Gone      []netip.Prefix `level:"3"` // links that left the inventory
 	Forgotten []netip.Prefix `level:"3"` // links whose records have expired
@@ -128,7 +128,8 @@ func (c *Change) Size() int {
 }
 
 // Compare returns the change that the report r makes to the ledger, and false if r changes nothing.
-// It ignores reported links that are not in inventory. All prefixes must be canonical.
+// The argument inventory yields the prefixes of all current links, and reported links that are not
+// among them are ignored, except in a backfill report. All prefixes must be canonical.
 func (l *Ledger) Compare(r *Report, inventory iter.Seq[netip.Prefix]) (Change, bool) {
 	c := Change{Day: r.Day, Over: r.Over, Note: r.Note, Strays: r.Strays}
 	_, evaluated := spanAt(l.evaluated, r.Day)
@@ -210,9 +211,10 @@ func (l *Ledger) backfillChange(r *Report, sending map[netip.Prefix]*Use, unknow
 	return c
 }
 
-// isNewUsage reports whether the usage u is worth a log entry. A final report counts if it changes
-// the link's volume for the day. An interim report counts only if the link was not yet known to be
-// sending, because the final report supplies the total.
+// usageNeedsLogEntry reports whether the link usage u from the report r must be recorded in the
+// raft log. Usage from a final report is recorded if it changes the link's volume for the day.
+// Usage from an interim report is recorded only if the link was not yet known to be sending,
+// because the final report supplies the total.
 func (l *Ledger) isNewUsage(r *Report, u *Use) bool {
 	old, ok := l.Record(u.Prefix)
 	if !ok || old.Gone != 0 {
@@ -305,9 +307,9 @@ func (l *Ledger) updateStrays(c *Change) {
 	l.strays = kept[max(0, len(kept)-MaxStrays):]
 }
 
-// firstEffectiveDay returns the first day on which a link's addition to or removal from the
-// inventory counts, if a report for day d reveals it. That is d, or the day after the last
-// evaluated day if that is later.
+// firstEffectiveDay returns the day from which a link counts as added to or removed from the
+// inventory, if the report for day d reveals that change. The result is d, or the day after the
+// last evaluated day if that is later.
 func (l *Ledger) firstEffectiveDay(d Day) Day { return max(d, l.Last()+1) }
 
 // recordForChange returns a modifiable copy of the record of link p. For a backfill, it extends the
@@ -365,9 +367,9 @@ type Finding struct {
 	// Since is the first day of the stage, or 0 if no day has been evaluated yet.
 	Since     Day
 	Last      Sent // last day with traffic; zero if none
-	CleanDays int  // idle days since Last
-	// Why is the reason why the link's recent usage is unknown. It is empty if there is no recent
-	// gap.
+	CleanDays int  // idle days since the last traffic
+	// The field Why is the reason why the link's recent usage is unknown. It is empty if there is
+	// no recent gap in the link's record.
 	Why string
 }
 
@@ -380,7 +382,8 @@ func (l *Ledger) Find(r *Record) Finding {
 	if n := len(r.Gaps); n > 0 && r.Gaps[n-1].From > max(clean.last, f.Last.Day) {
 		f.Why = r.Gaps[n-1].Why
 	}
-	// Two days are required, because a single day may be a flood.
+	// Unexplained traffic counts as sustained only on two consecutive days, because a single day
+	// may be a flood.
 	sustained := r.hadUnexplainedTraffic(until) && r.hadUnexplainedTraffic(until-1)
 	switch {
 	case !sustained && r.countCleanDays(l.evaluated, max(f.Last.Day+1, until-CleanWindow+1), until).n >= CleanDays:

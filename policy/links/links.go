@@ -52,8 +52,8 @@ type Use struct {
 	// Services lists up to five services that caused the traffic, largest first. "tcp/443" denotes
 	// outgoing connections, and "from udp/4500" a service that runs on the link address.
 	Services []string `level:"3"`
-	// Basis is Unscaled or Inbound if Bytes needs that qualification. If it is empty, Bytes is the
-	// volume that the link sent.
+	// Basis is one of the constants Unscaled and Inbound if the field Bytes is not simply the
+	// volume that the link sent. Otherwise it is empty.
 	Basis string `level:"4"`
 }
 
@@ -70,8 +70,8 @@ const (
 const (
 	// Receiving means that the link address received unexplained traffic.
 	Receiving = "receiving"
-	// OverLimit means that routing traffic or replies to scans exceeded the volume that is ignored
-	// for them.
+	// OverLimit means that the link's routing traffic or its replies to scans exceeded the volume
+	// up to which such traffic is ignored.
 	OverLimit = "over_limit"
 )
 
@@ -87,8 +87,9 @@ type Unknown struct {
 // inventory that is not listed was idle on that day.
 type Report struct {
 	Day Day `level:"3"`
-	// Over is true for the final report of a day that has ended. In an interim report only Sending
-	// counts, so that a link that resumes sending is noticed within the hour.
+	// The field Over is true for the final report of a day that has ended, and false for an interim
+	// report. An interim report serves to notice within the hour that a link has resumed sending,
+	// so only its field Sending is used.
 	Over    bool      `level:"3"`
 	Sending []Use     `level:"3"`
 	Unknown []Unknown `level:"3"`

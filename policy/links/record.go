@@ -10,13 +10,13 @@ import (
 const (
 	CleanDays   = 7
 	CleanWindow = 14
-	// Kept is the maximum number of sending days, and of gaps, in a link's record. Reports for
-	// older days are too late to be accepted.
+	// Kept is the maximum number of sending days in a link's record, and also the maximum number of
+	// gaps. A report for a day that lies further back than this number of days is not accepted.
 	Kept = 35
 )
 
-// NotInInventory is the reason in a gap that covers the days on which a link was not in the
-// inventory.
+// NotInInventory is the value of Span.Why for a gap in a link's record during which the link was
+// not in the inventory.
 const NotInInventory = "not_in_inventory"
 
 // Span is a range of consecutive days.
@@ -44,8 +44,8 @@ func removeDays(spans []Span, from, to Day) []Span {
 	return out
 }
 
-// insertSpan returns a copy of the sorted spans in which n replaces any overlapping days. It merges
-// n with adjacent spans that have the same reason.
+// insertSpan returns a copy of the sorted spans in which the new span n replaces any overlapping
+// days. It merges n with adjacent spans that have the same reason.
 func insertSpan(spans []Span, n Span) []Span {
 	out := removeDays(spans, n.From, n.To)
 	i, _ := slices.BinarySearchFunc(out, n.From, func(s Span, d Day) int { return int(s.From - d) })
@@ -83,16 +83,17 @@ type Sent struct {
 // is in a Ledger.
 type Record struct {
 	Prefix netip.Prefix `level:"3"`
-	// Since is the first day that the record covers. If it is 0, the record covers all evaluated
-	// days.
+	// The field Since is the first day that the record covers. If it is 0, the record covers all
+	// evaluated days.
 	Since Day `level:"3"`
 	// Gone is the first day on which the link was no longer in the inventory, or 0 if it still is.
 	Gone Day `level:"3"`
-	// Began is the first day of the oldest sending period in Sent, if that day has been dropped
-	// from Sent. Otherwise it is 0.
+	// The field Began preserves the first day of the oldest period of sending once that day has
+	// been dropped from the list Sent. Otherwise it is 0.
 	Began Day    `level:"3"`
-	Sent  []Sent `level:"3"` // at most the latest Kept sending days
-	// Gaps holds the latest Kept periods of unknown usage, each with its reason (see Unknown.Why).
+	Sent  []Sent `level:"3"` // latest sending days, limited by Kept
+	// Gaps holds the latest periods of unknown usage, each with its reason (see Unknown.Why). The
+	// constant Kept limits their number.
 	Gaps     []Span   `level:"3"`
 	Services []string `level:"3"` // Use.Services of the last day in Sent
 }
@@ -138,8 +139,8 @@ func (r *Record) clearDay(d Day) {
 	}
 }
 
-// recordUsage records that the link sent the traffic u on day d, and drops the oldest sending day
-// if there are more than Kept.
+// recordUsage records that the link sent the traffic u on day d. It drops the oldest sending day if
+// their number exceeds the constant Kept.
 func (r *Record) recordUsage(evaluated []Span, d Day, u *Use) {
 	r.clearDay(d)
 	i, _ := r.searchSent(d)
@@ -160,12 +161,13 @@ func (r *Record) recordUsage(evaluated []Span, d Day, u *Use) {
 	}
 }
 
-// addGap marks the link's usage as unknown on the days of s, and drops the oldest gaps if there are
-// more than Kept.
+// addGap marks the link's usage as unknown on the days of the span s. It drops the oldest gaps if
+// their number exceeds the constant Kept.
 func (r *Record) addGap(s Span) {
 	r.Gaps = insertSpan(r.Gaps, s)
 	if n := len(r.Gaps) - Kept; n > 0 {
-		// Since moves past the dropped gaps, because their days would otherwise count as idle.
+		// The start of the record moves past the dropped gaps, because their days would otherwise
+		// count as idle.
 		r.Since = max(r.Since, r.Gaps[n-1].To+1)
 		r.Gaps = r.Gaps[n:]
 	}

@@ -14,8 +14,8 @@ import (
 // MaxListed is the maximum number of items that List prints.
 const MaxListed = 8
 
-// List formats up to MaxListed items with text, separated by commas, and appends the number of
-// omitted items. It returns "none" for an empty list.
+// List formats up to MaxListed items with the function text, separated by commas, and appends the
+// number of omitted items. It returns "none" for an empty list.
 func List[T any](items []T, text func(T) string) string {
 	if len(items) == 1 {
 		return text(items[0])

@@ -57,7 +57,7 @@ const (
 	// prefixes than the safeguards permit.
 	TooManyPieces Code = "too_many_pieces"
 
-	// TooVague means that the signal has an unknown vector and names no protocol.
+	// TooVague means that the signal has the vector "unknown" and names no protocol.
 	TooVague Code = "too_vague"
 	// NoSafeRule means that every filter against the attack would do more harm than no filter.
 	NoSafeRule Code = "no_safe_rule"
@@ -177,8 +177,9 @@ const (
 	// AllAllowed means that all matched packets belong to the customer's allowed services. No rule
 	// remains, and no wider match is tried.
 	AllAllowed Code = "all_allowed"
-	// ServiceLimited means that an escalation step is refused because it would exempt an allowed
-	// service that the current step rate-limits.
+	// ServiceLimited means that an escalation step is refused because it would remove a rate limit
+	// from one of the customer's allowed services. The current step limits that service, but the
+	// next step would exempt it.
 	ServiceLimited Code = "service_limited"
 	// Frozen means that the cluster has been frozen, or that a signal arrived while it is frozen.
 	Frozen Code = "frozen"
@@ -311,8 +312,8 @@ const (
 	LettersQueued Code = "letters_queued"
 	// UnknownBlock means that no protected block of links has the given name.
 	UnknownBlock Code = "unknown_block"
-	// MovesTo means that a policy's action would discard all traffic to an address that a customer
-	// now sends from instead of its link address (see links.Plan).
+	// MovesTo means that a policy's action would discard all traffic to an address to which a
+	// customer is renumbering from its link addresses (see links.Plan).
 	MovesTo Code = "moves_to"
 
 	// UnknownUpstream means that the named upstream or upstream class does not exist.

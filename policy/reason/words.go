@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Choose returns the singular form one if n is 1, and otherwise the plural form many.
+// Choose returns the singular form (the argument one) if n is 1, and otherwise the plural form (the
+// argument many).
 func Choose(n int, one, many string) string {
 	if n == 1 {
 		return one

@@ -16,10 +16,11 @@ import (
 type Mark struct {
 	At   netip.Prefix
 	Kind MarkKind
-	// Mine is used with the kind Wanted. It is true if the most specific official prefix that
-	// contains At belongs to the customer.
+	// The field Mine is used only if Kind is Wanted. It is true if the customer owns the most
+	// specific official prefix that contains the marked prefix.
 	Mine bool
-	// Ex is the exemption to report for a mark of kind Other or Protected.
+	// Ex is the exemption to report if the mark excludes addresses, that is, if its kind is Other
+	// or Protected.
 	Ex Exemption
 }
 
@@ -66,10 +67,10 @@ func (w *Walker) Run(marks []Mark) {
 	}
 }
 
-// walk appends the prefixes inside p that rules may act on to w.Pieces. If that is all of p, it
-// appends nothing and returns true, so that the caller can merge two halves. The marks must be
-// sorted and lie at or inside p. The flags requested and owned are inherited from the enclosing
-// prefixes.
+// walk appends the prefixes inside p that rules may act on to w.Pieces. If rules may act on all of
+// p, it appends nothing and returns true, so that the caller can merge two halves. The marks must
+// be sorted and lie at or inside p. The arguments requested and owned hold the labels that p
+// inherits from the enclosing prefixes.
 func (w *Walker) walk(p netip.Prefix, marks []Mark, requested, owned bool) bool {
 	for len(marks) > 0 && marks[0].At == p {
 		m := marks[0]
@@ -222,9 +223,9 @@ func Holding(ps []netip.Prefix, p netip.Prefix) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// Covered reports whether every prefix of inner lies inside a prefix of outer, which must be sorted
-// and free of overlaps. If both are minimal CIDR lists (see Fewest), this is a subset test on their
-// addresses.
+// Covered reports whether every prefix of the list inner lies inside a prefix of the list outer,
+// which must be sorted and free of overlaps. If both are minimal CIDR lists (see Fewest), this is a
+// subset test on their addresses.
 func Covered(inner, outer []netip.Prefix) bool {
 	for _, p := range inner {
 		if _, ok := Holding(outer, p); !ok {

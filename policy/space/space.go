@@ -13,9 +13,9 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// BulkPrefixes is the number of changed prefixes at which a log entry should call Map.Own. Cloning
-// the map once is then cheaper than copying the path to each prefix, and keeps the cost of a large
-// apply linear in its size.
+// BulkPrefixes is the number of changed prefixes from which it pays to call Map.Own before applying
+// a log entry. Cloning the map once is then cheaper than copying the trie path to each prefix, and
+// keeps the cost of a large change linear in its size.
 const BulkPrefixes = 256
 
 // Map is a persistent (copy-on-write) map keyed by canonical IP prefix. As with table.Table,

@@ -53,9 +53,9 @@ func (k *packedKeys) search(lo int, key []byte) (at int, found bool) {
 	return lo, false
 }
 
-// unshare copies the key bytes if they are shared with an earlier version, and reserves capacity
-// for more additional bytes. The copy is made lazily, because most nodes on the path to a change
-// keep their keys.
+// unshare copies the key bytes if they are shared with an earlier version. The argument more is the
+// extra capacity to reserve, in bytes. The copy is made lazily, because most nodes on the path to a
+// change keep their keys.
 func (k *packedKeys) unshare(more int) {
 	if k.shared {
 		k.octets, k.shared = append(make([]byte, 0, len(k.octets)+more), k.octets...), false
@@ -81,7 +81,7 @@ func (k *packedKeys) remove(i int) {
 	k.shiftEnds(i, int(from)-int(end))
 }
 
-// shiftEnds adds the offset by to the end offsets of the keys from index i onward.
+// shiftEnds moves the end offsets of the keys from index i onward by the given number of bytes.
 func (k *packedKeys) shiftEnds(i, by int) {
 	for ; i < k.len(); i++ {
 		k.ends[i] = uint32(int(k.ends[i]) + by)

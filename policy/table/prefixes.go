@@ -42,7 +42,7 @@ func appendPrefixKey(k []byte, p netip.Prefix) []byte {
 // Commit ends a series of in-place changes. See Table.Commit.
 func (t *Prefixes[V]) Commit() { t.table.Commit() }
 
-// Resume lets the following changes modify the nodes of owner in place. See Table.Resume.
+// Resume lets the following changes modify the nodes of the given owner in place. See Table.Resume.
 func (t *Prefixes[V]) Resume(owner *Stamp) { t.table.Resume(owner) }
 
 // Len returns the number of entries.

@@ -43,9 +43,9 @@ func New[V any]() Table[V] { return Table[V]{} }
 // version may be shared.
 func (t *Table[V]) Commit() { t.owner = nil }
 
-// Resume makes owner the writer of all changes until Commit. Nodes that owner copied earlier are
-// modified in place, which invalidates the earlier versions that owner created. A nil owner starts
-// a new writer.
+// Resume makes the given owner the writer of all changes until Commit. Nodes that this owner copied
+// earlier are modified in place, which invalidates the earlier versions of the table that it
+// created. A nil owner starts a new writer.
 func (t *Table[V]) Resume(owner *Stamp) { t.owner = owner }
 
 // Get returns the value stored for the key k, and whether it exists.
@@ -159,9 +159,9 @@ func (t *Table[V]) ascend(start, prefix []byte) iter.Seq2[[]byte, V] {
 	}
 }
 
-// ascend yields the entries under n from the key start onward, until a key lacks prefix. The flag
-// seek must be true if n may hold keys before start. It reports whether the iteration should
-// continue.
+// ascend yields the entries under n in key order, from the key start onward. It stops at the first
+// key that does not begin with prefix. The argument seek must be true if n may hold keys before
+// start. The result reports whether the iteration should continue.
 func (n *node[V]) ascend(start, prefix []byte, seek bool, yield func([]byte, V) bool) bool {
 	if n.children == nil {
 		i := 0
@@ -187,8 +187,8 @@ func (n *node[V]) ascend(start, prefix []byte, seek bool, yield func([]byte, V) 
 	return true
 }
 
-// descend yields the entries under n whose keys are less than end, in descending order. A nil end
-// imposes no bound. It reports whether the iteration should continue.
+// descend yields the entries under n whose keys are less than the argument end, in descending
+// order. A nil end imposes no bound. It reports whether the iteration should continue.
 func (n *node[V]) descend(end []byte, yield func([]byte, V) bool) bool {
 	i := n.keys.len()
 	if n.children == nil {
@@ -223,8 +223,9 @@ func (n *node[V]) childIndex(k []byte) int {
 	return i
 }
 
-// writable returns n if owner may modify it in place. Otherwise it returns a copy that belongs to
-// owner and has capacity for more additional entries.
+// writableVersion returns a version of n that the given owner may modify in place. That is n itself
+// if it already belongs to the owner, and otherwise a copy. The argument more is the number of
+// additional entries for which a copy has capacity.
 func (n *node[V]) writable(owner *Stamp, more int) *node[V] {
 	if n.owner == owner {
 		return n
@@ -347,6 +348,6 @@ func (n *node[V]) mergeChildren(owner *Stamp, i int) {
 }
 
 // Stamp is an identity token that is compared by pointer. It identifies a table's writer or a
-// policy.State without keeping that state alive. The field ensures that stamps have distinct
-// addresses.
+// policy.State without keeping that state alive. Its one-byte field is needed because values of
+// size zero may share an address.
 type Stamp struct{ _ byte }
