@@ -27,14 +27,14 @@ type providerQuota struct {
 // applyProviderQuota sets the field Omitted on the rules that do not fit into the quota of the
 // provider's router r. The result keeps the order of the rules, except that a rate limit follows
 // the stricter rules on which it depends (see LimitNeeds).
-func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []ProviderRule) []ProviderRule {
+func (s *State) applyProviderQuota(r *inventory.Router, prof *profile.Profile, rules []ProviderRule) []ProviderRule {
 	room := s.Room(r)
 	q := providerQuota{
 		state: s, router: r.Name, profile: prof, maxRules: room.RoutesStop, maxEntries: room.EntriesStop,
 		rules: rules, visited: make([]bool, len(rules)), placed: map[flowspec.Key]bool{},
 	}
 	for i := range rules {
-		q.place(i)
+		q.admitOrOmitRule(i)
 	}
 	return q.ordered
 }
@@ -42,17 +42,17 @@ func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []P
 // admitOrOmitRule decides whether the rule at the given index is sent or omitted, and appends it to
 // q.ordered. If the rule is a rate limit, it first does the same for the stricter rules on which
 // the limit depends.
-func (q *providerQuota) place(index int) {
+func (q *providerQuota) admitOrOmitRule(index int) {
 	if q.visited[index] {
 		return
 	}
 	q.visited[index] = true
 	rule := &q.rules[index]
 	if rule.Omitted == "" && RateOf(&rule.Rule) > 0 && len(q.placed) < q.maxRules {
-		rule.Omitted = q.placeStricterRules(&rule.Rule)
+		rule.Omitted = q.admitStricterRules(&rule.Rule)
 	}
 	if rule.Omitted == "" {
-		rule.Omitted = q.reserve(rule.Rule)
+		rule.Omitted = q.reserveQuota(rule.Rule)
 	}
 	q.ordered = append(q.ordered, *rule)
 }
@@ -71,13 +71,13 @@ func LimitNeeds(limit, other *flowspec.Rule) bool {
 // returns the reason why the limit must be omitted, or "" if it can be sent. It ignores rules that
 // the provider can never enforce, because a full circuit harms more customers than an exhausted
 // limit.
-func (q *providerQuota) placeStricterRules(limit *flowspec.Rule) string {
+func (q *providerQuota) admitStricterRules(limit *flowspec.Rule) string {
 	for i := range q.rules {
 		other := &q.rules[i]
 		if !LimitNeeds(limit, &other.Rule) || len(q.profile.Check(other.Rule)) > 0 {
 			continue
 		}
-		q.place(i)
+		q.admitOrOmitRule(i)
 		if other.Omitted != "" {
 			return fmt.Sprintf("this rate limit depends on a stricter rule of M%d, which is not sent: %s",
 				other.Mitigation.ID, other.Omitted)
@@ -86,9 +86,9 @@ func (q *providerQuota) placeStricterRules(limit *flowspec.Rule) string {
 	return ""
 }
 
-// reserve allocates quota for rule. It returns "" on success, or the reason why the rule must be
-// omitted.
-func (q *providerQuota) reserve(rule flowspec.Rule) string {
+// reserveQuota allocates quota for rule. It returns "" on success, or the reason why the rule must
+// be omitted.
+func (q *providerQuota) reserveQuota(rule flowspec.Rule) string {
 	key := rule.Match.Key()
 	price := q.profile.Price(rule).Entries
 	conflicts := func(sent ProviderRule) bool { return sent.Omitted == "" && profile.NeedOrder(sent.Rule, rule) }

@@ -86,19 +86,19 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 	var rules []ProviderRule
 	for _, m := range byID {
 		relief, _ := s.offloadReliefAt(r, m)
-		own := append(m.OffloadableRules(), m.suppressedByOthers(byID)...)
+		own := append(m.OffloadableRules(), m.rulesSuppressedByLocalMitigations(byID)...)
 		rules = append(rules, fitRulesToProfile(m, own, relief, prof)...)
 	}
 	slices.SortStableFunc(rules, func(a, b ProviderRule) int {
 		return cmp.Or(cmp.Compare(b.Relief, a.Relief), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 	})
-	return s.applyQuota(r, prof, rules)
+	return s.applyProviderQuota(r, prof, rules)
 }
 
 // rulesSuppressedByLocalMitigations returns the rules of m that are withheld from our own routers
 // only because of mitigations that the provider does not enforce. The argument atProvider holds the
 // mitigations that the provider enforces.
-func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation) []flowspec.Rule {
+func (m *Mitigation) rulesSuppressedByLocalMitigations(atProvider map[MitigationID]*Mitigation) []flowspec.Rule {
 	step := m.OffloadableStep()
 	if step == nil {
 		return nil
@@ -138,11 +138,11 @@ func (s *State) offloadReliefAt(r *inventory.Router, m *Mitigation) (relief flow
 func fitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
 	addresses := 0.0
 	for i := range rules {
-		addresses += destinationSize(&rules[i])
+		addresses += destinationAddressCount(&rules[i])
 	}
 	var out []ProviderRule
 	for _, rule := range rules {
-		share := relief * flowspec.BytesPerSecond(destinationSize(&rule)/addresses)
+		share := relief * flowspec.BytesPerSecond(destinationAddressCount(&rule)/addresses)
 		rule.Actions = trafficRateActions(rule.Actions)
 		pieces := []flowspec.Rule{rule}
 		var err error
@@ -161,7 +161,7 @@ func fitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.Byt
 	return out
 }
 
-func destinationSize(r *flowspec.Rule) float64 {
+func destinationAddressCount(r *flowspec.Rule) float64 {
 	destination, _ := r.Match.Destination()
 	return AddressCount([]netip.Prefix{destination})
 }

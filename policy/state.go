@@ -244,8 +244,8 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 		return s, fmt.Errorf("cannot apply entry %d after entry %d: %w", e.Index, s.index, ErrOrder)
 	}
 	n := *s
-	n.reuseTableNodes(owner)
-	n.routeChanges = s.routeChanges.successor(e.Index > s.index)
+	n.enableInPlaceUpdates(owner)
+	n.routeChanges = s.routeChanges.logForNextState(e.Index > s.index)
 	n.index = e.Index
 	if e.At.After(n.at) {
 		n.at = e.At
@@ -273,7 +273,7 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 		}
 		n.pruneDetectionRecords(s, c)
 		routersChanged = routersChanged || AffectsRouters(c)
-		moved = moved || routerMoved(before, n.routerByRef(ref))
+		moved = moved || routerAddedRemovedOrMoved(before, n.routerByRef(ref))
 	}
 	servicesChanged := n.speakerInventory != s.speakerInventory && !wanted.SameServices(s.upstreamServices(), n.upstreamServices())
 	if moved || servicesChanged { // This scans every route, so it runs once for all changes.

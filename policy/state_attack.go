@@ -128,7 +128,7 @@ func (s *State) putAttack(a *Attack) {
 	s.attacks.Set(k, a)
 	t := append(table.AppendTime(nil, a.At), k...)
 	s.attacksByTime.Set(t, a)
-	s.neededAttacks.attackChanged(a)
+	s.neededAttacks.invalidateForAttack(a)
 	if a.Ended {
 		s.endedByTime.Set(t, a)
 	}
@@ -144,7 +144,7 @@ func (s *State) removeAttack(a *Attack) {
 	s.attacks.Remove(k)
 	t := append(table.AppendTime(nil, a.At), k...)
 	s.attacksByTime.Remove(t)
-	s.neededAttacks.attackChanged(a)
+	s.neededAttacks.invalidateForAttack(a)
 	if a.Ended {
 		s.endedByTime.Remove(t)
 	}

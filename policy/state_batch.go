@@ -33,16 +33,16 @@ func NewBatch(base *State) *Batch { return &Batch{base: base, state: base, owner
 func (b *Batch) Apply(e Entry, cs []Change) (*State, error) {
 	next, err := b.state.apply(e, cs, b.owner)
 	if err != nil {
-		err = errors.Join(err, b.rebuild())
+		err = errors.Join(err, b.reapplyItems())
 		return b.state, err
 	}
 	b.state, b.items = next, append(b.items, batchItem{e, cs})
 	return next, nil
 }
 
-// rebuild reapplies the successful items to the base State, because a failed item may have modified
-// tables in place.
-func (b *Batch) rebuild() (err error) {
+// reapplyItems reapplies the successful items to the base State, because a failed item may have
+// modified tables in place.
+func (b *Batch) reapplyItems() (err error) {
 	b.state = b.base
 	for _, it := range b.items {
 		if b.state, err = b.state.apply(it.entry, it.changes, b.owner); err != nil {
@@ -55,7 +55,7 @@ func (b *Batch) rebuild() (err error) {
 // enableInPlaceUpdates lets the tables that attack signals change most often modify the nodes of
 // the given owner in place. The other tables still copy their nodes. The inventory tables must
 // never be added to this list, because apply and Precomputed read them from earlier States.
-func (s *State) reuseTableNodes(owner *table.Stamp) {
+func (s *State) enableInPlaceUpdates(owner *table.Stamp) {
 	for _, t := range []interface{ Resume(*table.Stamp) }{
 		&s.mitigations, &s.active, &s.ended, &s.endedWithoutNotices, &s.byCustomer, &s.byExpiry, &s.activeCountByCustomer, &s.byDestination, &s.notices, &s.routes,
 		&s.attacks, &s.attacksByTime, &s.endedByTime, &s.unansweredByTime, &s.attacksByTarget,

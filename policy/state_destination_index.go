@@ -55,7 +55,7 @@ func (x *destinationIndex) update(id MitigationID, p netip.Prefix, add bool) {
 // mitigationIDsFor returns the IDs, in ascending order, of the mitigations with a destination that
 // contains or equals one of the prefixes ps. If the argument inner is true, it also includes those
 // with a destination inside one of the prefixes.
-func (x *destinationIndex) find(ps []netip.Prefix, inner bool) []MitigationID {
+func (x *destinationIndex) mitigationIDsFor(ps []netip.Prefix, inner bool) []MitigationID {
 	var near sortedUnion[MitigationID]
 	for _, p := range ps {
 		for ids := range x.Supernets(p) {

@@ -25,7 +25,7 @@ func TestBulkApplyKeepsOldDestinationIndex(t *testing.T) {
 		ends = append(ends, &EndMitigation{ID: MitigationID(i + 1), Cause: EndWithdrawn})
 	}
 	c := apply(t, b, 3, ends...)
-	assertEqual(t, "mitigations found in the first State", len(a.byDestination.find(all, true)), n)
-	assertEqual(t, "mitigations found after adding more", len(b.byDestination.find(all, true)), n+more)
-	assertEqual(t, "mitigations found after ending the first ones", len(c.byDestination.find(all, true)), more)
+	assertEqual(t, "mitigations found in the first State", len(a.byDestination.mitigationIDsFor(all, true)), n)
+	assertEqual(t, "mitigations found after adding more", len(b.byDestination.mitigationIDsFor(all, true)), n+more)
+	assertEqual(t, "mitigations found after ending the first ones", len(c.byDestination.mitigationIDsFor(all, true)), more)
 }

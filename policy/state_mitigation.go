@@ -62,7 +62,7 @@ func (s *State) replaceMitigation(old, next *keyedMitigation) {
 	s.indexNotices(next, true)
 	switch {
 	case next.Phase == Over:
-		s.neededAttacks.mitigationChanged(next.ID)
+		s.neededAttacks.invalidateForMitigation(next.ID)
 		s.ended.Set(endedKey(next.Mitigation), next)
 		if len(next.Notices) == 0 {
 			s.endedWithoutNotices.Set(endedKey(next.Mitigation), next)
@@ -85,7 +85,7 @@ func (s *State) replaceMitigation(old, next *keyedMitigation) {
 		s.startRates.update(next, 1, s.at)
 	}
 	s.usage.replace(before, now)
-	s.countSourceEntries(before, now)
+	s.updateSourceEntryCounts(before, now)
 	s.byDestination.replace(next.ID, before.destinations(), now.destinations())
 	s.updateRoutes(before, now)
 }

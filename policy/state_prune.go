@@ -52,7 +52,7 @@ func (s *State) prune() {
 func (s *State) removeMitigation(m *keyedMitigation) {
 	s.unindexMitigation(m)
 	s.mitigations.Remove(table.NumberKey(uint64(m.ID)))
-	s.neededAttacks.mitigationChanged(m.ID)
+	s.neededAttacks.invalidateForMitigation(m.ID)
 	s.indexNotices(m, false)
 	s.startRates.update(m, -1, s.at)
 }
@@ -101,7 +101,7 @@ func (s *State) attackToEvict() *Attack {
 	if s.Level() < LevelRelease {
 		return oldest
 	}
-	if a := s.findUnneededAttack(); a != nil {
+	if a := s.oldestUnneededAttack(); a != nil {
 		return a
 	}
 	if _, ended, ok := s.endedByTime.Min(); ok {
@@ -114,7 +114,7 @@ func (s *State) attackToEvict() *Attack {
 // and returns the first, or nil. An attack is needed while its mitigation has not ended, or is
 // stored as withdrawn or rejected. Any change that can affect the result must invalidate
 // s.neededAttacks, or nodes would diverge.
-func (s *State) findUnneededAttack() *Attack {
+func (s *State) oldestUnneededAttack() *Attack {
 	if s.neededAttacks.valid {
 		return nil
 	}
@@ -143,8 +143,10 @@ type neededAttacksCache struct {
 
 // invalidateForAttack invalidates the cache if the given attack may be among the cached ones. It
 // must be called for each attack that is added or removed.
-func (n *neededAttacksCache) attackChanged(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
+func (n *neededAttacksCache) invalidateForAttack(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
 
-// mitigationChanged invalidates the cache if a cached attack may belong to mitigation id. It must
-// be called for each mitigation that ends or is evicted.
-func (n *neededAttacksCache) mitigationChanged(id MitigationID) { n.valid = n.valid && id > n.newest }
+// invalidateForMitigation invalidates the cache if a cached attack may belong to mitigation id. It
+// must be called for each mitigation that ends or is evicted.
+func (n *neededAttacksCache) invalidateForMitigation(id MitigationID) {
+	n.valid = n.valid && id > n.newest
+}

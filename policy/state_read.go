@@ -234,12 +234,14 @@ func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq
 // equal to one of the prefixes ps, in ID order. If the argument inner is true, it also yields those
 // that have a destination inside one of the prefixes.
 func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
-	return s.customerMitigationsByID(c, s.byDestination.find(ps, inner))
+	return s.customerMitigationsByID(c, s.byDestination.mitigationIDsFor(ps, inner))
 }
 
 // Overlapping returns the sorted IDs of the active mitigations, of any customer, that have a
 // destination overlapping one of ps.
-func (s *State) Overlapping(ps []netip.Prefix) []MitigationID { return s.byDestination.find(ps, true) }
+func (s *State) Overlapping(ps []netip.Prefix) []MitigationID {
+	return s.byDestination.mitigationIDsFor(ps, true)
+}
 
 func (s *State) customerMitigationsByID(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {

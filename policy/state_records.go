@@ -179,7 +179,7 @@ func Restore(rs iter.Seq2[Record, error]) (s *State, err error) {
 		}
 		b.n++
 	}
-	if err := b.finish(); err != nil {
+	if err := b.verifyAndSetNextIDs(); err != nil {
 		return nil, fmt.Errorf("cannot restore state: %w", err)
 	}
 	b.s.recountTableEntries()
@@ -334,9 +334,9 @@ func (b *restorer) addRoute(r *RouteRecord) error {
 	return nil
 }
 
-// finish verifies that the restored records are complete, and sets the next IDs from the
-// MetaRecord.
-func (b *restorer) finish() error {
+// verifyAndSetNextIDs verifies that the restored records are complete, and sets the next IDs from
+// the MetaRecord.
+func (b *restorer) verifyAndSetNextIDs() error {
 	switch {
 	case b.meta == nil:
 		return fmt.Errorf("no records: %w", ErrIncomplete)

@@ -45,9 +45,9 @@ const (
 	maxEarlierStates = 128
 )
 
-// successor returns the initial log for the State that Apply creates next. The argument newEntry is
-// false if Apply processes another item of the same entry.
-func (r routeChangeLog) successor(newEntry bool) routeChangeLog {
+// logForNextState returns the initial log for the State that Apply creates next. The argument
+// newEntry is false if Apply processes another item of the same entry.
+func (r routeChangeLog) logForNextState(newEntry bool) routeChangeLog {
 	if newEntry && r.state == nil {
 		return routeChangeLog{state: new(table.Stamp)}
 	}
@@ -58,8 +58,9 @@ func (r routeChangeLog) successor(newEntry bool) routeChangeLog {
 	return r
 }
 
-// record adds k to the log. After every maxRouteChanges keys, it truncates the list to that length.
-func (r *routeChangeLog) record(k flowspec.Key) {
+// recordChangedKey adds k to the log. After every maxRouteChanges keys, it truncates the list to
+// that length.
+func (r *routeChangeLog) recordChangedKey(k flowspec.Key) {
 	r.last = &changedKey{k, r.last}
 	r.total++
 	if r.total%maxRouteChanges != 0 {

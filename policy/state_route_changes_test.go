@@ -117,14 +117,14 @@ func TestChangedSinceSpansSeveralEntries(t *testing.T) {
 // holds at most twice as many.
 func TestRouteChangeLogIsBounded(t *testing.T) {
 	t.Parallel()
-	r := routeChangeLog{}.successor(true)
+	r := routeChangeLog{}.logForNextState(true)
 	for entry := range 10 {
 		before := r.state
-		r = r.successor(true)
+		r = r.logForNextState(true)
 		var want []flowspec.Key
 		for i := range maxRouteChanges - entry {
 			want = append(want, flowspec.Key(fmt.Sprint(entry, "/", i)))
-			r.record(want[i])
+			r.recordChangedKey(want[i])
 		}
 		kept := 0
 		for c := r.last; c != nil; c = c.prev {

@@ -98,7 +98,7 @@ func (s *State) tableEntryCount(profile string, f flowspec.Family, group string)
 
 // updateEntryCounts adds the router table entries that route r needs to the counter of each profile
 // in s.pricedProfiles. The factor d is 1 to add the route and -1 to remove it.
-func (s *State) countEntries(r *route, d int) {
+func (s *State) updateEntryCounts(r *route, d int) {
 	if r.kind() != wanted.FlowSpec {
 		return
 	}
@@ -137,7 +137,7 @@ func (s *State) recountTableEntries() {
 	}
 	s.pricedProfiles, s.entries = priced, table.New[int]()
 	for r := range s.routes.Values() {
-		s.countEntries(r, 1)
+		s.updateEntryCounts(r, 1)
 	}
 	for m := range s.active.Values() {
 		s.addSourceEntries(m, 1)

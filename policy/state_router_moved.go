@@ -48,10 +48,10 @@ func (s *State) routerByRef(ref inventory.DocumentRef) *inventory.Router {
 	return r
 }
 
-// routerMoved reports whether a router was added or removed, or changed its group, address or port.
-// Such a router may receive a different action than before for a key whose action differs between
-// groups. Either argument may be nil.
-func routerMoved(before, now *inventory.Router) bool {
+// routerAddedRemovedOrMoved reports whether a router was added or removed, or changed its group,
+// address or port. Such a router may receive a different action than before for a key whose action
+// differs between groups. Either argument may be nil.
+func routerAddedRemovedOrMoved(before, now *inventory.Router) bool {
 	if before == nil || now == nil {
 		return before != now
 	}
@@ -80,7 +80,7 @@ func (s *State) refreshRouteMEDs(moved bool) {
 		next := *old
 		next.changed = s.index
 		s.routes.Set([]byte(k), &next)
-		s.routeChanges.record(k)
+		s.routeChanges.recordChangedKey(k)
 	}
 }
 

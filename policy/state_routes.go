@@ -75,7 +75,7 @@ func (s *State) updateRoutes(before, now *keyedMitigation) {
 // It creates or deletes the route as needed, and updates the counters.
 func (s *State) setClaim(k flowspec.Key, id MitigationID, claim *Claim) {
 	key := []byte(k)
-	s.routeChanges.record(k)
+	s.routeChanges.recordChangedKey(k)
 	old, known := s.routes.Get(key)
 	var owners []Claim
 	if known {
@@ -87,7 +87,7 @@ func (s *State) setClaim(k flowspec.Key, id MitigationID, claim *Claim) {
 	if len(owners) == 0 {
 		if known {
 			s.routes.Remove(key)
-			s.countRoute(old, -1)
+			s.updateRouteCounts(old, -1)
 		}
 		return
 	}
@@ -99,10 +99,10 @@ func (s *State) setClaim(k flowspec.Key, id MitigationID, claim *Claim) {
 	s.routes.Set(key, next)
 	// The key determines the kind and the match, so the counters change only if the groups do.
 	if !known {
-		s.countRoute(next, 1)
+		s.updateRouteCounts(next, 1)
 	} else if !slices.Equal(old.groups(), next.groups()) {
-		s.countRoute(old, -1)
-		s.countRoute(next, 1)
+		s.updateRouteCounts(old, -1)
+		s.updateRouteCounts(next, 1)
 	}
 }
 
@@ -231,8 +231,8 @@ func medForIndex(changed Index) uint32 {
 	return math.MaxUint32 - uint32(changed)
 }
 
-func (s *State) countRoute(r *route, d int) {
-	s.countEntries(r, d)
+func (s *State) updateRouteCounts(r *route, d int) {
+	s.updateEntryCounts(r, d)
 	groups, f := r.groups(), r.rule().Match.Family
 	if len(groups) == 0 && r.kind() != wanted.Upstream {
 		s.allRoutes[r.kind()][f] += d
@@ -340,7 +340,7 @@ type Wanted struct {
 // Calling Wanted again at that time gives a different Set for the same State. This lets a node in a
 // network partition end one mitigation's action and continue with that of the next.
 func (s *State) Wanted(in WantedInput) *Wanted {
-	w := s.wantedByOwnRouters(in)
+	w := s.wantedForOwnRouters(in)
 	w.ownRoutes = w.Set.Routes
 	w.Set.Routes = s.withProviderRoutes(w.ownRoutes, &in)
 	return w
@@ -348,7 +348,7 @@ func (s *State) Wanted(in WantedInput) *Wanted {
 
 // wantedForOwnRouters is like State.Wanted, but omits the FlowSpec rules that are offloaded to
 // providers.
-func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
+func (s *State) wantedForOwnRouters(in WantedInput) *Wanted {
 	b := s.speakerInventory
 	b.once.Do(func() { b.build(s) })
 	w := &Wanted{state: s.routeChanges.state, speakerInventory: b, Set: wanted.Set{
@@ -369,7 +369,7 @@ func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 	}
 	w.Set.Routes = make([]*wanted.Route, 0, s.routes.N)
 	for r := range s.routes.Values() {
-		w.Set.Routes = r.appendWanted(w.Set.Routes, b, &in, &w.Next)
+		w.Set.Routes = r.appendRoutesToAnnounce(w.Set.Routes, b, &in, &w.Next)
 	}
 	if s.qualificationRun != nil {
 		s.qualificationRun.addTestRules(&w.Set, &in)
@@ -406,7 +406,7 @@ func (s *State) updateWantedRoutes(w *Wanted, in *WantedInput, keys []flowspec.K
 			rest = rest[1:]
 		}
 		if r, ok := s.routes.Get([]byte(k)); ok {
-			routes = r.appendWanted(routes, w.speakerInventory, in, &w.Next)
+			routes = r.appendRoutesToAnnounce(routes, w.speakerInventory, in, &w.Next)
 		}
 	}
 	w.Set.Routes = append(routes, rest...)
@@ -414,7 +414,7 @@ func (s *State) updateWantedRoutes(w *Wanted, in *WantedInput, keys []flowspec.K
 
 // appendRoutesToAnnounce appends the routes to announce for the key of r. It lowers *next to the
 // earliest future deadline that changes them.
-func (r *route) appendWanted(routes []*wanted.Route, b *speakerInventory, in *WantedInput, next *wanted.Instant) []*wanted.Route {
+func (r *route) appendRoutesToAnnounce(routes []*wanted.Route, b *speakerInventory, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	switch {
 	case r.kind() == wanted.Upstream:
 		return r.appendUpstreamRoutes(routes, b.upstreams, in, next)
@@ -435,7 +435,7 @@ func (r *route) appendWanted(routes []*wanted.Route, b *speakerInventory, in *Wa
 // group receives the rule of the first mitigation that is addressed to it and whose deadline has
 // not passed.
 func (r *route) appendPerGroupRoutes(routes []*wanted.Route, groups []string, in *WantedInput, next *wanted.Instant) []*wanted.Route {
-	deadlines := r.deadlines(in, next)
+	deadlines := r.ownerDeadlines(in, next)
 	claimed := make(map[string]bool, len(groups))
 	for i, o := range r.owners {
 		if deadlines[i] <= in.Now && in.Deadline != nil {
@@ -466,7 +466,7 @@ func (r *route) appendPerGroupRoutes(routes []*wanted.Route, groups []string, in
 
 // ownerDeadlines returns the deadline of each mitigation that claims r, or zeros if in.Deadline is
 // nil. It lowers *next to the earliest deadline that is still in the future.
-func (r *route) deadlines(in *WantedInput, next *wanted.Instant) []wanted.Instant {
+func (r *route) ownerDeadlines(in *WantedInput, next *wanted.Instant) []wanted.Instant {
 	out := make([]wanted.Instant, len(r.owners))
 	if in.Deadline == nil {
 		return out

@@ -40,7 +40,7 @@ func (p *startRates) update(m *keyedMitigation, d int, now time.Time) {
 	if startedByOperator || m.NeverAnnounced() {
 		return
 	}
-	for at, start := range m.policyStarts() {
+	for at, start := range m.startsAndEscalations() {
 		p.minute.update(at, m.ID, start, d, now)
 		if !start.isEscalation {
 			p.hour.update(at, m.ID, start, d, now)
@@ -91,8 +91,9 @@ type policyStart struct {
 	rules          int // the mitigation's current rule count
 }
 
-// policyStarts yields the start of m and each escalation step in its history, with their times.
-func (m *Mitigation) policyStarts() iter.Seq2[time.Time, *policyStart] {
+// startsAndEscalations yields the start of m and each escalation step in its history, with their
+// times.
+func (m *Mitigation) startsAndEscalations() iter.Seq2[time.Time, *policyStart] {
 	return func(yield func(time.Time, *policyStart) bool) {
 		if !yield(m.Created, &policyStart{source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
 			return

@@ -101,7 +101,7 @@ func requestedServices(owners []Claim) []string {
 // router's upstreams that an unexpired mitigation requests. Its NotAfter is the earliest time at
 // which one of these services is no longer requested.
 func (r *route) appendUpstreamRoutes(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
-	deadlines := r.deadlines(in, next)
+	deadlines := r.ownerDeadlines(in, next)
 	var live []Claim
 	until := map[string]wanted.Instant{} // latest deadline of each service
 	for i, o := range r.owners {

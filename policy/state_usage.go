@@ -135,7 +135,7 @@ func (s *State) StartedFor(c inventory.CustomerID, source string) (mitigations, 
 
 // updateSourceEntryCounts updates the per-source counters of router table entries when a mitigation
 // changes from the old version (before) to the new version (now). Either may be nil.
-func (s *State) countSourceEntries(before, now *keyedMitigation) {
+func (s *State) updateSourceEntryCounts(before, now *keyedMitigation) {
 	if len(s.pricedProfiles) == 0 {
 		return
 	}

@@ -46,7 +46,7 @@ func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
 		t.Neighbours = samplesBetween(whole.neighbours, t.Onset, all.To)
 	}
 	var before *captureSample
-	switch end := beforeRamp(all.From, began); {
+	switch end := timeBeforeRampUp(all.From, began); {
 	case baselinePath != "":
 		before, err = readCapture(v, baselinePath, time.Time{})
 		if err == nil {

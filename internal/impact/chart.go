@@ -62,7 +62,7 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 		if at.Before(s.From) {
 			continue
 		}
-		if one := v.chartStep(prorateSamples(s, at, end), v.policerLoadsFor(rules.Rules, prorateSamples(policed, at, end)), rules); one.Offered > 0 {
+		if one := v.chartStep(prorateSamples(s, at, end), v.computePolicerLoads(rules.Rules, prorateSamples(policed, at, end)), rules); one.Offered > 0 {
 			out.Steps = append(out.Steps, one)
 		}
 	}

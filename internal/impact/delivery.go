@@ -31,7 +31,7 @@ func (e *estimator) addDeliveries(out *pb.Impact) error {
 	outcome := func(rules []signature.Rule) (_ signature.Outcome, congested bool) {
 		line := e.Line()
 		line.Elsewhere = signature.Measure(nil, neighbours, signature.Window{}, rules).Passing
-		effect := e.measure(rules)
+		effect := e.measureEffect(rules)
 		return effect.Outcome(line), line.Utilization(effect.Passing, line.Elsewhere) > 1
 	}
 	before, fullBefore := outcome(e.Before)

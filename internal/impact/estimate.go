@@ -60,7 +60,7 @@ func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, er
 			r.Limit = 0
 		}
 	})
-	e.expected = e.measure(rules)
+	e.expected = e.measureEffect(rules)
 	e.harshestRules = withoutComponents(rules, e.unknownComponents)
 	e.harshest = e.expected
 	if len(e.unknownComponents) == 0 {
@@ -74,7 +74,7 @@ func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, er
 				r.Limit = 0
 			}
 		})
-		e.harshest = e.measure(e.harshestRules)
+		e.harshest = e.measureEffect(e.harshestRules)
 	}
 	return e, nil
 }
@@ -90,13 +90,13 @@ func (v *Victim) windowWithoutStatus(s *flow.Samples) (signature.Window, error) 
 	return w, err
 }
 
-func (e *estimator) measure(rules []signature.Rule) signature.Effect {
+func (e *estimator) measureEffect(rules []signature.Rule) signature.Effect {
 	return signature.Measure(e.legitimate, e.current, signature.Window{}, rules)
 }
 
-// estimate returns the estimated impact of the query's rules on the traffic t. The baseline model l
-// may be nil.
-func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error) {
+// estimateImpact returns the estimated impact of the query's rules on the traffic t. The baseline
+// model l may be nil.
+func estimateImpact(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error) {
 	e, err := newEstimator(q, t, l)
 	if err != nil {
 		return nil, err
@@ -189,7 +189,7 @@ func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
 	// rules would cause without their length conditions.
 	if usesComponent(e.rules, flowspec.PacketLength) {
 		anyLength := withoutComponents(e.harshestRules, []flowspec.ComponentType{flowspec.PacketLength})
-		bound := min(e.measure(anyLength).Lost.Bits, e.harshest.Loss.High*e.harshest.Usual.Bits)
+		bound := min(e.measureEffect(anyLength).Lost.Bits, e.harshest.Loss.High*e.harshest.Usual.Bits)
 		if bound > 2*lost.high {
 			matching = anyLength
 		}
@@ -217,12 +217,12 @@ func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
 	bits = confidenceInterval{hit.intervalFor(lost.low).low, hit.intervalFor(lost.high).high}
 	left := confidenceInterval{rest.intervalFor(max(all-lost.high, 0)).low, rest.intervalFor(max(all-lost.low, 0)).high}
 	age := t.Current.To.Sub(t.Baseline.To)
-	hitDrift := hit.drift(age)
-	restDrift := rest.drift(age)
+	hitDrift := hit.relativeDriftAfter(age)
+	restDrift := rest.relativeDriftAfter(age)
 	// The dropped and the remaining traffic rarely drift to opposite extremes together, so their
 	// deviations are added in quadrature.
 	both := math.Hypot(hitDrift, restDrift) / max(hitDrift+restDrift, minDrift)
-	return bits.widened(hitDrift), shareInterval(bits.widened(hitDrift*both), left.widened(restDrift*both)).times(100)
+	return bits.widenedByDrift(hitDrift), shareInterval(bits.widenedByDrift(hitDrift*both), left.widenedByDrift(restDrift*both)).times(100)
 }
 
 // largestAffectedServices returns the largest baseline services that the rules may drop, limit or

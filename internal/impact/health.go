@@ -154,7 +154,7 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 		classes = v.newClassifier(b)
 		m.classes = classes
 	}
-	c := baselineComparison{Victim: v, classifier: classes, baseline: b, current: current, policers: v.policerLoadsFor(rules.Rules, current)}
+	c := baselineComparison{Victim: v, classifier: classes, baseline: b, current: current, policers: v.computePolicerLoads(rules.Rules, current)}
 	c.grown = c.newTrafficShares(v, current)
 	tcp := 0.0
 	for i := range b.Records {
@@ -167,7 +167,7 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 		}
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2
-	c.describeUnusual(h, rules)
+	c.describeUnusualTraffic(h, rules)
 	c.transfer = h.Transfer && h.FullSize
 	var ruled []netip.Prefix
 	for _, rule := range rules.Rules {
@@ -200,8 +200,9 @@ func connectionOf(r *flow.Record) connection {
 	return connection{netip.AddrPortFrom(r.Source, r.SourcePort), netip.AddrPortFrom(r.Destination, r.DestinationPort)}
 }
 
-// describeUnusual sets h.Unusual, h.Filtered and the fields that characterize the unusual traffic.
-func (c *baselineComparison) describeUnusual(h *Health, rules Rules) {
+// describeUnusualTraffic sets h.Unusual, h.Filtered and the fields that characterize the unusual
+// traffic.
+func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	var total, tcp, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
@@ -277,16 +278,16 @@ func (c *baselineComparison) describeUnusual(h *Health, rules Rules) {
 	trustFewFlows := fewFlows && !h.Partners && h.UsualTCP
 	hasFlows := connections || trustFewFlows
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
-	h.Familiar = most(c.familiarLoad(loads, connections || fewFlows))
+	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])
-	c.addPulses(h, loads, total)
+	c.scaleToPulseRate(h, loads, total)
 }
 
 // scaleToPulseRate raises h.Unusual from the mean rate to the rate during a pulse, and keeps the
 // mean in h.MeanUnusual. The argument loads holds the rate in excess of the baseline for each
 // current record, and total is their sum.
-func (c *baselineComparison) addPulses(h *Health, loads []float64, total float64) {
+func (c *baselineComparison) scaleToPulseRate(h *Health, loads []float64, total float64) {
 	h.MeanUnusual = h.Unusual
 	if !h.Limited && total > 0 { // A policer flattens pulses, so rate-limited traffic is skipped.
 		peak := 1 + c.pulseExcess(loads)/total
@@ -299,7 +300,7 @@ func (c *baselineComparison) addPulses(h *Health, loads []float64, total float64
 // loadToKnownServices returns the sum of the loads that go to services in the baseline. Ports that
 // are not well known share one traffic class. That class counts only if the argument connections is
 // true, which means that the flows recur. This excludes a flood to random ports.
-func (c *baselineComparison) familiarLoad(loads []float64, connections bool) (sum float64) {
+func (c *baselineComparison) loadToKnownServices(loads []float64, connections bool) (sum float64) {
 	for i, load := range loads {
 		k := c.classOf(&c.current.Records[i])
 		if c.grown[k] < 1-1.0/maxCrowdGrowth && (k.service != 0 || connections) {

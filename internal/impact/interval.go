@@ -34,8 +34,9 @@ func (i confidenceInterval) times(f float64) confidenceInterval {
 	return confidenceInterval{i.low * f, i.high * f}
 }
 
-// widened returns the interval extended for traffic that may change by the relative amount drift.
-func (i confidenceInterval) widened(drift float64) confidenceInterval {
+// widenedByDrift returns the interval extended for traffic that may change by the relative amount
+// drift.
+func (i confidenceInterval) widenedByDrift(drift float64) confidenceInterval {
 	return confidenceInterval{i.low / (1 + confidenceZ*drift), i.high * (1 + confidenceZ*drift)}
 }
 
@@ -132,7 +133,7 @@ func (t rateTally) intervalFor(bits float64) confidenceInterval {
 // relativeDriftAfter returns the relative amount by which the traffic may have changed when the
 // given time has passed since the baseline. It combines the variation between the baseline's time
 // steps, less the sampling error, with minDrift.
-func (t rateTally) drift(after time.Duration) float64 {
+func (t rateTally) relativeDriftAfter(after time.Duration) float64 {
 	if t.bits == 0 {
 		return 0
 	}

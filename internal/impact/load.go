@@ -70,7 +70,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 		return nil, err
 	}
 	o := Observer{Store: store}
-	baseline, err := o.usualBaseline(ctx, v, current.To)
+	baseline, err := o.baselineForLoadComparison(ctx, v, current.To)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 // there is none. It normally prefers the detector's learned baseline, which covers more than the
 // last few minutes. After a recent steep rise it uses the traffic before the rise instead, because
 // a detector soon learns a legitimate increase as normal.
-func (o *Observer) usualBaseline(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
+func (o *Observer) baselineForLoadComparison(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	recent, err := o.Baseline(ctx, v, now)
 	if err != nil || !o.onset.IsZero() {
 		return recent, err

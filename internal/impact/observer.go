@@ -86,7 +86,7 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 	if !o.onset.IsZero() && o.onset.Before(began) {
 		began = o.onset
 	}
-	end := beforeRamp(history.From, began)
+	end := timeBeforeRampUp(history.From, began)
 	if end.Sub(history.From) < minBaselinePeriod {
 		return time.Time{}, nil
 	}
@@ -114,7 +114,7 @@ func significantOnset(s *flow.Samples) time.Time {
 // timeBeforeRampUp returns the time at which a baseline should end so that it excludes the ramp-up
 // of an attack. The result is rampUpPeriod before the start of the attack (the argument began), but
 // at most a quarter of the available history is given up.
-func beforeRamp(historyFrom, began time.Time) time.Time {
+func timeBeforeRampUp(historyFrom, began time.Time) time.Time {
 	return began.Add(-min(began.Sub(historyFrom)/4, rampUpPeriod))
 }
 

@@ -19,7 +19,7 @@ type policerLoads struct {
 	load []map[netip.Addr]float64
 }
 
-func (v *Victim) policerLoadsFor(rules []signature.Rule, s *flow.Samples) *policerLoads {
+func (v *Victim) computePolicerLoads(rules []signature.Rule, s *flow.Samples) *policerLoads {
 	p := &policerLoads{rules: rules, load: make([]map[netip.Addr]float64, len(rules))}
 	if !slices.ContainsFunc(rules, IsRateLimit) {
 		return p
@@ -113,7 +113,7 @@ func (p *policerLoads) actualPassShare(r *flow.Record, rules Rules) float64 {
 // rulesWithEffectiveLimits returns a copy of the rules in which each exceeded rate limit is
 // replaced by the total rate that really passes it. This is needed because signature.Measure
 // assumes that the load is spread evenly over the routers.
-func (p *policerLoads) evenLoadRules() []signature.Rule {
+func (p *policerLoads) rulesWithEffectiveLimits() []signature.Rule {
 	out := slices.Clone(p.rules)
 	for n := range out {
 		if offered, passed := p.offeredAndPassed(n); passed < offered {

@@ -58,7 +58,7 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 	if err != nil {
 		return nil, err
 	}
-	if err := m.modelBaseline(&q.Victim, t.Baseline); err != nil {
+	if err := m.buildLegitimateModel(&q.Victim, t.Baseline); err != nil {
 		return nil, err
 	}
 	rules := Rules{Rules: q.estimatorRules(), Since: now}
@@ -77,7 +77,7 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 			return nil, err
 		}
 	}
-	return estimate(q, t, m.legitimate)
+	return estimateImpact(q, t, m.legitimate)
 }
 
 // previewBaselines returns the baselines of the victim and of the customer's other addresses. It
@@ -139,10 +139,10 @@ func PreviewCapture(q *Query, path string) (*pb.Impact, error) {
 // Estimate is like Session.Preview, but uses traffic that the caller provides.
 func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 	var m Session
-	if err := m.modelBaseline(&q.Victim, t.Baseline); err != nil {
+	if err := m.buildLegitimateModel(&q.Victim, t.Baseline); err != nil {
 		return nil, err
 	}
-	return estimate(q, t, m.legitimate)
+	return estimateImpact(q, t, m.legitimate)
 }
 
 // Collateral returns the upper bound of the percentage of the customer's legitimate traffic that
@@ -165,7 +165,7 @@ func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time
 	if err != nil {
 		return 0, "", err
 	}
-	if err := m.modelBaseline(&q.Victim, t.Baseline); err != nil {
+	if err := m.buildLegitimateModel(&q.Victim, t.Baseline); err != nil {
 		return 0, "", err
 	}
 	t.Current = &flow.Samples{From: now, To: now}

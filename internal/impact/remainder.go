@@ -96,7 +96,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 			dns += one
 		}
 	}
-	expected := c.ongoingLoad(senders, amount(usual), isIndicator)
+	expected := c.loadOfOngoingSenders(senders, amount(usual), isIndicator)
 	if mayBeSilenced && len(senders) > 0 {
 		// Assume that at most one sender, the largest, has finished by itself.
 		expected = max(expected, amount(usual)-slices.Max(slices.Collect(maps.Values(senders))))
@@ -121,7 +121,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 	perSample := (variance + typical*typical) / (load + typical)
 	return Remainder{
 		Share: load / expected, Samples: expected / perSample, DNS: dns > amount(usual)/2,
-		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + confidenceZ*history.drift(0)),
+		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + confidenceZ*history.relativeDriftAfter(0)),
 	}
 }
 
@@ -129,7 +129,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 // simply have finished. A large sender is left out if its known connections no longer appear,
 // because a transfer that is only slowed down by congestion keeps sending. All large senders are
 // left out if the unusual traffic looks like a new transfer.
-func (c *baselineComparison) ongoingLoad(senders map[netip.Addr]float64, usual float64, isIndicator func(*flow.Record) bool) (sum float64) {
+func (c *baselineComparison) loadOfOngoingSenders(senders map[netip.Addr]float64, usual float64, isIndicator func(*flow.Record) bool) (sum float64) {
 	sending := map[netip.Addr]bool{}
 	for i := range c.current.Records {
 		if r := &c.current.Records[i]; !c.transfer && isIndicator(r) && c.connections[connectionOf(r)] {

@@ -41,19 +41,20 @@ type RuleAt struct {
 // isBypassedBy reports whether the record's traffic bypasses the rules: at least one rule matches
 // it, but the router at which it entered lacks all matching rules.
 func (rules Rules) isBypassedBy(r *flow.Record) bool {
-	return r.Exporter.IsValid() && rules.areMissingAt(r.Exporter, r)
+	return r.Exporter.IsValid() && rules.matchingRulesMissingAt(r.Exporter, r)
 }
 
 // mayBeBypassedBy is like isBypassedBy for a record whose exporter is not a known router, and that
 // is not marked as forwarded or dropped. It checks the rules that are missing at unidentified
 // routers.
 func (rules Rules) mayBeBypassedBy(r *flow.Record) bool {
-	return !rules.Routers[r.Exporter] && r.Status != flow.Forwarded && rules.areMissingAt(netip.Addr{}, r)
+	return !rules.Routers[r.Exporter] && r.Status != flow.Forwarded && rules.matchingRulesMissingAt(netip.Addr{}, r)
 }
 
-// areMissingAt reports whether at least one rule would drop, limit or redirect the record, and the
-// router lacks all such rules. It returns false for a record that was reported as dropped.
-func (rules Rules) areMissingAt(router netip.Addr, r *flow.Record) (bypassed bool) {
+// matchingRulesMissingAt reports whether at least one rule would drop, limit or redirect the
+// record, and the router lacks all such rules. It returns false for a record that was reported as
+// dropped.
+func (rules Rules) matchingRulesMissingAt(router netip.Addr, r *flow.Record) (bypassed bool) {
 	if len(rules.Lacking) == 0 || r.Status == flow.Dropped {
 		return false
 	}

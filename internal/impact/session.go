@@ -113,16 +113,16 @@ func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.
 		if err != nil {
 			return nil, err
 		}
-		if err := m.modelBaseline(v, before.baseline); err != nil {
+		if err := m.buildLegitimateModel(v, before.baseline); err != nil {
 			return nil, err
 		}
 	}
 	return m.measureLatest(ctx, v, rules, end, period)
 }
 
-// modelBaseline builds the session's model of the legitimate traffic from b. It does nothing if b
-// is nil.
-func (m *Session) modelBaseline(v *Victim, b *Baseline) error {
+// buildLegitimateModel builds the session's model of the legitimate traffic from b. It does nothing
+// if b is nil.
+func (m *Session) buildLegitimateModel(v *Victim, b *Baseline) error {
 	if b == nil {
 		return nil
 	}
@@ -248,7 +248,7 @@ func (m *Session) measureSamples(ctx context.Context, v *Victim, rules Rules, cu
 			return nil, err
 		}
 	}
-	out.Effect = signature.Measure(m.legitimate, w, load, v.policerLoadsFor(rules.Rules, policed).evenLoadRules())
+	out.Effect = signature.Measure(m.legitimate, w, load, v.computePolicerLoads(rules.Rules, policed).rulesWithEffectiveLimits())
 	// The status of bypassing records was set above, not reported by a router.
 	out.Status = out.Status && !out.Bypasses
 	const minExpected = 30 // samples

@@ -97,7 +97,7 @@ func deriveSuggestion(req *Request, baseline *Baseline, current *flow.Samples) (
 	// signature.Derive only proposes a discard if the traffic may be legitimate. Here the caller
 	// has already identified the traffic as an attack, so derive again with the proposed discards
 	// as previous matches. They then become signatures if they spare every service.
-	if prepared := doubtfulDiscards(&r.Result); len(prepared) > 0 {
+	if prepared := doubtfulDiscardMatches(&r.Result); len(prepared) > 0 {
 		in.Previous = slices.Concat(r.Matches(), prepared)
 		if confirmed := signature.Derive(in); confirmed.Coverage > r.Coverage {
 			r.Result = confirmed
@@ -105,7 +105,7 @@ func deriveSuggestion(req *Request, baseline *Baseline, current *flow.Samples) (
 			r.Notes = append(r.Notes, "the rules match new traffic that may be legitimate, and that does not overload the customer")
 		}
 	}
-	r.limited = limitedSignatures(&r.Result, in)
+	r.limited = rateLimitAsSignatures(&r.Result, in)
 	if r.Verdict == signature.Separable && len(in.Baseline.Samples) == 0 {
 		r.Notes = append(r.Notes, "no traffic from before the attack was seen: the rules exempt common services, but may drop others")
 	}
@@ -118,9 +118,9 @@ func deriveSuggestion(req *Request, baseline *Baseline, current *flow.Samples) (
 	return r, nil
 }
 
-// doubtfulDiscards returns the matches that the result proposes to discard for Doubtful traffic, or
-// nil if there are none.
-func doubtfulDiscards(r *signature.Result) []flowspec.Match {
+// doubtfulDiscardMatches returns the matches that the result proposes to discard for Doubtful
+// traffic, or nil if there are none.
+func doubtfulDiscardMatches(r *signature.Result) []flowspec.Match {
 	if r.Rest != nil {
 		r = r.Rest
 	}
@@ -130,9 +130,9 @@ func doubtfulDiscards(r *signature.Result) []flowspec.Match {
 	return r.Proposals[0].Matches
 }
 
-// limitedSignatures returns the matches of the result's rate limit as measured signatures, if that
-// limit spares the baseline traffic.
-func limitedSignatures(r *signature.Result, in signature.Input) []signature.Signature {
+// rateLimitAsSignatures returns the matches of the result's rate limit as measured signatures, if
+// that limit spares the baseline traffic.
+func rateLimitAsSignatures(r *signature.Result, in signature.Input) []signature.Signature {
 	limited := separableLimitMatches(r)
 	if len(limited) == 0 {
 		return nil

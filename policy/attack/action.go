@@ -294,7 +294,7 @@ func (a Action) Check(f flowspec.Family) []reason.Violation {
 	default:
 		return newViolations("", "the action is missing", missingActionFix)
 	}
-	if field := a.foreignField(); field != "" {
+	if field := a.fieldOfOtherKind(); field != "" {
 		out = append(out, newViolations(field, fmt.Sprintf("action %s cannot be combined with %s", a.Words().Noun, field),
 			"remove one of the two")...)
 	}
@@ -381,9 +381,9 @@ func checkRate(rate float64, unit, example string) []reason.Violation {
 	return nil
 }
 
-// foreignField returns the name of a field that is set but belongs to another kind of action, or ""
-// if there is none.
-func (a Action) foreignField() string {
+// fieldOfOtherKind returns the name of a field that is set but belongs to another kind of action,
+// or "" if there is none.
+func (a Action) fieldOfOtherKind() string {
 	redirects := a.Kind == Redirect || a.Kind == RedirectIP && !a.Copy
 	switch {
 	case a.Rate != 0 && a.Kind != RateLimit, a.Packets != 0 && a.Kind != RateLimitPackets:

@@ -37,7 +37,7 @@ func Avoiding(m, other flowspec.Match) (flowspec.Match, bool) {
 		if _, ok := other.Component(t); !ok {
 			continue
 		}
-		left := flowspec.CommonRanges(m.Takes(t), complement(other.Takes(t)))
+		left := flowspec.CommonRanges(m.Takes(t), complementRanges(other.Takes(t)))
 		if len(left) == 0 {
 			continue
 		}
@@ -48,8 +48,8 @@ func Avoiding(m, other flowspec.Match) (flowspec.Match, bool) {
 	return flowspec.Match{}, false
 }
 
-// complement returns the 16-bit values that are not in the sorted ranges.
-func complement(ranges []flowspec.Range) []flowspec.Range {
+// complementRanges returns the 16-bit values that are not in the sorted ranges.
+func complementRanges(ranges []flowspec.Range) []flowspec.Range {
 	var out []flowspec.Range
 	next := uint64(0)
 	for _, r := range ranges {

@@ -186,7 +186,7 @@ func LeaveServices(pieces []netip.Prefix, variants []flowspec.Match, services []
 		exceptions, key := ServicesOf(services, p)
 		i, known := partIndex[key]
 		if !known {
-			matches, r := exceptServices(variants, exceptions)
+			matches, r := excludeServicesFromMatches(variants, exceptions)
 			if r.Code != "" {
 				return Shaped{}, r
 			}
@@ -240,7 +240,7 @@ func ServicesOf(services []Service, p netip.Prefix) (exceptions []flowspec.Excep
 
 // excludeServicesFromMatches returns the given matches, narrowed so that they match no packet of
 // the services.
-func exceptServices(variants []flowspec.Match, services []flowspec.Exception) ([]flowspec.Match, reason.Reason) {
+func excludeServicesFromMatches(variants []flowspec.Match, services []flowspec.Exception) ([]flowspec.Match, reason.Reason) {
 	if len(services) == 0 {
 		return variants, reason.Reason{}
 	}

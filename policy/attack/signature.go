@@ -85,7 +85,7 @@ func (s *Signal) HasCleanSignatures() bool {
 // ICMP types that path MTU discovery and neighbour discovery need.
 func (g Signature) Matches() ([]flowspec.Match, reason.Reason) {
 	var out []flowspec.Match
-	for _, m := range withoutVitalICMP(g.Match) {
+	for _, m := range withoutExemptICMPTypes(g.Match) {
 		if m.Validate() != nil || m.Empty() {
 			continue
 		}
@@ -106,13 +106,13 @@ func (g Signature) Matches() ([]flowspec.Match, reason.Reason) {
 	return out, reason.Reason{}
 }
 
-// withoutVitalICMP splits m into matches that exclude the exempt ICMP types. Some of the results
-// may match no packet.
-func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
+// withoutExemptICMPTypes splits m into matches that exclude the exempt ICMP types. Some of the
+// results may match no packet.
+func withoutExemptICMPTypes(m flowspec.Match) []flowspec.Match {
 	n := uint64(icmpProtocol(m.Family))
 	protocols, types := m.Takes(flowspec.IPProtocol), m.Takes(flowspec.ICMPType)
 	if m.Family == flowspec.IPv6 && slices.Equal(protocols, singleValueRanges(protoICMP)) {
-		return withoutVitalICMP(withComponent(m, flowspec.Proto(protoICMPv6)))
+		return withoutExemptICMPTypes(withComponent(m, flowspec.Proto(protoICMPv6)))
 	}
 	icmp, allowed := withComponent(m, flowspec.Proto(uint8(n))), flowspec.CommonRanges(types, filterableICMPTypes(m.Family))
 	// ICMP errors and neighbour discovery are not fragmented (RFC 4443 section 2.4, RFC 6980).
@@ -123,7 +123,7 @@ func withoutVitalICMP(m flowspec.Match) []flowspec.Match {
 	}
 	others := flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: n - 1}, {Lo: n + 1, Hi: 255}})
 	out := []flowspec.Match{withComponent(m, flowspec.Values(flowspec.IPProtocol, others...)), withComponent(icmp, flowspec.Values(flowspec.ICMPType, allowed...))}
-	if codes := harmlessUnreachables(m); len(codes) > 0 {
+	if codes := filterableUnreachableCodes(m); len(codes) > 0 {
 		unreachable := withComponent(icmp, flowspec.Values(flowspec.ICMPType, flowspec.One(icmpUnreachable)))
 		out = append(out, withComponent(unreachable, flowspec.Values(flowspec.ICMPCode, codes...)))
 	}
@@ -141,10 +141,10 @@ const (
 	lastUnreachableCode     = 15 // RFC 1812 section 5.2.7.1
 )
 
-// harmlessUnreachables returns the codes of ICMP destination unreachable that m matches and that
-// may be filtered. If m does not restrict the code, the result is limited to the assigned codes, so
-// that it also fits on a router that supports only one code per rule.
-func harmlessUnreachables(m flowspec.Match) []flowspec.Range {
+// filterableUnreachableCodes returns the codes of ICMP destination unreachable that m matches and
+// that may be filtered. If m does not restrict the code, the result is limited to the assigned
+// codes, so that it also fits on a router that supports only one code per rule.
+func filterableUnreachableCodes(m flowspec.Match) []flowspec.Range {
 	if m.Family != flowspec.IPv4 || countCommonValues(m.Takes(flowspec.ICMPType), flowspec.One(icmpUnreachable)) == 0 {
 		return nil
 	}

@@ -153,7 +153,7 @@ func (sh *Shape) Variants() ([]flowspec.Match, reason.Reason) {
 			"and the answers to connections that the customer opened itself")
 	}
 	for chunk := range slices.Chunk(others, flowspec.MaxSafeValues) {
-		out = append(out, sh.withPorts(flowspec.Proto(chunk...))...)
+		out = append(out, sh.componentsWithPortsAndFlags(flowspec.Proto(chunk...))...)
 	}
 	out = crossProduct(out, rangeComponents(flowspec.PacketLength, sh.lengths))
 	if sh.alsoFragments && sh.anyFragmentLength {
@@ -188,7 +188,7 @@ const FragmentsTaken = "fragments after the first carry no ports: they are taken
 // componentsWithPortsAndFlags returns the component lists that combine the protocol component proto
 // with the shape's ports and TCP flags. If the shape requires it, it adds a list for non-initial
 // fragments, which carry neither ports nor flags.
-func (sh *Shape) withPorts(proto flowspec.Component) [][]flowspec.Component {
+func (sh *Shape) componentsWithPortsAndFlags(proto flowspec.Component) [][]flowspec.Component {
 	out := [][]flowspec.Component{{proto}}
 	out = crossProduct(out, rangeComponents(flowspec.SourcePort, sh.sourcePorts))
 	out = crossProduct(out, rangeComponents(flowspec.DestinationPort, sh.destinationPorts))

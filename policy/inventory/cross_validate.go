@@ -249,7 +249,7 @@ func (c *crossValidator) validateDependentCustomers() {
 		if d.Within != "" && c.touched[DocumentRef{KindCustomer, string(d.Within)}] {
 			c.validateNesting(d)
 		}
-		c.validateAfterAncestorChange(d)
+		c.revalidateIfAncestorChanged(d)
 		c.validateProbeOwner(d)
 		for i := range d.Links {
 			l := &d.Links[i]
@@ -266,7 +266,7 @@ func (c *crossValidator) validateDependentCustomers() {
 // revalidateIfAncestorChanged revalidates the official prefixes of the nested customer d if a
 // customer in its chain of parents was changed, because that change may have broken the declared
 // nesting.
-func (c *crossValidator) validateAfterAncestorChange(d *Customer) {
+func (c *crossValidator) revalidateIfAncestorChanged(d *Customer) {
 	seen := map[CustomerID]bool{}
 	for at := d; at.Within != "" && !seen[at.ID]; {
 		seen[at.ID] = true

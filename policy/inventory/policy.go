@@ -235,7 +235,7 @@ func (d *Policy) validateSignalHandling(c *documentValidator) {
 		}
 	}
 	d.validateHints(c)
-	d.validateRequirementAndTuning(c)
+	d.validateRequireTrustAndCapacity(c)
 	if d.Require == RequireProposal {
 		c.validateRange("max_matches", d.MaxMatches, 0, attack.MaxProposed)
 	} else {
@@ -254,8 +254,8 @@ func (d *Policy) validateSignalHandling(c *documentValidator) {
 	}
 }
 
-// validateRequirementAndTuning checks the policy's Require, TrustHints and CapacityShare fields.
-func (d *Policy) validateRequirementAndTuning(c *documentValidator) {
+// validateRequireTrustAndCapacity checks the policy's Require, TrustHints and CapacityShare fields.
+func (d *Policy) validateRequireTrustAndCapacity(c *documentValidator) {
 	switch {
 	case d.Require == "":
 	case d.Require != RequireCleanSignature && d.Require != RequireDistinctHints && d.Require != RequireProposal:

@@ -152,7 +152,7 @@ func (l *Ledger) Compare(r *Report, inventory iter.Seq[netip.Prefix]) (Change, b
 	for p := range inventory {
 		inInventory[p] = struct{}{}
 		if u := sending[p]; u != nil {
-			if l.isNewUsage(r, u) {
+			if l.usageNeedsLogEntry(r, u) {
 				c.Sending = append(c.Sending, *u)
 			}
 		} else if r.Over {
@@ -215,7 +215,7 @@ func (l *Ledger) backfillChange(r *Report, sending map[netip.Prefix]*Use, unknow
 // raft log. Usage from a final report is recorded if it changes the link's volume for the day.
 // Usage from an interim report is recorded only if the link was not yet known to be sending,
 // because the final report supplies the total.
-func (l *Ledger) isNewUsage(r *Report, u *Use) bool {
+func (l *Ledger) usageNeedsLogEntry(r *Report, u *Use) bool {
 	old, ok := l.Record(u.Prefix)
 	if !ok || old.Gone != 0 {
 		return true

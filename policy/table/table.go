@@ -226,7 +226,7 @@ func (n *node[V]) childIndex(k []byte) int {
 // writableVersion returns a version of n that the given owner may modify in place. That is n itself
 // if it already belongs to the owner, and otherwise a copy. The argument more is the number of
 // additional entries for which a copy has capacity.
-func (n *node[V]) writable(owner *Stamp, more int) *node[V] {
+func (n *node[V]) writableVersion(owner *Stamp, more int) *node[V] {
 	if n.owner == owner {
 		return n
 	}
@@ -246,16 +246,16 @@ func (n *node[V]) insert(owner *Stamp, k []byte, v V) (next, right *node[V], add
 	if n.children == nil {
 		i, found := n.keys.search(0, k)
 		if found {
-			next = n.writable(owner, 0)
+			next = n.writableVersion(owner, 0)
 			next.values[i] = v
 			return next, nil, false
 		}
-		next = n.writable(owner, 1)
+		next = n.writableVersion(owner, 1)
 		next.keys.insert(i, k)
 		next.values = slices.Insert(next.values, i, v)
 		return next, next.splitIfOverfull(i), true
 	}
-	next = n.writable(owner, 0)
+	next = n.writableVersion(owner, 0)
 	i := next.childIndex(k)
 	child, beside, added := next.children[i].insert(owner, k, v)
 	next.children[i] = child
@@ -296,7 +296,7 @@ func splitSlice[T any](s []T, at int) (end, rest []T) {
 
 // remove deletes the key k, which must exist, from the subtree of n and returns the updated node.
 func (n *node[V]) remove(owner *Stamp, k []byte) *node[V] {
-	next := n.writable(owner, 0)
+	next := n.writableVersion(owner, 0)
 	if n.children == nil {
 		i, _ := next.keys.search(0, k)
 		next.keys.remove(i)
@@ -333,7 +333,7 @@ func (n *node[V]) mergeChildren(owner *Stamp, i int) {
 	if a.keys.len()+b.keys.len() > fanout*3/4 {
 		return
 	}
-	a = a.writable(owner, b.keys.len())
+	a = a.writableVersion(owner, b.keys.len())
 	for j := range b.keys.len() {
 		k := b.keys.at(j)
 		if j == 0 && b.children != nil {
