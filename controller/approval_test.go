@@ -95,7 +95,7 @@ func TestApprovalGetsLeaderObservations(t *testing.T) {
 			t.Fatalf("approval of M%d lacks the attack report or the link load, want both", id)
 		}
 		if diff := cmp.Diff(want, *r.Report); diff != "" {
-			t.Errorf("M%d (-want +got):\n%s", id, diff)
+			t.Errorf("attack report in the approval of M%d (-want +got):\n%s", id, diff)
 		}
 	}
 	if r, ok := b.withLeaderObservations(&decide.ApproveRequest{Order: 1}).(*decide.ApproveRequest); !ok || r.Report != nil {

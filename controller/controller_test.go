@@ -40,7 +40,7 @@ func TestWriteReachesEverySpeaker(t *testing.T) {
 			// These depend on each node's clock.
 			set.LeaseUntil, set.Routes[0].NotAfter = first.LeaseUntil, first.Routes[0].NotAfter
 			if diff := cmp.Diff(first, set, cmp.Comparer(func(a, b flowspec.Rule) bool { return a.Equal(b) }), cmpNetip()); diff != "" {
-				t.Errorf("%s differs from the leader (-want +got):\n%s", n.id, diff)
+				t.Errorf("the Set of %s's speaker differs from the leader's (-leader +follower):\n%s", n.id, diff)
 			}
 			if _, err := n.c.Write(t.Context(), start("203.0.113.10/32", "c")); !isNotLeader(err, l.id) {
 				t.Errorf("Write on a follower = %v, want NotLeaderError naming %s", err, l.id)

@@ -21,10 +21,10 @@ func TestWithRemedyAddsRecoveryInstructions(t *testing.T) {
 	} {
 		c := &Controller{cfg: tt.cfg}
 		if got := c.withCorruptionRemedy(ErrCorrupt); !errors.Is(got, ErrCorrupt) || !strings.Contains(got.Error(), tt.want) {
-			t.Errorf("%s: withRemedy(ErrCorrupt) = %v, want ErrCorrupt containing %q", tt.name, got, tt.want)
+			t.Errorf("%s: withCorruptionRemedy(ErrCorrupt) = %v, want ErrCorrupt containing %q", tt.name, got, tt.want)
 		}
 		if got := c.withCorruptionRemedy(ErrLocked); got != ErrLocked { //nolint:errorlint // the very value
-			t.Errorf("%s: withRemedy(ErrLocked) = %v, want ErrLocked unchanged", tt.name, got)
+			t.Errorf("%s: withCorruptionRemedy(ErrLocked) = %v, want ErrLocked unchanged", tt.name, got)
 		}
 	}
 }

@@ -50,10 +50,10 @@ func TestDetectorRecordExceededThreshold(t *testing.T) {
 				}
 			}
 			if why := c.describeReachedThreshold(limits, at(row.asked)); (why != "") != row.beyond {
-				t.Errorf("exceededThreshold = %q, want exceeded = %t", why, row.beyond)
+				t.Errorf("describeReachedThreshold = %q, want a description = %t", why, row.beyond)
 			}
 			if why := c.describeReachedThreshold(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
-				t.Errorf("exceededThreshold without thresholds = %q, want \"\"", why)
+				t.Errorf("describeReachedThreshold without thresholds = %q, want \"\"", why)
 			}
 		})
 	}

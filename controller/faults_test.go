@@ -359,7 +359,7 @@ func TestConfiguredMemberMismatchIsReported(t *testing.T) {
 			`"n2" has raft address "elsewhere" in the configuration, but "raft-n2" is stored; "n4" is configured but not stored; ` +
 			`"n3" at "raft-n3" is stored but not configured`
 		if diff := cmp.Diff(want, n.c.Status().Detail); diff != "" {
-			t.Errorf("detail (-want +got):\n%s", diff)
+			t.Errorf("Status().Detail (-want +got):\n%s", diff)
 		}
 		if !n.c.Status().Serving {
 			t.Error("Serving = false, want true")

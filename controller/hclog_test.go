@@ -51,6 +51,6 @@ func TestRaftLoggerThrottlesRepeatedWarnings(t *testing.T) {
 		`msg="raft: failed to contact" peer=n2 term=120 repeated=59`,
 	}
 	if d := cmp.Diff(want, got); d != "" {
-		t.Errorf("log (-want +got):\n%s", d)
+		t.Errorf("logged warnings (-want +got):\n%s", d)
 	}
 }

@@ -20,13 +20,13 @@ func TestPacerPauseScalesWithWork(t *testing.T) {
 		} {
 			for i := range pacedRecords - 1 {
 				if rest := p.pauseAfterRecord(); rest != 0 {
-					t.Fatalf("restAfterRecord() = %v after %d records, want 0", rest, i+1)
+					t.Fatalf("pauseAfterRecord() = %v after %d records, want 0", rest, i+1)
 				}
 			}
 			time.Sleep(c.work) // advances the fake clock
 			rest := p.pauseAfterRecord()
 			if rest != c.want {
-				t.Errorf("after %v of work: restAfterRecord() = %v, want %v", c.work, rest, c.want)
+				t.Errorf("after %v of work: pauseAfterRecord() = %v, want %v", c.work, rest, c.want)
 			}
 			time.Sleep(rest) // advances the fake clock
 		}

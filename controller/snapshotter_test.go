@@ -113,7 +113,7 @@ func TestTrailingEntryCount(t *testing.T) {
 		{"fewer are kept", 2, 55, 2},
 	} {
 		if got, err := countNewestEntriesThatFit(store, c.most, c.octets); got != c.want || err != nil {
-			t.Errorf("%s: trailingEntryCount = %d, %v; want %d, nil", c.name, got, err, c.want)
+			t.Errorf("%s: countNewestEntriesThatFit = %d, %v; want %d, nil", c.name, got, err, c.want)
 		}
 	}
 }

@@ -140,7 +140,7 @@ func TestUpstreamStepsTakeLargestAttackFirst(t *testing.T) {
 			}
 		}
 		if diff := cmp.Diff([]policy.MitigationID{2, 3, 1}, order); diff != "" {
-			t.Fatalf("order (-want +got):\n%s", diff)
+			t.Fatalf("order in which the mitigations were blackholed (-want +got):\n%s", diff)
 		}
 		if d := times[1] - times[0]; d < 5*time.Second || d > 7*time.Second || times[2] > 22*time.Second {
 			t.Errorf("escalation times = %v, want the second 5s to 7s after the first, and the third within 22s", times)
@@ -214,7 +214,7 @@ func TestLinkLoadsExpireAndAreBounded(t *testing.T) {
 				want[i].Relieved = want[i].At.Add(-time.Hour)
 			}
 			if diff := cmp.Diff(want, l.c.Loads()); diff != "" {
-				t.Errorf("loads (-want +got):\n%s", diff)
+				t.Errorf("Loads() (-want +got):\n%s", diff)
 			}
 		}
 		l.c.ReportLoad(load("tap", 1, time.Time{}))

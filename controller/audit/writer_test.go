@@ -210,7 +210,7 @@ func TestWriterRecordsGapForDroppedRecords(t *testing.T) {
 		}
 		head, _ := s.AuditHead()
 		if diff := cmp.Diff(append(upTo(1, 5), upTo(r.Gaps[0].To+1, head.Seq)...), got); diff != "" {
-			t.Errorf("records (-want +got):\n%s", diff)
+			t.Errorf("sequence numbers of the records in the files (-want +got):\n%s", diff)
 		}
 		if n := uint64(len(got)) - 5; n < policy.AuditKept || n >= policy.AuditKept+600 {
 			t.Errorf("%d records follow the gap, want %d to %d", n, policy.AuditKept, policy.AuditKept+599)

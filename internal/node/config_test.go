@@ -169,15 +169,15 @@ func TestParseConfigRefuses(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			_, err := ParseConfig("n.yaml", "/etc/x", []byte(r.text))
 			if _, ok := errors.AsType[*strict.Error](err); !ok {
-				t.Fatalf("got %v, want a *strict.Error", err)
+				t.Fatalf("ParseConfig() error = %v, want a *strict.Error", err)
 			}
 			got := strings.Split(regexp.MustCompile(`(?m)^(n\.yaml:\d+):\d+`).ReplaceAllString(err.Error(), "$1"), "\n")
 			if len(got) != len(r.want) {
-				t.Fatalf("got %q, want %d lines beginning with %q", got, len(r.want), r.want)
+				t.Fatalf("error lines = %q, want %d lines beginning with %q", got, len(r.want), r.want)
 			}
 			for i := range got {
 				if !strings.HasPrefix(got[i], r.want[i]) {
-					t.Errorf("line %d: got %q, want it to begin with %q", i, got[i], r.want[i])
+					t.Errorf("error line %d = %q, want it to begin with %q", i, got[i], r.want[i])
 				}
 			}
 		})

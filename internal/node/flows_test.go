@@ -74,7 +74,7 @@ func TestCheckFlows(t *testing.T) {
 		"the collector at":         {Collector: server.URL},
 	} {
 		if got := CheckFlows(t.Context(), Config{Flows: flows}, time.Now()); len(got) != 1 || got[0].Grade != Caution || !strings.Contains(got[0].Text, want) {
-			t.Errorf("got %+v, want a caution with %q", got, want)
+			t.Errorf("CheckFlows() = %+v, want one caution containing %q", got, want)
 		}
 	}
 }

@@ -120,7 +120,7 @@ func TestSingleNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := n.Run(t.Context()); !errors.Is(err, controller.ErrLocked) {
-			t.Errorf("got %v, want ErrLocked", err)
+			t.Errorf("Run() = %v, want ErrLocked", err)
 		}
 	})
 	if err := stop(); err != nil {
@@ -243,7 +243,7 @@ func TestRunTwice(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := n.Run(ctx); !errors.Is(err, ErrAlreadyRan) {
-		t.Errorf("got %v, want ErrAlreadyRan", err)
+		t.Errorf("second Run() = %v, want ErrAlreadyRan", err)
 	}
 }
 
@@ -288,7 +288,7 @@ func TestNewRefuses(t *testing.T) {
 			r.change(&cfg)
 			_, err := New(cfg, Deps{Logger: slog.New(slog.DiscardHandler)})
 			if err == nil || !strings.Contains(err.Error(), r.want) {
-				t.Errorf("got %v, want it to contain %q", err, r.want)
+				t.Errorf("New() error = %v, want it to contain %q", err, r.want)
 			}
 		})
 	}
@@ -327,7 +327,7 @@ func TestRunComponentsStopsInReverseOrder(t *testing.T) {
 			}
 			err := runComponents(ctx, []component{newComponent("a"), newComponent("b"), newComponent("c")})
 			if !errors.Is(err, r.want) || (err == nil) != (r.want == nil) {
-				t.Errorf("got %v, want %v", err, r.want)
+				t.Errorf("runComponents() = %v, want %v", err, r.want)
 			}
 			want := slices.DeleteFunc([]string{"c", "b", "a"}, func(s string) bool { return s == r.fail })
 			if diff := cmp.Diff(want, stopped); diff != "" {
@@ -420,7 +420,7 @@ func TestCheck(t *testing.T) {
 			r.change(&cfg)
 			found := Check(cfg, time.Now())
 			if got := grades(found)[r.what]; got != r.want {
-				t.Errorf("%s: got %q, want %q, in %v", r.what, got, r.want, found)
+				t.Errorf("grade of %s = %q, want %q; findings: %v", r.what, got, r.want, found)
 			}
 			if info, err := os.Stat(cfg.DataDir); err == nil && info.IsDir() {
 				t.Error("Check created the data directory, want it left absent")

@@ -65,7 +65,7 @@ func TestRaftStreamsAcceptOnlyMembers(t *testing.T) {
 	}()
 	server.open(l, func(name string) bool { return name != "n8" })
 	if got := server.Addr().String(); got != n1.Raft {
-		t.Errorf("address %s, want %s", got, n1.Raft)
+		t.Errorf("Addr() = %s, want %s", got, n1.Raft)
 	}
 	call := func(c net.Conn, err error) error {
 		if err != nil {
@@ -133,6 +133,6 @@ func TestRaftStreamsCloseBeforeOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := s.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("got %v, want net.ErrClosed", err)
+		t.Errorf("Accept() after Close = %v, want net.ErrClosed", err)
 	}
 }

@@ -30,7 +30,7 @@ func TestAfterRestoreWaitsForRestoreOrStop(t *testing.T) {
 				}
 				done()
 				if err := <-ended; err != nil || !slices.Equal(steps, want) {
-					t.Errorf("got %q and %v, want %q", steps, err, want)
+					t.Errorf("order of events = %q with error %v, want %q and no error", steps, err, want)
 				}
 			})
 		})

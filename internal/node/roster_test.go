@@ -19,17 +19,17 @@ func TestRosterLoadsSavedMembers(t *testing.T) {
 	cfg.Cluster.Members = []Member{{"n4", "192.0.2.4:7500", "192.0.2.4:7400"}}
 	r := newRoster(cfg)
 	if r.rejectedRuleTestDelay() != 0 || r.otherMembers() != nil {
-		t.Errorf("before joining: trialDelay() = %s, otherMembers() = %v; want 0s, nil", r.rejectedRuleTestDelay(), r.otherMembers())
+		t.Errorf("before joining: rejectedRuleTestDelay() = %s, otherMembers() = %v; want 0s, nil", r.rejectedRuleTestDelay(), r.otherMembers())
 	}
 	if err := newRoster(cfg).save([]Member{{"n1", "192.0.2.1:7500", "192.0.2.1:7400"}, cfg.Cluster.Members[0], {"n5", "192.0.2.5:7500", "192.0.2.5:7400"}}); err != nil {
 		t.Fatal(err)
 	}
 	r.load()
 	if diff := cmp.Diff([]remote.Other{{Node: "n1", API: "192.0.2.1:7400"}, {Node: "n5", API: "192.0.2.5:7400"}}, r.otherMembers()); diff != "" {
-		t.Errorf("others (-want +got):\n%s", diff)
+		t.Errorf("otherMembers() (-want +got):\n%s", diff)
 	}
 	if r.rejectedRuleTestDelay() != 10*time.Second {
-		t.Errorf("trialDelay() = %s, want 10s", r.rejectedRuleTestDelay())
+		t.Errorf("rejectedRuleTestDelay() = %s, want 10s", r.rejectedRuleTestDelay())
 	}
 	if err := os.WriteFile(cfg.rosterFile(), []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)

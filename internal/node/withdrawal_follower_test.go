@@ -187,7 +187,7 @@ func TestViewFromResponse(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(remote.View{Revision: 12, Routes: want, Withheld: []wanted.Withheld{off}}, got, cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
-		t.Errorf("the view (-want +got):\n%s", diff)
+		t.Errorf("viewFromResponse() (-want +got):\n%s", diff)
 	}
 }
 

@@ -213,7 +213,7 @@ func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 					t.Fatalf("Unpack = %+v, want base 7, the packed time, and the principal, reason and request ID of %+v", env, want)
 				}
 				if diff := cmp.Diff(want.Changes, got.Changes, cmpNetip()); diff != "" {
-					t.Fatalf("%T at level %d (-want +got):\n%s", ch, level, diff)
+					t.Fatalf("decoded %T at level %d (-want +got):\n%s", ch, level, diff)
 				}
 			}
 		}
@@ -249,7 +249,7 @@ func TestEachDocumentFieldRoundTrips(t *testing.T) {
 				c := codec{level: level}
 				got := c.unpackDocument(c.packDocument(want))
 				if diff := cmp.Diff(want, got, cmpNetip()); diff != "" || c.err != nil {
-					t.Errorf("%s.%s at level %d: %v (-want +got):\n%s", typ.Name(), typ.Field(i).Name, level, c.err, diff)
+					t.Errorf("decoded %s.%s at level %d: error %v, want nil; document (-want +got):\n%s", typ.Name(), typ.Field(i).Name, level, c.err, diff)
 				}
 			}
 		}
@@ -325,7 +325,7 @@ func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 					t.Fatal(err)
 				}
 				if diff := cmp.Diff(want, c.unpackRecord(&rec), cmpNetip()); diff != "" || c.err != nil {
-					t.Fatalf("%T at level %d: %v (-want +got):\n%s", want, level, c.err, diff)
+					t.Fatalf("decoded %T at level %d: error %v, want nil; record (-want +got):\n%s", want, level, c.err, diff)
 				}
 			}
 		}

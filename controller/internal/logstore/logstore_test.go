@@ -89,7 +89,7 @@ func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
 				t.Fatalf("step %d: GetLog(%d) = %v, want %v", step, i, err1, err2)
 			}
 			if diff := cmp.Diff(b, a); diff != "" {
-				t.Fatalf("step %d, entry %d (-want +got):\n%s", step, i, diff)
+				t.Fatalf("step %d: GetLog(%d) differs from the in-memory store (-want +got):\n%s", step, i, diff)
 			}
 		}
 	}
