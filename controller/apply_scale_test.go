@@ -68,8 +68,8 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("validated outside the decider in %s", time.Since(began))
+	// Advance the state after the validation, as a concurrent lease entry would.
 	if s, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator}, []policy.Change{&policy.PutLease{}}); err != nil {
-		// Advance the state after the validation.
 		t.Fatal(err)
 	}
 	began = time.Now()

@@ -157,6 +157,8 @@ func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 			time.Sleep(then) // advances the fake clock
 		}
 		const soon = 5 * minPacedRest
+		// The checkpoint at 112 is optional and falls into the pause after the digest at 96, so it
+		// is skipped. The one at 128 is mandatory.
 		pass(96, soon)
 		pass(112, soon)
 		pass(16*mandatoryCheckpointEvery, time.Minute)

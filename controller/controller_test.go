@@ -19,6 +19,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestWriteReachesEverySpeaker checks that a mitigation started on the leader gives all three
+// speakers the same routes, and that followers reject writes with an error that names the leader.
 func TestWriteReachesEverySpeaker(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -37,7 +39,7 @@ func TestWriteReachesEverySpeaker(t *testing.T) {
 		}
 		for _, n := range cl.others(l) {
 			set, _ := n.speaker.get()
-			// These depend on each node's clock.
+			// Ignore these two times, because they depend on each node's own clock.
 			set.LeaseUntil, set.Routes[0].NotAfter = first.LeaseUntil, first.Routes[0].NotAfter
 			if diff := cmp.Diff(first, set, cmp.Comparer(func(a, b flowspec.Rule) bool { return a.Equal(b) }), cmpNetip()); diff != "" {
 				t.Errorf("the Set of %s's speaker differs from the leader's (-leader +follower):\n%s", n.id, diff)
@@ -160,6 +162,8 @@ func TestRequestIDMatchesWithOrWithoutSuffix(t *testing.T) {
 	}
 }
 
+// TestDecisionWithoutChangeWritesNoEntry checks that neither an apply of unchanged documents
+// without a request ID nor a refused signal adds an entry to the raft log.
 func TestDecisionWithoutChangeWritesNoEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -179,6 +183,8 @@ func TestDecisionWithoutChangeWritesNoEntry(t *testing.T) {
 	})
 }
 
+// TestBatchIsOneEntry checks that 50 signals in one Report call, each of which starts a mitigation,
+// are committed as a single log entry.
 func TestBatchIsOneEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -201,6 +207,9 @@ func TestBatchIsOneEntry(t *testing.T) {
 	})
 }
 
+// TestSignalDeduplicationSurvivesElections checks that each new leader merges a repeated signal
+// into its existing mitigation, rejects conflicting and stale sequence numbers, and that an end
+// signal still ends the mitigation.
 func TestSignalDeduplicationSurvivesElections(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -281,6 +290,8 @@ func TestSequenceChecksApplyToRefusedSignals(t *testing.T) {
 	})
 }
 
+// TestMitigationExpiresOnAllNodesDespiteSkew checks that every node withdraws a mitigation at the
+// end of its 10-minute lifetime, even though two wall clocks are three hours off.
 func TestMitigationExpiresOnAllNodesDespiteSkew(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -313,6 +324,8 @@ func TestMitigationExpiresOnAllNodesDespiteSkew(t *testing.T) {
 	})
 }
 
+// TestOnlyReportedMitigationIsRenewed starts two mitigations and keeps reporting the attack of one.
+// Only that one may outlive its lifetime, with about one renewal entry per half lifetime.
 func TestOnlyReportedMitigationIsRenewed(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -322,7 +335,7 @@ func TestOnlyReportedMitigationIsRenewed(t *testing.T) {
 		kept, left := signal("fnm", "kept", 1, "203.0.113.9/32"), signal("fnm", "left", 1, "203.0.113.10/32")
 		l.report(kept, left)
 		before := l.entryCount()
-		for range 40 { // 20 minutes of an attack that is reported every 30 s; the lifetime is 10
+		for range 40 { // 20 minutes, twice the lifetime
 			time.Sleep(30 * time.Second)
 			l.report(kept)
 		}
@@ -389,7 +402,7 @@ func TestRestartedNodeAnnouncesNothingWithoutLeader(t *testing.T) {
 		l := cl.leader()
 		l.write(apply("a"))
 		l.write(start("203.0.113.9/32", "b"))
-		time.Sleep(time.Minute) // lease entries persist the commit index
+		time.Sleep(time.Minute) // lets a lease entry persist the commit index
 		digest := l.c.State().Digest()
 		for _, n := range cl.nodes {
 			cl.kill(n)
@@ -433,7 +446,7 @@ func TestRestartedFollowerUpdatesSpeakerPromptly(t *testing.T) {
 		l.write(apply("a"))
 		n := cl.others(l)[0]
 		cl.kill(n)
-		for i := range 200 { // more than one AppendEntries request carries
+		for i := range 200 { // more entries than fit into one AppendEntries
 			l.write(start("203.0.113."+itoa(10+i)+"/32", ""))
 		}
 		time.Sleep(5 * time.Second)

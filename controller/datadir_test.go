@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// TestWithRemedyAddsRecoveryInstructions checks that withCorruptionRemedy adds recovery instructions to
-// ErrCorrupt that depend on whether the node has peers, and returns other errors unchanged.
+// TestWithRemedyAddsRecoveryInstructions checks that withCorruptionRemedy adds recovery
+// instructions to ErrCorrupt, and returns other errors unchanged. The instructions depend on
+// whether the node has peers.
 func TestWithRemedyAddsRecoveryInstructions(t *testing.T) {
 	three := []Member{{ID: "n1", RaftAddress: "a:1"}, {ID: "n2", RaftAddress: "b:1"}, {ID: "n3", RaftAddress: "c:1"}}
 	for _, tt := range []struct {

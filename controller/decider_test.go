@@ -181,7 +181,8 @@ func TestLeaderReusesPrecomputedBatchState(t *testing.T) {
 			t.Errorf("%d items: follower Apply = %+v, want the batch's digest and index, no error and no conflict", i+1, r)
 		}
 		if got, want := r.state.At().String(), b.state.At().String(); got != want {
-			// Compares the location and monotonic reading too.
+			// The strings are compared so that the location and the monotonic reading must match
+			// too.
 			t.Errorf("%d items: the follower's State.At() = %s, want the leader's %s", i+1, got, want)
 		}
 		f.state.Store(base)
@@ -214,6 +215,8 @@ func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 	}
 }
 
+// TestUncommittedBatchCacheIsDiscarded checks that a signal causes sequence number conflicts within
+// its own batch, but not in the next batch if its own was never committed.
 func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 	f := manyMitigations(t, 0)
 	term := newSignalCache()
@@ -260,6 +263,8 @@ func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
 	}
 }
 
+// TestPropertySignalCacheIsBounded checks that the signal cache holds at most maxCachedAttacks
+// attacks after twice as many were added, and that it keeps the newest.
 func TestPropertySignalCacheIsBounded(t *testing.T) {
 	m := newSignalCache()
 	for i := range maxCachedAttacks * 2 {
@@ -302,6 +307,9 @@ func TestRequestDigest(t *testing.T) {
 	}
 }
 
+// TestMetricsCountVerdictsAndBoundSourceLabels checks the metrics of a leader after an apply and
+// two signals, and that shed signals from many sources create at most maxSourceLabels+1 time
+// series.
 func TestMetrics(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -339,6 +347,8 @@ tidegate_serving 1
 	})
 }
 
+// TestNewRejectsInvalidConfig checks that New accepts a minimal configuration, and fails for an
+// invalid member list, an invalid lease or a missing dependency.
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := Config{NodeID: "n1", Members: []Member{{ID: "n1", RaftAddress: "a"}}}
 	deps := Deps{

@@ -118,6 +118,8 @@ func (d *failingTransport) RequestVote(raft.ServerID, raft.ServerAddress, *raft.
 	return d.send()
 }
 
+// TestVoteRequestsRetryOnDeadConnections checks that a failed vote or pre-vote request is retried
+// once for each pooled connection, but not after the election timeout.
 func TestVoteRequestsRetryOnDeadConnections(t *testing.T) {
 	for name, ask := range map[string]func(Transport) error{
 		"pre-vote": func(t Transport) error { return t.RequestPreVote("n2", "", nil, nil) },

@@ -109,6 +109,8 @@ func TestEscalationNeedsASignalInThisTerm(t *testing.T) {
 	})
 }
 
+// TestObserveModeStopsEscalation checks that an attack report from before observe mode was set does
+// not escalate a mitigation, whereas a signal that is accepted afterwards does.
 func TestObserveModeStopsEscalation(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
@@ -130,6 +132,9 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 	})
 }
 
+// TestMayBeLegitimateClearedOnlyBySameAttack checks that a signal's statement that the traffic may
+// be legitimate is cleared by a later signal for the same attack, but not by one from another
+// detector.
 func TestMayBeLegitimateClearedOnlyBySameAttack(t *testing.T) {
 	b := &batch{state: policy.NewState(), batchCache: newSignalCache(), termCache: newSignalCache(), at: time.Now()}
 	for i, row := range []struct {

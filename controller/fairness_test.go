@@ -120,8 +120,8 @@ func TestNewClusterServesAtMaxLevel(t *testing.T) {
 	})
 }
 
-// timedSession is a leader session without raft. Its clock advances by perSignal for each signal
-// that it decides.
+// timedSession is a leader session without raft. Its clock advances by the duration perSignal for
+// each signal that it decides.
 type timedSession struct {
 	*leaderSession
 	fsm       *fsm
@@ -162,8 +162,9 @@ func (x *timedSession) runBatch() int {
 	return b.signalsDecided
 }
 
-// TestBatchStopsAtTimeLimit checks that slow signals are spread over several batches although one
-// has capacity for all. The time limit grows with the duration of the last commit, up to a maximum.
+// TestBatchStopsAtTimeLimit checks that a batch stops taking signals at its time limit, although it
+// has room for more. The limit grows with the duration of the last commit, up to a maximum. The
+// expected counts are multiples of signalsPerClockCheck.
 func TestBatchStopsAtTimeLimit(t *testing.T) {
 	for name, row := range map[string]struct {
 		each, commitTook time.Duration

@@ -239,6 +239,9 @@ func TestPoisonStopsTheFSM(t *testing.T) {
 	}
 }
 
+// TestClusterKeepsAnnouncingAfterInvalidEntry commits an entry that no node can apply. The nodes
+// must stop accepting writes but keep running with their routes, and a restarted node must not
+// catch up past the entry.
 func TestClusterKeepsAnnouncingAfterInvalidEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -294,6 +297,8 @@ func TestClusterKeepsAnnouncingAfterInvalidEntry(t *testing.T) {
 	})
 }
 
+// TestSnapshotRoundTripAndCorruption checks that a snapshot restores the same State, that
+// truncation or trailing data is an error, and that a flipped bit never yields a different State.
 func TestSnapshotRoundTripAndCorruption(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()

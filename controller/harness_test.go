@@ -205,7 +205,7 @@ func (cl *cluster) wait(what string, ok func() bool) {
 	cl.t.Fatalf("timed out after 1m waiting for %s", what)
 }
 
-// leader waits for a leader that is not one of the nodes in not, and returns it.
+// leader waits for a leader other than the given nodes, and returns it.
 func (cl *cluster) leader(not ...*node) *node {
 	cl.t.Helper()
 	var leader *node
@@ -290,7 +290,8 @@ func start(target string, id policy.RequestID) Command {
 	}}
 }
 
-// signal returns a start signal for a DNS amplification attack with the ID a.
+// signal returns a start signal for a DNS amplification attack. The second argument is the attack
+// ID.
 func signal(source, a string, seq uint64, target string) attack.Signal {
 	return attack.Signal{
 		Source: source, AttackID: a, Seq: seq, Kind: attack.SignalStart, Targets: []netip.Prefix{pfx(target)},

@@ -121,7 +121,8 @@ func (k *leaderKiller) countAbsentRules(watched []*node, l *node) {
 		n.speaker.mu.Unlock()
 		first, last := keysOf(past[0].set), keysOf(past[len(past)-1].set)
 		for key := range l.c.State().Routes() {
-			// Active routes, so none of them was ended in between.
+			// The mitigations of these routes are still active, so the routes must have been
+			// announced throughout.
 			if !last[key] {
 				k.absent++
 			}
@@ -204,7 +205,9 @@ func killLeaders(t *testing.T, profile string, kills int) *leaderKiller {
 	return k
 }
 
-// TestLeaderKills is a short version of TestPropertyLeaderKills for the race detector.
+// TestLeaderKills kills the leader 30 times during writes, and checks that no acknowledged write is
+// lost and no surviving node stops announcing a rule. It is a short version of
+// TestPropertyLeaderKills for the race detector.
 func TestLeaderKills(t *testing.T) { killLeaders(t, TimingLAN, 30) }
 
 // TestPropertyLeaderKills kills 5,500 leaders, 100 in each cluster. No acknowledged write may be

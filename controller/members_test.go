@@ -289,6 +289,8 @@ func TestConsecutiveRemovalsKeepQuorum(t *testing.T) {
 	})
 }
 
+// TestTransferMovesLeadership checks that Transfer moves the leadership to the named member, or to
+// any other member if none is named, and that it fails on a follower.
 func TestTransfer(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()

@@ -77,7 +77,7 @@ func TestExpiredStaysExpired(t *testing.T) {
 func TestElectionDoesNotRenewMitigations(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		l.report(signal("fnm", "kept", 1, "203.0.113.9/32"), signal("fnm", "left", 1, "203.0.113.10/32"))
-		for range 3 { // an election every 6 min; the lifetime is 10
+		for range 3 { // elections 6 min apart, within the 10 min lifetime
 			time.Sleep(6 * time.Minute)
 			cl.kill(l)
 			next := cl.leader()
@@ -126,6 +126,9 @@ func TestLeaderChangeWithSkewedWallClock(t *testing.T) {
 	}
 }
 
+// TestInitialLogTimeBoundsWrongWallClock checks that the initial log time follows the wall clock,
+// but is neither before the last entry nor more than maxWallClockLead after a plausible one. It
+// also checks when the result counts as credible.
 func TestInitialLogTime(t *testing.T) {
 	day := func(year int) time.Time { return time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC) }
 	for _, row := range []struct {
@@ -257,7 +260,7 @@ func TestRefusalOnIntermediateStateIsNotCached(t *testing.T) {
 		end := signal("fnm", "one", 2, "203.0.113.9/32")
 		end.Kind = attack.SignalEnd
 		two := signal("fnm", "two", 1, "203.0.113.10/32")
-		// Otherwise the two attacks would share a mitigation.
+		// Use another vector, or the two attacks would share a mitigation.
 		two.Vector = attack.VectorNTPAmplification
 		if v := l.report(signal("fnm", "one", 1, "203.0.113.9/32"), two, end); v[1].Reason.Code != reason.CustomerQuota {
 			t.Fatalf("verdicts = %+v, want reason CustomerQuota for the second", v)

@@ -40,8 +40,8 @@ func (n *node) reportLoad(share float64) {
 	n.c.ReportLoad(policy.LinkLoad{Upstream: "transit", Rate: flowspec.BytesPerSecond(share * 10e9 / 8), Source: "flows"})
 }
 
-// upstreamRouteCount returns the number of upstream blackhole routes at the speaker of n whose
-// deadline is more than longer away.
+// upstreamRouteCount returns the number of upstream blackhole routes at the node's speaker whose
+// deadline is more than the given duration away.
 func (n *node) upstreamRouteCount(longer time.Duration) int {
 	set, _ := n.speaker.get()
 	count := 0
@@ -54,9 +54,9 @@ func (n *node) upstreamRouteCount(longer time.Duration) int {
 }
 
 // TestUpstreamStepWaitsForFullLinkThenHolds checks that an escalation to an upstream blackhole
-// waits until the link is reported as full. The blackhole is then held for 30 minutes, beyond the
-// lifetime and across a leader change, and lifted as a probe. If the link fills again during the
-// probe, it is applied again for twice as long.
+// waits until the link is reported as full. The blackhole then stays for 30 minutes, beyond the
+// lifetime and across a leader change, and is lifted to test whether the attack continues. If the
+// link fills again during that test, the blackhole returns for twice as long.
 func TestUpstreamStepWaitsForFullLinkThenHolds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -219,7 +219,7 @@ func TestLinkLoadsExpireAndAreBounded(t *testing.T) {
 		}
 		l.c.ReportLoad(load("tap", 1, time.Time{}))
 		l.c.ReportLoad(load("flows", 2, begin.Add(-time.Minute)))
-		// Timestamp from a clock that is ahead.
+		// This timestamp is in the future, so the node replaces it with its current time.
 		l.c.ReportLoad(load("tap", 3, begin.Add(time.Minute)))
 		expect(load("flows", 2, begin.Add(-time.Minute)), load("tap", 3, begin))
 		time.Sleep(61 * time.Second)

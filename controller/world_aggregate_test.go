@@ -170,8 +170,8 @@ func (w *world) checkAggregateTarget(name string, t netip.Prefix, m *policy.Miti
 	return nil
 }
 
-// checkNarrows records a report for an active mitigation. It returns an error if the mitigation has
-// stayed wide for more than two minutes although couldNarrow holds.
+// checkNarrows records a signal for an active mitigation. It returns an error if the mitigation has
+// not narrowed for more than two minutes although couldNarrow reports that it could.
 func (k *oracle) checkNarrows(w *world, rec *mitigationRecord, m *policy.Mitigation, s *attack.Signal) error {
 	rec.reported = append(rec.reported, s.Targets...)
 	if m.Reported != nil || m.Phase != policy.Active {

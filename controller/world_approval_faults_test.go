@@ -72,8 +72,9 @@ func narrowedNow(c policy.Change) bool {
 	return ev.Code == reason.Narrowed && ev.Index == 0
 }
 
-// TestPropertyWorldApprovalAndDetectorFaults is like TestPropertyWorldFaults, for the invariants
-// about approvals, change requests, detectors and aggregation.
+// TestPropertyWorldApprovalAndDetectorFaults injects one fault at a time into the simulation and
+// checks that the expected invariant about approvals, change requests, detectors or aggregation
+// detects it.
 //
 //suite:slow
 func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {

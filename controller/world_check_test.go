@@ -24,7 +24,8 @@ type checks struct {
 	failed           error
 	documentsChanged bool // whether documents changed since the last check
 	before           map[policy.MitigationID]*policy.Mitigation
-	// Destination counts of the mitigations pending at the last check.
+	// pendingPieces holds the number of destinations of each mitigation that was pending at the
+	// last check.
 	pendingPieces    map[policy.MitigationID]int
 	gone             map[policy.MitigationID]bool
 	checked          map[policy.MitigationID]checkedMitigation
@@ -94,8 +95,8 @@ func checkers() []func(*scene) error {
 	}
 }
 
-// step runs the invariant checks after a simulation step. changed reports whether the step
-// committed an entry.
+// step runs the invariant checks after a simulation step. The argument changed reports whether the
+// step committed an entry.
 func (c *checks) step(changed bool) error {
 	if c.w.fault.isFatal(c.failed) {
 		return c.failed
@@ -613,7 +614,8 @@ func (sc *scene) checkNoFlapping() error {
 			rec.wideAt = sc.now
 			rec.reportedInexact = rec.reportedInexact || !rec.narrowed.Equal(sc.now)
 		case m.Step == old.Step && !same && !within(m.Cut.Pieces, old.Cut.Pieces):
-			// A stronger one ended; see checkNeverWidens.
+			// The mitigation regained destinations because a stronger one ended. checkNeverWidens
+			// checks this case.
 		case m.Step == old.Step && !same:
 			return broken(name, "the rules of M%d changed without a step and without a change of documents", m.ID)
 		case m.Step == old.Step:
@@ -629,9 +631,9 @@ func (sc *scene) checkNoFlapping() error {
 				return broken(name, "M%d took step %d after %s, want at least %s", m.ID, m.Step+1, waited, need)
 			}
 		case m.Step == old.Step-1 && rec.relaxAsks:
-			// Approved, so it may be within the hold-down time.
+			// The step down was approved, so it may come within the hold-down time.
 		case m.Step == old.Step-1 && rec.relax && m.Phase == policy.Active && rec.stepAt.Equal(sc.now):
-			// Its attack returned in the same entry.
+			// The attack resumed in the same log entry as the step down.
 		case m.Step == old.Step-1 && rec.relax:
 			if need := rec.holdDown(); waited < need || rec.emptyAt.IsZero() || sc.now.Sub(rec.emptyAt) < need {
 				return broken(name, "M%d went down to step %d %s after the one before, its hold-down time is %s", m.ID, m.Step+1, waited, need)

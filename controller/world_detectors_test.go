@@ -30,7 +30,7 @@ type detectorHistory struct {
 	wrong, conflicts, fast, answers []time.Time
 	wrongOf, conflictOf             map[attackKey]time.Time // latest time for each attack
 	last                            map[attackKey]reason.Code
-	// Older events do not count, because of a leader change or a quarantine.
+	// resetAt is the time of the last leader change or quarantine. Earlier events do not count.
 	resetAt time.Time
 }
 
@@ -158,8 +158,8 @@ func (sc *scene) checkAutoQuarantine() error {
 	return nil
 }
 
-// distinct counts the attacks in of from the last five minutes, except those that the leader may
-// not have evaluated yet.
+// distinct counts the attacks in the given map whose time is within the last five minutes, except
+// those that the leader may not have evaluated yet.
 func (c *detectorHistory) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
 	for _, at := range of {
 		if at.After(c.resetAt) && at.After(now.Add(-worldWindow/2+2*worldSlack)) && now.Sub(at) > worldSlack {
@@ -405,7 +405,7 @@ func (sc *scene) checkSourceShares() error {
 		case key[1] == "rules of customer":
 			most = max(most, left-max(2, left/20))
 		case harmless[key[0]], sc.w.fault.proposals && strings.HasSuffix(key[1], "of router"):
-			// It may be the only detector.
+			// The detector may be the only one, so it may use nearly the whole budget.
 			most = max(most, left-left/20)
 		}
 		if n := now[key]; bounded && n > before[key] && n > most {
@@ -439,8 +439,8 @@ func (sc *scene) addUsage(f budgetUsage, ms []*policy.Mitigation) {
 	}
 }
 
-// addresses counts the addresses in the IPv4 prefixes of that are not in others, by enumerating
-// them.
+// addresses counts the addresses that are in the first list of IPv4 prefixes but not in the second,
+// by enumerating them.
 func addresses(of, others []netip.Prefix) (n int) {
 	for _, p := range of {
 		for a := p.Addr(); p.Contains(a); a = a.Next() {

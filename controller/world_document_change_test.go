@@ -85,7 +85,7 @@ func (sc *scene) checkNoWeakerAfterApply() error {
 	}
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
-		// Its redirect target became protected.
+		// The mitigation went back a step because its redirect target became protected.
 		back := m != nil && m.Phase == policy.Active && m.Step < old.Step && old.Action.Kind == attack.RedirectIP
 		if !ok || m.Phase == policy.Over && m.End != policy.EndNothingLeft || m.Phase != policy.Over && m.Step != old.Step && !back || leaderMoved(old, m) {
 			return nil // something else happened as well
@@ -198,8 +198,8 @@ func (ps policers) sum() map[flowspec.ActionType]float64 {
 	return out
 }
 
-// treatment describes how much of a flood the rules block: kept is 0 for none, 1 for some and 2 for
-// all.
+// treatment describes how much of a flood the rules block. The field kept is 0 if they block
+// nothing, 1 if they block some and 2 if they block all.
 type treatment struct {
 	kept int
 	by   []flowspec.Applied

@@ -68,7 +68,8 @@ func (w *world) scheduleEvents() {
 	w.repeat(3*time.Hour, func() { w.checks.failed = w.checks.checkReplicasAgree() })
 }
 
-// repeat calls do repeatedly, at random intervals of roughly every.
+// repeat calls the function repeatedly, at random intervals whose mean is roughly the given
+// duration.
 func (w *world) repeat(every time.Duration, do func()) {
 	w.after(every/8+time.Duration(w.r.Int64N(int64(every*2))), func() {
 		if w.checks.failed == nil {

@@ -35,7 +35,8 @@ func alterMitigations(change func(*policy.Mitigation) bool) func(*codec.Envelope
 	}
 }
 
-// withoutChanges returns a fault that removes the changes for which gone returns true.
+// withoutChanges returns a fault that removes from each entry the changes that match the given
+// predicate.
 func withoutChanges(gone func(policy.Change) bool) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for i := range e.Items {

@@ -152,7 +152,7 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return a
 }
 
-// within reports whether each prefix in ps lies in the union of outer.
+// within reports whether each prefix in the first list lies in the union of the second list.
 func within(ps, outer []netip.Prefix) bool {
 	sorted := slices.SortedFunc(slices.Values(outer), func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits())
@@ -185,7 +185,8 @@ func region(f flowspec.Family) netip.Prefix {
 	return pfx("2001:db8::/44")
 }
 
-// narrower returns a random prefix inside p that is between least and most bits longer.
+// narrower returns a random prefix inside p. The arguments least and most bound the number of bits
+// by which it is longer than p.
 func narrower(r *rand.Rand, p netip.Prefix, least, most int) netip.Prefix {
 	bits := min(p.Bits()+least+r.IntN(most-least+1), p.Addr().BitLen())
 	return netip.PrefixFrom(addressIn(r, p), bits).Masked()
@@ -206,7 +207,8 @@ func addressIn(r *rand.Rand, p netip.Prefix) netip.Addr {
 
 func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
 
-// some returns a random subset of at most most values, in their original order.
+// some returns a random subset of the values, in their original order. The argument most limits its
+// size.
 func some[T any](r *rand.Rand, most int, of ...T) []T {
 	var out []T
 	for _, v := range of {

@@ -26,9 +26,9 @@ type oracle struct {
 	signals      map[attackKey][]timedSignal // recent signals of each attack since its last end
 	starts       []policyAction              // automatic starts and steps
 	conduct      map[string]*detectorHistory
-	// Prefixes that customers use instead of their link addresses.
+	// moved holds the prefixes that customers use instead of their link addresses.
 	moved map[inventory.CustomerID][]netip.Prefix
-	// When each upstream's link was last reported as full.
+	// lastFull holds the time at which each upstream's link was last reported as full.
 	lastFull map[string]time.Time
 }
 
@@ -260,8 +260,8 @@ func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) err
 	return nil
 }
 
-// detachAttack removes an attack from the causes of its mitigation, unless that mitigation has the
-// ID but.
+// detachAttack removes an attack from the causes of its mitigation, unless that is the mitigation
+// with the given ID.
 func (k *oracle) detachAttack(w *world, key attackKey, but policy.MitigationID) {
 	id := k.byAttack[key]
 	rec := k.records[id]

@@ -118,8 +118,8 @@ func TestPropertyWorldProposals(t *testing.T) {
 	}
 }
 
-// TestPropertyWorldProposalFaults is like TestPropertyWorldFaults, for the invariant about
-// proposals.
+// TestPropertyWorldProposalFaults falsifies signals with proposals before the leader receives them,
+// and checks that the simulation detects the rules that were not proposed.
 func TestPropertyWorldProposalFaults(t *testing.T) {
 	for name, spoil := range map[string]func(*attack.Signal){
 		"the Doubtful flag is lost":  func(s *attack.Signal) { s.Doubtful = false },

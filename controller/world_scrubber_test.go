@@ -35,7 +35,7 @@ type appliance struct {
 	target inventory.ScrubberTarget
 	down   bool
 	since  time.Duration
-	// When its load was last within the capacity.
+	// withinAt is the last time at which the load was within the capacity.
 	withinAt time.Duration
 	rates    map[policy.MitigationID]flowspec.BytesPerSecond // attack rate of each diversion
 }
@@ -158,7 +158,7 @@ func (w *world) recordReplayedSignals(b *batch) error {
 }
 
 // observedFor returns how long the current leader has been able to observe a condition that began
-// at since.
+// at the given time.
 func (w *world) observedFor(since time.Duration) time.Duration {
 	return min(w.now-since, w.logTime().Sub(w.ledFrom))
 }
@@ -271,8 +271,8 @@ func TestPropertyWorldScrubbers(t *testing.T) {
 	}
 }
 
-// TestPropertyWorldScrubberFaults is like TestPropertyWorldFaults, for the invariants about
-// scrubbers.
+// TestPropertyWorldScrubberFaults injects one fault at a time into simulations with scrubbers, and
+// checks that the expected invariant detects it.
 //
 //suite:slow
 func TestPropertyWorldScrubberFaults(t *testing.T) {

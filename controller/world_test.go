@@ -94,8 +94,8 @@ type replica struct {
 	behind    []raft.Log     // entries that it has not applied yet
 	paused    bool           // whether it queues entries instead of applying them
 	announced wanted.Set
-	// restarted reports whether the node has restarted, so that it knows deadlines only from the
-	// log. Since then, the log time has been at most drifted behind real time.
+	// restarted is true if the node has restarted, and so knows deadlines only from the log. The
+	// field drifted is the most by which the log time has been behind real time since then.
 	restarted bool
 	drifted   time.Duration
 }
@@ -103,7 +103,7 @@ type replica struct {
 // faults describes the faults that a test injects into a simulation, to check that an invariant
 // detects them. The zero value injects none.
 type faults struct {
-	// Alters an entry before the commit, and reports whether it did.
+	// entry alters a log entry before the commit, and reports whether it changed anything.
 	entry  func(*codec.Envelope) bool
 	one    func(*codec.Envelope) bool // like entry, but only for the shadow replica
 	set    func(*wanted.Set)          // alters the desired set that the checks see
@@ -112,13 +112,13 @@ type faults struct {
 	load   func(*policy.LinkLoad)
 	probe  func(*scrubberReport)
 	only   string // if set, violations of other invariants are ignored
-	// latest is not a fault. It enables the highest cluster level, source prefixes in operator
-	// requests, redirect steps and upstream blackholes. The simulations with golden stories predate
-	// these features and run without it.
+	// The field latest injects no fault. It enables the highest cluster level, source prefixes in
+	// operator requests, redirect steps and upstream blackholes. The simulations with golden
+	// stories predate these features and run without it.
 	latest bool
-	// scrubbers is not a fault; see addScrubbers.
+	// The field scrubbers injects no fault. It adds scrubbers to the simulation; see addScrubbers.
 	scrubbers bool
-	// proposals is not a fault; see addProposals.
+	// The field proposals injects no fault. It adds proposals to signals; see addProposals.
 	proposals bool
 }
 
@@ -279,7 +279,7 @@ func (p *replica) catchUp() error {
 	return nil
 }
 
-// at schedules do for the time t.
+// at schedules a function to run at the simulation time t.
 func (w *world) at(t time.Duration, do func()) {
 	w.order++
 	heap.Push(&w.pending, worldEvent{max(t, w.now), w.order, do})

@@ -20,7 +20,8 @@ import (
 const (
 	worldCapacity  = flowspec.BytesPerSecond(1e9) // total capacity of the links to a provider
 	worldLoadFresh = 30 * time.Second             // how long a load report is valid
-	// How long an upstream blackhole is held before it is lifted as a probe.
+	// worldHold is how long an upstream blackhole stays before it is lifted to test whether the
+	// attack continues. worldProbe is the length of that test.
 	worldHold  = 30 * time.Minute
 	worldProbe = 5 * time.Minute
 )
@@ -418,8 +419,8 @@ func upstreamRoutes(change func(*wanted.Route)) faults {
 	}}
 }
 
-// TestPropertyWorldUpstreamFaults is like TestPropertyWorldFaults, for the invariants about
-// upstream blackholes.
+// TestPropertyWorldUpstreamFaults injects one fault at a time into the simulation and checks that
+// the expected invariant about upstream blackholes detects it.
 //
 //suite:slow
 func TestPropertyWorldUpstreamFaults(t *testing.T) {

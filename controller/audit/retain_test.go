@@ -30,7 +30,8 @@ func TestWriterKeepsRecordsWhileOpeningFile(t *testing.T) {
 		source.Store(policy.NewState())
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		// The Writer calls Now for the first line of a file.
+		// The Writer calls Now when it writes the first line of a file, so a slow Now simulates a
+		// slow open.
 		slow := sync.OnceValue(func() time.Time {
 			defer stop()
 			for range bursts {

@@ -197,6 +197,7 @@ func TestVerifyDetectsForgedLinesWithValidDigests(t *testing.T) {
 	whole := write(audit.Begin{Node: "n1"}, records[0], records[1], eve)
 	short, last := cutLast(whole)
 	var end audit.Digest
+	// The line ends with the 64 hex digits of its checksum, a quote, a brace and a newline.
 	if err := end.UnmarshalText(last[len(last)-67 : len(last)-3]); err != nil {
 		t.Fatal(err)
 	}
@@ -248,6 +249,8 @@ func TestRewrittenFileDiffersOnlyInLastHash(t *testing.T) {
 	}
 }
 
+// FuzzVerify checks that Verify neither panics nor returns an error for any file content, and that
+// a file without a complete line is never reported as OK.
 func FuzzVerify(f *testing.F) {
 	good := encodeFile(f, appendRecords(f, policy.NewState(), 3))
 	f.Add(good)

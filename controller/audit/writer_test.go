@@ -361,7 +361,8 @@ func TestWriterReportsChangesToRotatedFile(t *testing.T) {
 						b.src.set(s)
 						time.Sleep(time.Second)
 					}
-					// So that the Writer does not check a file while the test modifies it.
+					// Wait until the Writer is idle, so that it does not check a file while the
+					// test modifies it.
 					synctest.Wait()
 				}
 				grow()
@@ -386,12 +387,13 @@ func TestWriterReportsChangesToRotatedFile(t *testing.T) {
 					t.Errorf("logged %d errors, want 1 if the file was changed and 0 otherwise:\n%s", n, b.log)
 				}
 				b.stop()
+				// Backdate the untouched files, because the fake clock is behind their real
+				// modification times.
 				for i, name := range names {
 					if i == 1 {
 						continue
 					}
 					if err := os.Chtimes(name, time.Time{}, time.Unix(0, 0)); err != nil {
-						// Backdate the untouched files, as the fake clock is behind their mtimes.
 						t.Fatal(err)
 					}
 				}
@@ -481,8 +483,9 @@ func TestRefusalsAreCounted(t *testing.T) {
 		b.stop()
 		b.expectMetrics(map[string]float64{"tidegate_audit_refusals_total": 1100})
 		_, r := b.seqs()
+		// Allow the header, one line for eve, and twice 257 counters (256 principals and "others"),
+		// because the Writer may flush once while the loop is still counting.
 		if r.Refused != 1100 || r.Lines > 1+1+2*257 || !r.OK() {
-			// The Writer may flush once while the loop is still counting.
 			t.Errorf("report = %+v, want OK with 1100 refusals in at most 516 lines", r)
 		}
 	})

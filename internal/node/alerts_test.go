@@ -7,6 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestReadAlerts checks that valid alerts sections are parsed with their defaults, and that invalid
+// ones yield an error that names the problem without repeating a password.
 func TestReadAlerts(t *testing.T) {
 	t.Parallel()
 	const head = "node: n1\ndata_dir: d\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {am: s/am, ops: s/ops}\nalerts:\n"

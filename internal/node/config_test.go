@@ -44,6 +44,8 @@ log: {level: debug, format: json}
 limits: {detectors: 500, people: 50, streams: 7}
 `
 
+// TestParseConfig checks the Config that results from a file with many settings and from a minimal
+// one, including defaults and resolved relative paths.
 func TestParseConfig(t *testing.T) {
 	lan, _ := controller.TimingProfile(controller.TimingLAN)
 	rows := []struct {
@@ -96,6 +98,8 @@ func TestParseConfig(t *testing.T) {
 	}
 }
 
+// TestParseConfigReportsEachInvalidSetting checks that an invalid config file yields a
+// *strict.Error with one line per problem, each with the expected position and explanation.
 func TestParseConfigRefuses(t *testing.T) {
 	const good = "node: n1\ndata_dir: d\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"
 	const hooks = good + "secrets: {one: s/one}\nrest:\n  webhooks:\n"
@@ -184,6 +188,8 @@ func TestParseConfigRefuses(t *testing.T) {
 	}
 }
 
+// TestReadConfigMissingFile checks that the error for a missing config file states that there is no
+// such file.
 func TestReadConfigMissingFile(t *testing.T) {
 	_, err := ReadConfig(filepath.Join(t.TempDir(), "nope.yaml"))
 	if err == nil || !strings.Contains(err.Error(), "there is no such file") {
@@ -191,6 +197,8 @@ func TestReadConfigMissingFile(t *testing.T) {
 	}
 }
 
+// TestReadConfigRelativeToFile checks that a relative data_dir is resolved against the directory of
+// the config file.
 func TestReadConfigRelativeToFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "n.yaml")
@@ -206,6 +214,8 @@ func TestReadConfigRelativeToFile(t *testing.T) {
 	}
 }
 
+// FuzzParseConfig checks that any input yields either a *strict.Error or a Config with a node name,
+// a data directory, an AS number and an IPv4 router ID.
 func FuzzParseConfig(f *testing.F) {
 	f.Add([]byte(fullConfig))
 	f.Add([]byte("node: n1\nnode: n2\n? [a]\n: b\n"))

@@ -14,6 +14,8 @@ import (
 
 const countersConfigHeader = "node: n1\ndata_dir: d\nspeaker: {socket: /run/s}\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {a: a, b: b}\n"
 
+// TestCountersConfigAppliesDefaults checks that the counters section gets the default interval and
+// ports, and that routers without their own credentials use the top-level snmp or gnmi section.
 func TestCountersConfig(t *testing.T) {
 	t.Parallel()
 	c, err := ParseConfig("n1.yaml", "/etc", []byte(countersConfigHeader+`snmp: {community_secret: a}
@@ -34,6 +36,8 @@ counters:
 	}
 }
 
+// TestCountersConfigRejectsInvalidSettings checks that each invalid counters section yields an
+// error that names the problem without repeating a password.
 func TestCountersConfigRefused(t *testing.T) {
 	t.Parallel()
 	const junos, xr = "name: e1, reader: junos-snmp, address: 192.0.2.11", "name: e1, reader: iosxr-gnmi, address: 192.0.2.11"
@@ -59,6 +63,9 @@ func TestCountersConfigRefused(t *testing.T) {
 	}
 }
 
+// TestCheckGradesPolledRouterCredentials checks the finding for a gNMI router: Good for usable
+// credentials, Caution without TLS, and Bad for unusable certificate files or a non-ASCII password.
+// No finding may contain the password.
 func TestCheckCounters(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -66,6 +66,9 @@ func crashReport(t *testing.T, how string) []byte {
 	return text
 }
 
+// TestParseCrashIdentifiesReadingEngine parses real crash reports and checks that parseCrash names
+// a BGP engine only if a labelled goroutine crashed while reading a message. Incomplete reports
+// name none.
 func TestParseCrash(t *testing.T) {
 	for how, want := range map[string]string{"reading": "3", "sending": "", "unlabelled": ""} {
 		t.Run(how, func(t *testing.T) {
@@ -92,9 +95,9 @@ func TestCrashTrackerQuarantinesAfterSecondCrash(t *testing.T) {
 	now := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
 	edge1, edge2 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	var log bytes.Buffer
-	// runProcess simulates one run of the speaker, in which engine 3 connects to talksTo and which
-	// ends with the given crash report. It returns the routers that were quarantined at the start,
-	// with the reasons.
+	// runProcess simulates one run of the speaker. Engine 3 connects to the given address, and the
+	// run ends with the given crash report. It returns the routers that were quarantined at the
+	// start, with the reasons.
 	runProcess := func(talksTo netip.Addr, crash []byte) map[netip.Addr]string {
 		t.Helper()
 		w, err := newCrashTracker(dir, slog.New(slog.NewTextHandler(&log, nil)), func() time.Time { return now })

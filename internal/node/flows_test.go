@@ -10,6 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestReadFlows checks that each kind of flow store is parsed and can be opened, and that invalid
+// flows sections yield an error that names the problem without repeating a password.
 func TestReadFlows(t *testing.T) {
 	t.Parallel()
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {ch: ch}\n"

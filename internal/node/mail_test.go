@@ -7,6 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestReadMail checks that valid mail sections are accepted, and that invalid ones yield an error
+// that names the problem.
 func TestReadMail(t *testing.T) {
 	t.Parallel()
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {smtp: smtp}\n"
@@ -65,6 +67,8 @@ func TestBrokenMailTemplatesAreOnlyAWarning(t *testing.T) {
 	}
 }
 
+// TestStaffOnlyDisablesCustomerMail checks that staff_only disables attack notices and link emails
+// to customers, but not mail to staff.
 func TestMailForStaffOnly(t *testing.T) {
 	t.Parallel()
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nmail:\n  server: 127.0.0.1:25\n  from: noc@example.net\n"

@@ -88,6 +88,9 @@ func getUntilStatus(t *testing.T, url string, status int) string {
 	}
 }
 
+// TestStandaloneNodeServesAndCreatesCertificates checks that a node without a cluster becomes
+// ready, serves its HTTP endpoints, and creates certificates that survive a restart. A second node
+// on the same data directory must fail with ErrLocked.
 func TestSingleNode(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	at, stop := startNode(t, cfg)
@@ -232,6 +235,7 @@ func TestNodeStaysDrainedWithDamagedDrainFile(t *testing.T) {
 	}
 }
 
+// TestSecondRunReturnsErrAlreadyRan checks that a Node cannot be run again after Run has returned.
 func TestRunTwice(t *testing.T) {
 	n, err := New(singleNodeConfig(t), Deps{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -247,6 +251,8 @@ func TestRunTwice(t *testing.T) {
 	}
 }
 
+// TestNewRejectsUnusableCertificatesAndSecrets checks that New fails if a certificate is missing or
+// is for another node, role or cluster, or if a secret file is missing or empty.
 func TestNewRefuses(t *testing.T) {
 	dir := t.TempDir()
 	ca, err := pki.NewCA("demo")
@@ -294,6 +300,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
+// TestRunComponentsStopsInReverseOrder checks that when the context ends or a component fails,
+// runComponents stops the running components from last to first and returns the failure, if any.
 func TestRunComponentsStopsInReverseOrder(t *testing.T) {
 	failure := errors.New("disk on fire")
 	rows := []struct {
@@ -337,6 +345,8 @@ func TestRunComponentsStopsInReverseOrder(t *testing.T) {
 	}
 }
 
+// TestRunComponentsFailsIfOneReturnsEarly checks that it is an error if a component returns nil
+// before it was asked to stop.
 func TestRunComponentsFailsIfOneReturnsEarly(t *testing.T) {
 	err := runComponents(t.Context(), []component{{"a", func(context.Context) error { return nil }}})
 	if err == nil || err.Error() != "a stopped unexpectedly" {
@@ -354,6 +364,9 @@ func (f fakeCluster) Leader() (controller.Member, bool, bool) {
 }
 func (f fakeCluster) Status() controller.Status { return f.status }
 
+// TestUnreadyExplainsWhyNodeIsNotReady checks the reasons that api.Unready gives for a node that
+// has no leader, has not caught up, has stopped or is drained, and that it gives none for a ready
+// node.
 func TestUnready(t *testing.T) {
 	good := controller.Status{Serving: true, CaughtUp: true}
 	at := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
@@ -383,6 +396,9 @@ func TestUnready(t *testing.T) {
 	}
 }
 
+// TestCheckGradesNodeConfiguration checks the grades that Check gives to usable and unusable
+// certificates, data directories, addresses and secrets, and that Check does not create the data
+// directory.
 func TestCheck(t *testing.T) {
 	grades := func(fs []Finding) map[string]Grade {
 		out := map[string]Grade{}

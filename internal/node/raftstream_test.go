@@ -42,6 +42,9 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
+// TestRaftStreamsAcceptOnlyMembers checks that a raft connection works for a current member. It
+// must fail for a certificate of another CA, a removed member, an operator, and a caller that
+// expects a different node.
 func TestRaftStreamsAcceptOnlyMembers(t *testing.T) {
 	ca, err := pki.NewCA("demo")
 	if err != nil {
@@ -123,6 +126,8 @@ func TestRaftStreamsAcceptOnlyMembers(t *testing.T) {
 	}
 }
 
+// TestRaftStreamsCloseBeforeOpen checks that Accept returns net.ErrClosed instead of blocking if
+// the streams are closed before their port was opened.
 func TestRaftStreamsCloseBeforeOpen(t *testing.T) {
 	ca, err := pki.NewCA("demo")
 	if err != nil {

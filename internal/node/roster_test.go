@@ -11,8 +11,8 @@ import (
 )
 
 // TestRosterLoadsSavedMembers checks that the speaker of a node that joined later learns the other
-// members from the roster file, although its configuration lists only itself, and derives its trial
-// delay from them. A truncated file must not change the roster.
+// members from the roster file, although its configuration lists only itself. The result of
+// rejectedRuleTestDelay must reflect them, and a truncated file must not change the roster.
 func TestRosterLoadsSavedMembers(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	cfg.Node, cfg.DataDir = "n4", t.TempDir()

@@ -9,6 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestReadSNMP checks that SNMPv2c and SNMPv3 sections are parsed, and that incomplete or
+// contradictory ones yield an error that names the problem without repeating a secret.
 func TestReadSNMP(t *testing.T) {
 	t.Parallel()
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nsecrets: {a: a, b: b}\n"

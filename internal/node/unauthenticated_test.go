@@ -25,11 +25,12 @@ import (
 )
 
 // TestNodeRejectsStrangersAndKeepsFilesPrivate checks how the node treats unauthenticated clients.
-// Once a token exists, clients without a certificate reach the interceptors. Without a token, every
-// method must reject them before they send a message, and the calls must not flood the log.
+// It first creates a token, because only then does the TLS handshake admit clients without a
+// certificate. If such a client presents no token, every method must reject it before it sends a
+// message, and its calls must not flood the log.
 //
-// It also checks that only the node's user can access the files that the node creates, even in an
-// existing world-readable data directory.
+// The test also checks that only the node's user can access the files that the node creates, even
+// in an existing world-readable data directory.
 func TestNodeRejectsStrangersAndKeepsFilesPrivate(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	if err := os.Mkdir(cfg.DataDir, 0o755); err != nil {

@@ -119,9 +119,10 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		routes int
-		// Local revision at a poll; the others are at 100 times the poll number.
+		// told returns the local controller's revision at the given poll. The other nodes are at
+		// 100 times the poll number.
 		told func(question uint64) uint64
-		// First poll after which the speaker follows the others, or 0 for never.
+		// want is the first poll after which the speaker follows the other nodes, or 0 for never.
 		want uint64
 	}{
 		{"two polls late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},

@@ -171,6 +171,8 @@ func writtenLevels() []policy.Level {
 	return []policy.Level{policy.LevelMembers, policy.LevelRelease, policy.LevelMax}
 }
 
+// TestEveryChangeRoundTripsThroughLog fills each type of change with random values, and checks that
+// it is unchanged after encoding and decoding a log entry at each cluster level.
 func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 	p, err := NewPacker()
 	if err != nil {
@@ -296,6 +298,8 @@ func TestUnpackDocumentRejectsUnknownOrCorruptData(t *testing.T) {
 	}
 }
 
+// TestEveryRecordRoundTripsThroughSnapshot fills each type of snapshot record with random values,
+// and checks that it is unchanged after encoding and decoding at each cluster level.
 func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	records := []policy.Record{
@@ -352,6 +356,9 @@ func TestEnumsAreComplete(t *testing.T) {
 	}
 }
 
+// TestPackerRejectsOversizedAndInvalidEntries checks that Unpack rejects a decompression bomb, that
+// Pack explains the size limit of each cluster level, and that PackItem rejects invalid text and
+// unknown values.
 func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 	p, err := NewPacker()
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// fixture returns a file that version ba5567d7 left when killed: entries 1 and 2 are in bbolt, 3 to
-// 6 in the journal.
+// fixture returns a store file or journal that an older version (commit ba5567d7) left behind when
+// it was killed. Entries 1 and 2 are in the store file, and 3 to 6 in the journal.
 func fixture(t *testing.T, name string) []byte {
 	t.Helper()
 	packed, err := os.ReadFile(filepath.Join("testdata", name+".gz"))

@@ -95,6 +95,9 @@ func TestPropertyFileStoreAgreesWithInmem(t *testing.T) {
 	}
 }
 
+// TestStableStoreValuesSurviveReopen checks that stored values survive closing the file, that a
+// missing key gives the error text that raft expects, and that GetUint64 rejects a value that is
+// not a number.
 func TestStableStoreValuesSurviveReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
@@ -119,6 +122,8 @@ func TestStableStoreValuesSurviveReopen(t *testing.T) {
 	}
 }
 
+// TestCommitIndexIsPersistedWithEntriesOnly checks that a staged commit index is written only with
+// the next log entries, and that it never exceeds the index of the last entry.
 func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
@@ -233,6 +238,8 @@ func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {
 	}
 }
 
+// TestGetLogDetectsCorruptEntry checks that GetLog returns ErrCorrupt for an entry with a flipped
+// bit and for one that is too short, and still reads an intact entry.
 func TestGetLogDetectsCorruptEntry(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
