@@ -53,12 +53,13 @@ func networkDocuments(n int) []inventory.Document {
 	return docs
 }
 
-// TestApplyOfALargeNetwork applies the documents of 20,000 customers while 20,000 mitigations are
-// active, and checks that a follower reaches the leader's state. It logs how long signals and
-// routers would wait, but does not check these times because they depend on the machine.
+// TestLargeApplyReplicatesUnderManyMitigations applies the documents of 20,000 customers while
+// 20,000 mitigations are active, and checks that a follower reaches the leader's state. It logs how
+// long signals and routers would wait, but does not check these times because they depend on the
+// machine.
 //
 //suite:slow
-func TestApplyOfALargeNetwork(t *testing.T) {
+func TestLargeApplyReplicatesUnderManyMitigations(t *testing.T) {
 	f := manyMitigations(t, 20_000)
 	s := f.state.Load()
 	c := &Controller{packer: f.packer, log: f.log}

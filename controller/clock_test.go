@@ -84,7 +84,7 @@ func TestIdleRestartResetsLogTimeToWallClock(t *testing.T) {
 
 // TestClockReadingExtrapolatesLogTime checks that a saved clock reading advances by the monotonic
 // clock within one boot. After a reboot it advances by the wall clock, but never backwards.
-func TestClockReadingLogTimeAt(t *testing.T) {
+func TestClockReadingExtrapolatesLogTime(t *testing.T) {
 	at := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	r := clockReading{Log: at, Boot: "one", Elapsed: wanted.Instant(time.Hour), Wall: at.Add(5 * time.Second)}
 	for _, row := range []struct {

@@ -278,9 +278,9 @@ func TestPropertySignalCacheIsBounded(t *testing.T) {
 	}
 }
 
-// TestRequestDigest checks that RequestDigest is deterministic, differs for different requests, and
-// rejects a nil document.
-func TestRequestDigest(t *testing.T) {
+// TestRequestDigestDistinguishesRequests checks that RequestDigest is deterministic, differs for
+// different requests, and rejects a nil document.
+func TestRequestDigestDistinguishesRequests(t *testing.T) {
 	digests := make(map[[32]byte]int)
 	for i, r := range []decide.Request{
 		start("203.0.113.9/32", "").Request, start("203.0.113.10/32", "").Request,
@@ -310,7 +310,7 @@ func TestRequestDigest(t *testing.T) {
 // TestMetricsCountVerdictsAndBoundSourceLabels checks the metrics of a leader after an apply and
 // two signals, and that shed signals from many sources create at most maxSourceLabels+1 time
 // series.
-func TestMetrics(t *testing.T) {
+func TestMetricsCountVerdictsAndBoundSourceLabels(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()

@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestDetectorRecordExceededThreshold checks which verdicts count toward the automatic quarantine
-// of a detector, and for how long.
-func TestDetectorRecordExceededThreshold(t *testing.T) {
+// TestDetectorRecordReachesQuarantineThreshold checks which verdicts count toward the automatic
+// quarantine of a detector, and for how long.
+func TestDetectorRecordReachesQuarantineThreshold(t *testing.T) {
 	limits := &inventory.QuarantineThresholds{WrongTargets: 4, SeqConflicts: 3, TooFastMinutes: 3}
 	wrong, right, conflict, fast := reason.TargetNotOfficial, reason.Mitigated, reason.SeqConflict, reason.StartRate
 	at := func(after time.Duration) time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC).Add(after) }

@@ -66,9 +66,10 @@ func waitUntil(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// TestDiskClusterRestarts checks that a cluster on real files and TCP keeps its mitigations and
-// stored write results when all nodes restart, and that a running node locks its data directory.
-func TestDiskClusterRestarts(t *testing.T) {
+// TestClusterOnDiskKeepsStateAcrossRestart checks that a cluster on real files and TCP keeps its
+// mitigations and stored write results when all nodes restart, and that a running node locks its
+// data directory.
+func TestClusterOnDiskKeepsStateAcrossRestart(t *testing.T) {
 	var members []Member
 	var listeners []net.Listener
 	for _, id := range []string{"n1", "n2", "n3"} {

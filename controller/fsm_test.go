@@ -44,10 +44,10 @@ func (f *fsm) mustPack(t testing.TB, base policy.Index, at time.Time, changes ..
 	return b
 }
 
-// TestBaseMismatchIsNoOp checks that the FSM reports a conflict and changes nothing if an entry was
-// decided on a different base state. It also checks that an entry with an earlier time does not
-// move the log time back.
-func TestBaseMismatchIsNoOp(t *testing.T) {
+// TestEntryDecidedOnStaleStateIsIgnored checks that the FSM reports a conflict and changes nothing
+// if an entry was decided on a different base state. It also checks that an entry with an earlier
+// time does not move the log time back.
+func TestEntryDecidedOnStaleStateIsIgnored(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
 	first := f.mustPack(t, 0, at, &policy.PutDocument{Document: baseDocuments()[0]})

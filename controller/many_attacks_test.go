@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestThousandAttacksAtOnce checks that the leader mitigates all of 1,000 attacks in one report,
-// without exceeding one detector's share of the router's rule budget.
-func TestThousandAttacksAtOnce(t *testing.T) {
+// TestThousandSimultaneousAttacksAreMitigated checks that the leader mitigates all of 1,000 attacks
+// in one report, without exceeding one detector's share of the router's rule budget.
+func TestThousandSimultaneousAttacksAreMitigated(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()

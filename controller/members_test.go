@@ -57,9 +57,9 @@ func (n *node) raftMembers() string {
 	return strings.Join(out, " ")
 }
 
-// TestMemberJoins checks that a new member receives the state and announces it immediately, and
-// becomes a voter after it has kept up for promotionDelay.
-func TestMemberJoins(t *testing.T) {
+// TestNewMemberAnnouncesThenBecomesVoter checks that a new member receives the state and announces
+// it immediately, and becomes a voter after it has kept up for promotionDelay.
+func TestNewMemberAnnouncesThenBecomesVoter(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -183,9 +183,9 @@ func TestFlappingMemberIsNotPromoted(t *testing.T) {
 	})
 }
 
-// TestMemberRemoved checks that a removed node learns of its removal, withdraws its routes and
-// causes no elections, also after a restart.
-func TestMemberRemoved(t *testing.T) {
+// TestRemovedMemberWithdrawsItsRoutes checks that a removed node learns of its removal, withdraws
+// its routes and causes no elections, also after a restart.
+func TestRemovedMemberWithdrawsItsRoutes(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -291,7 +291,7 @@ func TestConsecutiveRemovalsKeepQuorum(t *testing.T) {
 
 // TestTransferMovesLeadership checks that Transfer moves the leadership to the named member, or to
 // any other member if none is named, and that it fails on a follower.
-func TestTransfer(t *testing.T) {
+func TestTransferMovesLeadership(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()

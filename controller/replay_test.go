@@ -13,10 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestReplay checks that replaying small and large entries yields the same State as Apply. A
-// corrupt entry stops the FSM and a missing one returns an error. In both cases the earlier entries
-// are applied.
-func TestReplay(t *testing.T) {
+// TestReplayMatchesApplyAndStopsAtBadEntry checks that replaying small and large entries yields the
+// same State as Apply. A corrupt entry stops the FSM and a missing one returns an error. In both
+// cases the earlier entries are applied.
+func TestReplayMatchesApplyAndStopsAtBadEntry(t *testing.T) {
 	t.Parallel()
 	source, logs := testFSM(t), raft.NewInmemStore()
 	var long strings.Builder // random, so that it stays large when compressed

@@ -94,9 +94,9 @@ func TestSnapshotStopsPausingAtMaxBacklog(t *testing.T) {
 	})
 }
 
-// TestTrailingEntryCount checks that the number of log entries kept after a snapshot is limited by
-// both their size and their count.
-func TestTrailingEntryCount(t *testing.T) {
+// TestTrailingLogIsLimitedBySizeAndCount checks that the number of log entries kept after a
+// snapshot is limited by both their size and their count.
+func TestTrailingLogIsLimitedBySizeAndCount(t *testing.T) {
 	store := raft.NewInmemStore()
 	for i := range uint64(10) { // entries 11 to 20, of 1 to 10 bytes
 		if err := store.StoreLog(&raft.Log{Index: 11 + i, Data: make([]byte, i+1)}); err != nil {

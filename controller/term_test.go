@@ -96,9 +96,9 @@ func TestElectionDoesNotRenewMitigations(t *testing.T) {
 	})
 }
 
-// TestLeaderChangeWithSkewedWallClock checks that a new leader continues the log time of the
+// TestNewLeaderKeepsLogTimeDespiteClockSkew checks that a new leader continues the log time of the
 // previous one even if its wall clock is an hour off.
-func TestLeaderChangeWithSkewedWallClock(t *testing.T) {
+func TestNewLeaderKeepsLogTimeDespiteClockSkew(t *testing.T) {
 	for name, skew := range map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
@@ -129,7 +129,7 @@ func TestLeaderChangeWithSkewedWallClock(t *testing.T) {
 // TestInitialLogTimeBoundsWrongWallClock checks that the initial log time follows the wall clock,
 // but is neither before the last entry nor more than maxWallClockLead after a plausible one. It
 // also checks when the result counts as credible.
-func TestInitialLogTime(t *testing.T) {
+func TestInitialLogTimeBoundsWrongWallClock(t *testing.T) {
 	day := func(year int) time.Time { return time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC) }
 	for _, row := range []struct {
 		name             string

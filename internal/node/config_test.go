@@ -100,7 +100,7 @@ func TestParseConfig(t *testing.T) {
 
 // TestParseConfigReportsEachInvalidSetting checks that an invalid config file yields a
 // *strict.Error with one line per problem, each with the expected position and explanation.
-func TestParseConfigRefuses(t *testing.T) {
+func TestParseConfigReportsEachInvalidSetting(t *testing.T) {
 	const good = "node: n1\ndata_dir: d\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"
 	const hooks = good + "secrets: {one: s/one}\nrest:\n  webhooks:\n"
 	cluster := func(members string) string {

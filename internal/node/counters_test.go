@@ -16,7 +16,7 @@ const countersConfigHeader = "node: n1\ndata_dir: d\nspeaker: {socket: /run/s}\n
 
 // TestCountersConfigAppliesDefaults checks that the counters section gets the default interval and
 // ports, and that routers without their own credentials use the top-level snmp or gnmi section.
-func TestCountersConfig(t *testing.T) {
+func TestCountersConfigAppliesDefaults(t *testing.T) {
 	t.Parallel()
 	c, err := ParseConfig("n1.yaml", "/etc", []byte(countersConfigHeader+`snmp: {community_secret: a}
 gnmi: {user: u, password_secret: a, ca: ca.pem}
@@ -38,7 +38,7 @@ counters:
 
 // TestCountersConfigRejectsInvalidSettings checks that each invalid counters section yields an
 // error that names the problem without repeating a password.
-func TestCountersConfigRefused(t *testing.T) {
+func TestCountersConfigRejectsInvalidSettings(t *testing.T) {
 	t.Parallel()
 	const junos, xr = "name: e1, reader: junos-snmp, address: 192.0.2.11", "name: e1, reader: iosxr-gnmi, address: 192.0.2.11"
 	const snmp = ", snmp: {community_secret: a}"
@@ -66,7 +66,7 @@ func TestCountersConfigRefused(t *testing.T) {
 // TestCheckGradesPolledRouterCredentials checks the finding for a gNMI router: Good for usable
 // credentials, Caution without TLS, and Bad for unusable certificate files or a non-ASCII password.
 // No finding may contain the password.
-func TestCheckCounters(t *testing.T) {
+func TestCheckGradesPolledRouterCredentials(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"a": "hunter2\n", "b": "hünter2\n"} {

@@ -69,7 +69,7 @@ func crashReport(t *testing.T, how string) []byte {
 // TestParseCrashIdentifiesReadingEngine parses real crash reports and checks that parseCrash names
 // a BGP engine only if a labelled goroutine crashed while reading a message. Incomplete reports
 // name none.
-func TestParseCrash(t *testing.T) {
+func TestParseCrashIdentifiesReadingEngine(t *testing.T) {
 	for how, want := range map[string]string{"reading": "3", "sending": "", "unlabelled": ""} {
 		t.Run(how, func(t *testing.T) {
 			text := crashReport(t, how)

@@ -18,8 +18,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestDeskSignInLink checks that a link from CreateLink signs the operator in to the node's web UI.
-func TestDeskSignInLink(t *testing.T) {
+// TestSignInLinkOpensWebSession checks that a link from CreateLink signs the operator in to the
+// node's web UI.
+func TestSignInLinkOpensWebSession(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	cfg.Desk.Listen = "127.0.0.1:0"
 	at, stop := startNode(t, cfg)

@@ -65,8 +65,9 @@ func TestReadFlows(t *testing.T) {
 	}
 }
 
-// TestCheckFlows checks that CheckFlows warns about each kind of flow store when it is unusable.
-func TestCheckFlows(t *testing.T) {
+// TestCheckFlowsWarnsAboutUnusableStore checks that CheckFlows warns about each kind of flow store
+// when it is unusable.
+func TestCheckFlowsWarnsAboutUnusableStore(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()

@@ -8,7 +8,7 @@ import (
 // TestHistoryConfigValidatesRetentionDays checks the defaults of the history section, and that it
 // rejects invalid numbers of days, unknown keys, and keeping source addresses longer than
 // incidents.
-func TestHistoryConfig(t *testing.T) {
+func TestHistoryConfigValidatesRetentionDays(t *testing.T) {
 	t.Parallel()
 	const head = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nhistory: "
 	for text, row := range map[string]struct {

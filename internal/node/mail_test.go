@@ -69,7 +69,7 @@ func TestBrokenMailTemplatesAreOnlyAWarning(t *testing.T) {
 
 // TestStaffOnlyDisablesCustomerMail checks that staff_only disables attack notices and link emails
 // to customers, but not mail to staff.
-func TestMailForStaffOnly(t *testing.T) {
+func TestStaffOnlyDisablesCustomerMail(t *testing.T) {
 	t.Parallel()
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nmail:\n  server: 127.0.0.1:25\n  from: noc@example.net\n"
 	for setting, toCustomers := range map[string]bool{"": true, "  staff_only: true": false} {

@@ -91,7 +91,7 @@ func getUntilStatus(t *testing.T, url string, status int) string {
 // TestStandaloneNodeServesAndCreatesCertificates checks that a node without a cluster becomes
 // ready, serves its HTTP endpoints, and creates certificates that survive a restart. A second node
 // on the same data directory must fail with ErrLocked.
-func TestSingleNode(t *testing.T) {
+func TestStandaloneNodeServesAndCreatesCertificates(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	at, stop := startNode(t, cfg)
 	if got := getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK); got != "ready\n" {
@@ -236,7 +236,7 @@ func TestNodeStaysDrainedWithDamagedDrainFile(t *testing.T) {
 }
 
 // TestSecondRunReturnsErrAlreadyRan checks that a Node cannot be run again after Run has returned.
-func TestRunTwice(t *testing.T) {
+func TestSecondRunReturnsErrAlreadyRan(t *testing.T) {
 	n, err := New(singleNodeConfig(t), Deps{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
@@ -253,7 +253,7 @@ func TestRunTwice(t *testing.T) {
 
 // TestNewRejectsUnusableCertificatesAndSecrets checks that New fails if a certificate is missing or
 // is for another node, role or cluster, or if a secret file is missing or empty.
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsUnusableCertificatesAndSecrets(t *testing.T) {
 	dir := t.TempDir()
 	ca, err := pki.NewCA("demo")
 	if err != nil {
@@ -367,7 +367,7 @@ func (f fakeCluster) Status() controller.Status { return f.status }
 // TestUnreadyExplainsWhyNodeIsNotReady checks the reasons that api.Unready gives for a node that
 // has no leader, has not caught up, has stopped or is drained, and that it gives none for a ready
 // node.
-func TestUnready(t *testing.T) {
+func TestUnreadyExplainsWhyNodeIsNotReady(t *testing.T) {
 	good := controller.Status{Serving: true, CaughtUp: true}
 	at := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
 	rows := []struct {
@@ -399,7 +399,7 @@ func TestUnready(t *testing.T) {
 // TestCheckGradesNodeConfiguration checks the grades that Check gives to usable and unusable
 // certificates, data directories, addresses and secrets, and that Check does not create the data
 // directory.
-func TestCheck(t *testing.T) {
+func TestCheckGradesNodeConfiguration(t *testing.T) {
 	grades := func(fs []Finding) map[string]Grade {
 		out := map[string]Grade{}
 		for _, f := range fs {

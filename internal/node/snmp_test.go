@@ -49,9 +49,9 @@ func TestReadSNMP(t *testing.T) {
 	}
 }
 
-// TestCheckSNMP checks that an SNMPv3 password of fewer than eight characters, which routers
-// reject, causes a caution.
-func TestCheckSNMP(t *testing.T) {
+// TestCheckSNMPWarnsAboutShortPassword checks that an SNMPv3 password of fewer than eight
+// characters, which routers reject, causes a caution.
+func TestCheckSNMPWarnsAboutShortPassword(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "a")
 	for password, want := range map[string]Grade{"seven77": Caution, "eight888": Good} {

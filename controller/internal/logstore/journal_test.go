@@ -55,9 +55,10 @@ func checkReopened(t *testing.T, path string, last uint64) {
 	}
 }
 
-// TestImportJournal checks that Open imports the journal file of an earlier version and then
-// deletes it. A torn last write is dropped, and damage before it yields ErrCorrupt.
-func TestImportJournal(t *testing.T) {
+// TestOpenImportsJournalOfOlderVersion checks that Open imports the journal file of an earlier
+// version and then deletes it. A torn last write is dropped, and damage before it yields
+// ErrCorrupt.
+func TestOpenImportsJournalOfOlderVersion(t *testing.T) {
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
 	}
