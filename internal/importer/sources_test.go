@@ -96,7 +96,7 @@ func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 				t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Errors)
 			}
 			if len(c.Doubts) > 0 != (row.doubt != "") || len(c.Doubts) > 0 && !strings.Contains(c.Doubts[0].Text, row.doubt) {
-				t.Errorf("doubts %v, want %q", c.Doubts, row.doubt)
+				t.Errorf("warnings = %v, want the first to contain %q (none if empty)", c.Doubts, row.doubt)
 			}
 		})
 	}
@@ -162,7 +162,7 @@ services:
 		gone = append(gone, ref.GetKind()+"/"+ref.GetName())
 	}
 	if diff := cmp.Diff([]string{"Customer/gone"}, gone); diff != "" {
-		t.Errorf("gone (-want +got):\n%s", diff)
+		t.Errorf("documents that are no longer in the source (-want +got):\n%s", diff)
 	}
 	again := collect(t, "official links", "official a 203.0.113.0/24", "link a 198.51.100.4/30")
 	if diff := cmp.Diff(toYAML(t, r.Documents), toYAML(t, again.Documents(r.Documents).Documents)); diff != "" {

@@ -156,7 +156,7 @@ func TestWithLimitAndShare(t *testing.T) {
 		"discard":                    "discard",
 	} {
 		if got := ruleWithLimitAndShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
-			t.Errorf("withLimitAndShare with action %q = %q, want the action %q", action, got, want)
+			t.Errorf("ruleWithLimitAndShare with action %q = %q, want the action %q", action, got, want)
 		}
 	}
 }

@@ -176,7 +176,7 @@ func TestReadIsCompleteOrFailsOnServerFaults(t *testing.T) {
 			got, _, err := importYAML(t, f, Choice{})
 			if row.want != "" {
 				if err == nil || !strings.Contains(err.Error(), row.want) {
-					t.Fatalf("error %v, want %q", err, row.want)
+					t.Fatalf("Read() error = %v, want one containing %q", err, row.want)
 				}
 				return
 			}
@@ -327,7 +327,7 @@ func TestEndlessPaginationIsRejected(t *testing.T) {
 			return true
 		}
 		if _, _, err := importYAML(t, f, Choice{}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+			t.Errorf("Read() error = %v, want one containing %q", err, want)
 		}
 	}
 }

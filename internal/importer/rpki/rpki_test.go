@@ -96,7 +96,7 @@ func TestCheck(t *testing.T) {
 func TestCheckLimitsNestingAndValueSize(t *testing.T) {
 	for want, file := range map[string]string{"levels deep": strings.Repeat("[", 100), "a value is larger than": `{"roas": [{"ta": "` + strings.Repeat("a", 2*maxValue)} {
 		if _, err := Check(strings.NewReader(file), nil, nil); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+			t.Errorf("Check() error = %v, want one containing %q", err, want)
 		}
 	}
 	long := `{"roas": [` + strings.Repeat(`{"asn": 1, "prefix": "192.0.2.0/24", "ta": "`+strings.Repeat("a", 1000)+`"},`, 2000) + `{"asn": 1, "prefix": "::/0"}]}`

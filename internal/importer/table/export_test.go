@@ -90,7 +90,7 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 				got, says = "", fmt.Sprint(c.Errors)
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" || !strings.Contains(says, tt.says) {
-				t.Errorf("(-want +got):\n%s\nmessages %s, want %q", diff, says, tt.says)
+				t.Errorf("summary of the documents (-want +got):\n%s\nwarnings or errors = %s, want them to contain %q", diff, says, tt.says)
 			}
 		})
 	}
@@ -124,10 +124,10 @@ func TestReadEnforcesTableSizeLimits(t *testing.T) {
 		"MiB of text in its cells": workbook(t, "A2:A2000", head+strings.Repeat("a", 32000)+strings.Repeat("\n", 2000)+"b"),
 	} {
 		if _, err := Read("crm", data, nil); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+			t.Errorf("Read() error = %v, want one containing %q", err, want)
 		}
 	}
 	if _, wrong, _ := importYAML(t, []byte(head+strings.Repeat("a;wrong\n", 1000)), nil); strings.Count(wrong, "\n")+1 != importer.MaxErrors {
-		t.Errorf("%d errors, want %d", strings.Count(wrong, "\n")+1, importer.MaxErrors)
+		t.Errorf("a table with 1000 invalid rows yields %d errors, want the limit of %d", strings.Count(wrong, "\n")+1, importer.MaxErrors)
 	}
 }

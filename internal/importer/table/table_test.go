@@ -113,7 +113,7 @@ func TestUnambiguousCellsAreAccepted(t *testing.T) {
 				t.Errorf("official prefixes (-want +got):\n%s\nerrors: %v, want none", diff, c.Errors)
 			}
 			if doubts := fmt.Sprint(c.Doubts); !strings.Contains(doubts, row.doubt) || row.doubt == "" && len(c.Doubts) > 0 {
-				t.Errorf("doubts %s, want %q", doubts, row.doubt)
+				t.Errorf("warnings = %s, want them to contain %q (none if empty)", doubts, row.doubt)
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func TestInvalidOrAmbiguousTablesAreRejected(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if _, wrong, _ := importYAML(t, []byte(row.in), nil); !strings.Contains(wrong, row.want) {
-				t.Errorf("refused with %q, want %q", wrong, row.want)
+				t.Errorf("import errors = %q, want them to contain %q", wrong, row.want)
 			}
 		})
 	}
@@ -201,7 +201,7 @@ tags:
 	if diff := cmp.Diff(`sheet "S3": not read, since no row has the names of its columns
 sheet "S2", row 2, column D (interface): the spreadsheet took the interface for a date (2003-01-02), and it is left out; format the column as text, and type it again
 sheet "S2", row 4: this row has no customer and is treated as another row of uni-b`, doubts); diff != "" {
-		t.Errorf("doubts (-want +got):\n%s", diff)
+		t.Errorf("warnings (-want +got):\n%s", diff)
 	}
 }
 

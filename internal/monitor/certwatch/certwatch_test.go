@@ -60,7 +60,7 @@ func TestWarningsForExpiringAndRefusedCertificates(t *testing.T) {
 				w := New(filepath.Join(t.TempDir(), "certificates.json"), fakeCluster{policy.NewState()}, slog.New(slog.DiscardHandler))
 				row.do(w)
 				if diff := cmp.Diff(row.want, w.Warnings()); diff != "" {
-					t.Errorf("(-want +got):\n%s", diff)
+					t.Errorf("Warnings() (-want +got):\n%s", diff)
 				}
 			})
 		})

@@ -165,7 +165,7 @@ func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	wantSummary(t, b, Lost, "collector_down page")
 
 	if !b.HasName("a") || !b.HasName("192.0.2.1") || b.HasName("nobody") {
-		t.Errorf("Knows = %t for the collector, %t for its exporter, %t for an unknown name; want true, true, false", b.HasName("a"), b.HasName("192.0.2.1"), b.HasName("nobody"))
+		t.Errorf("HasName() = %t for the collector, %t for its exporter, %t for an unknown name; want true, true, false", b.HasName("a"), b.HasName("192.0.2.1"), b.HasName("nobody"))
 	}
 	b.Forget("a")
 	exchange(a, b)
@@ -204,7 +204,7 @@ func TestRestartedNode(t *testing.T) {
 	restart()
 	wantSummary(t, r, Lost, "collector_down page")
 	if s, _, err := ReadSavedSummary(path); err != nil || s.GetState() != Lost {
-		t.Errorf("Saved() = state %q, %v; want %q", s.GetState(), err, Lost)
+		t.Errorf("ReadSavedSummary() = state %q, %v; want %q", s.GetState(), err, Lost)
 	}
 
 	if err := os.WriteFile(path, []byte("\xff damaged"), 0o600); err != nil {

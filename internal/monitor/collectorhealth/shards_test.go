@@ -117,7 +117,7 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 		mustReport(t, r, shardCollector("new", index))
 		got := r.Answer(s, "flows", "new").GetDefendedElsewhere()
 		if len(got) != row.deferred || len(r.Answer(s, "flows", "former").GetDefendedElsewhere()) > 0 {
-			t.Errorf("%s: the new shard defers %q, want %d customers, and none at the former shard", name, got, row.deferred)
+			t.Errorf("%s: DefendedElsewhere for the new collector = %q, want %d customers, and none for the former collector", name, got, row.deferred)
 		}
 	}
 	r := New(clock.now)
@@ -126,7 +126,7 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 	mustReport(t, r, heir)
 	mustReport(t, r, shardCollector("interim", 3-index))
 	if got := r.Answer(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
-		t.Errorf("the shard that had the customer only briefly defers %q, want one customer", got)
+		t.Errorf("DefendedElsewhere for the collector that had the customer only briefly = %q, want one customer", got)
 	}
 }
 

@@ -88,7 +88,7 @@ func TestProbeVerdictForOneLink(t *testing.T) {
 			w.run(12*time.Second, "uni")
 			_, unprobed := w.Summary("uni")
 			if got := w.verdict("uni", 10*time.Second); got != tc.want || unprobed != tc.unprobed {
-				t.Errorf("got %s %q, want %s %q", got, unprobed, tc.want, tc.unprobed)
+				t.Errorf("verdict = %s, reason for no measurement = %q; want %s, %q", got, unprobed, tc.want, tc.unprobed)
 			}
 		})
 	}
@@ -117,7 +117,7 @@ func TestProbeVerdictForSeveralLinks(t *testing.T) {
 			}
 			w.run(6*time.Second, "uni")
 			if got := w.verdict("uni", 5*time.Second); got != tc.want {
-				t.Errorf("got %s, want %s", got, tc.want)
+				t.Errorf("verdict = %s, want %s", got, tc.want)
 			}
 		})
 	}
@@ -141,7 +141,7 @@ func TestProbedAddresses(t *testing.T) {
 		clear(w.sent)
 		w.run(15*time.Second, "uni", "nobody")
 		if got := fmt.Sprint(slices.SortedFunc(maps.Keys(w.sent), netip.Addr.Compare)); got != want {
-			t.Errorf("probe %q: got %s, want %s", probe, got, want)
+			t.Errorf("with probe setting %q: probed addresses = %s, want %s", probe, got, want)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 		}})
 		w.run(15 * time.Second)
 		if _, got := w.Summary("uni"); got != want {
-			t.Errorf("%s: got %q, want %q", match, got, want)
+			t.Errorf("with a rule for %s: reason for no measurement = %q, want %q", match, got, want)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func TestLossOnMostLinksOfRouterIsInconclusive(t *testing.T) {
 		}
 		w.run(6*time.Second, ids[0])
 		if got := w.verdict(ids[0], 5*time.Second); got != want {
-			t.Errorf("loss on %d links: got %s, want %s", hit, got, want)
+			t.Errorf("with loss on %d of 10 links: verdict = %s, want %s", hit, got, want)
 		}
 	}
 }
@@ -350,7 +350,7 @@ func TestPoll(t *testing.T) {
 				return tc.answer, status.Error(tc.code, "")
 			})
 			if err != nil || d.sets != tc.want {
-				t.Errorf("%s: %d polls, want %d: %v", tc.name, d.sets, tc.want, err)
+				t.Errorf("%s: got %d polls, want %d; Poll() = %v, want nil", tc.name, d.sets, tc.want, err)
 			}
 		})
 	}

@@ -56,7 +56,7 @@ func TestProbe(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		if got := fmt.Sprint(Probe(ctx, inventory.HealthCheck{URL: url})); got != want {
-			t.Errorf("%s: %s, want %s", url, got, want)
+			t.Errorf("Probe(%s) = %s, want %s", url, got, want)
 		}
 		cancel()
 	}
@@ -211,11 +211,11 @@ func TestDiversionRates(t *testing.T) {
 	}
 	want := []policy.DiversionRate{{ID: 1, Rate: 30}, {ID: 3, Rate: 100}}
 	if diff := cmp.Diff(want, diversionRates(st, book, false, time.Now())); diff != "" {
-		t.Errorf("soon after an election (-want +got):\n%s", diff)
+		t.Errorf("diversionRates() with an incomplete list of attacks (-want +got):\n%s", diff)
 	}
 	want = []policy.DiversionRate{want[0], {ID: 2}, want[1], {ID: 4}}
 	if diff := cmp.Diff(want, diversionRates(st, book, true, time.Now())); diff != "" {
-		t.Errorf("later (-want +got):\n%s", diff)
+		t.Errorf("diversionRates() with a complete list of attacks (-want +got):\n%s", diff)
 	}
 }
 

@@ -118,6 +118,6 @@ func TestAskedMergesMitigationsPerAddress(t *testing.T) {
 		"transit-b 203.0.113.7/32 [dns ntp] for M3 until 04:00",
 		"transit-b 203.0.113.9/32 [ntp] for M2 until 05:00",
 	}, got); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("RequestedRoutes() (-want +got):\n%s", diff)
 	}
 }

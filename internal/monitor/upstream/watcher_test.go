@@ -86,10 +86,10 @@ func TestUpstreamLoadFromFlowStore(t *testing.T) {
 					}
 				}
 				if got != row.want {
-					t.Errorf("load %q, want %q", got, row.want)
+					t.Errorf("reported load = %q, want %q (empty means none)", got, row.want)
 				}
 				if why := w.Problem("transit-a"); !strings.Contains(why, row.problem) || (why == "") != (row.problem == "") {
-					t.Errorf("problem %q, want %q", why, row.problem)
+					t.Errorf("Problem() = %q, want it to contain %q (empty means no problem)", why, row.problem)
 				}
 			})
 		})
