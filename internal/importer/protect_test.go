@@ -10,8 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestProtectionOnlyExtendsOwnBlocks checks that an unattended import adds prefixes to the
-// protected blocks of its own source, and changes nothing else.
+// TestProtectionOnlyExtendsOwnBlocks checks that an import that is applied without review only adds
+// prefixes to the protected blocks of its own source. A wide prefix that contains official prefixes
+// must be left for review, and a block of the same name that the import did not create is an error.
 func TestProtectionOnlyExtendsOwnBlocks(t *testing.T) {
 	known := parseDocuments(t, `
 {kind: Customer, id: a, official: [203.0.113.0/24], links: [{prefix: 198.51.100.4/30}], tags: [import-crm]}

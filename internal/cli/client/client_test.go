@@ -35,6 +35,8 @@ func withDetails(t *testing.T, c codes.Code, text string, details ...protoadapt.
 	return st.Err()
 }
 
+// TestExitCodeFor checks the exit code for local errors, verdicts and every gRPC code, also when
+// the error is wrapped. Each exit code must be listed in ExitCodes.
 func TestExitCodeFor(t *testing.T) {
 	verdict := func(k pb.VerdictKind, fields ...*pb.FieldViolation) error {
 		return VerdictError(&pb.Verdict{Kind: k, Code: "c", Text: "t", Violations: fields})
@@ -90,6 +92,8 @@ func TestExitCodeFor(t *testing.T) {
 	}
 }
 
+// TestExplain checks the text and the list of invalid fields that Explain produces for local
+// errors, gRPC errors and refusals.
 func TestExplain(t *testing.T) {
 	one, two := &pb.FieldViolation{Field: "targets[0]", Problem: "has host bits", Fix: "write 203.0.113.0/24"}, &pb.FieldViolation{Field: "reason", Problem: "it is missing"}
 	rows := []struct {
@@ -124,6 +128,8 @@ func TestExplainReadOmitsWriteWarning(t *testing.T) {
 	}
 }
 
+// TestLocate checks that Locate turns a field violation into a usage error with its file, line and
+// column, and returns other errors unchanged.
 func TestLocate(t *testing.T) {
 	docs, err := manifest.Parse("a.yaml", []byte("kind: Customer\nid: x\nofficial: [203.0.113.1/24]\n"))
 	if err != nil {
@@ -224,6 +230,8 @@ func unusedAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
+// TestClientTriesServersInOrder checks that a call goes to the first server, and moves on to the
+// next only if that server is down or returns Unavailable.
 func TestClientTriesServersInOrder(t *testing.T) {
 	ca, dir := newCAAndClientDir(t)
 	first := serve(t, ca, &fakeClusterServer{name: "n1"})
@@ -297,6 +305,8 @@ func TestTryServersRetriesUntilCancelled(t *testing.T) {
 	}
 }
 
+// TestNewRejectsIncompleteConfig checks that New returns a usage error that names what is missing
+// if there is no server, no TLS directory, or no certificate in that directory.
 func TestNewRejectsIncompleteConfig(t *testing.T) {
 	_, dir := newCAAndClientDir(t)
 	rows := []struct {

@@ -87,6 +87,8 @@ func TestSlowResponseMayOutlastTimeout(t *testing.T) {
 	}
 }
 
+// TestCallTimesOutWhenAllServersHang checks that a call fails with DeadlineExceeded after the
+// client's timeout of 15 s if no server responds.
 func TestCallTimesOutWhenAllServersHang(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		c, began := newSlowClient(t, &fakeClusterServer{name: "n1", hangs: true}, &fakeClusterServer{name: "n2", hangs: true}), time.Now()
@@ -110,6 +112,7 @@ func TestStreamTimesOutOnlyWhenIdle(t *testing.T) {
 					_, err = stream.Recv()
 				}
 				took := time.Since(began)
+				// The count includes the final call of Recv, which fails, so 7 stands for 6 parts.
 				if parts != 7 || hangs != (status.Code(err) == codes.DeadlineExceeded) || took < time.Minute || took > 76*time.Second {
 					t.Errorf("Recv() = %v after %d parts and %s; want 6 parts in 60s to 76s (DeadlineExceeded: %t)", err, parts-1, took, hangs)
 				}

@@ -24,6 +24,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestParseScriptArgumentsAndJSON checks the Call that Parse reads from FastNetMon's arguments or
+// JSON, and the error for input that it cannot use.
 func TestParse(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("203.0.113.10"), netip.MustParseAddr("2001:db8:203::2")
 	rows := []struct {
@@ -172,6 +174,8 @@ func TestVectorSignalsFromCapturedReports(t *testing.T) {
 	}
 }
 
+// TestVectorSignals checks the vector, rates and destination port of the signal that VectorSignals
+// derives from a report's counters, attack type and samples.
 func TestVectorSignals(t *testing.T) {
 	victim := netip.MustParseAddr("203.0.113.10")
 	packets := func(n int, protocol string, sport, dport uint16, fragment bool) []Sample {
@@ -272,8 +276,9 @@ func (c *fakeCluster) popReceived() []string {
 	return out
 }
 
-// TestNotify checks the kinds, attack IDs and sequence numbers of the signals that a series of
-// calls sends. Only the state directory is shared between the calls.
+// TestNotifyTracksAttacksAcrossCalls checks the kinds, attack IDs and sequence numbers of the
+// signals that a series of FastNetMon calls sends. Only the state directory is shared between the
+// calls.
 func TestNotify(t *testing.T) {
 	c := &fakeCluster{t: t}
 	dir := t.TempDir()

@@ -52,6 +52,7 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The key "de3fddbd" names the commit whose version writes the full state as one JSON value.
 	for name, text := range map[string][]byte{"this version": text, "de3fddbd": asOfLevel4} {
 		if err := os.WriteFile(e.path, text, stateFileMode); err != nil {
 			t.Fatal(err)

@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestVectorSignalsFromPacketDump checks which vectors are reported for text reports that contain a
+// packet dump, counters or both, including dumps with some legitimate traffic.
 func TestVectorSignalsFromPacketDump(t *testing.T) {
 	dump := func(n, sport, dport int, rest string) string {
 		return strings.Repeat(fmt.Sprintf("2026-01-01 10:00:00.0 198.51.100.1:%d > 203.0.113.10:%d protocol: %s packets: 1 sample ratio: 500\n", sport, dport, rest), n)

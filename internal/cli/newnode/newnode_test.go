@@ -23,8 +23,8 @@ func newSpec(t *testing.T) *ClusterSpec {
 	return &ClusterSpec{Dir: t.TempDir(), Cluster: node.DefaultCluster, Port: DefaultPort, Person: "alice"}
 }
 
-// TestAsk checks the ClusterSpec that results from the answers typed at the prompts. An invalid
-// answer must be explained, and the question repeated.
+// TestAskFillsSpecFromAnswers checks the ClusterSpec that results from the answers typed at the
+// prompts. An invalid answer must be explained, and the question repeated.
 func TestAsk(t *testing.T) {
 	address := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	for _, tt := range []struct {
@@ -109,8 +109,9 @@ func TestCreateClusterWritesValidNodes(t *testing.T) {
 	}
 }
 
-// TestAddNodes checks the files of a node that joins an existing one, the rejection of invalid
-// members, and the settings that the existing node needs first.
+// TestAddNodes checks that AddNodes writes a config file for a node that joins an existing one, and
+// that a new member with a conflicting or unreachable address or name is rejected. If the existing
+// node has no cluster section, AddNodes must return the settings to add to it.
 func TestAddNodes(t *testing.T) {
 	for _, tt := range []struct {
 		name, member string
@@ -228,8 +229,9 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 	}
 }
 
-// TestAddNodesMovesBGPOffLoopback checks that a node that was created on a loopback address, for a
-// trial, is required to use its new address for BGP sessions too.
+// TestAddNodesMovesBGPOffLoopback adds a node to one that was created on a loopback address and now
+// gets a routable address. It checks that the required settings move the BGP speaker to the new
+// address too.
 func TestAddNodesMovesBGPOffLoopback(t *testing.T) {
 	p := newSpec(t)
 	p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}

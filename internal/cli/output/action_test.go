@@ -6,6 +6,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestDescribeAction checks the short text for each kind of mitigation action, and the dash for a
+// missing action.
 func TestDescribeAction(t *testing.T) {
 	for want, a := range map[string]*pb.Action{
 		"-":                        nil,

@@ -35,6 +35,9 @@ func estimatedAttacks(p *Printer) error {
 	})
 }
 
+// TestWideAttackListShowsEstimatesAndReasons checks that the wide list of attacks shows the
+// estimated shares of matched, passed and lost traffic, why an attack gets through, and why an
+// estimate is missing.
 func TestWideAttackListShowsEstimatesAndReasons(t *testing.T) {
 	var out strings.Builder
 	if err := estimatedAttacks(&Printer{W: &out, Format: Table, Wide: true, Now: now}); err != nil {

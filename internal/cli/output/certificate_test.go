@@ -10,9 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestCertificateWarnings checks that the cluster status warns about a node's certificate from 14
-// days before it expires and if its files cannot be used, and prints the node's own certificate
-// warnings.
+// TestCertificateWarnings checks that the cluster status warns if a node's certificate expires
+// within auth.RenewalWarning, has expired, or has unusable files. The warnings that the node itself
+// reports must be printed too.
 func TestCertificateWarnings(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	for _, row := range []struct {

@@ -98,6 +98,8 @@ func TestLinksCSV(t *testing.T) {
 	}
 }
 
+// TestSpreadsheetCellEscapesFormulas checks that text which a spreadsheet would run as a formula
+// gets a leading apostrophe, and that line breaks are removed.
 func TestSpreadsheetCellEscapesFormulas(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -109,6 +111,8 @@ func TestSpreadsheetCellEscapesFormulas(t *testing.T) {
 	}
 }
 
+// TestDescribeDay checks that a due date is shown with its distance from today, and that an invalid
+// date is returned unchanged.
 func TestDescribeDay(t *testing.T) {
 	t.Parallel()
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}

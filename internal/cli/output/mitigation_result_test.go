@@ -70,9 +70,9 @@ func TestStartedPrintsEachWarningOnce(t *testing.T) {
 	}
 }
 
-// TestApplyApprovalShowsPlanInsteadOfVerdict checks that the output for an approval of an apply
-// lists the document changes. It must not contain the word "mitigated", although that is the kind
-// of the verdict.
+// TestApplyApprovalShowsPlanInsteadOfVerdict checks the output for a "tidegate apply" request that
+// needs approval, before and after it is approved. The output must list the document changes, and
+// must not contain the word "mitigated", although that is the kind of the verdict.
 func TestApplyApprovalShowsPlanInsteadOfVerdict(t *testing.T) {
 	v := &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED, Text: "1 document removed"}
 	plan := &pb.Plan{Removed: []*pb.DocumentRef{{Kind: "Policy", Name: "floods"}}}
@@ -138,6 +138,8 @@ M1 is not in force: ` + why + ".\n"
 	}
 }
 
+// TestConfirmedCautionIsNotRepeated checks that Started omits the caution that the user has just
+// confirmed, and still prints the other cautions.
 func TestConfirmedCautionIsNotRepeated(t *testing.T) {
 	r := startResponse("dst 203.0.113.0/24 proto tcp => discard", "cuts connections", "caution: only partly enforced")
 	r.Verdict.Caution = "cuts connections"
@@ -147,6 +149,8 @@ func TestConfirmedCautionIsNotRepeated(t *testing.T) {
 	}
 }
 
+// TestRuleTextShowsTotalLimitAndShare checks that a rule with a share of a rate limit is shown with
+// the mitigation's total limit and its rounded share. Other rules must be unchanged.
 func TestWithLimitAndShare(t *testing.T) {
 	m := &pb.Mitigation{Action: &pb.Action{Rate: "800Mbps"}}
 	for action, want := range map[string]string{

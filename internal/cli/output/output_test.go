@@ -547,8 +547,8 @@ func allGoldenCases() map[string]func(p *Printer) error {
 	return all
 }
 
-// TestGolden prints every golden case in every format, and compares the output with
-// testdata/NAME.FORMAT.
+// TestGolden prints every sample response as a table, as JSON and as YAML, and compares the output
+// with testdata/NAME.FORMAT.
 func TestGolden(t *testing.T) {
 	for name, print := range allGoldenCases() {
 		for _, f := range []Format{Table, JSON, YAML} {
@@ -610,6 +610,8 @@ func uncolour(s string) string {
 	return s
 }
 
+// TestTerminalReportsNoColourForFile checks that Terminal reports no colour and a width of zero for
+// a regular file.
 func TestTerminalReportsNoColourForFile(t *testing.T) {
 	f, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
@@ -621,6 +623,8 @@ func TestTerminalReportsNoColourForFile(t *testing.T) {
 	}
 }
 
+// TestFormatDuration checks that durations from milliseconds to a year are rounded and formatted
+// with at most two units.
 func TestFormatDuration(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 350 * time.Millisecond: "350ms", 2345 * time.Millisecond: "2.3s", 10 * time.Minute: "10m", 9*time.Minute + 58*time.Second: "9m58s",
@@ -633,6 +637,9 @@ func TestFormatDuration(t *testing.T) {
 	}
 }
 
+// TestUnreachedWarning checks the warning for each reason why routers do not receive a mitigation's
+// rules. There must be no warning if every router has a working session, or if the mitigation has
+// not started.
 func TestUnreachedWarning(t *testing.T) {
 	m := &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}, Routers: []string{"edge1"}}
 	six := &pb.Mitigation{Id: "M18", Rules: []string{"r"}, Pieces: []string{"2001:db8::/48"}, Routers: []string{"edge1"}}

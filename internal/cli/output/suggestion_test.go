@@ -11,8 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestAttackedLink checks that the output for an attacked link shows the signature, the legitimate
-// traffic, and only the access lists that suit the network's routers.
+// TestAttackedLinkPrintsSuitableAccessLists checks that the output for an attacked link shows the
+// signature, the legitimate traffic, and only the access lists that suit the network's routers.
 func TestAttackedLink(t *testing.T) {
 	r := &pb.SuggestResponse{
 		Link: "198.51.100.2/31", Profiles: []string{"junos-mx", "frr"},

@@ -313,6 +313,8 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	}
 }
 
+// TestEndlessPaginationIsRejected checks that the import fails if NetBox keeps linking to a next
+// page while the pages have no new objects, have more objects than announced, or announce too many.
 func TestEndlessPaginationIsRejected(t *testing.T) {
 	for want, body := range map[string]string{
 		"has no new object":                `{"count": 3, "results": [], "next": "/?offset=%d"}`,
@@ -332,8 +334,9 @@ func TestEndlessPaginationIsRejected(t *testing.T) {
 	}
 }
 
-// TestWideLinksAndCapacity checks that a tenant's /64 is imported as a link only if a custom field
-// or its interfaces identify it as one, and that capacities are read from custom fields.
+// TestReadDetectsIPv6LinksAndCapacities checks that a tenant's /64 is imported as a link only if a
+// custom field or its interfaces identify it as one, and that capacities are read from custom
+// fields.
 func TestWideLinksAndCapacity(t *testing.T) {
 	const link = "- prefix: 2001:db8::/64"
 	for _, tt := range []struct {

@@ -23,9 +23,10 @@ func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 	return importer.Protected(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(Unresolved(Find(all, docs))) == 0
 }
 
-// TestPropertyTruncation truncates random configurations after each byte. It checks that --check
-// never passes while the far end of a link is unprotected, that it passes for the complete
-// configuration, and that 203.0.113.31, which is not a far end, is never protected.
+// TestPropertyTruncatedBackupNeverHidesLink truncates random router configurations after each byte.
+// It checks that the import's --check never passes while the far end of a link is unprotected, and
+// that it passes for the complete configuration. The address 203.0.113.31, which is not a far end,
+// must never be protected.
 func TestPropertyTruncation(t *testing.T) {
 	const (
 		eosLink = "interface Ethernet%d\n   ip address %s/%d\n!\n"

@@ -25,13 +25,13 @@ func testInventory() []*pb.Document {
 	}
 }
 
-// TestFind checks how Find classifies each subnet in router configurations: its kind, its customer,
-// its far ends and the evidence for them.
+// TestFindClassifiesSubnets checks how Find classifies each subnet in router configurations: its
+// kind, its customer, its far ends and the evidence for them.
 func TestFind(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		// text holds one or more configuration files, separated by a line "====". want has one line
-		// per subnet, with "?" for an unknown customer.
+		// The field text holds one or more configuration files, separated by a line "====". The
+		// field want has one line per subnet, with "?" for an unknown customer.
 		text, want string
 	}{
 		{
@@ -226,8 +226,8 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 	}
 }
 
-// TestCollect checks that an import adds links and protected blocks to the inventory and leaves no
-// subnet unresolved, and that a second import changes no customer.
+// TestCollectAddsLinksAndProtectedBlocks checks that an import adds links and protected blocks to
+// the inventory and leaves no subnet unresolved, and that a second import changes no customer.
 func TestCollect(t *testing.T) {
 	routers, _, err := Read("x", `hostname pe1
 interface Loopback0

@@ -42,8 +42,8 @@ func describe(all []*Router) string {
 	return b.String()
 }
 
-// TestRead checks the interfaces, BGP neighbours and static routes that Read extracts from a sample
-// configuration in each supported syntax.
+// TestReadParsesEachVendorSyntax checks the interfaces, BGP neighbours and static routes that Read
+// extracts from a sample configuration in each supported syntax.
 func TestRead(t *testing.T) {
 	for _, tt := range []struct{ name, text, want, findings string }{
 		{name: "Junos in braces", text: junosText, want: `router pe1 as 64500

@@ -98,6 +98,8 @@ func TestReadIgnoresCaptureArtifacts(t *testing.T) {
 	}
 }
 
+// TestReadDerivesRouterName checks that a router's name comes from its hostname statement, or else
+// from the CLI prompt or the file name.
 func TestReadDerivesRouterName(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"from the hostname statement", "hostname pe1\ninterface et1\n ip address 192.0.2.1/30\n", "[pe1]"},
@@ -124,8 +126,8 @@ func TestReadDerivesRouterName(t *testing.T) {
 
 // TestReadReportsUnparsedAndIncompleteInput checks that Read returns a finding or an error for a
 // line that may hold an interface address but cannot be parsed, and for truncated or oversized
-// input. Harmless lines yield neither. want is a regular expression, and is empty if no finding or
-// error is expected.
+// input. Harmless lines yield neither. The field want is a regular expression, and is empty if no
+// finding or error is expected.
 func TestReadReportsUnparsedAndIncompleteInput(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
 		{"an unknown keyword", "interface et1\n ip address 192.0.2.1/30\n ip anycast-address 198.51.100.1/30\n ip anycast-address 198.51.100.5/30\n", `x:3: address on et1 not understood: ip anycast-address 198.51.100.1/30 x:4: `},
@@ -200,9 +202,17 @@ func fuzzRead(f *testing.F, seeds ...string) {
 	})
 }
 
+// FuzzJunos checks that Read and Find do not panic and list every public interface subnet, starting
+// from Junos configurations.
 func FuzzJunos(f *testing.F) { fuzzRead(f, junosText, displaySet(junosText)) }
+
+// FuzzCisco checks that Read and Find do not panic and list every public interface subnet, starting
+// from IOS XR, EOS and FRR configurations.
 func FuzzCisco(f *testing.F) { fuzzRead(f, xrText, eosText, frrText, linuxText) }
-func FuzzSROS(f *testing.F)  { fuzzRead(f, srosText, srosMDText, groupsText) }
+
+// FuzzSROS checks that Read and Find do not panic and list every public interface subnet, starting
+// from SR OS configurations and configuration groups.
+func FuzzSROS(f *testing.F) { fuzzRead(f, srosText, srosMDText, groupsText) }
 
 func BenchmarkRead(b *testing.B) {
 	for _, tt := range []struct{ name, text string }{{"Junos", junosText}, {"IOS XR", xrText}, {"SR OS", srosText}} {

@@ -57,6 +57,9 @@ func FuzzCheck(f *testing.F) {
 	})
 }
 
+// TestCheckReportsInvalidAndUncoveredPrefixes checks that Check warns of official prefixes that
+// have no ROA or only ROAs for other AS numbers, in each supported format of the VRP file. An empty
+// or damaged file must be an error.
 func TestCheck(t *testing.T) {
 	docs, err := manifest.Parse("f", []byte(inventory))
 	if err != nil {
@@ -93,6 +96,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// TestCheckLimitsNestingAndValueSize checks that Check rejects deeply nested JSON and an oversized
+// single value, but accepts a long list of small values.
 func TestCheckLimitsNestingAndValueSize(t *testing.T) {
 	for want, file := range map[string]string{"levels deep": strings.Repeat("[", 100), "a value is larger than": `{"roas": [{"ta": "` + strings.Repeat("a", 2*maxValue)} {
 		if _, err := Check(strings.NewReader(file), nil, nil); err == nil || !strings.Contains(err.Error(), want) {

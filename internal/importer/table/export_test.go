@@ -43,6 +43,9 @@ func summary(docs []*pb.Document) string {
 	return strings.Join(strings.Fields(strings.Join(out, " ")), " ")
 }
 
+// TestReadRecognizesTableLayouts checks the documents and messages for exports of NetBox, Infoblox
+// and phpIPAM, and for hand-written tables with unusual columns. An ambiguous layout must be
+// rejected with advice.
 func TestReadRecognizesTableLayouts(t *testing.T) {
 	const a = "a 203.0.113.0/24"
 	for _, tt := range []struct {
@@ -96,6 +99,9 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 	}
 }
 
+// TestReimportKeepsOmittedCapacityAndLinks imports a series of tables for one customer. It checks
+// that a capacity or link that a later table omits is kept, and that a new capacity replaces the
+// old one.
 func TestReimportKeepsOmittedCapacityAndLinks(t *testing.T) {
 	var known []*pb.Document
 	for _, step := range []struct{ in, want string }{
@@ -114,6 +120,8 @@ func TestReimportKeepsOmittedCapacityAndLinks(t *testing.T) {
 	}
 }
 
+// TestReadEnforcesTableSizeLimits checks that Read rejects a table with too many rows, too many
+// columns or too much text, and reports at most importer.MaxErrors errors.
 func TestReadEnforcesTableSizeLimits(t *testing.T) {
 	const head = "id;prefix\n"
 	for want, data := range map[string][]byte{

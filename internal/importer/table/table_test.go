@@ -318,6 +318,8 @@ func TestReadTableOf2000Customers(t *testing.T) {
 	}
 }
 
+// FuzzRead checks that Read does not panic on any file, and that the documents of an import without
+// errors can be written as YAML and parsed again.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte(plain))
 	f.Add([]byte(netboxExport))

@@ -21,6 +21,9 @@ type fakeCluster struct{ state *policy.State }
 func (c fakeCluster) State() *policy.State   { return c.state }
 func (fakeCluster) Updated() <-chan struct{} { return nil }
 
+// TestWarningsForExpiringAndRefusedCertificates checks that the Watcher warns of a certificate that
+// expires within 30 days, also after a restart, and of a recently refused one. A warning must end
+// once the client uses only a renewed certificate. Untrusted certificates share one warning.
 func TestWarningsForExpiringAndRefusedCertificates(t *testing.T) {
 	const day = 24 * time.Hour
 	cert := func(days time.Duration) auth.Certificate {

@@ -62,8 +62,9 @@ func wantSummary(t *testing.T, r *Registry, stateAndProblems ...string) {
 
 func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.NewerThan(to.Digest()))) }
 
-// TestFaultsPageUnlessCovered checks that each collector fault pages, but is only a warning if a
-// healthy collector that is not in observe mode covers the same exporters.
+// TestFaultsPageUnlessCovered checks that each collector fault has the severity Page. The severity
+// drops to Warning once a healthy collector that is not in observe mode receives flows from the
+// same exporters.
 func TestFaultsPageUnlessCovered(t *testing.T) {
 	for _, tc := range []struct {
 		name, kind string
@@ -96,6 +97,8 @@ func TestFaultsPageUnlessCovered(t *testing.T) {
 	}
 }
 
+// TestNewOrSlowCollectorRaisesNoProblem checks that no problem is reported for a collector that has
+// just started, or for loss and exporter silence that have not yet reached their time limits.
 func TestNewOrSlowCollectorRaisesNoProblem(t *testing.T) {
 	r := New(newClock().now)
 	wantSummary(t, r, None)
@@ -108,6 +111,8 @@ func TestNewOrSlowCollectorRaisesNoProblem(t *testing.T) {
 	wantSummary(t, r, OK)
 }
 
+// TestCollectorMissingAnExporterIsNoSubstitute checks that a collector that is down has the
+// severity Page if the remaining collector receives flows from only one of its two exporters.
 func TestCollectorMissingAnExporterIsNoSubstitute(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
@@ -144,6 +149,8 @@ func TestRestartedCollectorStillMissesAnExporter(t *testing.T) {
 	wantSummary(t, r, OK)
 }
 
+// TestRegistriesAgreeDespiteClockSkew checks that two nodes whose clocks differ by an hour agree on
+// a collector's state as it reports, goes down, is forgotten and reports again.
 func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	first := newClock()
 	second := newClock()
@@ -180,8 +187,8 @@ func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	wantSummary(t, b, OK)
 }
 
-// TestRestartedNode checks that a node remembers its collectors across a restart, gives them time
-// to report before it pages, and starts empty if its file is damaged.
+// TestRestartedNode checks that a restarted node still knows its collectors, and gives them time to
+// report before it declares them down. If its file is damaged, it starts with no collectors.
 func TestRestartedNode(t *testing.T) {
 	c := newClock()
 	path := filepath.Join(t.TempDir(), "collectors")
@@ -219,6 +226,9 @@ func TestRestartedNode(t *testing.T) {
 	wantSummary(t, r, None)
 }
 
+// TestQuarantinePagesUnlessCovered checks that detection counts as lost while the only detector is
+// quarantined, and as degraded if a second detector's collector sees the same traffic. Without
+// collectors, a quarantine is no problem.
 func TestQuarantinePagesUnlessCovered(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
@@ -241,6 +251,8 @@ func TestQuarantinePagesUnlessCovered(t *testing.T) {
 	}
 }
 
+// TestCollectorLimitAppliesPerDetector checks that a detector with MaxCollectors working collectors
+// cannot add another, while a different detector still can.
 func TestCollectorLimitAppliesPerDetector(t *testing.T) {
 	r := New(newClock().now)
 	for i := range MaxCollectors {
@@ -251,6 +263,8 @@ func TestCollectorLimitAppliesPerDetector(t *testing.T) {
 	}
 }
 
+// TestLongestDownCollectorIsEvicted checks that a new collector beyond MaxCollectors replaces the
+// one that has been down the longest, also on another node after an exchange.
 func TestLongestDownCollectorIsEvicted(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
@@ -271,8 +285,8 @@ func TestLongestDownCollectorIsEvicted(t *testing.T) {
 }
 
 // TestUnusableExporterPagesButIdleOneWarns checks that an exporter that sends datagrams without
-// flows, as a standby router does, only warns. If its datagrams cannot be used, for example for
-// lack of a template, it pages unless another collector covers it.
+// flows, as a standby router does, causes only a warning. If its datagrams cannot be used, for
+// example for lack of a template, the severity is Page unless another collector receives its flows.
 func TestUnusableExporterPagesButIdleOneWarns(t *testing.T) {
 	r := New(newClock().now)
 	c := healthyCollector("a")
@@ -286,9 +300,9 @@ func TestUnusableExporterPagesButIdleOneWarns(t *testing.T) {
 	wantSummary(t, r, Degraded, "exporter_unused warning")
 }
 
-// TestPrometheusAlertsWithin90Seconds adds up the delays for the fault that takes longest to
-// detect, a silent IPFIX exporter: the silence, a report, an exchange between nodes, a scrape and a
-// rule evaluation.
+// TestPrometheusAlertsWithin90Seconds checks that a silent IPFIX exporter, the fault that takes
+// longest to detect, raises an alert within 90 s. It adds up the silence, a report, an exchange
+// between nodes, and the scrape and rule intervals from the shipped files.
 func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
 	total := silentAfter + 2*ReportEvery
 	for file, key := range map[string]string{

@@ -56,6 +56,9 @@ func portLoad(speedMbps, mbps, discards float64) *pb.PortLoad {
 	return &pb.PortLoad{SpeedBitsPerSecond: speedMbps * 1e6, BitsPerSecond: mbps * 1e6, DiscardShare: &discards}
 }
 
+// TestPortCountersRaiseWarnings checks which port counters of a 1 Gbit/s customer cause a warning
+// about missing counters, a wrong capacity or a wrong sampling rate. No warning may appear in the
+// first 170 s, before a finding is confirmed.
 func TestPortCountersRaiseWarnings(t *testing.T) {
 	for _, row := range []struct {
 		name    string
@@ -96,6 +99,8 @@ func TestPortCountersRaiseWarnings(t *testing.T) {
 	}
 }
 
+// TestWrongCapacityIsReportedUntilCorrected checks that a warning about a wrong capacity outlasts
+// an hour of low traffic, and ends as soon as the configured capacity is corrected.
 func TestWrongCapacityIsReportedUntilCorrected(t *testing.T) {
 	r := newPortRig()
 	r.run(t, 200, portLoad(10_000, 1900, 0), 1900)
@@ -120,6 +125,9 @@ func (f *fullPortPoller) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	return snmp.Load{At: now, Rate: 125e6, Speed: 125e6, Packets: 75_000, Discards: 25_000, HasDiscards: true}, ""
 }
 
+// TestPolledPortLoadIsPassedToCollectors checks that a customer with an SNMP port causes a warning
+// while the node has no SNMP poller. Once it has one, PolledPorts must return the port's load and
+// discards.
 func TestPolledPortLoadIsPassedToCollectors(t *testing.T) {
 	r := newPortRig()
 	r.port = inventory.Port{SNMP: "192.0.2.9", Interface: "7"}

@@ -10,6 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestServicesGoToCollectorsThatLackAnExporter checks that a collector that lacks the flows of an
+// exporter receives the legitimate services that a working collector with those flows has learned.
+// Collectors with the same exporters or different shards exchange none.
 func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
@@ -57,6 +60,9 @@ func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
 	}
 }
 
+// TestServicesOfUntrustedDetectorsAreIgnored checks that the services learned by a collector are
+// not passed on if its detector is quarantined or has a trust of 0. The response must list such a
+// detector, and any forgotten collector.
 func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
 	clock := newClock()
 	trust := func(share float64) policy.Change {

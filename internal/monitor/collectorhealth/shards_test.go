@@ -22,6 +22,9 @@ func shardCollector(name string, index uint32) *pb.Collector {
 	return c
 }
 
+// TestShardsDoNotSubstituteForEachOther checks that detection counts as lost while one of two
+// shards has no working collector. Neither the other shard's collector nor one in observe mode
+// makes up for it, but a spare for the same shard does.
 func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	clock := newClock()
 	r := New(clock.now)
@@ -45,6 +48,8 @@ func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	wantSummary(t, r, Degraded, "collector_down warning")
 }
 
+// TestUnservedShardNamesItsCustomers checks that the problem about a shard without a collector has
+// the severity Page and names exactly the customers of that shard.
 func TestUnservedShardNamesItsCustomers(t *testing.T) {
 	clock := newClock()
 	var ids []string
@@ -73,6 +78,9 @@ func TestUnservedShardNamesItsCustomers(t *testing.T) {
 	}
 }
 
+// TestKafkaFaultPagesOnce checks that a collector's Kafka problem is reported as one problem,
+// without a second one for the exporter that it silences. A second, healthy collector reduces it to
+// a warning.
 func TestKafkaFaultPagesOnce(t *testing.T) {
 	r := New(newClock().now)
 	c := healthyCollector("one")
@@ -84,6 +92,9 @@ func TestKafkaFaultPagesOnce(t *testing.T) {
 	wantSummary(t, r, Degraded, "kafka warning")
 }
 
+// TestNewShardDefersToFormerShard checks that a customer that has moved between shards is reported
+// to the new collector as defended elsewhere. This applies only while the former collector is
+// healthy, mitigates, sees all of the traffic and has watched the customer for clearly longer.
 func TestNewShardDefersToFormerShard(t *testing.T) {
 	clock := newClock()
 	var changes []policy.Change
@@ -130,6 +141,9 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 	}
 }
 
+// TestRetiredShardAdvisesMergingBaselines checks that the advice for a collector that is down
+// mentions --merge-baselines only if the collector that took over its customer has a shorter
+// baseline.
 func TestRetiredShardAdvisesMergingBaselines(t *testing.T) {
 	clock := newClock()
 	r := New(clock.now)
@@ -147,6 +161,8 @@ func TestRetiredShardAdvisesMergingBaselines(t *testing.T) {
 	}
 }
 
+// TestStaleInventoryWarns checks that a collector whose inventory was last confirmed more than a
+// minute ago causes a warning, and that the metrics include this kind of problem.
 func TestStaleInventoryWarns(t *testing.T) {
 	r := New(newClock().now)
 	for age, state := range map[int][]string{59: {OK}, 61: {Degraded, "stale_inventory warning"}} {

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// TestLiveRates checks that addLiveSample computes rates from consecutive samples, and gives none for the
-// first sample, after a counter reset, or during and directly after a stall.
+// TestLiveRatesNeedConsecutiveChangingSamples checks that addLiveSample computes rates from
+// consecutive samples. There must be no rates for the first sample, after a counter reset, while
+// the counters do not change, or for the first change after that.
 func TestLiveRates(t *testing.T) {
 	const bytes = 1_000_000 // 1 MB per second is 8 Mbit/s.
 	var h series
@@ -33,9 +34,10 @@ func TestLiveRates(t *testing.T) {
 	}
 }
 
-// TestCachedRates checks addCachedSample for routers that refresh their counters every 1 to 90 seconds. A
-// rate must be unknown or within 25 % of the real one. It must become known after a few refreshes,
-// stay known while the traffic lasts, and be cleared after the traffic stops.
+// TestCachedRatesAreAccurateOrUnknown checks addCachedSample for routers that refresh their
+// counters every 1 to 90 seconds. A rate must be unknown or within 25 % of the real one. It must
+// become known after a few refreshes, stay known while the traffic lasts, and be cleared after the
+// traffic stops.
 func TestCachedRates(t *testing.T) {
 	const poll, stop = 10, 600
 	for refresh := 1; refresh <= 90; refresh++ {
@@ -57,6 +59,9 @@ func TestCachedRates(t *testing.T) {
 	}
 }
 
+// TestRatesBetweenEstimatesBytesFromPackets checks that ratesBetween uses the average packet size
+// for packets whose bytes the router does not count. It must return nil if no bytes were counted at
+// all.
 func TestRatesBetweenEstimatesBytesFromPackets(t *testing.T) {
 	for name, row := range map[string]struct {
 		sample        sample

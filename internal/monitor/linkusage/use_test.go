@@ -102,6 +102,9 @@ func (s scenario) verdict(t *testing.T) string {
 	return "clean"
 }
 
+// TestLinkVerdictsFromStoredFlows stores one day of flows for a link, and checks whether the link
+// is classified as sending, clean or unknown, and for which reason. The cases cover real use,
+// router traffic, attacks and gaps in the flow data.
 func TestLinkVerdictsFromStoredFlows(t *testing.T) {
 	noFlags, noOutput := []flow.Column{flow.TCPFlags}, []flow.Column{flow.Output}
 	acks, data, flood := stream{5e4, 52, ack}, stream{1e6, 1400, psh | ack}, stream{2e8, 1200, ack}
@@ -144,8 +147,8 @@ func TestLinkVerdictsFromStoredFlows(t *testing.T) {
 }
 
 // TestPropertyLinkWithTrafficIsNeverClean checks that a link with sustained traffic of any
-// protocol, port or direction is not classified as clean, while the same link without that traffic
-// is.
+// protocol, port or direction is never classified as clean, which means unused. The same link
+// without that traffic must be clean.
 func TestPropertyLinkWithTrafficIsNeverClean(t *testing.T) {
 	cases := 5000
 	if testing.Short() {

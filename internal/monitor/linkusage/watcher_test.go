@@ -249,8 +249,8 @@ func (s faultyStore) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult,
 }
 
 // TestFailingHourDoesNotBlockOtherDays checks that the watcher reports an hour whose queries fail,
-// and still classifies the other days. The affected day is recorded too if its file is damaged, but
-// not after another error.
+// and still classifies the other days. The day with that hour is recorded too if the cause is a
+// damaged flow file, but not if it is another error.
 func TestFailingHourDoesNotBlockOtherDays(t *testing.T) {
 	for err, judged := range map[error]int{flow.ErrDamaged: maxCatchUpDays, errors.New("out of memory"): maxCatchUpDays - 1} {
 		faketime.Test(t, func(t *testing.T) {

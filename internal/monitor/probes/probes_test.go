@@ -42,6 +42,10 @@ func police(address string) func(*simulation) {
 	return func(w *simulation) { w.host(address).policer = 400 * time.Millisecond }
 }
 
+// TestProbeVerdictForOneLink checks the probe result for a customer's single link under congestion,
+// loss, ICMP policing, network faults and forged replies. The field always applies before the
+// calibration and the field event after it. If the line cannot be measured, Summary must give the
+// reason.
 func TestProbeVerdictForOneLink(t *testing.T) {
 	nothing := func(*simulation) {}
 	cut := func(w *simulation) { w.disconnected = true }
@@ -94,6 +98,9 @@ func TestProbeVerdictForOneLink(t *testing.T) {
 	}
 }
 
+// TestProbeVerdictForSeveralLinks checks that the result for a customer with two links is that of
+// the worse link. A silent link counts only if both are silent, and the result is not clean while
+// one of the lines is unmeasured.
 func TestProbeVerdictForSeveralLinks(t *testing.T) {
 	const backup = "192.0.2.5"
 	for _, tc := range []struct {
@@ -123,6 +130,9 @@ func TestProbeVerdictForSeveralLinks(t *testing.T) {
 	}
 }
 
+// TestProbeSettingSelectsProbedAddresses checks which addresses receive echo requests for each
+// value of a customer's probe setting. By default they are both ends of each routable
+// point-to-point link.
 func TestProbedAddresses(t *testing.T) {
 	for probe, want := range map[string]string{
 		"":            "[192.0.2.0 192.0.2.1 192.0.2.5 192.0.2.6 2001:db8::1 2001:db8::2 2001:db8::a 2001:db8::b]",
@@ -146,6 +156,8 @@ func TestProbedAddresses(t *testing.T) {
 	}
 }
 
+// TestRuleMatchingICMPPausesProbing checks that probing of a configured probe address pauses while
+// an active rule matches ICMP to that address, but not for a rule that matches only UDP.
 func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 	for match, want := range map[string]string{"proto udp": "", "proto icmp": reasonFiltered} {
 		c := customerWithLinks("uni")
@@ -167,9 +179,10 @@ func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 	}
 }
 
-// TestTroubledDurationFollowsCongestion checks that two hours of congestion are not learned as
-// normal, that Troubled is reset when the congestion ends, and that a lasting silence is finally
-// attributed to an ICMP filter.
+// TestTroubledDurationFollowsCongestion checks the field Troubled, the duration of the current run
+// of lost or late echoes. Two hours of congestion must not be learned as normal, and the field must
+// be reset when the congestion ends. A lasting silence must finally be attributed to an ICMP
+// filter.
 func TestTroubledDurationFollowsCongestion(t *testing.T) {
 	w := newSimulation(t, customerWithLinks("uni", uniLink))
 	w.run(time.Minute)
@@ -194,6 +207,8 @@ func TestTroubledDurationFollowsCongestion(t *testing.T) {
 	}
 }
 
+// TestLossOnMostLinksOfRouterIsInconclusive checks that loss on 2 of a router's 10 links is
+// attributed to the customer's line, but loss on 8 of them is not.
 func TestLossOnMostLinksOfRouterIsInconclusive(t *testing.T) {
 	for hit, want := range map[int]string{2: "lossy", 8: "unknown"} {
 		customers, ids := manyCustomers(10, 1)
@@ -209,6 +224,9 @@ func TestLossOnMostLinksOfRouterIsInconclusive(t *testing.T) {
 	}
 }
 
+// TestNewLeaderInheritsProbeCalibration checks that a follower answers from the leader's summaries
+// until they expire. After it becomes the leader, it must reach the same verdict within 4 s,
+// although its path to the link is longer.
 func TestNewLeaderInheritsProbeCalibration(t *testing.T) {
 	for _, tc := range []struct {
 		name          string
@@ -246,6 +264,9 @@ func TestNewLeaderInheritsProbeCalibration(t *testing.T) {
 	}
 }
 
+// TestProbeRateStaysWithinBudget checks that the rate of echo requests stays within the total and
+// the per-router budget, both in the background and when all customers have priority. Every
+// customer must still be probed.
 func TestProbeRateStaysWithinBudget(t *testing.T) {
 	for _, tc := range []struct {
 		name               string
@@ -277,6 +298,8 @@ func TestProbeRateStaysWithinBudget(t *testing.T) {
 	}
 }
 
+// TestSilentLinksDoNotBlockCalibration checks that a responding link is calibrated within two
+// minutes, although 150 other links on its router never answer.
 func TestSilentLinksDoNotBlockCalibration(t *testing.T) {
 	customers, _ := manyCustomers(150, 1)
 	w := newSimulation(t, customers...)
@@ -290,6 +313,9 @@ func TestSilentLinksDoNotBlockCalibration(t *testing.T) {
 	}
 }
 
+// TestCalibrationUnderCongestionIsInconclusive checks that a link that is calibrated while its
+// customer is congested gets the verdict unknown instead of clean. After a quiet minute, new
+// congestion must be detected.
 func TestCalibrationUnderCongestionIsInconclusive(t *testing.T) {
 	for _, hops := range []int{3, 4} { // With 4 hops, the two ends cannot be distinguished.
 		w := newSimulation(t, customerWithLinks("uni", uniLink))
@@ -310,6 +336,8 @@ func TestCalibrationUnderCongestionIsInconclusive(t *testing.T) {
 	}
 }
 
+// TestCalibrationsDoNotStarveCalibratedLink checks that a calibrated link still gets enough probes
+// for a verdict while 149 new links on its router wait for their calibration.
 func TestCalibrationsDoNotStarveCalibratedLink(t *testing.T) {
 	customers, ids := manyCustomers(150, 1)
 	w := newSimulation(t, customers[0])
@@ -327,6 +355,9 @@ func (*pollingDetector) WantsProbes() []string { return make([]string, 2*MaxPoll
 
 func (d *pollingDetector) SetProbes(map[string]congestion.Probes) { d.sets++ }
 
+// TestPollSlowsDownWhileProbesAreOff counts the polls in 9.1 s. Poll must run every 200 ms, even
+// without a leader, and every 5 s if probes are disabled or the cluster does not support them. Each
+// poll is limited to MaxPolled customers.
 func TestPoll(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
@@ -356,6 +387,8 @@ func TestPoll(t *testing.T) {
 	}
 }
 
+// FuzzReplyToken checks that replyToken does not panic on any packet, and that a token that it
+// returns occurs in the packet.
 func FuzzReplyToken(f *testing.F) {
 	f.Add(make([]byte, 24), false, false)
 	f.Add([]byte{0x4f}, false, true)

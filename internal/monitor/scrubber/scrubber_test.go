@@ -28,6 +28,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestHealthCheckReportsCauseOfFailure checks that Probe succeeds for a healthy HTTP or TCP
+// endpoint. For an error status, a redirect, a timeout, a dropped connection, an invalid URL or an
+// untrusted certificate, it must return a short error without addresses.
 func TestProbe(t *testing.T) {
 	t.Parallel()
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -187,6 +190,9 @@ func diversion(id policy.MitigationID, target string, standby reason.Code) *poli
 	}}
 }
 
+// TestDiversionRatesCountEachAttackOnce checks that each attack counts toward one diversion, that
+// overlapping reports from two detectors are not added up, and that a discarded attack does not
+// count. A diversion without attacks gets the rate 0 only once the list of attacks is complete.
 func TestDiversionRates(t *testing.T) {
 	t.Parallel()
 	discard := diversion(5, "203.0.113.1/32", "")
@@ -219,6 +225,8 @@ func TestDiversionRates(t *testing.T) {
 	}
 }
 
+// TestUnknownLoadHasNoMetric checks that a scrubber has no load metric while its diversion has no
+// reported rate, whereas a scrubber without diversions has the load 0.
 func TestUnknownLoadHasNoMetric(t *testing.T) {
 	t.Parallel()
 	st := stateOf(t, putScrubber("a"), putScrubber("idle"), diversion(1, "203.0.113.1/32", ""))

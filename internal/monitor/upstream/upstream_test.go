@@ -54,6 +54,9 @@ func upstreamMitigation(id policy.MitigationID, address string, ends time.Time, 
 	}}
 }
 
+// TestLoadOfPrefersFreshThenHighestReport checks that LoadOf ignores expired reports and those for
+// other upstreams, prefers a fresh report to an older one, and picks the highest among equally
+// fresh ones.
 func TestLoadOf(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
@@ -81,8 +84,9 @@ func TestLoadOf(t *testing.T) {
 	}
 }
 
-// TestAskedMergesMitigationsPerAddress checks that an address that several mitigations blackhole is
-// listed once for each upstream.
+// TestRequestedRoutesMergeMitigationsPerAddress checks that an address that several mitigations
+// blackhole is listed once for each upstream, with its packet classes, its mitigations and the time
+// at which the last of them ends.
 func TestAskedMergesMitigationsPerAddress(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
