@@ -26,7 +26,7 @@ import (
 
 // TestParseScriptArgumentsAndJSON checks the Call that Parse reads from FastNetMon's arguments or
 // JSON, and the error for input that it cannot use.
-func TestParse(t *testing.T) {
+func TestParseScriptArgumentsAndJSON(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("203.0.113.10"), netip.MustParseAddr("2001:db8:203::2")
 	rows := []struct {
 		name string
@@ -279,7 +279,7 @@ func (c *fakeCluster) popReceived() []string {
 // TestNotifyTracksAttacksAcrossCalls checks the kinds, attack IDs and sequence numbers of the
 // signals that a series of FastNetMon calls sends. Only the state directory is shared between the
 // calls.
-func TestNotify(t *testing.T) {
+func TestNotifyTracksAttacksAcrossCalls(t *testing.T) {
 	c := &fakeCluster{t: t}
 	dir := t.TempDir()
 	seconds, timeout := int64(100), 10*time.Second

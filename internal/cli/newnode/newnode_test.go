@@ -25,7 +25,7 @@ func newSpec(t *testing.T) *ClusterSpec {
 
 // TestAskFillsSpecFromAnswers checks the ClusterSpec that results from the answers typed at the
 // prompts. An invalid answer must be explained, and the question repeated.
-func TestAsk(t *testing.T) {
+func TestAskFillsSpecFromAnswers(t *testing.T) {
 	address := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	for _, tt := range []struct {
 		name, typed string

@@ -151,7 +151,7 @@ func TestConfirmedCautionIsNotRepeated(t *testing.T) {
 
 // TestRuleTextShowsTotalLimitAndShare checks that a rule with a share of a rate limit is shown with
 // the mitigation's total limit and its rounded share. Other rules must be unchanged.
-func TestWithLimitAndShare(t *testing.T) {
+func TestRuleTextShowsTotalLimitAndShare(t *testing.T) {
 	m := &pb.Mitigation{Action: &pb.Action{Rate: "800Mbps"}}
 	for action, want := range map[string]string{
 		"rate 800Mbps":               "rate 800Mbps",

@@ -13,7 +13,7 @@ import (
 
 // TestAttackedLinkPrintsSuitableAccessLists checks that the output for an attacked link shows the
 // signature, the legitimate traffic, and only the access lists that suit the network's routers.
-func TestAttackedLink(t *testing.T) {
+func TestAttackedLinkPrintsSuitableAccessLists(t *testing.T) {
 	r := &pb.SuggestResponse{
 		Link: "198.51.100.2/31", Profiles: []string{"junos-mx", "frr"},
 		Suggestion: &pb.Suggestion{

@@ -337,7 +337,7 @@ func TestEndlessPaginationIsRejected(t *testing.T) {
 // TestReadDetectsIPv6LinksAndCapacities checks that a tenant's /64 is imported as a link only if a
 // custom field or its interfaces identify it as one, and that capacities are read from custom
 // fields.
-func TestWideLinksAndCapacity(t *testing.T) {
+func TestReadDetectsIPv6LinksAndCapacities(t *testing.T) {
 	const link = "- prefix: 2001:db8::/64"
 	for _, tt := range []struct {
 		name    string

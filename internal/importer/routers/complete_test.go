@@ -27,7 +27,7 @@ func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 // It checks that the import's --check never passes while the far end of a link is unprotected, and
 // that it passes for the complete configuration. The address 203.0.113.31, which is not a far end,
 // must never be protected.
-func TestPropertyTruncation(t *testing.T) {
+func TestPropertyTruncatedBackupNeverHidesLink(t *testing.T) {
 	const (
 		eosLink = "interface Ethernet%d\n   ip address %s/%d\n!\n"
 		eosPeer = "   neighbor %s remote-as 65010\n"

@@ -27,7 +27,7 @@ func testInventory() []*pb.Document {
 
 // TestFindClassifiesSubnets checks how Find classifies each subnet in router configurations: its
 // kind, its customer, its far ends and the evidence for them.
-func TestFind(t *testing.T) {
+func TestFindClassifiesSubnets(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		// The field text holds one or more configuration files, separated by a line "====". The
@@ -228,7 +228,7 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 
 // TestCollectAddsLinksAndProtectedBlocks checks that an import adds links and protected blocks to
 // the inventory and leaves no subnet unresolved, and that a second import changes no customer.
-func TestCollect(t *testing.T) {
+func TestCollectAddsLinksAndProtectedBlocks(t *testing.T) {
 	routers, _, err := Read("x", `hostname pe1
 interface Loopback0
  ip address 192.0.2.129/32

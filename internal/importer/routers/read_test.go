@@ -44,7 +44,7 @@ func describe(all []*Router) string {
 
 // TestReadParsesEachVendorSyntax checks the interfaces, BGP neighbours and static routes that Read
 // extracts from a sample configuration in each supported syntax.
-func TestRead(t *testing.T) {
+func TestReadParsesEachVendorSyntax(t *testing.T) {
 	for _, tt := range []struct{ name, text, want, findings string }{
 		{name: "Junos in braces", text: junosText, want: `router pe1 as 64500
 xe-0/0/0.0 [10.0.0.1/31 2001:db8:0:1::/127] text "to p1" core

@@ -60,7 +60,7 @@ func FuzzCheck(f *testing.F) {
 // TestCheckReportsInvalidAndUncoveredPrefixes checks that Check warns of official prefixes that
 // have no ROA or only ROAs for other AS numbers, in each supported format of the VRP file. An empty
 // or damaged file must be an error.
-func TestCheck(t *testing.T) {
+func TestCheckReportsInvalidAndUncoveredPrefixes(t *testing.T) {
 	docs, err := manifest.Parse("f", []byte(inventory))
 	if err != nil {
 		t.Fatal(err)

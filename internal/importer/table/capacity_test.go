@@ -10,7 +10,7 @@ import (
 // TestReadParsesCapacityNotations checks capacities with decimal marks, thousands separators,
 // Ethernet names and link bundles. Each "|" separates the cells of one column. An ambiguous cell
 // must be ignored with a warning.
-func TestCapacityNotations(t *testing.T) {
+func TestReadParsesCapacityNotations(t *testing.T) {
 	for _, row := range []struct{ title, cells, want string }{
 		{"Capacity (Mbps)", "1.000|1,000|100", "100Mbps"},
 		{"Capacity (Mbps)", "1.000|2,5|2,048", "1Gbps 2.5Mbps 2.048Mbps"},

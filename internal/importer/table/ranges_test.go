@@ -8,7 +8,7 @@ import (
 // TestRangeColumnsBecomePrefixes checks that a pair of columns with the first and last address of a
 // range is imported as prefixes. Pairs that hold dates or the hosts of a listed prefix must be
 // ignored, and a reversed or incomplete range is an error.
-func TestRangeColumns(t *testing.T) {
+func TestRangeColumnsBecomePrefixes(t *testing.T) {
 	const official = "official:\n- 203.0.113.0/25\ntags"
 	const link = "- prefix: 192.0.2.8/29"
 	for _, row := range []struct {

@@ -9,7 +9,7 @@ import (
 // TestLiveRatesNeedConsecutiveChangingSamples checks that addLiveSample computes rates from
 // consecutive samples. There must be no rates for the first sample, after a counter reset, while
 // the counters do not change, or for the first change after that.
-func TestLiveRates(t *testing.T) {
+func TestLiveRatesNeedConsecutiveChangingSamples(t *testing.T) {
 	const bytes = 1_000_000 // 1 MB per second is 8 Mbit/s.
 	var h series
 	for _, row := range []struct {
@@ -38,7 +38,7 @@ func TestLiveRates(t *testing.T) {
 // counters every 1 to 90 seconds. A rate must be unknown or within 25 % of the real one. It must
 // become known after a few refreshes, stay known while the traffic lasts, and be cleared after the
 // traffic stops.
-func TestCachedRates(t *testing.T) {
+func TestCachedRatesAreAccurateOrUnknown(t *testing.T) {
 	const poll, stop = 10, 600
 	for refresh := 1; refresh <= 90; refresh++ {
 		for phase := 0; phase < refresh; phase += 3 {

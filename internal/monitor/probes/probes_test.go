@@ -133,7 +133,7 @@ func TestProbeVerdictForSeveralLinks(t *testing.T) {
 // TestProbeSettingSelectsProbedAddresses checks which addresses receive echo requests for each
 // value of a customer's probe setting. By default they are both ends of each routable
 // point-to-point link.
-func TestProbedAddresses(t *testing.T) {
+func TestProbeSettingSelectsProbedAddresses(t *testing.T) {
 	for probe, want := range map[string]string{
 		"":            "[192.0.2.0 192.0.2.1 192.0.2.5 192.0.2.6 2001:db8::1 2001:db8::2 2001:db8::a 2001:db8::b]",
 		"off":         "[]",
@@ -358,7 +358,7 @@ func (d *pollingDetector) SetProbes(map[string]congestion.Probes) { d.sets++ }
 // TestPollSlowsDownWhileProbesAreOff counts the polls in 9.1 s. Poll must run every 200 ms, even
 // without a leader, and every 5 s if probes are disabled or the cluster does not support them. Each
 // poll is limited to MaxPolled customers.
-func TestPoll(t *testing.T) {
+func TestPollSlowsDownWhileProbesAreOff(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		answer *pb.PollProbesResponse

@@ -31,7 +31,7 @@ import (
 // TestHealthCheckReportsCauseOfFailure checks that Probe succeeds for a healthy HTTP or TCP
 // endpoint. For an error status, a redirect, a timeout, a dropped connection, an invalid URL or an
 // untrusted certificate, it must return a short error without addresses.
-func TestProbe(t *testing.T) {
+func TestHealthCheckReportsCauseOfFailure(t *testing.T) {
 	t.Parallel()
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -193,7 +193,7 @@ func diversion(id policy.MitigationID, target string, standby reason.Code) *poli
 // TestDiversionRatesCountEachAttackOnce checks that each attack counts toward one diversion, that
 // overlapping reports from two detectors are not added up, and that a discarded attack does not
 // count. A diversion without attacks gets the rate 0 only once the list of attacks is complete.
-func TestDiversionRates(t *testing.T) {
+func TestDiversionRatesCountEachAttackOnce(t *testing.T) {
 	t.Parallel()
 	discard := diversion(5, "203.0.113.1/32", "")
 	discard.Mitigation.Action, discard.Mitigation.Diversion = attack.Action{Kind: attack.Discard}, policy.Diversion{}

@@ -57,7 +57,7 @@ func upstreamMitigation(id policy.MitigationID, address string, ends time.Time, 
 // TestLoadOfPrefersFreshThenHighestReport checks that LoadOf ignores expired reports and those for
 // other upstreams, prefers a fresh report to an older one, and picks the highest among equally
 // fresh ones.
-func TestLoadOf(t *testing.T) {
+func TestLoadOfPrefersFreshThenHighestReport(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	load := func(name, source string, gigabits float64, ago time.Duration) policy.LinkLoad {
@@ -87,7 +87,7 @@ func TestLoadOf(t *testing.T) {
 // TestRequestedRoutesMergeMitigationsPerAddress checks that an address that several mitigations
 // blackhole is listed once for each upstream, with its packet classes, its mitigations and the time
 // at which the last of them ends.
-func TestAskedMergesMitigationsPerAddress(t *testing.T) {
+func TestRequestedRoutesMergeMitigationsPerAddress(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	c := newCluster(t, now, transit("transit-a", ""), transit("transit-b", ""))
