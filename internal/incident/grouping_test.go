@@ -36,8 +36,8 @@ func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		reports []report
-		rows    []float64
-		total   float64
+		rows    []float64 // rate of each listed attack, in Gbit/s
+		total   float64   // in Gbit/s
 	}{
 		{"three collectors", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", dns, 3, host}, {"flows", "flows-c", dns, 1, host}}, []float64{3}, 3},
 		{"collectors disagree on the vector", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", ntp, 3, host}}, []float64{3}, 3},
@@ -56,7 +56,7 @@ func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 				rows = append(rows, m.Inbound/1e9)
 			}
 			if diff := cmp.Diff(tc.rows, rows); diff != "" {
-				t.Errorf("rows (-want +got):\n%s", diff)
+				t.Errorf("rates of the listed attacks in Gbit/s (-want +got):\n%s", diff)
 			}
 			if bits, _ := incident.TotalRate(w.store.Attacks(w.State(), w.now)); bits != tc.total*1e9 {
 				t.Errorf("TotalRate() = %v bit/s, want %v Gbit/s", bits, tc.total)

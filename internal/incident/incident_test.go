@@ -74,7 +74,7 @@ func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 	in := onlyIncident(t, w.store)
 	got := []int{len(in.GetAttacks()), len(in.GetTargets()), len(in.GetVectors()), countEvents(in, "attack"), countEvents(in, "resumed")}
 	if diff := cmp.Diff([]int{phases, phases, 2, phases, phases - 1}, got); diff != "" {
-		t.Errorf("attacks, targets, vectors and events (-want +got):\n%s", diff)
+		t.Errorf("numbers of attacks, targets, vectors, attack events and resumed events (-want +got):\n%s", diff)
 	}
 	if !in.GetBegan().AsTime().Equal(began) || !in.GetMitigated().AsTime().Equal(began) || in.GetPeakBitsPerSecond() != phases*1e9 {
 		t.Errorf("incidents = %v, want one that began and was mitigated at %v, with peak %g", w.store.Snapshot(), began, phases*1e9)

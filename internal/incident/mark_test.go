@@ -31,7 +31,7 @@ func checkPeaks(t *testing.T, store *incident.Store, want ...string) {
 		got = append(got, text)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("incidents (-want +got):\n%s", diff)
+		t.Errorf("peaks of the incidents in Gbit/s, and their marks (-want +got):\n%s", diff)
 	}
 }
 

@@ -212,7 +212,7 @@ func TestNewLeaderContinuesAttacksAndCurves(t *testing.T) {
 	w.report("a", "1", "", 0, end, "203.0.113.10/32")
 	w.step(nil)
 	if diff := cmp.Diff([]string{"40/4", "40/4", "0/0"}, formatCurve(follower, "", 0, 30*time.Second, w.now)); diff != "" {
-		t.Errorf("curve (-want +got)\n%s", diff)
+		t.Errorf("curve of the new leader, as arrives/through in Gbit/s (-want +got)\n%s", diff)
 	}
 	if got := ids(); len(got) != 0 {
 		t.Errorf("attacks after both have ended = %v, want none", got)

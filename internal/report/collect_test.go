@@ -121,7 +121,7 @@ func TestCollectListsAllMitigationsWithinCallLimit(t *testing.T) {
 		name        string
 		mitigations int
 		old         bool
-		brief       int
+		brief       int // expected number of mitigations that are described only briefly
 	}{
 		{"a few", 3, false, 0},
 		{"exactly maxDetailed", maxDetailed, false, 0},

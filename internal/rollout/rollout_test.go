@@ -75,7 +75,7 @@ func TestSummaryCountsLiveCustomers(t *testing.T) {
 	} {
 		summary := collectors(t, tt.collectors...).Summary(stateWithThreeCustomers(t))
 		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), collectorhealth.LiveText(summary))); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", name, diff)
+			t.Errorf("%s: warnings and number of live customers (-want +got):\n%s", name, diff)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func TestTrial(t *testing.T) {
 	}
 	want := []string{"no_policy", "no_alert_receiver", "unqualified_routers bad", "no_capacity c1", "not_watched c1"}
 	if diff := cmp.Diff(want, kinds(got.GetMissing())); diff != "" {
-		t.Errorf("missing (-want +got):\n%s", diff)
+		t.Errorf("advice on what is missing before going live (-want +got):\n%s", diff)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestAdviceAfterFinalize(t *testing.T) {
 		s := apply(t, policy.NewState(), &policy.PutLevel{Level: tt.level}, put(&tt.policy))
 		s = apply(t, s, decide.Decide(s, &decide.FinalizeRequest{Level: policy.LevelMax}, policy.Entry{}).Changes...)
 		if diff := cmp.Diff(tt.want, kinds(rollout.Advice(s, []string{"flows"}))); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", name, diff)
+			t.Errorf("%s: kinds of advice and the documents that they name (-want +got):\n%s", name, diff)
 		}
 		s = apply(t, s, &policy.DeleteDocument{Ref: tt.policy.Ref()}, put(&tt.policy))
 		if slices.Contains(kinds(rollout.Advice(s, nil)), legacy) {

@@ -47,7 +47,7 @@ func TestClassifyHarmThresholds(t *testing.T) {
 	}
 	for name, row := range map[string]struct {
 		senders      impact.Health
-		well, harmed float64
+		well, harmed float64 // values for which the customer must be unharmed and harmed
 		// If nil, well and harmed are the anomalous load in Gbit/s.
 		set func(*harmEvidence, float64)
 	}{
@@ -199,7 +199,7 @@ func TestSelectSuspects(t *testing.T) {
 
 func TestOverloadCheckAllowsForSamplingError(t *testing.T) {
 	for name, row := range map[string]struct {
-		loads         []float64
+		loads         []float64 // anomalous load in each check, in Gbit/s; the capacity is 1
 		standardError float64
 		harmed        bool
 	}{
