@@ -54,6 +54,9 @@ func TestNewLeaderWaitsForHistoryBeforeAssigningIDs(t *testing.T) {
 	}
 }
 
+// TestMergeKeepsAnAttackThatOneNodeMissed merges two copies of an incident, one of which lacks the
+// second attack although it has been tracked for longer. The result must have both attacks, and
+// merging either copy into it again must not change it.
 func TestMergeKeepsAnAttackThatOneNodeMissed(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)

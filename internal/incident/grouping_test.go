@@ -16,6 +16,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestReportsOfSameTrafficAreCountedOnce checks that several reports of the same traffic are listed
+// as one attack and counted once in TotalRate, while reports of different traffic are listed
+// separately and added up.
 func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 	type report struct {
 		detector, id string
@@ -90,6 +93,9 @@ func TestDeadCollectorsReportExpiresAfterAttackEnds(t *testing.T) {
 	}
 }
 
+// TestRatesOfRedundantCollectorsAreNotSummed checks that an attack that three collectors report at
+// 3 Gbit/s each has a peak of 3 Gbit/s. Once two collectors have stopped reporting, the listed rate
+// must be that of the remaining one.
 func TestRatesOfRedundantCollectorsAreNotSummed(t *testing.T) {
 	w := newTestLeader(t)
 	for i := range 3 {
@@ -108,6 +114,8 @@ func TestRatesOfRedundantCollectorsAreNotSummed(t *testing.T) {
 	}
 }
 
+// TestPartsOfOneAttackAreMerged checks that a report whose field PartOf names another report is
+// listed with it as one attack, which has the mitigations of both.
 func TestPartsOfOneAttackAreMerged(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorDNSAmplification, 3, attack.SignalStart, "203.0.113.10/32")
@@ -138,6 +146,9 @@ func (w *testLeader) reportSignal(s attack.Signal) {
 	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{ObserveMode: s.Drill && len(s.Signatures) > 0, Doubtful: s.Doubtful})
 }
 
+// TestUnmitigatedAttackOffersCommandForPreparedRules checks the reason code of an attack that gets
+// no automatic rule, and the suggested command that starts the detector's prepared rules. Drills
+// and renewals of unknown attacks must not be listed.
 func TestPreparedRulesCommandForUnmitigatedAttack(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {

@@ -59,6 +59,9 @@ func countEvents(in *pb.Incident, what string) (n int) {
 	return n
 }
 
+// TestThreeHoursOfChangingAttacksAreOneIncident checks that 36 attacks on one customer, with
+// changing vectors and targets and two-minute pauses, form a single incident. An attack after a
+// pause of ResumeWithin must open a new one.
 func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
@@ -132,6 +135,8 @@ func TestDetectorExplanationDoesNotAffectState(t *testing.T) {
 	}
 }
 
+// TestAnAttackBetweenTwoTicksIsRecorded checks that an attack that begins and ends before the next
+// call of Tick still yields an ended incident with its peak rate.
 func TestAnAttackBetweenTwoTicksIsRecorded(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
@@ -213,6 +218,8 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	}
 }
 
+// TestAFollowerWithoutUpdatesRecordsNothing checks that a follower that gets no further updates
+// from the leader extends an incident by at most 30 seconds.
 func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
@@ -228,6 +235,8 @@ func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
 	}
 }
 
+// TestDeleteSourcesRedactsAddressesInText checks that DeleteSources replaces IPv4 and IPv6 source
+// addresses in an incident's explanation, and keeps the target, times and rates.
 func TestDeleteSources(t *testing.T) {
 	t.Parallel()
 	in := &pb.Incident{
@@ -267,6 +276,9 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 	}
 }
 
+// TestAManualMitigationOpensAnIncident checks that starting and withdrawing a manual mitigation
+// without a reported attack yields an ended incident with the outcome "manual rule" and a timeline
+// event for each action.
 func TestAManualMitigationOpensAnIncident(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
@@ -284,6 +296,8 @@ func TestAManualMitigationOpensAnIncident(t *testing.T) {
 	}
 }
 
+// TestHarmFindingKeepsIncidentInObserveMode checks that an incident reported in observe mode stays
+// flagged as such when the harm check also finds harm on another address of the customer.
 func TestHarmFindingKeepsIncidentInObserveMode(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)

@@ -8,6 +8,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestHasIDMatchesIDsOfOtherCollectors checks that HasID accepts another collector's ID for the
+// same attack: one with the same address and suffix, and nearly the same start time.
 func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
 	const listed = "flows-2001:db8::1-1798677957-d475-rest"
 	for id, want := range map[string]bool{
@@ -45,6 +47,9 @@ func TestFactsOf(t *testing.T) {
 	}
 }
 
+// TestFromSummariesPreservesHadRules converts two attack summaries of an older node, of which only
+// the first shows that rules were announced. HadRules must still be true for the resulting
+// incident.
 func TestFromSummariesPreservesHadRules(t *testing.T) {
 	for _, first := range []*pb.Attack{{State: pb.AttackState_ATTACK_STATE_HELD}, {WhyCode: string(incident.GetsThroughCode)}} {
 		all := incident.FromSummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})

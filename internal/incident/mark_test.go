@@ -83,6 +83,9 @@ func TestMarkCoversOnlyTheMarkedTraffic(t *testing.T) {
 	}
 }
 
+// TestIncidentAcceptsNewAttacksAfterMarkIsUndone checks that, once a "not an attack" mark is
+// removed, an attack on another host of the customer joins the incident instead of opening a new
+// one.
 func TestIncidentAcceptsNewAttacksAfterMarkIsUndone(t *testing.T) {
 	t.Parallel()
 	w := leaderWithMarkedSurge(t)

@@ -36,6 +36,8 @@ func checkOneRulePerField[M proto.Message](t *testing.T, rules []mergeRule[M]) {
 	}
 }
 
+// TestEveryFieldHasAMergeRule checks that each protobuf field of the stored messages has exactly
+// one merge rule, so that a new field cannot be added without one.
 func TestEveryFieldHasAMergeRule(t *testing.T) {
 	checkOneRulePerField(t, incidentMergeRules())
 	checkOneRulePerField(t, summaryMergeRules())
@@ -153,6 +155,9 @@ func checkMergeLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.His
 	return ab
 }
 
+// TestPropertyMergeEntriesLaws checks on random incidents and mitigation histories that
+// MergeEntries is commutative, associative and idempotent. This must also hold for incidents whose
+// lists are truncated at their limits.
 func TestPropertyMergeEntriesLaws(t *testing.T) {
 	seeds := uint64(3000)
 	if testing.Short() {

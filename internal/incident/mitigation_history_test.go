@@ -47,6 +47,9 @@ func (w *testLeader) restartedStore() *incident.Store {
 	return after
 }
 
+// TestMitigationHistorySurvivesRestart checks that a mitigation's chart and traffic summary, and
+// the 24-hour curve, are restored from the saved entries. A later mitigation that reuses the ID
+// must not inherit the history.
 func TestMitigationHistorySurvivesRestart(t *testing.T) {
 	t.Parallel()
 	w := leaderAfterLongAttack(t)

@@ -12,6 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestObservedIncidentIsAssignedToOwnerOfTarget checks the customer, link and infrastructure flag
+// of an incident in observe mode, for targets in nested customers, a link and an infrastructure
+// block. Only attacks on a link or on infrastructure must need an operator.
 func TestOwnerOfIncidentInObserveMode(t *testing.T) {
 	t.Parallel()
 	prefixes := func(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }

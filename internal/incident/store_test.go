@@ -82,8 +82,8 @@ func (w *testLeader) step(passed map[policy.MitigationID]float64) incident.Updat
 	return w.store.Step(w.State(), counts, w.now)
 }
 
-// formatCurve returns the points of the period last that ends at now, each as "arrives/through" in
-// Gbit/s. An unknown rate is shown as "-".
+// formatCurve returns the traffic curve for the given duration before now. Each point is formatted
+// as "arrives/through" in Gbit/s, and an unknown rate as "-".
 func formatCurve(b *incident.Store, customer inventory.CustomerID, id policy.MitigationID, last time.Duration, now time.Time) (out []string) {
 	formatRate := func(rate float64) string {
 		if rate < 0 {
@@ -536,6 +536,8 @@ func TestUnevaluatedSignalDoesNotChangeReport(t *testing.T) {
 	}
 }
 
+// TestAttacksAreSortedByMitigationID checks that Store.Attacks returns the reports in the order of
+// their mitigation IDs, and not in the order of their attack IDs or targets.
 func TestAttacksAreSortedByMitigationID(t *testing.T) {
 	w := newTestLeader(t)
 	var want, got []policy.MitigationID
@@ -551,6 +553,8 @@ func TestAttacksAreSortedByMitigationID(t *testing.T) {
 	}
 }
 
+// TestOmittedSignatureLeavesAttackOpen checks that an attack stays in state Open if its mitigation
+// omits one of the detector's signatures, here one for ICMP "fragmentation needed".
 func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
 	w := newTestLeader(t)
 	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}

@@ -23,6 +23,10 @@ func (w *testLeader) attackWithTransitLoad(full bool) *pb.Attack {
 	return w.store.Rows(w.State(), "", w.now)[0].Proto(w.State())
 }
 
+// TestLargeAttackOnFullTransitNeedsProviderFilter checks that a mitigated attack of 9 Gbit/s on a
+// full 10 Gbit/s transit circuit gets the reason TransitFullCode and a prepared request to the
+// provider. A small attack is not blamed for the circuit, and the request disappears once the
+// circuit is no longer full.
 func TestLargeAttackOnFullTransitNeedsProviderFilter(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("flowmon", "a", attack.VectorDNSAmplification, 0.9, attack.SignalStart, "203.0.113.7/32")
@@ -72,6 +76,9 @@ func TestIneffectiveProviderFilterAdvisesACall(t *testing.T) {
 	}
 }
 
+// TestDoubtfulAttackOnFullTransitGetsNoEdgeRule checks that no rule is proposed for our own routers
+// if possibly legitimate traffic fills a transit circuit. The request to the provider may contain
+// the detector's rate limit, but not a discard.
 func TestDoubtfulAttackOnFullTransitGetsNoEdgeRule(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestJudge checks the status and reason that MergedAttack.Judge derives. Each row modifies an
-// attack that is Held by active rules but has no estimate or health check. Every status that pages
-// must also suggest an action.
+// TestJudgeDerivesStatusAndReason checks the status and reason that MergedAttack.Judge derives.
+// Each row modifies an attack that active rules have stopped (state Held), but that has no estimate
+// or health check. Every status that pages must also suggest an action.
 func TestJudge(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0)
 	type change func(*MergedAttack)
@@ -113,6 +113,9 @@ func TestHarmDoesNotPageRightAfterApproval(t *testing.T) {
 	}
 }
 
+// TestMarkDismissesReviewUntilNewIncidentOpens checks that an attack is flagged as dismissed while
+// its targets belong to an incident marked as not an attack, and no longer once an unmarked
+// incident has the same targets.
 func TestMarkDismissesReviewUntilNewIncidentOpens(t *testing.T) {
 	targets := []string{"192.0.2.1/32"}
 	marked := &pb.Incident{Kind: kindAttack, Customer: "a", Targets: targets, Mark: &pb.IncidentMark{NotAnAttack: true}}

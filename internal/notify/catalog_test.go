@@ -68,6 +68,8 @@ func TestCatalogIsComplete(t *testing.T) {
 	}
 }
 
+// TestStaffMailLinksRunbookOnlyForPages checks that the email about an alert contains the runbook
+// URL if the alert has severity "page", but not if it has severity "info".
 func TestStaffMailLinksRunbookOnlyForPages(t *testing.T) {
 	for _, severity := range []string{severityPage, severityInfo} {
 		a := newAlert(alertLinkAttacked, severity, "link", "A link is attacked.", "")

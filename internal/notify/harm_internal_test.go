@@ -35,6 +35,8 @@ func TestCustomerHarmPagesWithoutDetectorSignal(t *testing.T) {
 	}
 }
 
+// TestFailingHarmCheckRaisesAlert checks that TidegateHarmCheckFailing fires exactly when the
+// incident store has recorded a failure of the harm check.
 func TestFailingHarmCheckRaisesAlert(t *testing.T) {
 	store := incident.New(incident.Config{})
 	for why, want := range map[string]bool{"": false, "the flow store does not answer": true} {

@@ -96,13 +96,15 @@ func (w *fixture) sendSignal(id string, v attack.Vector, gigabits float64, kind 
 }
 
 // recordCounters records router counters for a mitigation for the given number of steps. In each
-// step 1 Gbit/s matches the rules, of which the fraction passed gets through.
+// step, 1 Gbit/s matches the rules, and the argument passed is the share of it that gets through.
 func (w *fixture) recordCounters(id policy.MitigationID, passed float64, steps int) {
 	for i := range steps {
 		w.store.Step(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
 	}
 }
 
+// TestAlertQuotesOperatorReasonVerbatim checks that the alert about a frozen cluster quotes the
+// operator's reason without rounding a rate in it.
 func TestAlertQuotesOperatorReasonVerbatim(t *testing.T) {
 	t.Parallel()
 	const typed = "work on the 2.048Mbps line"
@@ -450,6 +452,8 @@ func TestPostDoesNotFollowRedirects(t *testing.T) {
 	}
 }
 
+// TestPostUsesBasicAuthentication checks that a request to a receiver carries its configured user
+// and password, even if the password contains a colon.
 func TestPostUsesBasicAuthentication(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

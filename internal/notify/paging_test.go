@@ -17,7 +17,7 @@ import (
 )
 
 // wantPages updates the incident store as the leader does, and checks the names of the alerts that
-// page. when describes the step in failure messages.
+// page. The first argument describes the step in failure messages.
 func (w *fixture) wantPages(when string, want ...string) {
 	w.t.Helper()
 	now := w.State().At()
@@ -62,6 +62,8 @@ func TestIncidentPagesOnce(t *testing.T) {
 	w.wantPages("the customer is online again")
 }
 
+// TestLosingAllRoutersPages checks that TidegateRouterWithoutSession pages, naming the router, once
+// the only router has had no BGP session for 30 seconds, and ends when the session is restored.
 func TestLosingAllRoutersPages(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)

@@ -10,6 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// TestUnusableScrubberRaisesAlert checks the alerts for a scrubber that is down, in an unknown
+// state or full, and for a mitigation that is suspended without one. A scrubber that is up,
+// disabled or not checked yet must raise no alert of its own.
 func TestScrubberAlerts(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

@@ -117,6 +117,8 @@ func TestStaffMailGroupsThirtyVictimsInOneThread(t *testing.T) {
 	})
 }
 
+// TestStaffMailSubjectCountsLaterVictims checks that, when a second customer is attacked shortly
+// after the first, the subjects of the following emails count both incidents.
 func TestStaffMailSubjectCountsLaterVictims(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
@@ -136,6 +138,9 @@ type unfinalizedCluster struct{ Cluster }
 
 func (unfinalizedCluster) State() *policy.State { return policy.NewState() }
 
+// TestStaffMailFiltersBatchesAndRetriesAlerts checks the subjects of the emails that the staff
+// receive with a severity filter, a failing mail server, a short incident, a flapping alert, a
+// leader change and no leader.
 func TestStaffMail(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

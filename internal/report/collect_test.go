@@ -39,8 +39,8 @@ func (n *fakeNode) Status(context.Context, *pb.StatusRequest, ...grpc.CallOption
 	return &pb.StatusResponse{Cluster: "backbone"}, n.countCall()
 }
 
-// pageRange returns the item numbers of a page, counting down from from to to (exclusive), and the
-// token of the next page.
+// pageRange returns the range of item numbers on a page, and the token of the next page. The
+// numbers count down from the first result to the second, which is exclusive.
 func (n *fakeNode) pageRange(size, page uint32, token string) (from, to int, next string) {
 	from = n.mitigations
 	if n.noPageTokens {

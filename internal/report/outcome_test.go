@@ -49,6 +49,8 @@ func render(t *testing.T, r *Report, f Format) string {
 	return b.String()
 }
 
+// TestOutcomeUsesLifetimeMatchedShare checks that a mitigation's outcome uses the matched share of
+// its whole lifetime (40%) instead of the latest estimate (100%).
 func TestOutcomeUsesLifetimeMatchedShare(t *testing.T) {
 	traffic := &pb.GetTrafficResponse{Effect: &pb.Effect{MatchedShare: new(1.0)}, Summary: &pb.TrafficSummary{MatchedShare: new(0.4)}}
 	if got := percentText(outcomeOf(Source{Traffic: traffic}, nil).Matched); got != "40 %" {

@@ -89,6 +89,8 @@ func TestOverview(t *testing.T) {
 	}
 }
 
+// TestHistogramFitsAnyPeriod checks the unit and the number of bars that histogramOf chooses for
+// periods from 90 minutes to ten years, and for a period without a start.
 func TestHistogramFitsAnyPeriod(t *testing.T) {
 	end := november(31, 0).AsTime()
 	for from, want := range map[time.Time]string{

@@ -65,6 +65,8 @@ func kinds(all []*pb.Advice) (out []string) {
 	return out
 }
 
+// TestSummaryCountsLiveCustomers checks how many of three customers count as live, and which
+// warnings appear, for each local observe mode that a collector can report.
 func TestSummaryCountsLiveCustomers(t *testing.T) {
 	for name, tt := range map[string]struct{ collectors, want []string }{
 		"no flag":            {[]string{collectorhealth.FollowsCluster}, []string{"2 of 3 live"}},
@@ -80,6 +82,8 @@ func TestSummaryCountsLiveCustomers(t *testing.T) {
 	}
 }
 
+// TestCautionsWarnOfDetectionModeChanges checks that Cautions warns if an applied document changes
+// or removes a detection mode, or sets one that has no effect, and is silent otherwise.
 func TestCautions(t *testing.T) {
 	detector := func(name string, mode inventory.DetectionMode) *inventory.Detector {
 		return &inventory.Detector{Name: name, Detection: inventory.Detection{Mode: mode}}
@@ -106,6 +110,8 @@ func TestCautions(t *testing.T) {
 	}
 }
 
+// TestTrialCountsIncidentsAndListsMissingSetup checks that Trial counts only the selected
+// customer's incidents in observe mode, by category, and lists what is missing before going live.
 func TestTrial(t *testing.T) {
 	got := rollout.Trial(rollout.Facts{
 		State: stateWithThreeCustomers(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
@@ -161,6 +167,9 @@ func TestAdviceAfterFinalize(t *testing.T) {
 	}
 }
 
+// TestTrialNamesCustomersWithoutAnActingPolicy checks that Trial lists a customer who allows only
+// manual mitigation, and one to whom only a policy in observe mode applies, as getting no automatic
+// rule.
 func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 	manual := customer(2, observe)
 	manual.Mitigation = inventory.ConsentManual
@@ -172,6 +181,9 @@ func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 	}
 }
 
+// TestLiveCustomerIsCountedWhicheverShardRuns checks two collectors that each serve one shard of
+// the customers. No shard may be reported as unserved while both run, and one customer of three
+// must count as live whichever collector remains.
 func TestOneLiveCustomerAmongShards(t *testing.T) {
 	for _, survivor := range []uint32{1, 2} {
 		now := time.Now()
@@ -201,6 +213,9 @@ func TestOneLiveCustomerAmongShards(t *testing.T) {
 	}
 }
 
+// TestTrialNamesMissedHarmAndObservingDocuments checks that Trial lists an incident that caused
+// harm but was neither mitigated nor reported in observe mode, and a customer whose own document
+// sets observe mode.
 func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
 	facts := rollout.Facts{State: stateWithThreeCustomers(t), Collectors: collectors(t, ""), Incidents: []*pb.Incident{
 		{Id: "I1", Harm: &pb.Harm{}},
@@ -213,6 +228,9 @@ func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
 	}
 }
 
+// TestCautionsWarnOfProviderFilterForNewPrefix checks that adding a customer causes a warning that
+// a provider's import filter may reject rules for the new prefixes. An existing customer's prefixes
+// must not be named.
 func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
 	s := apply(t, stateWithThreeCustomers(t), put(&inventory.Router{Name: "transit", Address: netip.MustParseAddr("192.0.2.9"), Provider: true}))
 	dualStack := customer(9, "")

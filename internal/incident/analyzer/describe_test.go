@@ -88,6 +88,10 @@ func checkNear(t *testing.T, what string, got, want float64) {
 	}
 }
 
+// TestSummaryDescribesAttackBeforeAndAfterRule checks the summary that the analyzer builds for a
+// flood of 3 Gbit/s on a line of 1 Gbit/s. It must show the flood's source port, senders and
+// ingress interface, and the share of legitimate traffic that is delivered before and after a
+// discard rule.
 func TestSummaryBeforeAndAfterMitigation(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -194,6 +198,8 @@ func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
 	}
 }
 
+// TestChartShowsNoLeakWhenALimitIsReplaced checks that replacing one rate limit with another does
+// not make the attack's chart show the whole flood as getting through.
 func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -248,6 +254,9 @@ func TestCompositionIgnoresPartialLastPeriod(t *testing.T) {
 	}
 }
 
+// TestWithoutFlowsTheReportedRateIsPlottedOnce checks the summaries of attacks when the flow store
+// is absent or fails. Each must have no sampled data, one reason for that, and a chart with a
+// single point at the rate that the detector reported.
 func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 	for _, name := range []string{"no store", "dead store"} {
 		t.Run(name, func(t *testing.T) {

@@ -478,6 +478,8 @@ func TestDoubtfulRateRemainsAfterTrafficStops(t *testing.T) {
 	})
 }
 
+// TestEstimateExpiresAfterRulesChange checks that, if the flow store hangs when a rule starts, the
+// earlier estimate of the passing share becomes Unknown instead of staying at 100%.
 func TestEstimateExpiresAfterRulesChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newTestLeader(t)
@@ -495,6 +497,8 @@ func TestEstimateExpiresAfterRulesChange(t *testing.T) {
 	})
 }
 
+// TestEffectIsUnknownWithoutFlowStore checks that a leader without a flow store reports an attack's
+// passing share and the loss of legitimate traffic as Unknown, and gives that reason.
 func TestEffectIsUnknownWithoutFlowStore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newTestLeader(t)

@@ -118,6 +118,9 @@ func TestHarmCheckClassifiesUnreportedTraffic(t *testing.T) {
 	}
 }
 
+// TestHarmIgnoresBurstAndOutlastsMissingFlows checks that a single short burst is not harm, but
+// three pulses are. The finding must remain while the flow store hangs or an exporter is silent,
+// and end once complete samples show no flood.
 func TestHarmIgnoresBurstAndOutlastsMissingFlows(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 0.2)
@@ -192,6 +195,8 @@ func TestHarmFollowsTheForwardingStatus(t *testing.T) {
 	}
 }
 
+// TestShortPulsesAboveCapacityAreOverload checks that 6-second pulses at twice the line's capacity
+// count as an overload, although their mean rate fits the line.
 func TestShortPulsesAboveCapacityAreOverload(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -208,6 +213,8 @@ func TestShortPulsesAboveCapacityAreOverload(t *testing.T) {
 	})
 }
 
+// TestBatchedExportIsNotMistakenForPulses checks that a flood below the line's capacity causes no
+// harm finding if its exporter gives all flow records of a period the same timestamp.
 func TestBatchedExportIsNotMistakenForPulses(t *testing.T) {
 	for _, onlyTheFlood := range []bool{false, true} {
 		faketime.Test(t, func(t *testing.T) {
@@ -238,6 +245,8 @@ func (w *testLeader) editRecords(edit func(*flow.Samples, *flow.Record)) {
 	})
 }
 
+// TestCollapseIsFoundDespiteUnknownSamplingRates checks that the harm check detects a 90% drop in
+// the baseline TCP traffic during a flood, although a few flow records have no sampling rate.
 func TestCollapseIsFoundDespiteUnknownSamplingRates(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 10)
@@ -316,6 +325,9 @@ func leaderWithNameServer(t *testing.T) *testLeader {
 	return w
 }
 
+// TestUnverifiedCustomerPagesUntilMarkedLegitimate checks that a flood on a customer who cannot be
+// shown to be online pages until an operator marks it as not an attack. It must page again if the
+// traffic more than doubles, or if a new flood begins later.
 func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithNameServer(t)
@@ -347,6 +359,9 @@ func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
 	})
 }
 
+// TestUnverifiedTransferIsListedWithoutAPage checks that a bulk transfer to a customer who cannot
+// be shown to be online causes no harm finding. At 0.8 Gbit/s it is listed as harmless. At 1.8
+// Gbit/s its explanation says that no measurement shows the customer to be online.
 func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 	for gigabits, harmless := range map[float64]bool{0.8: true, 1.8: false} {
 		faketime.Test(t, func(t *testing.T) {
@@ -369,6 +384,9 @@ func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 	}
 }
 
+// TestHighRateLimitOnUnverifiedLineIsUnproven checks a rate limit for a customer who cannot be
+// shown to be online. The attack counts as stopped (Held) under a limit of 800 Mbit/s, but stays
+// Unproven under 1200 Mbit/s, which exceeds a tenth of the configured capacity.
 func TestHighRateLimitOnUnverifiedLineIsUnproven(t *testing.T) {
 	for megabits, want := range map[float64]incident.State{800: incident.Held, 1200: incident.Unproven} {
 		faketime.Test(t, func(t *testing.T) {
@@ -383,6 +401,8 @@ func TestHighRateLimitOnUnverifiedLineIsUnproven(t *testing.T) {
 	}
 }
 
+// TestFailingHarmCheckIsReported checks that HarmCheckFailure gives a reason once the flow store
+// has hung for more than two minutes, and none after the store has recovered.
 func TestFailingHarmCheckIsReported(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)

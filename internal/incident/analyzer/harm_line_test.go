@@ -85,6 +85,8 @@ func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
 	}
 }
 
+// TestHarmFindingSurvivesLeaderChange checks that a harm finding stays in place without
+// interruption when the node loses and regains the leadership.
 func TestHarmFindingSurvivesLeaderChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 0.2)

@@ -197,6 +197,9 @@ func TestSelectSuspects(t *testing.T) {
 	}
 }
 
+// TestOverloadCheckAllowsForSamplingError checks that an overload is found although some checks
+// measure a load below the capacity, provided that sampling error explains those dips. A single
+// high outlier or a short burst must not count.
 func TestOverloadCheckAllowsForSamplingError(t *testing.T) {
 	for name, row := range map[string]struct {
 		loads         []float64 // anomalous load in each check, in Gbit/s; the capacity is 1
@@ -247,6 +250,8 @@ func TestBaselineDropNeedsIndependentSamples(t *testing.T) {
 	}
 }
 
+// TestAddSuspectEvictsOnlyHealthyCustomers checks that, once maxSuspects customers are being
+// checked, a further one is refused if all are harmed, and otherwise replaces a healthy one.
 func TestAddSuspectEvictsOnlyHealthyCustomers(t *testing.T) {
 	now := time.Now()
 	h := &harmCheck{suspects: map[inventory.CustomerID]*suspect{}}
@@ -265,6 +270,8 @@ func TestAddSuspectEvictsOnlyHealthyCustomers(t *testing.T) {
 	}
 }
 
+// TestIsOnlineRequiresPortToDeliverTheLoad checks that port counters show a customer to be online
+// only if the port is up and carries the whole sampled load without heavy loss.
 func TestIsOnlineRequiresPortToDeliverTheLoad(t *testing.T) {
 	for name, row := range map[string]struct {
 		congestion.Reading

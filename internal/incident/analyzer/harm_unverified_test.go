@@ -62,6 +62,9 @@ func TestUnverifiedPageThresholds(t *testing.T) {
 	}
 }
 
+// TestUnverifiedFindingIsDebounced checks that the finding that a customer cannot be shown to be
+// online appears only at the sixth check of a flood. It must remain for nine minutes without flow
+// samples, and be gone after twelve.
 func TestUnverifiedFindingIsDebounced(t *testing.T) {
 	var c suspect
 	now := time.Now()
@@ -86,6 +89,8 @@ func TestUnverifiedFindingIsDebounced(t *testing.T) {
 	after(3*time.Minute, missing, false, "when they stay missing")
 }
 
+// TestDismissalCoversOnlyMarkedTargets checks that marking traffic to one host as legitimate does
+// not cover traffic to another host.
 func TestMarkCoversOnlyItsTargets(t *testing.T) {
 	d := dismissal{load: 3e9, targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	for host, want := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {

@@ -27,6 +27,9 @@ func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.
 	return in
 }
 
+// TestStatusGoesFromPageToProtectedToOver follows an incident through a harmful flood, a manual
+// discard rule and the end of the flood. It checks each status, the incident's end time, the
+// duration of the harm and the outcome "protected".
 func TestStatusFromPageToEnd(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -74,6 +77,9 @@ func withoutRuleOnEdge1(t *testing.T, exporter netip.Addr, tcpLoss float64) *tes
 	return w
 }
 
+// TestUnknownExporterLeavesRuleEffectUnproven checks a flood whose flow exporter matches no known
+// router while one router lacks the rule. The attack must not count as stopped, and the advice must
+// be to check the routers. The incident pages only if the baseline TCP traffic drops.
 func TestUnknownExporterLeavesRuleEffectUnproven(t *testing.T) {
 	for _, exporter := range []netip.Addr{{}, netip.MustParseAddr("192.0.2.99")} {
 		for tcpLoss, want := range map[float64]string{0: incident.Checking, 0.4: incident.NeedsYou, 0.9: incident.NeedsYou} {
@@ -126,6 +132,9 @@ func TestIncidentPeriodFollowsTrafficNotReports(t *testing.T) {
 	})
 }
 
+// TestOutageThatEndsWithItsAttackIsNotProtected checks that an incident's outcome is only "rules
+// announced" if the customer came back online when the attack ended, because that does not show
+// that the rules worked.
 func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -141,6 +150,9 @@ func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
 	})
 }
 
+// TestRuleProtectsOnlyIfIngressRouterHasIt checks an incident whose rule is missing on edge1. It
+// must page, with the advice to check the routers, if the flood enters at edge1, and count as
+// protected if it enters at edge2. The assessment must name edge1 in both cases.
 func TestRuleProtectsOnlyIfIngressRouterHasIt(t *testing.T) {
 	for ingress, want := range map[string]string{"192.0.2.1": incident.NeedsYou, "192.0.2.2": incident.Protected} {
 		faketime.Test(t, func(t *testing.T) {
@@ -156,6 +168,9 @@ func TestRuleProtectsOnlyIfIngressRouterHasIt(t *testing.T) {
 	}
 }
 
+// TestAttackHiddenByFilterStaysProtected checks that an incident has the status Protected, and not
+// Over, if the flood vanishes from the samples when its rule starts, as on routers that sample
+// after filtering.
 func TestAttackHiddenByFilterStaysProtected(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -168,6 +183,8 @@ func TestAttackHiddenByFilterStaysProtected(t *testing.T) {
 	})
 }
 
+// TestPageLastsThroughPausesOfPulseWave checks that, from the second pulse of a pulse wave attack
+// on, the incident keeps the status NeedsYou during the 48-second pauses.
 func TestPageLastsThroughPausesOfPulseWave(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -184,6 +201,8 @@ func TestPageLastsThroughPausesOfPulseWave(t *testing.T) {
 	})
 }
 
+// TestProbesPageWhileTheFlowStoreFails checks that lost probes alone make an incident page while
+// the flow store hangs, and that the page ends when the probes are answered again.
 func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
@@ -200,6 +219,9 @@ func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
 	})
 }
 
+// TestHarmfulRuleKeepsPagingWithoutSamples checks that the page for a rule that drops legitimate
+// DNS responses remains while the flow store hangs or an exporter is silent, and also after a
+// leader change.
 func TestHarmfulRuleKeepsPagingWithoutSamples(t *testing.T) {
 	for name, fail := range map[string]func(*testLeader){
 		"the store hangs":       func(w *testLeader) { w.storeHangs = true },
@@ -224,6 +246,8 @@ func TestHarmfulRuleKeepsPagingWithoutSamples(t *testing.T) {
 	}
 }
 
+// TestIgnoredRuleFindingNamesNoTarget checks that, if a router seems to ignore a rule, the harm
+// finding names no target. The little traffic that passes the rule is not the cause of the harm.
 func TestIgnoredRuleFindingNamesNoTarget(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)

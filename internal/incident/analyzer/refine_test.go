@@ -40,8 +40,8 @@ type refinerFixture struct {
 	isFollower, hangs, fails atomic.Bool
 }
 
-// runRefinerTest runs test with a new fixture. The flood first has just begun, and the flood then
-// replaces it after ten seconds.
+// runRefinerTest runs a test with a new fixture. The first list of streams is a flood that has just
+// begun. The second list replaces it after ten seconds.
 func runRefinerTest(t *testing.T, first, then []sim.Stream, test func(*refinerFixture)) {
 	faketime.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -148,6 +148,9 @@ func (w *refinerFixture) checkActivePolicy(name string, stopped ...sim.Stream) {
 func reflection() []sim.Stream { return []sim.Stream{sim.Reflection()} }
 func resets() []sim.Stream     { return []sim.Stream{sim.Resets()} }
 
+// TestRefinerFollowsVectorShift checks that the rules follow an attack that changes from a
+// reflection flood to a TCP reset flood, although the detector reports it only once. This must also
+// work across a leader change or an overload of the cluster.
 func TestRefinerFollowsVectorShift(t *testing.T) {
 	for name, between := range map[string]func(*refinerFixture){
 		"reported once": func(*refinerFixture) {},
@@ -173,6 +176,9 @@ func TestRefinerFollowsVectorShift(t *testing.T) {
 	}
 }
 
+// TestRefinerDoesNotRestartEndedMitigation checks that a change in the attack's traffic starts no
+// new mitigation after the detector has ended the attack or an operator has withdrawn its
+// mitigation.
 func TestRefinerDoesNotRestartEndedMitigation(t *testing.T) {
 	for name, end := range map[string]func(*refinerFixture){
 		"by the detector": func(w *refinerFixture) { w.signal.Kind = attack.SignalEnd; w.report() },
@@ -190,6 +196,8 @@ func TestRefinerDoesNotRestartEndedMitigation(t *testing.T) {
 	}
 }
 
+// TestRefinerKeepsSignatureWhenSamplesVanish checks that a derived signature stays in use when the
+// attack disappears from the flow samples while the detector still reports it.
 func TestRefinerKeepsSignatureWhenSamplesVanish(t *testing.T) {
 	runRefinerTest(t, reflection(), nil, func(w *refinerFixture) {
 		w.report()
@@ -249,6 +257,9 @@ func TestRefinerLeavesLegitimateSurgeUnmitigated(t *testing.T) {
 	})
 }
 
+// TestRefinerPassesSignalsWhileStoreHangs checks that, while the flow store hangs, three signals
+// wait at most one second in total and get the coarse policy's rule. Once the store recovers, a
+// rule with a derived signature must replace it.
 func TestRefinerPassesSignalsWhileStoreHangs(t *testing.T) {
 	runRefinerTest(t, reflection(), reflection(), func(w *refinerFixture) {
 		w.hangs.Store(true)
@@ -266,6 +277,9 @@ func TestRefinerPassesSignalsWhileStoreHangs(t *testing.T) {
 	})
 }
 
+// TestRefinerKeepsDetectorsOwnAnalysis checks that the Refiner stops adding signatures once the
+// detector itself reports the attack as inseparable from the legitimate traffic, so that no
+// mitigation stays active.
 func TestRefinerKeepsDetectorsOwnAnalysis(t *testing.T) {
 	runRefinerTest(t, reflection(), resets(), func(w *refinerFixture) {
 		w.report()

@@ -43,6 +43,8 @@ func openFixture(t *testing.T, commit string, names ...string) (nodes []*History
 	return nodes
 }
 
+// TestStoredHistoryKeepsEveryField opens history files that older builds wrote. Their incidents
+// must equal those builds' API responses, and their entries must equal those builds' backups.
 func TestStoredHistoryKeepsEveryField(t *testing.T) {
 	// The history of 265e2f47 has one synthetic incident, which was saved with every field set.
 	for _, h := range append(openThreeNodeFixture(t), openFixture(t, "265e2f47", "n1")...) {
@@ -58,6 +60,8 @@ func TestStoredHistoryKeepsEveryField(t *testing.T) {
 	}
 }
 
+// TestNewerFormatIsLeftUnchanged checks that a history file with a newer format version is reported
+// as a failure, with the file name and the version, and is not modified.
 func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	h := openHistory(t, dir, today)
@@ -82,6 +86,9 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 	}
 }
 
+// TestHistoriesFromOlderVersionConverge checks that three differing histories from an older build
+// become equal through replication, and then combine the incidents of n3 with the flow samples of
+// n1.
 func TestHistoriesFromOlderVersionConverge(t *testing.T) {
 	nodes := openThreeNodeFixture(t)
 	sampled := nodes[0].Incident(nodes[0].List(Filter{Customer: "uni-a"}, 1)[0].GetId(), true)

@@ -51,8 +51,8 @@ func must(t testing.TB, err error) {
 
 const sourceAddress = "192.0.2.66"
 
-// endedIncident returns test incident number n, which ended ago before today. The incidents are
-// spread over 200 customers, and all have sourceAddress as their source.
+// endedIncident returns test incident number n, which ended the given duration before the time
+// today. The incidents are spread over 200 customers, and all have sourceAddress as their source.
 func endedIncident(n int, ago time.Duration) *pb.Incident {
 	began := today.Add(-ago - time.Minute)
 	return &pb.Incident{
@@ -172,6 +172,9 @@ func TestSourcesAndIncidentsExpireOnSchedule(t *testing.T) {
 	}
 }
 
+// TestPullMakesHistoriesConverge checks that two histories that pull from each other end up with
+// the same incidents and marks, and then exchange nothing more. This must also work after a peer is
+// replaced by a node with a new file.
 func TestPullMakesHistoriesConverge(t *testing.T) {
 	a := openHistory(t, t.TempDir(), today)
 	b := openHistory(t, t.TempDir(), today)
@@ -199,6 +202,9 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 	checkSameIncidents(t, want, allIncidents(replaced))
 }
 
+// TestExportedHistoryIsRestoredAndLossIsReported checks that restoring an export reproduces all
+// incidents and mitigation histories, even after an interrupted import. History.Missing must report
+// a pending import, an incomplete export and a damaged one.
 func TestExportAndImport(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	want := storeIncidents(t, h, 450, 20*day)
@@ -280,6 +286,8 @@ func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 	}
 }
 
+// TestInterruptedSalvageContinues checks that opening the history recovers the incidents from a
+// damaged file that an earlier process had moved aside but not yet salvaged.
 func TestInterruptedSalvageContinues(t *testing.T) {
 	dir := t.TempDir()
 	h := openHistory(t, dir, today)
@@ -291,6 +299,8 @@ func TestInterruptedSalvageContinues(t *testing.T) {
 	checkSameIncidents(t, want, allIncidents(openHistory(t, dir, today)))
 }
 
+// TestFilterMatchesIncidentsOverlappingPeriod checks that a filter's period selects an incident
+// that overlaps it even partly, and not one that lies entirely before or after it.
 func TestFilterMatchesIncidentsOverlappingPeriod(t *testing.T) {
 	in := &pb.Incident{Began: timestamppb.New(today), Ended: timestamppb.New(today.Add(3 * day))}
 	for first, want := range map[time.Duration]bool{-3: false, -1: true, 2: true, 4: false} {
@@ -301,6 +311,9 @@ func TestFilterMatchesIncidentsOverlappingPeriod(t *testing.T) {
 	}
 }
 
+// TestIncidentIsKeptUntilDiskIsWritable checks that an incident that cannot be saved, because the
+// data directory is missing, stays listed while the failure is reported. It must be saved once the
+// directory exists.
 func TestIncidentIsKeptUntilDiskIsWritable(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "not yet")
 	h := openHistory(t, dir, today)
@@ -321,6 +334,8 @@ func TestIncidentIsKeptUntilDiskIsWritable(t *testing.T) {
 	}
 }
 
+// FuzzOldFiles checks that any line with a valid checksum in the history files of older versions
+// can be parsed, loaded and indexed without a panic or an indexing error.
 func FuzzOldFiles(f *testing.F) {
 	f.Add([]byte(`{"History":{"Mitigation":1,"Created":"2027-01-02T03:00:00Z","First":179885880,"Last":179885880,"Width":1,"Points":"AAMAAwADAAM="}}`))
 	f.Add([]byte(`{"Day":[{"Step":5986980,"Arrives":1,"Arrived":1}]}`))
@@ -366,6 +381,8 @@ func BenchmarkList(b *testing.B) {
 	}
 }
 
+// TestMissingReportsPeriodBeforeFirstRecord checks that Missing gives the date on which the records
+// begin if the requested period starts before the oldest incident, and nothing otherwise.
 func TestMissingReportsPeriodBeforeFirstRecord(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
@@ -376,6 +393,8 @@ func TestMissingReportsPeriodBeforeFirstRecord(t *testing.T) {
 	}
 }
 
+// TestCopiedWaitsForAnotherNode checks that the channel from Copied is closed only after another
+// node has pulled the changes and acknowledged them with its next pull.
 func TestCopiedWaitsForAnotherNode(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	other := openHistory(t, t.TempDir(), today)
@@ -395,6 +414,8 @@ func TestCopiedWaitsForAnotherNode(t *testing.T) {
 	}
 }
 
+// TestExpiryKeepsAnUnsalvagedFile checks that removeOldFiles keeps a damaged file whose entries
+// have not been salvaged yet, even long after the retention period of source addresses.
 func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 	dir := t.TempDir()
 	h := openHistory(t, dir, today)
@@ -413,6 +434,9 @@ func checkMissing(t *testing.T, h *History, want string) {
 	}
 }
 
+// TestFailedPurgeLosesNothing checks that a failed compaction is reported and loses no incident. A
+// later compaction must succeed despite a file left by a crash, keep the incidents readable while
+// it runs, and remove the expired source address from the disk.
 func TestFailedPurgeLosesNothing(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	storeIncidents(t, h, 300, 20*day)
@@ -438,6 +462,9 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	}
 }
 
+// TestSendersOfEarlierFalseAlarmAreWithheld checks that an address is removed from an incident's
+// sources while an earlier incident with traffic from that address is marked as not an attack, and
+// is listed again once the mark is undone.
 func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	survey := endedIncident(0, day)
@@ -458,6 +485,8 @@ func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
 	}
 }
 
+// TestRunningNodePurgesExpiredSourcesWithinADay checks that hourly calls of Expire remove a source
+// address from the history file within a day of the end of its retention period.
 func TestRunningNodePurgesExpiredSourcesWithinADay(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, DefaultKeepSources-time.Minute))}))
@@ -470,6 +499,9 @@ func TestRunningNodePurgesExpiredSourcesWithinADay(t *testing.T) {
 	}
 }
 
+// TestLegitimateSendersAreWithheldWithoutMark checks that an address is removed from an incident's
+// sources if it sent legitimate traffic in an earlier incident that has no mark, but had a false
+// alarm or an exception.
 func TestLegitimateSendersAreWithheldWithoutMark(t *testing.T) {
 	for name, earlier := range map[string]*pb.Incident{
 		"beside a real attack": {FalseAlarms: []string{"M1"}},

@@ -100,6 +100,9 @@ func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 	return in.GetId()
 }
 
+// TestOverlappingMigratedIncidentsAreMerged has three nodes migrate overlapping parts of one
+// incident under different IDs. After review and replication, every node must have one incident
+// with all four attacks, which a lookup of a duplicate's ID also returns.
 func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	c := newCluster(t, 0)
 	first := migrateAttacks(t, c.nodes[0], 1, 2)
@@ -117,6 +120,8 @@ func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	}
 }
 
+// TestReviewMarksMigratedFalseAlarm checks that reviewIncidents marks a migrated incident as not an
+// attack once the policy state shows that its only mitigation was withdrawn as a false alarm.
 func TestReviewMarksMigratedFalseAlarm(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
@@ -139,6 +144,9 @@ func stateWithFalseAlarm(t *testing.T) *policy.State {
 	return s
 }
 
+// TestReviewWaitsForPeersBeforeMarking checks that a node whose copy of an incident has only a
+// false alarm does not mark it as not an attack before it has pulled from its peers, one of which
+// knows a real attack in it.
 func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
@@ -153,6 +161,8 @@ func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
 	}
 }
 
+// TestMarkOnDuplicateDoesNotApplyToOriginal checks that marking a merged duplicate as not an attack
+// lists it as a separate incident again, and leaves the original incident unmarked.
 func TestMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	first := migrateAttacks(t, h, 1, 2)

@@ -62,7 +62,8 @@ type cluster struct {
 	sent       int
 }
 
-// restart kills node i, calls meanwhile to modify its files, and starts it again.
+// restart simulates a crash and a restart of node i. The given function is called while the node is
+// down, to modify its files.
 func (c *cluster) restart(i int, meanwhile func(h *History) error) {
 	h := c.nodes[i]
 	must(c.t, errors.Join(h.file.close(), meanwhile(h)))
@@ -248,6 +249,9 @@ func TestPropertyFaultsLoseNothing(t *testing.T) {
 	}
 }
 
+// TestShortRetentionOnOneNodeDoesNotSpread checks that a node with a short retention period is not
+// sent older incidents and does not delete them from other nodes. It must get them all after a
+// restart with the default period.
 func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 	c := newCluster(t, 0)
 	want := storeIncidents(t, c.nodes[0], 20, 20*day)
@@ -264,6 +268,8 @@ func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 	checkSameIncidents(t, want, allIncidents(c.nodes[2]))
 }
 
+// TestMissingReportsUnreachablePeers checks that Missing, and a backup, name each peer that has
+// never responded or has stopped responding, until it responds or is removed.
 func TestMissingReportsUnreachablePeers(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
@@ -282,6 +288,8 @@ func TestMissingReportsUnreachablePeers(t *testing.T) {
 	checkMissing(t, h, "")
 }
 
+// TestMissingReportsFailedPull checks that Missing reports uncopied incidents if a peer's digests
+// differ and fetching the differing range fails.
 func TestMissingReportsFailedPull(t *testing.T) {
 	c := newCluster(t, 0)
 	c.syncAll()
@@ -298,6 +306,8 @@ func TestMissingReportsFailedPull(t *testing.T) {
 	checkMissing(t, c.nodes[0], "not yet copied all incidents from 1")
 }
 
+// TestCopiedDoesNotFireWithUnsavedChanges checks that Copied does not signal success while an entry
+// has not been written to this node's file, even after all peers have pulled.
 func TestCopiedDoesNotFireWithUnsavedChanges(t *testing.T) {
 	c := newCluster(t, 0)
 	in := endedIncident(0, time.Minute)

@@ -37,7 +37,7 @@ func (w *fixture) startAttackMitigation(target string) {
 }
 
 // blockScanner starts a mitigation without a vector that discards the traffic from one source
-// address, on behalf of the principal by.
+// address, on behalf of the given principal.
 func (w *fixture) blockScanner(by policy.Principal) {
 	w.t.Helper()
 	match, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Source(netip.MustParsePrefix("198.51.100.200/32")))

@@ -19,7 +19,7 @@ import (
 )
 
 // withSender runs f on the fake clock, with a running Sender and one active mitigation for a
-// customer whose only contact is noc.
+// customer who has a single contact address (the constant noc).
 func withSender(t *testing.T, s *fakeSMTPServer, f func(*testing.T, *fixture, *Sender)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {

@@ -39,7 +39,7 @@ const (
 )
 
 // fixture is a fake two-node cluster with one router and one customer. By default the customer has
-// two email contacts, noc and it.
+// two email contacts, whose addresses are the constants named noc and it.
 type fixture struct {
 	*apitest.Cluster
 	t           *testing.T
@@ -69,7 +69,8 @@ func (w *fixture) write(r decide.Request) {
 	}
 }
 
-// startRateLimit starts a manual mitigation that limits all traffic to the prefix host to 8 Mbit/s.
+// startRateLimit starts a manual mitigation that limits all traffic to the given prefix to 8
+// Mbit/s.
 func (w *fixture) startRateLimit(host string) {
 	w.t.Helper()
 	w.write(&decide.StartRequest{

@@ -159,6 +159,9 @@ func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 	}
 }
 
+// TestReadTextsValidatesCustomTemplates checks that ReadTexts accepts valid templates of the
+// operator, including one saved on Windows. It must reject a syntax error, an unknown field, a
+// missing subject, and a missing template.
 func TestReadTextsValidatesCustomTemplates(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, language, want string }{

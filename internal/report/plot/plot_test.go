@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// TestSVGPathsLeaveGapsForUnknownValues checks that svgPaths draws each run of known values as a
+// separate subpath, and an isolated value one step wide.
 func TestSVGPaths(t *testing.T) {
 	gap := math.NaN()
 	for _, c := range []struct {
@@ -57,6 +59,8 @@ func TestUnknownPassedTrafficIsNotFilled(t *testing.T) {
 	}
 }
 
+// TestDrawLabelsAxes checks that a plot has round rates on its value axis, and times on its time
+// axis that begin after the leading steps that Recent has removed.
 func TestDrawLabelsAxes(t *testing.T) {
 	gap := math.NaN()
 	c := Curve{Arrives: []float64{gap, gap, gap, 2e9, 42e9}, Through: make([]float64, 5), Step: 10 * time.Minute, Start: time.Unix(0, 0)}
