@@ -4,7 +4,7 @@ import "testing"
 
 // TestRateHasThreeSignificantDigits checks that Rate rounds to three significant digits with the
 // right SI prefix, and that KnownRate returns "" for zero.
-func TestRate(t *testing.T) {
+func TestRateHasThreeSignificantDigits(t *testing.T) {
 	for bits, want := range map[float64]string{
 		0: "0bps", 0.00001: "0bps", 999: "999bps", 4.254e9: "4.25Gbps", 42e9: "42Gbps", 840e6: "840Mbps", 999.7e6: "1Gbps",
 	} {
@@ -19,7 +19,7 @@ func TestRate(t *testing.T) {
 
 // TestPluralInflectsRegularNouns checks that Plural keeps the singular for a count of 1, and
 // otherwise adds "s", "es" or "ies" as the noun requires.
-func TestPlural(t *testing.T) {
+func TestPluralInflectsRegularNouns(t *testing.T) {
 	for one, many := range map[string]string{
 		"rule": "rules", "prefix": "prefixes", "match": "matches", "address": "addresses", "table entry": "table entries", "day": "days", "key": "keys",
 	} {
@@ -32,7 +32,7 @@ func TestPlural(t *testing.T) {
 // TestRoundRatesKeepsTypedRateLimits checks that RoundRates rounds the bit and packet rates in a
 // text to three significant digits. Other numbers, and a rate limit with few enough decimals to
 // have been typed, must stay unchanged.
-func TestRoundRates(t *testing.T) {
+func TestRoundRatesKeepsTypedRateLimits(t *testing.T) {
 	for in, want := range map[string]string{
 		"(36.182152953Gbps, 107.912272kpps, confidence 0.8512)": "(36.2Gbps, 108kpps, confidence 0.8512)",
 		"107.9Mbps, 12.34Gbps and 1.544Mbps":                    "108Mbps, 12.3Gbps and 1.54Mbps",

@@ -8,7 +8,7 @@ import (
 
 // TestPercentNeverRoundsToZeroOrHundred checks that Percent formats whole percentages, and shows
 // shares just above 0 as "<1 %" and just below 1 as ">99 %".
-func TestPercent(t *testing.T) {
+func TestPercentNeverRoundsToZeroOrHundred(t *testing.T) {
 	for share, want := range map[float64]string{
 		0: "0 %", 1e-9: "<1 %", 0.009: "<1 %", 0.01: "1 %", 0.494: "49 %", 0.99: "99 %", 0.996: ">99 %", 1: "100 %", 1.5: "150 %",
 	} {

@@ -149,7 +149,7 @@ func (w *testLeader) reportSignal(s attack.Signal) {
 // TestUnmitigatedAttackOffersCommandForPreparedRules checks the reason code of an attack that gets
 // no automatic rule, and the suggested command that starts the detector's prepared rules. Drills
 // and renewals of unknown attacks must not be listed.
-func TestPreparedRulesCommandForUnmitigatedAttack(t *testing.T) {
+func TestUnmitigatedAttackOffersCommandForPreparedRules(t *testing.T) {
 	udp, err := flowspec.ParseMatch("ipv4 proto udp")
 	if err != nil {
 		t.Fatal(err)

@@ -237,7 +237,7 @@ func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
 
 // TestDeleteSourcesRedactsAddressesInText checks that DeleteSources replaces IPv4 and IPv6 source
 // addresses in an incident's explanation, and keeps the target, times and rates.
-func TestDeleteSources(t *testing.T) {
+func TestDeleteSourcesRedactsAddressesInText(t *testing.T) {
 	t.Parallel()
 	in := &pb.Incident{
 		Targets: []string{victim},

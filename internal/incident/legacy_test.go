@@ -26,9 +26,10 @@ func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
 	}
 }
 
-// TestFactsOf checks that facts are inferred from an attack ID only if the ID has the complete form
-// that older collectors used, and that invalid fields are ignored.
-func TestFactsOf(t *testing.T) {
+// TestFactsOfInfersLegacyFactsAndIgnoresInvalid checks that facts are inferred from an attack ID
+// only if the ID has the complete form that older collectors used, and that invalid fields are
+// ignored.
+func TestFactsOfInfersLegacyFactsAndIgnoresInvalid(t *testing.T) {
 	for name, row := range map[string]struct {
 		signal *pb.Signal
 		want   incident.Facts

@@ -96,11 +96,11 @@ func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	}
 }
 
-// TestLargeObservedAttackSetsHit checks that an attack that is only observed counts as affecting
-// the customer from half of the customer's capacity or 10 Gbit/s, whichever is lower, or from 1
-// Gbit/s if no capacity is configured. Legitimate surges and rates from quarantined detectors do
-// not count.
-func TestLargeObservedAttackSetsHit(t *testing.T) {
+// TestLargeObservedAttackAffectsCustomer checks that an attack that is only observed counts as
+// affecting the customer from half of the customer's capacity or 10 Gbit/s, whichever is lower, or
+// from 1 Gbit/s if no capacity is configured. Legitimate surges and rates from quarantined
+// detectors do not count.
+func TestLargeObservedAttackAffectsCustomer(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name           string

@@ -15,7 +15,7 @@ import (
 // TestObservedIncidentIsAssignedToOwnerOfTarget checks the customer, link and infrastructure flag
 // of an incident in observe mode, for targets in nested customers, a link and an infrastructure
 // block. Only attacks on a link or on infrastructure must need an operator.
-func TestOwnerOfIncidentInObserveMode(t *testing.T) {
+func TestObservedIncidentIsAssignedToOwnerOfTarget(t *testing.T) {
 	t.Parallel()
 	prefixes := func(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }
 	for target, want := range map[string]string{

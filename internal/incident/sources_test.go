@@ -11,10 +11,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestLegitimateSenderIsWithheldWhateverItSentFirst has two hosts send the same attack traffic. One
-// of them then also responds to a DNS survey, whose mitigation is withdrawn as a false alarm. Only
-// that host must be withheld.
-func TestLegitimateSenderIsWithheldWhateverItSentFirst(t *testing.T) {
+// TestLegitimateSenderIsWithheldDespiteEarlierAttack has two hosts send the same attack traffic.
+// One of them then also responds to a DNS survey, whose mitigation is withdrawn as a false alarm.
+// Only that host must be withheld.
+func TestLegitimateSenderIsWithheldDespiteEarlierAttack(t *testing.T) {
 	at := time.Date(2027, 1, 2, 3, 0, 0, 0, time.UTC)
 	surveyor := netip.MustParseAddr("203.0.113.10")
 	answer := flow.Record{Time: at, Source: netip.MustParseAddr("192.0.2.1"), Destination: surveyor, Protocol: 17, SourcePort: 53}

@@ -11,7 +11,7 @@ import (
 // TestJudgeDerivesStatusAndReason checks the status and reason that MergedAttack.Judge derives.
 // Each row modifies an attack that active rules have stopped (state Held), but that has no estimate
 // or health check. Every status that pages must also suggest an action.
-func TestJudge(t *testing.T) {
+func TestJudgeDerivesStatusAndReason(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0)
 	type change func(*MergedAttack)
 	online := func(r *MergedAttack) { r.Effect.Health = Online }

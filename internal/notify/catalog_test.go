@@ -25,9 +25,9 @@ func TestAlertsInDocs(t *testing.T) {
 	docstest.Table(t, "reference/alerts.md", "node alerts", []string{"Alert", "Severity", "Meaning"}, rows)
 }
 
-// TestCatalogIsComplete checks that the catalog lists exactly the alert names that occur in the
-// package's source files, with the severities that they have there.
-func TestCatalogIsComplete(t *testing.T) {
+// TestAlertCatalogListsEveryAlert checks that the catalog lists exactly the alert names that occur
+// in the package's source files, with the severities that they have there.
+func TestAlertCatalogListsEveryAlert(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)

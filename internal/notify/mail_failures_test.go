@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestMailFailureAlert checks that the alert about failed customer mail quotes the mail server's
-// reply, even if no mitigation is active.
-func TestMailFailureAlert(t *testing.T) {
+// TestMailFailureAlertQuotesServerReply checks that the alert about failed customer mail quotes the
+// mail server's reply, even if no mitigation is active.
+func TestMailFailureAlertQuotesServerReply(t *testing.T) {
 	t.Parallel()
 	const said = "noc@uni-a.example: 554 5.7.1 relay access denied"
 	n := New(Config{}, Deps{MailFailures: func() map[inventory.CustomerID][]string { return map[inventory.CustomerID][]string{"uni-a": {said}} }})

@@ -119,9 +119,9 @@ func TestAlertQuotesOperatorReasonVerbatim(t *testing.T) {
 	}
 }
 
-// TestConditionAlerts checks the severity, incident label and summary of the alerts that fire after
-// each scenario. It ignores the heartbeat.
-func TestConditionAlerts(t *testing.T) {
+// TestEachConditionRaisesItsAlert checks the severity, incident label and summary of the alerts
+// that fire after each scenario. It ignores the heartbeat.
+func TestEachConditionRaisesItsAlert(t *testing.T) {
 	t.Parallel()
 	const start = attack.SignalStart
 	for _, row := range []struct {
@@ -256,9 +256,9 @@ func TestConditionAlerts(t *testing.T) {
 	}
 }
 
-// TestFullUpstreamAlerts checks that a transit circuit that stays full for 30 seconds causes a
-// page, unless its provider was recently asked to discard traffic.
-func TestFullUpstreamAlerts(t *testing.T) {
+// TestFullTransitCircuitPagesAfterGracePeriod checks that a transit circuit that stays full for 30
+// seconds causes a page, unless its provider was recently asked to discard traffic.
+func TestFullTransitCircuitPagesAfterGracePeriod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	if err := w.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8}}); err != nil {

@@ -13,7 +13,7 @@ import (
 // TestUnusableScrubberRaisesAlert checks the alerts for a scrubber that is down, in an unknown
 // state or full, and for a mitigation that is suspended without one. A scrubber that is up,
 // disabled or not checked yet must raise no alert of its own.
-func TestScrubberAlerts(t *testing.T) {
+func TestUnusableScrubberRaisesAlert(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	status := func(health policy.ScrubberState, full time.Duration) policy.Change {

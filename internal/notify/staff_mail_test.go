@@ -141,7 +141,7 @@ func (unfinalizedCluster) State() *policy.State { return policy.NewState() }
 // TestStaffMailFiltersBatchesAndRetriesAlerts checks the subjects of the emails that the staff
 // receive with a severity filter, a failing mail server, a short incident, a flapping alert, a
 // leader change and no leader.
-func TestStaffMail(t *testing.T) {
+func TestStaffMailFiltersBatchesAndRetriesAlerts(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name     string

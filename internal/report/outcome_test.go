@@ -58,10 +58,10 @@ func TestOutcomeUsesLifetimeMatchedShare(t *testing.T) {
 	}
 }
 
-// TestSummary checks the sentences of Report.Summary, and that the HTML and Markdown reports begin
-// with them. The reports must show the total rate limit instead of each rule's share, and must not
-// show a small or unknown share as 0 %.
-func TestSummary(t *testing.T) {
+// TestReportBeginsWithSummarySentences checks the sentences of Report.Summary, and that the HTML
+// and Markdown reports begin with them. The reports must show the total rate limit instead of each
+// rule's share, and must not show a small or unknown share as 0 %.
+func TestReportBeginsWithSummarySentences(t *testing.T) {
 	t.Parallel()
 	want := []string{
 		"2 mitigations, 2 still active.",
@@ -96,9 +96,10 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-// TestCSV checks that the CSV report has one row for each mitigation and link attack, and escapes a
-// customer name that a spreadsheet would evaluate as a formula.
-func TestCSV(t *testing.T) {
+// TestCSVReportHasRowPerMitigationAndLinkAttack checks that the CSV report has one row for each
+// mitigation and link attack, and escapes a customer name that a spreadsheet would evaluate as a
+// formula.
+func TestCSVReportHasRowPerMitigationAndLinkAttack(t *testing.T) {
 	t.Parallel()
 	rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(render(t, sampleCustomerReport(), CSV), "\ufeff"))).ReadAll()
 	if err != nil {

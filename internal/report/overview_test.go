@@ -49,9 +49,10 @@ func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
 	return r
 }
 
-// TestOverview checks the statistics of an overview, in which false alarms and manual rules do not
-// count as incidents, and that each output format escapes the customer's name.
-func TestOverview(t *testing.T) {
+// TestOverviewCountsIncidentsByOutcome checks the statistics of an overview, in which false alarms
+// and manual rules do not count as incidents, and that each output format escapes the customer's
+// name.
+func TestOverviewCountsIncidentsByOutcome(t *testing.T) {
 	const name = "=1+1 <b>|"
 	ntp := []string{"ntp_amplification"}
 	r := overviewFor(t,

@@ -32,10 +32,10 @@ func (r fakeTrafficClient) GetAttack(_ context.Context, req *pb.GetAttackRequest
 	return nil, nil
 }
 
-// TestUnmitigatedAttacks checks that addUnmitigated omits attacks that were mitigated, are already
-// listed as link attacks, or fall under an exception. A customer's report must not show the policy,
-// the routers or the signatures of the remaining attack.
-func TestUnmitigatedAttacks(t *testing.T) {
+// TestUnmitigatedAttacksAreFilteredAndRedacted checks that addUnmitigated omits attacks that were
+// mitigated, are already listed as link attacks, or fall under an exception. A customer's report
+// must not show the policy, the routers or the signatures of the remaining attack.
+func TestUnmitigatedAttacksAreFilteredAndRedacted(t *testing.T) {
 	const hostile = "<script>x</script>"
 	now := timestamppb.Now()
 	observed := &pb.AttackSummary{
@@ -97,9 +97,9 @@ func (c *truncatingTrafficClient) ListAttacks(_ context.Context, req *pb.ListAtt
 	return &pb.ListAttacksResponse{Missing: []string{"only the latest are listed"}}, nil
 }
 
-// TestUnmitigatedAttacksOfAPastPeriod checks that addUnmitigated passes the end of the period to
-// the node, and adds the node's note about an incomplete list to the overview.
-func TestUnmitigatedAttacksOfAPastPeriod(t *testing.T) {
+// TestUnmitigatedAttacksQueryUsesEndOfPeriod checks that addUnmitigated passes the end of the
+// period to the node, and adds the node's note about an incomplete list to the overview.
+func TestUnmitigatedAttacksQueryUsesEndOfPeriod(t *testing.T) {
 	n := &truncatingTrafficClient{}
 	r := &Report{Overview: &Overview{}}
 	until := november(31, 0).AsTime()

@@ -84,7 +84,7 @@ func TestSummaryCountsLiveCustomers(t *testing.T) {
 
 // TestCautionsWarnOfDetectionModeChanges checks that Cautions warns if an applied document changes
 // or removes a detection mode, or sets one that has no effect, and is silent otherwise.
-func TestCautions(t *testing.T) {
+func TestCautionsWarnOfDetectionModeChanges(t *testing.T) {
 	detector := func(name string, mode inventory.DetectionMode) *inventory.Detector {
 		return &inventory.Detector{Name: name, Detection: inventory.Detection{Mode: mode}}
 	}
@@ -112,7 +112,7 @@ func TestCautions(t *testing.T) {
 
 // TestTrialCountsIncidentsAndListsMissingSetup checks that Trial counts only the selected
 // customer's incidents in observe mode, by category, and lists what is missing before going live.
-func TestTrial(t *testing.T) {
+func TestTrialCountsIncidentsAndListsMissingSetup(t *testing.T) {
 	got := rollout.Trial(rollout.Facts{
 		State: stateWithThreeCustomers(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
 		Routers: []*pb.Qualification{{Router: "good", State: "qualified"}, {Router: "bad", State: "failed"}},
@@ -135,9 +135,10 @@ func TestTrial(t *testing.T) {
 	}
 }
 
-// TestAdviceAfterFinalize checks the advice about a policy's confidence threshold after the cluster
-// level is finalized. It depends on the level at which the policy was written.
-func TestAdviceAfterFinalize(t *testing.T) {
+// TestConfidenceAdviceDependsOnLevelOfPolicy checks the advice about a policy's confidence
+// threshold after the cluster level is finalized. It depends on the level at which the policy was
+// written.
+func TestConfidenceAdviceDependsOnLevelOfPolicy(t *testing.T) {
 	const noProposal, legacy = "no_proposal_policy p", "legacy_confidence Policy/p"
 	for name, tt := range map[string]struct {
 		level  policy.Level
@@ -184,7 +185,7 @@ func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 // TestLiveCustomerIsCountedWhicheverShardRuns checks two collectors that each serve one shard of
 // the customers. No shard may be reported as unserved while both run, and one customer of three
 // must count as live whichever collector remains.
-func TestOneLiveCustomerAmongShards(t *testing.T) {
+func TestLiveCustomerIsCountedWhicheverShardRuns(t *testing.T) {
 	for _, survivor := range []uint32{1, 2} {
 		now := time.Now()
 		r := collectorhealth.New(func() time.Time { return now })

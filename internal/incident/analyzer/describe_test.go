@@ -92,7 +92,7 @@ func checkNear(t *testing.T, what string, got, want float64) {
 // flood of 3 Gbit/s on a line of 1 Gbit/s. It must show the flood's source port, senders and
 // ingress interface, and the share of legitimate traffic that is delivered before and after a
 // discard rule.
-func TestSummaryBeforeAndAfterMitigation(t *testing.T) {
+func TestSummaryDescribesAttackBeforeAndAfterRule(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.floodAndReport(threeSourceFlood())
@@ -281,9 +281,9 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 	}
 }
 
-// TestOneBaselineForEachVictim checks that the effect estimate, the attack's description and a rule
-// suggestion all reuse the baseline that was sampled first.
-func TestOneBaselineForEachVictim(t *testing.T) {
+// TestBaselineIsQueriedOncePerVictim checks that the effect estimate, the attack's description and
+// a rule suggestion all reuse the baseline that was sampled first.
+func TestBaselineIsQueriedOncePerVictim(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.floodAndReport(threeSourceFlood())

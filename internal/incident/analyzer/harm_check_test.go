@@ -328,7 +328,7 @@ func leaderWithNameServer(t *testing.T) *testLeader {
 // TestUnverifiedCustomerPagesUntilMarkedLegitimate checks that a flood on a customer who cannot be
 // shown to be online pages until an operator marks it as not an attack. It must page again if the
 // traffic more than doubles, or if a new flood begins later.
-func TestUnverifiedPagesUntilItIsMarked(t *testing.T) {
+func TestUnverifiedCustomerPagesUntilMarkedLegitimate(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithNameServer(t)
 		after := func(period time.Duration, pages bool, when string) {

@@ -155,10 +155,10 @@ func TestClassifyHarmThresholds(t *testing.T) {
 	}
 }
 
-// TestSelectSuspects checks which customers the screening selects for a detailed check. Loads and
-// capacities are in Mbit/s. The customers whose names begin with "shares" are on one circuit of 1
-// Gbit/s.
-func TestSelectSuspects(t *testing.T) {
+// TestScreeningSelectsFullOrRisingCustomers checks which customers the screening selects for a
+// detailed check. Loads and capacities are in Mbit/s. The customers whose names begin with "shares"
+// are on one circuit of 1 Gbit/s.
+func TestScreeningSelectsFullOrRisingCustomers(t *testing.T) {
 	rows := map[inventory.CustomerID]struct {
 		before, now, capacity float64
 		suspect               bool

@@ -91,7 +91,7 @@ func TestUnverifiedFindingIsDebounced(t *testing.T) {
 
 // TestDismissalCoversOnlyMarkedTargets checks that marking traffic to one host as legitimate does
 // not cover traffic to another host.
-func TestMarkCoversOnlyItsTargets(t *testing.T) {
+func TestDismissalCoversOnlyMarkedTargets(t *testing.T) {
 	d := dismissal{load: 3e9, targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	for host, want := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {
 		if got := d.covers(unmeasuredEvidence(impact.Health{Host: netip.MustParseAddr(host)})); got != want {

@@ -30,7 +30,7 @@ func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.
 // TestStatusGoesFromPageToProtectedToOver follows an incident through a harmful flood, a manual
 // discard rule and the end of the flood. It checks each status, the incident's end time, the
 // duration of the harm and the outcome "protected".
-func TestStatusFromPageToEnd(t *testing.T) {
+func TestStatusGoesFromPageToProtectedToOver(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))

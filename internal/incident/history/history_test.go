@@ -205,7 +205,7 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 // TestExportedHistoryIsRestoredAndLossIsReported checks that restoring an export reproduces all
 // incidents and mitigation histories, even after an interrupted import. History.Missing must report
 // a pending import, an incomplete export and a damaged one.
-func TestExportAndImport(t *testing.T) {
+func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	want := storeIncidents(t, h, 450, 20*day)
 	mitigation := &pb.MitigationHistory{Mitigation: 1, Created: timestamppb.New(today), Last: timestamppb.New(today)}

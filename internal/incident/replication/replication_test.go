@@ -15,9 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestEncodeAndDecode checks that an update survives encoding and decoding, and that long lists are
-// split into several messages.
-func TestEncodeAndDecode(t *testing.T) {
+// TestUpdateSurvivesEncodingAndDecoding checks that an update survives encoding and decoding, and
+// that long lists are split into several messages.
+func TestUpdateSurvivesEncodingAndDecoding(t *testing.T) {
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	full := &incident.SignalRecord{
 		Key: incident.Key{Source: "fnm", ID: "a/1"}, First: now.Add(-time.Hour), Last: now, Vector: "udp_flood", Bits: 42e9, Packets: 5e6, Peak: 50e9,

@@ -95,9 +95,9 @@ func TestShortMitigationIsMailed(t *testing.T) {
 	}
 }
 
-// TestEndIsMailedOnce checks that no second mail is sent if the first one already reports the end
-// of the mitigation.
-func TestEndIsMailedOnce(t *testing.T) {
+// TestEndOfMitigationIsMailedOnce checks that no second mail is sent if the first one already
+// reports the end of the mitigation.
+func TestEndOfMitigationIsMailedOnce(t *testing.T) {
 	t.Parallel()
 	s := &fakeSMTPServer{}
 	withSender(t, s, func(t *testing.T, w *fixture, _ *Sender) {
@@ -111,9 +111,9 @@ func TestEndIsMailedOnce(t *testing.T) {
 	})
 }
 
-// TestXOAUTH2AndEHLO checks that the Sender greets with the configured EHLO name, and authenticates
-// by XOAUTH2 with a token obtained through the client credentials grant.
-func TestXOAUTH2AndEHLO(t *testing.T) {
+// TestSenderUsesXOAUTH2AndConfiguredEHLO checks that the Sender greets with the configured EHLO
+// name, and authenticates by XOAUTH2 with a token obtained through the client credentials grant.
+func TestSenderUsesXOAUTH2AndConfiguredEHLO(t *testing.T) {
 	t.Parallel()
 	login := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		const want = "client_id=app&client_secret=hush&grant_type=client_credentials&scope=https%3A%2F%2Foutlook.office365.com%2F.default"

@@ -77,9 +77,9 @@ func TestLinkMailIsResentOnlyUntilRecorded(t *testing.T) {
 	}
 }
 
-// TestLinkMailDeliveryOutcomes checks that a mail about link usage stays queued during quiet hours,
-// and that the cause is recorded if the mail is abandoned.
-func TestLinkMailDeliveryOutcomes(t *testing.T) {
+// TestLinkMailIsSentDelayedOrAbandoned checks that a mail about link usage stays queued during
+// quiet hours, and that the cause is recorded if the mail is abandoned.
+func TestLinkMailIsSentDelayedOrAbandoned(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, quiet, address string
@@ -124,10 +124,10 @@ func TestLinkMailDeliveryOutcomes(t *testing.T) {
 	}
 }
 
-// TestLinkMailSubjectAndBody checks that a mail about link usage shows the customer's traffic
-// statistics in its language. The customer's name is reduced to one line and truncated, so that it
-// cannot inject headers.
-func TestLinkMailSubjectAndBody(t *testing.T) {
+// TestLinkMailIsLocalizedAndSanitized checks that a mail about link usage shows the customer's
+// traffic statistics in its language. The customer's name is reduced to one line and truncated, so
+// that it cannot inject headers.
+func TestLinkMailIsLocalizedAndSanitized(t *testing.T) {
 	t.Parallel()
 	texts, err := ReadTexts("", "")
 	if err != nil {

@@ -89,9 +89,9 @@ func TestTemplateOfEarlierVersionStillRenders(t *testing.T) {
 	}
 }
 
-// TestMailDataOfWithdrawnMitigation checks that a withdrawal sets Mail.Over but not
+// TestWithdrawalIsNotMailedAsEndOfAttack checks that a withdrawal sets Mail.Over but not
 // Mail.AttackOver, because the attack may continue.
-func TestMailDataOfWithdrawnMitigation(t *testing.T) {
+func TestWithdrawalIsNotMailedAsEndOfAttack(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, nil)
 	w.startRateLimit("203.0.113.10/32")

@@ -9,7 +9,7 @@ import (
 
 // TestSVGPathsLeaveGapsForUnknownValues checks that svgPaths draws each run of known values as a
 // separate subpath, and an isolated value one step wide.
-func TestSVGPaths(t *testing.T) {
+func TestSVGPathsLeaveGapsForUnknownValues(t *testing.T) {
 	gap := math.NaN()
 	for _, c := range []struct {
 		name       string
@@ -72,9 +72,9 @@ func TestDrawLabelsAxes(t *testing.T) {
 	}
 }
 
-// TestGapIsMarked checks that steps without data are marked in the plot and explained in the
-// legend, while steps with zero traffic are not.
-func TestGapIsMarked(t *testing.T) {
+// TestPlotMarksStepsWithoutData checks that steps without data are marked in the plot and explained
+// in the legend, while steps with zero traffic are not.
+func TestPlotMarksStepsWithoutData(t *testing.T) {
 	for want, value := range map[bool]float64{true: math.NaN(), false: 0} {
 		c := Curve{Arrives: []float64{5, 5, value, value, 5, 5}, Step: time.Second, Start: time.Unix(0, 0)}
 		if got := string(c.Draw()); strings.Contains(got, "M1,0H4M1,10H4") != want || strings.Contains(c.Legend(), "Dotted: no data") != want {
